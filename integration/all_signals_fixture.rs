@@ -104,7 +104,7 @@ impl AllSignalsFixture {
     /// Writes a histogram with exemplars, a delta counter, and a trace with its log records.
     async fn write_otlp(&self, writer: &TestClient, instance: &str) -> Result<()> {
         let time_ns_at = |ms: i64| ((self.time_ms + ms) * 1_000_000).to_string();
-        let trace: String = format!("{:032x}", instance.bytes().map(u128::from).sum::<u128>() + 0xabc);
+        let trace_id: String = format!("{:032x}", instance.bytes().map(u128::from).sum::<u128>() + 0xabc);
         let points = |increment: u64| -> Vec<Value> {
             (0..4)
                 .map(|i| {
@@ -113,19 +113,19 @@ impl AllSignalsFixture {
                 })
                 .collect()
         };
-        let buckets = json!([{
+        let histogram_points = json!([{
             "startTimeUnixNano": time_ns_at(0), "timeUnixNano": time_ns_at(5_000), "count": "7", "sum": 12.5, "scale": 3,
             "zeroCount": "1", "positive": {"offset": 2, "bucketCounts": ["1", "0", "5"]},
-            "exemplars": [{"timeUnixNano": time_ns_at(4_000), "asDouble": 1.25, "traceId": trace, "spanId": "00000000000000aa"}],
+            "exemplars": [{"timeUnixNano": time_ns_at(4_000), "asDouble": 1.25, "traceId": trace_id, "spanId": "00000000000000aa"}],
         }]);
         let metrics = json!({"resourceMetrics": [{"resource": resource(instance), "scopeMetrics": [{"metrics": [
             {"name": "took", "unit": "s", "description": "how long it took",
-             "exponentialHistogram": {"aggregationTemporality": 2, "dataPoints": buckets}},
+             "exponentialHistogram": {"aggregationTemporality": 2, "dataPoints": histogram_points}},
             {"name": "sold", "unit": "1", "description": "what was sold",
              "sum": {"aggregationTemporality": 1, "isMonotonic": true, "dataPoints": points(3)}},
         ]}]}]});
         let span = |id: &str, parent: &str, name: &str| {
-            json!({"traceId": trace, "spanId": id, "parentSpanId": parent, "name": name, "kind": 2,
+            json!({"traceId": trace_id, "spanId": id, "parentSpanId": parent, "name": name, "kind": 2,
                    "startTimeUnixNano": time_ns_at(1_000), "endTimeUnixNano": time_ns_at(1_750),
                    "attributes": [{"key": "http.route", "value": {"stringValue": "/cart"}}]})
         };
@@ -133,7 +133,7 @@ impl AllSignalsFixture {
             [span("00000000000000aa", "", "buy"), span("00000000000000bb", "00000000000000aa", "pay")];
         let traces =
             json!({"resourceSpans": [{"resource": resource(instance), "scopeSpans": [{"spans": spans}]}]});
-        let logs = logs::otlp_logs_for_trace(&resource(instance), &trace, &time_ns_at);
+        let logs = logs::otlp_logs_for_trace(&resource(instance), &trace_id, &time_ns_at);
         for (path, body) in [("/api/v1/otlp/v1/metrics", metrics), ("/v1/traces", traces), ("/v1/logs", logs)]
         {
             let headers = [("content-type", "application/json")];
@@ -192,8 +192,8 @@ impl AllSignalsFixture {
             results.push((path.clone(), get(&path, &[]).await?));
         }
         let archive = client.clone().with_tenant("archive");
-        let old = [("query", "sum by (instance) (count_over_time(old[200d]))"), ("time", &end)];
-        let mut archived = archive.api("/api/v1/query", &old).await?["result"].clone();
+        let archive_query = [("query", "sum by (instance) (count_over_time(old[200d]))"), ("time", &end)];
+        let mut archived = archive.api("/api/v1/query", &archive_query).await?["result"].clone();
         if let Some(rows) = archived.as_array_mut() {
             rows.sort_by_key(|row| row["metric"]["instance"].to_string());
         }

@@ -103,7 +103,7 @@ async fn restores_cluster_onto_different_nodes() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("tricord.yaml");
     all_signals_fixture::write_config(&config, "30d", "400d")?;
-    let shape = |data_nodes: u16| {
+    let topology = |data_nodes: u16| {
         let mut flags = ClusterTopology::default().flags;
         flags.extend([ADMIN_API_FLAG.to_owned(), format!("--config={}", config.display())]);
         let replicas = u32::from(data_nodes).min(3);
@@ -117,7 +117,7 @@ async fn restores_cluster_onto_different_nodes() -> Result<()> {
             ..ClusterTopology::default()
         }
     };
-    let mut cluster = LocalCluster::start(BINARY, &shape(3)).await?;
+    let mut cluster = LocalCluster::start(BINARY, &topology(3)).await?;
     let (writer, reader) = (cluster.ingester()?, cluster.proxy()?);
     let fixture = AllSignalsFixture::write(&writer, &reader, all_signals_fixture::NOISE_BYTES).await?;
     let expected = fixture.run_queries(&reader).await?;
@@ -127,32 +127,35 @@ async fn restores_cluster_onto_different_nodes() -> Result<()> {
 
     // One replica per shard is enough, so the backup succeeds while a node is down.
     cluster.kill("querier-2").await?;
-    let complete = dir.path().join("whole");
-    let printed = backup(&cluster.metadata_addresses(), &complete, &["--part-bytes=65536"]).await?;
+    let complete_backup = dir.path().join("whole");
+    let printed = backup(&cluster.metadata_addresses(), &complete_backup, &["--part-bytes=65536"]).await?;
     ensure!(printed.contains("8 shards"), "{printed}");
-    ensure!(part_files(&complete)?.len() > 8, "shards were not split into several files: {printed}");
-    let manifest = newest_manifest(&complete)?;
+    ensure!(part_files(&complete_backup)?.len() > 8, "shards were not split into several files: {printed}");
+    let manifest = newest_manifest(&complete_backup)?;
     let sources = ["querier-1", "querier-3"]
         .map(|node| cluster.member(node).map(|member| TestClient::new(&member.http)));
-    let mut bytes = 0.0;
+    let mut sent_bytes = 0.0;
     for node in sources {
-        bytes += sum_metric(&node?, "tricord_backup_bytes_total").await?;
+        sent_bytes += sum_metric(&node?, "tricord_backup_bytes_total").await?;
     }
     let stored_bytes: u64 = manifest_files(&manifest).iter().filter_map(|file| file["length"].as_u64()).sum();
-    ensure!(bytes == stored_bytes as f64, "{bytes} bytes were sent, but the backup has {stored_bytes}");
+    ensure!(
+        sent_bytes == stored_bytes as f64,
+        "{sent_bytes} bytes were sent, but the backup has {stored_bytes}"
+    );
     cluster.kill_all().await?;
     drop(cluster);
 
     // With two nodes and `min_insync` 2, both need all restored data before the cluster accepts writes.
-    let mut target = LocalCluster::start(BINARY, &shape(2)).await?;
-    let printed = restore(&target.metadata_addresses(), &complete).await?;
+    let mut target = LocalCluster::start(BINARY, &topology(2)).await?;
+    let printed = restore(&target.metadata_addresses(), &complete_backup).await?;
     ensure!(printed.contains("8 shards from the backup"), "{printed}");
     let limits = run_tenant_command(&target, &["limits", "--json"]).await?;
     let tokens = run_tenant_command(&target, &["tokens"]).await?;
     ensure!(limits.contains("70000") && tokens.contains("ci"), "{limits}{tokens}");
     let (writer, reader) = (target.ingester()?, target.proxy()?);
     fixture.check(&reader, &expected).await.context("after the restore")?;
-    let error = restore_error(&target.metadata_addresses(), &complete).await?;
+    let error = restore_error(&target.metadata_addresses(), &complete_backup).await?;
     ensure!(error.contains("needs an empty cluster"), "{error}");
     let other_tenant = [writer, reader.clone()].map(|client| client.with_tenant("new"));
     let new = RemoteSeries::new("new", &[("job", "load")]).with_sample(now_ms(), 1.0);
@@ -176,7 +179,7 @@ async fn restores_cluster_onto_different_nodes() -> Result<()> {
     let flags =
         ["--shards=8".to_owned(), ADMIN_API_FLAG.to_owned(), format!("--config={}", config.display())];
     let single = SingleProcess::builder(BINARY).flags(flags).start().await?;
-    restore(single.rpc(), &complete).await?;
+    restore(single.rpc(), &complete_backup).await?;
     fixture.check(&single.client(), &expected).await.context("in one process")
 }
 
@@ -193,8 +196,8 @@ async fn rejects_corrupt_or_incomplete_backup_without_changing_cluster() -> Resu
         AllSignalsFixture::write(&single.client(), &single.client(), all_signals_fixture::NOISE_BYTES)
             .await?;
     let expected = fixture.run_queries(&single.client()).await?;
-    let complete = dir.path().join("whole");
-    backup(single.rpc(), &complete, &[]).await?;
+    let complete_backup = dir.path().join("whole");
+    backup(single.rpc(), &complete_backup, &[]).await?;
     // A backup must not be written to a directory with unrelated files.
     let output = run(cluster_command("backup", single.rpc(), "--into", single.dir(), &[])).await?;
     ensure!(
@@ -217,36 +220,36 @@ async fn rejects_corrupt_or_incomplete_backup_without_changing_cluster() -> Resu
 
     // Kill a backup before it finishes.
     let interrupted = dir.path().join("half");
-    let mut slow =
+    let mut slow_backup =
         cluster_command("backup", single.rpc(), "--into", &interrupted, &["--max-bytes-per-s=131072"]);
-    let mut slow = slow.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let mut slow_backup = slow_backup.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     eventually(TIMEOUT, || async {
         ensure!(!part_files(&interrupted)?.is_empty(), "no file yet");
         Ok(())
     })
     .await?;
-    slow.kill()?;
-    slow.wait()?;
+    slow_backup.kill()?;
+    slow_backup.wait()?;
 
     let empty = SingleProcess::builder(BINARY).flags(flags(4)).start().await?;
     let metadata = empty.rpc();
     let printed = restore_error(metadata, &interrupted).await?;
     ensure!(printed.contains("half is not a complete backup"), "{printed}");
-    let checked = run(check_command(&interrupted)).await?;
+    let check_output = run(check_command(&interrupted)).await?;
     ensure!(
-        checked.status.code() == Some(2) && output_text(&checked).contains("not a complete backup"),
+        check_output.status.code() == Some(2) && output_text(&check_output).contains("not a complete backup"),
         "{}",
-        output_text(&checked)
+        output_text(&check_output)
     );
-    let checked = run(check_command(&complete)).await?;
+    let check_output = run(check_command(&complete_backup)).await?;
     ensure!(
-        checked.status.code() == Some(0) && output_text(&checked).contains("no corruption found"),
+        check_output.status.code() == Some(0) && output_text(&check_output).contains("no corruption found"),
         "{}",
-        output_text(&checked)
+        output_text(&check_output)
     );
 
     // The error names the file, whether it has a flipped bit, is truncated or is missing.
-    let part = part_files(&complete)?.pop().context("no part file")?;
+    let part = part_files(&complete_backup)?.pop().context("no part file")?;
     let name = part.file_name().unwrap().to_string_lossy().into_owned();
     let original = std::fs::read(&part)?;
     let mut flipped = original.clone();
@@ -256,19 +259,19 @@ async fn rejects_corrupt_or_incomplete_backup_without_changing_cluster() -> Resu
             Some(corrupted) => std::fs::write(&part, corrupted)?,
             None => std::fs::remove_file(&part)?,
         }
-        let printed = restore_error(metadata, &complete).await?;
+        let printed = restore_error(metadata, &complete_backup).await?;
         ensure!(printed.contains(&name), "{printed}");
-        let checked = run(check_command(&complete)).await?;
+        let check_output = run(check_command(&complete_backup)).await?;
         ensure!(
-            checked.status.code() == Some(1) && output_text(&checked).contains(&name),
+            check_output.status.code() == Some(1) && output_text(&check_output).contains(&name),
             "{}",
-            output_text(&checked)
+            output_text(&check_output)
         );
     }
     std::fs::write(&part, &original)?;
 
     // A manifest with a future version or a modified value is rejected.
-    let manifest = backup_dirs(&complete)?.pop().context("no backup directory")?.join("backup.json");
+    let manifest = backup_dirs(&complete_backup)?.pop().context("no backup directory")?.join("backup.json");
     let original = std::fs::read_to_string(&manifest)?;
     let mut future_version: Value = serde_json::from_str(&original)?;
     future_version["version"] = 3.into();
@@ -278,23 +281,23 @@ async fn rejects_corrupt_or_incomplete_backup_without_changing_cluster() -> Resu
         [(future_version, "has version 3"), (changed, "backup.json is corrupt")]
     {
         std::fs::write(&manifest, corrupted.to_string())?;
-        let printed = restore_error(metadata, &complete).await?;
+        let printed = restore_error(metadata, &complete_backup).await?;
         ensure!(printed.contains(expected_error), "{printed}");
     }
     std::fs::write(&manifest, &original)?;
 
     let five_shards = SingleProcess::builder(BINARY).flags(flags(5)).start().await?;
-    let printed = restore_error(five_shards.rpc(), &complete).await?;
+    let printed = restore_error(five_shards.rpc(), &complete_backup).await?;
     ensure!(printed.contains("has 4 shards, but this cluster has 5"), "{printed}");
-    let classless = SingleProcess::builder(BINARY).flags(["--shards=4"]).start().await?;
-    let printed = restore_error(classless.rpc(), &complete).await?;
+    let without_retention_class = SingleProcess::builder(BINARY).flags(["--shards=4"]).start().await?;
+    let printed = restore_error(without_retention_class.rpc(), &complete_backup).await?;
     ensure!(printed.contains("retention class \"long\""), "{printed}");
-    let printed = restore_error(single.rpc(), &complete).await?;
+    let printed = restore_error(single.rpc(), &complete_backup).await?;
     ensure!(printed.contains("needs an empty cluster"), "{printed}");
     fixture.check(&single.client(), &expected).await.context("after a rejected restore")?;
 
     // The rejected restores did not change the empty server.
-    restore(metadata, &complete).await?;
+    restore(metadata, &complete_backup).await?;
     fixture.check(&empty.client(), &expected).await
 }
 
@@ -337,9 +340,9 @@ async fn corrupt_shard_fails_backup_unless_partial() -> Result<()> {
     let printed = backup(single.rpc(), &partial, &["--partial"]).await?;
     ensure!(printed.contains("is skipped") && printed.contains("missing shards: "), "{printed}");
 
-    let checked = run(check_command(&partial)).await?;
-    let printed = output_text(&checked);
-    ensure!(checked.status.code() == Some(1) && printed.contains("is not in this backup"), "{printed}");
+    let check_output = run(check_command(&partial)).await?;
+    let printed = output_text(&check_output);
+    ensure!(check_output.status.code() == Some(1) && printed.contains("is not in this backup"), "{printed}");
 
     let empty = SingleProcess::builder(BINARY).flags(["--shards=4"]).start().await?;
     let error = restore_error(empty.rpc(), &partial).await?;

@@ -202,7 +202,7 @@ async fn alert_state_survives_kill() -> Result<()> {
     let active_since = recent_samples(&client, "ALERTS_FOR_STATE").await?;
     let first = active_since.first().context("no alert")?.1;
     ensure!(
-        active_since.iter().all(|(_, active_since)| *active_since == first),
+        active_since.iter().all(|(_, start_s)| *start_s == first),
         "the `for` timer was reset: {active_since:?}"
     );
     for pair in active_since.windows(2) {

@@ -14,7 +14,7 @@ if [ "${1:-}" = --cargo ]; then exec cargo test "${packages[@]}" "${@:2}"; fi
 runnable=()
 if unshare -n ip netns list >/dev/null 2>&1; then runnable+=(in_its_own_network); fi
 if [ -w /sys/fs/cgroup/blkio/cgroup.procs ]; then runnable+=(a_slow_disk); fi
-if [ -d ../shared/logql ]; then runnable+=(recorded_loki_responses); fi
+if [ -d ../shared/logql ]; then runnable+=(recorded_loki_responses recorded_tempo_responses); fi
 if [ -n "${PROMTOOL_DIR:-}" ]; then runnable+=(promtools_own_files); fi
 if [ -x "$TRICORD_CACHE/s3/bin/minio" ]; then
     runnable+=(object_storage)

@@ -43,15 +43,15 @@ use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfi
 struct BoundListeners {
     http: TcpListener,
     rpc: Option<TcpListener>,
-    otlp: Option<tricord_ingester::IngesterListeners>,
+    ingester_listeners: Option<tricord_ingester::IngesterListeners>,
 }
 
 impl BoundListeners {
-    async fn bind(role: ProcessRole, settings: &Settings, web: &Authenticator) -> Result<Self> {
+    async fn bind(role: ProcessRole, settings: &Settings, client_auth: &Authenticator) -> Result<Self> {
         let http = bind(&settings.http_listen, "--http-listen").await?;
         let rpc =
             if role.is_stateful() { Some(bind(&settings.rpc_listen, "--rpc-listen").await?) } else { None };
-        let otlp = if role.has_ingester() {
+        let ingester_listeners = if role.has_ingester() {
             let mut syslog = Vec::new();
             for syslog_address in SyslogAddress::parse_list(&settings.syslog_listen)? {
                 syslog.push(SyslogListener::bind(syslog_address).await?);
@@ -60,12 +60,12 @@ impl BoundListeners {
                 otlp_grpc: bind(&settings.otlp_grpc_listen, "--otlp-grpc-listen").await?,
                 otlp_http: bind(&settings.otlp_http_listen, "--otlp-http-listen").await?,
                 syslog,
-                web: web.without_path_normalizer(),
+                web: client_auth.without_path_normalizer(),
             })
         } else {
             None
         };
-        Ok(Self { http, rpc, otlp })
+        Ok(Self { http, rpc, ingester_listeners })
     }
 
     /// Logs a warning for unauthenticated ports that are reachable from other machines.
@@ -74,7 +74,7 @@ impl BoundListeners {
             |listener: &TcpListener| listener.local_addr().map(|address| !address.ip().is_loopback());
         if !requires_auth {
             let mut exposed = Vec::new();
-            let otlp = self.otlp.iter().flat_map(|listeners| {
+            let otlp = self.ingester_listeners.iter().flat_map(|listeners| {
                 [("--otlp-grpc-listen", &listeners.otlp_grpc), ("--otlp-http-listen", &listeners.otlp_http)]
             });
             for (flag, listener) in [("--http-listen", &self.http)].into_iter().chain(otlp) {
@@ -182,11 +182,11 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         );
     }
     tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
-    let BoundListeners { http, rpc, otlp } = listeners;
+    let BoundListeners { http, rpc, ingester_listeners } = listeners;
     process.serve_http(http);
     // A shutdown must not wait for a long WAL replay to finish.
     let started = tokio::select! {
-        started = start_roles(role, &mut process, &address, rpc, otlp, (log_rules, trace_rules, ruler_files)) => started,
+        started = start_roles(role, &mut process, &address, rpc, ingester_listeners, (log_rules, trace_rules, ruler_files)) => started,
         () = shutdown.cancelled() => Err(anyhow::anyhow!("interrupted during startup")),
     };
     if let Err(error) = started {
@@ -202,7 +202,7 @@ async fn start_roles(
     process: &mut ProcessContext,
     address: &NodeAddress,
     rpc: Option<TcpListener>,
-    otlp: Option<tricord_ingester::IngesterListeners>,
+    ingester_listeners: Option<tricord_ingester::IngesterListeners>,
     (log_rules, trace_rules, ruler_files): (
         Option<LogRulesFile>,
         Option<TraceRulesFile>,
@@ -228,20 +228,21 @@ async fn start_roles(
     cluster.register_metrics(&mut process.metrics.registry());
     credentials::watch_tokens(process, &cluster);
     if !matches!(role, ProcessRole::All | ProcessRole::Metadata) {
-        let checked_cluster = cluster.clone();
-        process.health.add_check("metadata", move || checked_cluster.check_connectivity());
+        let cluster_for_check = cluster.clone();
+        process.health.add_check("metadata", move || cluster_for_check.check_connectivity());
     }
-    let service_slot = StartupGate::default();
+    let startup_gate = StartupGate::default();
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
-        grpc = grpc.add_service(DataNodeServer::service(service_slot.service()));
+        grpc = grpc.add_service(DataNodeServer::service(startup_gate.service()));
     }
-    // Serve RPCs now. Metadata members may wait for `cluster init`, and a data node may wait for a metadata
-    // group that is recovered from the node's shard map. Both need this listener to make progress.
+    // Serve RPCs before the roles are ready. Metadata members may be waiting for `cluster init`, and a data
+    // node may be waiting for `cluster recover`, which reads the node's shard map. Both commands connect to
+    // this listener.
     serve_rpc(process, rpc, grpc);
-    let (mut local, mut replay_check) = (None, None);
+    let (mut local_data_node, mut replay_check) = (None, None);
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
-        let querier = start_querier(role, process, &service_slot, &cluster, address).await?;
-        local = Some((querier.identity().node_id, querier.local()));
+        let querier = start_querier(role, process, &startup_gate, &cluster, address).await?;
+        local_data_node = Some((querier.identity().node_id, querier.local()));
         replay_check = Some(querier.replay_check());
         // A duration of zero disables sampling, just as it disables retention.
         let full_retention = process.settings.traces_full_retention;
@@ -252,7 +253,7 @@ async fn start_roles(
     }
     let mut routes = Router::new();
     let ingester = match role.has_ingester() {
-        true => start_ingester(process, &cluster, otlp, log_rules, &mut routes),
+        true => start_ingester(process, &cluster, ingester_listeners, log_rules, &mut routes),
         false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
@@ -260,7 +261,7 @@ async fn start_roles(
         if let Some(is_replayed) = replay_check {
             proxy.set_replay_check(is_replayed);
         }
-        local.into_iter().for_each(|(node, service)| proxy.scatter().set_local(node, service));
+        local_data_node.into_iter().for_each(|(node, service)| proxy.scatter().set_local(node, service));
         let query_routes = match ruler_files {
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
             None => proxy.router(),
@@ -278,8 +279,8 @@ async fn start_roles(
 
 fn serve_rpc(process: &mut ProcessContext, listener: Option<TcpListener>, routes: Routes) {
     let Some(listener) = listener else { return };
-    let (shutdown, peers) = (process.backend_shutdown.clone(), process.peer_auth.clone());
-    process.spawn_backend(async move { Ok(serve_grpc(listener, routes, shutdown, peers).await?) });
+    let (shutdown, peer_auth) = (process.backend_shutdown.clone(), process.peer_auth.clone());
+    process.spawn_backend(async move { Ok(serve_grpc(listener, routes, shutdown, peer_auth).await?) });
 }
 
 async fn start_metadata(
@@ -291,15 +292,15 @@ async fn start_metadata(
     let deps = tricord_metadata::MemberDeps::new(process.metrics.clone());
     let member =
         tricord_metadata::start(config, deps, process.backend_shutdown.clone()).await.context("metadata")?;
-    let checked_member = member.clone();
-    process.health.add_check("metadata", move || checked_member.readiness());
+    let member_for_check = member.clone();
+    process.health.add_check("metadata", move || member_for_check.readiness());
     Ok(member)
 }
 
 async fn start_querier(
     role: ProcessRole,
     process: &ProcessContext,
-    service_slot: &StartupGate,
+    startup_gate: &StartupGate,
     cluster: &ClusterHandle,
     address: &NodeAddress,
 ) -> Result<Querier> {
@@ -313,7 +314,7 @@ async fn start_querier(
         is_single_process: role == ProcessRole::All,
         scheduler: process.scheduler.clone(),
     };
-    tricord_querier::start_with_gate(service_slot, config, deps, process.backend_shutdown.clone())
+    tricord_querier::start_with_gate(startup_gate, config, deps, process.backend_shutdown.clone())
         .await
         .context("data node")
 }
@@ -340,8 +341,8 @@ fn start_ingester(
         });
     }
     *routes = std::mem::take(routes).merge(tricord_ingester::router(ingester.clone()));
-    let checked_cluster = cluster.clone();
-    process.health.add_check("shard map", move || match checked_cluster.map().is_placed() {
+    let cluster_for_check = cluster.clone();
+    process.health.add_check("shard map", move || match cluster_for_check.map().is_placed() {
         true => Ok(()),
         false => {
             Err("not every shard has a primary; check that the cluster exists (`tricord cluster init`) \
@@ -369,12 +370,12 @@ fn start_proxy(process: &ProcessContext, cluster: &ClusterHandle) -> Result<Prox
         scheduler: process.scheduler.clone(),
     };
     let proxy = Proxy::new(config, deps).context("query proxy")?;
-    let checked_proxy = proxy.clone();
-    process.health.add_check("proxy", move || checked_proxy.ready());
+    let proxy_for_check = proxy.clone();
+    process.health.add_check("proxy", move || proxy_for_check.ready());
     Ok(proxy)
 }
 
-/// Prints the startup banner after all shards have a primary.
+/// Waits up to 30 seconds for all shards to have a primary, then prints the startup banner.
 async fn print_banner(process: &ProcessContext, cluster: &ClusterHandle, address: &NodeAddress) {
     if let Err(error) = cluster.wait_ready(Duration::from_secs(30)).await {
         tracing::warn!(%error, "some shards have no primary yet; see /health/ready");

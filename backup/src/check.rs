@@ -125,16 +125,18 @@ impl CheckState {
         let progress = ProgressCounters::default();
         let total_bytes =
             manifest.files().filter(|file| self.is_unverified(file)).map(PartFile::uncompressed_bytes).sum();
-        let reading = async {
+        let verify_shards = async {
             for copy in &manifest.copies {
                 let unverified: Vec<&PartFile> =
                     copy.files.iter().filter(|file| self.is_unverified(file)).collect();
                 let location = &self.location;
-                let reading = unverified
+                let verifications = unverified
                     .into_iter()
                     .map(async |file| (file, parts::verify_part(location, file, &progress).await));
-                let results: Vec<_> =
-                    futures::stream::iter(reading).buffer_unordered(MAX_CONCURRENT_TRANSFERS).collect().await;
+                let results: Vec<_> = futures::stream::iter(verifications)
+                    .buffer_unordered(MAX_CONCURRENT_TRANSFERS)
+                    .collect()
+                    .await;
                 for (file, result) in results {
                     self.file_sizes.insert(file.name.clone(), file.bytes);
                     if let Err(error) = result {
@@ -150,7 +152,7 @@ impl CheckState {
             }
         };
         reporter
-            .track(OperationPhase::Check, &progress, manifest.copies.len(), Some(total_bytes), reading)
+            .track(OperationPhase::Check, &progress, manifest.copies.len(), Some(total_bytes), verify_shards)
             .await;
     }
 

@@ -183,21 +183,21 @@ mod tests {
 
     #[test]
     fn unchanged_data_yields_identical_chunks() {
-        let stream = |meta: u8, last: u32| {
-            let mut items = vec![item(KIND_STATE, &[0, 0, 0, 7, 1], &[meta; 9])];
-            items.extend((0..last).map(series));
+        let stream = |volatile_value: u8, series_count: u32| {
+            let mut items = vec![item(KIND_STATE, &[0, 0, 0, 7, 1], &[volatile_value; 9])];
+            items.extend((0..series_count).map(series));
             for number in 1..4 {
-                items.extend([window(number, 1, number), window(number, 0, meta)]);
+                items.extend([window(number, 1, number), window(number, 0, volatile_value)]);
             }
-            items.push(item(KIND_ENTRY, b"e", &[meta; 50]));
+            items.push(item(KIND_ENTRY, b"e", &[volatile_value; 50]));
             items
         };
         let (old, new) = (stream(1, 5_000).concat(), stream(2, 5_010).concat());
         let before = split_stream(&old, 1 << 20, 1_000);
         let after = split_stream(&new, 1 << 20, 777);
         let unchanged = after.iter().filter(|chunk| before.contains(chunk)).count();
-        // The first series range and three windows are unchanged. The rows, the last range and the entry are
-        // new.
+        // The first series range and the three windows are unchanged. The volatile chunk, the last series
+        // range and the WAL entry have changed.
         assert_eq!((after.len(), unchanged), (7, 4));
         // The chunks contain every item, in an order that a restore accepts.
         let mut chunks = split_stream(&new, 1 << 20, 4_096);

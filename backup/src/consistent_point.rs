@@ -1,10 +1,11 @@
 //! Chooses the WAL position at which a backup ends for each shard.
 //!
 //! Shards are copied one after another, so their copies end at different times. Span metrics need a
-//! consistent cut, because a shard counts its spans and writes the counts to other shards. If a backup
-//! contains the counts but not the entry that ends their period, those spans are counted twice after a
-//! restore. In the opposite case, counts are lost. The backup therefore extends every copy with WAL entries,
-//! up to the positions that all shards had at one point in time.
+//! consistent cut across shards: a shard counts its spans for a period, appends a WAL entry that ends the
+//! period, and writes the counts to other shards. If a backup contains the counts but not that entry, the
+//! spans are counted twice after a restore. If it contains the entry but not the counts, the counts are lost.
+//! The backup therefore extends every copy with WAL entries, up to the positions that all shards had at one
+//! point in time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,9 +33,9 @@ type ClusterProgress = BTreeMap<u32, ShardProgress>;
 
 /// Returns the committed position of every shard that a data node reports.
 ///
-/// Reading the positions is not atomic. They are consistent if no span metrics period ended during the read,
-/// which one read before and one after verify. If all attempts fail, the positions of the last attempt are
-/// returned.
+/// Reading the positions is not atomic. They are consistent if no span metrics period ended during the read.
+/// To verify this, each attempt also reads the progress before and afterward. If all attempts fail, the
+/// positions of the last attempt are returned.
 pub(crate) async fn find_positions(cluster: &ClusterHandle) -> BTreeMap<u32, u64> {
     let mut point = ClusterProgress::new();
     for _ in 0..MAX_ATTEMPTS {
@@ -49,7 +50,8 @@ pub(crate) async fn find_positions(cluster: &ClusterHandle) -> BTreeMap<u32, u64
 }
 
 fn is_consistent(before: &ClusterProgress, point: &ClusterProgress, after: &ClusterProgress) -> bool {
-    // A period end that is committed in `before` is older than every position in `point`.
+    // If a shard's latest period end was already committed in `before`, it precedes every position in
+    // `point`.
     after.iter().all(|(shard, after)| {
         let has_period_end = |progress: &ClusterProgress| {
             progress.get(shard).is_some_and(|progress| progress.committed_seq >= after.span_period_seq)

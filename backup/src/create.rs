@@ -172,8 +172,8 @@ async fn fetch_rule_groups(
 
 impl BackupJob<'_> {
     /// Returns the shard copies and the skipped shards, both sorted. Shards are skipped only if
-    /// `allow_missing` is set.
-    async fn copy_all(&self, shards: u32, allow_missing: bool) -> Result<(Vec<ShardBackup>, Vec<u32>)> {
+    /// `allow_partial` is set.
+    async fn copy_all(&self, shards: u32, allow_partial: bool) -> Result<(Vec<ShardBackup>, Vec<u32>)> {
         let copying = (0..shards).map(|shard| async move { (shard, self.copy_shard(shard).await) });
         let mut copying = futures::stream::iter(copying).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
         let (mut copies, mut missing) = (Vec::new(), Vec::new());
@@ -183,7 +183,7 @@ impl BackupJob<'_> {
                     self.progress.add_shard();
                     copies.push(copy);
                 }
-                Err(CopyError::Remote(error)) if allow_missing => {
+                Err(CopyError::Remote(error)) if allow_partial => {
                     self.reporter.report_message(format!("shard {shard} is skipped: {error}"));
                     missing.push(shard);
                 }

@@ -68,8 +68,8 @@ pub(crate) struct StoredRuleGroup {
     pub(crate) text: String,
 }
 
-/// The copy of one shard. Concatenating the content of its files gives the stream in
-/// `docs/internals/format.md`.
+/// The copy of one shard. Concatenating the uncompressed content of its files gives the snapshot stream
+/// described in `docs/internals/format.md`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ShardBackup {
     pub(crate) shard: u32,

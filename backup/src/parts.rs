@@ -25,7 +25,8 @@ use crate::progress::ProgressCounters;
 
 /// Maximum number of concurrent shard transfers or file verifications. Each needs a few MiB of memory.
 pub(crate) const MAX_CONCURRENT_TRANSFERS: usize = 4;
-/// Maximum number of attempts to transfer a shard. Retries cover changes of its replicas.
+/// Maximum number of attempts to transfer a shard. Retries let a transfer survive a change of the shard's
+/// replicas.
 pub(crate) const MAX_ATTEMPTS: usize = 20;
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(500);
 const READ_AHEAD_CHUNKS: usize = 4;
@@ -207,7 +208,7 @@ pub(crate) fn stream_shard(
     progress: Arc<ProgressCounters>,
 ) -> (ResponseStream<pb::SnapshotChunk>, JoinHandle<Result<()>>) {
     let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
-    let reading = tokio::spawn(async move {
+    let read_task = tokio::spawn(async move {
         let mut result = Ok(());
         for part in &copy.files {
             result = read_part(&location, part, |data| {
@@ -233,7 +234,7 @@ pub(crate) fn stream_shard(
         let _ = sender.send(last).await;
         result
     });
-    (with_keepalive(header, receiver), reading)
+    (with_keepalive(header, receiver), read_task)
 }
 
 /// Streams the chunks of `receiver`, with empty chunks during pauses and with `header` in the first chunk.

@@ -41,8 +41,8 @@ impl BackupDirectory {
         self.files.iter().find(|file| file.name == name)
     }
 
-    /// Returns when the marker was last written. The temporary file of a marker counts too, because deleting it
-    /// would make the write of the marker fail.
+    /// Returns when the marker was last written. The temporary file of a marker counts too, because deleting
+    /// it would make the write of the marker fail.
     fn marker_time(&self) -> Option<Duration> {
         self.files.iter().filter(|file| file.name.starts_with(MARKER_FILE)).map(|file| file.modified).max()
     }
@@ -95,15 +95,17 @@ pub async fn newest_backup_time(
 pub(crate) async fn find_backup(target: &BackupLocation) -> Result<(BackupLocation, BackupManifest)> {
     let (location, names) = resolve_backups(target).await?;
     let manifest = BackupManifest::read(&location, names.last().map_or("", String::as_str)).await?;
-    let mut newest = BTreeMap::from([(manifest.cluster_id.clone(), manifest.name.clone())]);
+    let mut newest_by_cluster = BTreeMap::from([(manifest.cluster_id.clone(), manifest.name.clone())]);
     for name in names.iter().rev().skip(1) {
         if let Ok(other) = BackupManifest::read(&location, name).await {
-            newest.entry(other.cluster_id).or_insert(other.name);
+            newest_by_cluster.entry(other.cluster_id).or_insert(other.name);
         }
     }
-    if newest.len() > 1 {
-        let newest: Vec<String> =
-            newest.into_iter().map(|(cluster, name)| format!("{name} of cluster {cluster}")).collect();
+    if newest_by_cluster.len() > 1 {
+        let newest: Vec<String> = newest_by_cluster
+            .into_iter()
+            .map(|(cluster, name)| format!("{name} of cluster {cluster}"))
+            .collect();
         bail!(
             "{} has backups of several clusters; append the name of a backup to the location (newest \
              backups: {})",
@@ -150,20 +152,20 @@ pub(crate) async fn resolve_backups(target: &BackupLocation) -> Result<(BackupLo
     Ok((target.clone(), names))
 }
 
-/// Rejects a non-empty location that is not a backup repository. It may hold unrelated files or a legacy
-/// backup.
+/// Rejects a location that is not empty and has no backups in the current layout. It may hold unrelated files
+/// or a legacy backup.
 pub(crate) async fn check_usable(location: &BackupLocation) -> Result<()> {
     let names = location.list_names().await?;
-    let mut is_repository = names.iter().any(|name| manifest::is_backup_name(name));
-    if !is_repository && names.iter().any(|name| name == manifest::FILE_NAME) {
+    let mut has_backups = names.iter().any(|name| manifest::is_backup_name(name));
+    if !has_backups && names.iter().any(|name| name == manifest::FILE_NAME) {
         // All backup directories may have been deleted by hand, leaving only the top-level manifest.
-        is_repository = BackupManifest::find(location, "")
+        has_backups = BackupManifest::find(location, "")
             .await
             .is_ok_and(|top_level| top_level.is_some_and(|top_level| !top_level.name.is_empty()));
     }
     let is_empty = names.iter().all(|name| IGNORED_ENTRIES.contains(&name.as_str()));
     ensure!(
-        is_repository || is_empty,
+        has_backups || is_empty,
         "{} is not empty and is not a backup location; specify a new or empty directory",
         location.display_name()
     );
@@ -274,13 +276,13 @@ pub(crate) async fn reusable_files(
 
 struct RetentionCandidate {
     name: String,
-    is_complete: bool,
+    has_all_shards: bool,
 }
 
 /// Returns the expired backups among `backups`, which belong to one cluster and are sorted oldest first. The
 /// last `keep` backups and the newest backup with all shards never expire.
 fn expired_backups(backups: &[RetentionCandidate], keep: usize) -> BTreeSet<&str> {
-    let last_complete = backups.iter().rposition(|backup| backup.is_complete);
+    let last_complete = backups.iter().rposition(|backup| backup.has_all_shards);
     let old = backups.iter().enumerate().take(backups.len().saturating_sub(keep.max(1)));
     old.filter(|(index, _)| Some(*index) != last_complete).map(|(_, backup)| backup.name.as_str()).collect()
 }
@@ -306,14 +308,14 @@ pub(crate) async fn clean_up(
         if manifest.cluster_id == cluster_id {
             backups.push(RetentionCandidate {
                 name: directory.name.clone(),
-                is_complete: manifest.has_all_shards,
+                has_all_shards: manifest.has_all_shards,
             });
         }
         remaining.insert(directory.name.clone(), manifest);
     }
     let mut expired = keep.map(|keep| expired_backups(&backups, keep)).unwrap_or_default();
-    // Never delete this process's own backup. If another process has finished a newer one, its cleanup
-    // decides.
+    // Never delete the backup that this process just created. If another process has finished a newer backup
+    // in the meantime, the cleanup of that process may delete this one.
     expired.remove(marker.name.as_str());
     for name in &expired {
         location.remove(&BackupManifest::path_for(name)).await?;
@@ -485,11 +487,11 @@ mod tests {
         add_backup(&location, &name(1), "ours", vec![file(&part(1, 0), "a")]).await;
         add_backup(&location, &name(2), "ours", vec![file(&part(2, 0), "b")]).await;
         let manifests = &mut ManifestCache::default();
-        let reading = pin_files(&location).await.unwrap();
+        let reader_marker = pin_files(&location).await.unwrap();
         let marker = InProgressMarker::acquire(&location, &name(3)).await.unwrap();
         assert_eq!(clean_up(&location, manifests, &marker, "ours", Some(1)).await.unwrap(), 1);
         assert!(data_files(&location).await.contains(&part(1, 0)));
-        reading.release().await.unwrap();
+        reader_marker.release().await.unwrap();
         clean_up(&location, manifests, &marker, "ours", Some(1)).await.unwrap();
         assert!(!data_files(&location).await.contains(&part(1, 0)));
         location.write(&part(3, 0), Bytes::from_static(b"half")).await.unwrap();
@@ -499,13 +501,13 @@ mod tests {
     }
 
     #[test]
-    fn newest_complete_backup_never_expires() {
+    fn newest_backup_with_all_shards_never_expires() {
         let backups = |complete: &[bool]| -> Vec<RetentionCandidate> {
             let named_flags = complete.iter().zip('a'..);
             named_flags
-                .map(|(is_complete, name)| RetentionCandidate {
+                .map(|(has_all_shards, name)| RetentionCandidate {
                     name: name.to_string(),
-                    is_complete: *is_complete,
+                    has_all_shards: *has_all_shards,
                 })
                 .collect()
         };

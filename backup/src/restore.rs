@@ -216,12 +216,13 @@ impl RestoreJob<'_> {
     /// Verifies all files and returns the corrupt shards with their errors.
     async fn verify(&self) -> Result<Vec<(u32, anyhow::Error)>> {
         let progress = ProgressCounters::default();
-        let reading = async {
+        let verify_shards = async {
             let mut corrupt_shards = Vec::new();
             for copy in &self.manifest.copies {
-                let reading =
+                let verifications =
                     copy.files.iter().map(|part| parts::verify_part(&self.location, part, &progress));
-                let concurrent = futures::stream::iter(reading).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
+                let concurrent =
+                    futures::stream::iter(verifications).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
                 match concurrent.try_collect::<()>().await {
                     Ok(()) => progress.add_shard(),
                     Err(error) => corrupt_shards.push((copy.shard, error)),
@@ -230,7 +231,7 @@ impl RestoreJob<'_> {
             Ok(corrupt_shards)
         };
         let (shards, bytes) = (self.manifest.copies.len(), self.manifest.uncompressed_bytes());
-        self.reporter.track(OperationPhase::Verify, &progress, shards, Some(bytes), reading).await
+        self.reporter.track(OperationPhase::Verify, &progress, shards, Some(bytes), verify_shards).await
     }
 
     /// Restores the limit overrides, tokens and rule groups.
@@ -308,7 +309,7 @@ impl RestoreJob<'_> {
                 is_tail: false,
             };
             let node = self.cluster.data_node(primary)?;
-            let (chunks, reading) = parts::stream_shard(
+            let (chunks, read_task) = parts::stream_shard(
                 self.location.clone(),
                 copy.clone(),
                 header,
@@ -318,7 +319,7 @@ impl RestoreJob<'_> {
             match node.restore(chunks).await {
                 Ok(_) => return Ok(()),
                 Err(error) => {
-                    reading.await??;
+                    read_task.await??;
                     let is_retryable = error.retryable();
                     last_error = anyhow::Error::new(error).context(format!("node {primary}"));
                     if !is_retryable {

@@ -70,13 +70,13 @@ fn bulk_body() -> String {
 
 fn bench_decode(c: &mut Criterion) {
     let (otlp_body, push_body, bulk_body) = (otlp_body(), push_body(), bulk_body());
-    let names = bulk::FieldMapping::default();
+    let field_mapping = bulk::FieldMapping::default();
     let mut group = c.benchmark_group("decode logs");
     let mut measure = |name: &str, size: usize, decode: &dyn Fn(&mut RecordCollector<'_>)| {
         let run = || {
-            let (mut count, mut budget) = (RecordCounter::default(), DecodeBudget::new(64 << 20));
-            decode(&mut RecordCollector::new(&mut count, &mut budget, NOW_NS));
-            count.0
+            let (mut counter, mut budget) = (RecordCounter::default(), DecodeBudget::new(64 << 20));
+            decode(&mut RecordCollector::new(&mut counter, &mut budget, NOW_NS));
+            counter.0
         };
         assert_eq!(run(), RECORD_COUNT, "{name}");
         group.throughput(Throughput::Bytes(size as u64));
@@ -89,7 +89,7 @@ fn bench_decode(c: &mut Criterion) {
         push::decode_json(black_box(&push_body), out).expect("cannot decode the request");
     });
     measure("bulk", bulk_body.len(), &|out| {
-        bulk::decode(black_box(&bulk_body), &names, out, &mut bulk::ItemResults::default())
+        bulk::decode(black_box(&bulk_body), &field_mapping, out, &mut bulk::ItemResults::default())
             .expect("cannot decode the request");
     });
 }

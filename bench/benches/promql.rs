@@ -15,7 +15,7 @@ use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_m
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tricord_model::{Labels, Sample, SeriesPoints};
-use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
+use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
 use tricord_promql::value::EvalGrid;
@@ -114,7 +114,7 @@ fn bench_queries(criterion: &mut Criterion, kind: &str, series: usize, grid: Eva
         group.bench_with_input(BenchmarkId::from_parameter(name), &expr, |bencher, expr| {
             // Check the result, because a rejected query would look very fast.
             bencher.iter(|| {
-                black_box(evaluate(expr, grid, &storage, &NoSources, &options))
+                black_box(evaluate(expr, grid, &storage, &NoRemoteParts, &options))
                     .expect("cannot evaluate the query")
             });
         });

@@ -124,9 +124,9 @@ pub(crate) struct IngestResult {
     pub(crate) items: u64,
     pub(crate) bytes: u64,
     pub(crate) wall_s: f64,
-    /// Server CPU time until the last acknowledgement. `settled_cpu_s` also includes the flush and
-    /// compaction.
+    /// Server CPU time until the last acknowledgement.
     pub(crate) cpu_s: f64,
+    /// Server CPU time until the end of the flush and compaction. Includes `cpu_s`.
     pub(crate) settled_cpu_s: f64,
     pub(crate) ack_p50_ms: f64,
     pub(crate) ack_p99_ms: f64,

@@ -23,7 +23,7 @@ const BUCKET_BOUNDS: [&str; 12] =
     ["0.005", "0.01", "0.025", "0.05", "0.1", "0.25", "0.5", "1", "2.5", "5", "10", "+Inf"];
 const HANDLERS: [&str; 3] = ["/api/items", "/api/orders", "/healthz"];
 
-/// The way a series' value changes between scrapes. The payload limits the change per scrape.
+/// How a series' value changes between scrapes. The number in each variant limits the change per scrape.
 #[derive(Clone, Copy, Debug)]
 enum SeriesPattern {
     /// Never changes.

@@ -24,7 +24,8 @@ pub(crate) const SCRAPES_PER_BATCH: i64 = 60;
 pub(crate) struct IngestRound {
     pub(crate) server: &'static str,
     pub(crate) scenario: &'static str,
-    pub(crate) wire: &'static str,
+    #[serde(rename = "wire")]
+    pub(crate) protocol: &'static str,
     pub(crate) samples: u64,
     /// Time from the first request to the last acknowledgement.
     pub(crate) wall_s: f64,
@@ -193,7 +194,7 @@ pub(crate) async fn run_round(
     let round = IngestRound {
         server: kind.name(),
         scenario: scenario.name,
-        wire: protocol.name(),
+        protocol: protocol.name(),
         samples,
         wall_s,
         cpu_s,

@@ -45,7 +45,8 @@ pub(crate) struct LabelQueryTiming {
     pub(crate) first_ms: f64,
     pub(crate) wall_ms: Vec<f64>,
     /// Peak increase in resident memory during the runs.
-    pub(crate) grew_bytes: u64,
+    #[serde(rename = "grew_bytes")]
+    pub(crate) memory_growth_bytes: u64,
 }
 
 /// Returns the length of the simulated day.
@@ -121,19 +122,27 @@ pub(crate) fn build_queries(series: usize, start_ms: i64) -> Vec<MetricsQuery> {
     let one_pod = format!("{{pod=\"{}\"}}", pods::pod_name(pod_count / 2));
     let namespace_selector = format!("{{namespace=\"{}\"}}", pods::namespace_name(7));
     let service_selector = format!("http_requests_total{{job=\"{}\"}}", pods::workload_name(7));
-    let (names, pod, jobs) =
+    let (name_values_path, pod_values_path, job_values_path) =
         ("/api/v1/label/__name__/values", "/api/v1/label/pod/values", "/api/v1/label/job/values");
     let limit = ("limit", RESULT_LIMIT);
     vec![
         list("labels", "/api/v1/labels", &[limit]),
         list("labels of a namespace", "/api/v1/labels", &[("match[]", &namespace_selector), limit]),
-        list("values of __name__", names, &[limit]),
-        list("values of __name__ in a namespace", names, &[("match[]", &namespace_selector), limit]),
-        list("values of job for a metric", jobs, &[("match[]", "up"), limit]),
-        list("values of pod, limit 40,000", pod, &[limit]),
-        list("values of pod, no limit", pod, &[]),
-        list("values of pod for a service's metric", pod, &[("match[]", &service_selector), limit]),
-        list("values of pod for a metric", pod, &[("match[]", "up"), limit]),
+        list("values of __name__", name_values_path, &[limit]),
+        list(
+            "values of __name__ in a namespace",
+            name_values_path,
+            &[("match[]", &namespace_selector), limit],
+        ),
+        list("values of job for a metric", job_values_path, &[("match[]", "up"), limit]),
+        list("values of pod, limit 40,000", pod_values_path, &[limit]),
+        list("values of pod, no limit", pod_values_path, &[]),
+        list(
+            "values of pod for a service's metric",
+            pod_values_path,
+            &[("match[]", &service_selector), limit],
+        ),
+        list("values of pod for a metric", pod_values_path, &[("match[]", "up"), limit]),
         list("series of a pod", "/api/v1/series", &[("match[]", &one_pod), limit]),
         list("series of a service's metric", "/api/v1/series", &[("match[]", &service_selector), limit]),
         list("series of a metric", "/api/v1/series", &[("match[]", "up"), limit]),
@@ -181,7 +190,7 @@ pub(crate) async fn time_query(
     for _ in 0..query_runs {
         wall_ms.push(queries::run_query(&client, server.kind, query).await?.0);
     }
-    let grew_bytes = proc::memory(pid)?.peak.saturating_sub(memory_before);
+    let memory_growth_bytes = proc::memory(pid)?.peak.saturating_sub(memory_before);
     let (query, server) = (query.name, server.kind.name());
-    Ok(Some(LabelQueryTiming { query, server, kind: "lists", items, first_ms, wall_ms, grew_bytes }))
+    Ok(Some(LabelQueryTiming { query, server, kind: "lists", items, first_ms, wall_ms, memory_growth_bytes }))
 }

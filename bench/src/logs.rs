@@ -13,7 +13,7 @@ use anyhow::Result;
 
 use self::push::ClientLoad;
 use crate::comparison::peer::ServerProcess;
-use crate::comparison::report::{ComparisonTable, Goal, IngestFigure};
+use crate::comparison::report::{ComparisonTable, IngestFigure, PerformanceTarget};
 use crate::comparison::{self, ComparisonResults, EncodedLoad, ServerSet};
 
 /// Number of concurrent write clients.
@@ -25,20 +25,20 @@ const FIGURES: [IngestFigure; 5] = [
     (
         "CPU-s per GB, acknowledged",
         |result| result.cpu_s * GB / result.bytes as f64,
-        Goal::RatioToVictoria(0.5),
+        PerformanceTarget::RatioToVictoria(0.5),
     ),
     (
         "CPU-s per GB, flushed",
         |result| result.settled_cpu_s * GB / result.bytes as f64,
-        Goal::RatioToVictoria(0.5),
+        PerformanceTarget::RatioToVictoria(0.5),
     ),
     (
         "bytes per line on disk",
         |result| result.disk_bytes as f64 / result.items as f64,
-        Goal::RatioToBestPeer(0.8),
+        PerformanceTarget::RatioToBestPeer(0.8),
     ),
-    ("compression ratio", |result| result.bytes as f64 / result.disk_bytes as f64, Goal::Unset),
-    ("MB/s", |result| result.bytes as f64 / 1e6 / result.wall_s, Goal::Unset),
+    ("compression ratio", |result| result.bytes as f64 / result.disk_bytes as f64, PerformanceTarget::Unset),
+    ("MB/s", |result| result.bytes as f64 / 1e6 / result.wall_s, PerformanceTarget::Unset),
 ];
 
 /// The layout of the result tables.
@@ -52,11 +52,12 @@ pub(crate) struct LogsConfig<'a> {
     pub(crate) binaries: [PathBuf; 3],
     pub(crate) dir: &'a Path,
     pub(crate) megabytes: usize,
-    /// The time range of the lines, which ends at `start_ms`.
+    /// Length of the time range that the lines cover. The range ends at `start_ms`.
     pub(crate) hours: usize,
     pub(crate) streams: Vec<usize>,
     pub(crate) rounds: usize,
     pub(crate) query_runs: usize,
+    /// The time at which the benchmark run started.
     pub(crate) start_ms: i64,
 }
 

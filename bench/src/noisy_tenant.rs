@@ -136,8 +136,8 @@ async fn write_at_rate(client: TestClient, samples_per_s: f64, counts: RequestCo
     }
 }
 
-/// The body of the query process. Runs queries until stdin closes, then prints the counts as JSON. Each byte
-/// on stdin resets the counts.
+/// Entry point of the query process. Runs queries until stdin closes, then prints the counts as JSON. Each
+/// byte on stdin resets the counts.
 pub(crate) async fn run_query_process(server: &str, tenant: &str) -> Result<()> {
     let (counts, mut query_tasks) = (RequestCounts::default(), JoinSet::new());
     for index in 0..QUERY_CLIENTS {

@@ -42,7 +42,7 @@ fn cpu_s(cluster: &LocalCluster, role: &str) -> Result<f64> {
 /// # Errors
 /// Fails if the cluster does not start.
 pub(crate) async fn start_cluster(tricord: &Path, replicas: u32) -> Result<LocalCluster> {
-    let shape = ClusterTopology {
+    let topology = ClusterTopology {
         data_nodes: DATA_NODES,
         shards: 64,
         replicas,
@@ -50,7 +50,7 @@ pub(crate) async fn start_cluster(tricord: &Path, replicas: u32) -> Result<Local
         flags: vec!["--own-telemetry=false".to_owned(), "--retention=0".to_owned()],
         ..ClusterTopology::default()
     };
-    LocalCluster::start(tricord, &shape).await
+    LocalCluster::start(tricord, &topology).await
 }
 
 /// Writes a scenario to a new cluster with `replicas` replicas per shard, and measures the cost.

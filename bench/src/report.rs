@@ -55,14 +55,15 @@ pub(crate) fn ingest_table(rounds: &[IngestRound]) -> String {
         let _ = write!(out, " {header} |");
     }
     let _ = writeln!(out, "\n|{}", "---|".repeat(4 + COLUMNS.len()));
-    let mut keys: Vec<_> = rounds.iter().map(|round| (round.scenario, round.wire, round.server)).collect();
+    let mut keys: Vec<_> =
+        rounds.iter().map(|round| (round.scenario, round.protocol, round.server)).collect();
     keys.sort_unstable();
     keys.dedup();
     for key in keys {
         let rounds_for = |server| {
             rounds
                 .iter()
-                .filter(move |round| (round.scenario, round.wire, round.server) == (key.0, key.1, server))
+                .filter(move |round| (round.scenario, round.protocol, round.server) == (key.0, key.1, server))
         };
         let _ = write!(out, "| {} | {} | {} | {} |", key.0, key.1, key.2, rounds_for(key.2).count());
         for (_, value) in COLUMNS {
@@ -149,7 +150,7 @@ pub(crate) fn restart_table(restarts: &[RestartStats]) -> String {
             restart.series,
             restart.samples,
             format_number(Some(restart.anonymous_bytes as f64 / restart.series as f64)),
-            mib(restart.highest_before_bytes),
+            mib(restart.peak_before_kill_bytes),
             restart.ready_s,
             restart.first_write_s,
             restart.result.after_s,
@@ -235,7 +236,7 @@ pub(crate) fn label_query_table(days: &[DayIngestStats], timings: &[LabelQueryTi
                 Some(timing) => {
                     let (first, warm) =
                         (format_number(Some(timing.first_ms)), median(timing.wall_ms.iter().copied()));
-                    let growth_mib = mib(timing.grew_bytes);
+                    let growth_mib = mib(timing.memory_growth_bytes);
                     let _ =
                         write!(out, " {} | {first} | {} | {growth_mib} |", timing.items, format_number(warm));
                 }

@@ -28,14 +28,16 @@ pub(crate) struct RestartStats {
     /// Anonymous memory before the kill.
     pub(crate) anonymous_bytes: u64,
     /// Peak resident memory before the kill.
-    pub(crate) highest_before_bytes: u64,
+    #[serde(rename = "highest_before_bytes")]
+    pub(crate) peak_before_kill_bytes: u64,
     /// Time from process start until the server reports that it is ready.
     pub(crate) ready_s: f64,
     /// Time from process start until the first acknowledged write.
     pub(crate) first_write_s: f64,
     #[serde(rename = "answer")]
     pub(crate) result: FirstCompleteResult,
-    /// Peak resident memory from process start until all three probes have succeeded.
+    /// Peak resident memory from process start until the server is ready, has acknowledged a write and has
+    /// returned a complete result.
     pub(crate) highest_memory_bytes: u64,
 }
 
@@ -121,7 +123,7 @@ pub(crate) async fn measure(
         series: scenario.series,
         samples: scenario.samples(),
         anonymous_bytes: memory_before.anonymous,
-        highest_before_bytes: memory_before.peak,
+        peak_before_kill_bytes: memory_before.peak,
         ready_s,
         first_write_s,
         result,

@@ -28,7 +28,8 @@ pub(crate) struct RuleCost {
     server: &'static str,
     kind: &'static str,
     /// Average number of busy CPU cores.
-    processors: f64,
+    #[serde(rename = "processors")]
+    cpu_cores: f64,
     /// Average evaluation time of a rule group.
     group_ms: f64,
     evaluated: f64,
@@ -79,7 +80,7 @@ pub(crate) async fn run(kind: ServerKind, binaries: &ServerBinaries, data_dir: &
     let cost = RuleCost {
         server: kind.name(),
         kind: "rules",
-        processors: (proc::cpu_s(server.pid())? - cpu_s) / since.elapsed().as_secs_f64(),
+        cpu_cores: (proc::cpu_s(server.pid())? - cpu_s) / since.elapsed().as_secs_f64(),
         group_ms: after.group_s * 1e3 / GROUPS as f64,
         evaluated: after.evaluated - before.evaluated,
         missed: after.missed - before.missed,
@@ -149,7 +150,7 @@ pub(crate) fn render_table(costs: &[RuleCost]) -> String {
         format!(
             "| {} | {:.2} | {:.1} | {:.0}, {:.0} | {:.0} |",
             cost.server,
-            cost.processors,
+            cost.cpu_cores,
             cost.group_ms,
             cost.evaluated,
             cost.missed,

@@ -17,15 +17,16 @@ use crate::report::{format_number, format_ratio};
 use crate::suites::BenchRunner;
 use crate::wait_for_idle::wait_for_idle_machine;
 
-/// Kept small in the steps that add series, so that ten million series can be written within minutes.
+/// Samples per series in the steps that increase the series count. It is small, so that ten million series
+/// can be written within minutes.
 const SAMPLES_PER_SERIES: i64 = 5;
 /// Below this number of series, a load of `SAMPLES_PER_SERIES` scrapes uses too little CPU time to measure
 /// accurately.
 const MIN_BASE_SERIES: usize = 100_000;
 /// Minimum value of `--series`, so that a tenth of it fills one request.
 const MIN_SERIES: usize = 20_000;
-/// One hour of few series, so that ten times the time range spans many windows. Each connection sends one
-/// full request per scrape.
+/// The base load of the steps that increase the time range. It lasts an hour, so that ten times its range
+/// covers many windows. Each connection sends one full request per scrape.
 const ONE_HOUR_LOAD: LoadScenario =
     LoadScenario { name: "growth", series: 8_000, ticks: 240, interval_ms: 15_000 };
 const HOUR_MS: i64 = 3_600_000;
@@ -36,7 +37,7 @@ type StepColumn = (&'static str, fn(&ScalingStep) -> f64);
 const COLUMNS: [StepColumn; 6] = [
     ("new series µs", |step| step.new_series_us),
     ("later sample µs", |step| step.later_sample_us),
-    ("flush µs/sample", |step| step.write_out_us),
+    ("flush µs/sample", |step| step.flush_us),
     ("anonymous B/series", |step| step.bytes_per_series),
     ("query of all hosts ns/sample", |step| step.all_hosts_ns),
     ("query of one host ns/sample", |step| step.one_host_ns),

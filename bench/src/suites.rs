@@ -28,6 +28,7 @@ pub(crate) struct BenchRunner {
     pub(crate) binaries: ServerBinaries,
     pub(crate) dir: PathBuf,
     pub(crate) servers: Vec<ServerKind>,
+    /// The time at which the run started, rounded down to a minute. Most loads end at this time.
     pub(crate) start_ms: i64,
     pub(crate) rounds: usize,
     pub(crate) query_runs: usize,

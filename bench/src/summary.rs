@@ -82,7 +82,7 @@ fn median_over_rounds(
     figure: impl Fn(&IngestRound) -> Option<f64>,
 ) -> Option<f64> {
     let is_match = |round: &&IngestRound| {
-        (round.scenario, round.wire, round.server) == (scenario.name, protocol, server.name())
+        (round.scenario, round.protocol, round.server) == (scenario.name, protocol, server.name())
     };
     median(measurements.rounds.iter().filter(is_match).filter_map(figure))
 }

@@ -46,7 +46,8 @@ const DASHBOARD_QUERIES: [&str; 6] = [
 /// flood.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct TenantLatencies {
-    what: &'static str,
+    #[serde(rename = "what")]
+    request_type: &'static str,
     /// Number of requests without the flood. The number with the flood is the same.
     requests: usize,
     quiet_p50: f64,
@@ -68,8 +69,8 @@ struct LatencySamples {
 /// # Errors
 /// Fails if a server does not start or rejects a request of the well-behaved tenant.
 pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<TenantLatencies>, Vec<FloodStats>)> {
-    // The baseline uses a second server that is never flooded. A server keeps a core free for a while after a
-    // flood, which would slow the baseline.
+    // The baseline uses a second server that is never flooded. After a flood, the CPU fairness scheduler
+    // stays active for a while, which would slow the baseline.
     let (baseline_server, server) = (start_with_data(tricord).await?, start_with_data(tricord).await?);
     let (baseline_client, client) =
         (baseline_server.client().with_tenant("modest"), server.client().with_tenant("modest"));
@@ -87,8 +88,8 @@ pub(crate) async fn run(tricord: &Path, rounds: usize) -> Result<(Vec<TenantLate
         crate::print_progress(&format!("noisy tenant: {stats:?}"));
         floods.push(stats);
     }
-    let summarize = |what, baseline: &[f64], flooded: &[f64]| TenantLatencies {
-        what,
+    let summarize = |request_type, baseline: &[f64], flooded: &[f64]| TenantLatencies {
+        request_type,
         requests: baseline.len(),
         quiet_p50: percentile(baseline, 0.5),
         quiet_p99: percentile(baseline, 0.99),
@@ -196,7 +197,7 @@ pub(crate) fn render_table(latencies: &[TenantLatencies], floods: &[FloodStats])
     let row = |stats: &TenantLatencies| {
         format!(
             "| {} | {} | {:.1}, {:.1} | {:.1}, {:.1} | {:.2} × |",
-            stats.what,
+            stats.request_type,
             stats.requests,
             stats.quiet_p50,
             stats.quiet_p99,

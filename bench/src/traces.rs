@@ -11,7 +11,7 @@ use anyhow::Result;
 
 use self::spans::ClientLoad;
 use crate::comparison::peer::ServerProcess;
-use crate::comparison::report::{ComparisonTable, Goal, IngestFigure};
+use crate::comparison::report::{ComparisonTable, IngestFigure, PerformanceTarget};
 use crate::comparison::{self, ComparisonResults, EncodedLoad, ServerSet};
 
 /// Number of concurrent write clients.
@@ -24,15 +24,19 @@ const FIGURES: [IngestFigure; 4] = [
     (
         "CPU-s per million spans, acknowledged",
         |result| result.cpu_s * MILLION / result.items as f64,
-        Goal::RatioToBestPeer(1.0),
+        PerformanceTarget::RatioToBestPeer(1.0),
     ),
     (
         "CPU-s per million spans, flushed",
         |result| result.settled_cpu_s * MILLION / result.items as f64,
-        Goal::AtMost(10.0),
+        PerformanceTarget::AtMost(10.0),
     ),
-    ("bytes per span on disk", |result| result.disk_bytes as f64 / result.items as f64, Goal::AtMost(45.0)),
-    ("spans/s", |result| result.items as f64 / result.wall_s, Goal::Unset),
+    (
+        "bytes per span on disk",
+        |result| result.disk_bytes as f64 / result.items as f64,
+        PerformanceTarget::AtMost(45.0),
+    ),
+    ("spans/s", |result| result.items as f64 / result.wall_s, PerformanceTarget::Unset),
 ];
 
 /// The layout of the result tables.

@@ -59,8 +59,8 @@ pub(crate) const TARGETS: &[FuzzTarget] = &[
         "elasticsearch-bulk",
         || text_seeds(&[BULK]),
         |input| {
-            let (names, mut items) = (bulk::FieldMapping::default(), bulk::ItemResults::default());
-            with_text(input, |text| check_records(|out| bulk::decode(text, &names, out, &mut items)));
+            let (field_mapping, mut items) = (bulk::FieldMapping::default(), bulk::ItemResults::default());
+            with_text(input, |text| check_records(|out| bulk::decode(text, &field_mapping, out, &mut items)));
             let response = items.to_response_body(None);
             assert!(serde_json::from_str::<serde_json::Value>(&response).is_ok(), "{response}");
         },
@@ -374,8 +374,10 @@ fn fuzz_syslog(input: &[u8]) {
     let messages = split_messages(input, usize::MAX);
     assert!(split_messages(input, 5) == messages, "the result depends on how the stream is split");
     let mut decoder = syslog::SyslogDecoder::default();
-    let origin = syslog::MessageContext { address: "10.0.0.1", offset_seconds: 3600, is_truncated: false };
+    let context = syslog::MessageContext { address: "10.0.0.1", offset_seconds: 3600, is_truncated: false };
     check_records(|out| {
-        messages.iter().try_for_each(|message| decoder.decode(&String::from_utf8_lossy(message), origin, out))
+        messages
+            .iter()
+            .try_for_each(|message| decoder.decode(&String::from_utf8_lossy(message), context, out))
     });
 }

@@ -70,7 +70,7 @@ fn full_batch() -> Batch {
     Batch { series: vec![series], metadata, spans: vec![span(), SpanRecord { span_id: [4; 8], ..span() }] }
 }
 
-/// Returns a batch that uses no rare features.
+/// Returns a batch with only float samples: no exemplars, metadata or spans.
 fn simple_batch() -> Batch {
     let series = |name| SeriesBatch {
         labels: labels(name),
@@ -131,7 +131,7 @@ fn fragment_seeds() -> Vec<Vec<u8>> {
     let promql = PromqlFragment {
         expr: "rate(x[5m])".to_owned(),
         grid,
-        query: grid,
+        query_grid: grid,
         lookback_ms: 300_000,
         default_subquery_step_ms: 60_000,
         delayed_name_removal: false,

@@ -58,7 +58,7 @@ pub(crate) fn text_seeds(texts: &[&str]) -> Vec<Vec<u8>> {
     texts.iter().map(|text| text.as_bytes().to_vec()).collect()
 }
 
-/// Calls `read` with the input as text. Invalid UTF-8 is replaced.
+/// Calls `check` with the input as text. Invalid UTF-8 is replaced.
 pub(crate) fn with_text(input: &[u8], check: impl FnOnce(&str)) {
     check(&String::from_utf8_lossy(input));
 }

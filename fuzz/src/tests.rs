@@ -31,7 +31,8 @@ const MAX_ADDRESS_SPACE_BYTES: u64 = 16 << 30;
 const INPUTS_PER_MEMORY_CHECK: u64 = 16;
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 const MAX_PRINTED_CHARS: usize = 4000;
-/// The file in the scratch directory in which the child records its current input, and finally its result.
+/// The file in the scratch directory in which the child records the current target and input number, and
+/// finally `passed` or `failed`.
 const PROGRESS_FILE: &str = "progress";
 
 #[test]

@@ -112,8 +112,8 @@ pub struct TenantLimits {
     pub rate: f64,
     /// Number of samples, spans and log records that a tenant may send in a burst above `rate`.
     pub burst: f64,
-    /// Maximum number of labels in a series (including the metric name) or a log stream. `target_info` may
-    /// always have 256.
+    /// Maximum number of labels in a series (including the metric name) or a log stream. The limit for
+    /// `target_info` is at least 256.
     pub max_labels: usize,
     /// Maximum length of a label name.
     pub max_label_name_bytes: ByteSize,

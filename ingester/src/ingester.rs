@@ -26,8 +26,8 @@ use crate::route::stream_spreading::StreamSpreader;
 use crate::route::{BatchRounds, RecordIdentity, RoutedRequest, ShardRouter};
 use crate::usage::UsageTracker;
 
-/// Work on at most this many bytes runs on the current thread, because a handoff would cost more than the
-/// work.
+/// Maximum input size for work that runs on the current thread. For smaller inputs, a handoff to the blocking
+/// pool would cost more than the work.
 ///
 /// This is about 0.5 ms of decoding.
 const MAX_INLINE_BYTES: usize = 512 << 10;
@@ -54,7 +54,7 @@ pub struct Ingester {
     pub(crate) forwarder: Forwarder,
     pub(crate) in_flight: InFlightLimiter,
     pub(crate) label_cache: Arc<LabelCache>,
-    spread: Option<Arc<StreamSpreader>>,
+    spreader: Option<Arc<StreamSpreader>>,
     log_rules: RwLock<Option<Arc<LogRules>>>,
     pub(crate) metrics: IngesterMetrics,
     usage: UsageTracker,
@@ -73,7 +73,7 @@ impl Ingester {
 
     /// Creates an ingester for data that the cluster generates itself, which a restore may replace.
     #[must_use]
-    pub fn internal(config: Config, deps: IngesterDeps) -> Arc<Self> {
+    pub fn new_internal(config: Config, deps: IngesterDeps) -> Arc<Self> {
         Self::build(config, deps, true)
     }
 
@@ -92,7 +92,10 @@ impl Ingester {
             forwarder,
             in_flight,
             label_cache,
-            spread: StreamSpreader::new(config.spread_streams_above.as_u64(), metrics.spread_records.clone()),
+            spreader: StreamSpreader::new(
+                config.spread_streams_above.as_u64(),
+                metrics.spread_records.clone(),
+            ),
             log_rules: RwLock::default(),
             metrics,
             usage: UsageTracker::new(&deps.metrics),
@@ -176,10 +179,12 @@ impl Ingester {
         self.limiter.update_overrides(&map);
         self.check_throttled(tenant)?;
         let (shards, now_ns) = (map.shard_count(), now_ms().saturating_mul(1_000_000));
-        let spreading =
-            self.spread.as_ref().map(|spread| spread.for_request(shards, self.started.elapsed(), now_ns));
+        let request_spreader = self
+            .spreader
+            .as_ref()
+            .map(|spreader| spreader.for_request(shards, self.started.elapsed(), now_ns));
         let router = ShardRouter::new(tenant.clone(), shards, self.limiter.limits_for(tenant), bytes)
-            .with_spreader(spreading);
+            .with_spreader(request_spreader);
         Ok(router.with_log_rules(self.log_rules.read().clone(), tenant))
     }
 
@@ -220,14 +225,15 @@ impl Ingester {
         counts: &limits::RequestCounts,
     ) -> Result<(), Error> {
         for charge in limits::rate_charges(tenant, limits, counts) {
-            match self.forwarder.take_rate(tenant, &charge).await {
+            match self.forwarder.charge_cluster_bucket(tenant, &charge).await {
                 Ok(None) => {}
                 Ok(Some(wait)) => {
                     self.limiter.throttle(tenant, &charge, wait, self.started.elapsed());
                     return Err(charge.rate_limit_error(tenant, wait));
                 }
                 Err(error) => {
-                    // The data node is too old or has just failed. Enforce the limit locally instead.
+                    // The data node has just failed or runs a version without this RPC. Enforce the limit
+                    // locally instead.
                     tracing::debug!(%error, %tenant, "cannot check the cluster-wide rate limit; enforcing it on this ingester only");
                     self.limiter.charge_locally(tenant, &charge, self.started.elapsed())?;
                 }
@@ -270,13 +276,13 @@ impl Ingester {
     ) -> Result<WriteOutcome, Error> {
         let ForwardedRequest { tenant, mut rejected, mut forwarded } = request;
         let failed = std::mem::take(&mut forwarded.failed);
-        let over_series = forwarded.over_series_limit();
+        let over_series_limit = forwarded.over_series_limit();
         let (written, shard_rejected) = forwarded.into_totals();
         self.metrics.record_written(protocol, &written);
         self.metrics.record_rejected("refused", &shard_rejected);
         self.usage.record_accepted(&tenant, written.items());
-        self.usage.record_rejected(&tenant, "series", over_series);
-        self.usage.record_rejected(&tenant, "time", shard_rejected.items().saturating_sub(over_series));
+        self.usage.record_rejected(&tenant, "series", over_series_limit);
+        self.usage.record_rejected(&tenant, "time", shard_rejected.items().saturating_sub(over_series_limit));
         rejected.add(shard_rejected);
         let representative = failed.iter().find(|(_, error)| error.retryable()).or(failed.iter().next());
         let Some((shard, shard_error)) = representative else {
@@ -296,8 +302,8 @@ impl Ingester {
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
     pub async fn import_text(&self, tenant: &Tenant, text: &str) -> Result<WriteOutcome, Error> {
         let options = decode::text::TextOptions { now_ms: now_ms(), ..Default::default() };
-        let mut allowance = decode::DecodeBudget::new(self.config.max_decoded_bytes.as_usize());
-        let decoded = decode::text::decode(text.as_bytes(), &options, &mut allowance)?;
+        let mut budget = decode::DecodeBudget::new(self.config.max_decoded_bytes.as_usize());
+        let decoded = decode::text::decode(text.as_bytes(), &options, &mut budget)?;
         self.write(tenant, decoded, "internal").await
     }
 
@@ -306,8 +312,8 @@ impl Ingester {
     /// # Errors
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
     pub async fn export_traces(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<WriteOutcome, Error> {
-        let mut allowance = decode::DecodeBudget::new(self.config.max_decoded_bytes.as_usize());
-        let decoded = decode::otlp::decode_traces(&request, &mut allowance)?;
+        let mut budget = decode::DecodeBudget::new(self.config.max_decoded_bytes.as_usize());
+        let decoded = decode::otlp::decode_traces(&request, &mut budget)?;
         self.write(tenant, decoded, "internal").await
     }
 

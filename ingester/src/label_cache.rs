@@ -149,10 +149,10 @@ impl LabelCache {
         router: &mut ShardRouter,
         work: impl FnOnce(&mut CachingRouter<'_>) -> R,
     ) -> R {
-        let tenant = xxh3_128(tenant.as_str().as_bytes());
+        let tenant_hash = xxh3_128(tenant.as_str().as_bytes());
         let table = self.table.read();
         let mut sink =
-            CachingRouter { router, table, tenant, key_mode, next_position: 0, pending: Vec::new() };
+            CachingRouter { router, table, tenant_hash, key_mode, next_position: 0, pending: Vec::new() };
         let result = work(&mut sink);
         let (CachingRouter { table, pending, .. }, now) = (sink, Instant::now());
         if table.is_sweep_due(now) || !pending.is_empty() && table.entries.len() < self.max_entries {
@@ -178,7 +178,7 @@ pub(crate) struct CachingRouter<'a> {
     router: &'a mut ShardRouter,
     table: RwLockReadGuard<'a, EntryTable>,
     /// A hash of the tenant's name.
-    tenant: u128,
+    tenant_hash: u128,
     key_mode: SeriesKeyMode,
     /// The position after the previous cache hit.
     next_position: usize,
@@ -189,7 +189,7 @@ impl CachingRouter<'_> {
     fn key(&self, wire_labels: &[u8]) -> CacheKey {
         // Combine the tenant by XOR instead of as a seed, because seeded hashing is several times slower for
         // long inputs.
-        let hash = xxh3_128(wire_labels) ^ self.tenant;
+        let hash = xxh3_128(wire_labels) ^ self.tenant_hash;
         CacheKey([hash as u32, (hash >> 32) as u32, (hash >> 64) as u32])
     }
 
@@ -215,14 +215,14 @@ impl CachingRouter<'_> {
 
 impl SeriesSink for CachingRouter<'_> {
     fn push_series(&mut self, labels: &[(&str, &str)], wire_labels: Option<&[u8]>, data: &SeriesData<'_>) {
-        let placed = self.router.add_series(labels, data);
+        let routed = self.router.add_series(labels, data);
         // Cache the labels only if the data node can parse their entire encoding, because a resend forwards
         // these bytes.
         let is_fully_readable = |wire_labels: &&[u8]| {
             tricord_model::parse_wire_labels(wire_labels, &mut Vec::new()) == wire_labels.len()
         };
         if let (Some((fingerprint, shard)), Some(wire_labels)) =
-            (placed, wire_labels.filter(is_fully_readable))
+            (routed, wire_labels.filter(is_fully_readable))
             && let Ok(shard) = u16::try_from(shard.0)
         {
             self.queue_insert(CacheEntry {
@@ -342,12 +342,12 @@ mod tests {
             prop_assert_eq!(by_fingerprint.items, by_labels.items);
             let fingerprints = |routed: &RoutedRequest| -> Vec<_> {
                 let batches = routed.rounds.iter().flatten();
-                let of_batch = |shard_batch: &crate::route::ShardBatch| {
+                let summarize_batch = |shard_batch: &crate::route::ShardBatch| {
                     let series = BatchView::read(&shard_batch.batch).unwrap().series;
                     let summarize = |view: &SeriesView<'_>| (shard_batch.shard, view.fingerprint, view.samples().len());
                     series.iter().map(summarize).collect::<Vec<_>>()
                 };
-                batches.flat_map(of_batch).collect()
+                batches.flat_map(summarize_batch).collect()
             };
             prop_assert_eq!(fingerprints(&by_fingerprint), fingerprints(&by_labels));
             prop_assert!(by_fingerprint.bytes() <= by_labels.bytes());

@@ -134,14 +134,14 @@ pub fn rate_charges(tenant: &Tenant, limits: &TenantLimits, counts: &RequestCoun
     let candidates = [
         (
             format!("{name}#spans"),
-            TokenRate::with_seconds(span_rate, 10.0),
+            TokenRate::with_burst_seconds(span_rate, 10.0),
             counts.spans,
             "spans",
             "span_rate",
         ),
         (
             format!("{name}#logs"),
-            TokenRate::with_seconds(log_rate, 10.0),
+            TokenRate::with_burst_seconds(log_rate, 10.0),
             counts.records,
             "log records",
             "log_rate",

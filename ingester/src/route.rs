@@ -28,8 +28,7 @@ pub(crate) use identity::RecordIdentity;
 
 /// Approximate maximum size of an encoded batch. The RPC message size limit is many times larger.
 const TARGET_BATCH_BYTES: usize = 4 << 20;
-/// A shard's batch buffer starts with a fraction of the request size as its capacity, clamped to this minimum
-/// and the maximum below.
+/// Bounds for the initial capacity of a shard's batch buffer, which is a fraction of the request size.
 const MIN_INITIAL_CAPACITY_BYTES: usize = 1 << 10;
 const MAX_INITIAL_CAPACITY_BYTES: usize = 64 << 10;
 
@@ -94,7 +93,7 @@ impl RoutedRequest {
 /// Encodes the series, spans and log records of one request into per-shard batches.
 #[derive(Debug)]
 pub struct ShardRouter {
-    sharder: ShardResolver,
+    shard_resolver: ShardResolver,
     limits: TenantLimits,
     initial_capacity_bytes: usize,
     builders: Vec<ShardBatchBuilder>,
@@ -144,7 +143,7 @@ impl ShardRouter {
     #[must_use]
     pub fn new(tenant: Tenant, shards: u32, limits: TenantLimits, bytes: usize) -> Self {
         Self {
-            sharder: ShardResolver::new(tenant, shards),
+            shard_resolver: ShardResolver::new(tenant, shards),
             limits,
             initial_capacity_bytes: (bytes / 16)
                 .clamp(MIN_INITIAL_CAPACITY_BYTES, MAX_INITIAL_CAPACITY_BYTES),
@@ -192,7 +191,7 @@ impl ShardRouter {
         self.routed.items += spans.len() as u64;
         self.routed.spans += spans.len() as u64;
         self.add_receipts(spans);
-        let shards = spans.iter().map(|span| self.sharder.trace(&span.trace_id));
+        let shards = spans.iter().map(|span| self.shard_resolver.trace(&span.trace_id));
         let mut order: Vec<(ShardId, u32)> = shards.zip(0..).collect();
         order.sort_unstable();
         for shard_spans in order.chunk_by(|(a, _), (b, _)| a == b) {
@@ -259,20 +258,25 @@ impl ShardRouter {
         label_bytes: usize,
         data: &SeriesData<'_>,
     ) -> u128 {
-        let (mut rest, mut exemplars, mut fingerprint) = (data.samples, data.exemplars, 0);
-        while !rest.is_empty() || !exemplars.is_empty() {
+        let (mut unwritten, mut exemplars, mut fingerprint) = (data.samples, data.exemplars, 0);
+        while !unwritten.is_empty() || !exemplars.is_empty() {
             let mut size = label_bytes + exemplar_bytes(exemplars);
             let exceeds_target = |sample: &Sample| {
                 size += sample_bytes(sample);
                 size > TARGET_BATCH_BYTES
             };
             // Write at least one sample, even if it exceeds the target size.
-            let count = rest.iter().position(exceeds_target).unwrap_or(rest.len()).max(1).min(rest.len());
-            let (samples, remaining) = rest.split_at(count);
+            let count = unwritten
+                .iter()
+                .position(exceeds_target)
+                .unwrap_or(unwritten.len())
+                .max(1)
+                .min(unwritten.len());
+            let (samples, remaining) = unwritten.split_at(count);
             fingerprint = self
                 .writer_for_series(shard, TARGET_BATCH_BYTES)
                 .push_series(labels.iter().copied(), &SeriesData { samples, exemplars, delta: data.delta });
-            (rest, exemplars) = (remaining, &[]);
+            (unwritten, exemplars) = (remaining, &[]);
         }
         fingerprint
     }
@@ -292,7 +296,7 @@ impl ShardRouter {
             // Metadata can be stored on any shard, because queries merge it from all shards. Use a shard that
             // the request already writes to, which avoids an additional fsync.
             let first = self.builders.first().map(|builder| builder.shard);
-            let shard = first.unwrap_or_else(|| self.sharder.series(&[]));
+            let shard = first.unwrap_or_else(|| self.shard_resolver.series(&[]));
             for (family, metadata) in std::mem::take(&mut self.metadata) {
                 let size = family.len() + metadata.help.len() + metadata.unit.len() + 8;
                 self.writer_for(shard, size).push_metadata(&family, &metadata);
@@ -324,7 +328,7 @@ impl ShardRouter {
             return None;
         }
         self.routed.items += data.samples.len() as u64;
-        let shard = self.sharder.series(labels);
+        let shard = self.shard_resolver.series(labels);
         let label_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
         let size = label_bytes + data_bytes(data);
         let fingerprint = if size > TARGET_BATCH_BYTES {

@@ -146,7 +146,8 @@ impl DataNode for FakeNode {
     async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, WireError> {
         *self.calls.lock() += 1;
         let fault = self.faults.lock().pop_front();
-        let (mut failing, mut rejected, mut from_ms, mut rejected_logs) = (None, 0, i64::MIN, 0);
+        let (mut shard_failure, mut rejected, mut reject_before_ms, mut rejected_logs) =
+            (None, 0, i64::MIN, 0);
         match fault {
             Some(InjectedFault::Fail(error)) => return Err(error),
             Some(InjectedFault::MoveShards(cluster, map)) => {
@@ -154,14 +155,14 @@ impl DataNode for FakeNode {
                 return Err(WireError::new(ErrorKind::NotServing, "not the primary any more"));
             }
             Some(InjectedFault::Hang) => return std::future::pending().await,
-            Some(InjectedFault::FailShard(shard, error)) => failing = Some((shard, error)),
+            Some(InjectedFault::FailShard(shard, error)) => shard_failure = Some((shard, error)),
             Some(InjectedFault::RejectSamples(samples)) => rejected = samples,
-            Some(InjectedFault::RejectBefore(time_ms)) => from_ms = time_ms,
+            Some(InjectedFault::RejectBefore(time_ms)) => reject_before_ms = time_ms,
             Some(InjectedFault::RejectLogs(records)) => rejected_logs = records,
             None => {}
         }
         let write_shard = |write: &pb::ShardWrite| {
-            if let Some((_, error)) = failing.as_ref().filter(|(shard, _)| *shard == write.shard) {
+            if let Some((_, error)) = shard_failure.as_ref().filter(|(shard, _)| *shard == write.shard) {
                 return pb::ShardWriteResult {
                     shard: write.shard,
                     failure: Some(error.to_failure()),
@@ -177,7 +178,7 @@ impl DataNode for FakeNode {
                 };
             };
             let samples = (0u32..).zip(&batch.series).flat_map(|(index, series)| {
-                series.samples.iter().filter(|sample| sample.t_ms < from_ms).map(move |_| index)
+                series.samples.iter().filter(|sample| sample.t_ms < reject_before_ms).map(move |_| index)
             });
             let rejected_series: Vec<u32> = samples.collect();
             let rejected = rejected + rejected_series.len() as u64;
@@ -201,8 +202,8 @@ impl DataNode for FakeNode {
         if self.is_old_version.load(Ordering::Relaxed) {
             return unsupported();
         }
-        let allowed = TokenRate { rate: request.rate, burst: request.burst };
-        let result = self.rates.take(&request.tenant, request.items, allowed, Duration::ZERO);
+        let token_rate = TokenRate { rate: request.rate, burst: request.burst };
+        let result = self.rates.take(&request.tenant, request.items, token_rate, Duration::ZERO);
         Ok(pb::TakeRateResponse { wait_us: result.err().map_or(0, |wait| wait.as_micros() as u64) })
     }
 

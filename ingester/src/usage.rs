@@ -36,13 +36,14 @@ struct TenantRejectionLabels {
 /// A tenant's accepted and rejected items in one minute.
 #[derive(Debug, Default)]
 struct MinuteCounts {
-    number: u64,
+    /// Minutes since the tracker was created.
+    index: u64,
     items: u64,
     rejected: BTreeMap<&'static str, u64>,
 }
 
 #[derive(Debug, Default)]
-struct TenantHistory {
+struct TenantHistories {
     minutes: HashMap<Tenant, VecDeque<MinuteCounts>>,
     /// Tenants that have their own `tenant` label value.
     labeled: HashSet<Tenant>,
@@ -51,7 +52,7 @@ struct TenantHistory {
 /// The usage history and metrics of all tenants.
 #[derive(Debug)]
 pub(crate) struct UsageTracker {
-    tenants: Mutex<TenantHistory>,
+    tenants: Mutex<TenantHistories>,
     items: Family<TenantLabel, Counter>,
     rejected: Family<TenantRejectionLabels, Counter>,
     started: Instant,
@@ -99,16 +100,16 @@ impl UsageTracker {
         now: Duration,
         update: impl FnOnce(&mut MinuteCounts),
     ) -> String {
-        let number = now.as_secs() / 60;
+        let current_minute = now.as_secs() / 60;
         let mut tenants = self.tenants.lock();
-        let TenantHistory { minutes, labeled } = &mut *tenants;
+        let TenantHistories { minutes, labeled } = &mut *tenants;
         if minutes.len() >= MAX_TENANTS && !minutes.contains_key(tenant) {
-            minutes.retain(|_, minutes| minutes.back().is_some_and(|last| last.number + 1 >= number));
+            minutes.retain(|_, minutes| minutes.back().is_some_and(|last| last.index + 1 >= current_minute));
         }
         if minutes.len() < MAX_TENANTS || minutes.contains_key(tenant) {
             let minutes = minutes.entry(tenant.clone()).or_default();
-            if minutes.back().is_none_or(|last| last.number < number) {
-                minutes.push_back(MinuteCounts { number, ..MinuteCounts::default() });
+            if minutes.back().is_none_or(|last| last.index < current_minute) {
+                minutes.push_back(MinuteCounts { index: current_minute, ..MinuteCounts::default() });
             }
             while minutes.len() > HISTORY_MINUTES + 1 {
                 minutes.pop_front();
@@ -127,13 +128,14 @@ impl UsageTracker {
     }
 
     fn report_at(&self, now: Duration) -> Vec<TenantUse> {
-        let number = now.as_secs() / 60;
+        let current_minute = now.as_secs() / 60;
         // The rate is averaged over the previous minute and the elapsed part of the current minute.
-        let window_s = (now.as_secs_f64() - number.saturating_sub(1) as f64 * 60.0).max(1.0);
+        let window_s = (now.as_secs_f64() - current_minute.saturating_sub(1) as f64 * 60.0).max(1.0);
         let report = |(tenant, minutes): (&Tenant, &VecDeque<MinuteCounts>)| {
-            let recent = || minutes.iter().filter(|minute| minute.number + HISTORY_MINUTES as u64 >= number);
+            let recent =
+                || minutes.iter().filter(|minute| minute.index + HISTORY_MINUTES as u64 >= current_minute);
             let items: u64 =
-                recent().filter(|minute| minute.number + 1 >= number).map(|minute| minute.items).sum();
+                recent().filter(|minute| minute.index + 1 >= current_minute).map(|minute| minute.items).sum();
             let mut rejected = BTreeMap::new();
             for (reason, items) in recent().flat_map(|minute| &minute.rejected) {
                 *rejected.entry(*reason).or_insert(0) += items;
@@ -160,13 +162,13 @@ mod tests {
     fn reports_current_rate_and_recent_rejections() {
         let usage = UsageTracker::new(&Metrics::new());
         let shop = Tenant::new("shop").unwrap();
-        let at = Duration::from_secs;
-        usage.update_minute(&shop, at(30), |minute| *minute.rejected.entry("rate").or_default() += 7);
-        usage.update_minute(&shop, at(70), |minute| minute.items += 600);
-        usage.update_minute(&shop, at(130), |minute| minute.items += 300);
-        let report_at = |now| usage.report_at(at(now)).pop();
-        let now = report_at(150).unwrap();
-        assert_eq!((now.tenant.as_str(), now.items_per_s, now.refused[0].items), ("shop", 10.0, 7));
+        let seconds = Duration::from_secs;
+        usage.update_minute(&shop, seconds(30), |minute| *minute.rejected.entry("rate").or_default() += 7);
+        usage.update_minute(&shop, seconds(70), |minute| minute.items += 600);
+        usage.update_minute(&shop, seconds(130), |minute| minute.items += 300);
+        let report_at = |now| usage.report_at(seconds(now)).pop();
+        let report = report_at(150).unwrap();
+        assert_eq!((report.tenant.as_str(), report.items_per_s, report.refused[0].items), ("shop", 10.0, 7));
         assert_eq!(report_at(299).unwrap().refused[0].items, 7);
         assert_eq!(report_at(360), None);
     }

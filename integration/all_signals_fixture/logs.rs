@@ -27,15 +27,15 @@ pub(super) async fn push(writer: &TestClient, app: &str, time_ms: i64, noise_byt
     writer.post("/loki/api/v1/push", &headers, body).await?.success().context(app.to_owned()).map(drop)
 }
 
-/// Returns an OTLP request with log records that refer to `trace`.
+/// Returns an OTLP request with log records that refer to `trace_id`.
 pub(super) fn otlp_logs_for_trace(
     resource: &Value,
-    trace: &str,
+    trace_id: &str,
     time_ns_at: &dyn Fn(i64) -> String,
 ) -> Value {
     let record = |ms: i64, severity: u8, text: &str| {
         json!({"timeUnixNano": time_ns_at(ms), "severityNumber": severity, "body": {"stringValue": text},
-               "traceId": trace, "spanId": "00000000000000aa",
+               "traceId": trace_id, "spanId": "00000000000000aa",
                "attributes": [{"key": "http.route", "value": {"stringValue": "/cart"}}]})
     };
     let records = [record(1_000, 9, "bought"), record(1_000, 17, "not paid"), record(1_500, 9, "paid")];

@@ -193,9 +193,9 @@ async fn scheduled_backups_continue_after_errors() -> Result<()> {
     })
     .await?;
     client.get("/health/live", &[]).await?.success()?;
-    let complete =
+    let complete_count =
         list_backups(&location).await?.into_iter().filter(|backup| backup["state"] == "whole").count();
-    ensure!((1..=3).contains(&complete), "{complete} backups are kept");
+    ensure!((1..=3).contains(&complete_count), "expected 1 to 3 complete backups, found {complete_count}");
 
     single.kill().await?;
     eventually(TIMEOUT, async || {
@@ -204,10 +204,10 @@ async fn scheduled_backups_continue_after_errors() -> Result<()> {
     })
     .await?;
     ensure!(process.log().contains("backup failed"), "{}", process.log());
-    let last = sum_metric(&client, "tricord_backup_last_success_timestamp_seconds").await?;
+    let last_success_s = sum_metric(&client, "tricord_backup_last_success_timestamp_seconds").await?;
     single.restart().await?;
     eventually(TIMEOUT, async || {
-        ensure!(sum_metric(&client, "tricord_backup_last_success_timestamp_seconds").await? > last);
+        ensure!(sum_metric(&client, "tricord_backup_last_success_timestamp_seconds").await? > last_success_s);
         Ok(())
     })
     .await?;

@@ -69,7 +69,8 @@ async fn backup_under_load(location: &Path, flags: Vec<String>) -> Result<u32> {
         eventually(TIMEOUT, || client.value("sum(traces_spanmetrics_calls_total)", None)).await?;
         eventually(TIMEOUT, || client.value("batches:count", None)).await?;
         let before = acknowledged.load(Ordering::Acquire);
-        // At this rate, span metrics periods end between the copies of the first and the last shard.
+        // The rate limit slows the backup down, so that span metrics intervals end while it is copying the
+        // shards.
         backup(source.rpc(), location, &["--max-bytes-per-s=1MiB"]).await?;
         Ok(before)
     };
@@ -109,7 +110,8 @@ async fn restores_backup_taken_under_load() -> Result<()> {
     let (location, flags) = (dir.path().join("backup"), server_flags(dir.path())?);
     let batches = backup_under_load(&location, flags.clone()).await?;
 
-    // After a restart, the internal data is no longer in the WAL.
+    // Data from rules and self-monitoring must not prevent a restore, even after a restart has flushed it
+    // from the WAL.
     let mut single =
         SingleProcess::builder(BINARY).flags(flags.clone()).flags(["--shards=8"]).start().await?;
     let client = single.client();
@@ -122,8 +124,8 @@ async fn restores_backup_taken_under_load() -> Result<()> {
     ensure!(error.contains("needs an empty cluster"), "{error}");
     single.kill().await?;
 
-    let shape = ClusterTopology { metadata: 1, shards: 8, flags, ..ClusterTopology::default() };
-    let mut cluster = LocalCluster::start(BINARY, &shape).await?;
+    let topology = ClusterTopology { metadata: 1, shards: 8, flags, ..ClusterTopology::default() };
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy, metadata) = (cluster.ingester()?, cluster.proxy()?, cluster.metadata_addresses());
     wait_for_internal_writes(&proxy).await?;
     interrupt_restore(&cluster, &location).await?;
@@ -134,8 +136,8 @@ async fn restores_backup_taken_under_load() -> Result<()> {
     let restored = proxy.value("count(last_over_time(batch[1h]))", None).await?;
     eventually(TIMEOUT, || async { write_batch(&ingester, 5_000).await }).await?;
     let restored_at_s = now_ms() / 1000;
-    let rule_result = format!("timestamp(batches:count) > {restored_at_s}");
-    eventually(TIMEOUT, || proxy.value(&rule_result, None)).await?;
+    let fresh_result_query = format!("timestamp(batches:count) > {restored_at_s}");
+    eventually(TIMEOUT, || proxy.value(&fresh_result_query, None)).await?;
     ensure!(proxy.value("count(last_over_time(batch[1h]))", None).await? == restored + 1.0);
     for node in ["querier-1", "querier-2", "querier-3"] {
         eventually(TIMEOUT, || crate::faults::check_healthy(&metadata)).await?;
@@ -151,8 +153,9 @@ async fn restores_backup_taken_under_load() -> Result<()> {
 /// Kills a restore after its first shard, and checks that the cluster serves nothing from the partial data.
 async fn interrupt_restore(cluster: &LocalCluster, location: &Path) -> Result<()> {
     let metadata = cluster.metadata_addresses();
-    let mut slow = cluster_command("restore", &metadata, "--from", location, &["--max-bytes-per-s=512KiB"]);
-    let mut slow = slow.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
+    let mut slow_restore =
+        cluster_command("restore", &metadata, "--from", location, &["--max-bytes-per-s=512KiB"]);
+    let mut slow_restore = slow_restore.stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
     let nodes = cluster.members().filter(|member| member.role == "querier");
     let nodes: Vec<TestClient> = nodes.map(|member| TestClient::new(&member.http)).collect();
     let first_shard = eventually(TIMEOUT, || async {
@@ -165,8 +168,8 @@ async fn interrupt_restore(cluster: &LocalCluster, location: &Path) -> Result<()
         Ok(())
     });
     let first_shard = first_shard.await;
-    slow.kill()?;
-    slow.wait()?;
+    slow_restore.kill()?;
+    slow_restore.wait()?;
     first_shard?;
 
     let mut status = std::process::Command::new(BINARY);

@@ -17,8 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// Checks that the last of three nodes returns `expected` series, and that the response reports shards that
 /// may be stale.
 ///
-/// Not every shard is reported. If one failed node left a shard's in-sync set before the second failure was
-/// detected, the other nodes cannot have accepted newer writes for that shard.
+/// Not every shard is reported. If the first failed node left a shard's in-sync set before the second failure
+/// was detected, every later write needed the surviving node, so its replica cannot be stale.
 async fn check_stale_read(proxy: &TestClient, expected: usize) -> Result<()> {
     let response = proxy.post_form("/api/v1/query", &[("query", "count(probe)")]).await?.success()?;
     let stale_shards = response.headers.get("x-tricord-behind-shards").cloned();
@@ -43,7 +43,12 @@ async fn last_surviving_node_serves_queries_with_staleness_warning() -> Result<(
     eventually(TIMEOUT, || check_stale_read(&proxy, ORACLE_SERIES * 4)).await?;
     let deny = [("query", "count(probe)"), ("partial_response", "deny")];
     let denied = proxy.post_form("/api/v1/query", &deny).await?;
-    ensure!(denied.status == 503, "denied with {}: {}", denied.status, denied.text());
+    ensure!(
+        denied.status == 503,
+        "expected 503 with partial_response=deny, got {}: {}",
+        denied.status,
+        denied.text()
+    );
     let url = format!("http://{}", cluster.member("proxy-1")?.http);
     let query = ["query", "--url", &url, "count(probe)"];
     let error = run_tricord(&query)
@@ -95,19 +100,20 @@ fn status_messages(view: &Value) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result<()> {
     let flags = vec!["--own-telemetry=false".to_owned(), "--ingester-limits-named-rate=0".to_owned()];
-    let shape = ClusterTopology { data_nodes: 4, flags, ..ClusterTopology::default() };
-    let mut cluster = LocalCluster::start(BINARY, &shape).await?;
+    let topology = ClusterTopology { data_nodes: 4, flags, ..ClusterTopology::default() };
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy, metadata) = (cluster.ingester()?, cluster.proxy()?, cluster.metadata_addresses());
     write_bulk_data(&ingester).await?;
     let writer = OracleWriter::with_rate(ingester.clone(), 500.0);
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let node_id = |name: &str| cluster.member(name).map(|member| member.id.to_string());
-    let (first, lost) = (node_id("querier-1")?, node_id("querier-4")?);
+    let (live_node, lost_node) = (node_id("querier-1")?, node_id("querier-4")?);
     let mark_gone = |node: String| {
         let metadata = metadata.clone();
         async move { run_tricord(&["cluster", "gone", &node, "--metadata", &metadata]).await }
     };
-    let error = mark_gone(first.clone()).await.err().context("a live node was marked as gone")?.to_string();
+    let error =
+        mark_gone(live_node.clone()).await.err().context("a live node was marked as gone")?.to_string();
     ensure!(error.contains("is alive") && error.contains("drain"), "{error}");
 
     // Replace a node's disk with an empty one that has little free space.
@@ -123,13 +129,16 @@ async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result
         let view = cluster_status(&metadata).await?;
         let nodes = view["nodes"].as_array().context("nodes")?;
         ensure!(nodes.len() == 5, "the new node has not registered yet");
-        let new = nodes
+        let new_node = nodes
             .iter()
             .find(|node| node["disk_total_bytes"] == 64 << 20)
             .context("no node reports the small disk")?;
-        ensure!(new["disk_room_bytes"].as_u64().is_some_and(|available| available < 4 << 20), "{new}");
         ensure!(
-            status_messages(&view).contains(&format!("`tricord cluster gone {lost}`")),
+            new_node["disk_room_bytes"].as_u64().is_some_and(|available| available < 4 << 20),
+            "{new_node}"
+        );
+        ensure!(
+            status_messages(&view).contains(&format!("`tricord cluster gone {lost_node}`")),
             "{}",
             status_messages(&view)
         );
@@ -137,14 +146,14 @@ async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result
         Ok(())
     })
     .await?;
-    let printed = mark_gone(lost.clone()).await?;
+    let printed = mark_gone(lost_node.clone()).await?;
     ensure!(printed.contains("replicas are being recreated on other data nodes"), "{printed}");
     eventually(TIMEOUT, || check_healthy(&metadata))
         .await
         .context("the lost replicas must be replaced immediately")?;
 
     // Only the node with the small disk could receive the replicas of a drained node.
-    let drain = ["cluster", "drain", &first, "--no-wait", "--metadata", &metadata];
+    let drain = ["cluster", "drain", &live_node, "--no-wait", "--metadata", &metadata];
     let error = run_tricord(&drain)
         .await
         .err()
@@ -171,8 +180,8 @@ fn listed_data_nodes(dir: &Path) -> Result<Vec<(String, u64, u64)>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn local_cluster_does_not_restart_drained_nodes() -> Result<()> {
-    let shape = ClusterTopology { data_nodes: 4, auto_restart: true, ..ClusterTopology::default() };
-    let mut cluster = LocalCluster::start(BINARY, &shape).await?;
+    let topology = ClusterTopology { data_nodes: 4, auto_restart: true, ..ClusterTopology::default() };
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (dir, metadata) = (cluster.data_dir(), cluster.metadata_addresses());
     let before = listed_data_nodes(&dir)?;
     let ids = before.iter().map(|(name, id, _)| (name.as_str(), *id)).collect::<Vec<_>>();

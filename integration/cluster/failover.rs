@@ -61,8 +61,8 @@ async fn cluster_keeps_acknowledged_writes_after_kills() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_report_missing_shards() -> Result<()> {
-    let shape = ClusterTopology { replicas: 1, min_insync: 1, ..ClusterTopology::default() };
-    let mut cluster = LocalCluster::start(BINARY, &shape).await?;
+    let topology = ClusterTopology { replicas: 1, min_insync: 1, ..ClusterTopology::default() };
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?);
     eventually(TIMEOUT, || write_probe(&ingester)).await?;
     ensure!(
@@ -73,7 +73,12 @@ async fn queries_report_missing_shards() -> Result<()> {
     eventually(TIMEOUT, || check_missing_shards_reported(proxy.clone())).await?;
     let deny = [("query", "count(probe)"), ("partial_response", "deny")];
     let denied = proxy.post_form("/api/v1/query", &deny).await?;
-    ensure!(denied.status == 503, "denied with {}: {}", denied.status, denied.text());
+    ensure!(
+        denied.status == 503,
+        "expected 503 with partial_response=deny, got {}: {}",
+        denied.status,
+        denied.text()
+    );
     let command = |extra_args: &[&str]| {
         let args = ["query", "--url", &proxy.url(""), "count(probe)"];
         Command::new(BINARY).args(args).args(extra_args).output()

@@ -38,12 +38,15 @@ async fn check_matches_cli(client: &TestClient, metadata: &str) -> Result<Value>
     ensure!(response.headers["cache-control"] == "no-store", "{:?}", response.headers);
     let body = response.json()?;
     ensure!(body["status"] == "success", "{body}");
-    let (page, command) = (
+    let (endpoint_status, cli_status) = (
         without_volatile_fields(body["data"].clone()),
         without_volatile_fields(cluster_status(metadata).await?),
     );
-    ensure!(page == command, "the endpoint returned {page}, but the command returned {command}");
-    Ok(page)
+    ensure!(
+        endpoint_status == cli_status,
+        "the endpoint returned {endpoint_status}, but the command returned {cli_status}"
+    );
+    Ok(endpoint_status)
 }
 
 /// Requests `path` as a browser would, without following redirects. Returns the status and the `Location`

@@ -34,17 +34,18 @@ async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let clock = cluster.data_dir().join("clock");
-    std::fs::write(&clock, "+0\n")?;
+    let offset_file = cluster.data_dir().join("clock");
+    std::fs::write(&offset_file, "+0\n")?;
     let wrapper = [
         "env".to_owned(),
         format!("LD_PRELOAD={}", library.display()),
-        format!("FAKETIME_TIMESTAMP_FILE={}", clock.display()),
+        format!("FAKETIME_TIMESTAMP_FILE={}", offset_file.display()),
         "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
         "FAKETIME_NO_CACHE=1".to_owned(),
     ];
     let wrapper: Vec<&str> = wrapper.iter().map(String::as_str).collect();
-    // The nodes that restart last hand their shards over to the node whose clock will jump.
+    // A restarting node hands over its shards. Restart `querier-3` and `querier-1` last, so that `querier-2`,
+    // whose clock will jump, becomes the primary of some shards.
     for (name, has_fake_clock) in
         [("metadata-1", true), ("querier-2", true), ("querier-3", false), ("querier-1", false)]
     {
@@ -55,16 +56,16 @@ async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
     eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     let writer = OracleWriter::start(ingester.clone());
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
-    let before = shard_epochs(&metadata).await?;
+    let epochs_before = shard_epochs(&metadata).await?;
     for offset in ["+3600", "-3600", "+0"] {
-        std::fs::write(&clock, format!("{offset}\n"))?;
+        std::fs::write(&offset_file, format!("{offset}\n"))?;
         let started = Instant::now();
         while started.elapsed() < SKEW_DURATION {
             let response = proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?;
             let response = response.success().with_context(|| format!("{offset} s"))?.json()?;
             ensure!(response.get("warnings").is_none(), "{offset} s: {response}");
         }
-        ensure!(shard_epochs(&metadata).await? == before, "{offset} s: a shard epoch changed");
+        ensure!(shard_epochs(&metadata).await? == epochs_before, "{offset} s: a shard epoch changed");
     }
     eventually(TIMEOUT, || write_probe(&ingester)).await?;
     let ack_log = writer.finish().await?;

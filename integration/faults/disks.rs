@@ -63,8 +63,8 @@ impl Drop for SlowDisk {
 async fn node_with_a_slow_disk_leaves_in_sync_sets_until_it_recovers() -> Result<()> {
     // Use few shards, so that all of them receive writes continuously. An idle shard cannot detect a slow
     // disk.
-    let shape = ClusterTopology { shards: 4, ..ClusterTopology::default() };
-    let cluster = LocalCluster::start(BINARY, &shape).await?;
+    let topology = ClusterTopology { shards: 4, ..ClusterTopology::default() };
+    let cluster = LocalCluster::start(BINARY, &topology).await?;
     let disk = SlowDisk::for_directory(&cluster.data_dir())?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();

@@ -73,8 +73,8 @@ impl LineOracle {
 
     /// Returns the timestamp of line `number`.
     fn time_ns(&self, number: u64) -> i64 {
-        let shared = number - u64::from(number % 4 == 3);
-        self.start_ms * 1_000_000 + shared as i64 * STEP_NS
+        let timestamp_index = number - u64::from(number % 4 == 3);
+        self.start_ms * 1_000_000 + timestamp_index as i64 * STEP_NS
     }
 
     fn request(&self, numbers: Range<u64>) -> Value {

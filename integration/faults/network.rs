@@ -64,7 +64,8 @@ impl NamespacedCluster {
 
     fn add_process(&mut self, name: &str, address: &str, n: u32, members: &str) -> Result<()> {
         let namespace = format!("tricord-{}-{}-{n}", std::process::id(), self.bridge);
-        let (outer, inner) = (format!("{}-{n}", self.bridge), format!("{}i{n}", self.bridge));
+        let (host_device, namespace_device) =
+            (format!("{}-{n}", self.bridge), format!("{}i{n}", self.bridge));
         let dir = self._dir.path();
         let (role, _) = name.split_once('-').context("the process name has no number")?;
         let flag = |name: &str, value: String| format!("--{name}={value}");
@@ -88,10 +89,21 @@ impl NamespacedCluster {
             process: None,
         };
         self.nodes.insert(name.to_owned(), node);
-        run_ip(&["link", "add", &outer, "type", "veth", "peer", "name", &inner, "netns", &namespace])?;
-        run_ip(&["link", "set", &outer, "master", &self.bridge, "up"])?;
-        run_ip(&["-n", &namespace, "addr", "add", &format!("{address}/24"), "dev", &inner])?;
-        run_ip(&["-n", &namespace, "link", "set", &inner, "up"])?;
+        run_ip(&[
+            "link",
+            "add",
+            &host_device,
+            "type",
+            "veth",
+            "peer",
+            "name",
+            &namespace_device,
+            "netns",
+            &namespace,
+        ])?;
+        run_ip(&["link", "set", &host_device, "master", &self.bridge, "up"])?;
+        run_ip(&["-n", &namespace, "addr", "add", &format!("{address}/24"), "dev", &namespace_device])?;
+        run_ip(&["-n", &namespace, "link", "set", &namespace_device, "up"])?;
         run_ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
         self.start_process(name)
     }
@@ -141,17 +153,17 @@ impl NamespacedCluster {
     /// Drops all packets from `from` to `to`. The opposite direction is unaffected.
     pub(crate) fn block_one_way(&self, from: &str, to: &str) -> Result<()> {
         let (from, to) = (self.node(from)?, self.node(to)?);
-        let device = self.inner_device(from)?;
+        let device = self.namespace_device_name(from)?;
         let neighbor = ["neigh", "replace", &to.address, "lladdr", BLACKHOLE_MAC, "dev", &device];
         run_ip(&[&["-n", from.namespace.as_str()], &neighbor[..], &["nud", "permanent"]].concat())
     }
 
-    fn inner_device(&self, node: &NamespacedProcess) -> Result<String> {
+    fn namespace_device_name(&self, node: &NamespacedProcess) -> Result<String> {
         let n = node.namespace.rsplit('-').next().context("the namespace name has no number")?;
         Ok(format!("{}i{n}", self.bridge))
     }
 
-    /// Drops all packets between `name` and each of `others`, in both directions.
+    /// Drops all packets between `name` and each of `other_processes`, in both directions.
     pub(crate) fn partition(&self, name: &str, other_processes: &[String]) -> Result<()> {
         other_processes.iter().try_for_each(|other| {
             self.block_one_way(name, other)?;
@@ -162,7 +174,7 @@ impl NamespacedCluster {
     /// Removes all partitions.
     pub(crate) fn heal(&self) -> Result<()> {
         for node in self.nodes.values() {
-            let device = self.inner_device(node)?;
+            let device = self.namespace_device_name(node)?;
             run_ip(&["-n", &node.namespace, "neigh", "flush", "dev", &device, "nud", "permanent"])?;
         }
         Ok(())

@@ -98,17 +98,19 @@ impl OracleWriter {
         let stopped = Arc::clone(&stop);
         let task = tokio::spawn(async move {
             let mut ack_log = AckLog { start_ms: now_ms(), ..AckLog::default() };
-            let (started, mut next) = (Instant::now(), 0);
+            let (started, mut next_serial) = (Instant::now(), 0);
             while !stopped.load(Ordering::Relaxed) {
                 let mut batch_size = MIN_BATCH_SERIALS;
                 if let Some(interval) = interval {
-                    tokio::time::sleep_until((started + interval * (next + MIN_BATCH_SERIALS) as u32).into())
-                        .await;
-                    let due = (started.elapsed().as_nanos() / interval.as_nanos()) as u64 - next;
+                    tokio::time::sleep_until(
+                        (started + interval * (next_serial + MIN_BATCH_SERIALS) as u32).into(),
+                    )
+                    .await;
+                    let due = (started.elapsed().as_nanos() / interval.as_nanos()) as u64 - next_serial;
                     batch_size = due.clamp(MIN_BATCH_SERIALS, MAX_BATCH_SERIALS);
                 }
-                ack_log.send(&client, next..next + batch_size).await;
-                next += batch_size;
+                ack_log.send(&client, next_serial..next_serial + batch_size).await;
+                next_serial += batch_size;
             }
             ack_log
         });
@@ -193,8 +195,9 @@ impl AckLog {
             return Ok(());
         }
         let time = format!("{}", (self.start_ms + serials.end as i64 - 1) as f64 / 1000.0);
-        let range = format!("serial[{}ms]", serials.end - serials.start);
-        let parameters = [("query", range.as_str()), ("time", time.as_str()), ("partial_response", "deny")];
+        let selector = format!("serial[{}ms]", serials.end - serials.start);
+        let parameters =
+            [("query", selector.as_str()), ("time", time.as_str()), ("partial_response", "deny")];
         let data = client.api("/api/v1/query", &parameters).await?;
         let series = data["result"].as_array().context("no matrix")?;
         ensure!(series.len() == ORACLE_SERIES, "{} of {ORACLE_SERIES} series", series.len());
@@ -203,7 +206,10 @@ impl AckLog {
             for pair in entry["values"].as_array().context("no values")? {
                 let t_ms = (pair[0].as_f64().context("no time")? * 1000.0).round() as i64;
                 let value: f64 = pair[1].as_str().context("no value")?.parse()?;
-                ensure!(value == (t_ms - self.start_ms) as f64, "{value} at {t_ms}");
+                ensure!(
+                    value == (t_ms - self.start_ms) as f64,
+                    "incorrect value {value} at timestamp {t_ms}"
+                );
                 ensure!(found.insert(value as u64), "{value} twice in {}", entry["metric"]);
             }
             let missing: Vec<_> = expected.difference(&found).take(10).collect();

@@ -33,12 +33,12 @@ fn resident_mib(pid: u32) -> Result<u64> {
 /// Writes new series until `stop` is set. Returns the numbers of accepted series and rejected requests.
 async fn flood_new_series(
     client: TestClient,
-    next: Arc<AtomicU64>,
+    next_series_id: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
 ) -> Result<(u64, u64)> {
     let (mut accepted, mut rejected) = (0, 0);
     while !stop.load(Ordering::Relaxed) {
-        let first = next.fetch_add(NEW_SERIES_PER_REQUEST, Ordering::Relaxed);
+        let first = next_series_id.fetch_add(NEW_SERIES_PER_REQUEST, Ordering::Relaxed);
         let series_for = |n: u64| {
             let id = format!("a-value-as-long-as-those-of-pods-in-a-cluster-{n}");
             RemoteSeries::new("bomb", &[("id", &id)]).with_sample(now_ms(), 1.0)
@@ -61,16 +61,16 @@ async fn flood_new_series(
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_series_flood_and_recovers_without_restart() -> Result<()> {
     let flags = ["--own-telemetry=false".to_owned(), format!("--memory-limit={MEMORY_LIMIT_MIB}MiB")];
-    let shape = ClusterTopology { flags: flags.to_vec(), ..ClusterTopology::default() };
-    let cluster = LocalCluster::start(BINARY, &shape).await?;
+    let topology = ClusterTopology { flags: flags.to_vec(), ..ClusterTopology::default() };
+    let cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
 
-    let (stop, next) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let (stop, next_series_id) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let mut floods = JoinSet::new();
     for _ in 0..4 {
-        floods.spawn(flood_new_series(ingester.clone(), next.clone(), stop.clone()));
+        floods.spawn(flood_new_series(ingester.clone(), next_series_id.clone(), stop.clone()));
     }
     // At first, flushes free memory. Eventually the series themselves fill it.
     let full_since = std::sync::Mutex::new(None);
@@ -122,8 +122,8 @@ async fn tenant_rate_limit_does_not_affect_other_tenants() -> Result<()> {
     let metadata = cluster.metadata_addresses();
     run_tricord(&["cluster", "limits", "greedy", "--rate=1000", "--burst=10000", "--metadata", &metadata])
         .await?;
-    let (stop, next) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let floods = tokio::spawn(flood_new_series(limited_tenant.clone(), next, stop.clone()));
+    let (stop, next_series_id) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let floods = tokio::spawn(flood_new_series(limited_tenant.clone(), next_series_id, stop.clone()));
     let check_rate_limited = async || {
         let body: String = (0..5_000).map(|n| format!("more{{n=\"{n}\"}} 1\n")).collect();
         let error = limited_tenant.import(&body).await.err().map(|error| format!("{error:#}"));
@@ -185,7 +185,7 @@ async fn connection_bursts_do_not_block_writes_or_leak_sockets() -> Result<()> {
     let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0);
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let member = cluster.members().find(|member| member.role == "ingester").context("no ingester")?;
-    let files = open_files(member.pid)?;
+    let files_before = open_files(member.pid)?;
     for round in 0..ROUNDS {
         let mut clients = JoinSet::new();
         for n in 0..CLIENTS {
@@ -196,13 +196,13 @@ async fn connection_bursts_do_not_block_writes_or_leak_sockets() -> Result<()> {
             connections.push(result?.with_context(|| format!("round {round}"))?);
         }
         eventually(TIMEOUT, || write_probe(&ingester)).await.context("while all clients are connected")?;
-        ensure!(open_files(member.pid)? >= files + CLIENTS, "not all clients are connected");
+        ensure!(open_files(member.pid)? >= files_before + CLIENTS, "not all clients are connected");
     }
     eventually(TIMEOUT, async || {
         let remaining = open_files(member.pid)?;
         ensure!(
-            remaining < files + CLIENTS / 10,
-            "{remaining} files are open, compared with {files} at the start"
+            remaining < files_before + CLIENTS / 10,
+            "{remaining} files are open, compared with {files_before} at the start"
         );
         Ok(())
     })

@@ -62,7 +62,10 @@ async fn check_read_your_writes(ingester: &TestClient, proxy: &TestClient, marke
         let body = response.json()?;
         let complete = response.status == 200 && body.get("warnings").is_none();
         let value = &body["data"]["result"][0]["value"][1];
-        ensure!(!complete || *value == round.to_string().as_str(), "{round} was acknowledged: {body}");
+        ensure!(
+            !complete || *value == round.to_string().as_str(),
+            "value {round} was acknowledged, but the query returned {body}"
+        );
     }
     ensure!(round > 0, "no write was attempted");
     Ok(())
@@ -88,7 +91,7 @@ pub(super) async fn run_partitions(partitions: &[PartitionKind]) -> Result<()> {
     writer.finish().await?.check_stored(&proxy).await
 }
 
-/// Without root, the test that pauses a process approximates a partition.
+/// Needs root. Without root, `paused_node_is_fenced_after_resuming` is the closest substitute.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs network namespaces; make test runs it as root"]
 async fn data_node_in_its_own_network_survives_partitions() -> Result<()> {

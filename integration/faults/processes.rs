@@ -18,20 +18,20 @@ async fn rolling_restart_rejects_no_writes() -> Result<()> {
     let metadata = cluster.metadata_addresses();
     let writer = OracleWriter::start(ingester);
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
-    let mut stops = Vec::new();
+    let mut shutdown_periods = Vec::new();
     for node in ["querier-1", "querier-2", "querier-3"] {
         eventually(TIMEOUT, || check_healthy(&metadata)).await?;
         let process = cluster.process(node)?;
         let stopped = Instant::now();
         process.terminate(Duration::from_secs(60)).await?;
-        stops.push((stopped, Instant::now()));
+        shutdown_periods.push((stopped, Instant::now()));
         let log = process.log();
         ensure!(log.contains("handed over shards to other nodes"), "{node} did not hand over its shards");
         cluster.restart(node).await?;
     }
     eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     let ack_log = writer.finish().await?;
-    for (from, to) in stops {
+    for (from, to) in shutdown_periods {
         println!("longest write gap during a shutdown: {:?}", ack_log.longest_gap(from, to));
     }
     ensure!(ack_log.errors.is_empty(), "writes were rejected: {:?}", ack_log.errors);
@@ -89,28 +89,29 @@ fn start_on_small_disk(cluster: &LocalCluster, name: &str) -> Result<TestProcess
 /// no data is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_survives_lost_disk_and_full_disk() -> Result<()> {
-    let shape = ClusterTopology { flags: fast_replacement_flags(), ..ClusterTopology::default() };
-    let mut cluster = LocalCluster::start(BINARY, &shape).await?;
+    let topology = ClusterTopology { flags: fast_replacement_flags(), ..ClusterTopology::default() };
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let writer = OracleWriter::start(ingester.clone());
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     cluster.kill("querier-3").await?;
-    let mut small = start_on_small_disk(&cluster, "querier-3")?;
+    let mut small_disk_node = start_on_small_disk(&cluster, "querier-3")?;
     let node = TestClient::new(&cluster.member("querier-3")?.http);
     // The lost node is considered gone after two seconds, and the new node replaces it.
     eventually(TIMEOUT, || check_healthy(&metadata)).await.context("replacing the lost replicas")?;
     eventually(TIMEOUT, || node.ready()).await?;
 
-    let mount_path = format!("/proc/{}/root{}", small.pid(), cluster.data_dir().join("querier-3").display());
+    let mount_path =
+        format!("/proc/{}/root{}", small_disk_node.pid(), cluster.data_dir().join("querier-3").display());
     let fill = std::fs::write(Path::new(&mount_path).join("fill"), vec![1_u8; 100 << 20]);
     ensure!(fill.is_err(), "writing 100 MiB to a 96 MiB disk succeeded");
     eventually(TIMEOUT, || write_probe(&ingester)).await.context("writing while a disk is full")?;
     for _ in 0..20 {
         eventually(TIMEOUT, || write_probe(&ingester)).await.context("writing while a disk is full")?;
     }
-    small.signal(Signal::KILL)?;
-    small.wait_for_exit(Duration::from_secs(20)).await?;
+    small_disk_node.signal(Signal::KILL)?;
+    small_disk_node.wait_for_exit(Duration::from_secs(20)).await?;
     // Without the mount, the node sees its original data directory again, with the identity that was marked
     // as gone.
     cluster.restart("querier-3").await?;

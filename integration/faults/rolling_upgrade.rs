@@ -63,7 +63,7 @@ async fn upgrades_an_older_build_under_load() -> Result<()> {
                 cluster.kill(&name).await?;
                 eventually(TIMEOUT, || write_probe(&ingester))
                     .await
-                    .with_context(|| format!("{name} died"))?;
+                    .with_context(|| format!("after killing {name}"))?;
                 cluster.restart(&name).await?;
             }
         }

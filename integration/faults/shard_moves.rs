@@ -111,9 +111,9 @@ async fn many_shard_moves_survive_process_kills() -> Result<()> {
 /// A node joins a cluster of three under load and takes over replicas. No data is lost or duplicated.
 #[tokio::test(flavor = "multi_thread")]
 async fn data_moved_to_new_node_is_stored_once() -> Result<()> {
-    let mut shape = ClusterTopology::default();
-    shape.flags.push("--metadata-service-calm-after=1s".to_owned());
-    let mut cluster = LocalCluster::start(BINARY, &shape).await?;
+    let mut topology = ClusterTopology::default();
+    topology.flags.push("--metadata-service-calm-after=1s".to_owned());
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
     let writer = OracleWriter::start(ingester);
@@ -178,10 +178,10 @@ async fn adding_a_node_rebalances_without_rejecting_writes() -> Result<()> {
     eventually(TIMEOUT, || check_healthy(&metadata)).await?;
     let rebalanced = Instant::now();
     run_baseline(&metadata).await?;
-    let after = Instant::now();
+    let finished = Instant::now();
     let ack_log = writer.finish().await?;
     ack_log.check_stored(&proxy).await?;
-    let p99 = [(started, added), (added, rebalanced), (rebalanced, after)]
+    let p99 = [(started, added), (added, rebalanced), (rebalanced, finished)]
         .map(|(from, to)| ack_log.p99_latency(from, to));
     println!(
         "adding a fourth node: {} samples, {} writes rejected; rebalanced after {:?}; p99 write latency \

@@ -41,7 +41,7 @@ async fn survives_random_kills() -> Result<()> {
     let started = Instant::now();
     let writer = start_soak_writer(ingester.clone());
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
-    let mut primaries_lost = Vec::new();
+    let mut failover_periods = Vec::new();
     let mut killed = BTreeSet::new();
     for round in 0..rounds {
         eventually(TIMEOUT, || check_healthy(&metadata))
@@ -52,9 +52,11 @@ async fn survives_random_kills() -> Result<()> {
         let name = format!("{role}-{}", rng.random_range(1..=3));
         let killed_at = Instant::now();
         cluster.kill(&name).await?;
-        eventually(TIMEOUT, || write_probe(&ingester)).await.with_context(|| format!("{name} is dead"))?;
+        eventually(TIMEOUT, || write_probe(&ingester))
+            .await
+            .with_context(|| format!("after killing {name}"))?;
         if role == "querier" {
-            primaries_lost.push((killed_at, Instant::now()));
+            failover_periods.push((killed_at, Instant::now()));
         }
         let response =
             proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?.success()?.json()?;
@@ -68,7 +70,7 @@ async fn survives_random_kills() -> Result<()> {
     let ack_log = writer.finish().await?;
     eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await?;
     let mut gaps: Vec<Duration> =
-        primaries_lost.iter().map(|(from, to)| ack_log.longest_gap(*from, *to)).collect();
+        failover_periods.iter().map(|(from, to)| ack_log.longest_gap(*from, *to)).collect();
     gaps.sort_unstable();
     let (median, worst) = (gaps.get(gaps.len() / 2), gaps.last());
     println!(

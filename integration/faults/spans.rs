@@ -36,7 +36,8 @@ const STEP_NS: u64 = 50_000;
 const EARLY_ROOT_OFFSET_NS: u64 = 40 * 60 * 1_000_000_000;
 /// Traces that one verification search covers.
 const TRACES_PER_SEARCH: u64 = 240;
-/// It exceeds [`TRACES_PER_SEARCH`], so that unexpected traces are visible.
+/// Result limit of a verification search. It exceeds [`TRACES_PER_SEARCH`], so that unexpected traces are
+/// visible.
 const SEARCH_LIMIT: &str = "1000";
 /// Every trace whose number is a multiple of this value is also fetched by ID.
 const LOOKUP_STRIDE: u64 = 24;
@@ -61,8 +62,11 @@ pub(crate) struct SpanOracle {
 
 /// Returns the trace that span `number` belongs to, and the span's position in that trace.
 fn trace_and_position(number: u64) -> (u64, u64) {
-    let round = CONCURRENT_TRACES * SPANS_PER_TRACE;
-    (number / round * CONCURRENT_TRACES + number % CONCURRENT_TRACES, number % round / CONCURRENT_TRACES)
+    let spans_per_round = CONCURRENT_TRACES * SPANS_PER_TRACE;
+    (
+        number / spans_per_round * CONCURRENT_TRACES + number % CONCURRENT_TRACES,
+        number % spans_per_round / CONCURRENT_TRACES,
+    )
 }
 
 fn span_number(trace: u64, position: u64) -> u64 {
@@ -202,9 +206,9 @@ impl SpanOracle {
     async fn check_trace(&self, client: &TestClient, trace: u64, mut numbers: Vec<u64>) -> Result<()> {
         let path = format!("/tempo/api/traces/{:032x}", self.trace_id(trace));
         let response = client.get(&path, &[("partial_response", "deny")]).await?.success()?.json()?;
-        let lists = response["batches"].as_array().into_iter().flatten();
-        let lists = lists.flat_map(|batch| batch["scopeSpans"].as_array().into_iter().flatten());
-        let spans = lists.flat_map(|scope| scope["spans"].as_array().into_iter().flatten());
+        let batches = response["batches"].as_array().into_iter().flatten();
+        let scopes = batches.flat_map(|batch| batch["scopeSpans"].as_array().into_iter().flatten());
+        let spans = scopes.flat_map(|scope| scope["spans"].as_array().into_iter().flatten());
         let mut stored: Vec<Span> =
             spans.map(|span| Ok(serde_json::from_value(span.clone())?)).collect::<Result<_>>()?;
         stored.sort_by(|a, b| a.span_id.cmp(&b.span_id));

@@ -65,7 +65,7 @@ async fn query_command_supports_promql_and_logql() -> Result<()> {
     let found: Value = serde_json::from_str(&run_ok(url, &["query", "--json", metric_query]).await?)?;
     ensure!(found["data"]["resultType"] == "vector", "{found}");
     let found = run_ok(url, &["query", "--explain", "{service_name=\"shop\"} |= \"tea\""]).await?;
-    for expected in ["each line needs \"tea\"", "[2 lines of 1 stream", "node 1, "] {
+    for expected in ["line must contain \"tea\"", "[2 lines of 1 stream", "node 1, "] {
         ensure!(found.contains(expected), "{expected:?} is not in {found}");
     }
     let rejected = run_tricord(url, &["query", "{service_name=\"shop\"} |= tea"]).await?;

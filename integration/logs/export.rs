@@ -49,10 +49,10 @@ async fn export(client: &TestClient, parameters: &[(&str, &str)]) -> Result<(Vec
     all_parameters.extend(parameters);
     let response = client.get(EXPORT_PATH, &all_parameters).await?.success()?;
     let mut objects = response.text().lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
-    let last = objects.pop().context("the export has no summary object")?;
-    ensure!(objects.iter().all(|line| line["line"].is_string()) && last["line"].is_null(), "{last}");
-    ensure!(last["lines"] == objects.len(), "{last}");
-    Ok((objects, last))
+    let summary = objects.pop().context("the export has no summary object")?;
+    ensure!(objects.iter().all(|line| line["line"].is_string()) && summary["line"].is_null(), "{summary}");
+    ensure!(summary["lines"] == objects.len(), "{summary}");
+    Ok((objects, summary))
 }
 
 fn line_texts(lines: &[Value]) -> Vec<&str> {
@@ -72,15 +72,15 @@ async fn read_all_pages(
         let client = before_page(page, all_lines.last()).await?;
         let parameters =
             [("direction", direction), ("limit", "7"), ("start", &start), ("end", &end), ("cursor", &cursor)];
-        let (lines, last) = export(&client, &parameters).await?;
-        let (count, end) = (lines.len(), last["end"].as_str().unwrap_or_default());
-        ensure!(count <= 7 && (count == 7) == (end == "limit"), "{last}");
+        let (lines, summary) = export(&client, &parameters).await?;
+        let (count, end_reason) = (lines.len(), summary["end"].as_str().unwrap_or_default());
+        ensure!(count <= 7 && (count == 7) == (end_reason == "limit"), "{summary}");
         all_lines.extend(lines);
-        if end == "complete" {
+        if end_reason == "complete" {
             break;
         }
-        cursor = last["cursor"].as_str().context("missing cursor")?.to_owned();
-        ensure!(all_lines.last().is_some_and(|line| line["cursor"] == *cursor), "{last}");
+        cursor = summary["cursor"].as_str().context("missing cursor")?.to_owned();
+        ensure!(all_lines.last().is_some_and(|line| line["cursor"] == *cursor), "{summary}");
     }
     Ok(all_lines)
 }
@@ -93,8 +93,9 @@ async fn pagination_is_exact_across_late_lines_flush_compaction_and_restart() ->
     push_lines_with_equal_timestamps(&single.client(), first_ns).await?;
     for direction in ["forward", "backward"] {
         let start = first_ns.to_string();
-        let (before, last) = export(&single.client(), &[("direction", direction), ("start", &start)]).await?;
-        ensure!(last["end"] == "complete", "{last}");
+        let (unpaged, summary) =
+            export(&single.client(), &[("direction", direction), ("start", &start)]).await?;
+        ensure!(summary["end"] == "complete", "{summary}");
         let mut late = Vec::new();
         let paged = read_all_pages(direction, range, async |page, last_line| {
             match page {
@@ -119,14 +120,18 @@ async fn pagination_is_exact_across_late_lines_flush_compaction_and_restart() ->
             Ok(single.client())
         });
         let paged = paged.await?;
-        let (old, new): (Vec<&str>, Vec<&str>) =
+        let (original_lines, late_lines): (Vec<&str>, Vec<&str>) =
             line_texts(&paged).into_iter().partition(|text| !late.iter().any(|late| late == text));
-        ensure!(old == line_texts(&before), "{direction}: {old:?}\n{:?}", line_texts(&before));
+        ensure!(
+            original_lines == line_texts(&unpaged),
+            "{direction}: {original_lines:?}\n{:?}",
+            line_texts(&unpaged)
+        );
         // A late line sorts after the cursor, so a forward export returns it and a backward export has
         // already passed it.
         let expected =
             if direction == "forward" { late.iter().map(String::as_str).collect() } else { vec![] };
-        ensure!(new == expected, "{direction}: {new:?}");
+        ensure!(late_lines == expected, "{direction}: {late_lines:?}");
     }
     // Backward order is the reverse of forward order, and lines with the same stream and timestamp keep their
     // arrival order.
@@ -154,8 +159,8 @@ async fn pagination_is_exact_across_replicas() -> Result<()> {
     let start = first_ns.to_string();
     for direction in ["forward", "backward"] {
         let parameters = [("direction", direction), ("start", &start)];
-        let (unpaged, last) = export(&TestClient::new(&proxy), &parameters).await?;
-        ensure!(last == json!({"end": "complete", "lines": 120}), "{last}");
+        let (unpaged, summary) = export(&TestClient::new(&proxy), &parameters).await?;
+        ensure!(summary == json!({"end": "complete", "lines": 120}), "{summary}");
         let paged = read_all_pages(direction, (first_ns, first_ns + SECOND_NS), async |page, _| {
             // Flush one of the three replicas, so that it reads from disk while the others read from memory.
             if page == 5 {

@@ -103,7 +103,8 @@ async fn journal_upload_finishes_under_a_rate_limit_and_can_be_repeated() -> Res
         format!("__CURSOR=i={cursor}\n__REALTIME_TIMESTAMP={time_s}000000\n_HOSTNAME=web\nMESSAGE={line}\n\n")
     };
     let journal: String = (0..ENTRIES).map(entry).collect();
-    // The compressed body reaches the reader in different increments than the plain one.
+    // The server reads the compressed body in different chunk sizes than the plain one, and must still
+    // recognize it as a retry.
     let compressed = zstd::encode_all(journal.as_bytes(), 1)?;
     for (encoding, body) in [("identity", journal.into_bytes()), ("zstd", compressed)] {
         client.post("/journald/upload", &[("Content-Encoding", encoding)], body).await?.success()?;

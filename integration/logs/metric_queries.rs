@@ -83,14 +83,15 @@ async fn metric_queries_match_between_memory_and_disk() -> Result<()> {
     let before = run_queries(&client, end_ns).await?;
     // Compute one result independently, in case both read paths have the same bug.
     let expected = (0..LINES).filter(|n| n % 50 != 7 && n * 7919 % 3600 > 2000 && n % 3 == 1).count();
-    let pair = before[0].as_array().into_iter().flatten().find(|pair| pair["metric"]["path"] == "/cart");
-    let count = pair.and_then(|pair| pair["value"][1].as_str()?.parse::<usize>().ok());
-    ensure!(count == Some(expected), "{expected}: {}", before[0]);
+    let series =
+        before[0].as_array().into_iter().flatten().find(|series| series["metric"]["path"] == "/cart");
+    let count = series.and_then(|pair| pair["value"][1].as_str()?.parse::<usize>().ok());
+    ensure!(count == Some(expected), "expected {expected} lines for /cart: {}", before[0]);
 
-    for step in ["flush", "merge"] {
-        client.post(&format!("/api/v1/admin/{step}"), &[], "").await?.success()?;
+    for operation in ["flush", "merge"] {
+        client.post(&format!("/api/v1/admin/{operation}"), &[], "").await?.success()?;
         for ((query, before), after) in QUERIES.iter().zip(&before).zip(run_queries(&client, end_ns).await?) {
-            ensure!(*before == after, "after {step}, {query}:\n{before}\n{after}");
+            ensure!(*before == after, "after {operation}, {query}:\n{before}\n{after}");
         }
     }
     Ok(())

@@ -73,10 +73,10 @@ async fn sdk_log_records_carry_their_trace_id() -> Result<()> {
 /// substring that its response must contain.
 async fn check_startup_requests(client: &TestClient, user_agent: &str, calls: &[(&str, &str)]) -> Result<()> {
     for (path, expected) in calls {
-        let http = raw_get(client, user_agent, path).await?;
+        let response = raw_get(client, user_agent, path).await?;
         ensure!(
-            http.contains("x-elastic-product: Elasticsearch") && http.contains(expected),
-            "{user_agent}, {path}: {http}"
+            response.contains("x-elastic-product: Elasticsearch") && response.contains(expected),
+            "{user_agent}, {path}: {response}"
         );
     }
     Ok(())
@@ -111,8 +111,9 @@ async fn elasticsearch_shippers_connect_and_send() -> Result<()> {
     let license = ("/elasticsearch/_license", "\"active\"");
 
     let filebeat = "Elastic-filebeat/8.19.2 (linux; amd64; 0; 0)";
-    let start = [("/elasticsearch", "\"8.19.2\""), license, ("/elasticsearch/_ilm/policy/filebeat", "{}")];
-    check_startup_requests(&client, filebeat, &start).await?;
+    let startup_requests =
+        [("/elasticsearch", "\"8.19.2\""), license, ("/elasticsearch/_ilm/policy/filebeat", "{}")];
+    check_startup_requests(&client, filebeat, &startup_requests).await?;
     let now_s = (now_ns()? / 1_000_000_000) as u64;
     let document = |mut document: Value| {
         document["@timestamp"] = now_s.into();
@@ -226,7 +227,7 @@ async fn ingests_syslog_over_udp_and_tcp() -> Result<()> {
         let query = format!("{{app_name=\"{app}\"}} | original_timestamp=\"{time}\"");
         eventually(timeout, || check_lines(&client, &query, &["link down"])).await?;
     }
-    // The connection closes before the announced length.
+    // The connection closes in the middle of a length-prefixed frame.
     tcp.write_all(b"99 <14>1 - web partial - - - first half").await?;
     tcp.shutdown().await?;
     let query = "{app_name=\"partial\"} | truncated=\"true\"";

@@ -82,9 +82,9 @@ const QUERIES: [(&str, &str, &str); 14] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn spreading_a_stream_does_not_change_query_results() -> Result<()> {
-    let mut shape = ClusterTopology::default();
-    shape.flags.extend([ADMIN_API_FLAG.to_owned(), "--ingester-spread-streams-above=1KiB".to_owned()]);
-    let cluster = LocalCluster::start(BINARY, &shape).await?;
+    let mut topology = ClusterTopology::default();
+    topology.flags.extend([ADMIN_API_FLAG.to_owned(), "--ingester-spread-streams-above=1KiB".to_owned()]);
+    let cluster = LocalCluster::start(BINARY, &topology).await?;
     let single = SingleProcess::builder(BINARY)
         .flags([ADMIN_API_FLAG, "--ingester-spread-streams-above=0"])
         .start()

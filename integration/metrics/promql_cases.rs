@@ -127,10 +127,10 @@ fn results_are_identical_at_any_shard_count() -> Result<()> {
     let topology =
         ClusterTopology { shards: 7, flags: FLAGS.map(str::to_owned).to_vec(), ..ClusterTopology::default() };
     let cluster = runtime.block_on(LocalCluster::start(BINARY, &topology))?;
-    let to_system = |(name, to_system): &(&'static str, SingleProcess)| SystemUnderTest {
+    let to_system = |(name, process): &(&'static str, SingleProcess)| SystemUnderTest {
         name,
-        writer: to_system.client(),
-        reader: to_system.client(),
+        writer: process.client(),
+        reader: process.client(),
     };
     let mut systems: Vec<SystemUnderTest> = singles.iter().map(to_system).collect();
     systems.push(SystemUnderTest {

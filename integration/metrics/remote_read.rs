@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tricord_testkit::remote_read::{
     ReadFrame, ReadHistogram, ReadQuery, ReadSeries, STREAMED_XOR_CHUNKS, decode_frames, decode_samples,
-    remote_read_body, write_body,
+    remote_read_body, remote_write_body_with_histograms,
 };
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually, free_ports};
 
@@ -143,7 +143,11 @@ async fn write_test_series(client: &TestClient) -> Result<()> {
         ("Content-Encoding", "snappy"),
         ("X-Prometheus-Remote-Write-Version", "0.1.0"),
     ];
-    client.post("/api/v1/write", &headers, write_body(&test_series())?).await?.success().map(|_| ())
+    client
+        .post("/api/v1/write", &headers, remote_write_body_with_histograms(&test_series())?)
+        .await?
+        .success()
+        .map(|_| ())
 }
 
 async fn remote_read(client: &TestClient, queries: &[ReadQuery], response_types: &[i32]) -> Result<Vec<u8>> {

@@ -88,12 +88,18 @@ async fn backfill_joins_live_results_without_gaps() -> Result<()> {
         live.iter().all(|sample| backfilled.contains(sample)),
         "the backfill changed samples that the ruler wrote"
     );
-    let ended = "work:max{app=\"b\"}";
-    ensure!(client.query(ended, Some((end_s - 5) as f64)).await?.len() == 1, "no series {ended}");
-    let after = client.query(ended, Some((end_s + 5) as f64)).await?;
+    let ended_selector = "work:max{app=\"b\"}";
+    ensure!(
+        client.query(ended_selector, Some((end_s - 5) as f64)).await?.len() == 1,
+        "no series {ended_selector}"
+    );
+    let after = client.query(ended_selector, Some((end_s + 5) as f64)).await?;
     ensure!(after.is_empty(), "the series should be stale: {after:?}");
-    let stderr = recent_samples(&client, "shop:errors").await?;
-    ensure!(stderr.len() == 10 && stderr.iter().all(|(_, value)| *value == 1.0), "{stderr:?}");
+    let error_counts = recent_samples(&client, "shop:errors").await?;
+    ensure!(
+        error_counts.len() == 10 && error_counts.iter().all(|(_, value)| *value == 1.0),
+        "{error_counts:?}"
+    );
 
     let second_run = run_backfill(&["--url", &url, "--start", &start, "--rule", "^work:", &file])?;
     ensure!(second_run.status.success(), "{}", output_text(&second_run));
@@ -119,7 +125,8 @@ async fn backfill_requires_write_permission() -> Result<()> {
     let file = write_file(dir.path(), "rules.yaml", rules)?.display().to_string();
     let token = write_file(dir.path(), "token", "abc\n")?.display().to_string();
     let start = (SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() - 60).to_string();
-    for (login, expected_error) in [("shop:wrong@", "401"), ("shop:secret@", "right to write")] {
+    for (login, expected_error) in [("shop:wrong@", "401"), ("shop:secret@", "requires the write permission")]
+    {
         let url = format!("http://{login}{}", tricord.http());
         let rejected = run_backfill(&["--url", &url, "--start", &start, &file])?;
         ensure!(

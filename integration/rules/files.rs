@@ -26,12 +26,12 @@ fn stderr_text(output: &Output) -> String {
 /// Returns the `line:column` positions that start the error lines. Skips `0:0`, which promtool prints for an
 /// unknown position.
 fn error_positions(errors: &str, file: &Path) -> Vec<String> {
-    let name = format!("{}: ", file.display());
+    let prefix = format!("{}: ", file.display());
     let is_position = |word: &&str| {
         let numbers = word.split_once(':').map(|(line, column)| (line.parse::<u32>(), column.parse::<u32>()));
         matches!(numbers, Some((Ok(1..), Ok(1..))))
     };
-    let lines = errors.lines().filter_map(|line| line.strip_prefix(&name));
+    let lines = errors.lines().filter_map(|line| line.strip_prefix(&prefix));
     lines.flat_map(|line| line.split(": ").take_while(is_position).map(str::to_owned)).collect()
 }
 
@@ -73,10 +73,10 @@ fn rejects_same_rules_at_same_positions_as_promtool() -> Result<()> {
         let (our_errors, their_errors) = (stderr_text(&ours), stderr_text(&theirs));
         ensure!(ours.status.success() == should_pass, "{text}: {our_errors}");
         ensure!(theirs.status.success() == should_pass, "promtool differs: {text}: {their_errors}");
-        let found = error_positions(&our_errors, &file);
+        let our_positions = error_positions(&our_errors, &file);
         let missing: Vec<_> = error_positions(&their_errors, &file)
             .into_iter()
-            .filter(|position| !found.contains(position))
+            .filter(|position| !our_positions.contains(position))
             .collect();
         ensure!(
             missing.is_empty(),

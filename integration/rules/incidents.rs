@@ -49,13 +49,13 @@ fn alertmanager_config(url: &str) -> Result<String> {
 
 /// Sends traces that call `services` in order. The last service fails, and the error propagates to all its
 /// callers.
-async fn send_failing_traces(client: &TestClient, services: &[&str], traces: TraceIdRange) -> Result<()> {
+async fn send_failing_traces(client: &TestClient, services: &[&str], trace_ids: TraceIdRange) -> Result<()> {
     let now = now_ns();
     let mut resources = Vec::new();
-    for trace in traces {
-        let span = |id: usize, content_type: u32| {
+    for trace in trace_ids {
+        let span = |id: usize, kind: u32| {
             json!({
-                "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "name": "pay", "kind": content_type,
+                "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "name": "pay", "kind": kind,
                 "parentSpanId": if id == 1 { String::new() } else { format!("{:016x}", id - 1) },
                 "startTimeUnixNano": now.to_string(), "endTimeUnixNano": (now + 1_000_000).to_string(),
                 "status": { "code": 2 },

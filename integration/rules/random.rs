@@ -21,7 +21,8 @@ use super::{BINARY, TIMEOUT, write_file};
 const GROUP_COUNT: usize = 6;
 const POD_COUNT: usize = 6;
 const PHASE_COUNT: usize = 6;
-/// Returns the current phase once it has lasted longer than any `for` or `keep_firing_for` duration.
+/// Query that returns the current phase once it has lasted longer than any `for` or `keep_firing_for`
+/// duration.
 const SETTLED_PHASE_QUERY: &str = "min_over_time(phase[7s])";
 const WRITE_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -24,32 +24,32 @@ struct TlsCluster {
 
 impl TlsCluster {
     /// Returns the HTTP or RPC address of the role at this index in `ROLES`.
-    fn address(&self, role: usize, is_rpc: bool) -> String {
-        format!("127.0.0.1:{}", self.base_port + 2 * role as u16 + u16::from(is_rpc))
+    fn address(&self, role_index: usize, is_rpc: bool) -> String {
+        format!("127.0.0.1:{}", self.base_port + 2 * role_index as u16 + u16::from(is_rpc))
     }
 
-    fn client(&self, role: usize) -> TestClient {
-        TestClient::new(&self.address(role, false))
+    fn client(&self, role_index: usize) -> TestClient {
+        TestClient::new(&self.address(role_index, false))
     }
 
-    fn start(&self, role: usize, flags: &[String]) -> Result<TestProcess> {
+    fn start(&self, role_index: usize, flags: &[String]) -> Result<TestProcess> {
         let mut args = vec![
-            ROLES[role].to_owned(),
-            format!("--data-dir={}", self.dir.join(ROLES[role]).display()),
-            format!("--http-listen={}", self.address(role, false)),
-            format!("--rpc-listen={}", self.address(role, true)),
+            ROLES[role_index].to_owned(),
+            format!("--data-dir={}", self.dir.join(ROLES[role_index]).display()),
+            format!("--http-listen={}", self.address(role_index, false)),
+            format!("--rpc-listen={}", self.address(role_index, true)),
             "--otlp-grpc-listen=127.0.0.1:0".to_owned(),
             "--otlp-http-listen=127.0.0.1:0".to_owned(),
         ];
-        if role > 0 {
+        if role_index > 0 {
             args.push(format!("--metadata={}", self.address(0, true)));
         }
         args.extend_from_slice(flags);
         TestProcess::start(
-            ROLES[role],
+            ROLES[role_index],
             Path::new(BINARY),
             &args,
-            &self.dir.join(format!("{}.log", ROLES[role])),
+            &self.dir.join(format!("{}.log", ROLES[role_index])),
         )
     }
 
@@ -87,10 +87,10 @@ async fn rolling_restart_enables_tls_without_downtime() -> Result<()> {
     let flags = [format!("--rpc-tls={}", file.display())];
     let mut cluster =
         TlsCluster { dir: dir.path().to_owned(), base_port: free_base_port(8)?, processes: Vec::new() };
-    for role in 0..ROLES.len() {
-        let process = cluster.start(role, &[])?;
+    for role_index in 0..ROLES.len() {
+        let process = cluster.start(role_index, &[])?;
         cluster.processes.push(process);
-        if role == 1 {
+        if role_index == 1 {
             let init = async || {
                 let is_initialized = cluster.run_cluster_command(
                     &["init", "--replicas", "1", "--min-insync", "1", "--if-absent"],
@@ -104,10 +104,10 @@ async fn rolling_restart_enables_tls_without_downtime() -> Result<()> {
     }
     cluster.check_write_and_read(1).await?;
     // During the rolling restart, processes with and without certificates call each other.
-    for role in [1, 3, 0, 2] {
-        cluster.processes[role].terminate(TIMEOUT).await?.context("the process did not exit")?;
-        cluster.processes[role] = cluster.start(role, &flags)?;
-        cluster.check_write_and_read(10 + role as u32).await.context(ROLES[role])?;
+    for role_index in [1, 3, 0, 2] {
+        cluster.processes[role_index].terminate(TIMEOUT).await?.context("the process did not exit")?;
+        cluster.processes[role_index] = cluster.start(role_index, &flags)?;
+        cluster.check_write_and_read(10 + role_index as u32).await.context(ROLES[role_index])?;
     }
     ensure!(
         cluster.run_cluster_command(&["status"], &[])?,
@@ -125,9 +125,9 @@ async fn rolling_restart_enables_tls_without_downtime() -> Result<()> {
     ensure!(cluster.run_cluster_command(&["status"], &flags)?, "a client with a certificate was rejected");
     cluster.check_write_and_read(20).await?;
     // New connections must now present a certificate.
-    for role in [3, 1] {
-        cluster.processes[role].kill().await?;
-        cluster.processes[role] = cluster.start(role, &flags)?;
+    for role_index in [3, 1] {
+        cluster.processes[role_index].kill().await?;
+        cluster.processes[role_index] = cluster.start(role_index, &flags)?;
     }
     cluster.check_write_and_read(21).await
 }
@@ -151,8 +151,8 @@ async fn certificate_grants_only_the_permissions_of_its_role() -> Result<()> {
     };
     let mut cluster =
         TlsCluster { dir: dir.path().to_owned(), base_port: free_base_port(8)?, processes: Vec::new() };
-    for (role, name) in ROLES.into_iter().enumerate() {
-        let process = cluster.start(role, &flags(name)?)?;
+    for (role_index, name) in ROLES.into_iter().enumerate() {
+        let process = cluster.start(role_index, &flags(name)?)?;
         cluster.processes.push(process);
     }
     let init = ["init", "--replicas", "1", "--min-insync", "1", "--if-absent"];
@@ -160,11 +160,11 @@ async fn certificate_grants_only_the_permissions_of_its_role() -> Result<()> {
         !cluster.run_cluster_command(&init, &flags("ingester")?)?,
         "an ingester certificate was allowed to create a cluster"
     );
-    let created = async || {
+    let create_cluster = async || {
         ensure!(cluster.run_cluster_command(&init, &flags("admin")?)?, "no cluster yet");
         Ok(())
     };
-    eventually(TIMEOUT, created).await?;
+    eventually(TIMEOUT, create_cluster).await?;
     cluster.check_write_and_read(1).await?;
     ensure!(
         !cluster.run_cluster_command(&["limits", "shop", "--rate", "1"], &flags("proxy")?)?,

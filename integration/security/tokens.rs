@@ -14,8 +14,13 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a POST if there is a body and a GET otherwise. Returns the status and the response body.
-async fn send_with_token(http: &str, token: &str, path: &str, body: Option<&str>) -> Result<(u16, String)> {
-    let (client, url) = (tricord_testkit::http_client_builder().build()?, format!("http://{http}{path}"));
+async fn send_with_token(
+    address: &str,
+    token: &str,
+    path: &str,
+    body: Option<&str>,
+) -> Result<(u16, String)> {
+    let (client, url) = (tricord_testkit::http_client_builder().build()?, format!("http://{address}{path}"));
     let request = match body {
         Some(body) => client.post(url).body(body.to_owned()),
         None => client.get(url),
@@ -50,23 +55,24 @@ async fn token_is_valid_everywhere_from_creation_until_revocation() -> Result<()
         .to_string();
     ensure!(error.contains("is new"), "{error}");
     let create_args = ["token", "shop-sender", "--tenants", "shop", "--rights", "write"];
-    let first = eventually(TIMEOUT, || tenant_command(&create_args)).await?.trim().to_owned();
+    let first_secret = eventually(TIMEOUT, || tenant_command(&create_args)).await?.trim().to_owned();
     // Even the first request must be accepted, because a client drops its data after a 401.
-    let (status, text) = send_with_token(&ingester, &first, IMPORT_PATH, Some("orders 7\n")).await?;
+    let (status, text) = send_with_token(&ingester, &first_secret, IMPORT_PATH, Some("orders 7\n")).await?;
     ensure!(status < 300, "{status} {text}");
-    let reader = tenant_command(&["token", "grafana", "--tenants", "shop,pay", "--rights", "read"]).await?;
-    let (status, text) = send_with_token(&proxy, reader.trim(), QUERY_PATH, None).await?;
+    let read_secret =
+        tenant_command(&["token", "grafana", "--tenants", "shop,pay", "--rights", "read"]).await?;
+    let (status, text) = send_with_token(&proxy, read_secret.trim(), QUERY_PATH, None).await?;
     ensure!(
         status == 403 && text.contains("X-Scope-OrgID"),
         "a token with two tenants should require the tenant header: {status} {text}"
     );
-    let (status, _) = send_with_token(&proxy, &first, QUERY_PATH, None).await?;
+    let (status, _) = send_with_token(&proxy, &first_secret, QUERY_PATH, None).await?;
     ensure!(status == 403, "a write-only token was allowed to read: {status}");
     let (status, _) = send_with_token(&ingester, "tricord_wrong", IMPORT_PATH, Some("orders 8\n")).await?;
     ensure!(status == 401, "{status}");
 
     // Rotate the token: add a second secret, then revoke the first.
-    let second = tenant_command(&["token", "shop-sender"]).await?.trim().to_owned();
+    let second_secret = tenant_command(&["token", "shop-sender"]).await?.trim().to_owned();
     let list = async || -> Result<Value> {
         Ok(serde_json::from_str(&tenant_command(&["tokens", "--json"]).await?)?)
     };
@@ -78,10 +84,11 @@ async fn token_is_valid_everywhere_from_creation_until_revocation() -> Result<()
         ensure!(used.len() == 1 && unused.len() == 1, "{tokens}");
         Ok(used[0]["id"].as_str().context("no id")?.to_owned())
     };
-    let used = eventually(TIMEOUT, find_used_secret).await?;
-    tenant_command(&["revoke", "shop-sender", "--secret", &used]).await?;
+    let used_secret_id = eventually(TIMEOUT, find_used_secret).await?;
+    tenant_command(&["revoke", "shop-sender", "--secret", &used_secret_id]).await?;
     let is_revoked = async || {
-        let (status, text) = send_with_token(&ingester, &first, IMPORT_PATH, Some("orders 9\n")).await?;
+        let (status, text) =
+            send_with_token(&ingester, &first_secret, IMPORT_PATH, Some("orders 9\n")).await?;
         ensure!(status == 401, "{status} {text}");
         Ok(())
     };
@@ -92,7 +99,7 @@ async fn token_is_valid_everywhere_from_creation_until_revocation() -> Result<()
     for member in ["metadata-1", "metadata-2", "metadata-3"] {
         cluster.kill(member).await?;
     }
-    let (status, text) = send_with_token(&ingester, &second, IMPORT_PATH, Some("orders 10\n")).await?;
+    let (status, text) = send_with_token(&ingester, &second_secret, IMPORT_PATH, Some("orders 10\n")).await?;
     ensure!(status < 300, "{status} {text}");
     let (status, text) = send_with_token(&ingester, "tricord_new", IMPORT_PATH, Some("orders 11\n")).await?;
     ensure!(status == 503, "{status} {text}");

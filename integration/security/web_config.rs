@@ -91,7 +91,10 @@ async fn real_clients_authenticate_across_tls_reloads() -> Result<()> {
     ensure!(rejected.contains("UNAUTHENTICATED"), "{rejected}");
     let trace = format!("{address}/tempo/api/traces/{}", sent["trace_id"].as_str().context("no id")?);
     let trace = client.get(&trace).basic_auth("ann", Some("secret")).send().await?.error_for_status()?;
-    ensure!(trace.bytes().await?.windows(11).any(|part| part == b"GET /secure"), "the span is not there");
+    ensure!(
+        trace.bytes().await?.windows(11).any(|part| part == b"GET /secure"),
+        "the trace does not contain the exported span"
+    );
 
     // Debian's Prometheus writes samples, and `tricord query` reads them.
     let _prometheus = start_remote_writing_prometheus(dir.path(), &address)?;

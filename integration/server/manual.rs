@@ -1,7 +1,7 @@
 //! Runs the commands in the README and the manual.
 //!
-//! Code blocks marked `sh tested` run against a server. The other blocks need root, Kubernetes or the reader's
-//! own files, so only the subcommands and flags of their `tricord` commands are checked.
+//! Code blocks marked `sh tested` run against a server. The other blocks need root, Kubernetes or the
+//! reader's own files, so only the subcommands and flags of their `tricord` commands are checked.
 
 use std::path::Path;
 

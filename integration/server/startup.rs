@@ -147,7 +147,7 @@ fn invalid_settings_are_named_in_errors() -> Result<()> {
             "retention_logs.0.period",
         ),
         (&["config", "--retention-logs", "[{selector: '{a=\"b\"}', period: 5m}]"], "at least 1h"),
-        (&["config", "--shards", "0"], "shards"),
+        (&["config", "--shards", "0"], "invalid shard count 0"),
         (&["config", "--proxy-query-timeout", "fast"], "query_timeout"),
         (&["config", "--replicas", "2", "--min-insync", "3"], "min_insync"),
         (&["all", "--metadata", "127.0.0.1:1"], "omit --metadata"),
@@ -182,7 +182,7 @@ fn help_describes_commands_and_settings() {
     }
     let ingester = text(&run_tricord(&["ingester", "--help"], &[]).stdout);
     for expected in
-        ["--ingester-max-body-bytes", "once decompressed", "--ingester-limits-named-rate", "per second"]
+        ["--ingester-max-body-bytes", "decompression", "--ingester-limits-named-rate", "per second"]
     {
         assert!(ingester.contains(expected), "no {expected} in\n{ingester}");
     }
@@ -222,6 +222,6 @@ fn startup_reports_full_disk() -> Result<()> {
         .output()?;
     let error = text(&output.stderr);
     assert!(!output.status.success(), "{error}");
-    assert!(error.contains("is full: free space"), "{error}");
+    assert!(error.contains("is full; free up space"), "{error}");
     Ok(())
 }

@@ -146,7 +146,7 @@ async fn deletes_survive_any_data_node_failure() -> Result<()> {
     let proxy = cluster.proxy()?;
     eventually(TIMEOUT, || check_remaining_samples(&proxy, remaining))
         .await
-        .context("after all were killed")?;
+        .context("after all processes were killed")?;
     eventually(TIMEOUT, || clean_tombstones(&proxy)).await?;
     eventually(TIMEOUT, || check_remaining_samples(&proxy, remaining)).await.context("after cleaning")?;
     for node in ["querier-1", "querier-2", "querier-3"] {

@@ -154,7 +154,7 @@ async fn query_command_prints_traceql_results() -> Result<()> {
     ensure!(serde_json::from_str::<Value>(&found)?["traces"][0]["traceID"] == TRACE_ID, "{found}");
     let found =
         run_query_command(&tricord, &["--explain", "{ name = \"GET /\" } !>> { status = error }"]).await?;
-    for expected in ["each span alone is asked for { status = error }", "needed for !>>", "2 spans read"] {
+    for expected in ["span filter: { status = error }", "to evaluate !>>", "2 spans read"] {
         ensure!(found.contains(expected), "{expected:?} is not in {found}");
     }
     Ok(())

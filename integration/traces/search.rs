@@ -16,7 +16,7 @@ fn trace_id(trace: u64) -> String {
     format!("{trace:032x}")
 }
 
-/// Returns a span without a status. Span 1 is the root, and every other span is a child of the previous one.
+/// Returns a span without a status. Span 1 is the root, and span `n` is a child of span `n - 1`.
 fn span(trace: u64, id: u64, name: &str, start_ns: u64, duration_ns: u64) -> Value {
     let parent = if id == 1 { String::new() } else { format!("{:016x}", id - 1) };
     json!({
@@ -63,7 +63,8 @@ async fn responses_have_the_fields_that_grafana_reads() -> Result<()> {
     let values = query_tempo(&client, "search/tag/name/values", "{ duration > 1ms && }", at_ns).await?;
     ensure!(values["tagValues"] == json!(["checkout"]), "{values}");
 
-    // Roll-ups provide the counts of the first query, but not the values of the second.
+    // Both kinds of query must return exemplars: the first is computed from roll-ups, and the second has to
+    // read spans.
     for query in ["{} | rate()", "{} | max_over_time(duration)"] {
         let found = query_tempo(&client, "metrics/query_range", query, at_ns).await?;
         let labels = found["series"][0]["exemplars"][0]["labels"].as_array().context("no exemplar")?;

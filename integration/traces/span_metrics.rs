@@ -105,28 +105,28 @@ pub(crate) async fn metric_span_counts(client: &TestClient) -> Result<BTreeMap<S
     Ok(counts)
 }
 
-/// Checks that TraceQL and the span metrics have the same counts, which cover `trace_count` purchases.
-async fn ensure_counts_match(client: &TestClient, trace_count: u32) -> Result<()> {
+/// Checks that TraceQL and the span metrics have the same counts, which cover `purchase_count` purchases.
+async fn ensure_counts_match(client: &TestClient, purchase_count: u32) -> Result<()> {
     let (by_traceql, by_metrics) = (traceql_span_counts(client).await?, metric_span_counts(client).await?);
     let total: f64 = by_traceql.values().sum();
     ensure!(
-        total == f64::from(trace_count * SPANS_PER_PURCHASE),
-        "TraceQL counts {total} spans of {trace_count} traces"
+        total == f64::from(purchase_count * SPANS_PER_PURCHASE),
+        "TraceQL counts {total} spans for {purchase_count} purchases"
     );
     ensure!(by_traceql == by_metrics, "TraceQL counts {by_traceql:?}, span metrics count {by_metrics:?}");
     Ok(())
 }
 
-/// Checks that the span metrics have counted more spans than `trace_count` purchases have.
-async fn ensure_counted_more_than(client: &TestClient, trace_count: u32) -> Result<()> {
+/// Checks that the span metrics have counted more spans than `purchase_count` purchases have.
+async fn ensure_counted_more_than(client: &TestClient, purchase_count: u32) -> Result<()> {
     let total = client.value("sum(traces_spanmetrics_calls_total)", None).await?;
-    ensure!(total > f64::from(trace_count * SPANS_PER_PURCHASE), "{total} spans");
+    ensure!(total > f64::from(purchase_count * SPANS_PER_PURCHASE), "{total} spans");
     Ok(())
 }
 
 /// Waits until the counts match, then checks that they still match several intervals later.
-async fn wait_for_stable_counts(client: &TestClient, trace_count: u32) -> Result<()> {
-    eventually(TIMEOUT, || ensure_counts_match(client, trace_count)).await?;
+async fn wait_for_stable_counts(client: &TestClient, purchase_count: u32) -> Result<()> {
+    eventually(TIMEOUT, || ensure_counts_match(client, purchase_count)).await?;
     let samples = "sum(count_over_time(traces_spanmetrics_calls_total[1h]))";
     let before = client.value(samples, None).await?;
     // Idle series keep getting one sample per interval, so more samples mean that more intervals have passed.
@@ -136,12 +136,12 @@ async fn wait_for_stable_counts(client: &TestClient, trace_count: u32) -> Result
         Ok(())
     };
     eventually(TIMEOUT, has_more_samples).await?;
-    ensure_counts_match(client, trace_count).await
+    ensure_counts_match(client, purchase_count).await
 }
 
-async fn check_edges(client: &TestClient, trace_count: u32) -> Result<()> {
-    let failed = f64::from((0..trace_count).filter(|trace| trace % 7 == 0).count() as u32);
-    let total = f64::from(trace_count);
+async fn check_edges(client: &TestClient, purchase_count: u32) -> Result<()> {
+    let failed = f64::from((0..purchase_count).filter(|trace| trace % 7 == 0).count() as u32);
+    let total = f64::from(purchase_count);
     for (edge, count, failed) in [
         (r#"client="web",server="shop",connection_type="""#, total, failed),
         (r#"client="user",server="web",connection_type="virtual_node""#, total, failed),

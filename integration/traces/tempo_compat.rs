@@ -123,10 +123,10 @@ fn check_differences(found: &BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
-// scripts/test.sh selects this test by `recorded_answers` in its name.
+// scripts/test.sh selects this test by `recorded_tempo_responses` in its name.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the recorded responses in ../shared/traceql; make test runs it if they exist"]
-async fn matches_recorded_answers_of_tempo() -> Result<()> {
+async fn matches_recorded_tempo_responses() -> Result<()> {
     let mut tricord = SingleProcess::builder(BINARY).flags(["--proxy-enable-admin-api=true"]).start().await?;
     check_differences(&run_cases(tricord.http(), Some(tricord.otlp_http()))?)?;
     tricord.client().post("/api/v1/admin/merge", &[], "").await?.success()?;

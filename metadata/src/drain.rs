@@ -51,37 +51,38 @@ pub(crate) fn validate(
         let message = format!("data node {unreported} has not reported its disk usage yet");
         return Err(Error::new(ErrorKind::Unavailable, message));
     }
-    let stuck = placement::unmovable_shards(state, input, node);
-    if !stuck.is_empty() {
+    let unmovable = placement::unmovable_shards(state, input, node);
+    if !unmovable.is_empty() {
         let message = format!(
             "{} of the {} replicas on node {node} hold {}; add a data node or free disk space first",
-            stuck.len(),
+            unmovable.len(),
             state.replica_count(node),
-            describe_capacity_shortfall(state, input, node, &stuck)
+            describe_capacity_shortfall(state, input, node, &unmovable)
         );
         return Err(Error::new(ErrorKind::Conflict, message));
     }
     Ok(())
 }
 
-/// Formats the total size of the `stuck` shards and the free capacity of each node that could receive them.
+/// Formats the total size of the `unmovable` shards and the free capacity of each node that could receive
+/// them.
 fn describe_capacity_shortfall(
     state: &ClusterState,
     input: &PlacementInput,
     node: NodeId,
-    stuck: &[ShardId],
+    unmovable: &[ShardId],
 ) -> String {
     let is_missing_replica = |other: &NodeInfo, shard: &ShardId| {
         state.shards.get(shard.0 as usize).is_some_and(|config| !config.in_sync.contains(&other.id))
     };
     let others = state.data_nodes().filter(|other| other.id != node && !other.draining);
-    let others = others.filter(|other| stuck.iter().any(|shard| is_missing_replica(other, shard)));
+    let others = others.filter(|other| unmovable.iter().any(|shard| is_missing_replica(other, shard)));
     let describe_node = |other: &NodeInfo| match input.disk_usage.capacities.get(&other.id) {
         _ if !other.alive => format!("node {} is unreachable", other.id),
         Some(capacity) => format!("node {} has capacity for {} more", other.id, format_bytes(*capacity)),
         None => format!("node {} has not reported its disk usage", other.id),
     };
-    let size = stuck.iter().map(|shard| input.disk_usage.replica_size(*shard)).sum();
+    let size = unmovable.iter().map(|shard| input.disk_usage.replica_size(*shard)).sum();
     let capacities = others.map(describe_node).collect::<Vec<_>>().join(", ");
     format!("{} of data that does not fit on any other data node ({capacities})", format_bytes(size))
 }
@@ -132,8 +133,8 @@ pub(crate) fn describe_blockers(state: &ClusterState, input: &PlacementInput, no
     }
     // Shards that still target this node are blocked only if they fit nowhere else. The others are about to
     // be reassigned.
-    let stuck = if staying > 0 { placement::unmovable_shards(state, input, node) } else { Vec::new() };
-    about_to_move += staying - staying.min(stuck.len());
+    let unmovable = if staying > 0 { placement::unmovable_shards(state, input, node) } else { Vec::new() };
+    about_to_move += staying - staying.min(unmovable.len());
     let mut reasons = Vec::new();
     let shards =
         |count: usize| if count == 1 { "1 shard is".to_owned() } else { format!("{count} shards are") };
@@ -143,11 +144,11 @@ pub(crate) fn describe_blockers(state: &ClusterState, input: &PlacementInput, no
             shards(without_destination)
         ));
     }
-    if !stuck.is_empty() {
+    if !unmovable.is_empty() {
         reasons.push(format!(
             "{} blocked, with {}; add a data node or free disk space",
-            shards(stuck.len()),
-            describe_capacity_shortfall(state, input, node, &stuck)
+            shards(unmovable.len()),
+            describe_capacity_shortfall(state, input, node, &unmovable)
         ));
     }
     if !dead.is_empty() {
@@ -169,37 +170,37 @@ pub(crate) fn describe_blockers(state: &ClusterState, input: &PlacementInput, no
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::placement::tests::{cluster, set_alive, settle, settled};
+    use crate::placement::tests::{cluster, converge, ready_input, set_alive};
     use crate::state::MetadataCommand;
 
     #[test]
     fn rejects_drain_below_min_insync() {
         let mut state = cluster(8, 2, 2, &["", "", ""]);
-        settle(&mut state, &settled());
-        assert!(validate(&state, &settled(), NodeId(1), false).is_ok());
+        converge(&mut state, &ready_input());
+        assert!(validate(&state, &ready_input(), NodeId(1), false).is_ok());
         set_alive(&mut state, 3, false);
         for allow in [false, true] {
-            let error = validate(&state, &settled(), NodeId(1), allow).unwrap_err();
+            let error = validate(&state, &ready_input(), NodeId(1), allow).unwrap_err();
             assert_eq!(error.kind, ErrorKind::Invalid);
             assert!(error.message.contains("min_insync"), "{error}");
         }
-        assert_eq!(validate(&state, &settled(), NodeId(9), true).unwrap_err().kind, ErrorKind::NotFound);
+        assert_eq!(validate(&state, &ready_input(), NodeId(9), true).unwrap_err().kind, ErrorKind::NotFound);
     }
 
     #[test]
     fn reports_drain_blockers() {
         let mut state = cluster(8, 2, 2, &["", "", ""]);
-        settle(&mut state, &settled());
+        converge(&mut state, &ready_input());
         set_alive(&mut state, 3, false);
         state.apply(MetadataCommand::Drain { node: NodeId(1), undo: false });
-        settle(&mut state, &settled());
+        converge(&mut state, &ready_input());
         assert!(state.replica_count(NodeId(1)) > 0);
-        let reason = describe_blockers(&state, &settled(), NodeId(1));
+        let reason = describe_blockers(&state, &ready_input(), NodeId(1));
         assert!(reason.contains("waiting for another data node") || reason.contains("node 3"), "{reason}");
         set_alive(&mut state, 3, true);
-        settle(&mut state, &settled());
+        converge(&mut state, &ready_input());
         assert_eq!(
-            (state.replica_count(NodeId(1)), describe_blockers(&state, &settled(), NodeId(1)).as_str()),
+            (state.replica_count(NodeId(1)), describe_blockers(&state, &ready_input(), NodeId(1)).as_str()),
             (0, "")
         );
     }
@@ -207,8 +208,8 @@ mod tests {
     #[test]
     fn rejects_drain_that_exceeds_disk_capacity() {
         let mut state = cluster(8, 3, 2, &["", "", "", ""]);
-        settle(&mut state, &settled());
-        let mut input = settled();
+        converge(&mut state, &ready_input());
+        let mut input = ready_input();
         input.disk_usage.replica_sizes = state.shards.iter().map(|config| (config.shard, 3 << 30)).collect();
         input.disk_usage.capacities = (1..=4).map(|node| (NodeId(node), 4 << 30)).collect();
         let error = validate(&state, &input, NodeId(1), false).unwrap_err();
@@ -221,7 +222,7 @@ mod tests {
         // The disks fill up after the drain has started.
         state.apply(MetadataCommand::Drain { node: NodeId(1), undo: false });
         input.disk_usage.capacities = (1..=4).map(|node| (NodeId(node), 0)).collect();
-        settle(&mut state, &input);
+        converge(&mut state, &input);
         assert_eq!(state.replica_count(NodeId(1)), 6);
         let reason = describe_blockers(&state, &input, NodeId(1));
         assert!(reason.contains("6 shards") && reason.contains("capacity for 0 B more"), "{reason}");

@@ -40,10 +40,10 @@ impl LastHeartbeat {
 
 /// The leader's in-memory view of the nodes. None of it is replicated.
 pub(crate) struct LeaderController {
-    lease: Duration,
+    node_lease: Duration,
     gone_after: Duration,
-    settle: Duration,
-    calm_after: Duration,
+    initial_placement_delay: Duration,
+    rebalance_delay: Duration,
     /// The term in which this member is the leader.
     term: Option<u64>,
     last_tick: Instant,
@@ -55,14 +55,14 @@ pub(crate) struct LeaderController {
     /// When a new data node last registered.
     last_node_added: Instant,
     /// The latest shard map version seen. `last_change` records when it changed.
-    version: u64,
+    map_version: u64,
     last_change: Instant,
     last_move: Option<Instant>,
     /// Shards with a rebalancing move in progress. While any exist, map changes are attributed to the move
-    /// and do not restart the `calm_after` timer.
+    /// and do not restart the `rebalance_delay` timer.
     moving_shards: BTreeSet<ShardId>,
     /// The replica count of each draining node when this leader first saw it draining.
-    drains: BTreeMap<NodeId, u32>,
+    initial_drain_replicas: BTreeMap<NodeId, u32>,
     /// Whether the shortage of data nodes has been logged.
     logged_node_shortage: bool,
     /// Reports from all processes, including those that store no shards.
@@ -72,10 +72,10 @@ pub(crate) struct LeaderController {
 impl LeaderController {
     pub(crate) fn new(config: &Config, now: Instant) -> Self {
         Self {
-            lease: config.node_lease.into(),
+            node_lease: config.node_lease.into(),
             gone_after: config.node_gone_after.into(),
-            settle: config.settle.into(),
-            calm_after: config.calm_after.into(),
+            initial_placement_delay: config.settle.into(),
+            rebalance_delay: config.calm_after.into(),
             term: None,
             last_tick: now,
             last_heartbeats: BTreeMap::new(),
@@ -83,11 +83,11 @@ impl LeaderController {
             declared_gone: BTreeSet::new(),
             data_nodes: BTreeSet::new(),
             last_node_added: now,
-            version: 0,
+            map_version: 0,
             last_change: now,
             last_move: None,
             moving_shards: BTreeSet::new(),
-            drains: BTreeMap::new(),
+            initial_drain_replicas: BTreeMap::new(),
             logged_node_shortage: false,
             processes: ProcessRegistry::default(),
         }
@@ -120,7 +120,7 @@ impl LeaderController {
         })
     }
 
-    /// Returns the constraints on placement: the nodes that are gone, and the reported disk usage.
+    /// Returns the constraints on placement: the permanently lost nodes and the reported disk usage.
     pub(crate) fn placement_input(&self, state: &ClusterState, now: Instant) -> PlacementInput {
         let last_heartbeat = |node| {
             self.last_heartbeats
@@ -137,13 +137,13 @@ impl LeaderController {
 
     /// Returns the replica count of `node` when it was first seen draining.
     pub(crate) fn initial_drain_replicas(&self, node: NodeId) -> Option<u32> {
-        self.drains.get(&node).copied()
+        self.initial_drain_replicas.get(&node).copied()
     }
 
     /// Clears the state of the current term. Called whenever this member is not the leader.
     pub(crate) fn step_down(&mut self) {
         if self.term.take().is_some() {
-            self.drains.clear();
+            self.initial_drain_replicas.clear();
             self.last_heartbeats.clear();
             self.dead_since.clear();
             self.declared_gone.clear();
@@ -169,7 +169,7 @@ impl LeaderController {
     pub(crate) fn tick(&mut self, state: &ClusterState, term: u64, now: Instant) -> Vec<MetadataCommand> {
         // A leader that was paused or starved of CPU has missed heartbeats, so it must not declare nodes
         // dead.
-        let was_stalled = now.duration_since(self.last_tick) > self.lease / 2;
+        let was_stalled = now.duration_since(self.last_tick) > self.node_lease / 2;
         self.last_tick = now;
         if self.term != Some(term) || was_stalled {
             self.reset_timers(state, term, now);
@@ -177,8 +177,8 @@ impl LeaderController {
         self.processes.expire(now);
         self.track_new_nodes(state, now);
         self.track_drains(state);
-        if state.version != self.version {
-            self.version = state.version;
+        if state.version != self.map_version {
+            self.map_version = state.version;
             if self.moving_shards.is_empty() {
                 self.last_change = now;
             }
@@ -230,9 +230,9 @@ impl LeaderController {
 
     fn track_drains(&mut self, state: &ClusterState) {
         let draining = |id: &NodeId| state.nodes.get(id).is_some_and(|node| node.info.draining);
-        self.drains.retain(|id, _| draining(id));
+        self.initial_drain_replicas.retain(|id, _| draining(id));
         for id in state.data_nodes().map(|node| node.id).filter(draining) {
-            self.drains.entry(id).or_insert_with(|| state.replica_count(id));
+            self.initial_drain_replicas.entry(id).or_insert_with(|| state.replica_count(id));
         }
     }
 
@@ -241,7 +241,7 @@ impl LeaderController {
         for (id, node) in &state.nodes {
             let heartbeat = self.last_heartbeats.get(id);
             let is_alive = heartbeat.is_some_and(|heartbeat| {
-                !heartbeat.request.leaving && now.duration_since(heartbeat.received_at) <= self.lease
+                !heartbeat.request.leaving && now.duration_since(heartbeat.received_at) <= self.node_lease
             });
             if is_alive {
                 self.dead_since.remove(id);
@@ -263,22 +263,22 @@ impl LeaderController {
         self.dead_nodes(now).filter(|(_, remaining)| remaining.is_zero()).map(|(id, _)| id).collect()
     }
 
-    /// Returns the nodes that are gone and have no replicas. Removing them is safe: they can register again,
-    /// with their old identity or a new one.
+    /// Returns the permanently lost nodes that have no replicas. Removing them is safe: they can register
+    /// again, with their old identity or a new one.
     fn removable_nodes(&self, state: &ClusterState, now: Instant) -> Vec<NodeId> {
         self.gone_nodes(now).into_iter().filter(|id| state.replica_count(*id) == 0).collect()
     }
 
     /// Logs once that the initial placement is waiting for more data nodes.
     fn log_node_shortage(&mut self, state: &ClusterState, input: &PlacementInput) {
-        let unplaced = state.shards.iter().any(|shard| shard.primary.is_none());
-        if unplaced && input.settled && !self.logged_node_shortage {
+        let has_unplaced_shards = state.shards.iter().any(|shard| shard.primary.is_none());
+        if has_unplaced_shards && input.may_place_initially && !self.logged_node_shortage {
             let alive = state.data_nodes().filter(|node| node.alive).count();
-            let wanted = state.min_insync;
+            let min_insync = state.min_insync;
             tracing::info!(
                 alive,
-                wanted,
-                "waiting for more data nodes before placing shards: writes need {wanted} replicas"
+                min_insync,
+                "waiting for more data nodes before placing shards, because writes need min_insync replicas"
             );
             self.logged_node_shortage = true;
         }
@@ -302,14 +302,15 @@ impl LeaderController {
     fn plan(&mut self, state: &ClusterState, now: Instant) -> Vec<MetadataCommand> {
         let has_enough_nodes = state.data_nodes().count() >= state.replicas as usize;
         // With fewer nodes than replicas, wait longer for the missing nodes.
-        let settle = if has_enough_nodes { self.settle } else { self.settle * 5 };
+        let placement_delay =
+            if has_enough_nodes { self.initial_placement_delay } else { self.initial_placement_delay * 5 };
         let may_move = self.last_move.is_none_or(|last_move| now.duration_since(last_move) >= MOVE_INTERVAL);
-        let calm = may_move && now.duration_since(self.last_change) >= self.calm_after;
+        let may_rebalance = may_move && now.duration_since(self.last_change) >= self.rebalance_delay;
         let input = PlacementInput {
-            settled: now.duration_since(self.last_node_added) >= settle,
-            calm,
+            may_place_initially: now.duration_since(self.last_node_added) >= placement_delay,
+            may_rebalance,
             // Only rebalancing uses the weights, and this runs on every tick.
-            weights: if calm { self.shard_weights(state) } else { BTreeMap::new() },
+            weights: if may_rebalance { self.shard_weights(state) } else { BTreeMap::new() },
             ..self.placement_input(state, now)
         };
         let changes = placement::plan(state, &input);
@@ -317,11 +318,11 @@ impl LeaderController {
             self.log_node_shortage(state, &input);
             return Vec::new();
         }
-        if input.calm && is_primary_move(state, &changes) {
+        if input.may_rebalance && is_primary_move(state, &changes) {
             self.last_move = Some(now);
-            // The map change caused by this move must not restart the `calm_after` timer.
-            self.version = state.version + changes.len() as u64;
-        } else if input.calm && is_replica_move(state, &changes) {
+            // The map change caused by this move must not restart the `rebalance_delay` timer.
+            self.map_version = state.version + changes.len() as u64;
+        } else if input.may_rebalance && is_replica_move(state, &changes) {
             self.last_move = Some(now);
             self.moving_shards.extend(changes.iter().map(PlacementChange::shard));
         }

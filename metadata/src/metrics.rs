@@ -11,7 +11,7 @@ pub(crate) struct MemberMetrics {
     term: Gauge,
     leader: Gauge,
     is_leader: Gauge,
-    applied: Gauge,
+    applied_index: Gauge,
     nodes: Gauge,
     nodes_alive: Gauge,
     map_version: Gauge,
@@ -23,8 +23,8 @@ pub(crate) struct MemberMetrics {
     format_level: Gauge,
     rule_groups: Gauge,
     rulers: Gauge,
-    pub(crate) accepted: Counter,
-    pub(crate) rejected: Counter,
+    pub(crate) proposals_accepted: Counter,
+    pub(crate) proposals_rejected: Counter,
     pub(crate) heartbeats: Counter,
     pub(crate) watches: Gauge,
 }
@@ -37,7 +37,7 @@ impl MemberMetrics {
             term: gauge("term", "Current Raft term"),
             leader: gauge("leader", "Member ID of the Raft leader, or 0 if unknown"),
             is_leader: gauge("is_leader", "1 if this member is the Raft leader, otherwise 0"),
-            applied: gauge("applied_index", "Index of the last applied Raft log entry"),
+            applied_index: gauge("applied_index", "Index of the last applied Raft log entry"),
             nodes: gauge("nodes", "Registered processes"),
             nodes_alive: gauge("nodes_alive", "Registered processes that are sending heartbeats"),
             map_version: gauge("map_version", "Version of the shard map"),
@@ -67,11 +67,11 @@ impl MemberMetrics {
             ),
             rule_groups: gauge("rule_groups", "Rule groups of all tenants"),
             rulers: gauge("rulers", "Processes that evaluate rules"),
-            accepted: counter(
+            proposals_accepted: counter(
                 "proposals_accepted",
                 "Shard configuration changes proposed by primaries that were accepted",
             ),
-            rejected: counter(
+            proposals_rejected: counter(
                 "proposals_refused",
                 "Shard configuration changes proposed by primaries that were rejected",
             ),
@@ -85,7 +85,7 @@ impl MemberMetrics {
         self.term.set(leadership.term as i64);
         self.leader.set(leadership.leader as i64);
         self.is_leader.set(i64::from(leadership.is_leader));
-        self.applied.set(leadership.applied as i64);
+        self.applied_index.set(leadership.applied as i64);
         self.nodes.set(state.nodes.len() as i64);
         self.nodes_alive.set(state.nodes.values().filter(|node| node.info.alive).count() as i64);
         self.map_version.set(state.version as i64);
@@ -106,8 +106,8 @@ impl MemberMetrics {
     }
 
     /// Sets the number of members and of unresponsive members. Only the leader knows them.
-    pub(crate) fn update_members(&self, members: usize, silent: usize) {
+    pub(crate) fn update_members(&self, members: usize, unresponsive: usize) {
         self.members.set(members as i64);
-        self.members_silent.set(silent as i64);
+        self.members_silent.set(unresponsive as i64);
     }
 }

@@ -1,10 +1,10 @@
 //! Replica placement and primary selection. The functions are pure: the leader calls [`plan`] with the
 //! replicated state and a [`PlacementInput`], and proposes the resulting changes through Raft.
 //!
-//! A shard's *target nodes* are the nodes that should store its replicas. A target without a replica joins
-//! the shard, and a replica on any other node is removed after all targets are in sync. A target is replaced
-//! if its node is gone permanently, is draining, or has much more load than the others. A node becomes a
-//! target only if the replica fits on its disk.
+//! A shard's *target nodes* are the nodes that should store its replicas. A target without a replica becomes
+//! a *joiner*: a replica that is still catching up. A replica on any other node is removed after all targets
+//! are in sync. A target is replaced if its node is permanently lost, is draining, or has much more load than
+//! the others. A node becomes a target only if the replica fits on its disk.
 //!
 //! Placement never promotes a joiner to the in-sync set, because only the primary knows when the joiner has
 //! caught up.
@@ -32,9 +32,9 @@ pub struct PlacementInput {
     /// Nodes that are considered permanently lost. Their replicas are rebuilt on other nodes.
     pub gone: BTreeSet<NodeId>,
     /// Whether the initial data nodes have had enough time to register.
-    pub settled: bool,
+    pub may_place_initially: bool,
     /// Whether the cluster has been stable for long enough to rebalance.
-    pub calm: bool,
+    pub may_rebalance: bool,
     /// The load of each shard, in additive units. A shard without an entry has weight 0.
     pub weights: BTreeMap<ShardId, u64>,
     /// Replica sizes and the free capacity of each node.
@@ -118,7 +118,7 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
         return Vec::new();
     }
     if state.shards.iter().any(|config| config.primary.is_none()) {
-        return if input.settled { plan_initial_placement(state) } else { Vec::new() };
+        return if input.may_place_initially { plan_initial_placement(state) } else { Vec::new() };
     }
     let (mut loads, mut capacity) =
         (NodeLoads::from_state(state), RemainingCapacity::new(state, &input.disk_usage));
@@ -136,7 +136,7 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
             changes.push(PlacementChange::Configure { expected: config.epoch, config: next });
         }
     }
-    if changes.is_empty() && input.calm {
+    if changes.is_empty() && input.may_rebalance {
         changes.extend(rebalance::plan_rebalance(state, input, &loads, &capacity));
     }
     changes

@@ -34,7 +34,8 @@ impl ProcessRegistry {
             self.sessions.remove(&heartbeat.session);
             return;
         }
-        let is_short = [role, rpc, http, zone, version].iter().all(|text| text.len() <= MAX_STRING_BYTES);
+        let is_within_length_limit =
+            [role, rpc, http, zone, version].iter().all(|text| text.len() <= MAX_STRING_BYTES);
         for pb::CredentialUse { name, secret, last_used_s } in std::mem::take(&mut heartbeat.credentials) {
             let key = (name, secret);
             let is_known = self.last_used.contains_key(&key);
@@ -46,7 +47,8 @@ impl ProcessRegistry {
                 *last = last_used_s.max(*last);
             }
         }
-        if is_short && (self.sessions.len() < MAX_PROCESSES || self.sessions.contains_key(&heartbeat.session))
+        if is_within_length_limit
+            && (self.sessions.len() < MAX_PROCESSES || self.sessions.contains_key(&heartbeat.session))
         {
             self.sessions.insert(heartbeat.session, (now, heartbeat));
         }

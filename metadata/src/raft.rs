@@ -94,7 +94,7 @@ impl RaftGroup {
         disk: Arc<RaftDb>,
         identity: MemberIdentity,
         timing: RaftTiming,
-        dial: Arc<dyn Dialer>,
+        dialer: Arc<dyn Dialer>,
         states: Arc<watch::Sender<Arc<ClusterState>>>,
     ) -> Result<Self, Error> {
         let config = openraft::Config {
@@ -113,7 +113,7 @@ impl RaftGroup {
         let machine = state_machine::StateMachine::open(disk, states)?;
         let last_contact = network::LastContact::default();
         let peers =
-            network::PeerFactory::new(dial, identity.bootstrap.cluster_id.clone(), last_contact.clone());
+            network::PeerFactory::new(dialer, identity.bootstrap.cluster_id.clone(), last_contact.clone());
         let raft = openraft::Raft::new(identity.member, config, peers, log, machine)
             .await
             .map_err(Error::internal)?;
@@ -230,8 +230,8 @@ fn forward_error(forward: &ForwardToLeader<u64, BasicNode>) -> Error {
     not_leader_error(forward.leader_node.as_ref().map(|node| node.addr.as_str()))
 }
 
-/// The leader's address must be the last word of the message, because clients of all versions parse it from
-/// there.
+/// Returns the error that redirects a client to the leader. The leader's address must be the last word of the
+/// message, because clients of all versions parse it from there.
 fn not_leader_error(address: Option<&str>) -> Error {
     let message = match address {
         Some(address) => format!("this metadata member is not the leader; the leader is {address}"),
@@ -253,7 +253,7 @@ fn encode<T: Serialize>(message: &T) -> Result<Vec<u8>, Error> {
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(body)
-        .map_err(|error| Error::new(ErrorKind::Invalid, format!("raft message: {error}")))
+        .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot parse the Raft message: {error}")))
 }
 
 #[cfg(test)]

@@ -1,17 +1,18 @@
-//! Leases on rule evaluation. The leader distributes the buckets of rule groups among the live rulers and
-//! grants each ruler renewable leases on its buckets. A bucket is never leased to two rulers at the same
-//! time.
+//! Leases on rule evaluation. Rule groups are hashed into [`RULE_BUCKETS`] buckets. The leader distributes
+//! the buckets among the live rulers and grants each ruler renewable leases on its buckets. A bucket is never
+//! leased to two rulers at the same time.
 //!
 //! Bucket ownership is replicated and changes only when a ruler joins or leaves. Leases exist only in the
 //! leader's memory, so a renewal writes nothing. These rules keep leases exclusive:
 //!
-//! - A lease starts when its request was sent. The leader confirms its leadership with a majority after that,
-//!   so every lease from a previous leader starts before the next leader's term.
-//! - A bucket is leased only after all other rulers' leases on it have expired: at the time that this leader
-//!   recorded, or otherwise one full lease after its term started. If the owner has held a lease since the
-//!   bucket was assigned to it, no other lease can exist.
-//! - A ruler is removed from the list only after all its leases have expired, so an empty list means that
-//!   there are no leases.
+//! - A lease starts when the ruler sends its request. The leader confirms its leadership with a majority
+//!   before it responds, so every lease from a previous leader started before the current term.
+//! - A bucket is leased only after all other rulers' leases on it have expired. If this leader has no record
+//!   of the bucket's last lease, it waits one full lease duration from the start of its term. It does not
+//!   wait if the owner has held a lease since the bucket was assigned to it, because then no other lease can
+//!   exist.
+//! - A ruler is removed from the replicated list of rulers only after all its leases have expired, so an
+//!   empty list means that there are no leases.
 //!
 //! [`RulerLeaseManager`] makes the decisions. It does no I/O and takes the time as an argument.
 
@@ -59,7 +60,7 @@ impl RulerLeaseManager {
     }
 
     /// Returns the lease duration plus 10% for clock drift between this member and the ruler.
-    fn grace(&self) -> Duration {
+    fn lease_with_grace(&self) -> Duration {
         self.lease + self.lease / 10
     }
 
@@ -69,7 +70,7 @@ impl RulerLeaseManager {
     }
 
     fn observe_term(&mut self, term: u64, now: Instant) {
-        // A concurrent request may still pass the previous term.
+        // Ignore an older term, which a concurrent request may have read before the term changed.
         if self.term.is_none_or(|known_term| known_term < term) {
             self.term = Some(term);
             self.term_start = now;
@@ -98,7 +99,7 @@ impl RulerLeaseManager {
         if request.leaving {
             self.last_requests.remove(&request.ruler);
             // An earlier request from this ruler may still be in flight.
-            self.departing.insert(request.ruler.clone(), now + self.grace());
+            self.departing.insert(request.ruler.clone(), now + self.lease_with_grace());
             for (_, until) in self.leases.values_mut().filter(|(ruler, _)| *ruler == request.ruler) {
                 *until = now;
             }
@@ -109,28 +110,28 @@ impl RulerLeaseManager {
             return self.response(Vec::new(), if is_over_limit { self.lease } else { FAST_RETRY_DELAY });
         }
         self.last_requests.insert(request.ruler.clone(), (now, request.address.clone()));
-        let mut next_request = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
-        let (mut buckets, grace) = (Vec::new(), self.grace());
+        let mut next_request_delay = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
+        let (mut buckets, lease_with_grace) = (Vec::new(), self.lease_with_grace());
         for (bucket, epoch) in assigned {
             let free_at = match self.leases.get(bucket) {
                 Some((ruler, _)) if *ruler == request.ruler => now,
                 Some((_, until)) => *until,
                 None if *epoch == state.rules.first_assignment_revision => now,
-                None => self.term_start + grace,
+                None => self.term_start + lease_with_grace,
             };
             if free_at <= now {
-                self.leases.insert(*bucket, (request.ruler.clone(), now + grace));
+                self.leases.insert(*bucket, (request.ruler.clone(), now + lease_with_grace));
                 buckets.push(pb::RuleBucket { bucket: *bucket, epoch: *epoch });
             } else {
-                next_request = next_request.min(free_at - now);
+                next_request_delay = next_request_delay.min(free_at - now);
             }
         }
-        self.response(buckets, next_request)
+        self.response(buckets, next_request_delay)
     }
 
-    fn response(&self, buckets: Vec<pb::RuleBucket>, next_request: Duration) -> pb::LeaseRulesResponse {
+    fn response(&self, buckets: Vec<pb::RuleBucket>, next_request_delay: Duration) -> pb::LeaseRulesResponse {
         // Round up, so that the old lease has expired when the ruler retries.
-        let next_ms = next_request.as_millis() as u64 + 1;
+        let next_ms = next_request_delay.as_millis() as u64 + 1;
         pb::LeaseRulesResponse { buckets, lease_ms: self.lease.as_millis() as u64, next_ms }
     }
 
@@ -138,7 +139,7 @@ impl RulerLeaseManager {
     /// periodically.
     pub(crate) fn tick(&mut self, state: &ClusterState, term: u64, now: Instant) -> Option<MetadataCommand> {
         self.observe_term(term, now);
-        let (rules, grace) = (&state.rules, self.grace());
+        let (rules, lease_with_grace) = (&state.rules, self.lease_with_grace());
         for (id, ruler) in &rules.rulers {
             if !self.departing.contains_key(id) {
                 self.last_requests.entry(id.clone()).or_insert_with(|| (now, ruler.address.clone()));
@@ -151,7 +152,7 @@ impl RulerLeaseManager {
         self.last_tick = now;
         let departing = &mut self.departing;
         self.last_requests.retain(|id, (requested_at, _)| {
-            let is_alive = now.duration_since(*requested_at) < grace;
+            let is_alive = now.duration_since(*requested_at) < lease_with_grace;
             if !is_alive {
                 departing.insert(id.clone(), now);
             }

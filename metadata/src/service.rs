@@ -8,7 +8,7 @@ mod identify;
 mod members;
 mod rules;
 mod superseded;
-mod unused;
+mod unused_cluster;
 mod watch;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -36,7 +36,7 @@ const LIVENESS_TIMEOUT_MS: u64 = 3_000;
 #[derive(Clone)]
 pub struct MemberDeps {
     /// Connects to other members.
-    pub dial: Arc<dyn Dialer>,
+    pub dialer: Arc<dyn Dialer>,
     /// The registry for the member's metrics.
     pub metrics: Metrics,
 }
@@ -45,16 +45,16 @@ impl MemberDeps {
     /// Returns dependencies that use gRPC over TCP and the given registry.
     #[must_use]
     pub fn new(metrics: Metrics) -> Self {
-        Self { dial: Arc::new(TcpDialer), metrics }
+        Self { dialer: Arc::new(TcpDialer), metrics }
     }
 }
 
-/// A running metadata member. It implements [`tricord_wire::SimMetadata`].
+/// A running metadata member. It implements [`tricord_wire::Metadata`].
 pub struct MetadataMember {
     /// Used to spawn tasks that outlive the request that started them.
     weak_self: Weak<MetadataMember>,
     config: Config,
-    dial: Arc<dyn Dialer>,
+    dialer: Arc<dyn Dialer>,
     disk: Arc<RaftDb>,
     states: Arc<channel::Sender<Arc<ClusterState>>>,
     /// `None` until the member has an identity.
@@ -101,7 +101,7 @@ pub async fn start(
         ruler_leases: Mutex::new(RulerLeaseManager::new(&config, Instant::now())),
         logged_leader: AtomicU64::new(0),
         metrics: MemberMetrics::new(&deps.metrics),
-        dial: deps.dial,
+        dialer: deps.dialer,
         disk: Arc::new(disk),
         states: Arc::new(channel::Sender::new(Arc::default())),
         group: RwLock::new(None),
@@ -231,16 +231,16 @@ impl MetadataMember {
             return;
         }
         let members = group.members();
-        let is_silent = |(member, ..): &&(u64, String, bool)| {
+        let is_unresponsive = |(member, ..): &&(u64, String, bool)| {
             group.last_contact_age_ms(*member).is_none_or(|age_ms| age_ms > LIVENESS_TIMEOUT_MS)
         };
-        self.metrics.update_members(members.len(), members.iter().filter(is_silent).count());
+        self.metrics.update_members(members.len(), members.iter().filter(is_unresponsive).count());
         let commands = if state.is_bootstrapped() {
             let mut commands = self.controller.lock().tick(&state, status.term, Instant::now());
             commands.extend(self.format_level_upgrade(&group, &state));
             let mut ruler_leases = self.ruler_leases.lock();
-            // Read the state again, because concurrent lease requests may have passed a newer one to the
-            // lease manager.
+            // Read the state again, because a concurrent lease request may already have given the lease
+            // manager a newer state.
             commands.extend(ruler_leases.tick(&self.state(), status.term, Instant::now()));
             commands
         } else {
@@ -267,18 +267,18 @@ fn log_command(command: &MetadataCommand, state: &ClusterState) {
         MetadataCommand::Bootstrap(bootstrap) => {
             tracing::info!(cluster = bootstrap.cluster_id, shards = bootstrap.shards, "creating the cluster");
         }
-        MetadataCommand::Recover(from) => {
+        MetadataCommand::Recover(recovery) => {
             tracing::warn!(
-                cluster = from.cluster_id,
-                version = from.version,
+                cluster = recovery.cluster_id,
+                version = recovery.version,
                 "recovering the metadata group"
             );
         }
         MetadataCommand::Liveness(changes) => {
             for (id, alive) in changes {
                 let role = state.nodes.get(id).map_or("node", |node| node.info.role.as_str());
-                let now = if *alive { "alive" } else { "dead" };
-                tracing::info!(node = id.0, role, "node is {now}");
+                let liveness = if *alive { "alive" } else { "dead" };
+                tracing::info!(node = id.0, role, "node is {liveness}");
             }
         }
         MetadataCommand::FormatLevel(level) => {
@@ -287,8 +287,8 @@ fn log_command(command: &MetadataCommand, state: &ClusterState) {
                 "all metadata members and data nodes are upgraded; raising the format level"
             );
         }
-        MetadataCommand::Rulers(to) => {
-            tracing::info!(rulers = to.rulers.len(), "redistributing rule evaluation");
+        MetadataCommand::Rulers(assignment) => {
+            tracing::info!(rulers = assignment.rulers.len(), "redistributing rule evaluation");
         }
         MetadataCommand::Plan(changes) => tracing::info!(changes = changes.len(), "updating the shard map"),
         _ => {}

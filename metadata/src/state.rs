@@ -368,8 +368,8 @@ impl ClusterState {
             return rejected(ErrorKind::NotFound, format!("shard {} not found", proposed.shard));
         };
         // Accept a retry of a proposal that was applied but whose response was lost.
-        let repeated = ShardConfig { epoch: current.epoch, ..proposed.clone() } == *current;
-        if repeated && current.epoch == Epoch(expected.0 + 1) {
+        let matches_current = ShardConfig { epoch: current.epoch, ..proposed.clone() } == *current;
+        if matches_current && current.epoch == Epoch(expected.0 + 1) {
             return CommandReply::Proposal {
                 accepted: true,
                 config: current.clone(),
@@ -435,8 +435,8 @@ impl ClusterState {
                 proposed.shard, current.epoch
             ));
         }
-        // A shard that is being restored has fewer than `min_insync` replicas. Its in-sync set must not
-        // shrink further.
+        // While a shard is being restored, it has fewer than `min_insync` in-sync replicas. That is allowed
+        // as long as the set does not shrink further.
         let min_replicas = match current.in_sync.len() {
             0 => self.min_insync as usize,
             count => count.min(self.min_insync as usize),
@@ -460,17 +460,16 @@ impl ClusterState {
             return Err(format!("node {unknown} not found"));
         }
         let first_placement = current.primary.is_none();
-        let is_complete = |node: &NodeId| {
+        let has_complete_replica = |node: &NodeId| {
             current.in_sync.contains(node)
                 || first_placement
                 || (by_primary && current.joining.contains(node))
         };
-        if let Some(invalid) = proposed.in_sync.iter().find(|node| !is_complete(node)) {
-            return Err(format!("node {invalid} has no complete replica"));
+        if let Some(node) = proposed.in_sync.iter().find(|node| !has_complete_replica(node)) {
+            return Err(format!("node {node} has no complete replica"));
         }
-        if by_primary && let Some(invalid) = proposed.joining.iter().find(|node| !current.has_replica(**node))
-        {
-            return Err(format!("node {invalid} has no replica to catch up"));
+        if by_primary && let Some(node) = proposed.joining.iter().find(|node| !current.has_replica(**node)) {
+            return Err(format!("node {node} has no replica to catch up"));
         }
         Ok(())
     }

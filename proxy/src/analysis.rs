@@ -3,7 +3,10 @@
 //!
 //! [`TraceAnalyzer`] arranges the spans in a tree, adds placeholders for lost spans (parents that are
 //! referenced but never arrived) and corrects clock skew. Two reports are built from it: [`TraceAnalysis`]
-//! and [`ServiceCalls`]. Throughout this module, a `u32` identifies a span by its index in the analyzer's
+//! and [`ServiceCalls`].
+//!
+//! The analysis starts at the main span: the longest root span or, if the trace has none, the longest span
+//! without a known parent. Throughout this module, a `u32` identifies a span by its index in the analyzer's
 //! span list.
 
 mod anomalies;
@@ -48,8 +51,8 @@ pub struct TraceAnalyzer<'a> {
     strings: StringInterner,
     links: Vec<TraceLink>,
     /// The zero point of all span times, in nanoseconds since the Unix epoch.
-    epoch_ns: u64,
-    /// The earliest span start after skew correction, relative to `epoch_ns`.
+    base_time_ns: u64,
+    /// The earliest span start after skew correction, relative to `base_time_ns`.
     start_ns: i64,
     tree: SpanTree,
     relations: Vec<ParentRelation>,
@@ -73,9 +76,9 @@ impl<'a> TraceAnalyzer<'a> {
     /// # Errors
     /// [`Error::Internal`] if a stored span is not valid OTLP.
     pub fn new(records: &'a [SpanRecord]) -> Result<Self, Error> {
-        let DecodedSpans { all: mut spans, heads, strings, links, epoch_ns } =
+        let DecodedSpans { all: mut spans, headers, strings, links, base_time_ns } =
             DecodedSpans::from_records(records)?;
-        let mut tree = SpanTree::new(&mut spans, &heads);
+        let mut tree = SpanTree::new(&mut spans, &headers);
         let mut offsets = ClockOffsets::default();
         if spans.len() > records.len() {
             offsets = clock_skew::estimate_offsets(&spans, &tree);
@@ -88,7 +91,7 @@ impl<'a> TraceAnalyzer<'a> {
         let start_ns = spans.iter().map(|span| span.start_ns).min().unwrap_or(0);
         let self_times_ns = Vec::new();
         let mut analyzer =
-            Self { records, spans, strings, links, epoch_ns, start_ns, tree, relations, self_times_ns };
+            Self { records, spans, strings, links, base_time_ns, start_ns, tree, relations, self_times_ns };
         analyzer.self_times_ns = self_time::compute_self_times(&analyzer);
         Ok(analyzer)
     }
@@ -103,7 +106,7 @@ impl<'a> TraceAnalyzer<'a> {
         children.filter(|child| self.relations[*child as usize].is_awaited())
     }
 
-    /// Returns the first child of `call` that runs on the called side.
+    /// Returns the first child of `call` that runs in the called process.
     fn find_callee(&self, call: u32) -> Option<&AnalyzedSpan> {
         let caller = &self.spans[call as usize];
         let children = self.tree.children(call).iter().map(|child| &self.spans[*child as usize]);

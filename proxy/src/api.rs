@@ -1,6 +1,6 @@
 //! The HTTP and gRPC APIs. A handler gets a [`RequestContext`], starts a query through `session`, and returns
-//! a `Reply` (with the Prometheus envelope) or an `ApiResponse` (without it). Handlers import nothing from
-//! the root modules, which list routes.
+//! a `JsonReply` (with the Prometheus envelope) or an `ApiResponse` (without it). The root module of each API
+//! only lists its routes, and handlers do not import from it.
 
 mod analysis;
 mod context;
@@ -38,12 +38,12 @@ pub use rules::RuleRoutes;
 pub fn fuzz_parameters(context: &RequestContext) {
     jaeger::fuzz_parameters(context);
     loki::fuzz_parameters(context);
-    tempo::parse_parameters(context);
+    tempo::fuzz_parameters(context);
 }
 
 impl Proxy {
-    /// Returns all routes, with compression and panic handling. The caller's fallback gets unknown paths
-    /// outside the proxy's prefixes, and can respond with [`not_found`].
+    /// Returns all routes, with compression and panic handling. Unknown paths outside the proxy's prefixes
+    /// are left to the caller's fallback handler, which can respond with [`not_found`].
     pub fn router(&self) -> Router {
         build_router(self, None)
     }

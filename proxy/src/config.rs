@@ -21,8 +21,8 @@ pub struct Config {
     pub query_timeout: HumanDuration,
     /// Maximum number of raw samples that one query may load into memory.
     pub max_samples: u64,
-    /// Maximum number of series that a selector may match on one data node, and of results of one metadata
-    /// request.
+    /// Maximum number of series that a selector may match on one data node. Also limits the number of results
+    /// of one metadata request.
     pub max_series: u64,
     /// Maximum size of the partial result that one data node may return for one query fragment.
     pub max_partial_bytes: ByteSize,
@@ -54,10 +54,10 @@ pub struct Config {
     pub delayed_name_removal: bool,
     /// Uses the start timestamps of samples to detect counter resets.
     pub start_timestamps: bool,
-    /// Enables the endpoints that delete series: POST /api/v1/admin/tsdb/delete_series and
-    /// /api/v1/admin/tsdb/clean_tombstones.
+    /// Enables the endpoints that delete series and log lines: /api/v1/admin/tsdb/delete_series,
+    /// /api/v1/admin/tsdb/clean_tombstones and /loki/api/v1/delete.
     pub enable_admin_api: bool,
-    /// Origins that browsers allow to read query responses (CORS), such as `https://app.example`. `*` is a
+    /// Origins whose web pages may read query responses (CORS), such as `https://app.example`. `*` is a
     /// wildcard. As in Prometheus, all origins are allowed by default. Cross-origin requests cannot send
     /// cookies.
     pub cors_origins: Vec<String>,
@@ -133,7 +133,7 @@ impl Config {
             },
             max_fragments_in_flight: self.max_fragments_in_flight,
             missing_shard_wait: self.missing_shard_wait.into(),
-            hedge_after: unless_zero(self.hedge_after),
+            hedge_after: none_if_zero(self.hedge_after),
             lookback_ms: self.lookback_delta.as_millis().cast_signed(),
             default_subquery_step_ms: self.default_subquery_step.as_millis().cast_signed(),
             retention,
@@ -143,13 +143,13 @@ impl Config {
         })
     }
 
-    /// Returns the duration from which a query is logged, or `None` if no query is.
+    /// Returns the minimum duration of a logged query, or `None` if the slow query log is disabled.
     pub(crate) fn slow_query_threshold(&self) -> Option<Duration> {
-        unless_zero(self.slow_query)
+        none_if_zero(self.slow_query)
     }
 }
 
-fn unless_zero(duration: HumanDuration) -> Option<Duration> {
+fn none_if_zero(duration: HumanDuration) -> Option<Duration> {
     (!duration.is_zero()).then(|| duration.into())
 }
 

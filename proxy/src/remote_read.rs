@@ -212,11 +212,12 @@ pub(crate) async fn stream_chunks(
         session.record_outcome(result.as_ref().copied());
         if let Err(error) = result {
             tracing::debug!(%error, "remote read aborted");
-            // The client may have disconnected.
+            // Ignore a send failure, because the client may have disconnected.
             let _ = sender.try_send(Err(error));
             return;
         }
-        // Release the permit before waiting for a slow client to read the last batch.
+        // The empty batch marks the end of the response. Release the permit first, because sending the marker
+        // waits for a slow client to read the last batch.
         let timeout = session.proxy.settings().query_timeout;
         drop(session);
         let _ = tokio::time::timeout(timeout, sender.send(Ok(Bytes::new()))).await;
@@ -244,8 +245,8 @@ async fn send_all(
                 let batch = frames.next_batch();
                 (frames, batch)
             });
-            let (rest, batch) = encoding.await;
-            frames = rest;
+            let (returned_encoder, batch) = encoding.await;
+            frames = returned_encoder;
             let Some(batch) = batch else { break };
             let mut sending = pin!(sender.send(Ok(batch.into())));
             let mut sent = tokio::time::timeout_at(release_permit_at, &mut sending).await;

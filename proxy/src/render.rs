@@ -9,7 +9,7 @@ mod result;
 mod timestamps;
 mod value;
 
-pub use explain::{ExplainOutput, SubplanExplainOutput, render_promql_plan, render_subplans};
+pub use explain::{PromqlExplainOutput, SubplanExplainOutput, render_promql_plan, render_subplans};
 pub use json::{SuccessEnvelope, error_envelope, write_string};
 pub(crate) use result::write_point;
 pub use result::{ResultShape, ResultWriter, write_result};

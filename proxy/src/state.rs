@@ -70,7 +70,7 @@ impl Proxy {
     /// Checks whether the proxy can serve queries.
     ///
     /// # Errors
-    /// Describes what the proxy is waiting for.
+    /// Returns what the proxy is waiting for, followed by the reason.
     pub fn ready(&self) -> Result<(), String> {
         match self.scatter().cluster().map().shards.is_empty() {
             true => {
@@ -114,7 +114,7 @@ impl Proxy {
         &self.0.config
     }
 
-    /// Fails unless the admin API is enabled. The message begins like that of Prometheus.
+    /// Fails unless the admin API is enabled. The message starts with the same words as in Prometheus.
     pub(crate) fn check_admin(&self) -> Result<(), Error> {
         if self.config().enable_admin_api {
             return Ok(());

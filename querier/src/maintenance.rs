@@ -21,8 +21,7 @@ use tricord_storage::{self as storage, ReplayProgress, Store};
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between checks for due compactions. A window ends every 30 minutes.
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(60);
-/// Interval between cleanups of deleted and expired data. Most windows are not rewritten more often than this
-/// anyway.
+/// Interval between cleanups of deleted and expired data: one day.
 const CLEANUP_INTERVAL_MS: i64 = 86_400_000;
 /// Delay of the daily cleanup after midnight UTC. By then the previous day's windows are compacted and need
 /// not be cleaned individually.
@@ -44,13 +43,17 @@ pub(crate) fn replay_progress_logger() -> impl Fn(ReplayProgress) {
 }
 
 /// Replays the shards that no request has needed yet. Returns early if the thread is stopped.
-fn finish_replay(store: &Store, memory: &MemoryBudget, stopped: &Receiver<()>) -> Result<(), storage::Error> {
+fn finish_replay(
+    store: &Store,
+    memory: &MemoryBudget,
+    stop_signal: &Receiver<()>,
+) -> Result<(), storage::Error> {
     let log_progress = replay_progress_logger();
     store.replay(&|progress| {
         log_progress(progress);
         // Requests are served during the replay, so keep the memory budget up to date.
-        memory.set_held(store.memory());
-        matches!(stopped.try_recv(), Err(TryRecvError::Empty))
+        memory.set_store_usage(store.memory());
+        matches!(stop_signal.try_recv(), Err(TryRecvError::Empty))
     })?;
     if store.is_replayed() {
         tracing::info!("WAL replay finished");
@@ -74,24 +77,24 @@ impl MaintenanceThreads {
         let mut maintenance = Self { stop: Vec::new(), threads: Vec::new() };
         let (maintained_store, failure_metrics) = (Arc::clone(&store), metrics.clone());
         maintenance.spawn_warmup(Arc::clone(&store))?;
-        maintenance.spawn("store-maintenance", move |stopped| {
-            if let Err(error) = finish_replay(&maintained_store, &memory, stopped) {
+        maintenance.spawn("store-maintenance", move |stop_signal| {
+            if let Err(error) = finish_replay(&maintained_store, &memory, stop_signal) {
                 failure_metrics.maintenance_failures.inc();
                 tracing::error!(%error, "WAL replay failed and the affected shards are fenced; restart to retry");
             }
-            while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(MAINTENANCE_INTERVAL) {
+            while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(MAINTENANCE_INTERVAL) {
                 if let Err(error) = maintained_store.maintain(now_ms()) {
                     failure_metrics.maintenance_failures.inc();
                     tracing::error!(%error, "store maintenance failed");
                 }
-                memory.set_held(maintained_store.memory());
+                memory.set_store_usage(maintained_store.memory());
             }
         })?;
-        maintenance.spawn("store-merge", move |stopped| {
+        maintenance.spawn("store-merge", move |stop_signal| {
             let throttle = ByteThrottle::new(compaction_bytes_per_s);
             let pace = |bytes: u64| {
                 let wait = throttle.reserve(Instant::now(), usize::try_from(bytes).unwrap_or(usize::MAX));
-                matches!(stopped.recv_timeout(wait), Err(RecvTimeoutError::Timeout))
+                matches!(stop_signal.recv_timeout(wait), Err(RecvTimeoutError::Timeout))
             };
             let report_failure = |error: storage::Error, message: &str| {
                 if !matches!(error, storage::Error::Cancelled) {
@@ -100,11 +103,11 @@ impl MaintenanceThreads {
                 }
             };
             let mut last_cleanup_day = None;
-            while let Err(RecvTimeoutError::Timeout) = stopped.recv_timeout(COMPACTION_INTERVAL) {
+            while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(COMPACTION_INTERVAL) {
                 if !store.is_replayed() {
                     continue;
                 }
-                match store.merge(now_ms(), false, &pace) {
+                match store.compact(now_ms(), false, &pace) {
                     Ok(report) if report.windows > 0 => {
                         tracing::info!(windows = report.windows, bytes = report.bytes, "compacted windows");
                     }
@@ -116,7 +119,7 @@ impl MaintenanceThreads {
                 if last_cleanup_day == Some(day) && !store.has_pending_sampling() {
                     continue;
                 }
-                match store.clean(now_ms(), &pace) {
+                match store.clean_tombstones(now_ms(), &pace) {
                     Ok(report) => {
                         last_cleanup_day = Some(day);
                         if report.windows > 0 {
@@ -133,18 +136,20 @@ impl MaintenanceThreads {
 
     /// Spawns a thread that loads the newest indexes once.
     fn spawn_warmup(&mut self, store: Arc<Store>) -> Result<(), Error> {
-        self.spawn("store-warm", move |stopped| {
+        self.spawn("store-warm", move |stop_signal| {
             let started = Instant::now();
-            match store.warm_cache(&|| matches!(stopped.try_recv(), Err(TryRecvError::Empty))) {
-                Ok(bytes) => tracing::debug!(bytes, took = ?started.elapsed(), "loaded the newest indexes"),
+            match store.warm_cache(&|| matches!(stop_signal.try_recv(), Err(TryRecvError::Empty))) {
+                Ok(bytes) => {
+                    tracing::debug!(bytes, elapsed = ?started.elapsed(), "loaded the newest indexes")
+                }
                 Err(error) => tracing::warn!(%error, "cannot load the newest indexes"),
             }
         })
     }
 
     fn spawn(&mut self, name: &str, body: impl FnOnce(&Receiver<()>) + Send + 'static) -> Result<(), Error> {
-        let (stop, stopped) = channel();
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || body(&stopped));
+        let (stop, stop_signal) = channel();
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || body(&stop_signal));
         let spawn_error = |error| Error::Io(format!("cannot start the maintenance thread: {error}"));
         self.threads.push(thread.map_err(spawn_error)?);
         self.stop.push(stop);

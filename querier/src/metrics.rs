@@ -29,16 +29,16 @@ pub(crate) struct QuerierMetrics {
     pub(crate) spans: Counter,
     pub(crate) logs: Counter,
     pub(crate) rejected: Family<MetricLabels, Counter>,
-    pub(crate) queries: Family<MetricLabels, Counter>,
-    pub(crate) cancelled: Counter,
-    pub(crate) query_seconds: Histogram,
+    pub(crate) fragments: Family<MetricLabels, Counter>,
+    pub(crate) cancelled_fragments: Counter,
+    pub(crate) fragment_seconds: Histogram,
     pub(crate) partial_bytes: Histogram,
     pub(crate) maintenance_failures: Counter,
     pub(crate) spans_over_limit: Counter,
     sampled_traces: Family<MetricLabels, Counter>,
     sampled_bytes: Family<MetricLabels, Counter>,
-    messages: Family<MetricLabels, Counter>,
-    message_seconds: Histogram,
+    replication_messages: Family<MetricLabels, Counter>,
+    replication_message_seconds: Histogram,
     proposals: Family<MetricLabels, Counter>,
     pub(crate) lost_heartbeats: Counter,
     pub(crate) stale_epochs: Counter,
@@ -50,7 +50,7 @@ pub(crate) struct QuerierMetrics {
     pub(crate) snapshot_wait_ms: Counter,
     pub(crate) backups: Counter,
     pub(crate) backup_bytes: Counter,
-    pub(crate) restored: Counter,
+    pub(crate) restored_shards: Counter,
     pub(crate) disk_free: Gauge,
     pub(crate) disk_total: Gauge,
     /// Reported only for the tenants with the most series.
@@ -85,12 +85,12 @@ impl QuerierMetrics {
             spans: metrics.counter("tricord_querier_spans", "Spans accepted"),
             logs: metrics.counter("tricord_querier_log_records", "Log records accepted"),
             rejected: metrics.family("tricord_querier_rejected", "Items permanently rejected, by kind"),
-            queries: metrics.family("tricord_querier_fragments", "Query fragments, by outcome"),
-            cancelled: metrics.counter(
+            fragments: metrics.family("tricord_querier_fragments", "Query fragments, by outcome"),
+            cancelled_fragments: metrics.counter(
                 "tricord_querier_fragments_cancelled",
                 "Query fragments stopped because the caller canceled them",
             ),
-            query_seconds: metrics.histogram(
+            fragment_seconds: metrics.histogram(
                 "tricord_querier_fragment_seconds",
                 "Time to run a query fragment, including queueing",
                 &LATENCY_BUCKETS,
@@ -113,11 +113,12 @@ impl QuerierMetrics {
             ),
             spans_over_limit: metrics.counter(
                 "tricord_querier_span_metrics_over_limit",
-                "Spans and calls counted only by service because the tenant exceeded its limit on label sets",
+                "Spans and calls that span metrics aggregated by service only, because the tenant \
+                 exceeded its limit on label sets",
             ),
-            messages: metrics
+            replication_messages: metrics
                 .family("tricord_replication_messages", "Messages to other replicas, by outcome"),
-            message_seconds: metrics.histogram(
+            replication_message_seconds: metrics.histogram(
                 "tricord_replication_message_seconds",
                 "Latency of replication messages to other nodes",
                 &LATENCY_BUCKETS,
@@ -149,7 +150,8 @@ impl QuerierMetrics {
             ),
             backups: metrics.counter("tricord_backup_shards", "Shard snapshots sent for backups"),
             backup_bytes: metrics.counter("tricord_backup_bytes", "Shard bytes sent for backups"),
-            restored: metrics.counter("tricord_restored_shards", "Shards that were restored from a backup"),
+            restored_shards: metrics
+                .counter("tricord_restored_shards", "Shards that were restored from a backup"),
         }
     }
 
@@ -171,7 +173,7 @@ impl QuerierMetrics {
 
     /// Counts one query fragment.
     pub(crate) fn record_fragment(&self, outcome: &str) {
-        self.queries.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
+        self.fragments.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
     }
 
     /// Counts permanently rejected items.
@@ -197,8 +199,8 @@ impl QuerierMetrics {
             Ok(Err(_)) => "failed",
             Err(_) => "timeout",
         };
-        self.messages.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
-        self.message_seconds.observe(elapsed_ms as f64 / 1e3);
+        self.replication_messages.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
+        self.replication_message_seconds.observe(elapsed_ms as f64 / 1e3);
     }
 }
 
@@ -221,7 +223,11 @@ impl Collector for StoreCollector {
                 "Memory used by data that is not flushed yet",
                 stats.memory_bytes,
             ),
-            ("tricord_querier_scratch_bytes", "Recent samples in scratch files", stats.scratch_bytes),
+            (
+                "tricord_querier_scratch_bytes",
+                "Bytes of unflushed samples that were spilled to scratch files",
+                stats.scratch_bytes,
+            ),
             ("tricord_querier_series_in_memory", "Series in memory", stats.series),
             ("tricord_querier_log_bytes", "Size of the WAL on disk", stats.wal_bytes),
             (

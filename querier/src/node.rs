@@ -108,7 +108,7 @@ pub async fn start_with_gate(
     tracing::info!(node = identity.node_id.0, cluster = %identity.cluster_id, "data node registered");
     // Replication continues until the node is drained, which happens after the servers stop accepting
     // requests.
-    let running = Shutdown::new();
+    let background_shutdown = Shutdown::new();
     let replicas = ReplicaManager::start(ReplicaDeps {
         node: identity.node_id,
         cluster_id: identity.cluster_id.clone(),
@@ -118,7 +118,7 @@ pub async fn start_with_gate(
         timing,
         snapshot_bytes_per_s: config.snapshot_bytes_per_s.as_u64(),
         metrics: metrics.clone(),
-        shutdown: running.clone(),
+        shutdown: background_shutdown.clone(),
     });
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
     let writer = ShardWriter::new(
@@ -148,21 +148,30 @@ pub async fn start_with_gate(
         rate_limits: (TokenBuckets::default(), std::time::Instant::now()),
     });
     gate.open(service.clone());
-    let (cleanup_service, cleanup_shutdown) = (service.clone(), running.clone());
+    let (cleanup_service, cleanup_shutdown) = (service.clone(), background_shutdown.clone());
     tokio::spawn(async move { cleanup_service.writer.run_idle_eviction(cleanup_shutdown).await });
     deps.cluster.set_local(identity.node_id, service.clone());
     if config.span_metrics.enabled {
         let (cluster, settings) = (deps.cluster.clone(), config.span_metrics.clone());
-        tokio::spawn(span_metrics::run(service.clone(), cluster, settings, running.clone()));
+        tokio::spawn(span_metrics::run(service.clone(), cluster, settings, background_shutdown.clone()));
     }
-    let latest = spawn_reporter(replicas.clone(), config.data_dir.clone(), running.clone()).await;
-    let report = move || latest.lock().clone();
+    let latest_report =
+        spawn_reporter(replicas.clone(), config.data_dir.clone(), background_shutdown.clone()).await;
+    let report = move || latest_report.lock().clone();
     let heartbeat = deps.cluster.start_heartbeat(&identity, &address, report).map_err(Error::Cluster)?;
     let health_replicas = replicas.clone();
     deps.health.add_check("shards", move || health_replicas.check_ready());
     let maintenance =
         MaintenanceThreads::start(store, deps.memory, metrics, config.merge_bytes_per_s.as_u64())?;
-    Ok(Querier { service, replicas, identity, heartbeat, maintenance, draining, shutdown: running })
+    Ok(Querier {
+        service,
+        replicas,
+        identity,
+        heartbeat,
+        maintenance,
+        draining,
+        shutdown: background_shutdown,
+    })
 }
 
 impl Querier {
@@ -267,11 +276,16 @@ pub async fn run(
 /// Opens the store. With `defer_replay`, the maintenance thread replays the WAL, and requests wait only for
 /// the shards that they need.
 async fn open_store(config: &Config, defer_replay: bool) -> Result<Arc<Store>, Error> {
-    let store = config.store_config()?;
-    std::fs::create_dir_all(&store.dir)
-        .map_err(|error| Error::Io(format!("cannot create directory {}: {error}", store.dir.display())))?;
+    let store_config = config.store_config()?;
+    std::fs::create_dir_all(&store_config.dir).map_err(|error| {
+        Error::Io(format!("cannot create directory {}: {error}", store_config.dir.display()))
+    })?;
     let open_store = move || {
-        if defer_replay { Store::open_early(store) } else { Store::open(store, &replay_progress_logger()) }
+        if defer_replay {
+            Store::open_with_deferred_replay(store_config)
+        } else {
+            Store::open(store_config, &replay_progress_logger())
+        }
     };
     Ok(blocking(open_store).await?)
 }
@@ -294,8 +308,8 @@ async fn spawn_reporter(
             build_report(&replicas, &dir)
         })
     };
-    let latest = Arc::new(Mutex::new(refresh().await));
-    let shared = latest.clone();
+    let latest_report = Arc::new(Mutex::new(refresh().await));
+    let shared = latest_report.clone();
     tokio::spawn(async move {
         loop {
             tokio::select! {
@@ -306,7 +320,7 @@ async fn spawn_reporter(
             *shared.lock() = report;
         }
     });
-    latest
+    latest_report
 }
 
 fn build_report(replicas: &Arc<ReplicaManager>, dir: &Path) -> HeartbeatReport {

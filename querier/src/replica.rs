@@ -229,8 +229,9 @@ impl ReplicaManager {
 
     /// Checks that the shard can serve a query that was planned in `epoch`.
     ///
-    /// With `allow_stale`, an in-sync replica may also serve without a read lease. The other replicas may
-    /// have removed it, but it has every write that was acknowledged before that.
+    /// With `allow_stale`, an in-sync replica may also serve without a read lease. It may have been removed
+    /// from the in-sync set without knowing it, but it has every write that was acknowledged before the
+    /// removal.
     pub(crate) fn check_readable(
         &self,
         shard: ShardId,
@@ -320,14 +321,15 @@ impl ReplicaManager {
         }
     }
 
-    /// Durably records that older shard maps may not create shards. Must be called before the store drops a
-    /// shard and its stored epoch. Blocks on disk I/O.
+    /// Durably raises the minimum shard map version to `version` or the current map's version, whichever is
+    /// higher, so that older maps cannot create shards. Must be called before the store drops a shard and its
+    /// stored epoch. Blocks on disk I/O.
     fn raise_min_map_version(&self, version: u64) -> Result<(), storage::Error> {
         self.min_map_version.raise(version.max(self.cluster.map().version))
     }
 
-    /// Returns a shard map version that this node has followed. A metadata group that was replaced by a newer
-    /// one detects this from the version.
+    /// Returns the minimum shard map version, which heartbeats report. From this version, an old metadata
+    /// group detects that it was replaced by a newer group.
     pub(crate) fn followed_version(&self) -> u64 {
         self.min_map_version.version()
     }

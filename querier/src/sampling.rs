@@ -43,11 +43,11 @@ impl TraceRules {
     /// # Errors
     /// Returns the name of the first invalid rule and the reason.
     pub fn new(rules: Vec<TraceRule>) -> Result<Self, String> {
-        let rule = |text: TraceRule| {
-            let name = text.name.clone();
-            SamplingRule::new(text).map_err(|reason| format!("rule {name:?}: {reason}"))
+        let compile = |config: TraceRule| {
+            let name = config.name.clone();
+            SamplingRule::new(config).map_err(|reason| format!("rule {name:?}: {reason}"))
         };
-        Ok(Self { rules: rules.into_iter().map(rule).collect::<Result<_, _>>()?, ..Self::default() })
+        Ok(Self { rules: rules.into_iter().map(compile).collect::<Result<_, _>>()?, ..Self::default() })
     }
 
     fn for_tenant(&self, tenant: &Tenant) -> SamplingRules {
@@ -79,13 +79,13 @@ pub(crate) async fn run(
 ) {
     let mut history = SamplingHistory::default();
     loop {
-        let current = rules.borrow_and_update().clone();
-        if !current.rules.is_empty() {
+        let current_rules = rules.borrow_and_update().clone();
+        if !current_rules.rules.is_empty() {
             for handle in service.replicas.handles() {
                 if shutdown.is_triggered() {
                     return;
                 }
-                sample_shard(&service, &handle, &current, sample_after_ms, &mut history).await;
+                sample_shard(&service, &handle, &current_rules, sample_after_ms, &mut history).await;
             }
         }
         tokio::select! {
@@ -117,28 +117,28 @@ async fn sample_shard(
     }
     let (scan_store, scan_rules, mut scan_cache) =
         (Arc::clone(store), Arc::clone(rules), std::mem::take(&mut history.scan_cache));
-    let (due, scan_cache) = blocking(move || {
+    let (due_ranges, scan_cache) = blocking(move || {
         let before_ms = now_ms().saturating_sub(sample_after_ms);
         let has_rules = |tenant: &Tenant| !scan_rules.for_tenant(tenant).is_empty();
         (scan_store.ranges_to_sample(shard, before_ms, &has_rules, &mut scan_cache), scan_cache)
     })
     .await;
     history.scan_cache = scan_cache;
-    let due = match due {
-        Ok(due) => due,
+    let due_ranges = match due_ranges {
+        Ok(due_ranges) => due_ranges,
         Err(error) => {
             return tracing::warn!(shard = shard.0, %error, "cannot find the traces that are due for sampling");
         }
     };
-    for (tenant, time) in due {
-        let was_evaluated = rules.dry_run && !history.dry_run_ranges.insert((shard, tenant.clone(), time));
+    for (tenant, range) in due_ranges {
+        let was_evaluated = rules.dry_run && !history.dry_run_ranges.insert((shard, tenant.clone(), range));
         if was_evaluated || !store.has_sampling_capacity() {
             continue;
         }
         let (store, owned_tenant, tenant_rules) =
             (Arc::clone(store), tenant.clone(), rules.for_tenant(&tenant));
         let evaluated =
-            blocking(move || evaluate_range(&store, shard, &owned_tenant, &tenant_rules, time)).await;
+            blocking(move || evaluate_range(&store, shard, &owned_tenant, &tenant_rules, range)).await;
         let outcomes = match evaluated {
             Ok(evaluated) => evaluated,
             Err(error) => {
@@ -146,10 +146,12 @@ async fn sample_shard(
                 continue;
             }
         };
-        for (time, decision, rule_stats) in outcomes {
+        for (range_and_seq, decision, rule_stats) in outcomes {
             if !rules.dry_run {
-                let appended =
-                    service.writer.append_sampling(Arc::clone(handle), tenant.clone(), time, decision).await;
+                let appended = service
+                    .writer
+                    .append_sampling(Arc::clone(handle), tenant.clone(), range_and_seq, decision)
+                    .await;
                 if let Err(error) = appended {
                     // The next pass retries this range.
                     tracing::debug!(shard = shard.0, %tenant, %error, "cannot append the sampling decision; will retry");
@@ -164,7 +166,7 @@ async fn sample_shard(
 }
 
 /// A time range with its sampling decision and statistics by rule. The `Seq` is the result of
-/// [`storage::Store::written_through`] before the evaluation.
+/// [`storage::Store::last_change_seq`] before the evaluation.
 type SamplingOutcome = ((SamplingRange, Seq), SamplingDecision, BTreeMap<String, RuleStats>);
 
 /// Evaluates the rules for a time range. Splits the range if a decision would list too many trace IDs.
@@ -173,26 +175,28 @@ fn evaluate_range(
     shard: ShardId,
     tenant: &Tenant,
     rules: &SamplingRules,
-    time: SamplingRange,
+    range: SamplingRange,
 ) -> Result<Vec<SamplingOutcome>, storage::Error> {
-    let (mut pending, mut outcomes) = (vec![time], Vec::new());
+    let (mut pending, mut outcomes) = (vec![range], Vec::new());
     let nanos = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
-    let range = |(first_ms, last_ms): SamplingRange| {
+    let to_ns_range = |(first_ms, last_ms): SamplingRange| {
         (nanos(first_ms), nanos(last_ms.saturating_add(1)).saturating_sub(1))
     };
     while let Some((first_ms, last_ms)) = pending.pop() {
-        let time = ((first_ms, last_ms), store.written_through(shard, (first_ms, last_ms))?);
+        let range_and_seq = ((first_ms, last_ms), store.last_change_seq(shard, (first_ms, last_ms))?);
         let reader = store.reader(&[shard], tenant, i64::MIN);
-        let pins = store.pins(shard, tenant, time.0)?;
-        let rules = rules.clone().with_pins(pins.iter().map(|(time, query)| (range(*time), &**query)));
+        let pins = store.pins(shard, tenant, range_and_seq.0)?;
+        let rules = rules
+            .clone()
+            .with_pins(pins.iter().map(|(pin_range, query)| (to_ns_range(*pin_range), &**query)));
         let SamplingResult { decision, rule_stats } =
-            evaluate_rules(&reader, &rules, range(time.0), &AtomicBool::new(false))?;
+            evaluate_rules(&reader, &rules, to_ns_range(range_and_seq.0), &AtomicBool::new(false))?;
         match (decision, store.middle_window_start(first_ms, last_ms)) {
-            (Some(decision), _) => outcomes.push((time, decision, rule_stats)),
+            (Some(decision), _) => outcomes.push((range_and_seq, decision, rule_stats)),
             (None, Some(middle_ms)) => pending.extend([(middle_ms, last_ms), (first_ms, middle_ms - 1)]),
             (None, None) => {
                 tracing::warn!(shard = shard.0, %tenant, "a window has too many traces to sample; keeping all of them");
-                outcomes.push((time, SamplingDecision::default(), BTreeMap::new()));
+                outcomes.push((range_and_seq, SamplingDecision::default(), BTreeMap::new()));
             }
         }
     }

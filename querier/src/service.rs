@@ -49,15 +49,15 @@ impl DataNode for QuerierService {
 
     async fn take_rate(&self, request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, Error> {
         self.replicas.check_recipient(&request.cluster_id, 0)?;
-        let allowed = TokenRate { rate: request.rate, burst: request.burst };
-        if !(allowed.rate > 0.0 && allowed.burst >= 0.0) {
+        let rate_limit = TokenRate { rate: request.rate, burst: request.burst };
+        if !(rate_limit.rate > 0.0 && rate_limit.burst >= 0.0) {
             return Err(Error::new(
                 ErrorKind::Invalid,
                 "rate must be positive and burst must not be negative",
             ));
         }
-        let (buckets, started) = &self.rate_limits;
-        let taken = buckets.take(&request.tenant, request.items, allowed, started.elapsed());
+        let (buckets, clock_origin) = &self.rate_limits;
+        let taken = buckets.take(&request.tenant, request.items, rate_limit, clock_origin.elapsed());
         let wait_us =
             taken.err().map_or(0, |wait| u64::try_from(wait.as_micros()).unwrap_or(u64::MAX).max(1));
         Ok(pb::TakeRateResponse { wait_us })
@@ -132,11 +132,11 @@ fn flush_store(
     let flushed = store.flush()?;
     let should_continue = |_| !draining.load(Ordering::Relaxed);
     let compacted = match request.merge {
-        true => store.merge(now_ms(), true, &should_continue)?,
+        true => store.compact(now_ms(), true, &should_continue)?,
         false => CompactionReport::default(),
     };
     let cleaned = match request.clean {
-        true => store.clean(now_ms(), &should_continue)?,
+        true => store.clean_tombstones(now_ms(), &should_continue)?,
         false => CleanupReport::default(),
     };
     if cleaned.windows > 0 {

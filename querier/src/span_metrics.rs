@@ -50,19 +50,21 @@ const MAX_PENDING_PERIODS: usize = 4;
 /// A shard for which this node is primary and counts spans.
 struct SourceShard {
     handle: Arc<ReplicaHandle>,
+    /// The replica's tenure as primary when counting started. If the tenure changes, this state is dropped.
     tenure: u64,
     counter: SpanCounter,
     /// The last entry that was counted.
     read_seq: Seq,
-    /// The counts of all periods that end at or before this entry were delivered.
+    /// The counts of all periods that end at or before this entry have been delivered.
     delivered_seq: Seq,
-    /// The end entries of later periods, each with the number of tenants whose counts are undelivered.
+    /// The end entry of each period after `delivered_seq`, with the number of tenants whose counts are still
+    /// undelivered.
     pending_ends: BTreeMap<Seq, usize>,
 }
 
 /// Counts the spans of all source shards and delivers the results.
 struct SpanMetricsGenerator {
-    rules: Arc<CounterConfig>,
+    counter_config: Arc<CounterConfig>,
     sources: BTreeMap<ShardId, SourceShard>,
     outbox: PeriodOutbox,
     overflow_log_limiter: LogLimiter,
@@ -85,7 +87,7 @@ pub(crate) async fn run(
 async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, config: SpanMetricsConfig) {
     let interval = Duration::from(config.interval);
     let mut generator = SpanMetricsGenerator {
-        rules: Arc::new(CounterConfig::new(&config)),
+        counter_config: Arc::new(CounterConfig::new(&config)),
         sources: BTreeMap::new(),
         outbox: PeriodOutbox::new(&config),
         overflow_log_limiter: LogLimiter::new(Duration::from_secs(600)),
@@ -102,11 +104,11 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
             service.writer.end_span_periods(generator.periods_to_end(&service.replicas)).await;
         }
         let replicas = Arc::clone(&service.replicas);
-        let (shards, interval_ms) = (cluster.map().shard_count(), config.interval.as_millis());
+        let (shard_count, interval_ms) = (cluster.map().shard_count(), config.interval.as_millis());
         let messages;
         (generator, messages) = blocking(move || {
             generator.count_new_spans(&replicas);
-            let messages = generator.build_messages(shards, interval_ms, is_period_end);
+            let messages = generator.build_messages(shard_count, interval_ms, is_period_end);
             (generator, messages)
         })
         .await;
@@ -150,7 +152,7 @@ impl SpanMetricsGenerator {
             let source = self.sources.entry(shard).or_insert_with(|| SourceShard {
                 handle: Arc::clone(handle),
                 tenure: handle.acknowledged.borrow().tenure,
-                counter: SpanCounter::new(Arc::clone(&self.rules)),
+                counter: SpanCounter::new(Arc::clone(&self.counter_config)),
                 read_seq: Seq(0),
                 delivered_seq: replicas.store.span_metrics_delivered(shard),
                 pending_ends: BTreeMap::new(),
@@ -161,14 +163,19 @@ impl SpanMetricsGenerator {
         }
     }
 
-    fn build_messages(&mut self, shards: u32, interval_ms: u64, is_period_end: bool) -> Vec<TenantMessage> {
+    fn build_messages(
+        &mut self,
+        shard_count: u32,
+        interval_ms: u64,
+        is_period_end: bool,
+    ) -> Vec<TenantMessage> {
         if is_period_end {
             self.outbox.begin_period();
         }
         if self.outbox.pending.is_empty() && !is_period_end {
             return Vec::new();
         }
-        self.outbox.build_messages(shards, interval_ms, is_period_end.then(rand::random))
+        self.outbox.build_messages(shard_count, interval_ms, is_period_end.then(rand::random))
     }
 
     /// Returns the number of spans and calls that exceeded the label set limit since the last call.

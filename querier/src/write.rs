@@ -74,7 +74,7 @@ impl AppendOutcome {
     /// Returns an outcome that waits for the shard's last entry. Used when an earlier request already
     /// appended the same change. That entry may still be replicating, and the retry must not be acknowledged
     /// before it.
-    fn after_pending(handle: &Arc<ReplicaHandle>, counts: WriteCounts) -> Self {
+    fn wait_for_last_entry(handle: &Arc<ReplicaHandle>, counts: WriteCounts) -> Self {
         let tenure = handle.acknowledged.borrow().tenure;
         let seq = handle.inspect_machine(|machine| machine.last_position().seq);
         Self::Appended(PendingAppend { handle: Arc::clone(handle), seq, tenure, counts })
@@ -284,13 +284,14 @@ impl WriteJob {
                 self.replicas.check_sampling_supported(&handle)?;
                 return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
             }
-            let has_any = store.reader(&[shard], &self.tenant, i64::MIN).has_matching_series(deletion)?;
+            let has_matching_series =
+                store.reader(&[shard], &self.tenant, i64::MIN).has_matching_data(deletion)?;
             // Check again, because another primary may have accepted writes during the lookup.
             self.writable_replica(shard, epoch)?;
-            match has_any {
+            match has_matching_series {
                 true => self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion)),
                 // The data may have been removed by a delete that is still replicating.
-                false => Ok(AppendOutcome::after_pending(&handle, WriteCounts::default())),
+                false => Ok(AppendOutcome::wait_for_last_entry(&handle, WriteCounts::default())),
             }
         };
         start().unwrap_or_else(AppendOutcome::Failed)
@@ -328,7 +329,7 @@ impl WriteJob {
         if validated.is_empty {
             return Ok(match validated.counts.duplicates {
                 0 => AppendOutcome::Empty(validated.counts),
-                _ => AppendOutcome::after_pending(handle, validated.counts),
+                _ => AppendOutcome::wait_for_last_entry(handle, validated.counts),
             });
         }
         let tenure = handle.acknowledged.borrow().tenure;

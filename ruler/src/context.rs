@@ -16,8 +16,8 @@ use crate::group_status::{GroupStatus, GroupStatusCell};
 use crate::groups::{GroupKey, GroupStore};
 use crate::metrics::RulerMetrics;
 
-/// How long rule queries fail immediately after one found data unavailable. Each attempt takes seconds, which
-/// would delay resending alerts.
+/// After a query finds data unavailable, other rule queries fail immediately for this period. Otherwise each
+/// of them would take seconds to fail, which would delay resending alerts.
 const UNAVAILABLE_BACKOFF: Duration = Duration::from_secs(2);
 
 /// The services that the binary provides to a ruler.
@@ -27,7 +27,7 @@ pub struct RulerDeps {
     /// Executes rule queries.
     pub queries: Arc<dyn QueryBackend>,
     /// Writes rule results.
-    pub store: Arc<dyn SampleWriter>,
+    pub writer: Arc<dyn SampleWriter>,
     /// Sends alerts to Alertmanagers.
     pub sender: AlertSender,
     /// The registry for the ruler's metrics.
@@ -38,7 +38,7 @@ pub struct RulerDeps {
 pub(crate) struct RulerContext {
     pub(crate) groups: Arc<dyn GroupStore>,
     pub(crate) queries: Arc<dyn QueryBackend>,
-    pub(crate) store: Arc<dyn SampleWriter>,
+    pub(crate) writer: Arc<dyn SampleWriter>,
     pub(crate) sender: AlertSender,
     pub(crate) metrics: RulerMetrics,
     pub(crate) settings: RwLock<Arc<EvaluationSettings>>,
@@ -54,7 +54,7 @@ pub(crate) struct RulerContext {
 
 impl RulerContext {
     pub(crate) fn new(config: &Config, deps: RulerDeps) -> Self {
-        let RulerDeps { groups, queries, store, sender, metrics } = deps;
+        let RulerDeps { groups, queries, writer, sender, metrics } = deps;
         let settings = EvaluationSettings {
             interval_ms: to_millis(config.evaluation_interval),
             query_offset_ms: to_millis(config.query_offset),
@@ -64,7 +64,7 @@ impl RulerContext {
         Self {
             groups,
             queries,
-            store,
+            writer,
             sender,
             metrics: RulerMetrics::new(&metrics),
             settings: RwLock::new(Arc::new(settings)),

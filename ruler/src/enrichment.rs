@@ -36,9 +36,9 @@ const GRAPH_TIMEOUT: Duration = Duration::from_millis(800);
 const ENRICHMENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long alerts wait for their incident labels to be stored.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of services to look up hints for in one batch of notifications. An alert storm has only a
-/// few causes.
-const MAX_SERVICES: usize = 20;
+/// Maximum number of services to look up hints for in one batch of notifications. Even an alert storm usually
+/// has only a few causes.
+const MAX_HINTED_SERVICES: usize = 20;
 
 impl AlertEnricher {
     /// Returns the enriched notifications of a group that are due at `now_ms`, and marks them as sent.
@@ -50,61 +50,60 @@ impl AlertEnricher {
         settings: &EvaluationSettings,
         now_ms: i64,
     ) -> Vec<Notification> {
-        let mut enriched: Vec<EnrichedAlert> = state
+        let mut alerts: Vec<EnrichedAlert> = state
             .take_due_notifications(now_ms)
             .into_iter()
             .map(|notification| EnrichedAlert::new(notification, &evaluator.key.tenant, now_ms))
             .collect();
-        if enriched.is_empty() || !self.incidents_enabled && !self.hints_enabled {
-            return enriched.into_iter().map(|enriched| enriched.notification).collect();
+        if alerts.is_empty() || !self.incidents_enabled && !self.hints_enabled {
+            return alerts.into_iter().map(|alert| alert.notification).collect();
         }
         let tenants = evaluator.tenants(state.group()).unwrap_or_else(|_| vec![evaluator.key.tenant.clone()]);
         let deadline = Instant::now() + ENRICHMENT_TIMEOUT;
         let (graph, pods) = tokio::join!(
-            self.graph_if_needed(&tenants, &enriched, assignments, now_ms),
-            self.pods_if_needed(&tenants, &enriched, now_ms)
+            self.graph_if_needed(&tenants, &alerts, assignments, now_ms),
+            self.pods_if_needed(&tenants, &alerts, now_ms)
         );
         let (graph, pods) = (graph.unwrap_or_default(), pods.unwrap_or_default());
-        for enriched in &mut enriched {
-            enriched.service = pods.service_for_alert(&enriched.rule_labels).or(enriched.service.take());
-            let incident = graph.find_incident(&enriched.rule_labels, enriched.service.as_ref());
+        for alert in &mut alerts {
+            alert.service = pods.service_for_alert(&alert.rule_labels).or(alert.service.take());
+            let incident = graph.find_incident(&alert.rule_labels, alert.service.as_ref());
             let cause = incident.cause.clone();
             let new_incident =
                 || self.incidents_enabled.then(|| with_tenant_prefix(incident, &evaluator.key.tenant));
             let assignment = assignments.get_or_assign(
-                &enriched.rule_labels,
-                enriched.notification.starts_at_ms,
+                &alert.rule_labels,
+                alert.notification.starts_at_ms,
                 now_ms,
                 new_incident,
             );
-            assignment.add_labels_to(&mut enriched.notification.labels);
+            assignment.add_labels_to(&mut alert.notification.labels);
             assignment.cause = cause.or(assignment.cause.take());
-            enriched.cause = assignment.cause.clone();
+            alert.cause = assignment.cause.clone();
         }
         write_assignments(evaluator, assignments, now_ms).await;
         if self.hints_enabled {
-            self.add_hints(&tenants, &mut enriched, assignments, settings, deadline, now_ms).await;
+            self.add_hints(&tenants, &mut alerts, assignments, settings, deadline, now_ms).await;
         }
         let interval_ms = state.group().interval_ms.unwrap_or(settings.interval_ms);
         assignments.evict_expired(now_ms, settings.resend_delay_ms.max(interval_ms));
-        enriched.into_iter().map(|enriched| enriched.notification).collect()
+        alerts.into_iter().map(|alert| alert.notification).collect()
     }
 
     /// Returns the service graph if any of the alerts needs it.
     async fn graph_if_needed(
         &self,
         tenants: &[Tenant],
-        enriched: &[EnrichedAlert],
+        alerts: &[EnrichedAlert],
         assignments: &IncidentAssignments,
         now_ms: i64,
     ) -> Option<Arc<ServiceGraph>> {
-        let has_service = |enriched: &&EnrichedAlert| {
-            enriched.service.is_some() || pod_name(&enriched.rule_labels).is_some()
-        };
-        let is_graph_needed = enriched.iter().filter(has_service).any(|enriched| {
-            self.hints_enabled && enriched.is_firing
+        let has_service =
+            |alert: &&EnrichedAlert| alert.service.is_some() || pod_name(&alert.rule_labels).is_some();
+        let is_graph_needed = alerts.iter().filter(has_service).any(|alert| {
+            self.hints_enabled && alert.is_firing
                 || self.incidents_enabled
-                    && !assignments.is_assigned(&enriched.rule_labels, enriched.notification.starts_at_ms)
+                    && !assignments.is_assigned(&alert.rule_labels, alert.notification.starts_at_ms)
         });
         if !is_graph_needed {
             return None;
@@ -116,17 +115,17 @@ impl AlertEnricher {
     async fn pods_if_needed(
         &self,
         tenants: &[Tenant],
-        enriched: &[EnrichedAlert],
+        alerts: &[EnrichedAlert],
         now_ms: i64,
     ) -> Option<Arc<PodServices>> {
-        enriched.iter().find(|enriched| pod_name(&enriched.rule_labels).is_some())?;
+        alerts.iter().find(|alert| pod_name(&alert.rule_labels).is_some())?;
         self.pod_services(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
     }
 
     async fn add_hints(
         &self,
         tenants: &[Tenant],
-        enriched: &mut [EnrichedAlert],
+        alerts: &mut [EnrichedAlert],
         assignments: &mut IncidentAssignments,
         settings: &EvaluationSettings,
         deadline: Instant,
@@ -135,11 +134,11 @@ impl AlertEnricher {
         // Hints describe the time when an alert started firing, so each service is looked up once per alert.
         // The cause may be identified later, and is then looked up at the current time.
         let mut lookup_times: BTreeMap<&ServiceId, i64> = BTreeMap::new();
-        for enriched in enriched.iter().filter(|enriched| enriched.is_firing) {
-            let cached_hints = assignments.hints(&enriched.rule_labels);
+        for alert in alerts.iter().filter(|alert| alert.is_firing) {
+            let cached_hints = assignments.hints(&alert.rule_labels);
             let alert_service =
-                enriched.service.as_ref().map(|service| (service, enriched.notification.starts_at_ms));
-            let cause = enriched.cause.as_ref().map(|cause| (&cause.service_id, now_ms));
+                alert.service.as_ref().map(|service| (service, alert.notification.starts_at_ms));
+            let cause = alert.cause.as_ref().map(|cause| (&cause.service_id, now_ms));
             for (service, time_ms) in alert_service.into_iter().chain(cause) {
                 if !cached_hints.is_some_and(|cached_hints| cached_hints.contains_key(service)) {
                     let latest = lookup_times.entry(service).or_insert(time_ms);
@@ -147,31 +146,32 @@ impl AlertEnricher {
                 }
             }
         }
-        let lookups = lookup_times.into_iter().take(MAX_SERVICES).map(|(service, time_ms)| async move {
-            let request = HintRequest {
-                tenants: tenants.to_vec(),
-                service_id: service.clone(),
-                time_ms,
-                log_lines: self.log_lines,
-                external_url: settings.external_url.clone(),
-            };
-            Some((service.clone(), self.service_hints(request, deadline).await?))
-        });
+        let lookups =
+            lookup_times.into_iter().take(MAX_HINTED_SERVICES).map(|(service, time_ms)| async move {
+                let request = HintRequest {
+                    tenants: tenants.to_vec(),
+                    service_id: service.clone(),
+                    time_ms,
+                    log_lines: self.log_lines,
+                    external_url: settings.external_url.clone(),
+                };
+                Some((service.clone(), self.service_hints(request, deadline).await?))
+            });
         let hints_by_service: BTreeMap<ServiceId, Arc<ServiceHints>> =
             join_all(lookups).await.into_iter().flatten().collect();
-        for enriched in enriched {
+        for alert in alerts {
             let assignment = assignments.get_or_assign(
-                &enriched.rule_labels,
-                enriched.notification.starts_at_ms,
+                &alert.rule_labels,
+                alert.notification.starts_at_ms,
                 now_ms,
                 || None,
             );
-            for service in enriched.related_services() {
+            for service in alert.related_services() {
                 if let Some(hints) = hints_by_service.get(service) {
                     assignment.hints.entry(service.clone()).or_insert_with(|| Arc::clone(hints));
                 }
             }
-            enriched.annotate(self, &assignment.hints);
+            alert.annotate(self, &assignment.hints);
         }
     }
 }

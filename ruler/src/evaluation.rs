@@ -26,8 +26,8 @@ use crate::metrics::GroupMetrics;
 pub(crate) const COMPLETED_METRIC: &str = "tricord_rule_group_completed";
 /// Batch size for writing rule results.
 const MAX_SAMPLES_PER_WRITE: usize = 50_000;
-/// From this attempt of an evaluation on, a query timeout counts as the rule's result instead of causing a
-/// retry.
+/// Maximum number of attempts for an evaluation whose query times out. In the last attempt, the timeout
+/// becomes the rule's error and causes no retry.
 const MAX_TIMEOUT_ATTEMPTS: u32 = 3;
 
 /// Runs the queries and writes of one rule group.
@@ -336,7 +336,7 @@ impl GroupEvaluator {
         if !self.has_lease() {
             return Err("this process no longer holds the lease on the rule group".to_owned());
         }
-        match self.context.store.write(&self.key.tenant, samples).await {
+        match self.context.writer.write(&self.key.tenant, samples).await {
             Ok(rejection) => Ok(rejection),
             Err(BackendError::Permanent(reason)) => Ok(Some(reason)),
             Err(BackendError::Transient(reason) | BackendError::Timeout(reason)) => {

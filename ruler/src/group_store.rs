@@ -88,8 +88,8 @@ impl ClusterGroupStore {
         }
     }
 
-    /// Waits until there is any group.
-    pub(crate) async fn wait_for_any(&self, shutdown: &Shutdown) {
+    /// Waits until at least one rule group exists.
+    pub(crate) async fn wait_for_first_group(&self, shutdown: &Shutdown) {
         let mut all = self.all.subscribe();
         tokio::select! {
             _ = all.wait_for(|set| !set.groups.is_empty()) => {}
@@ -156,7 +156,7 @@ impl ClusterGroupStore {
     }
 }
 
-/// Parses the groups in `raw`, reusing those in `former` whose revision is unchanged.
+/// Parses the groups in `raw`, reusing those in `previous` whose revision is unchanged.
 fn parse_changed(raw: &RuleGroups, mut previous: ParsedGroups) -> ParsedGroups {
     let mut parsed_groups = ParsedGroups::new();
     for (key, group) in &raw.groups {

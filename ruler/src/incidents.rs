@@ -24,10 +24,10 @@ const ERROR_RATIO_THRESHOLD: f64 = 0.01;
 /// A service's failed outgoing calls explain its failures if they amount to at least this fraction of its
 /// failed incoming calls.
 const MIN_EXPLAINED_RATIO: f64 = 0.2;
-/// If a service's callers see no failures, it is assumed to handle its dependencies' errors up to this error
-/// ratio.
+/// If a service's callers see no failures, a dependency counts as the cause only if at least this fraction of
+/// the calls to it fail. The service is assumed to tolerate lower error ratios.
 const HANDLED_ERROR_RATIO: f64 = 0.1;
-/// The search stops after this number of calls.
+/// Maximum number of edges that the search follows.
 const MAX_PATH_LENGTH: usize = 100;
 
 /// The calls from one service to another in the last 5 minutes.
@@ -120,8 +120,8 @@ impl ServiceGraph {
     /// Returns the incident of an alert on `service_id`.
     ///
     /// If no cause is found, all alerts of a service in the graph form one incident. For a service outside
-    /// the graph, the incident ID also includes the alert name, because a label such as `job` can cover half
-    /// a data center.
+    /// the graph, the incident ID also includes the alert name, because one `job` such as `node` can cover
+    /// many unrelated targets.
     pub(crate) fn find_incident(&self, alert: &Labels, service_id: Option<&ServiceId>) -> Incident {
         let name = alert.get(ALERT_NAME_LABEL).unwrap_or_default();
         let Some(mut service_id) = service_id.cloned() else {

@@ -6,9 +6,9 @@
 //! sample of `tricord_rule_group_completed`. The next holder of the group's lease ([`GroupStore::lease`])
 //! resumes after that sample.
 //!
-//! `recover` reads back a group's position, `runner` chooses the next evaluation and `evaluation` performs
-//! it. `enrichment` adds labels and hints to outgoing alerts, and `incidents` decides which alerts belong to
-//! the same incident.
+//! `recover` reads back a group's progress and state, `runner` chooses the next evaluation and `evaluation`
+//! performs it. `enrichment` adds labels and hints to outgoing alerts, and `incidents` decides which alerts
+//! belong to the same incident.
 //!
 //! The ruler reaches other roles through [`QueryBackend`] and [`SampleWriter`]. It gets its groups through
 //! [`GroupStore`], which [`ClusterGroupStore`] implements on cluster metadata and rule files.
@@ -105,11 +105,11 @@ impl Ruler {
         api::add_root_routes(router, &self.context)
     }
 
-    /// Runs the ruler until shutdown: follows `store`, evaluates the groups leased to this process and sends
-    /// alerts.
+    /// Runs the ruler until shutdown: keeps `store` up to date, evaluates the groups leased to this process
+    /// and sends alerts.
     ///
     /// `store` must be the value passed as [`RulerDeps::groups`]. No leases are requested until a group
-    /// exists. At that point a hint is logged unless `has_alertmanagers` is set.
+    /// exists. If `has_alertmanagers` is false at that point, the ruler logs that alerts are not sent.
     pub async fn run_in_cluster(
         &self,
         store: &ClusterGroupStore,
@@ -117,7 +117,7 @@ impl Ruler {
         shutdown: &Shutdown,
     ) {
         let evaluate_and_send = async {
-            store.wait_for_any(shutdown).await;
+            store.wait_for_first_group(shutdown).await;
             if !has_alertmanagers && !shutdown.is_triggered() {
                 tracing::info!(
                     "no Alertmanager is configured, so alerts are not sent; set --alertmanager URL"

@@ -111,8 +111,8 @@ impl RulerMetrics {
     /// Removes the metrics of a group that this process no longer evaluates.
     pub(crate) fn remove_group(&self, key: &GroupKey) {
         let labels = group_labels(key);
-        for counters in [&self.evaluations, &self.failures, &self.iterations, &self.missed, &self.caught_up] {
-            counters.remove(&labels);
+        for family in [&self.evaluations, &self.failures, &self.iterations, &self.missed, &self.caught_up] {
+            family.remove(&labels);
         }
         let gauges = [
             &self.overdue,
@@ -122,8 +122,8 @@ impl RulerMetrics {
             &self.samples,
             &self.last_evaluation_time,
         ];
-        for gauges in gauges {
-            gauges.remove(&labels);
+        for family in gauges {
+            family.remove(&labels);
         }
     }
 }

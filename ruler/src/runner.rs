@@ -58,7 +58,8 @@ struct ActiveGroup {
     stored_until_ms: i64,
     /// The progress of the next evaluation, if an earlier attempt failed.
     progress: EvaluationProgress,
-    /// Whether the last evaluation was so slow that the group could never catch up.
+    /// Whether the group is too slow to catch up: it cannot use range queries, and its last evaluation took
+    /// more than half of the interval.
     is_overloaded: bool,
     /// The incident labels and hints that the group's alerts were sent with.
     assignments: IncidentAssignments,
@@ -378,7 +379,7 @@ impl ActiveGroup {
     /// Skips the evaluations that are older than `rules.catch_up`, but never the latest one.
     fn skip_expired(&mut self, evaluator: &GroupEvaluator, now_ms: i64) {
         let oldest_ms = self.schedule.at_or_before(now_ms.saturating_sub(evaluator.context.catch_up_ms));
-        // Replay the stored evaluations first.
+        // Do not skip while stored evaluations that have also expired remain to be replayed.
         if self.last_eval_ms >= self.stored_until_ms.min(oldest_ms) {
             self.skip_until(evaluator, oldest_ms, now_ms);
         }

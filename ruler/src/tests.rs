@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tricord_alertmanager::{AlertSender, Notification, QueueOptions};
 use tricord_model::{Labels, Sample, SeriesPoints, Tenant};
-use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
+use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_promqltest::MemoryStorage;
 use tricord_rules::{GroupSchedule, GroupState, QueryLanguage, RuleDependencies, RuleExpression, RuleHealth};
@@ -46,16 +46,16 @@ impl MemoryBackend {
         }
     }
 
-    /// Returns the current number of series that match `metric`.
-    fn count(&self, metric: &str) -> usize {
-        let expression = RuleExpression::parse(metric, Some(QueryLanguage::PromQl)).unwrap();
+    /// Returns the current number of series that match `selector`.
+    fn count(&self, selector: &str) -> usize {
+        let expression = RuleExpression::parse(selector, Some(QueryLanguage::PromQl)).unwrap();
         let value = self.evaluate(&expression, EvalGrid::instant(now_ms())).unwrap();
         tricord_rules::samples_at_step(&value, 0).unwrap().len()
     }
 
     fn evaluate(&self, expression: &RuleExpression, grid: EvalGrid) -> Result<QueryValue, BackendError> {
         let expr = expression.promql().unwrap();
-        let evaluated = evaluate(expr, grid, &*self.series.lock(), &NoSources, &EvalOptions::new(grid));
+        let evaluated = evaluate(expr, grid, &*self.series.lock(), &NoRemoteParts, &EvalOptions::new(grid));
         evaluated.map(|evaluated| evaluated.value).map_err(|error| BackendError::Permanent(error.to_string()))
     }
 }
@@ -170,7 +170,7 @@ fn ruler_with(config: &Config, group: &str) -> (Ruler, Arc<MemoryBackend>, Arc<S
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: backend.clone(),
-        store: backend.clone(),
+        writer: backend.clone(),
         sender: AlertSender::new(QueueOptions::default(), &metrics),
         metrics,
     };
@@ -287,8 +287,8 @@ async fn evaluations_wait_for_unavailable_data() {
     };
     eventually("both rules to report a failure", all_fail).await;
     let status = ruler.context.group_status(&key).unwrap();
-    let (_, alert) = status.state.rules().nth(1).unwrap();
-    assert_eq!(alert.active_alerts().count(), 1, "unavailable data must not resolve the alert");
+    let (_, rule_state) = status.state.rules().nth(1).unwrap();
+    assert_eq!(rule_state.active_alerts().count(), 1, "unavailable data must not resolve the alert");
     backend.is_unavailable.store(false, Ordering::Relaxed);
     let now_ms = now_ms();
     eventually("the group to catch up", || {
@@ -340,8 +340,8 @@ async fn alerts_get_incident_labels_and_hints() {
         ..ServiceAnnotations::default()
     };
     let config = Config { incidents: true, services: vec![service], ..Config::default() };
-    let ruler = ruler_with(&config, DOWN_ALERT_GROUP);
-    let sent = evaluate_and_notify(&ruler, &mut IncidentAssignments::default()).await;
+    let fixture = ruler_with(&config, DOWN_ALERT_GROUP);
+    let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
     let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("bank", "symptom"));
     assert_eq!(
@@ -352,33 +352,35 @@ async fn alerts_get_incident_labels_and_hints() {
     assert_eq!(annotations["log_lines"], "mine", "the rule's annotation takes precedence");
     // An alert with a `pod` label belongs to the service that runs in the pod.
     let pod = "name: g\nrules: [{alert: Down, expr: up == 0, labels: {pod: bank-1, job: kubernetes}}]\n";
-    let pod_ruler = ruler_with(&config, pod);
+    let pod_fixture = ruler_with(&config, pod);
     let info =
         Labels::from_pairs([("__name__", "target_info"), ("job", "our/bank"), ("k8s_pod_name", "bank-1")]);
     let now_s = now_ms() / 1000;
     let samples = (now_s - 20..now_s + 20).map(|second| Sample::float(second * 1000, 1.0)).collect();
-    pod_ruler.1.series.lock().insert(&info, &samples);
-    let sent = evaluate_and_notify(&pod_ruler, &mut IncidentAssignments::default()).await;
+    pod_fixture.1.series.lock().insert(&info, &samples);
+    let sent = evaluate_and_notify(&pod_fixture, &mut IncidentAssignments::default()).await;
     assert_eq!(
         (sent[0].labels["incident"].as_str(), sent[0].labels["incident_role"].as_str()),
         ("bank", "cause")
     );
     // The incident labels are stored for the next ruler, but not in `ALERTS`.
-    assert_eq!(ruler.1.count("tricord_alert_incident{incident=\"bank\",job=\"shop\"}"), 1);
-    assert_eq!(ruler.1.count("ALERTS{incident!=\"\"}"), 0);
+    assert_eq!(fixture.1.count("tricord_alert_incident{incident=\"bank\",job=\"shop\"}"), 1);
+    assert_eq!(fixture.1.count("ALERTS{incident!=\"\"}"), 0);
 }
 
 #[tokio::test]
 async fn alerts_are_sent_when_hint_lookups_hang() {
-    let ruler = ruler_with(&Config { incidents: true, ..Config::default() }, DOWN_ALERT_GROUP);
-    ruler.1.hangs_on_trace_search.store(true, Ordering::Relaxed);
-    let sent =
-        tokio::time::timeout(TEST_TIMEOUT, evaluate_and_notify(&ruler, &mut IncidentAssignments::default()))
-            .await
-            .unwrap();
+    let fixture = ruler_with(&Config { incidents: true, ..Config::default() }, DOWN_ALERT_GROUP);
+    fixture.1.hangs_on_trace_search.store(true, Ordering::Relaxed);
+    let sent = tokio::time::timeout(
+        TEST_TIMEOUT,
+        evaluate_and_notify(&fixture, &mut IncidentAssignments::default()),
+    )
+    .await
+    .unwrap();
     assert_eq!((sent.len(), sent[0].labels["incident"].as_str()), (1, "bank"));
     // With incidents and hints disabled, alerts are the same as in Prometheus.
-    let ruler = ruler_with(&Config { hints: false, ..Config::default() }, DOWN_ALERT_GROUP);
-    let sent = evaluate_and_notify(&ruler, &mut IncidentAssignments::default()).await;
+    let fixture = ruler_with(&Config { hints: false, ..Config::default() }, DOWN_ALERT_GROUP);
+    let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
     assert_eq!((sent[0].labels.len(), sent[0].annotations.len()), (2, 1), "{sent:?}");
 }

@@ -47,14 +47,14 @@ pub(crate) struct CheckArguments {
 /// not run.
 pub(crate) async fn run(arguments: &CheckArguments) -> ExitCode {
     let dir = &arguments.dir;
-    let checked = match is_backup(dir).await {
+    let check_result = match is_backup(dir).await {
         true => verify_backups(dir).await,
         false => check_data_dir(dir).map(|report| {
             let summary = summarize_checked_data(&report);
             (report, summary)
         }),
     };
-    let outcome = checked.and_then(|(report, summary)| {
+    let outcome = check_result.and_then(|(report, summary)| {
         let text =
             if arguments.json { render_json(dir, &report)? } else { render_text(dir, &report, &summary) };
         table::print(&text)?;
@@ -75,7 +75,7 @@ async fn verify_backups(location: &Path) -> Result<(CheckReport, String)> {
     let CheckSummary { backups, shards, created, files, bytes, findings } =
         check_backups(&backup::open_location(location)?, backup::REPORTER).await?;
     let bytes = table::format_bytes(bytes);
-    let checked = match backups {
+    let summary = match backups {
         1 => format!("a backup of {shards} shards created at {created}, with {files} files and {bytes}"),
         count => format!(
             "{count} backups with {files} files and {bytes} in total; the newest has {shards} shards \
@@ -85,7 +85,7 @@ async fn verify_backups(location: &Path) -> Result<(CheckReport, String)> {
     let findings = findings.into_iter().map(|BackupFinding { file, problem, shard, lost, advice }| {
         CheckFinding { place: file, what: problem, shard, lost, advice, ..CheckFinding::default() }
     });
-    Ok((CheckReport { findings: findings.collect(), ..CheckReport::default() }, checked))
+    Ok((CheckReport { findings: findings.collect(), ..CheckReport::default() }, summary))
 }
 
 fn check_data_dir(dir: &Path) -> Result<CheckReport> {
@@ -95,8 +95,8 @@ fn check_data_dir(dir: &Path) -> Result<CheckReport> {
     let progress = |progress: CheckProgress| {
         if last_report.get().elapsed() >= PROGRESS_INTERVAL {
             last_report.set(Instant::now());
-            let CheckProgress { unit: what, done, total } = progress;
-            stderr::print(&format!("tricord: checked {done} of {total} {what}\n"));
+            let CheckProgress { unit, done, total } = progress;
+            stderr::print(&format!("tricord: checked {done} of {total} {unit}\n"));
         }
     };
     let metadata = dir.join("metadata");

@@ -50,12 +50,12 @@ pub(super) fn add_flags(root: Command) -> Command {
     for (name, section) in ROLE_COMMANDS {
         root = root.mut_subcommand(name, |command| with_all_settings(command, section));
     }
-    let file =
+    let config_flag =
         config_file_flag().help("Settings file of the server, used to find its address if --url is not set");
     for name in ["query", "logs"] {
-        root = root.mut_subcommand(name, |command| command.arg(file.clone()));
+        root = root.mut_subcommand(name, |command| command.arg(config_flag.clone()));
     }
-    root.mut_subcommand("rules", |rules| rules.mut_subcommand("backfill", |command| command.arg(file)))
+    root.mut_subcommand("rules", |rules| rules.mut_subcommand("backfill", |command| command.arg(config_flag)))
         .mut_subcommand("cluster", |cluster| with_listed_settings(cluster, &CLUSTER_COMMANDS))
         .mut_subcommand("tenant", |tenant| with_listed_settings(tenant, &TENANT_COMMANDS))
 }

@@ -87,9 +87,9 @@ pub(crate) struct LocalClusterArguments {
 const WATCH_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Timeout for fetching the drained nodes from the metadata group while the cluster runs.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for fetching the drained nodes at startup, when the members must first elect a leader.
-const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+const STARTUP_STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the settings that the child processes will load from `flags`, the settings file and the
 /// environment.
@@ -149,7 +149,7 @@ async fn supervise(
             () = shutdown.cancelled() => return Ok(()),
             _ = ticks.tick() => {
                 if children.has_stopped_data_node() {
-                    drained.refresh(&cluster, children.processes(), RESPONSE_TIMEOUT).await?;
+                    drained.refresh(&cluster, children.processes(), STATUS_TIMEOUT).await?;
                 }
                 if children.poll(restart, &drained) {
                     write_process_list(list_path, children.processes())?;
@@ -170,8 +170,8 @@ async fn supervise(
 /// that of a child.
 fn ensure_ports_free(processes: &[ChildProcess]) -> Result<()> {
     for process in processes {
-        let others = [&process.rpc, &process.otlp_grpc, &process.otlp_http];
-        for address in std::iter::once(&process.http).chain(others.into_iter().flatten()) {
+        let other_addresses = [&process.rpc, &process.otlp_grpc, &process.otlp_http];
+        for address in std::iter::once(&process.http).chain(other_addresses.into_iter().flatten()) {
             TcpListener::bind(address).with_context(|| {
                 format!(
                     "{} cannot bind {address}; stop the process that uses it, or choose another --base-port",
@@ -213,7 +213,7 @@ async fn start_cluster(
     }
     let remaining = || deadline.saturating_duration_since(Instant::now());
     let heartbeats = nodes::register_nodes(&cluster, &mut others, &topology.dir, remaining()).await?;
-    drained.refresh(&cluster, &others, remaining().min(STARTUP_TIMEOUT)).await?;
+    drained.refresh(&cluster, &others, remaining().min(STARTUP_STATUS_TIMEOUT)).await?;
     for process in others {
         if drained.contains(&process) {
             tracing::info!(process = process.name, node = process.id, "not starting drained data node");

@@ -37,23 +37,24 @@ pub(super) fn exit_with_parent(parent: Option<i32>) -> Result<()> {
     Ok(())
 }
 
-/// Returns a shutdown that the first SIGINT or SIGTERM triggers. A second signal exits immediately.
+/// Returns a [`Shutdown`] that is triggered by the first SIGINT or SIGTERM. A second signal exits
+/// immediately.
 pub(super) fn shutdown_on_signals() -> Result<Shutdown> {
     let shutdown = Shutdown::new();
     let mut interrupt = signal(SignalKind::interrupt()).context("cannot install the signal handler")?;
     let mut terminate = signal(SignalKind::terminate()).context("cannot install the signal handler")?;
-    let triggered = shutdown.clone();
+    let task_shutdown = shutdown.clone();
     tokio::spawn(async move {
         loop {
             tokio::select! {
                 _ = interrupt.recv() => {}
                 _ = terminate.recv() => {}
             }
-            if triggered.is_triggered() {
+            if task_shutdown.is_triggered() {
                 stderr::print("tricord: received a second signal; exiting immediately\n");
                 std::process::exit(130);
             }
-            triggered.trigger();
+            task_shutdown.trigger();
         }
     });
     Ok(shutdown)

@@ -182,8 +182,8 @@ impl QueryArguments {
 
 /// Parses an RFC 3339 timestamp or Unix seconds, like the HTTP API.
 pub(crate) fn parse_time(text: &str) -> Result<jiff::Timestamp> {
-    let seconds = text.parse::<f64>().ok().map(|seconds| (seconds * 1000.0).round() as i64);
-    match seconds {
+    let unix_ms = text.parse::<f64>().ok().map(|seconds| (seconds * 1000.0).round() as i64);
+    match unix_ms {
         Some(millis) => jiff::Timestamp::from_millisecond(millis).ok(),
         None => text.parse().ok(),
     }

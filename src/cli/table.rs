@@ -28,7 +28,7 @@ pub(crate) fn format_count(count: u64, singular: &str) -> String {
 
 /// Renders a table with a header row and aligned columns.
 pub(crate) fn render(headers: &[&str], rows: &[Vec<String>]) -> String {
-    let headers = headers.iter().map(|head| (*head).to_owned()).collect::<Vec<_>>();
+    let headers = headers.iter().map(|header| (*header).to_owned()).collect::<Vec<_>>();
     let lines = std::iter::once(&headers).chain(rows);
     let mut widths = vec![0; headers.len()];
     for line in lines.clone() {

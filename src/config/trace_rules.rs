@@ -31,8 +31,10 @@ struct RawTraceRule {
 }
 
 /// Deserializes a key without a value as an empty string, to distinguish it from a missing key.
-fn deserialize_null_as_empty<'de, D: serde::Deserializer<'de>>(value: D) -> Result<Option<String>, D::Error> {
-    Ok(Some(Option::<String>::deserialize(value)?.unwrap_or_default()))
+fn deserialize_null_as_empty<'de, D: serde::Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<String>, D::Error> {
+    Ok(Some(Option::<String>::deserialize(deserializer)?.unwrap_or_default()))
 }
 
 /// Parses and validates the YAML text of the trace rules.

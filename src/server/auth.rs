@@ -9,10 +9,10 @@ pub(crate) fn watch_web_config(file: WebConfigFile, process: &mut ProcessContext
         "tricord_web_certificate_end_timestamp_seconds",
         "Expiry time of the TLS certificate of the client-facing ports, or 0 without TLS",
     );
-    let web = process.client_auth.clone();
+    let client_auth = process.client_auth.clone();
     file.watch(process, "tricord_web_config_last_reload_successful", move |rules| {
         expiry.set(rules.certificate_expiry_s().unwrap_or(0));
-        web.set_rules(rules);
+        client_auth.set_rules(rules);
     });
 }
 
@@ -22,16 +22,18 @@ pub(crate) fn watch_rpc_tls(file: RpcTlsFile, process: &mut ProcessContext) {
         "tricord_rpc_tls_certificate_end_timestamp_seconds",
         "Expiry time of the TLS certificate for internal RPC",
     );
-    let peers = process.peer_auth.clone();
+    let peer_auth = process.peer_auth.clone();
     file.watch(process, "tricord_rpc_tls_last_reload_successful", move |rules| {
         rules.peer_tls().into_iter().for_each(tricord_metadata_client::set_peer_tls);
         expiry.set(rules.certificate_expiry_s().unwrap_or(0));
-        peers.set_rules(rules);
+        peer_auth.set_rules(rules);
     });
 }
 
 /// Applies and watches `--access`, which grants tenants and permissions.
 pub(crate) fn watch_access(file: AccessFile, process: &mut ProcessContext) {
-    let web = process.client_auth.clone();
-    file.watch(process, "tricord_access_last_reload_successful", move |access| web.set_access(access));
+    let client_auth = process.client_auth.clone();
+    file.watch(process, "tricord_access_last_reload_successful", move |access| {
+        client_auth.set_access(access)
+    });
 }

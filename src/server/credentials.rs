@@ -23,17 +23,17 @@ const MAX_REDIRECTS: usize = 5;
 
 /// Keeps the authenticator of the client ports in sync with the cluster's tokens until shutdown.
 pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle) {
-    let web = process.client_auth.clone();
-    let (refresh_cluster, authenticator) = (cluster.clone(), web.clone());
+    let client_auth = process.client_auth.clone();
+    let (refresh_cluster, authenticator) = (cluster.clone(), client_auth.clone());
     let refresh = move || -> std::pin::Pin<Box<dyn Future<Output = bool> + Send>> {
         Box::pin(refresh_tokens(refresh_cluster.clone(), authenticator.clone()))
     };
-    web.set_credential_sources(Box::new(refresh), Arc::new(|source| Box::pin(fetch_keys(source))));
+    client_auth.set_credential_sources(Box::new(refresh), Arc::new(|source| Box::pin(fetch_keys(source))));
     let (mut maps, shutdown) = (cluster.subscribe(), process.frontend_shutdown.clone());
     process.spawn_frontend(async move {
         loop {
             let map = maps.borrow_and_update().clone();
-            web.set_tokens(map.version, &map.credentials);
+            client_auth.set_tokens(map.version, &map.credentials);
             tokio::select! {
                 () = shutdown.cancelled() => return Ok(()),
                 changed = maps.changed() => if changed.is_err() {
@@ -45,11 +45,12 @@ pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle
 }
 
 /// Fetches the current tokens from the metadata group and applies them. Returns whether the fetch succeeded.
-async fn refresh_tokens(cluster: ClusterHandle, web: Authenticator) -> bool {
+async fn refresh_tokens(cluster: ClusterHandle, client_auth: Authenticator) -> bool {
     let Some(map) = cluster.status(REFRESH_TIMEOUT).await.ok().and_then(|status| status.map) else {
         return false;
     };
-    web.set_tokens(map.version, &map.credentials.into_iter().map(convert::credential_from_proto).collect());
+    client_auth
+        .set_tokens(map.version, &map.credentials.into_iter().map(convert::credential_from_proto).collect());
     true
 }
 

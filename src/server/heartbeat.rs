@@ -29,23 +29,24 @@ pub(crate) fn start(
         "Time of the last authentication with a credential, by user or token name and the prefix of the \
          token's hash",
     );
-    let (web, shutdown) = (process.client_auth.clone(), process.frontend_shutdown.clone());
-    let report =
-        move || {
-            let used = web.last_uses();
-            for CredentialLastUse { name, secret_id: secret, last_used_s: last_s } in &used {
-                let label = CredentialLabels { name: name.clone(), secret: secret.clone() };
-                last_used.get_or_create(&label).set(*last_s);
-            }
-            let credential = |CredentialLastUse { name, secret_id: secret, last_used_s: last_s }| {
-                CredentialUse { name, secret, last_used_s: last_s }
-            };
-            HeartbeatReport {
-                tenants: ingester.tenant_usage(),
-                credentials: used.into_iter().map(credential).collect(),
-                ..HeartbeatReport::default()
-            }
+    let (client_auth, shutdown) = (process.client_auth.clone(), process.frontend_shutdown.clone());
+    let report = move || {
+        let last_uses = client_auth.last_uses();
+        for CredentialLastUse { name, secret_id, last_used_s } in &last_uses {
+            let label = CredentialLabels { name: name.clone(), secret: secret_id.clone() };
+            last_used.get_or_create(&label).set(*last_used_s);
+        }
+        let credential = |CredentialLastUse { name, secret_id: secret, last_used_s }| CredentialUse {
+            name,
+            secret,
+            last_used_s,
         };
+        HeartbeatReport {
+            tenants: ingester.tenant_usage(),
+            credentials: last_uses.into_iter().map(credential).collect(),
+            ..HeartbeatReport::default()
+        }
+    };
     process.spawn_frontend(async move {
         cluster.run_stateless_heartbeat(address, report, shutdown.cancelled()).await;
         Ok(())

@@ -55,7 +55,7 @@ pub(crate) fn start(
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: Arc::new(ProxyQueryBackend(proxy.clone())),
-        store: Arc::new(IngesterResultWriter(internal_ingester(process, cluster.clone()))),
+        writer: Arc::new(IngesterResultWriter(internal_ingester(process, cluster.clone()))),
         sender: sender.clone(),
         metrics: process.metrics.clone(),
     };

@@ -52,7 +52,7 @@ pub(crate) fn internal_ingester(process: &ProcessContext, cluster: ClusterHandle
         memory: process.memory.clone(),
         scheduler: process.scheduler.clone(),
     };
-    Ingester::internal(process.settings.ingester.clone(), deps)
+    Ingester::new_internal(process.settings.ingester.clone(), deps)
 }
 
 /// Writes self-monitoring data until shutdown, if `own_telemetry` is enabled.
@@ -62,12 +62,12 @@ pub(crate) fn start(process: &mut ProcessContext, role: &str, instance: String, 
     }
     let service = if role == "all" { "tricord".to_owned() } else { format!("tricord-{role}") };
     let interval = process.settings.own_telemetry_interval.into();
-    let source = ProcessIdentity { service, role: role.to_owned(), instance };
+    let identity = ProcessIdentity { service, role: role.to_owned(), instance };
     let sink = Arc::new(IngesterSink { ingester, tenant: Tenant::self_monitoring() });
     let (metrics, buffers) = (process.metrics.clone(), process.telemetry_buffers.clone());
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
-        tricord_telemetry::run_self_monitoring(metrics, buffers, source, sink, interval, shutdown).await;
+        tricord_telemetry::run_self_monitoring(metrics, buffers, identity, sink, interval, shutdown).await;
         Ok(())
     });
 }

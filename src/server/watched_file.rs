@@ -16,18 +16,18 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 const DEBOUNCE: Duration = Duration::from_millis(200);
 
 impl<C: FileContent> WatchedFile<C> {
-    /// Calls `apply` with the parsed file now and after each change, until shutdown. The metric named `gauge`
+    /// Calls `apply` with the parsed file now and after each change, until shutdown. The metric `gauge_name`
     /// reports whether the last reload succeeded.
     pub(crate) fn watch(
         self,
         process: &mut ProcessContext,
-        gauge: &str,
+        gauge_name: &str,
         mut apply: impl FnMut(C::ParsedConfig) + Send + 'static,
     ) {
         let Self { path, content, parsed } = self;
         let reload_successful = process
             .metrics
-            .gauge(gauge, &format!("Whether the last reload of the {} succeeded", C::DESCRIPTION));
+            .gauge(gauge_name, &format!("Whether the last reload of the {} succeeded", C::DESCRIPTION));
         reload_successful.set(1);
         apply(parsed);
         let shutdown = process.frontend_shutdown.clone();

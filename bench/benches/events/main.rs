@@ -80,12 +80,12 @@ fn decode_blocks(blocks: &[EncodedLogBlock]) -> usize {
     let mut bytes = 0;
     for block in blocks {
         let header = BlockHeader::read(&block.header).expect("cannot decode a block header");
-        let heads = RowTimes::read(&header, &block.row_times).expect("cannot decode the row timestamps");
+        let row_times = RowTimes::read(&header, &block.row_times).expect("cannot decode the row timestamps");
         let visit = &mut |_, row: &LogRow<'_>| {
             bytes += row.line.len();
             Ok(())
         };
-        for_each_row(&header, &heads, &block.texts, visit).expect("cannot decode the log lines");
+        for_each_row(&header, &row_times, &block.texts, visit).expect("cannot decode the log lines");
     }
     bytes
 }
@@ -121,9 +121,9 @@ fn false_positive_percent(blocks: &[EncodedLogBlock], digits: usize) -> f64 {
     let mut hits = 0;
     for id in 1..=1000u64 {
         let id = format!("{:016x}", id.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1);
-        let needle = FilterProbe::new(&id[16 - digits..], false);
+        let probe = FilterProbe::new(&id[16 - digits..], false);
         let may_contain = |block: &&EncodedLogBlock| {
-            BloomFilter::read(&block.filter).expect("cannot decode a filter").may_contain(&needle)
+            BloomFilter::read(&block.filter).expect("cannot decode a filter").may_contain(&probe)
         };
         hits += blocks.iter().filter(may_contain).count();
     }

@@ -56,7 +56,7 @@ pub(crate) struct ServerSpec {
     pub(crate) binary: PathBuf,
     /// Builds the command-line arguments from the data directory and the base port.
     pub(crate) args: fn(&Path, u16) -> Result<Vec<String>>,
-    /// The offset from the base port, and the path, to which the load is sent.
+    /// The endpoint that receives the load: its port as an offset from the base port, and its URL path.
     pub(crate) ingest_endpoint: (u16, &'static str),
     /// For Grafana servers: the path that triggers a flush, and the line in `/metrics` that indicates
     /// completion. `None` if the server only flushes automatically.

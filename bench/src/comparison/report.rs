@@ -10,7 +10,7 @@ const MIB: f64 = 1_048_576.0;
 
 /// The upper limit that Tricord should meet for a figure.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Goal {
+pub(crate) enum PerformanceTarget {
     Unset,
     /// An absolute limit.
     AtMost(f64),
@@ -21,13 +21,13 @@ pub(crate) enum Goal {
 }
 
 /// A row of the ingestion table: its name, the function that computes it, and its target.
-pub(crate) type IngestFigure = (&'static str, fn(&IngestResult) -> f64, Goal);
+pub(crate) type IngestFigure = (&'static str, fn(&IngestResult) -> f64, PerformanceTarget);
 
 /// Figures that are reported for both logs and traces.
 pub(crate) const COMMON_FIGURES: [IngestFigure; 3] = [
-    ("peak memory, MiB", |result| result.highest_memory_bytes as f64 / MIB, Goal::Unset),
-    ("p50 write latency, ms", |result| result.ack_p50_ms, Goal::Unset),
-    ("p99 write latency, ms", |result| result.ack_p99_ms, Goal::Unset),
+    ("peak memory, MiB", |result| result.highest_memory_bytes as f64 / MIB, PerformanceTarget::Unset),
+    ("p50 write latency, ms", |result| result.ack_p50_ms, PerformanceTarget::Unset),
+    ("p99 write latency, ms", |result| result.ack_p99_ms, PerformanceTarget::Unset),
 ];
 
 /// The servers and ingestion figures that a part reports.
@@ -59,17 +59,17 @@ impl ComparisonTable<'_> {
 
     /// Appends a row with each server's figure, Tricord's ratios to the peers, the target and whether it is
     /// met.
-    fn write_row(&self, out: &mut String, name: &str, figures: [Option<f64>; 3], goal: Goal) {
+    fn write_row(&self, out: &mut String, name: &str, figures: [Option<f64>; 3], target: PerformanceTarget) {
         let [tricord, first, second] = figures;
         let best = first.into_iter().chain(second).reduce(f64::min);
-        let (limit, text) = match goal {
-            Goal::Unset => (None, String::new()),
-            Goal::AtMost(limit) => (Some(limit), format_number(Some(limit))),
-            Goal::RatioToVictoria(factor) => {
+        let (limit, text) = match target {
+            PerformanceTarget::Unset => (None, String::new()),
+            PerformanceTarget::AtMost(limit) => (Some(limit), format_number(Some(limit))),
+            PerformanceTarget::RatioToVictoria(factor) => {
                 (first.map(|first| first * factor), format!("{factor} × {}", self.servers[1]))
             }
-            Goal::RatioToBestPeer(1.0) => (best, "best peer".to_owned()),
-            Goal::RatioToBestPeer(factor) => {
+            PerformanceTarget::RatioToBestPeer(1.0) => (best, "best peer".to_owned()),
+            PerformanceTarget::RatioToBestPeer(factor) => {
                 (best.map(|best| best * factor), format!("{factor} × best peer"))
             }
         };
@@ -98,13 +98,13 @@ impl ComparisonTable<'_> {
         let mut out = String::new();
         for load in loads {
             out.push_str(&self.format_header(load));
-            for (name, figure, goal) in self.figures.iter().chain(&COMMON_FIGURES) {
+            for (name, figure, target) in self.figures.iter().chain(&COMMON_FIGURES) {
                 let median_for = |server: &str| {
                     let is_match =
                         |result: &&IngestResult| (result.server, result.load.as_str()) == (server, load);
                     median(results.ingest_results.iter().filter(is_match).map(figure))
                 };
-                self.write_row(&mut out, name, self.servers.map(median_for), *goal);
+                self.write_row(&mut out, name, self.servers.map(median_for), *target);
             }
             out.push('\n');
             self.write_query_table(&mut out, results, load);
@@ -125,9 +125,9 @@ impl ComparisonTable<'_> {
                 |server| load_timings().find(|timing| (timing.server, timing.query) == (server, *query));
             let mark = if *agrees { "" } else { " (results differ)" };
             let wall = self.servers.map(|server| median(timing_for(server)?.wall_ms.iter().copied()));
-            self.write_row(out, &format!("{query}{mark}"), wall, Goal::RatioToBestPeer(1.0));
+            self.write_row(out, &format!("{query}{mark}"), wall, PerformanceTarget::RatioToBestPeer(1.0));
             let cpu = self.servers.map(|server| timing_for(server).map(|timing| timing.cpu_ms));
-            self.write_row(out, "– CPU time", cpu, Goal::Unset);
+            self.write_row(out, "– CPU time", cpu, PerformanceTarget::Unset);
         }
     }
 }
@@ -140,9 +140,19 @@ mod tests {
     fn row_shows_whether_target_is_met() {
         let (mut out, table) =
             (String::new(), ComparisonTable { servers: ["Own", "One", "Two"], figures: &[] });
-        table.write_row(&mut out, "CPU", [Some(4.0), Some(10.0), None], Goal::RatioToVictoria(0.5));
-        table.write_row(&mut out, "bytes", [Some(9.0), Some(12.0), Some(10.0)], Goal::RatioToBestPeer(0.8));
-        table.write_row(&mut out, "of each", [Some(46.0), None, None], Goal::AtMost(45.0));
+        table.write_row(
+            &mut out,
+            "CPU",
+            [Some(4.0), Some(10.0), None],
+            PerformanceTarget::RatioToVictoria(0.5),
+        );
+        table.write_row(
+            &mut out,
+            "bytes",
+            [Some(9.0), Some(12.0), Some(10.0)],
+            PerformanceTarget::RatioToBestPeer(0.8),
+        );
+        table.write_row(&mut out, "of each", [Some(46.0), None, None], PerformanceTarget::AtMost(45.0));
         assert!(out.contains("| 0.40 | – | 0.5 × One | yes |"), "{out}");
         assert!(out.contains("| 0.75 | 0.90 | 0.8 × best peer | no |"), "{out}");
         assert!(out.contains("| – | – | 45.0 | no |"), "{out}");

@@ -116,6 +116,7 @@ impl ClientLoad {
         let mut active_requests = vec![ActiveRequest::default(); streams.len()];
         let target_bytes = spec.bytes / clients;
         let (mut load, mut builder, mut generated_bytes) = (Self::default(), PushBuilder::default(), 0);
+        // `burst` holds the stream index and the remaining line count of the current burst.
         let (mut time_ns, mut burst) = (spec.start_ns + 1, (0, 0));
         while generated_bytes < target_bytes {
             if burst.1 == 0 && rng.one_in(BURST_ONE_IN) {

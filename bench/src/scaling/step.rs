@@ -39,7 +39,8 @@ pub(super) struct ScalingStep {
     /// Time per sample for all later scrapes.
     pub(super) later_sample_us: f64,
     /// Time per sample for the flush, which also stores the series, and for the compactions that follow it.
-    pub(super) write_out_us: f64,
+    #[serde(rename = "write_out_us")]
+    pub(super) flush_us: f64,
     /// Memory per series after the last scrape.
     pub(super) bytes_per_series: f64,
     /// Time per sample read for a query over all hosts.
@@ -56,7 +57,7 @@ impl ScalingStep {
         Some(Self {
             new_series_us: median_of(|step| step.new_series_us)?,
             later_sample_us: median_of(|step| step.later_sample_us)?,
-            write_out_us: median_of(|step| step.write_out_us)?,
+            flush_us: median_of(|step| step.flush_us)?,
             bytes_per_series: median_of(|step| step.bytes_per_series)?,
             all_hosts_ns: median_of(|step| step.all_hosts_ns)?,
             one_host_ns: median_of(|step| step.one_host_ns)?,
@@ -70,7 +71,9 @@ impl ScalingStep {
 pub(super) struct IdleMemory {
     /// Memory after the flush and the queries, before any series is idle.
     pub(super) before_bytes: u64,
+    /// Time until the idle series were evicted and their memory released, or until the timeout.
     pub(super) after_s: f64,
+    /// Memory at the end of `after_s`.
     pub(super) bytes: u64,
     pub(super) series_in_use: usize,
     pub(super) series_in_memory: Option<f64>,
@@ -109,7 +112,7 @@ pub(super) async fn measure(
         samples_per_series: load.ticks,
         new_series_us: (first_cpu_s - start_cpu_s) * 1e6 / load.series as f64,
         later_sample_us: (end_cpu_s - first_cpu_s) * 1e6 / (load.samples() - load.series as u64) as f64,
-        write_out_us: flush_cpu_s * 1e6 / load.samples() as f64,
+        flush_us: flush_cpu_s * 1e6 / load.samples() as f64,
         bytes_per_series: used_bytes as f64 / load.series as f64,
         all_hosts_ns: query_ns_per_sample(
             &server,
@@ -167,14 +170,14 @@ async fn query_ns_per_sample(
     load: LoadScenario,
     end_ms: i64,
 ) -> Result<f64> {
-    let (client, end, span) = (&server.probe, end_ms / 1000, load.duration_ms() / 1000);
+    let (client, end, duration_s) = (&server.probe, end_ms / 1000, load.duration_ms() / 1000);
     let (samples, step) = (series as f64 * load.ticks as f64, load.interval_ms / 1000);
-    let count = format!("sum(count_over_time({selector}[{}s]))", span + step);
+    let count = format!("sum(count_over_time({selector}[{}s]))", duration_s + step);
     let found = client.value(&count, Some(end as f64)).await?;
     ensure!(found == samples, "{count} returned {found}, expected {samples}");
     let mut parameters = vec![("query", format!("sum(rate({selector}[1m]))"))];
     parameters.extend(
-        [("start", end - span + step), ("end", end), ("step", step)]
+        [("start", end - duration_s + step), ("end", end), ("step", step)]
             .map(|(name, seconds)| (name, seconds.to_string())),
     );
     let query = MetricsQuery { name: "sum of rates", path: "/api/v1/query_range", parameters };

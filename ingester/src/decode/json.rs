@@ -111,9 +111,9 @@ fn push_unicode_escape<'a>(text: &'a str, out: &mut String) -> &'a str {
     rest
 }
 
-/// Rewrites the escape of every unpaired UTF-16 surrogate to that of U+FFFD. JavaScript writes such escapes
-/// for a string that was cut inside a character. They are valid JSON, but `serde_json` rejects them. Byte
-/// offsets do not change.
+/// Replaces the escape sequence of every unpaired UTF-16 surrogate with `\ufffd`. JavaScript writes unpaired
+/// surrogates for a string that was truncated inside a character. They are valid JSON, but `serde_json`
+/// rejects them. Byte offsets do not change.
 pub(crate) fn replace_lone_surrogates(mut json: Cow<'_, str>) -> Cow<'_, str> {
     let code_unit = |json: &str, offset: usize| {
         let digits = json.get(offset..offset + 6)?.strip_prefix("\\u")?;
@@ -266,8 +266,8 @@ impl<'a> JsonReader<'a> {
         Ok(&self.text[start..self.offset])
     }
 
-    fn skip_nested(&mut self, depth: u32) -> Result<(), JsonError> {
-        let Some(remaining_depth) = depth.checked_sub(1) else {
+    fn skip_nested(&mut self, max_depth: u32) -> Result<(), JsonError> {
+        let Some(remaining_depth) = max_depth.checked_sub(1) else {
             return self.syntax_error("nested too deeply");
         };
         let mut is_first = true;

@@ -55,7 +55,8 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 /// Labels and metadata are charged at their size divided by this value. Thousands of records may share them,
 /// in which case they are compared and hashed for each record but stored only once.
 const FIELD_COST_DIVISOR: usize = 8;
-/// Bytes of records after which the estimated charge is compared with the memory that the sink really uses.
+/// Interval, in bytes of records, at which the charged estimate is compared with the sink's actual memory
+/// use.
 const SINK_CHECK_INTERVAL_BYTES: usize = 4 << 20;
 /// Suffix, followed by a number, that distinguishes the values of fields with the same name.
 const DUPLICATE_SUFFIX: &str = "_dup";
@@ -217,8 +218,9 @@ impl<'s> RecordCollector<'s> {
         }
     }
 
-    /// Passes a record to the sink and returns whether it was accepted. `shared` is metadata that other
-    /// records have too. If `fields` has a field of the same name, the value in `fields` keeps the name.
+    /// Passes a record to the sink and returns whether it was accepted. `shared` is metadata that the record
+    /// has in common with other records. If a name is in both `shared` and `fields`, the value from `shared`
+    /// is renamed to `name_dup1`, unless the values are equal.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the budget is exhausted.
@@ -259,8 +261,8 @@ impl<'s> RecordCollector<'s> {
         Ok(self.sink.push_document(&stream.labels, &row))
     }
 
-    /// Charges for the text that `fields` generated, even if it is never stored. Returns false if they are
-    /// oversized.
+    /// Charges for the text in the buffer of `fields`, even if it is never stored. Returns false if the
+    /// fields exceed their memory limit.
     fn charge_fields(&mut self, fields: &RecordFields<'_>) -> Result<bool, Error> {
         self.budget.charge(fields.generated_bytes() / FIELD_COST_DIVISOR)?;
         Ok(!fields.is_oversized())

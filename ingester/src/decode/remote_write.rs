@@ -151,7 +151,8 @@ fn validate_labels(pairs: &mut Vec<(&str, &str)>, has_invalid_label: bool) -> Re
     normalize_series_labels(pairs)
 }
 
-/// Decodes the fields that follow the leading labels of a series.
+/// Decodes a series, except for its first `leading_len` bytes, which hold its [`leading_labels`]. Any further
+/// labels are added to `pairs`.
 #[inline]
 fn decode_series<'a>(
     bytes: &'a [u8],

@@ -84,7 +84,7 @@ impl RuleStep {
             name: config.name,
             records: Counter::default(),
         };
-        let matcher = config.matching.as_deref().map(RecordMatcher::new).transpose()?;
+        let matcher = config.query.as_deref().map(RecordMatcher::new).transpose()?;
         Ok(Self { rule: Arc::new(rule), matcher, is_active: false })
     }
 }
@@ -174,7 +174,7 @@ fn apply_rules(
         }
         let CompiledRule { action, records, .. } = &*step.rule;
         match action {
-            RuleAction::Keep(sample) if sample.should_keep(stream, row) => {}
+            RuleAction::Keep(sampler) if sampler.should_keep(stream, row) => {}
             RuleAction::Drop | RuleAction::Keep(_) => {
                 records.inc();
                 // The client sees a dropped record as accepted.

@@ -42,9 +42,9 @@ impl LogRules {
         let body = json!({"streams": [{"labels": stream, "entries": [entry]}]}).to_string();
         let (mut result, mut budget) = (None, DecodeBudget::new(usize::MAX));
         let mut rule_sink = RuleSink::new(self, tenant, &mut result, usize::MAX);
-        let mut recorder = RecordCollector::new(&mut rule_sink, &mut budget, 0);
-        push::decode_json(&body, &mut recorder)?;
-        let reasons = std::mem::take(&mut recorder.rejected.reasons);
+        let mut collector = RecordCollector::new(&mut rule_sink, &mut budget, 0);
+        push::decode_json(&body, &mut collector)?;
+        let reasons = std::mem::take(&mut collector.rejected.reasons);
         drop(rule_sink);
         match reasons.into_iter().next() {
             Some(reason) => Err(Error::Invalid(reason)),

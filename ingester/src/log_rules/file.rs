@@ -32,7 +32,7 @@ pub(super) struct RuleConfig {
     #[serde(default)]
     pub(super) tenants: Vec<String>,
     #[serde(rename = "match")]
-    pub(super) matching: Option<String>,
+    pub(super) query: Option<String>,
     pub(super) action: ActionConfig,
 }
 
@@ -56,14 +56,14 @@ pub(super) enum ActionConfig {
 pub(super) struct MaskConfig {
     pub(super) find: String,
     #[serde(default = "default_targets", rename = "in")]
-    pub(super) places: Vec<String>,
+    pub(super) targets: Vec<String>,
     pub(super) replace: Option<String>,
     #[serde(default)]
     pub(super) hash: bool,
 }
 
 fn default_targets() -> Vec<String> {
-    vec![super::mask::LINE.to_owned()]
+    vec![super::mask::LINE_TARGET.to_owned()]
 }
 
 impl RuleFile {
@@ -89,8 +89,7 @@ impl RuleFile {
 /// Parses `{file: PATH}` or `{variable: NAME}`. The error omits the value, which could be the key itself.
 fn parse_key_source(value: &Value) -> Result<KeySource, String> {
     let fields = value.as_object().filter(|fields| fields.len() == 1);
-    let string_field =
-        |name: &str| fields?.get(name)?.as_str().filter(|string_field| !string_field.is_empty());
+    let string_field = |name: &str| fields?.get(name)?.as_str().filter(|text| !text.is_empty());
     match (string_field("file"), string_field("variable")) {
         (Some(path), _) => Ok(KeySource::File(path.into())),
         (_, Some(name)) => Ok(KeySource::Variable(name.to_owned())),

@@ -19,9 +19,9 @@ use crate::decode::logs::{LabelPairs, SERVICE_NAME, ensure_service_name, is_fiel
 use crate::error::Error;
 
 /// The entry of a mask's `in` list that selects the log line.
-pub(super) const LINE: &str = "line";
+pub(super) const LINE_TARGET: &str = "line";
 /// The entry of a mask's `in` list that selects the log line and all fields.
-const ALL: &str = "*";
+const ALL_TARGETS: &str = "*";
 /// Shorter keys can be found by brute force.
 const MIN_KEY_BYTES: usize = 16;
 /// Hashes are truncated to this length, which is 32 hex digits.
@@ -93,10 +93,10 @@ impl RegexMask {
             (None, true) => Replacement::Hash(key.ok_or("hash requires a key; set hash_key")?.clone()),
             (None, false) => Replacement::Remove,
         };
-        let in_all_fields = config.places.iter().any(|target| target == ALL);
-        let is_field = |target: &String| target != LINE && target != ALL;
-        let in_line = in_all_fields || config.places.iter().any(|target| target == LINE);
-        let fields: Vec<String> = config.places.into_iter().filter(is_field).collect();
+        let in_all_fields = config.targets.iter().any(|target| target == ALL_TARGETS);
+        let is_field = |target: &String| target != LINE_TARGET && target != ALL_TARGETS;
+        let in_line = in_all_fields || config.targets.iter().any(|target| target == LINE_TARGET);
+        let fields: Vec<String> = config.targets.into_iter().filter(is_field).collect();
         check_names(&fields)?;
         if !in_line && fields.is_empty() {
             return Err("in: list is empty; specify `line`, field names, or \"*\" for all".to_owned());
@@ -126,7 +126,8 @@ impl RegexMask {
         {
             masked.push((FieldRef::Line, text));
         } else if is_document && let Some(text) = self.mask_document(row.line, None, budget)? {
-            // Skipped if the whole line was masked, which would otherwise hash a value twice.
+            // Fields inside the document are masked only if the mask did not already change the line, so that
+            // no value is hashed twice.
             masked.push((FieldRef::Line, text));
         }
         for (index, (name, value)) in row.metadata.iter().enumerate() {
@@ -270,16 +271,19 @@ impl MaskedFields {
         self.0.is_empty()
     }
 
+    /// Returns the masked line, or `line` if it is unchanged.
     pub(super) fn line<'a>(&'a self, line: &'a str) -> &'a str {
         self.0.iter().find(|(field_ref, _)| *field_ref == FieldRef::Line).map_or(line, |(_, text)| text)
     }
 
+    /// Returns `stream` with the masked values substituted.
     pub(super) fn stream<'a>(&'a self, stream: &[(&'a str, &'a str)]) -> LabelPairs<'a> {
         let mut stream = self.fields(stream, FieldRef::Label);
         ensure_service_name(&mut stream);
         stream
     }
 
+    /// Returns `metadata` with the masked values substituted.
     pub(super) fn metadata<'a>(&'a self, metadata: &[(&'a str, &'a str)]) -> LabelPairs<'a> {
         self.fields(metadata, FieldRef::Metadata)
     }

@@ -10,9 +10,10 @@ pub(super) struct RecordMatcher {
     selector: Vec<Matcher>,
     /// `None` if the query is only a stream selector.
     pipeline: Option<Pipeline>,
-    /// The previous record's stream, cached with `is_selected` because consecutive records usually share a
-    /// stream.
+    /// The previous record's stream. Consecutive records usually share a stream, so the selector is evaluated
+    /// only when the stream changes.
     stream: Labels,
+    /// Whether `selector` matches `stream`.
     is_selected: bool,
 }
 

@@ -30,7 +30,8 @@ pub(super) struct RelabelResult<'a> {
 pub(super) fn check_names<'a>(names: impl IntoIterator<Item = &'a String>) -> Result<(), String> {
     match names.into_iter().find(|name| !is_valid_label_name(name)) {
         Some(name) => Err(format!(
-            "invalid field name {:?}; use letters and digits, and \"_\" in place of any other character",
+            "invalid field name {:?}; use only letters, digits and \"_\" (in place of any other \
+             character), and do not start with a digit",
             truncate_for_message(name)
         )),
         None => Ok(()),

@@ -150,9 +150,14 @@ fn field_masks_apply_inside_documents_without_a_message() {
         let mut rule_sink = RuleSink::new(rules, &Tenant::default(), &mut collected, 1 << 20);
         let mut budget = DecodeBudget::new(1 << 20);
         let body = format!("{{\"index\":{{}}}}\n{document}\n");
-        let mut recorder = RecordCollector::new(&mut rule_sink, &mut budget, 0);
-        bulk::decode(&body, &bulk::FieldMapping::default(), &mut recorder, &mut bulk::ItemResults::default())
-            .unwrap();
+        let mut collector = RecordCollector::new(&mut rule_sink, &mut budget, 0);
+        bulk::decode(
+            &body,
+            &bulk::FieldMapping::default(),
+            &mut collector,
+            &mut bulk::ItemResults::default(),
+        )
+        .unwrap();
         drop(rule_sink);
         assert_eq!(collected.0[0].2, expected);
     };
@@ -216,15 +221,15 @@ fn relabel_actions_change_and_move_labels() {
 
 #[test]
 fn rules_apply_only_to_listed_tenants() {
-    let stores = |tenants: &str, tenant: &str| {
+    let is_stored = |tenants: &str, tenant: &str| {
         let rules = rules(&format!("rules: [{{name: one, action: drop{tenants}}}]"));
         let tenant = Tenant::new(tenant).unwrap();
         let stored = push(&rules, &tenant, &json!({"a": "b"}), &json!([["1", "x"]])).0.len() == 1;
         assert_eq!(rules.applies_to(&tenant), !stored);
         stored
     };
-    assert!(!stores("", "default") && !stores("", "shop") && stores("", "tricord"));
-    assert!(!stores(", tenants: [shop, tricord]", "tricord") && stores(", tenants: [shop]", "blog"));
+    assert!(!is_stored("", "default") && !is_stored("", "shop") && is_stored("", "tricord"));
+    assert!(!is_stored(", tenants: [shop, tricord]", "tricord") && is_stored(", tenants: [shop]", "blog"));
 }
 
 #[test]

@@ -51,8 +51,8 @@ pub(super) fn too_large(limit: usize) -> Error {
     Error::TooLarge(format!("request body exceeds the limit of {} MiB; send smaller requests", limit >> 20))
 }
 
-/// Extends a decoding error with the header to set, if the body as received looks like gzip or JSON and was
-/// not declared so.
+/// Appends a hint to a decoding error if the raw body looks like gzip or JSON but the request's headers do
+/// not declare that format.
 pub(super) fn with_header_hint(
     error: Error,
     body: &[u8],
@@ -215,7 +215,7 @@ pub(super) fn with_snappy_decoded<R>(
     if declared > limit {
         return Err(too_large(limit));
     }
-    // Snappy's best case is a 3-byte copy element that produces 64 bytes, so a higher ratio cannot be valid.
+    // A Snappy copy element produces at most 64 bytes, so a compression ratio above 64 cannot be valid.
     if declared / 64 > body.len() {
         let message =
             format!("a block of {} bytes cannot decompress to the declared {declared} bytes", body.len());

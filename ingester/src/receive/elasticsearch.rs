@@ -75,8 +75,8 @@ fn elasticsearch_error(status: StatusCode, reason: &str) -> Response {
     (status, axum::Json(json!({"error": error, "status": status.as_u16()}))).into_response()
 }
 
-/// Returns the response body for `GET /`. Beats reject a server that is older than they are, so they get
-/// their own version.
+/// Returns the response body for `GET /`. Beats reject a server with an older version than theirs, so the
+/// response repeats the version in a Beat's `User-Agent`.
 fn server_info(headers: &HeaderMap) -> serde_json::Value {
     let beat_version = |agent: &str| {
         let (name, rest) = agent.split_once('/')?;
@@ -108,13 +108,14 @@ async fn ingest_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) 
     let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let (parts, body) = request.into_parts();
-    let names = field_names(&parts.uri, &parts.headers);
+    let mapping = parse_field_mapping(&parts.uri, &parts.headers);
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
     let mut reservation = ingester.in_flight.begin();
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
-    let cost = body.len().saturating_mul(if compression == body::ContentEncoding::None { 1 } else { 8 });
+    let estimated_bytes =
+        body.len().saturating_mul(if compression == body::ContentEncoding::None { 1 } else { 8 });
     let items = Arc::new(Mutex::new(ItemResults::default()));
     let shared_items = Arc::clone(&items);
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
@@ -122,20 +123,20 @@ async fn ingest_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) 
         let (size, text, mut items) = (body.len(), String::from_utf8_lossy(&body), ItemResults::default());
         let identity = RecordIdentity::from_body(&body);
         logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
-            decode(&text, &names, out, &mut items)
+            decode(&text, &mapping, out, &mut items)
         })?;
         *shared_items.lock() = items;
         Ok(size)
     };
-    let outcome = pipeline::write(metrics_guard, &tenant, cost, reservation, decode).await?;
+    let outcome = pipeline::write(metrics_guard, &tenant, estimated_bytes, reservation, decode).await?;
     let response_body = items.lock().to_response_body(outcome.rejected.accepted_logs.as_ref());
     Ok(response_body)
 }
 
 /// Reads the mapping of document fields from VictoriaLogs-compatible headers and query parameters. Parameters
 /// take precedence.
-fn field_names(uri: &http::Uri, headers: &HeaderMap) -> FieldMapping {
-    let mut names = FieldMapping::default();
+fn parse_field_mapping(uri: &http::Uri, headers: &HeaderMap) -> FieldMapping {
+    let mut mapping = FieldMapping::default();
     for (header, parameter) in [
         ("vl-msg-field", "_msg_field"),
         ("vl-time-field", "_time_field"),
@@ -143,15 +144,15 @@ fn field_names(uri: &http::Uri, headers: &HeaderMap) -> FieldMapping {
         ("vl-ignore-fields", "ignore_fields"),
     ] {
         if let Some(value) = headers.get(header).and_then(|value| value.to_str().ok()) {
-            names.set_parameter(parameter, value);
+            mapping.set_parameter(parameter, value);
         }
     }
     if let Ok(axum::extract::Query(pairs)) = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri)
     {
         for (parameter, value) in pairs {
             // Unknown parameters, such as `filter_path`, are ignored.
-            names.set_parameter(&parameter, &value);
+            mapping.set_parameter(&parameter, &value);
         }
     }
-    names
+    mapping
 }

@@ -147,8 +147,8 @@ async fn next_data_frame(
 /// Writes a batch and adds its outcome to `total`.
 ///
 /// If the tenant is over its rate limit, waits without reading more of the body, which applies backpressure
-/// to the client. Failing would restart the upload, and every attempt would spend the rate on the same first
-/// batches.
+/// to the client. Failing would restart the upload, and every attempt would exhaust the rate limit on the
+/// same first batches.
 async fn write_batch(
     metrics_guard: &RequestMetricsGuard<'_>,
     tenant: &Tenant,

@@ -11,7 +11,7 @@ use crate::in_flight::InFlightReservation;
 use crate::outcome::{Rejections, WriteOutcome};
 use crate::route::RecordIdentity;
 
-/// Runs `decode` with a recorder that routes each record, and reserves memory for the result. `size` is the
+/// Runs `decode` with a collector that routes each record, and reserves memory for the result. `size` is the
 /// body size in bytes.
 pub(super) fn route_records<R>(
     identity: RecordIdentity,
@@ -21,7 +21,7 @@ pub(super) fn route_records<R>(
     routing: RoutingContext<'_>,
     decode: impl FnOnce(&mut RecordCollector<'_>) -> Result<R, Error>,
 ) -> Result<R, Error> {
-    // The chunks are usually smaller than the body. Any excess is reserved after decoding.
+    // The encoded log chunks are usually smaller than the body. Any excess is reserved after decoding.
     reservation.grow(size)?;
     let result = routing.router.add_records(identity, decoded_limit, decode)?;
     reservation.grow(routing.router.bytes().saturating_sub(size))?;

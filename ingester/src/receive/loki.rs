@@ -34,7 +34,8 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let mut reservation = ingester.in_flight.begin();
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
-    let cost = body.len().saturating_mul(if is_json && compression == ContentEncoding::None { 1 } else { 8 });
+    let estimated_bytes =
+        body.len().saturating_mul(if is_json && compression == ContentEncoding::None { 1 } else { 8 });
     let raw_body = body.clone();
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         if !is_json {
@@ -59,7 +60,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
             })?;
         require_streams(streams, size)
     };
-    let result = pipeline::write(metrics_guard, &tenant, cost, reservation, decode).await;
+    let result = pipeline::write(metrics_guard, &tenant, estimated_bytes, reservation, decode).await;
     result.map_err(|error| body::with_header_hint(error, &raw_body, compression, is_json))
 }
 

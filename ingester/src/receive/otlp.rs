@@ -83,17 +83,24 @@ pub(super) async fn write(
     reservation: InFlightReservation,
 ) -> Result<WriteOutcome, Error> {
     let original = body.clone();
-    let reason =
-        match write_unmodified(metrics_guard, tenant, signal, encoding, compression, original, reservation)
-            .await
-        {
-            Err(Error::Invalid(reason)) => reason,
-            result => return result,
-        };
+    let reason = match write_without_repair(
+        metrics_guard,
+        tenant,
+        signal,
+        encoding,
+        compression,
+        original,
+        reservation,
+    )
+    .await
+    {
+        Err(Error::Invalid(reason)) => reason,
+        result => return result,
+    };
     if let Some((body, reservation)) =
         repair_utf8(metrics_guard.ingester, tenant, signal, encoding, compression, body).await?
     {
-        let outcome = write_unmodified(
+        let outcome = write_without_repair(
             metrics_guard,
             tenant,
             signal,
@@ -127,17 +134,18 @@ async fn repair_utf8(
         let body = body::decompress(compression, body, limit, &mut reservation)?;
         // Each invalid byte can become a three-byte U+FFFD.
         reservation.grow(body.len().saturating_mul(3))?;
-        let valid = match encoding {
+        let repaired = match encoding {
             OtlpEncoding::Json => repair_json_utf8(&body),
             OtlpEncoding::Protobuf => repair_protobuf_utf8(signal, &body),
         };
-        Ok(valid.map(|body| (Bytes::from(body), reservation)))
+        Ok(repaired.map(|body| (Bytes::from(body), reservation)))
     };
-    // The maximum cost moves this rare work to the blocking pool, so that it does not delay other requests.
+    // Passing `usize::MAX` as the size runs this rare work on the blocking pool, so that it does not delay
+    // other requests.
     ingester.run_cpu_work(tenant, usize::MAX, work).await
 }
 
-async fn write_unmodified(
+async fn write_without_repair(
     metrics_guard: &RequestMetricsGuard<'_>,
     tenant: &Tenant,
     signal: OtlpSignal,
@@ -151,8 +159,8 @@ async fn write_unmodified(
     let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
     let translation = config.otlp.clone();
     let size = body.len();
-    // Estimate the decompressed size. The compression ratio is typically about 10.
-    let cost = if compression == ContentEncoding::None { size } else { size.saturating_mul(8) };
+    // Estimate the decompressed size, assuming a compression ratio of 8.
+    let estimated_bytes = if compression == ContentEncoding::None { size } else { size.saturating_mul(8) };
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let body = body::decompress(compression, body.clone(), limit, reservation)?;
         let size = body.len();
@@ -161,7 +169,7 @@ async fn write_unmodified(
         decode_protobuf(signal, &body, &translation, decoded_limit, reservation, routing)?;
         Ok(size)
     };
-    pipeline::write(metrics_guard, tenant, cost, reservation, decode).await
+    pipeline::write(metrics_guard, tenant, estimated_bytes, reservation, decode).await
 }
 
 /// Decodes and routes a protobuf request, and reserves memory for the result.

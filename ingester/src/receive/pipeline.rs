@@ -17,7 +17,7 @@ use crate::route::{RoutedRequest, ShardRouter};
 pub(super) struct RoutingContext<'a> {
     label_cache: &'a LabelCache,
     tenant: &'a Tenant,
-    naming: SeriesKeyMode,
+    key_mode: SeriesKeyMode,
     /// Used directly for spans and logs, which do not use the label cache.
     pub(super) router: &'a mut ShardRouter,
 }
@@ -25,18 +25,18 @@ pub(super) struct RoutingContext<'a> {
 impl RoutingContext<'_> {
     /// Calls `work` with a sink that looks up series in the label cache before routing them.
     pub(super) fn with_label_cache<R>(&mut self, work: impl FnOnce(&mut CachingRouter<'_>) -> R) -> R {
-        self.label_cache.with_sink(self.tenant, self.naming, self.router, work)
+        self.label_cache.with_sink(self.tenant, self.key_mode, self.router, work)
     }
 }
 
 /// Decodes, routes and forwards a request.
 ///
 /// `decode` writes the request to the routing context and returns its decompressed size. It may be called
-/// twice. `cost` is an estimate of that size in bytes.
+/// twice. `estimated_bytes` is an estimate of that size.
 pub(super) async fn write<D>(
     metrics_guard: &RequestMetricsGuard<'_>,
     tenant: &Tenant,
-    cost: usize,
+    estimated_bytes: usize,
     reservation: InFlightReservation,
     decode: D,
 ) -> Result<WriteOutcome, Error>
@@ -45,12 +45,13 @@ where
 {
     let ingester = metrics_guard.ingester;
     let deadline = ingester.deadline();
-    let arrived = BufferedRequest { metrics_guard, tenant, cost, deadline, decode: Arc::new(decode) };
-    let (routed, size, reservation) = arrived.route(reservation, SeriesKeyMode::ByFingerprint).await?;
+    let request =
+        BufferedRequest { metrics_guard, tenant, estimated_bytes, deadline, decode: Arc::new(decode) };
+    let (routed, size, reservation) = request.route(reservation, SeriesKeyMode::ByFingerprint).await?;
     metrics_guard.record_body_size(size);
     let mut forwarded = ingester.send(tenant, routed, deadline).await?;
     if forwarded.needs_labels() {
-        match arrived.route(reservation, SeriesKeyMode::ByLabels).await {
+        match request.route(reservation, SeriesKeyMode::ByLabels).await {
             Ok((routed, _, _reservation)) => {
                 ingester.resend_with_labels(tenant, routed, deadline, &mut forwarded).await
             }
@@ -64,7 +65,7 @@ where
 struct BufferedRequest<'a, D> {
     metrics_guard: &'a RequestMetricsGuard<'a>,
     tenant: &'a Tenant,
-    cost: usize,
+    estimated_bytes: usize,
     deadline: Instant,
     decode: Arc<D>,
 }
@@ -78,18 +79,18 @@ where
     async fn route(
         &self,
         mut reservation: InFlightReservation,
-        naming: SeriesKeyMode,
+        key_mode: SeriesKeyMode,
     ) -> Result<(RoutedRequest, usize, InFlightReservation), Error> {
         let ingester = self.metrics_guard.ingester;
-        let mut router = ingester.new_router(self.tenant, self.cost, self.deadline).await?;
+        let mut router = ingester.new_router(self.tenant, self.estimated_bytes, self.deadline).await?;
         let (label_cache, tenant, decode) =
             (ingester.label_cache.clone(), self.tenant.clone(), self.decode.clone());
         let work = move || {
             let routing =
-                RoutingContext { label_cache: &label_cache, tenant: &tenant, naming, router: &mut router };
+                RoutingContext { label_cache: &label_cache, tenant: &tenant, key_mode, router: &mut router };
             let size = decode(&mut reservation, routing)?;
             Ok((router.finish(), size, reservation))
         };
-        ingester.run_cpu_work(self.tenant, self.cost, work).await
+        ingester.run_cpu_work(self.tenant, self.estimated_bytes, work).await
     }
 }

@@ -78,7 +78,7 @@ async fn ingest(
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     let decoded_limit = config.max_decoded_bytes.as_usize();
     // Snappy compresses most requests by a factor of about 4.
-    let cost = body.len().saturating_mul(4);
+    let estimated_bytes = body.len().saturating_mul(4);
     let decode = move |reservation: &mut InFlightReservation, mut routing: RoutingContext<'_>| {
         body::with_snappy_decoded(&body, limit, reservation, |body, reservation| {
             let mut budget = DecodeBudget::new(decoded_limit);
@@ -92,7 +92,7 @@ async fn ingest(
             Ok(body.len())
         })
     };
-    pipeline::write(metrics_guard, &tenant, cost, reservation, decode).await
+    pipeline::write(metrics_guard, &tenant, estimated_bytes, reservation, decode).await
 }
 
 /// Checks that the content encoding is Snappy, the only one that remote write supports. A missing header also

@@ -121,9 +121,11 @@ struct MessageBatch {
     size: usize,
     /// Timestamp for messages without a usable one. It is fixed so that a retry writes the same records.
     arrival_ns: i64,
-    /// Unique for each batch, so that shards drop a retry but not an equal later batch.
+    /// Unique for each batch, so that shards deduplicate a retry but still store a later batch with identical
+    /// content.
     identity: RecordIdentity,
-    /// Set for the second write, which stores only the messages with a timestamp outside this range.
+    /// Set when the batch is rewritten after data nodes rejected some timestamps. Only messages with a
+    /// timestamp outside this accepted range are then written.
     accepted_ms: Option<RangeInclusive<i64>>,
 }
 
@@ -192,9 +194,9 @@ async fn accept_connections(listener: &TcpListener, queue: &QueueSender, shutdow
                 let connections = Arc::clone(&connections);
                 tokio::spawn(async move {
                     let _permit = permit;
-                    let is_full = || connections.available_permits() <= MIN_FREE_CONNECTIONS;
+                    let is_near_connection_limit = || connections.available_permits() <= MIN_FREE_CONNECTIONS;
                     tokio::select! {
-                        () = read_connection(stream, address.ip(), &queue, is_full) => {}
+                        () = read_connection(stream, address.ip(), &queue, is_near_connection_limit) => {}
                         () = shutdown.cancelled() => {}
                     }
                 });
@@ -213,14 +215,14 @@ async fn read_connection(
     mut stream: TcpStream,
     peer: IpAddr,
     queue: &QueueSender,
-    is_full: impl Fn() -> bool,
+    is_near_connection_limit: impl Fn() -> bool,
 ) {
     let (mut frames, mut buffer) = (frames::FrameDecoder::default(), vec![0; READ_BUFFER_BYTES]);
     loop {
         let len = match tokio::time::timeout(IDLE_TIMEOUT, stream.read(&mut buffer)).await {
             Ok(Ok(len @ 1..)) => len,
             // Clients can be idle for days, so keep the connection unless slots are running out.
-            Err(_) if !is_full() => continue,
+            Err(_) if !is_near_connection_limit() => continue,
             _ => break,
         };
         frames.feed(&buffer[..len]);
@@ -258,8 +260,8 @@ async fn read_datagrams(ingester: &Ingester, socket: &UdpSocket, queue: &QueueSe
             ingester
                 .metrics
                 .record_rejected("overloaded", &Rejections { records: 1, ..Rejections::default() });
-            if let Some(others) = log_limiter.should_log() {
-                tracing::warn!(others, "syslog queue is full; dropping UDP messages");
+            if let Some(suppressed) = log_limiter.should_log() {
+                tracing::warn!(suppressed, "syslog queue is full; dropping UDP messages");
             }
         }
     }
@@ -321,8 +323,8 @@ async fn write_with_retries(
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
-        if let Some(others) = log_limiter.should_log() {
-            tracing::warn!(%error, others, "cannot write syslog batch");
+        if let Some(suppressed) = log_limiter.should_log() {
+            tracing::warn!(%error, suppressed, "cannot write syslog batch");
         }
         // During shutdown, each batch gets one attempt.
         if !error.retryable() || shutdown.is_triggered() {
@@ -353,9 +355,9 @@ async fn write_batch(
                 accepted_ms.clone().map_or_else(SyslogDecoder::default, SyslogDecoder::for_rejected);
             messages.iter().try_for_each(|QueuedMessage { frame, peer, .. }| {
                 let address = peer.to_string();
-                let origin =
+                let context =
                     MessageContext { address: &address, offset_seconds, is_truncated: frame.is_truncated };
-                decoder.decode(&String::from_utf8_lossy(&frame.bytes), origin, out)
+                decoder.decode(&String::from_utf8_lossy(&frame.bytes), context, out)
             })
         })?;
         Ok(size)

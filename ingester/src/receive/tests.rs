@@ -111,8 +111,9 @@ async fn remote_write_v1_stores_valid_series() {
     assert!(response.text().contains("no metric name"), "{}", response.text());
     assert_eq!(setup.batch().series.len(), 3);
     let mut broken = v1_request();
-    let twice = labels(&[("a", "1"), ("a", "2")]);
-    broken.timeseries[0].exemplars = vec![pb::Exemplar { labels: twice, value: 1.0, timestamp: 1000 }];
+    let duplicate_labels = labels(&[("a", "1"), ("a", "2")]);
+    broken.timeseries[0].exemplars =
+        vec![pb::Exemplar { labels: duplicate_labels, value: 1.0, timestamp: 1000 }];
     let response = remote_write(&setup, V1, &broken.encode_to_vec()).await;
     assert_eq!(response.status, StatusCode::NO_CONTENT, "an invalid exemplar must not fail the write");
     assert_eq!(setup.memory.usage(), 0);
@@ -140,11 +141,11 @@ async fn omits_labels_until_data_node_reports_unknown_series() {
         bytes_without_labels < bytes_with_labels,
         "{bytes_without_labels} bytes without labels, {bytes_with_labels} with labels"
     );
-    let before = calls();
+    let calls_before = calls();
     setup.nodes.iter().for_each(|node| node.known_labels.lock().clear());
     send().await;
     // Both series are on one shard, which was called twice.
-    let new_calls: usize = calls().iter().sum::<usize>() - before.iter().sum::<usize>();
+    let new_calls: usize = calls().iter().sum::<usize>() - calls_before.iter().sum::<usize>();
     assert_eq!(new_calls, 2);
     let received = setup.batch().series;
     assert_eq!(received.len(), 6);
@@ -228,12 +229,12 @@ async fn remote_write_rejects_unsupported_formats() {
 
 #[tokio::test]
 async fn rejects_decompression_bombs() {
-    let limits = Config {
+    let config = Config {
         max_body_bytes: ByteSize::mib(1),
         max_remote_write_bytes: ByteSize::mib(1),
         ..Config::default()
     };
-    let setup = setup(limits);
+    let setup = setup(config);
     let zeros = vec![0u8; 64 << 20];
     let response = remote_write(&setup, V1, &zeros).await;
     assert_eq!(response.status, StatusCode::PAYLOAD_TOO_LARGE);
@@ -377,18 +378,21 @@ async fn validates_and_forwards_tenant_header() {
         .collect();
     tenants.sort();
     assert_eq!(tenants, ["default", "shop"]);
-    let twice = [json, ("x-scope-orgid", "a"), ("x-scope-orgid", "b")];
-    assert_eq!(post(&setup, "/v1/metrics", &twice, OTLP_GAUGE).await.status, StatusCode::BAD_REQUEST);
+    let duplicate_headers = [json, ("x-scope-orgid", "a"), ("x-scope-orgid", "b")];
+    assert_eq!(
+        post(&setup, "/v1/metrics", &duplicate_headers, OTLP_GAUGE).await.status,
+        StatusCode::BAD_REQUEST
+    );
 }
 
 #[tokio::test]
 async fn text_import_defaults_to_arrival_time() {
     let setup = setup(Config::default());
-    let before = now_ms();
+    let start_ms = now_ms();
     let response = post(&setup, "/api/v1/import/prometheus", &[], "up{job=\"a\"} 1\n").await;
     assert_eq!(response.status, StatusCode::NO_CONTENT);
     let sample = setup.batch().series[0].samples[0].clone();
-    assert!(sample.t_ms >= before && sample.t_ms <= now_ms() && sample.value == SampleValue::Float(1.0));
+    assert!(sample.t_ms >= start_ms && sample.t_ms <= now_ms() && sample.value == SampleValue::Float(1.0));
     let path = "/api/v1/import/prometheus?timestamp=5&extra_label=job%3Dx";
     let response = post(&setup, path, &[("content-encoding", "gzip")], gzip(b"up 1\nbroken\n")).await;
     assert_eq!(response.status, StatusCode::BAD_REQUEST);
@@ -475,9 +479,12 @@ async fn otlp_grpc_returns_expected_codes() {
     assert_eq!(code(traces, &[], grpc_frame(1, &bytes)).await, "3");
     assert_eq!(code(traces, &[], vec![0, 0, 0]).await, "3");
     assert_eq!(code(traces, &[], [grpc_frame(0, &bytes), grpc_frame(0, &bytes)].concat()).await, "3");
-    let (unknown, response) =
+    let (unsupported_code, response) =
         grpc_export(&setup, traces, &[("grpc-encoding", "snappy")], grpc_frame(1, &bytes)).await;
-    assert_eq!((&*unknown, response.header("grpc-accept-encoding")), ("12", "identity,gzip,deflate,zstd"));
+    assert_eq!(
+        (&*unsupported_code, response.header("grpc-accept-encoding")),
+        ("12", "identity,gzip,deflate,zstd")
+    );
     let bomb = gzip(&vec![0u8; 64 << 20]);
     assert_eq!(code(traces, &[("grpc-encoding", "gzip")], grpc_frame(1, &bomb)).await, "8");
     assert_eq!(code(traces, &[], grpc_frame(0, &vec![0u8; 2 << 20])).await, "8");

@@ -31,9 +31,9 @@ pub(super) struct ChunkBuilders {
     last_stream: Vec<u8>,
     /// The shard that the previous stream's labels hash to, or `None` if they exceed a limit.
     home_shard: Option<ShardId>,
-    /// The previous record's time slice. `chunk_index` is the position in `open` of the chunk for that stream
-    /// and slice.
+    /// The previous record's time slice.
     slice: i64,
+    /// The index in `open` of the chunk for the previous record's stream and time slice.
     chunk_index: Option<usize>,
 }
 
@@ -49,7 +49,7 @@ struct OpenChunk {
 
 impl std::fmt::Debug for OpenChunk {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Open")
+        f.debug_struct("OpenChunk")
             .field("shard", &self.shard)
             .field("records", &self.records)
             .finish_non_exhaustive()
@@ -85,7 +85,7 @@ impl ChunkBuilders {
 
 /// Returns the rejection reason if a stream's labels exceed a limit.
 fn check_stream_limits(stream: &[(&str, &str)], limits: &TenantLimits) -> Option<String> {
-    let name = || {
+    let describe_stream = || {
         let name = stream.iter().find(|(name, _)| *name == "service_name");
         format!("a stream of {:?}", truncate_for_message(name.map_or("", |(_, value)| value)))
     };
@@ -94,10 +94,10 @@ fn check_stream_limits(stream: &[(&str, &str)], limits: &TenantLimits) -> Option
         return Some(format!(
             "{} has {count} labels, which exceeds the limit of {limit}; remove labels or raise \
              max_labels with `tricord tenant limits`",
-            name()
+            describe_stream()
         ));
     }
-    check_label_lengths(stream, limits, name)
+    check_label_lengths(stream, limits, describe_stream)
 }
 
 /// Runs a decoder that writes to `sink`. Returns the decoder's result and rejections.
@@ -107,16 +107,16 @@ fn run_decoder<R>(
     decode: impl FnOnce(&mut RecordCollector<'_>) -> Result<R, Error>,
 ) -> Result<(R, Rejections), Error> {
     let mut budget = DecodeBudget::new(limit);
-    // Full precision: for equal requests without timestamps, only the arrival time shows that they are not
-    // retries.
+    // Use nanosecond precision: if two requests are identical and have no timestamps, only the arrival time
+    // distinguishes the second from a retry.
     let now_ns = i64::try_from(since_epoch().as_nanos()).unwrap_or(i64::MAX);
-    let mut recorder = RecordCollector::new(sink, &mut budget, now_ns);
-    let result = decode(&mut recorder)?;
-    Ok((result, recorder.rejected))
+    let mut collector = RecordCollector::new(sink, &mut budget, now_ns);
+    let result = decode(&mut collector)?;
+    Ok((result, collector.rejected))
 }
 
 impl ShardRouter {
-    /// Runs `decode` with a recorder that applies the log rules and routes each record immediately. `limit`
+    /// Runs `decode` with a collector that applies the log rules and routes each record immediately. `limit`
     /// is the maximum decoded size in bytes.
     pub(crate) fn add_records<R>(
         &mut self,
@@ -150,7 +150,7 @@ impl ShardRouter {
                     self.routed.over_limit.add_reason(reason);
                     None
                 }
-                None => Some(self.sharder.series(stream)),
+                None => Some(self.shard_resolver.series(stream)),
             };
             if let Some(spreader) = &mut self.spreader {
                 spreader.set_stream(&self.chunks.last_stream);
@@ -206,8 +206,8 @@ impl RecordSink for ShardRouter {
             self.routed.over_limit.records += 1;
             return false;
         };
-        let metadata: usize = row.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
-        let bytes = row.line.len() + metadata;
+        let metadata_bytes: usize = row.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let bytes = row.line.len() + metadata_bytes;
         if bytes > MAX_RECORD_BYTES {
             let rejected = &mut self.routed.over_limit;
             rejected.records += 1;
@@ -269,10 +269,11 @@ mod tests {
             }
         });
         assert_eq!((routed.items, routed.rounds.len()), (300, 1));
-        let mut sharder = ShardResolver::new(Tenant::default(), SHARDS);
+        let mut shard_resolver = ShardResolver::new(Tenant::default(), SHARDS);
         for shard_batch in &routed.rounds[0] {
-            let shard_pods =
-                pods.iter().filter(|pod| sharder.series(&[("app", "a"), ("pod", pod)]) == shard_batch.shard);
+            let shard_pods = pods
+                .iter()
+                .filter(|pod| shard_resolver.series(&[("app", "a"), ("pod", pod)]) == shard_batch.shard);
             assert_eq!(shard_batch.records, 3 * shard_pods.count() as u64);
             assert_eq!(BatchView::read(&shard_batch.batch).unwrap().logs.len(), 1);
         }

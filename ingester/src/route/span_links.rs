@@ -1,6 +1,6 @@
-//! Routes receipts for consumer spans that link to messages from other traces.
+//! Routes receipts. A receipt records that a consumer span links to a producer span in another trace.
 //!
-//! A receipt goes to the shard of the producer's trace, so that both halves of a service graph edge are in
+//! The receipt goes to the shard of the producer's trace, so that both halves of a service graph edge are in
 //! the same shard's WAL.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ impl ShardRouter {
     pub(super) fn add_receipts(&mut self, spans: &[SpanRecord]) {
         let mut by_shard: BTreeMap<ShardId, ReceiptWriter> = BTreeMap::new();
         for receipt in spans.iter().flat_map(SpanLinkReceipt::from_span) {
-            let shard = self.sharder.trace(&receipt.producer_trace_id);
+            let shard = self.shard_resolver.trace(&receipt.producer_trace_id);
             let receipts = by_shard.entry(shard).or_default();
             receipts.push(&receipt);
             if receipts.bytes().len() >= TARGET_BATCH_BYTES {
@@ -81,7 +81,7 @@ mod tests {
         });
         let routed = router.finish();
         assert_eq!(routed.items, 2, "receipts must not count as items");
-        let (mut sender_traces, mut routed_spans) = (Vec::new(), Vec::new());
+        let (mut producer_traces, mut routed_spans) = (Vec::new(), Vec::new());
         for shard_batch in &routed.rounds[0] {
             let view = BatchView::read(&shard_batch.batch).unwrap();
             routed_spans.extend(view.decode_spans().unwrap());
@@ -94,10 +94,10 @@ mod tests {
                 assert_eq!((&*receipt.service, receipt.weight, receipt.failed), ("mail", 4, false));
                 assert_eq!((receipt.trace_id, receipt.span_id), (TraceId([1; 16]), [3; 8]));
                 assert_eq!((receipt.start_ns, receipt.end_ns, receipt.producer_span_id), (5, 7, [9; 8]));
-                sender_traces.push(receipt.producer_trace_id.0[0]);
+                producer_traces.push(receipt.producer_trace_id.0[0]);
             }
         }
-        sender_traces.sort_unstable();
-        assert_eq!((sender_traces, routed_spans), (vec![2, 40], spans));
+        producer_traces.sort_unstable();
+        assert_eq!((producer_traces, routed_spans), (vec![2, 40], spans));
     }
 }

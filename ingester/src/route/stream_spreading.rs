@@ -106,16 +106,16 @@ impl StreamRate {
         let is_enough = |log2: &u8| rate <= max_bytes_per_s * f64::from(1u32 << log2);
         let needed_log2 = (0..MAX_SHARDS_LOG2).find(is_enough).unwrap_or(MAX_SHARDS_LOG2);
         let log2 = self.shards_log2(i64::MAX);
-        let next = match needed_log2.cmp(&log2) {
+        let next_log2 = match needed_log2.cmp(&log2) {
             Ordering::Less if now.saturating_sub(self.last_needed) < SCALE_DOWN_DELAY => return,
             Ordering::Less => log2 - 1,
             Ordering::Equal | Ordering::Greater => needed_log2,
         };
         self.last_needed = now;
-        if next != log2 {
+        if next_log2 != log2 {
             self.changes.push((
                 self.latest_slice.map_or(i64::MIN, |latest_slice| latest_slice.saturating_add(1)),
-                next,
+                next_log2,
             ));
             if self.changes.len() > MAX_CHANGES {
                 self.changes.remove(0);
@@ -132,9 +132,11 @@ pub(crate) struct RequestSpreader {
     now: Duration,
     /// The latest time slice that data nodes may accept.
     max_slice: i64,
-    /// The current stream's hash slot. The counts below have not been added to the shared state yet.
+    /// The current stream's hash slot.
     slot: usize,
+    /// The current stream's bytes that have not been added to the shared state yet.
     bytes: u64,
+    /// The current stream's spread records that have not been added to the metric yet.
     spread_records: u64,
 }
 

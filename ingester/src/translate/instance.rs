@@ -73,8 +73,8 @@ pub(super) fn derive_instance(attributes: &[KeyValue]) -> String {
 /// the identity.
 fn object_kind(key: &str, is_pod: bool) -> Option<&str> {
     let object = key.strip_suffix(".name")?;
-    // A pod's name is unique in its namespace, and its owners are added only if a processor has already seen
-    // the pod.
+    // For a pod, other Kubernetes names are ignored. The pod's name is already unique in its namespace, and
+    // the names of its owners appear only after a Collector processor has seen the pod.
     let is_redundant = (is_pod && key.starts_with("k8s."))
         || SEGMENTS.iter().any(|(_, keys)| keys.contains(&key))
         || DESCRIPTIVE_PREFIXES.iter().any(|prefix| key.starts_with(*prefix));
@@ -95,8 +95,8 @@ fn truncate_with_hash(path: String) -> String {
     if path.len() <= MAX_INSTANCE_BYTES {
         return path;
     }
-    let start = (0..=MAX_INSTANCE_BYTES - HASH_SUFFIX_BYTES).rev().find_map(|end| path.get(..end));
-    format!("{}~{:016x}", start.unwrap_or_default(), xxh3_64(path.as_bytes()))
+    let prefix = (0..=MAX_INSTANCE_BYTES - HASH_SUFFIX_BYTES).rev().find_map(|end| path.get(..end));
+    format!("{}~{:016x}", prefix.unwrap_or_default(), xxh3_64(path.as_bytes()))
 }
 
 #[cfg(test)]

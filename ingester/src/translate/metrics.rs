@@ -71,7 +71,7 @@ struct PointHeader<'a> {
 }
 
 /// The data point types have the same fields but no common trait, so a macro generates the conversions.
-macro_rules! points {
+macro_rules! impl_point_header_from {
     ($($kind:ty),*) => {$(
         impl<'a> From<&'a $kind> for PointHeader<'a> {
             fn from(point: &'a $kind) -> Self {
@@ -86,7 +86,7 @@ macro_rules! points {
         }
     )*};
 }
-points!(NumberDataPoint, ExponentialHistogramDataPoint, HistogramDataPoint, SummaryDataPoint);
+impl_point_header_from!(NumberDataPoint, ExponentialHistogramDataPoint, HistogramDataPoint, SummaryDataPoint);
 
 /// The sample that a data point contributes to one series, such as one bucket of a histogram.
 struct SeriesPoint<'a> {
@@ -369,7 +369,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
                 (format_label_float(*bound), cumulative_count as f64, take_exemplars_up_to(*bound))
             })
             .collect();
-        let last = SeriesPoint {
+        let inf_bucket = SeriesPoint {
             label: Some(("le", "+Inf")),
             exemplars,
             ..SeriesPoint::float("_bucket", point.count as f64)
@@ -379,7 +379,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
             exemplars: exemplars.clone(),
             ..SeriesPoint::float("_bucket", *cumulative_count)
         });
-        self.write_series(&header, family, target, buckets.chain([last]), true).map(drop)
+        self.write_series(&header, family, target, buckets.chain([inf_bucket]), true).map(drop)
     }
 
     fn write_summary_point(

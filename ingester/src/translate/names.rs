@@ -59,7 +59,8 @@ const PER_UNITS: &[(&str, &str)] = &[
 /// Returns the Prometheus name for an OTLP metric, or an empty string if the name cannot be translated.
 #[must_use]
 pub fn metric_name(name: &str, unit: &str, suffix_kind: SuffixKind, strategy: TranslationStrategy) -> String {
-    // Only the suffixes would remain of a non-Latin name, so all such counters would be stored as `total`.
+    // Escaping would reduce a non-Latin name to its suffixes, so all such counters would be stored as
+    // `total`.
     if strategy.escapes_names() && !name.contains(is_name_char) && !name.is_ascii() {
         return String::new();
     }
@@ -70,7 +71,7 @@ pub fn metric_name(name: &str, unit: &str, suffix_kind: SuffixKind, strategy: Tr
         (false, false) => name.to_owned(),
     };
     // Reject a name that escaping reduced to underscores, because many different names would collide.
-    if strategy.escapes_names() && translated != name && is_blank(&translated) {
+    if strategy.escapes_names() && translated != name && has_only_underscores(&translated) {
         String::new()
     } else {
         translated
@@ -83,14 +84,14 @@ pub fn label_name(name: &str, strategy: TranslationStrategy) -> Cow<'_, str> {
     let is_valid = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     if !strategy.escapes_names() || is_valid {
-        return Cow::Borrowed(if is_blank(name) { "" } else { name });
+        return Cow::Borrowed(if has_only_underscores(name) { "" } else { name });
     }
     let escaped: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
     if escaped.starts_with(|c: char| c.is_ascii_digit()) {
         format!("key_{escaped}").into()
     } else if escaped.starts_with('_') && !escaped.starts_with("__") {
         format!("key{escaped}").into()
-    } else if is_blank(&escaped) {
+    } else if has_only_underscores(&escaped) {
         Cow::Borrowed("")
     } else {
         escaped.into()
@@ -107,7 +108,7 @@ pub fn unit_name(unit: &str) -> String {
     name.strip_suffix('_').unwrap_or(name).to_owned()
 }
 
-fn is_blank(name: &str) -> bool {
+fn has_only_underscores(name: &str) -> bool {
     name.bytes().all(|byte| byte == b'_')
 }
 

@@ -108,8 +108,9 @@ impl<'a> ResourceTarget<'a> {
     /// [`Self::merge_resource_labels`]. Returns `false` if a label is too long to cache.
     pub(super) fn append_cache_key(&self, key: &mut Vec<u8>) -> bool {
         if !self.derived_instance.is_empty() {
-            // A point with its own `job` does not get the derived instance. The empty `job` makes the name
-            // appear twice for such a point, and a label set with a repeated name is never cached.
+            // A point with its own `job` does not get the derived instance, so it must not use this key.
+            // Adding an empty `job` here gives that point's key two `job` labels, and a key with a repeated
+            // name is never cached.
             return push_label("job", "", key)
                 && push_label("instance", &self.derived_instance, key)
                 && self.promoted.append_cache_key(key);

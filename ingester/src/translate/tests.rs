@@ -13,7 +13,7 @@ use prost::Message;
 use tricord_model::{Batch, ByteSize, Labels, Tenant};
 
 use super::metrics::MetricTranslator;
-use super::{TranslationConfig, TranslationStrategy as Names, translate};
+use super::{TranslationConfig, TranslationStrategy, translate};
 use crate::decode::otlp::{OtlpSignal, build, to_protobuf};
 use crate::decode::{DecodeBudget, DecodedRequest};
 use crate::label_cache::{LabelCache, SeriesKeyMode};
@@ -43,8 +43,8 @@ fn translate_with_prost(
 ) -> Result<DecodedRequest, Error> {
     let request = build::request(bytes, budget)?;
     let mut decoded = DecodedRequest::default();
-    let mut output = MetricTranslator::new(translation, budget, &mut decoded);
-    request.resource_metrics.iter().try_for_each(|resource| output.translate_resource(resource))?;
+    let mut translator = MetricTranslator::new(translation, budget, &mut decoded);
+    request.resource_metrics.iter().try_for_each(|resource| translator.translate_resource(resource))?;
     Ok(decoded)
 }
 
@@ -141,8 +141,8 @@ fn any_metric() -> impl Strategy<Value = Metric> {
         (points(), 0..4, any::<bool>()).prop_map(|(data_points, aggregation_temporality, is_monotonic)| {
             Data::Sum(Sum { data_points, aggregation_temporality, is_monotonic })
         });
-    let histogram = (pairs(3), any::<bool>()).prop_map(|(attributes, fits)| {
-        let explicit_bounds = vec![0.5; if fits { 1 } else { 3 }];
+    let histogram = (pairs(3), any::<bool>()).prop_map(|(attributes, has_valid_bounds)| {
+        let explicit_bounds = vec![0.5; if has_valid_bounds { 1 } else { 3 }];
         let point = HistogramDataPoint {
             attributes,
             explicit_bounds,
@@ -188,10 +188,10 @@ fn any_request() -> impl Strategy<Value = ExportMetricsServiceRequest> {
 
 fn any_translation() -> impl Strategy<Value = TranslationConfig> {
     let strategy = prop_oneof![
-        Just(Names::UnderscoreEscapingWithSuffixes),
-        Just(Names::UnderscoreEscapingWithoutSuffixes),
-        Just(Names::NoUTF8EscapingWithSuffixes),
-        Just(Names::NoTranslation),
+        Just(TranslationStrategy::UnderscoreEscapingWithSuffixes),
+        Just(TranslationStrategy::UnderscoreEscapingWithoutSuffixes),
+        Just(TranslationStrategy::NoUTF8EscapingWithSuffixes),
+        Just(TranslationStrategy::NoTranslation),
     ];
     (strategy, any::<[bool; 3]>()).prop_map(|(strategy, [all, promote_scope_metadata, nhcb])| {
         TranslationConfig {
@@ -240,9 +240,9 @@ proptest! {
         let fresh = route_with_cache(&LabelCache::default(), &bytes, &translation).unwrap();
         let cache = LabelCache::default();
         for _ in 0..3 {
-            let again = route_with_cache(&cache, &bytes, &translation).unwrap();
-            prop_assert_eq!(format_batches(&again), format_batches(&fresh));
-            prop_assert_eq!((again.items, &again.invalid, &again.over_limit), (fresh.items, &fresh.invalid, &fresh.over_limit));
+            let cached = route_with_cache(&cache, &bytes, &translation).unwrap();
+            prop_assert_eq!(format_batches(&cached), format_batches(&fresh));
+            prop_assert_eq!((cached.items, &cached.invalid, &cached.over_limit), (fresh.items, &fresh.invalid, &fresh.over_limit));
         }
     }
 
@@ -251,20 +251,20 @@ proptest! {
     #[test]
     fn walker_matches_prost_on_corrupt_requests(
         request in any_request(),
-        at in any::<prop::sample::Index>(),
+        position in any::<prop::sample::Index>(),
         byte in any::<u8>(),
-        cut in any::<bool>(),
+        should_truncate in any::<bool>(),
     ) {
         let mut bytes = request.encode_to_vec();
         prop_assume!(!bytes.is_empty());
         let (translation, cache) = (TranslationConfig::default(), LabelCache::default());
         route_with_cache(&cache, &bytes, &translation).unwrap();
-        let at = at.index(bytes.len());
-        if cut { bytes.truncate(at) } else { bytes[at] = byte }
+        let offset = position.index(bytes.len());
+        if should_truncate { bytes.truncate(offset) } else { bytes[offset] = byte }
         let _ = translate_and_compare(&bytes, &translation, &mut DecodeBudget::new(64 << 20));
-        let (fresh, again) =
+        let (fresh, cached) =
             (route_with_cache(&LabelCache::default(), &bytes, &translation), route_with_cache(&cache, &bytes, &translation));
-        prop_assert_eq!(again.ok().map(|routed| format_batches(&routed)), fresh.ok().map(|routed| format_batches(&routed)));
+        prop_assert_eq!(cached.ok().map(|routed| format_batches(&routed)), fresh.ok().map(|routed| format_batches(&routed)));
     }
 }
 
@@ -301,8 +301,8 @@ fn repeated_series_hits_label_cache() {
         let routed = route_with_cache(&cache, &request(value), &TranslationConfig::default()).unwrap();
         let bytes = routed.rounds[0][0].batch.clone();
         let views = tricord_model::BatchView::read(&bytes).unwrap();
-        let is_sent = matches!(views.series[0].labels, tricord_model::LabelsView::Wire(_));
-        (is_sent, Batch::decode(&bytes).unwrap().series)
+        let has_wire_labels = matches!(views.series[0].labels, tricord_model::LabelsView::Wire(_));
+        (has_wire_labels, Batch::decode(&bytes).unwrap().series)
     };
     let (first, second) = (batch(1.0), batch(2.0));
     assert_eq!((first.0, second.0), (false, true));

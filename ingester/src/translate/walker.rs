@@ -18,7 +18,7 @@ use crate::decode::wire_labels::push_label;
 use crate::decode::{DecodeBudget, SeriesSink};
 use crate::error::Error;
 
-/// Memory is reserved for a data point that prost decodes only if its encoding has at least this size.
+/// Minimum encoded size of a data point for which memory is reserved when prost decodes it.
 const LARGE_POINT_BYTES: usize = 4 << 10;
 
 /// Translates an encoded `ExportMetricsServiceRequest` and writes the series to `sink`.
@@ -70,8 +70,8 @@ fn is_well_formed(bytes: &[u8], field_number: u32) -> bool {
     }
 }
 
-/// Iterates over a repeated message field of a well-formed message. The elements are not collected, because a
-/// request can contain one in every two bytes.
+/// Iterates over a repeated message field of a well-formed message. The elements are not collected, because
+/// each can be as small as two bytes, so a request can contain very many.
 fn repeated_field(bytes: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {
     let mut message = ProtoFields(bytes);
     let fields = std::iter::from_fn(move || message.try_next().ok().flatten());
@@ -140,11 +140,11 @@ impl<'a> NumberMetric<'a> {
             }
         }
         let (is_sum, data) = data?;
-        let (mut temporality, mut is_monotonic, mut points) = (0, false, 0);
+        let (mut temporality, mut is_monotonic, mut point_count) = (0, false, 0);
         let mut message = ProtoFields(data);
         while let Some((number, field)) = message.try_next().ok()? {
             match number {
-                Self::DATA_POINTS_FIELD => points += field.try_bytes(number).map(|_| 1).ok()?,
+                Self::DATA_POINTS_FIELD => point_count += field.try_bytes(number).map(|_| 1).ok()?,
                 2 if is_sum => temporality = field.try_varint(number).ok()? as i32,
                 3 if is_sum => is_monotonic = field.try_varint(number).ok()? != 0,
                 _ => {}
@@ -157,7 +157,7 @@ impl<'a> NumberMetric<'a> {
         };
         let temporality = is_sum.then_some(temporality);
         let descriptor =
-            MetricDescriptor { name, description, unit, suffix_kind, kind, temporality, point_count: points };
+            MetricDescriptor { name, description, unit, suffix_kind, kind, temporality, point_count };
         Some(Self { descriptor, has_metadata, data })
     }
 }

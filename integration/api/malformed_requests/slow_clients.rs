@@ -122,18 +122,18 @@ async fn slow_and_abusive_clients_do_not_block_others() -> Result<()> {
     let (sockets_before, mib_before) = (socket_count(pid)?, resident_mib(pid)?);
 
     // Clients that the server must disconnect.
-    let mut slow = JoinSet::new();
+    let mut slow_clients = JoinSet::new();
     // Connections that the test holds until the end.
     let mut open_connections = Vec::new();
-    let ports = [tricord.http(), tricord.otlp_http(), tricord.otlp_grpc(), tricord.rpc()];
-    for address in ports {
+    let addresses = [tricord.http(), tricord.otlp_http(), tricord.otlp_grpc(), tricord.rpc()];
+    for address in addresses {
         for _ in 0..50 {
-            slow.spawn(send_headers_slowly(address.to_owned()));
+            slow_clients.spawn(send_headers_slowly(address.to_owned()));
         }
-        let huge = [b"GET / HTTP/1.1\r\nX: ", &[b'x'; 1 << 20][..]].concat();
+        let oversized_header = [b"GET / HTTP/1.1\r\nX: ", &[b'x'; 1 << 20][..]].concat();
         for _ in 0..5 {
-            let stream = connect_and_send(address, &huge).await?;
-            slow.spawn(async move {
+            let stream = connect_and_send(address, &oversized_header).await?;
+            slow_clients.spawn(async move {
                 wait_until_closed(stream).await;
                 Ok(())
             });
@@ -145,12 +145,13 @@ async fn slow_and_abusive_clients_do_not_block_others() -> Result<()> {
     }
     for address in [tricord.http(), tricord.otlp_http()] {
         for _ in 0..50 {
-            slow.spawn(stall_in_body(address.to_owned()));
+            slow_clients.spawn(stall_in_body(address.to_owned()));
         }
     }
-    let unread = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(500);
+    // These clients never read their responses.
+    let pipelined_requests = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(500);
     for _ in 0..20 {
-        open_connections.push(connect_and_send(tricord.http(), &unread).await?);
+        open_connections.push(connect_and_send(tricord.http(), &pipelined_requests).await?);
     }
     // Exceed the syslog connection limit.
     for _ in 0..1100 {
@@ -164,13 +165,13 @@ async fn slow_and_abusive_clients_do_not_block_others() -> Result<()> {
     let mut queued_client = connect_and_send(&syslog, b"<13>1 - host patient - - - at last\n").await?;
 
     let (started, mut round) = (Instant::now(), 0);
-    while !slow.is_empty() {
+    while !slow_clients.is_empty() {
         round += 1;
         check_served(&client, round).await?;
-        while let Some(result) = slow.try_join_next() {
+        while let Some(result) = slow_clients.try_join_next() {
             result??;
         }
-        ensure!(started.elapsed() < TIMEOUT, "{} slow clients were never disconnected", slow.len());
+        ensure!(started.elapsed() < TIMEOUT, "{} slow clients were never disconnected", slow_clients.len());
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     let growth_mib = resident_mib(pid)?.saturating_sub(mib_before);

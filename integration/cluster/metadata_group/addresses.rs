@@ -10,7 +10,7 @@ use super::{BINARY, TIMEOUT, expect_failure};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_role_reports_wrong_metadata_address() -> Result<()> {
-    let shape = ClusterTopology {
+    let topology = ClusterTopology {
         metadata: 1,
         data_nodes: 1,
         replicas: 1,
@@ -18,10 +18,10 @@ async fn every_role_reports_wrong_metadata_address() -> Result<()> {
         shards: 2,
         ..ClusterTopology::default()
     };
-    let mut cluster = LocalCluster::start(BINARY, &shape).await?;
-    let address = |cluster: &LocalCluster, name: &str, rpc: bool| -> Result<String> {
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
+    let address = |cluster: &LocalCluster, name: &str, is_rpc: bool| -> Result<String> {
         let member = cluster.member(name)?;
-        if rpc { member.rpc.clone().context("no address") } else { Ok(member.http.clone()) }
+        if is_rpc { member.rpc.clone().context("no address") } else { Ok(member.http.clone()) }
     };
     // A closed port, an HTTP port, and the RPC port of another role.
     let closed_port = "127.0.0.1:9".to_owned();
@@ -53,7 +53,7 @@ async fn every_role_reports_wrong_metadata_address() -> Result<()> {
     }
 
     // The address belongs to a member of another cluster.
-    let other_cluster = LocalCluster::start(BINARY, &shape).await?;
+    let other_cluster = LocalCluster::start(BINARY, &topology).await?;
     let foreign_metadata = other_cluster.metadata_addresses();
     cluster.kill("querier-1").await?;
     cluster.respawn("querier-1", &[], &[&format!("--metadata={foreign_metadata}")])?;

@@ -47,22 +47,23 @@ async fn replaces_wiped_members_without_creating_a_second_cluster() -> Result<()
         .await?;
         ensure!(
             cluster.process(name)?.log().contains("expects member"),
-            "the log does not mention the existing member"
+            "the log does not report that the cluster expects a member at this address"
         );
 
         // `init` through the wiped member finds the existing cluster, with or without the addresses of the
         // other members.
         let others = metadata.split(',').filter(|other| *other != address);
-        let first = std::iter::once(address.as_str()).chain(others).collect::<Vec<_>>().join(",");
+        let wiped_member_first =
+            std::iter::once(address.as_str()).chain(others).collect::<Vec<_>>().join(",");
         eventually(TIMEOUT, || async {
-            let printed = expect_success(&["init", "--if-absent", "--metadata", &first]).await?;
+            let printed = expect_success(&["init", "--if-absent", "--metadata", &wiped_member_first]).await?;
             ensure!(printed.contains(&format!("cluster {id} already exists")), "{printed}");
             // Retry, because the lost member still counts as reachable shortly after its last heartbeat.
             ensure!(printed.contains("is unreachable"), "the lost member is not reported: {printed}");
             Ok(())
         })
         .await?;
-        for addresses in [&first, &address] {
+        for addresses in [&wiped_member_first, &address] {
             let error = expect_failure(&["init", "--metadata", addresses]).await?;
             ensure!(error.contains("already exists") && error.contains(&id), "{error}");
         }
@@ -126,8 +127,8 @@ async fn members_create_the_cluster_exactly_once() -> Result<()> {
     };
     eventually(TIMEOUT, check_waiting).await?;
     members.push(start(2)?);
-    let created = eventually(TIMEOUT, status).await?["cluster_id"].clone();
-    ensure!(created.as_str().is_some_and(|id| !id.is_empty()), "{created}");
+    let cluster_id = eventually(TIMEOUT, status).await?["cluster_id"].clone();
+    ensure!(cluster_id.as_str().is_some_and(|id| !id.is_empty()), "{cluster_id}");
     // The member that created the cluster restarts with an empty disk. It must not create a second cluster.
     members[0].kill().await?;
     std::fs::remove_dir_all(dir.path().join("0"))?;
@@ -138,6 +139,6 @@ async fn members_create_the_cluster_exactly_once() -> Result<()> {
         Ok(())
     };
     eventually(TIMEOUT, check_cluster_detected).await?;
-    ensure!(eventually(TIMEOUT, status).await?["cluster_id"] == created, "a second cluster was created");
+    ensure!(eventually(TIMEOUT, status).await?["cluster_id"] == cluster_id, "a second cluster was created");
     Ok(())
 }

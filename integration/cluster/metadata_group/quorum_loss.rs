@@ -22,13 +22,13 @@ fn rename_data_dir(cluster: &LocalCluster, name: &str, from: &str, to: &str) -> 
 async fn recovers_metadata_group_from_data_nodes() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let metadata = cluster.metadata_addresses();
-    let node = cluster.member("querier-2")?.rpc.clone().context("no address")?;
+    let node_address = cluster.member("querier-2")?.rpc.clone().context("no address")?;
     let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?);
-    let before = OracleWriter::start(ingester.clone());
+    let acks_before = OracleWriter::start(ingester.clone());
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
-    let before = before.finish().await?;
+    let acks_before = acks_before.finish().await?;
     // Wait until the timestamps of the next writer cannot overlap those of the first.
-    let end_ms = before.start_ms + before.acknowledged.last().map_or(0, |serial| *serial as i64);
+    let end_ms = acks_before.start_ms + acks_before.acknowledged.last().map_or(0, |serial| *serial as i64);
     eventually(TIMEOUT, || async {
         ensure!(now_ms() > end_ms, "the clock has not passed the last written timestamp");
         Ok(())
@@ -36,7 +36,7 @@ async fn recovers_metadata_group_from_data_nodes() -> Result<()> {
     .await?;
     let writer = OracleWriter::start(ingester.clone());
 
-    let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node];
+    let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node_address];
     for name in &MEMBERS[..2] {
         cluster.kill(name).await?;
         rename_data_dir(&cluster, name, "", ".old")?;
@@ -44,16 +44,17 @@ async fn recovers_metadata_group_from_data_nodes() -> Result<()> {
     }
     // The data nodes keep serving and can supply a complete backup.
     let dir = tempfile::tempdir()?;
-    let into = dir.path().join("backup");
-    let into = into.to_string_lossy();
-    let printed = expect_success(&["backup", "--into", &into, "--data-nodes", &node]).await?;
+    let location = dir.path().join("backup");
+    let location = location.to_string_lossy();
+    let printed = expect_success(&["backup", "--into", &location, "--data-nodes", &node_address]).await?;
     ensure!(printed.contains("16 shards"), "{printed}");
-    check_backup_restores(&into, &before).await?;
+    check_backup_restores(&location, &acks_before).await?;
 
     // `init` must not create a second cluster, and `recover` must not bypass the surviving member.
-    let lost = metadata.split(',').take(2).collect::<Vec<_>>().join(",");
+    let lost_addresses = metadata.split(',').take(2).collect::<Vec<_>>().join(",");
     let error =
-        eventually(TIMEOUT, || async { expect_failure(&["init", "--metadata", &lost]).await }).await?;
+        eventually(TIMEOUT, || async { expect_failure(&["init", "--metadata", &lost_addresses]).await })
+            .await?;
     ensure!(error.contains("already exists"), "{error}");
     let error = expect_failure(&recover).await?;
     ensure!(error.contains("has the data directory of member 3"), "{error}");
@@ -105,20 +106,20 @@ async fn recovers_metadata_group_from_data_nodes() -> Result<()> {
         cluster.respawn(name, &[], &[])?;
     }
     eventually(TIMEOUT, || write_probe(&ingester)).await?;
-    let after = writer.finish().await?;
-    eventually(TIMEOUT, || after.check_stored(&proxy)).await?;
-    eventually(TIMEOUT, || before.check_stored(&proxy)).await
+    let acks_after = writer.finish().await?;
+    eventually(TIMEOUT, || acks_after.check_stored(&proxy)).await?;
+    eventually(TIMEOUT, || acks_before.check_stored(&proxy)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recovers_local_cluster_that_lost_metadata_while_stopped() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let metadata = cluster.metadata_addresses();
-    let node = cluster.member("querier-2")?.rpc.clone().context("no address")?;
+    let node_address = cluster.member("querier-2")?.rpc.clone().context("no address")?;
     let proxy = cluster.proxy()?;
     let writer = OracleWriter::start(cluster.ingester()?);
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
-    let before = writer.finish().await?;
+    let acks_before = writer.finish().await?;
     let status = expect_success(&["status", "--json", "--metadata", &metadata]).await?;
     let status: serde_json::Value = serde_json::from_str(&status)?;
     let id = status["cluster_id"].as_str().context("no id")?;
@@ -127,19 +128,19 @@ async fn recovers_local_cluster_that_lost_metadata_while_stopped() -> Result<()>
         rename_data_dir(&cluster, name, "", ".old")?;
     }
     // Data nodes report the state on their disks while they wait for the metadata group.
-    let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node, "--confirm", id];
+    let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node_address, "--confirm", id];
     let recovered = eventually(TIMEOUT, || expect_success(&recover));
     let (started, recovered) = tokio::join!(cluster.restart_all(), recovered);
     ensure!(recovered?.contains("recovered the metadata group"), "the metadata group was not recovered");
     started?;
-    eventually(TIMEOUT, || before.check_stored(&proxy)).await
+    eventually(TIMEOUT, || acks_before.check_stored(&proxy)).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let metadata = cluster.metadata_addresses();
-    let node = cluster.member("querier-2")?.rpc.clone().context("no address")?;
+    let node_address = cluster.member("querier-2")?.rpc.clone().context("no address")?;
     let cluster_id = async || -> Result<String> {
         let status = expect_success(&["status", "--json", "--metadata", &metadata]).await?;
         let status: serde_json::Value = serde_json::from_str(&status)?;
@@ -148,8 +149,8 @@ async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> 
     let proxy = cluster.proxy()?;
     let writer = OracleWriter::start(cluster.ingester()?);
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
-    let before = writer.finish().await?;
-    let original = cluster_id().await?;
+    let acks_before = writer.finish().await?;
+    let original_id = cluster_id().await?;
     cluster.terminate().await?;
 
     // The members start first, so nothing indicates that a cluster exists.
@@ -157,23 +158,24 @@ async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> 
         rename_data_dir(&cluster, name, "", ".old")?;
         cluster.respawn(name, &[], &["--create-cluster"])?;
     }
-    let second = eventually(TIMEOUT, cluster_id).await?;
-    ensure!(second != original, "the members kept the cluster ID");
+    let second_id = eventually(TIMEOUT, cluster_id).await?;
+    ensure!(second_id != original_id, "the members kept the cluster ID");
     for name in ["querier-1", "querier-2", "querier-3"] {
         cluster.respawn(name, &[], &[])?;
     }
-    let recover = ["recover", "--metadata", &metadata, "--data-nodes", &node, "--confirm", &original];
+    let recover =
+        ["recover", "--metadata", &metadata, "--data-nodes", &node_address, "--confirm", &original_id];
     let output = eventually(TIMEOUT, || expect_success(&recover)).await?;
-    ensure!(output.contains(&format!("cluster {second} was discarded")), "{output}");
+    ensure!(output.contains(&format!("cluster {second_id} was discarded")), "{output}");
     cluster.restart("proxy-1").await?;
-    eventually(TIMEOUT, || before.check_stored(&proxy)).await?;
+    eventually(TIMEOUT, || acks_before.check_stored(&proxy)).await?;
 
     // The recovered cluster survives a restart, and has data, so it is never discarded.
     for name in MEMBERS {
         cluster.kill(name).await?;
         cluster.respawn(name, &[], &["--create-cluster"])?;
     }
-    ensure!(eventually(TIMEOUT, cluster_id).await? == original, "the cluster ID changed");
+    ensure!(eventually(TIMEOUT, cluster_id).await? == original_id, "the cluster ID changed");
     let error = expect_failure(&recover).await?;
     ensure!(error.contains("has the data directory of member 1001"), "{error}");
     Ok(())

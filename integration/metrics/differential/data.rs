@@ -1,9 +1,9 @@
 //! Generates random data sets: gauges, counters, and classic and native histograms, with gaps, jitter, resets
 //! and stale markers.
 //!
-//! Most values are small multiples of 1/8, so their sums are exact in any order. Samples never fall on a full
-//! second, and queries are always evaluated at one. It therefore does not matter that ranges and the lookback
-//! window became left-open in Prometheus 3.0.
+//! Most values are small multiples of 1/8, so their sums are exact in any order. Queries are always evaluated
+//! at a full second, and samples never fall on a full second. It therefore does not matter that ranges and
+//! the lookback window became left-open in Prometheus 3.0.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -217,7 +217,7 @@ fn random_counter(rng: &mut StdRng, labels: BTreeMap<String, String>) -> TestSer
 }
 
 /// Returns the bucket series of a classic histogram. Some are malformed in ways that occur in practice.
-fn random_classic_histogram(rng: &mut StdRng, a: &str) -> Vec<TestSeries> {
+fn random_classic_histogram(rng: &mut StdRng, label_value: &str) -> Vec<TestSeries> {
     let mut bounds = vec!["0.1", "0.5", "1", "2.5", "10", "+Inf"];
     match rng.random_range(0..10) {
         0 => bounds.retain(|bound| *bound != "+Inf"),
@@ -230,7 +230,7 @@ fn random_classic_histogram(rng: &mut StdRng, a: &str) -> Vec<TestSeries> {
     let mut bucket_series: Vec<TestSeries> = bounds
         .iter()
         .map(|le| TestSeries {
-            labels: label_set("h_bucket", &[("a", a), ("le", le)]),
+            labels: label_set("h_bucket", &[("a", label_value), ("le", le)]),
             ..TestSeries::default()
         })
         .collect();

@@ -339,7 +339,7 @@ impl<'a> ExprGenerator<'a> {
 
     fn special_function_call(&mut self, depth: usize) -> Expr {
         use Function as F;
-        let string_literal = |string_literal: &str| node(ExprKind::String(string_literal.to_owned()));
+        let string_literal = |text: &str| node(ExprKind::String(text.to_owned()));
         match self.rng.random_range(0..10) {
             0 => self.call(F::Clamp, |g| vec![g.vector(depth), g.scalar(0), g.scalar(0)]),
             1 => {

@@ -104,7 +104,8 @@ pub(super) async fn run(
     Ok(report)
 }
 
-/// Of 12 queries, one may have type errors and one is mutated on average. The rest are valid.
+/// Returns a random query. With a probability of 1/12 each, it may contain type errors or is mutated.
+/// Otherwise it is valid.
 fn random_query(rng: &mut StdRng) -> String {
     let kind = rng.random_range(0..12);
     let type_error_probability = if kind == 0 { 0.15 } else { 0.0 };
@@ -187,9 +188,9 @@ async fn shrink_difference(
     let mut data = data.clone();
     if query.expr.is_some() {
         let mut attempts_left = MAX_SHRINK_DATA_SETS;
-        let mut parts = 2;
+        let mut chunk_count = 2;
         'smaller: loop {
-            for candidate in smaller_data_sets(&data, parts) {
+            for candidate in smaller_data_sets(&data, chunk_count) {
                 if attempts_left == 0 {
                     break 'smaller;
                 }
@@ -201,10 +202,10 @@ async fn shrink_difference(
                     continue 'smaller;
                 }
             }
-            if parts >= data.sample_count().max(2) {
+            if chunk_count >= data.sample_count().max(2) {
                 break;
             }
-            parts *= 2;
+            chunk_count *= 2;
         }
     } else {
         data = DataSet::default();

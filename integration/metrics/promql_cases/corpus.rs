@@ -26,7 +26,7 @@ pub(super) struct ScriptFixture {
 /// Returns the directory of the project's scripts and, if found, the directory of the upstream scripts:
 /// `PROMQLTEST_DIR`, or `shared/promqltest` in the checkout or one of its ancestors.
 pub(super) fn script_dirs() -> Vec<ScriptDir> {
-    let root = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"));
+    let root = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("Cargo sets CARGO_MANIFEST_DIR"));
     let mut dirs = vec![ScriptDir { name: "own", path: root.join("integration/cases") }];
     let configured = std::env::var("PROMQLTEST_DIR").ok().map(PathBuf::from);
     let find_nearby = || {

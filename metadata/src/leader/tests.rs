@@ -207,7 +207,7 @@ fn new_leader_assigns_no_replica_before_disk_usage_is_known() {
 }
 
 #[test]
-fn rebalances_primaries_one_at_a_time_when_calm() {
+fn rebalances_primaries_one_at_a_time_when_stable() {
     let mut fixture = Fixture::new();
     fixture.advance(2_000, &[1, 2, 3], 1);
     for shard in fixture.state.shards.clone() {

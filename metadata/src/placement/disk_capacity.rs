@@ -70,13 +70,13 @@ impl ClusterDiskUsage {
         if config.in_sync.contains(&node) {
             return 0;
         }
-        let (size, present) = (
+        let (size, stored_bytes) = (
             self.replica_size(config.shard),
             self.partial_sizes.get(&(node, config.shard)).copied().unwrap_or(0),
         );
         // A replica that was in sync before is missing only recent data. Both sizes are estimates, so ignore
         // a small difference.
-        let missing = if present >= size / 2 { 0 } else { size - present };
+        let missing = if stored_bytes >= size / 2 { 0 } else { size - stored_bytes };
         i64::try_from(missing).unwrap_or(i64::MAX)
     }
 }
@@ -86,13 +86,13 @@ impl ClusterDiskUsage {
 fn estimate_replica_sizes(heartbeat: &HeartbeatRequest) -> impl Iterator<Item = (ShardId, u64)> {
     let half = heartbeat.disk_used_bytes / 2;
     let series: u64 = heartbeat.replicas.iter().map(|replica| replica.series).sum();
-    let equal = half / (heartbeat.replicas.len() as u64).max(1);
+    let equal_share = half / (heartbeat.replicas.len() as u64).max(1);
     heartbeat.replicas.iter().map(move |replica| {
         let by_series = match series {
-            0 => equal,
+            0 => equal_share,
             total => (u128::from(half) * u128::from(replica.series) / u128::from(total)) as u64,
         };
-        (ShardId(replica.shard), (equal + by_series).max(replica.arrived_bytes))
+        (ShardId(replica.shard), (equal_share + by_series).max(replica.arrived_bytes))
     })
 }
 
@@ -133,8 +133,8 @@ impl<'a> RemainingCapacity<'a> {
     }
 
     /// Releases a reservation that no longer fits because the disk has filled up, and returns whether it did.
-    /// A replica that is already joining keeps its reservation until no capacity is left, because compactions
-    /// use disk space only temporarily.
+    /// A replica that is already joining keeps its reservation until the node has no capacity left at all,
+    /// because the shortage may be temporary, for example during a compaction.
     pub(super) fn release_if_overcommitted(&mut self, node: NodeId, config: &ShardConfig) -> bool {
         let required = self.usage.required_bytes(node, config);
         let is_full = self.usage.capacities.get(&node) == Some(&0);

@@ -92,13 +92,13 @@ impl MoveStrategy for ReplicaMoves<'_> {
         let targets = self.state.target_nodes.get(shard.0 as usize)?;
         let other_targets: Vec<NodeId> = targets.iter().copied().filter(|target| *target != from).collect();
         // A move must not reduce the number of zones that have a replica.
-        let fits = other_targets.len() + 1 == targets.len()
+        let is_allowed = other_targets.len() + 1 == targets.len()
             && !targets.contains(&to)
             && self.state.shards.get(shard.0 as usize).is_some_and(|config| self.capacity.fits(to, config))
             && (!shares_zone(self.state, to, &other_targets)
                 || shares_zone(self.state, from, &other_targets));
         let new_targets = other_targets.into_iter().chain([to]).collect();
-        fits.then(|| PlacementChange::SetTargetNodes { shard, from: targets.clone(), to: new_targets })
+        is_allowed.then(|| PlacementChange::SetTargetNodes { shard, from: targets.clone(), to: new_targets })
     }
 }
 
@@ -141,8 +141,8 @@ fn balance_counts(
 fn balance_load(strategy: &impl MoveStrategy, nodes: &[NodeId]) -> Option<Vec<PlacementChange>> {
     let total: u64 = nodes.iter().map(|node| strategy.load(*node)).sum();
     let mean = total / (nodes.len() as u64).max(1);
-    let tolerated = (mean / 100 * MIN_IMBALANCE_PERCENT).max(1);
-    imbalanced_pairs(nodes, |node| strategy.load(node), tolerated).find_map(|(high, low)| {
+    let min_gap = (mean / 100 * MIN_IMBALANCE_PERCENT).max(1);
+    imbalanced_pairs(nodes, |node| strategy.load(node), min_gap).find_map(|(high, low)| {
         let gap = strategy.load(high) - strategy.load(low);
         let mut return_moves: Vec<(u64, PlacementChange)> = strategy
             .shards_on(low)

@@ -32,13 +32,14 @@ fn join(state: &mut ClusterState, zone: &str) {
     state.apply(MetadataCommand::Register { token: format!("t{}", state.next_node), info });
 }
 
-pub(crate) fn settled() -> PlacementInput {
-    PlacementInput { settled: true, ..PlacementInput::default() }
+/// Returns an input that allows the initial placement but no rebalancing.
+pub(crate) fn ready_input() -> PlacementInput {
+    PlacementInput { may_place_initially: true, ..PlacementInput::default() }
 }
 
 /// Applies plans until placement converges, and returns the number of rounds. In each round, live primaries
 /// promote their live joiners.
-pub(crate) fn settle(state: &mut ClusterState, input: &PlacementInput) -> usize {
+pub(crate) fn converge(state: &mut ClusterState, input: &PlacementInput) -> usize {
     for round in 0..2_000 {
         let changes = plan(state, input);
         let promoted = promote(state);
@@ -98,7 +99,7 @@ fn primary_count_range(state: &ClusterState) -> (usize, usize) {
 fn initial_placement_is_balanced() {
     let mut state = cluster(64, 3, 2, &[""; 5]);
     assert!(plan(&state, &PlacementInput::default()).is_empty(), "placement must wait for the initial nodes");
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     assert_eq!(replica_count_range(&state), (38, 39));
     assert_eq!(primary_count_range(&state), (12, 13));
     assert!(state.shards.iter().all(|shard| shard.epoch == Epoch(1) && shard.in_sync.len() == 3));
@@ -107,7 +108,7 @@ fn initial_placement_is_balanced() {
 #[test]
 fn spreads_replicas_across_zones() {
     let mut state = cluster(12, 3, 2, &["a", "a", "b", "b", "c", "c"]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     for shard in &state.shards {
         let mut zones: Vec<&str> =
             shard.in_sync.iter().map(|node| state.nodes[node].info.zone.as_str()).collect();
@@ -120,21 +121,21 @@ fn spreads_replicas_across_zones() {
 #[test]
 fn waits_for_min_insync_nodes_and_adds_replicas_later() {
     let mut state = cluster(8, 3, 2, &[""]);
-    assert!(plan(&state, &settled()).is_empty());
+    assert!(plan(&state, &ready_input()).is_empty());
     join(&mut state, "");
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 2));
     join(&mut state, "");
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3 && shard.joining.is_empty()));
 }
 
 #[test]
 fn live_in_sync_replica_replaces_dead_primary() {
     let mut state = cluster(9, 3, 2, &[""; 3]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     set_alive(&mut state, 1, false);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     for shard in &state.shards {
         assert!(state.is_alive(shard.primary.unwrap()));
         if shard.epoch > Epoch(1) {
@@ -149,37 +150,37 @@ fn live_in_sync_replica_replaces_dead_primary() {
     assert!(max - min <= 1, "the dead node's primaries must be spread evenly");
     // The node recovers, catches up and rejoins the in-sync sets.
     set_alive(&mut state, 1, true);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3));
 }
 
 #[test]
 fn dead_replicas_stay_in_sync_below_min_insync() {
     let mut state = cluster(3, 3, 2, &[""; 3]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     set_alive(&mut state, 1, false);
     set_alive(&mut state, 2, false);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     for shard in &state.shards {
         assert_eq!(shard.primary, Some(NodeId(3)));
         assert_eq!(shard.in_sync.len(), 3);
     }
     set_alive(&mut state, 3, false);
-    assert!(plan(&state, &settled()).is_empty(), "no live replica can become primary");
+    assert!(plan(&state, &ready_input()).is_empty(), "no live replica can become primary");
 }
 
 #[test]
 fn rebuilds_replicas_of_gone_node() {
     let mut state = cluster(8, 3, 2, &[""; 4]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     set_alive(&mut state, 2, false);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     let target_count = |state: &ClusterState| {
         state.target_nodes.iter().filter(|targets| targets.contains(&NodeId(2))).count()
     };
     assert_eq!(target_count(&state), 6, "a dead node remains a target until it is gone");
-    let input = PlacementInput { gone: [NodeId(2)].into(), ..settled() };
-    settle(&mut state, &input);
+    let input = PlacementInput { gone: [NodeId(2)].into(), ..ready_input() };
+    converge(&mut state, &input);
     assert_eq!(target_count(&state), 0);
     assert_eq!(state.replica_count(NodeId(2)), 0);
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3));
@@ -188,25 +189,25 @@ fn rebuilds_replicas_of_gone_node() {
 #[test]
 fn drain_moves_all_replicas_off_the_node() {
     let mut state = cluster(8, 3, 2, &[""; 4]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     state.apply(MetadataCommand::Drain { node: NodeId(1), undo: false });
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     assert_eq!(state.replica_count(NodeId(1)), 0);
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3));
     // A drain never reduces a shard below `min_insync`.
     state.apply(MetadataCommand::Drain { node: NodeId(2), undo: false });
     state.apply(MetadataCommand::Drain { node: NodeId(3), undo: false });
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() >= 2));
 }
 
 #[test]
-fn rebalances_onto_new_node_when_calm() {
+fn rebalances_onto_new_node_when_stable() {
     let mut state = cluster(32, 3, 2, &[""; 3]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     join(&mut state, "");
-    assert!(plan(&state, &settled()).is_empty());
-    settle(&mut state, &PlacementInput { calm: true, ..settled() });
+    assert!(plan(&state, &ready_input()).is_empty());
+    converge(&mut state, &PlacementInput { may_rebalance: true, ..ready_input() });
     assert_eq!(replica_count_range(&state), (24, 24));
     assert_eq!(primary_count_range(&state), (8, 8));
 }
@@ -214,18 +215,18 @@ fn rebalances_onto_new_node_when_calm() {
 #[test]
 fn limits_concurrent_joins_per_node() {
     let mut state = cluster(64, 2, 1, &["", ""]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     set_alive(&mut state, 1, false);
-    state.apply(MetadataCommand::Plan(plan(&state, &settled())));
+    state.apply(MetadataCommand::Plan(plan(&state, &ready_input())));
     for shard in state.shards.clone() {
         let proposed = ShardConfig { in_sync: vec![NodeId(2)], ..shard.clone() };
         state.apply(MetadataCommand::Propose { from: NodeId(2), expected: shard.epoch, proposed });
     }
     set_alive(&mut state, 1, true);
-    state.apply(MetadataCommand::Plan(plan(&state, &settled())));
+    state.apply(MetadataCommand::Plan(plan(&state, &ready_input())));
     let joining = state.shards.iter().filter(|shard| !shard.joining.is_empty()).count();
     assert_eq!(joining, MAX_JOINING_PER_NODE);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 2));
 }
 
@@ -236,7 +237,7 @@ fn with_capacities(capacities: &[(u64, u64)]) -> PlacementInput {
         replica_sizes: (0..64).map(|shard| (ShardId(shard), 100)).collect(),
         ..ClusterDiskUsage::default()
     };
-    PlacementInput { disk_usage, ..settled() }
+    PlacementInput { disk_usage, ..ready_input() }
 }
 
 fn replicas_on(state: &ClusterState, node: u64) -> usize {
@@ -246,12 +247,12 @@ fn replicas_on(state: &ClusterState, node: u64) -> usize {
 #[test]
 fn drain_respects_disk_capacity_and_keeps_replica_count() {
     let mut state = cluster(12, 3, 2, &[""; 3]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     join(&mut state, "");
     // The new node has capacity for five of the twelve replicas.
     let small = with_capacities(&[(4, 550)]);
     assert_eq!(unmovable_shards(&state, &small, NodeId(1)).len(), 7);
-    assert_eq!(unmovable_shards(&state, &settled(), NodeId(1)), []);
+    assert_eq!(unmovable_shards(&state, &ready_input(), NodeId(1)), []);
     state.apply(MetadataCommand::Drain { node: NodeId(1), undo: false });
     let mut capacity = 550;
     for _ in 0..20 {
@@ -263,18 +264,18 @@ fn drain_respects_disk_capacity_and_keeps_replica_count() {
     assert_eq!((replicas_on(&state, 4), replicas_on(&state, 1)), (5, 7));
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3));
     // An operator frees disk space.
-    settle(&mut state, &with_capacities(&[(4, 5_000)]));
+    converge(&mut state, &with_capacities(&[(4, 5_000)]));
     assert_eq!((replicas_on(&state, 4), replicas_on(&state, 1)), (12, 0));
 }
 
 #[test]
 fn reassigns_joiner_when_its_disk_fills_up() {
     let mut state = cluster(12, 3, 2, &[""; 5]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     set_alive(&mut state, 1, false);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     let gone = |input: PlacementInput| PlacementInput { gone: [NodeId(1)].into(), ..input };
-    state.apply(MetadataCommand::Plan(plan(&state, &gone(settled()))));
+    state.apply(MetadataCommand::Plan(plan(&state, &gone(ready_input()))));
     let joins = |state: &ClusterState, node: u64| {
         state.shards.iter().filter(|shard| shard.joining.contains(&NodeId(node))).count()
     };
@@ -282,30 +283,30 @@ fn reassigns_joiner_when_its_disk_fills_up() {
     // The disk of node 2 fills up.
     state.apply(MetadataCommand::Plan(plan(&state, &gone(with_capacities(&[(2, 0)])))));
     assert_eq!(joins(&state, 2), 0);
-    settle(&mut state, &gone(with_capacities(&[(2, 0)])));
+    converge(&mut state, &gone(with_capacities(&[(2, 0)])));
     assert!(state.shards.iter().all(|shard| shard.in_sync.len() == 3));
 }
 
 #[test]
 fn node_death_during_drain_loses_no_replica() {
     let mut state = cluster(12, 3, 2, &[""; 4]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     state.apply(MetadataCommand::Drain { node: NodeId(1), undo: false });
     set_alive(&mut state, 4, false);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     let live = |shard: &ShardConfig| shard.in_sync.iter().filter(|node| state.is_alive(**node)).count();
     assert!(state.shards.iter().filter(|shard| shard.has_replica(NodeId(1))).all(|shard| live(shard) >= 2));
     set_alive(&mut state, 4, true);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     assert!(replicas_on(&state, 1) == 0 && state.shards.iter().all(|shard| shard.in_sync.len() == 3));
 }
 
 #[test]
 fn does_not_rebalance_onto_full_disk() {
     let mut state = cluster(32, 3, 2, &[""; 3]);
-    settle(&mut state, &settled());
+    converge(&mut state, &ready_input());
     join(&mut state, "");
-    settle(&mut state, &PlacementInput { calm: true, ..with_capacities(&[(4, 50)]) });
+    converge(&mut state, &PlacementInput { may_rebalance: true, ..with_capacities(&[(4, 50)]) });
     assert_eq!(replicas_on(&state, 4), 0);
 }
 
@@ -318,7 +319,7 @@ enum ClusterEvent {
     Drain(u8, bool),
     Promote,
     Remove(u8, u8),
-    Calm,
+    Rebalance,
 }
 
 fn event() -> impl Strategy<Value = ClusterEvent> {
@@ -330,7 +331,7 @@ fn event() -> impl Strategy<Value = ClusterEvent> {
         1 => (0..8u8, any::<bool>()).prop_map(|(node, undo)| ClusterEvent::Drain(node, undo)),
         3 => Just(ClusterEvent::Promote),
         3 => (0..8u8, 0..8u8).prop_map(|(shard, node)| ClusterEvent::Remove(shard, node)),
-        1 => Just(ClusterEvent::Calm),
+        1 => Just(ClusterEvent::Rebalance),
     ]
 }
 
@@ -339,7 +340,7 @@ fn pick_node(state: &ClusterState, index: u8) -> Option<NodeId> {
 }
 
 fn apply_event(state: &mut ClusterState, event: &ClusterEvent, input: &mut PlacementInput) {
-    input.calm = matches!(event, ClusterEvent::Calm);
+    input.may_rebalance = matches!(event, ClusterEvent::Rebalance);
     let node_at = |state: &ClusterState, index: &u8| pick_node(state, *index).unwrap_or_default();
     match event {
         ClusterEvent::Join(zone) if state.nodes.len() < 7 => join(state, ["", "a", "b"][*zone as usize]),
@@ -403,13 +404,13 @@ proptest! {
     #[test]
     fn invariants_hold_under_random_events(
         replicas in 1..4u32,
-        floor in 1..4u32,
+        min_insync in 1..4u32,
         events in prop::collection::vec(event(), 0..60),
         weights in prop::collection::vec(0..1_000u64, 8),
     ) {
-        let mut state = cluster(8, replicas, floor.min(replicas), &["", "a", ""]);
+        let mut state = cluster(8, replicas, min_insync.min(replicas), &["", "a", ""]);
         let weights = (0..).map(ShardId).zip(weights).collect();
-        let mut input = PlacementInput { weights, ..settled() };
+        let mut input = PlacementInput { weights, ..ready_input() };
         for event in &events {
             let before = state.clone();
             apply_event(&mut state, event, &mut input);
@@ -430,7 +431,7 @@ proptest! {
             state.apply(MetadataCommand::Drain { node: id, undo: true });
         }
         // Rebalancing must terminate for any weights.
-        settle(&mut state, &PlacementInput { calm: true, gone: BTreeSet::new(), ..input });
+        converge(&mut state, &PlacementInput { may_rebalance: true, gone: BTreeSet::new(), ..input });
         let expected_replicas = state.nodes.len().min(replicas as usize);
         for (shard, targets) in state.shards.iter().zip(&state.target_nodes) {
             prop_assert_eq!(shard.in_sync.len(), expected_replicas);
@@ -465,13 +466,16 @@ fn loads(state: &ClusterState, weights: &BTreeMap<ShardId, u64>) -> [Vec<u64>; 2
 fn swaps_shards_to_balance_load() {
     for replicas in [1, 2] {
         let mut state = cluster(16, replicas, 1, &["", "", ""]);
-        settle(&mut state, &settled());
+        converge(&mut state, &ready_input());
         // The shards whose primary is the first node have a high load.
         let weight = |config: &ShardConfig| if config.primary == Some(NodeId(1)) { 1_000 } else { 100 };
         let weights: BTreeMap<ShardId, u64> =
             state.shards.iter().map(|config| (config.shard, weight(config))).collect();
         let before = loads(&state, &weights);
-        settle(&mut state, &PlacementInput { calm: true, weights: weights.clone(), ..settled() });
+        converge(
+            &mut state,
+            &PlacementInput { may_rebalance: true, weights: weights.clone(), ..ready_input() },
+        );
         let after = loads(&state, &weights);
         for (before, after) in before.iter().zip(&after) {
             let spread = |loads: &Vec<u64>| loads.iter().max().unwrap() - loads.iter().min().unwrap();
@@ -487,12 +491,12 @@ fn swaps_shards_to_balance_load() {
 #[test]
 fn does_not_move_shards_with_balanced_or_unknown_load() {
     let mut state = cluster(16, 2, 1, &["", "", ""]);
-    settle(&mut state, &settled());
-    settle(&mut state, &PlacementInput { calm: true, ..settled() });
+    converge(&mut state, &ready_input());
+    converge(&mut state, &PlacementInput { may_rebalance: true, ..ready_input() });
     let before = state.clone();
     let similar_weight = |config: &ShardConfig| (config.shard, 100 + u64::from(config.shard.0 % 3));
     let weights = state.shards.iter().map(similar_weight).collect();
     for weights in [BTreeMap::new(), weights] {
-        assert_eq!(plan(&before, &PlacementInput { calm: true, weights, ..settled() }), []);
+        assert_eq!(plan(&before, &PlacementInput { may_rebalance: true, weights, ..ready_input() }), []);
     }
 }

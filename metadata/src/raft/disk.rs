@@ -146,7 +146,7 @@ impl RaftDb {
         self.rocks.write(batch, sync).map_err(|error| rocks_error(&error))
     }
 
-    /// Replaces the whole content with `identity`, atomically and durably.
+    /// Replaces the contents of the database with `identity`, atomically and durably.
     pub(crate) fn reset(&self, identity: &MemberIdentity) -> Result<(), Error> {
         let mut batch = self.rocks.batch();
         batch.delete_range(COLUMN_FAMILY, &[0], &[0xff]);
@@ -179,8 +179,8 @@ impl RaftDb {
         self.rocks.write(batch, true).map_err(|error| rocks_error(&error))
     }
 
-    /// Returns the entries with indexes in `[from, to)`. Stops after the entry with which their total size
-    /// reaches `max_bytes`.
+    /// Returns the entries with indexes in `[from, to)`. Stops as soon as their total size reaches
+    /// `max_bytes`, so the last entry may exceed the limit.
     pub(crate) fn entries<T: DeserializeOwned>(
         &self,
         from: u64,

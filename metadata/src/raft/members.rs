@@ -1,5 +1,5 @@
-//! Raft membership changes. Every change must leave a responsive majority. openraft would also accept a
-//! change without one, and the group could then never complete it.
+//! Raft membership changes. A change is rejected unless a majority of the resulting voters is responding.
+//! Without this check, openraft would start a change that the group can never complete.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -88,16 +88,16 @@ impl RaftGroup {
         let started = Instant::now();
         loop {
             // Ignore earlier responses, because the member may have failed since.
-            let is_silent = |voter: &u64| {
+            let is_unresponsive = |voter: &u64| {
                 let contact = self.last_contact.lock().get(voter).copied();
                 *voter != self.identity.member && contact.is_none_or(|(contact, _)| contact < started)
             };
-            let silent: Vec<u64> = voters.iter().copied().filter(is_silent).collect();
-            if silent.len() * 2 < voters.len() {
+            let unresponsive: Vec<u64> = voters.iter().copied().filter(is_unresponsive).collect();
+            if unresponsive.len() * 2 < voters.len() {
                 return self.change_membership(ChangeMembers::ReplaceAllVoters(voters)).await;
             }
             if started.elapsed() > Duration::from_millis(self.election_ms * 2) {
-                let names = silent.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
+                let names = unresponsive.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
                 let message = format!(
                     "the {} remaining members would have no majority, because these members are \
                      unreachable: {names}; start or replace them first",

@@ -33,14 +33,14 @@ pub(super) type LastContact = Arc<Mutex<BTreeMap<u64, (Instant, u32)>>>;
 
 /// Creates a client for each peer.
 pub(crate) struct PeerFactory {
-    dial: Arc<dyn Dialer>,
+    dialer: Arc<dyn Dialer>,
     cluster_id: String,
     last_contact: LastContact,
 }
 
 impl PeerFactory {
-    pub(super) fn new(dial: Arc<dyn Dialer>, cluster_id: String, last_contact: LastContact) -> Self {
-        Self { dial, cluster_id, last_contact }
+    pub(super) fn new(dialer: Arc<dyn Dialer>, cluster_id: String, last_contact: LastContact) -> Self {
+        Self { dialer, cluster_id, last_contact }
     }
 }
 
@@ -59,7 +59,7 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
         PeerClient {
             target,
             cluster_id: self.cluster_id.clone(),
-            client: self.dial.metadata(&node.addr),
+            client: self.dialer.metadata(&node.addr),
             last_contact: self.last_contact.clone(),
         }
     }

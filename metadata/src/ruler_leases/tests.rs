@@ -244,12 +244,12 @@ fn random_clock(start: Instant, rng: &mut StdRng) -> DriftingClock {
 fn leases_stay_exclusive_under_random_faults() {
     for seed in 0..60 {
         let mut simulation = LeaseSimulation::new(seed);
-        let mut max = 0;
+        let mut max_leased = 0;
         for _ in 0..LEASE_MS * 60 / STEP_MS {
             simulation.step(true);
-            max = max.max(simulation.bucket_counts(seed).iter().sum());
+            max_leased = max_leased.max(simulation.bucket_counts(seed).iter().sum());
         }
-        assert_eq!(max, RULE_BUCKETS as usize, "seed {seed}: the buckets were never all leased");
+        assert_eq!(max_leased, RULE_BUCKETS as usize, "seed {seed}: the buckets were never all leased");
         simulation.leader_paused_until = 0;
         simulation.join();
         for _ in 0..LEASE_MS * 10 / STEP_MS {

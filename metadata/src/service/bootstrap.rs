@@ -16,7 +16,7 @@ use crate::raft::{MemberIdentity, MetaKey, RaftGroup};
 use crate::state::{BootstrapParams, RecoveryParams};
 
 /// Timeout for assigning an identity to another member.
-const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(5);
+const ASSIGN_IDENTITY_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the first election and the bootstrap command.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(20);
 /// Interval between attempts to create the cluster automatically.
@@ -41,17 +41,19 @@ impl MetadataMember {
             self.disk.clone(),
             identity,
             self.timing(),
-            self.dial.clone(),
+            self.dialer.clone(),
             self.states.clone(),
         )
         .await?;
         let group = Arc::new(group);
         let local = group.members().into_iter().find(|(member, ..)| *member == group.identity().member);
-        if let Some((member, known, _)) = local.filter(|(_, known, _)| *known != self.config.advertise) {
+        if let Some((member, stored_address, _)) =
+            local.filter(|(_, address, _)| *address != self.config.advertise)
+        {
             let advertise = &self.config.advertise;
             tracing::warn!(
                 member,
-                known,
+                stored_address,
                 advertise,
                 "the advertised address differs from this member's address in the Raft membership"
             );
@@ -62,7 +64,8 @@ impl MetadataMember {
     }
 
     /// Stores `identity` permanently and opens the Raft group. Succeeds without changes if the member already
-    /// has this identity. An identity for a recovery replaces an unused cluster.
+    /// has this identity. If `identity` belongs to a recovery and this member's cluster is unused, that
+    /// cluster is discarded.
     pub(super) async fn adopt_identity(&self, identity: MemberIdentity) -> Result<Arc<RaftGroup>, Error> {
         if let Some(group) = self.group() {
             let local = group.identity();
@@ -239,9 +242,9 @@ impl MetadataMember {
             BootstrapParams { cluster_id: existing.cluster_id.clone(), ..requested_params.clone() };
         // Compare the shards too: if the old group was running in the meantime, the in-sync sets may have
         // changed.
-        let (started, requested) =
+        let (existing_shards, requested_shards) =
             (recovery.as_ref().map(|params| &params.shards), requested_recovery.map(|params| &params.shards));
-        if requested_params != *existing || requested != started {
+        if requested_params != *existing || requested_shards != existing_shards {
             let message = "an unfinished earlier attempt to create the cluster used different settings; repeat it \
                  with those settings, or empty the metadata directories";
             return Err(Error::new(ErrorKind::Conflict, message));
@@ -261,8 +264,8 @@ impl MetadataMember {
             to_member: identity.member,
             body: serde_json::to_vec(identity).map_err(Error::internal)?.into(),
         };
-        let client = self.dial.metadata(address)?;
-        match timeout(IDENTIFY_TIMEOUT, client.raft(request)).await {
+        let client = self.dialer.metadata(address)?;
+        match timeout(ASSIGN_IDENTITY_TIMEOUT, client.raft(request)).await {
             Ok(Ok(response)) if response.member == identity.member => Ok(()),
             Ok(Ok(response)) => Err(Error::new(
                 ErrorKind::Conflict,

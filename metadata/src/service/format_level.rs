@@ -54,7 +54,8 @@ impl MetadataMember {
         self.reported_format_levels(group, state).into_iter().filter_map(describe).collect()
     }
 
-    /// Guards the commands that versions with format level 1 cannot read.
+    /// Fails until the cluster has format level 2. Call this before writing a command that older versions
+    /// cannot read.
     pub(super) fn require_level_2(&self, group: &RaftGroup) -> Result<(), Error> {
         self.require_level(group, 2)
     }

@@ -95,7 +95,11 @@ impl Metadata for MetadataMember {
         };
         match group.write(command).await? {
             CommandReply::Proposal { accepted, config, message } => {
-                let counter = if accepted { &self.metrics.accepted } else { &self.metrics.rejected };
+                let counter = if accepted {
+                    &self.metrics.proposals_accepted
+                } else {
+                    &self.metrics.proposals_rejected
+                };
                 counter.inc();
                 tracing::debug!(%from, shard = request.shard, accepted, message, "processed shard configuration proposal");
                 self.wake.notify_one();
@@ -120,8 +124,8 @@ impl Metadata for MetadataMember {
         let input = controller.placement_input(&state, now);
         let drains = draining
             .map(|node| drain::progress(&state, &input, node.id, controller.initial_drain_replicas(node.id)));
-        let absent = controller.dead_nodes(now);
-        let absent = absent.map(|(node, remaining)| pb::AbsentNode {
+        let dead_nodes = controller.dead_nodes(now);
+        let dead_nodes = dead_nodes.map(|(node, remaining)| pb::AbsentNode {
             node: node.0,
             gone_in_ms: remaining.as_millis() as u64,
         });
@@ -142,7 +146,7 @@ impl Metadata for MetadataMember {
             raft_applied: status.applied,
             homes: targets,
             drains: drains.collect(),
-            absent: absent.collect(),
+            absent: dead_nodes.collect(),
             processes: controller.processes.processes(now),
             tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
             credentials: controller.processes.credential_usage(),
@@ -332,19 +336,19 @@ impl MetadataMember {
 /// the same value.
 fn credential_change(request: pb::SetCredentialRequest) -> Result<CredentialChange, Error> {
     let invalid = |message: String| Error::new(ErrorKind::Invalid, message);
-    let is_name =
+    let is_valid_name =
         |name: &str| !name.is_empty() && name.len() <= MAX_STRING_BYTES && !name.contains(char::is_control);
-    if !is_name(&request.name) {
+    if !is_valid_name(&request.name) {
         return Err(invalid("a token name must have 1 to 256 bytes and no control characters".to_owned()));
     }
     for tenant in request.tenants.iter().filter(|tenant| *tenant != "*") {
         Tenant::new(tenant).map_err(|error| invalid(format!("tenant {tenant:?}: {error}")))?;
     }
-    let right = |name: &String| {
+    let parse_permission = |name: &String| {
         Permission::from_name(name)
             .ok_or_else(|| invalid(format!("unknown permission {name:?}: expected read, write or admin")))
     };
-    let rights = request.rights.iter().map(right).collect::<Result<_, _>>()?;
+    let permissions = request.rights.iter().map(parse_permission).collect::<Result<_, _>>()?;
     let is_hash = |value: &str| value.len() == 64 && value.bytes().all(|byte| byte.is_ascii_hexdigit());
     if !request.add_sha256.is_empty() && !is_hash(&request.add_sha256) {
         return Err(invalid("the SHA-256 hash of a secret must have 64 hex digits".to_owned()));
@@ -359,9 +363,9 @@ fn credential_change(request: pb::SetCredentialRequest) -> Result<CredentialChan
     Ok(CredentialChange {
         name: request.name,
         tenants: request.tenants.into_iter().collect(),
-        rights,
-        add: non_empty_lowercase(request.add_sha256).map(|sha256| (sha256, now_ms() / 1000)),
-        withdraw: non_empty_lowercase(request.withdraw),
+        permissions,
+        add_secret: non_empty_lowercase(request.add_sha256).map(|sha256| (sha256, now_ms() / 1000)),
+        revoke_secret: non_empty_lowercase(request.withdraw),
         remove: request.remove,
     })
 }
@@ -371,7 +375,7 @@ fn node_info(request: &pb::RegisterRequest) -> Result<NodeInfo, Error> {
     let address = request.address.clone().ok_or_else(|| invalid("the registration has no address"))?;
     let fields = [&request.token, &address.rpc, &address.http, &address.zone, &address.version];
     if request.token.is_empty() || fields.iter().any(|value| value.len() > MAX_STRING_BYTES) {
-        return Err(invalid("the registration has no token, or a field that exceeds 256 bytes"));
+        return Err(invalid("the registration has no token, or one of its fields exceeds 256 bytes"));
     }
     let role = convert::role_from_name(&address.role)?;
     if matches!(role, NodeRole::Querier | NodeRole::All) && address.rpc.is_empty() {

@@ -111,9 +111,10 @@ impl MetadataMember {
 
     /// Waits until the members of an existing cluster have had time to call this process.
     ///
-    /// If the bootstrap lists other members, they are queried directly and a short wait suffices. If it lists
-    /// only this member, the member may have been the leader. No call arrives then until an election, which
-    /// starts up to four election timeouts after the last heartbeat.
+    /// If the new member list includes other members, they are queried directly and a short wait suffices. If
+    /// it includes only this member, this process may have been the leader of an existing cluster before it
+    /// lost its disk. In that case, no call arrives until the next election, which starts up to four election
+    /// timeouts after the last heartbeat.
     pub(super) async fn wait_for_foreign_calls(&self, is_only_member: bool) {
         let RaftTiming { heartbeat_ms, election_ms } = self.timing();
         let wait_ms = if is_only_member { election_ms * 5 } else { heartbeat_ms * 4 };
@@ -173,7 +174,7 @@ impl MetadataMember {
     }
 
     async fn send_probe(&self, address: &str, kind: Kind) -> Result<RaftResponse, Error> {
-        let client = self.dial.metadata(address)?;
+        let client = self.dialer.metadata(address)?;
         let request = RaftRequest { kind: kind.into(), ..Default::default() };
         match timeout(IDENTIFY_TIMEOUT, client.raft(request)).await {
             Ok(Err(error)) if error.kind == ErrorKind::Invalid => Err(error),

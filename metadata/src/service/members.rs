@@ -78,7 +78,7 @@ impl MetadataMember {
             return Err(Error::new(ErrorKind::NotFound, message));
         }
         if member.is_none() {
-            self.clear_address(group, &members, address, replaces).await?;
+            self.remove_lost_members_at(group, &members, address, replaces).await?;
         }
         let member = match member {
             Some(member) => member,
@@ -92,10 +92,10 @@ impl MetadataMember {
         group.add_member(member, address, replaces).await
     }
 
-    /// Handles existing members at the address of an empty process, which must have lost their disks. A
-    /// learner is removed. A voter must be replaced explicitly, because a plain join would leave a voter that
-    /// never responds.
-    async fn clear_address(
+    /// Handles the members that are registered at `address`. The process there has an empty directory, so
+    /// these members have lost their disks. A learner is removed. A voter must be replaced explicitly,
+    /// because a plain join would leave a voter that never responds.
+    async fn remove_lost_members_at(
         &self,
         group: &RaftGroup,
         members: &[MemberInfo],

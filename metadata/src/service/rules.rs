@@ -26,10 +26,10 @@ impl MetadataMember {
         self.check_cluster(&request.cluster_id)?;
         self.require_level_2(&group)?;
         let key = RuleKey::from_proto(request.key)?;
-        let is_name = |name: &str| {
+        let is_valid_name = |name: &str| {
             !name.is_empty() && name.len() <= MAX_STRING_BYTES && !name.contains(char::is_control)
         };
-        if !is_name(&key.namespace) || !is_name(&key.group) {
+        if !is_valid_name(&key.namespace) || !is_valid_name(&key.group) {
             let message = format!(
                 "namespace and rule group names must have 1 to {MAX_STRING_BYTES} bytes and no control \
                  characters"

@@ -1,6 +1,6 @@
 //! Detects that `tricord cluster recover` has replaced this member's group. A group that was considered lost
-//! may return with its disks. Callers reveal the newer group through their shard map version, which data
-//! nodes also keep across restarts.
+//! may return with its disks. The member detects the newer group from the shard map version that callers
+//! send, which data nodes keep across restarts.
 
 use std::sync::atomic::Ordering;
 

@@ -135,7 +135,7 @@ impl Fixture {
 
     async fn bootstrapped() -> Self {
         let fixture = Self::empty(&MEMBERS).await;
-        fixture.client().init(request(&MEMBERS), TIMEOUT).await.unwrap();
+        fixture.client().init(init_request(&MEMBERS), TIMEOUT).await.unwrap();
         fixture
     }
 
@@ -145,8 +145,8 @@ impl Fixture {
         let deadline = Instant::now() + TIMEOUT;
         // The store of a member that was just stopped may still be closing.
         let started = loop {
-            let dial = Arc::new(TestDialer { network: self.network.clone(), from: member.to_owned() });
-            let deps = MemberDeps { dial, metrics: Metrics::new() };
+            let dialer = Arc::new(TestDialer { network: self.network.clone(), from: member.to_owned() });
+            let deps = MemberDeps { dialer, metrics: Metrics::new() };
             match start(config.clone(), deps, shutdown.clone()).await {
                 Ok(started) => break started,
                 Err(error) if Instant::now() > deadline => panic!("{error}"),
@@ -164,7 +164,7 @@ impl Fixture {
 
     fn client(&self) -> ClusterHandle {
         let addresses: Vec<String> = MEMBERS.iter().map(|member| (*member).to_owned()).collect();
-        let dial = Arc::new(TestDialer { network: self.network.clone(), from: "client".to_owned() });
+        let dialer = Arc::new(TestDialer { network: self.network.clone(), from: "client".to_owned() });
         ClusterHandle::with_dialer(&addresses, dial).unwrap()
     }
 
@@ -174,7 +174,7 @@ impl Fixture {
     }
 }
 
-fn request(members: &[&str]) -> pb::InitRequest {
+fn init_request(members: &[&str]) -> pb::InitRequest {
     let members = members.iter().map(|member| (*member).to_owned()).collect();
     pb::InitRequest { members, shards: 8, replicas: 3, min_insync: 2, recover: None }
 }
@@ -230,7 +230,7 @@ async fn single_member_bootstraps_once_and_persists() {
         assert_eq!(map.shards.len(), 4);
         assert!(map.shards.iter().all(|shard| shard.in_sync == [NodeId(1)] && shard.epoch == Epoch(1)));
         assert_eq!(member.readiness(), Ok(()));
-        let error = cluster.init(request(&["127.0.0.1:7301"]), TIMEOUT).await.unwrap_err();
+        let error = cluster.init(init_request(&["127.0.0.1:7301"]), TIMEOUT).await.unwrap_err();
         assert_eq!(error.kind, ErrorKind::Conflict, "{error}");
         cluster_ids.push(map.cluster_id.clone());
         map_versions.push(map.version);
@@ -247,14 +247,14 @@ async fn members_wait_for_init_and_form_one_cluster() {
     let address = NodeAddress { role: "querier".into(), rpc: "a:1".into(), ..Default::default() };
     let early = cluster.register(None, &address, Duration::from_millis(200)).await.unwrap_err();
     assert_eq!(early.message, "no cluster yet: run `tricord cluster init` once");
-    let created = cluster.init(request(&MEMBERS), TIMEOUT).await.unwrap();
+    let created = cluster.init(init_request(&MEMBERS), TIMEOUT).await.unwrap();
     for member in MEMBERS {
         let member = fixture.network.members.lock()[member].clone();
         let mut states = member.states.subscribe();
         let state = wait_for_state(&mut states, |state| state.is_bootstrapped()).await;
         assert_eq!(state.cluster_id, created.cluster_id);
     }
-    let again = cluster.init(request(&MEMBERS), TIMEOUT).await.unwrap_err();
+    let again = cluster.init(init_request(&MEMBERS), TIMEOUT).await.unwrap_err();
     assert_eq!(again.kind, ErrorKind::Conflict);
 }
 
@@ -270,7 +270,7 @@ async fn interrupted_bootstrap_resumes() {
     let mut fixture = Fixture::empty(&MEMBERS).await;
     fixture.stop("m3:1");
     let member = fixture.network.members.lock()["m1:1"].clone();
-    let error = member.init(request(&MEMBERS)).await.unwrap_err();
+    let error = member.init(init_request(&MEMBERS)).await.unwrap_err();
     assert!(error.message.contains("m3:1 is unreachable"), "{error}");
     assert!(member.group().is_none(), "nothing may be written before all members respond");
     // Simulate a crash after the member stored its own identity.
@@ -278,15 +278,15 @@ async fn interrupted_bootstrap_resumes() {
     let bootstrap =
         BootstrapParams { cluster_id: "half".into(), shards: 8, replicas: 3, min_insync: 2, members };
     member.adopt_identity(MemberIdentity::initial(0, &bootstrap, None)).await.unwrap();
-    let other = pb::InitRequest { shards: 99, ..request(&MEMBERS) };
+    let other = pb::InitRequest { shards: 99, ..init_request(&MEMBERS) };
     assert_eq!(member.init(other).await.unwrap_err().kind, ErrorKind::Conflict);
     drop(member);
     fixture.start("m3:1").await;
     let other_member = fixture.network.members.lock()["m2:1"].clone();
-    let error = other_member.init(request(&MEMBERS)).await.unwrap_err();
+    let error = other_member.init(init_request(&MEMBERS)).await.unwrap_err();
     assert!(error.message.contains("unfinished earlier attempt"), "{error}");
     let member = fixture.network.members.lock()["m1:1"].clone();
-    let created = member.init(request(&MEMBERS)).await.unwrap();
+    let created = member.init(init_request(&MEMBERS)).await.unwrap();
     assert_eq!((member.state().cluster_id.as_str(), created.cluster_id.as_str()), ("half", "half"));
 }
 
@@ -322,9 +322,10 @@ async fn dead_node_fails_over_and_rejoins() {
     proposed.in_sync.push(id);
     let proposal = cluster.propose(config.primary.unwrap(), config.epoch, &proposed, TIMEOUT).await.unwrap();
     assert!(proposal.accepted, "{}", proposal.message);
-    let lost = cluster.propose(config.primary.unwrap(), config.epoch, &config, TIMEOUT).await.unwrap();
-    assert!(!lost.accepted);
-    assert_eq!(lost.config, proposal.config);
+    let stale_proposal =
+        cluster.propose(config.primary.unwrap(), config.epoch, &config, TIMEOUT).await.unwrap();
+    assert!(!stale_proposal.accepted);
+    assert_eq!(stale_proposal.config, proposal.config);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -454,7 +455,7 @@ async fn rejects_messages_for_another_member_or_cluster() {
     }
     // The recipient is correct, but the body is not a vote request.
     let error = member.raft(vote(2, &cluster_id)).await.unwrap_err();
-    assert!(error.message.starts_with("raft message:"), "{error}");
+    assert!(error.message.starts_with("cannot parse the Raft message:"), "{error}");
     let cluster = fixture.client();
     let request = pb::HeartbeatRequest { node: 1, cluster_id: "other".into(), ..Default::default() };
     let leader = fixture.leader(&cluster).await;

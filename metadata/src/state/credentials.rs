@@ -11,8 +11,8 @@ use super::{ClusterState, CommandReply, rejected};
 
 /// Maximum number of tokens. Every shard map contains all of them.
 const MAX_TOKENS: usize = 4096;
-/// A token has several secrets so that they can be rotated. The old secret is revoked after all clients use
-/// the new one.
+/// Maximum number of secrets per token. Several secrets allow rotation: the old secret is revoked after all
+/// clients use the new one.
 const MAX_SECRETS_PER_TOKEN: usize = 8;
 
 /// A change to one token.
@@ -23,11 +23,14 @@ pub struct CredentialChange {
     /// The tenants that the token may access. Unchanged if empty.
     pub tenants: BTreeSet<String>,
     /// The token's permissions. Unchanged if empty.
-    pub rights: BTreeSet<Permission>,
+    #[serde(rename = "rights")]
+    pub permissions: BTreeSet<Permission>,
     /// A secret to add: its SHA-256 hash and creation time in Unix seconds.
-    pub add: Option<(String, i64)>,
+    #[serde(rename = "add")]
+    pub add_secret: Option<(String, i64)>,
     /// A prefix of the hash of a secret to revoke.
-    pub withdraw: Option<String>,
+    #[serde(rename = "withdraw")]
+    pub revoke_secret: Option<String>,
     /// Whether to revoke the token with all its secrets.
     pub remove: bool,
 }
@@ -63,14 +66,14 @@ impl ClusterState {
         mut credential: TokenCredential,
         change: CredentialChange,
     ) -> Result<TokenCredential, (ErrorKind, String)> {
-        let CredentialChange { name, tenants, rights, add, withdraw, .. } = change;
+        let CredentialChange { name, tenants, permissions, add_secret, revoke_secret, .. } = change;
         if !tenants.is_empty() {
             credential.tenants = tenants;
         }
-        if !rights.is_empty() {
-            credential.rights = rights;
+        if !permissions.is_empty() {
+            credential.rights = permissions;
         }
-        if let Some(prefix) = withdraw {
+        if let Some(prefix) = revoke_secret {
             let matches: Vec<String> =
                 credential.secrets.keys().filter(|secret| secret.starts_with(&prefix)).cloned().collect();
             match matches.as_slice() {
@@ -87,7 +90,7 @@ impl ClusterState {
                 }
             }
         }
-        if let Some((sha256, created_s)) = add {
+        if let Some((sha256, created_s)) = add_secret {
             let has_secret = |other: &TokenCredential| other.secrets.contains_key(&sha256);
             if self.credentials.values().any(has_secret) {
                 return Err((ErrorKind::Conflict, "this secret is already in use".to_owned()));
@@ -123,26 +126,26 @@ mod tests {
     }
 
     fn secret(hash: &str) -> CredentialChange {
-        CredentialChange { add: Some((hash.to_owned(), 5)), ..CredentialChange::default() }
+        CredentialChange { add_secret: Some((hash.to_owned(), 5)), ..CredentialChange::default() }
     }
 
     #[test]
     fn rotates_token_secrets() {
         let mut state = ClusterState::default();
         assert!(change(&mut state, secret("aa1")).unwrap_err().contains("is new"));
-        let rights = CredentialChange {
+        let new_token = CredentialChange {
             tenants: ["shop".to_owned()].into(),
-            rights: [Permission::Write].into(),
+            permissions: [Permission::Write].into(),
             ..secret("aa1")
         };
-        change(&mut state, rights.clone()).unwrap();
+        change(&mut state, new_token.clone()).unwrap();
         change(&mut state, secret("aa2")).unwrap();
         assert!(change(&mut state, secret("aa2")).unwrap_err().contains("already in use"));
-        let withdraw =
-            |prefix: &str| CredentialChange { withdraw: Some(prefix.to_owned()), ..Default::default() };
-        assert!(change(&mut state, withdraw("aa")).unwrap_err().contains("several"));
-        change(&mut state, withdraw("aa1")).unwrap();
-        assert!(change(&mut state, withdraw("aa2")).unwrap_err().contains("only secret"));
+        let revoke_secret =
+            |prefix: &str| CredentialChange { revoke_secret: Some(prefix.to_owned()), ..Default::default() };
+        assert!(change(&mut state, revoke_secret("aa")).unwrap_err().contains("several"));
+        change(&mut state, revoke_secret("aa1")).unwrap();
+        assert!(change(&mut state, revoke_secret("aa2")).unwrap_err().contains("only secret"));
         let credential = &state.map().credentials["ci"];
         assert_eq!(
             (&credential.secrets, &credential.rights),

@@ -16,8 +16,8 @@ impl ClusterState {
         }
         if info.id.0 == 0 {
             // A known token means that the node is retrying a registration whose response was lost.
-            let same = self.nodes.values().find(|node| node.token == token);
-            info.id = same.map_or(NodeId(self.next_node), |node| node.info.id);
+            let registered_node = self.nodes.values().find(|node| node.token == token);
+            info.id = registered_node.map_or(NodeId(self.next_node), |node| node.info.id);
         }
         let existing = self.nodes.get(&info.id);
         // A node that was recovered from a lost group has no token yet, so any token is accepted.

@@ -89,14 +89,14 @@ impl ClusterState {
         let is_usable = |node: &&NodeId| {
             recovery.nodes.iter().any(|info| info.id == **node && info.alive && !info.draining)
         };
-        let targets_of = |config: &ShardConfig| {
+        let choose_targets = |config: &ShardConfig| {
             // Take at most `replicas` nodes, because a replica that was being moved is listed on both the old
             // and the new node.
             let replicas = || config.in_sync.iter().chain(&config.joining);
             let (usable, others) = (replicas().filter(is_usable), replicas().filter(|node| !is_usable(node)));
             usable.chain(others).copied().take(recovery.replicas as usize).collect()
         };
-        self.target_nodes = recovery.shards.iter().map(targets_of).collect();
+        self.target_nodes = recovery.shards.iter().map(choose_targets).collect();
         let max_node_id = recovery.nodes.iter().map(|node| node.id.0).max().unwrap_or(0);
         self.next_node = max_node_id + SKIPPED_NODE_IDS;
         // Only the nodes know their tokens, so the first token that each node presents is accepted.
@@ -110,7 +110,7 @@ impl ClusterState {
         self.limits = recovery.limits;
         self.credentials = recovery.credentials;
         self.restore = recovery.restore;
-        // Data nodes do not store rule groups, so these cannot be recovered.
+        // Rule groups cannot be recovered, because data nodes do not store them.
         self.rules = Arc::new(RuleState::after_recovery(recovery.version));
         CommandReply::Done
     }

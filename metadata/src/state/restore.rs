@@ -43,8 +43,8 @@ impl ClusterState {
             let message = format!("the epoch of shard {shard} is {}, not {expected}", config.epoch);
             return CommandReply::Proposal { accepted: false, config, message };
         }
-        // Record the epoch only in the restoring state, which older versions cannot enter, because all
-        // members must apply the same change.
+        // Record the epoch only in the restoring state. Older versions do not record it but cannot enter that
+        // state, so all members apply the same change.
         if self.restore.backup.is_some()
             && self.restore.epochs.insert(shard, config.epoch) != Some(config.epoch)
         {

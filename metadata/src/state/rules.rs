@@ -59,7 +59,8 @@ pub struct RuleState {
 pub struct RulerInfo {
     /// The address at which the ruler reports the status of its rules.
     pub address: String,
-    /// The buckets that the ruler owns, each with the revision in which it was assigned to this ruler.
+    /// The buckets that the ruler owns, each with its epoch: the revision in which the bucket was assigned to
+    /// this ruler.
     pub buckets: BTreeMap<u32, u64>,
 }
 
@@ -340,7 +341,7 @@ mod tests {
         assert_eq!(
             assign(&mut state, &[("a", &[1, 2]), ("b", &[2, 3])]),
             CommandReply::AppliedCount(0),
-            "two rulers"
+            "a bucket must not be assigned to two rulers"
         );
         assert_eq!(
             assign(&mut state, &[("a", &[RULE_BUCKETS])]),

@@ -98,7 +98,7 @@ fn registration_is_idempotent_and_ids_are_unique() {
     let version = state.version;
     assert_eq!(state.apply(register("a", 0)), CommandReply::Node(NodeId(1)));
     assert_eq!(state.nodes.len(), 2);
-    // The address contains the ID, so this registration changes it. Repeating the registration changes
+    // The test address contains the node ID, so this registration changes the address. Repeating it changes
     // nothing.
     assert_eq!(state.apply(register("a", 1)), CommandReply::Node(NodeId(1)));
     assert_eq!(state.version, version + 1);
@@ -214,7 +214,10 @@ fn restore_makes_primary_the_only_in_sync_replica() {
     assert_eq!(restore(1, 2), (true, restored), "a retry must succeed");
 
     // The in-sync set may keep its size or grow. After it reaches `min_insync`, it cannot shrink again.
-    assert!(propose(&mut state, 1, 3, config(1, &[1], &[2, 3])).0, "after a restart");
+    assert!(
+        propose(&mut state, 1, 3, config(1, &[1], &[2, 3])).0,
+        "a restarted primary may propose the same in-sync set"
+    );
     let (accepted, _, message) = propose(&mut state, 1, 4, config(2, &[2], &[1, 3]));
     assert!(accepted, "the primary may hand over to a joiner: {message}");
     let grown = propose(&mut state, 2, 5, config(2, &[2, 1], &[3]));

@@ -66,11 +66,11 @@ impl SimDisk {
         self.corrupt = false;
     }
 
-    /// Simulates a crash, which loses a random suffix of the unsynced entries. `lost_syncs` additional
-    /// entries are lost to simulate a bug.
-    pub(crate) fn crash(&mut self, rng: &mut StdRng, lost_syncs: usize) {
+    /// Simulates a crash, which loses a random suffix of the unsynced entries. To simulate a bug,
+    /// `extra_lost_entries` more entries are lost even if they were synced.
+    pub(crate) fn crash(&mut self, rng: &mut StdRng, extra_lost_entries: usize) {
         let surviving = rng.random_range(self.durable..=self.entries.len());
-        self.entries.truncate(surviving - lost_syncs.min(surviving - self.trimmed));
+        self.entries.truncate(surviving - extra_lost_entries.min(surviving - self.trimmed));
         self.durable = self.entries.len();
         self.checked = self.checked.min(self.durable);
     }

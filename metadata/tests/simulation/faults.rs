@@ -7,9 +7,9 @@ use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use tricord_model::{NodeId, ShardId};
 use tricord_routing::ShardConfig;
 
+use crate::cluster::SimCluster;
 use crate::network::{METADATA, NetworkFaults, SimMessage};
 use crate::node::SimNode;
-use crate::world::SimCluster;
 
 /// A kind of fault that the simulation can inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -30,7 +30,7 @@ pub(crate) enum FaultKind {
     RestartJoiner,
     /// Flushed data becomes corrupt. This is detected immediately or after a quick restart.
     Corruption,
-    /// A disk is lost, and a new node replaces its node.
+    /// A node loses its disk and is replaced by a new node.
     LoseDisk,
     /// Disk syncs are slow.
     SlowDisk,
@@ -41,9 +41,9 @@ pub(crate) enum FaultKind {
     /// A node is partitioned from all other nodes and the metadata service.
     Isolate,
     /// A node is partitioned from the metadata service only.
-    NoMetadata,
+    MetadataPartition,
     /// A node is partitioned from the other data nodes only.
-    OnlyMetadata,
+    DataNodePartition,
     /// The metadata service has no majority.
     MetadataOutage,
     /// A monotonic clock jumps or stalls, within the limit that `grace_ms` tolerates.
@@ -75,8 +75,8 @@ impl FaultKind {
         Self::SlowLink,
         Self::OneWayPartition,
         Self::Isolate,
-        Self::NoMetadata,
-        Self::OnlyMetadata,
+        Self::MetadataPartition,
+        Self::DataNodePartition,
         Self::MetadataOutage,
         Self::ClockJump,
         Self::StaleMap,
@@ -134,7 +134,7 @@ impl SimCluster {
             *self.stats.faults.entry(fault).or_default() += 1;
             self.inject(fault);
         }
-        self.fault_joiner_during_promotion();
+        self.inject_fault_during_promotion();
     }
 
     fn inject(&mut self, fault: FaultKind) {
@@ -187,11 +187,11 @@ impl SimCluster {
                     self.network.cut(other, victim);
                 }
             }
-            FaultKind::NoMetadata => {
+            FaultKind::MetadataPartition => {
                 self.network.cut(victim, METADATA);
                 self.network.cut(METADATA, victim);
             }
-            FaultKind::OnlyMetadata => {
+            FaultKind::DataNodePartition => {
                 for other in nodes {
                     self.network.cut(victim, other);
                     self.network.cut(other, victim);
@@ -238,14 +238,14 @@ impl SimCluster {
     }
 
     /// Injects a fault at the worst time: while a primary's proposal to promote a joiner may be in flight.
-    fn fault_joiner_during_promotion(&mut self) {
+    fn inject_fault_during_promotion(&mut self) {
         let targets_joiner =
             |fault: &&FaultKind| matches!(fault, FaultKind::Corruption | FaultKind::RestartJoiner);
         let faults = self.faults.enabled.iter().filter(targets_joiner).copied();
         let Some(fault) = faults.choose(&mut self.rng) else { return };
         let is_promoting = |config: &&ShardConfig| {
             let primary = config.primary.and_then(|id| self.nodes.get(&id)?.replicas.get(&config.shard));
-            primary.is_some_and(|replica| replica.machine.may_grow())
+            primary.is_some_and(|replica| replica.machine.is_admission_pending())
         };
         let Some(config) = self.metadata.state.shards.iter().find(is_promoting) else { return };
         let (shard, epoch, joiner) = (config.shard, config.epoch, config.joining.first().copied());
@@ -274,12 +274,12 @@ impl SimCluster {
         let has_data =
             node.disks.get(&shard).is_some_and(|disk| disk.lock().len() > 0) && !node.is_corrupt(shard);
         let replicas = config.in_sync.iter().chain(&config.joining);
-        let gone =
+        let is_lost_or_corrupt =
             |id: &NodeId| self.nodes.get(id).is_none_or(|node| node.disk_lost || node.is_corrupt(shard));
-        let others = replicas.filter(|id| gone(id) && **id != victim).count();
+        let other_failures = replicas.filter(|id| is_lost_or_corrupt(id) && **id != victim).count();
         if node.disk_lost
             || !has_data
-            || others + 1 >= config.in_sync.len().min(self.params.min_insync as usize)
+            || other_failures + 1 >= config.in_sync.len().min(self.params.min_insync as usize)
         {
             return;
         }
@@ -295,26 +295,25 @@ impl SimCluster {
         self.stats.faults_during_promotion += u64::from(joiner_probability >= 1.0);
     }
 
-    /// Destroys a disk permanently, provided that every in-sync set then has lost fewer than `min_insync`
-    /// replicas.
+    /// Destroys a disk permanently, unless an in-sync set would then have lost `min_insync` or more replicas.
     fn lose_disk(&mut self, victim: NodeId) {
         let lost = |id: &NodeId| self.nodes.get(id).is_none_or(|node| node.disk_lost);
         let is_tolerable = self.metadata.state.shards.iter().all(|config| {
-            let gone = |id: &&NodeId| {
+            let is_lost_or_corrupt = |id: &&NodeId| {
                 let in_sync = lost(id) && config.in_sync.contains(id);
                 in_sync || self.nodes.get(id).is_some_and(|node| node.is_corrupt(config.shard))
             };
             let others = config.in_sync.iter().chain(&config.joining).filter(|id| **id != victim);
-            let gone = others.filter(gone).count() + 1;
+            let failures = others.filter(is_lost_or_corrupt).count() + 1;
             let placed = config.primary.is_some();
             // Count joiners too, because they may be about to be promoted. During a restore, the in-sync set
             // is smaller than `min_insync`.
             let min_replicas = config.in_sync.len().min(self.params.min_insync as usize);
-            placed && (!config.has_replica(victim) || gone < min_replicas)
+            placed && (!config.has_replica(victim) || failures < min_replicas)
         });
-        let settled =
+        let is_interval_over =
             self.faults.last_loss_ms.is_none_or(|loss_ms| self.now_ms >= loss_ms + MIN_DISK_LOSS_INTERVAL_MS);
-        if !is_tolerable || !settled {
+        if !is_tolerable || !is_interval_over {
             return;
         }
         self.faults.last_loss_ms = Some(self.now_ms);

@@ -21,6 +21,7 @@ pub(crate) enum ReplicaEvent {
 struct ShardHistory {
     payloads: Vec<u64>,
     acknowledged: usize,
+    /// The node that acknowledged writes in each epoch.
     acknowledgers: BTreeMap<Epoch, NodeId>,
 }
 

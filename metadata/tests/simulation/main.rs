@@ -15,6 +15,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a failed simulation should panic")]
 
 mod clock;
+mod cluster;
 mod disk;
 mod faults;
 mod invariants;
@@ -24,15 +25,14 @@ mod network;
 mod node;
 mod replica;
 mod resync;
-mod world;
 
 use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use cluster::RunStats;
 use faults::FaultKind;
 use mutation::ProtocolMutation;
-use world::RunStats;
 
 /// Two million steps, which take about ten seconds.
 const DEFAULT_SEEDS: Range<u64> = 0..2_000;
@@ -58,7 +58,7 @@ fn run_all(seeds: Range<u64>, mutation: Option<ProtocolMutation>) -> Result<RunS
                     if seed >= seeds.end {
                         return;
                     }
-                    let result = world::run(seed, mutation);
+                    let result = cluster::run(seed, mutation);
                     let mut total = total.lock().unwrap();
                     match (&mut *total, result) {
                         (Ok(total), Ok(stats)) => total.add(&stats),

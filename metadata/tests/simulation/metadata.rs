@@ -97,7 +97,7 @@ impl SimMetadata {
     /// Handles a message and returns the response for its sender, if any.
     pub(crate) fn receive(&mut self, now_ms: u64, from: NodeId, message: SimMessage) -> Option<SimMessage> {
         match message {
-            SimMessage::Heartbeat => {
+            SimMessage::NodeHeartbeat => {
                 if self.state.nodes.contains_key(&from) {
                     self.last_heartbeat_ms.insert(from, now_ms);
                 } else {
@@ -149,7 +149,7 @@ impl SimMetadata {
         if !removable.is_empty() {
             self.state.apply(MetadataCommand::RemoveNodes(removable));
         }
-        let calm = now_ms >= self.changed_ms + CALM_AFTER_MS;
+        let may_rebalance = now_ms >= self.changed_ms + CALM_AFTER_MS;
         // Pseudo-random loads that change every 20 seconds.
         let weight = |shard: u64| (shard * 7919 + now_ms / 20_000 * 104_729) % 1_000;
         let weights = self
@@ -158,8 +158,13 @@ impl SimMetadata {
             .iter()
             .map(|config| (config.shard, weight(u64::from(config.shard.0))))
             .collect();
-        let input =
-            PlacementInput { gone, settled: now_ms > 200, calm, weights, ..PlacementInput::default() };
+        let input = PlacementInput {
+            gone,
+            may_place_initially: now_ms > 200,
+            may_rebalance,
+            weights,
+            ..PlacementInput::default()
+        };
         let changes = placement::plan(&self.state, &input);
         if !changes.is_empty() {
             self.state.apply(MetadataCommand::Plan(changes));

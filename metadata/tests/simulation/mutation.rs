@@ -38,10 +38,10 @@ pub(crate) enum ProtocolMutation {
     /// A corrupt joiner reports that it is empty, although it may have acknowledged entries in the same
     /// epoch.
     ResyncWithoutNewEpoch,
-    /// A joiner installs a snapshot, although an earlier process may have acknowledged later entries in the
-    /// same epoch.
+    /// A joiner installs a snapshot, although before its restart it may have acknowledged later entries in
+    /// the same epoch.
     InstallSnapshotAfterRestart,
-    /// A node recreates a shard from a map that predates its dropping of the shard.
+    /// A node recreates a dropped shard from a shard map that is older than the drop.
     RecreateShardFromStaleMap,
 }
 

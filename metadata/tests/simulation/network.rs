@@ -33,7 +33,7 @@ pub(crate) type HeartbeatPart = (ShardId, Epoch, Seq, u64);
 pub(crate) struct AcceptedHeartbeat {
     pub(crate) shard: ShardId,
     pub(crate) leaving: bool,
-    pub(crate) awaits_primary: bool,
+    pub(crate) needs_reconciliation: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -50,14 +50,14 @@ pub(crate) enum SimMessage {
         ack: AppendAck,
     },
     LeaseHeartbeat {
-        pulse: HeartbeatHeader,
+        header: HeartbeatHeader,
         parts: Vec<HeartbeatPart>,
     },
     LeaseHeartbeatReply {
         session: u64,
         number: u64,
         responder_session: u64,
-        finds_slow: bool,
+        reports_slow: bool,
         accepted: Vec<AcceptedHeartbeat>,
         stored_epochs: Vec<(ShardId, Epoch)>,
         epoch_requests: Vec<(ShardId, Epoch)>,
@@ -65,19 +65,19 @@ pub(crate) enum SimMessage {
     Snapshot {
         shard: ShardId,
         epoch: Epoch,
-        transfer: u64,
+        transfer_id: u64,
         entries: Arc<Vec<WalEntry>>,
     },
     SnapshotDone {
         shard: ShardId,
-        transfer: u64,
+        transfer_id: u64,
         end: Seq,
     },
-    Release {
+    LeaseRelease {
         shard: ShardId,
         epoch: Epoch,
     },
-    Heartbeat,
+    NodeHeartbeat,
     Propose {
         shard: ShardId,
         number: u64,
@@ -155,7 +155,7 @@ impl SimNetwork {
             self.last_snapshots.insert(to, (from, message.clone()));
         }
         // Duplicate lease releases more often, because a late release is especially dangerous.
-        let multiplier = if matches!(message, SimMessage::Release { .. }) { 6.0 } else { 1.0 };
+        let multiplier = if matches!(message, SimMessage::LeaseRelease { .. }) { 6.0 } else { 1.0 };
         if duplicate_probability > 0.0 && rng.random_bool(duplicate_probability * multiplier) {
             let later = now_ms + rng.random_range(1..max_delay_ms.max(2));
             self.enqueue(later, from, to, message.clone());
@@ -196,11 +196,11 @@ impl SimNetwork {
 
     /// Removes and returns the next message that is due, with its sender and recipient.
     pub(crate) fn pop_due(&mut self, now_ms: u64) -> Option<(NodeId, NodeId, SimMessage)> {
-        let Reverse((deliver_at, number)) = *self.queue.peek()?;
+        let Reverse((deliver_at, id)) = *self.queue.peek()?;
         if deliver_at > now_ms {
             return None;
         }
         self.queue.pop();
-        self.in_flight.remove(&number)
+        self.in_flight.remove(&id)
     }
 }

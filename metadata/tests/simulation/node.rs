@@ -13,12 +13,12 @@ use tricord_replication::{
 };
 
 use crate::clock::SimClock;
+use crate::cluster::RunStats;
 use crate::disk::SimDisk;
 use crate::invariants::ReplicaEvent;
 use crate::mutation::ProtocolMutation;
 use crate::network::{AcceptedHeartbeat, HeartbeatPart, METADATA, SimMessage, SimShardMap};
 use crate::replica::{SimReplica, timing};
-use crate::world::RunStats;
 
 const HEARTBEAT_INTERVAL_MS: u64 = 100;
 
@@ -67,8 +67,8 @@ pub(crate) struct SimNode {
     /// stored epoch.
     min_map_version: u64,
     heartbeat_senders: BTreeMap<NodeId, HeartbeatSender>,
-    heartbeat_responders: BTreeMap<NodeId, HeartbeatReceiver>,
-    links: PeerLatencies,
+    heartbeat_receivers: BTreeMap<NodeId, HeartbeatReceiver>,
+    peer_latencies: PeerLatencies,
     session: u64,
     next_lease_heartbeat_ms: u64,
     next_heartbeat_ms: u64,
@@ -90,8 +90,8 @@ impl SimNode {
             map: Arc::default(),
             min_map_version: 0,
             heartbeat_senders: BTreeMap::new(),
-            heartbeat_responders: BTreeMap::new(),
-            links: PeerLatencies::new(timing(None).follower_timeout_ms),
+            heartbeat_receivers: BTreeMap::new(),
+            peer_latencies: PeerLatencies::new(timing(None).follower_timeout_ms),
             session: 0,
             next_lease_heartbeat_ms: 0,
             next_heartbeat_ms: 0,
@@ -114,8 +114,8 @@ impl SimNode {
         self.is_up = false;
         self.replicas.clear();
         self.inbox.clear();
-        let lost_syncs = if mutation == Some(ProtocolMutation::LoseSyncedEntries) { 3 } else { 0 };
-        self.disks.values().for_each(|disk| disk.lock().crash(rng, lost_syncs));
+        let extra_lost_entries = if mutation == Some(ProtocolMutation::LoseSyncedEntries) { 3 } else { 0 };
+        self.disks.values().for_each(|disk| disk.lock().crash(rng, extra_lost_entries));
     }
 
     /// Crashes the process while it replaces `shard`, which loses the shard's data and epoch.
@@ -159,8 +159,8 @@ impl SimNode {
         ctx.local_ms = self.clock.at(ctx.now_ms);
         self.map = Arc::default();
         self.heartbeat_senders.clear();
-        self.heartbeat_responders.clear();
-        self.links = PeerLatencies::new(timing(None).follower_timeout_ms);
+        self.heartbeat_receivers.clear();
+        self.peer_latencies = PeerLatencies::new(timing(None).follower_timeout_ms);
         self.session = ctx.rng.random();
         self.next_lease_heartbeat_ms = 0;
         self.next_heartbeat_ms = 0;
@@ -182,7 +182,7 @@ impl SimNode {
         }
         if ctx.local_ms >= self.next_heartbeat_ms {
             self.next_heartbeat_ms = ctx.local_ms + HEARTBEAT_INTERVAL_MS;
-            ctx.outbox.push((METADATA, SimMessage::Heartbeat));
+            ctx.outbox.push((METADATA, SimMessage::NodeHeartbeat));
         }
         if ctx.local_ms >= self.next_lease_heartbeat_ms {
             self.next_lease_heartbeat_ms = ctx.local_ms + timing(None).heartbeat_interval_ms;
@@ -236,14 +236,14 @@ impl SimNode {
                 let part = replica.machine.prepare_heartbeat(ctx.local_ms, peer, last_reply);
                 let serves = skips_grant_tracking && replica.machine.may_read(ctx.local_ms);
                 let in_sync = replica.machine.view().in_sync.contains(&peer);
-                let forged = if serves && in_sync { timing(None).lease_ms } else { 0 };
+                let forged_grant_ms = if serves && in_sync { timing(None).lease_ms } else { 0 };
                 part.map(|(epoch, committed, grant_ms)| {
-                    (replica.shard, epoch, committed, grant_ms.max(forged))
+                    (replica.shard, epoch, committed, grant_ms.max(forged_grant_ms))
                 })
             };
             let parts: Vec<HeartbeatPart> = self.replicas.values_mut().filter_map(part).collect();
             if !parts.is_empty() {
-                ctx.outbox.push((peer, SimMessage::LeaseHeartbeat { pulse: header, parts }));
+                ctx.outbox.push((peer, SimMessage::LeaseHeartbeat { header, parts }));
             }
         }
     }
@@ -269,14 +269,14 @@ impl SimNode {
                     replica.on_ack(from, ticket, ack, ctx);
                 }
             }
-            SimMessage::LeaseHeartbeat { pulse: header, parts } => {
+            SimMessage::LeaseHeartbeat { header, parts } => {
                 self.reply_to_lease_heartbeat(from, header, &parts, ctx)
             }
             SimMessage::LeaseHeartbeatReply {
                 session,
                 number,
                 responder_session,
-                finds_slow,
+                reports_slow,
                 accepted,
                 stored_epochs,
                 epoch_requests,
@@ -287,20 +287,20 @@ impl SimNode {
                     self.on_lease_heartbeat_reply(
                         from,
                         (number, responder_session),
-                        finds_slow,
+                        reports_slow,
                         &accepted,
                         ctx,
                     );
                 }
             }
-            SimMessage::Snapshot { shard, epoch, transfer, entries } => {
+            SimMessage::Snapshot { shard, epoch, transfer_id, entries } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.on_snapshot(from, epoch, transfer, &entries, ctx);
+                    replica.on_snapshot(from, epoch, transfer_id, &entries, ctx);
                 }
             }
-            SimMessage::SnapshotDone { shard, transfer, end } => {
+            SimMessage::SnapshotDone { shard, transfer_id, end } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.on_snapshot_done(from, transfer, end, ctx);
+                    replica.on_snapshot_done(from, transfer_id, end, ctx);
                 }
             }
             SimMessage::ProposalReply { shard, number, outcome, view, min_insync } => {
@@ -308,14 +308,14 @@ impl SimNode {
                     replica.on_proposal_reply(number, outcome, view, min_insync, ctx);
                 }
             }
-            SimMessage::Release { shard, epoch } => {
+            SimMessage::LeaseRelease { shard, epoch } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
                     replica.machine.on_leases_released(ctx.local_ms, epoch);
                     replica.run_actions(ctx);
                 }
             }
             SimMessage::Map(map) => self.apply_map(map, ctx),
-            SimMessage::Heartbeat | SimMessage::Propose { .. } => {}
+            SimMessage::NodeHeartbeat | SimMessage::Propose { .. } => {}
         }
     }
 
@@ -352,13 +352,13 @@ impl SimNode {
         parts: &[HeartbeatPart],
         ctx: &mut StepContext,
     ) {
-        let replied_ms = self.heartbeat_responders.entry(from).or_default().record_heartbeat(
+        let replied_ms = self.heartbeat_receivers.entry(from).or_default().record_heartbeat(
             header,
             ctx.local_ms,
             self.session,
         );
-        replied_ms.inspect(|time_ms| self.links.record_confirmation(ctx.local_ms, from, *time_ms));
-        let finds_slow = self.links.is_peer_slow(ctx.local_ms, from);
+        replied_ms.inspect(|time_ms| self.peer_latencies.record_confirmation(ctx.local_ms, from, *time_ms));
+        let reports_slow = self.peer_latencies.is_peer_slow(ctx.local_ms, from);
         let (mut accepted, mut stored_epochs, mut epoch_requests) = (Vec::new(), Vec::new(), Vec::new());
         for (shard, epoch, committed, grant_ms) in parts {
             let grant = replied_ms.filter(|_| *grant_ms > 0).map(|time_ms| (time_ms, *grant_ms));
@@ -374,14 +374,14 @@ impl SimNode {
                         && ctx.rng.random_bool(0.05);
                     let is_leaving =
                         self.replicas.get(shard).is_some_and(|replica| replica.machine.is_leaving());
-                    let awaits_primary = self
+                    let needs_reconciliation = self
                         .replicas
                         .get(shard)
                         .is_some_and(|replica| replica.machine.needs_reconciliation());
                     accepted.push(AcceptedHeartbeat {
                         shard: *shard,
                         leaving: is_leaving || falsely_leaving,
-                        awaits_primary,
+                        needs_reconciliation,
                     });
                 }
                 HeartbeatVerdict::Rejected => {
@@ -389,7 +389,7 @@ impl SimNode {
                     accepted.extend(skips_epoch_check.then_some(AcceptedHeartbeat {
                         shard: *shard,
                         leaving: false,
-                        awaits_primary: false,
+                        needs_reconciliation: false,
                     }));
                 }
             }
@@ -403,7 +403,7 @@ impl SimNode {
             session,
             number,
             responder_session,
-            finds_slow,
+            reports_slow,
             accepted,
             stored_epochs,
             epoch_requests,
@@ -454,7 +454,7 @@ impl SimNode {
         &mut self,
         from: NodeId,
         (number, responder_session): (u64, u64),
-        finds_slow: bool,
+        reports_slow: bool,
         accepted: &[AcceptedHeartbeat],
         ctx: &mut StepContext,
     ) {
@@ -463,16 +463,10 @@ impl SimNode {
             .get_mut(&from)
             .and_then(|sender| sender.record_ack(number, responder_session));
         let Some(sent_ms) = sent_ms else { return };
-        self.links.record_ack(ctx.local_ms, from, sent_ms);
-        for AcceptedHeartbeat { shard, leaving, awaits_primary } in accepted.iter().copied() {
+        self.peer_latencies.record_ack(ctx.local_ms, from, sent_ms);
+        for AcceptedHeartbeat { shard, leaving, needs_reconciliation } in accepted.iter().copied() {
             if let Some(replica) = self.replicas.get_mut(&shard) {
-                let reply = HeartbeatAck {
-                    number,
-                    sent_ms,
-                    leaving,
-                    needs_reconciliation: awaits_primary,
-                    reports_slow: finds_slow,
-                };
+                let reply = HeartbeatAck { number, sent_ms, leaving, needs_reconciliation, reports_slow };
                 replica.machine.on_heartbeat_ack(ctx.local_ms, from, reply);
                 replica.run_actions(ctx);
             }

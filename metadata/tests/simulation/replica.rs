@@ -54,10 +54,12 @@ pub(crate) struct SimReplica {
     /// The completion time of each pending sync, and the WAL length that it makes durable.
     pub(crate) pending_syncs: Vec<(u64, usize)>,
     pub(crate) pending_acks: Vec<PendingAck>,
-    calls: Vec<PendingCall>,
-    snapshots: Vec<(u64, NodeId, u64)>,
-    proposal: Option<(u64, u64)>,
-    next_number: u64,
+    pending_calls: Vec<PendingCall>,
+    /// The deadline, recipient and transfer ID of each snapshot in flight.
+    pending_snapshots: Vec<(u64, NodeId, u64)>,
+    /// The number and deadline of the proposal in flight.
+    pending_proposal: Option<(u64, u64)>,
+    last_request_id: u64,
     /// Whether the replica is corrupt and has requested removal from the in-sync set.
     pub(crate) leaving: bool,
 }
@@ -100,10 +102,10 @@ impl SimReplica {
             machine: ShardStateMachine::new(boot, timing(ctx.mutation)),
             pending_syncs: Vec::new(),
             pending_acks: Vec::new(),
-            calls: Vec::new(),
-            snapshots: Vec::new(),
-            proposal: None,
-            next_number: ctx.unique_id_base(),
+            pending_calls: Vec::new(),
+            pending_snapshots: Vec::new(),
+            pending_proposal: None,
+            last_request_id: ctx.unique_id_base(),
             leaving: false,
         }
     }
@@ -123,7 +125,7 @@ impl SimReplica {
         if ctx.mutation == Some(ProtocolMutation::ReleaseActiveLeases)
             && let Some(primary) = view.primary.filter(|_| view.epoch > self.machine.view().epoch)
         {
-            ctx.outbox.push((primary, SimMessage::Release { shard: self.shard, epoch: view.epoch }));
+            ctx.outbox.push((primary, SimMessage::LeaseRelease { shard: self.shard, epoch: view.epoch }));
         }
         self.machine.configure(ctx.local_ms, view, min_insync);
         self.run_actions(ctx);
@@ -191,20 +193,20 @@ impl SimReplica {
 
     fn expire_requests(&mut self, local_ms: u64) {
         let machine = &mut self.machine;
-        self.calls.retain(|call| {
+        self.pending_calls.retain(|call| {
             if call.deadline_ms <= local_ms {
                 machine.on_send_failed(local_ms, call.to, call.ticket);
             }
             call.deadline_ms > local_ms
         });
-        self.snapshots.retain(|(deadline_ms, to, _)| {
+        self.pending_snapshots.retain(|(deadline_ms, to, _)| {
             if *deadline_ms <= local_ms {
                 machine.on_snapshot_done(local_ms, *to, None);
             }
             *deadline_ms > local_ms
         });
-        if self.proposal.is_some_and(|(_, deadline_ms)| deadline_ms <= local_ms) {
-            self.proposal = None;
+        if self.pending_proposal.is_some_and(|(_, deadline_ms)| deadline_ms <= local_ms) {
+            self.pending_proposal = None;
             machine.on_proposal_outcome(local_ms, ProposalOutcome::Unknown);
         }
     }
@@ -228,7 +230,7 @@ impl SimReplica {
                     ReplicaAction::Commit(seq) => ctx.events.push(ReplicaEvent::Committed(self.shard, seq)),
                     ReplicaAction::Release(to, epoch) => {
                         ctx.stats.releases += 1;
-                        ctx.outbox.push((to, SimMessage::Release { shard: self.shard, epoch }));
+                        ctx.outbox.push((to, SimMessage::LeaseRelease { shard: self.shard, epoch }));
                     }
                     ReplicaAction::SteppedDown | ReplicaAction::Refresh => {}
                 }
@@ -262,7 +264,7 @@ impl SimReplica {
         };
         ctx.outbox
             .push((to, SimMessage::Entries { shard: self.shard, ticket: plan.ticket, message, payloads }));
-        self.calls.push(PendingCall {
+        self.pending_calls.push(PendingCall {
             deadline_ms: ctx.local_ms + CALL_TIMEOUT_MS,
             to,
             ticket: plan.ticket,
@@ -281,16 +283,16 @@ impl SimReplica {
             let middle = entries.len() / 2;
             entries.iter_mut().skip(middle).take(1).for_each(|entry| entry.1 = 0);
         }
-        self.next_number += 1;
-        let (shard, epoch, transfer) = (self.shard, self.machine.view().epoch, self.next_number);
-        ctx.outbox.push((to, SimMessage::Snapshot { shard, epoch, transfer, entries: Arc::new(entries) }));
-        self.snapshots.push((ctx.local_ms + SNAPSHOT_TIMEOUT_MS, to, transfer));
+        self.last_request_id += 1;
+        let (shard, epoch, transfer_id) = (self.shard, self.machine.view().epoch, self.last_request_id);
+        ctx.outbox.push((to, SimMessage::Snapshot { shard, epoch, transfer_id, entries: Arc::new(entries) }));
+        self.pending_snapshots.push((ctx.local_ms + SNAPSHOT_TIMEOUT_MS, to, transfer_id));
     }
 
     fn propose(&mut self, proposed: ReplicaConfig, ctx: &mut StepContext) {
-        self.next_number += 1;
-        self.proposal = Some((self.next_number, ctx.local_ms + PROPOSAL_TIMEOUT_MS));
-        let message = SimMessage::Propose { shard: self.shard, number: self.next_number, proposed };
+        self.last_request_id += 1;
+        self.pending_proposal = Some((self.last_request_id, ctx.local_ms + PROPOSAL_TIMEOUT_MS));
+        let message = SimMessage::Propose { shard: self.shard, number: self.last_request_id, proposed };
         ctx.outbox.push((METADATA, message));
     }
 
@@ -303,15 +305,15 @@ impl SimReplica {
         ctx: &mut StepContext,
     ) {
         self.configure(view, min_insync, ctx);
-        if self.proposal.is_some_and(|(pending_number, _)| pending_number == number) {
-            self.proposal = None;
+        if self.pending_proposal.is_some_and(|(pending_number, _)| pending_number == number) {
+            self.pending_proposal = None;
             self.machine.on_proposal_outcome(ctx.local_ms, outcome);
             self.run_actions(ctx);
         }
     }
 
     pub(crate) fn on_ack(&mut self, from: NodeId, ticket: u64, ack: AppendAck, ctx: &mut StepContext) {
-        self.calls.retain(|call| (call.to, call.ticket) != (from, ticket));
+        self.pending_calls.retain(|call| (call.to, call.ticket) != (from, ticket));
         self.machine.on_append_ack(ctx.local_ms, from, ticket, ack);
         if ctx.mutation == Some(ProtocolMutation::AckBeforeSlowestFollower) && ack.result == AckResult::Ok {
             self.forge_acks(ctx);
@@ -321,17 +323,23 @@ impl SimReplica {
 
     /// Treats every in-flight call as acknowledged. Used by mutations.
     fn forge_acks(&mut self, ctx: &StepContext) {
-        for call in std::mem::take(&mut self.calls) {
+        for call in std::mem::take(&mut self.pending_calls) {
             let (epoch, committed) = (self.machine.view().epoch, Seq(0));
             let ack = AppendAck { epoch, result: AckResult::Ok, durable: call.end, committed };
             self.machine.on_append_ack(ctx.local_ms, call.to, call.ticket, ack);
         }
     }
 
-    pub(crate) fn on_snapshot_done(&mut self, from: NodeId, transfer: u64, end: Seq, ctx: &mut StepContext) {
-        let pending_count = self.snapshots.len();
-        self.snapshots.retain(|(_, to, number)| (*to, *number) != (from, transfer));
-        if self.snapshots.len() < pending_count {
+    pub(crate) fn on_snapshot_done(
+        &mut self,
+        from: NodeId,
+        transfer_id: u64,
+        end: Seq,
+        ctx: &mut StepContext,
+    ) {
+        let pending_count = self.pending_snapshots.len();
+        self.pending_snapshots.retain(|(_, to, number)| (*to, *number) != (from, transfer_id));
+        if self.pending_snapshots.len() < pending_count {
             self.machine.on_snapshot_done(ctx.local_ms, from, Some(end));
             self.run_actions(ctx);
         }
@@ -402,12 +410,12 @@ impl SimReplica {
         &mut self,
         from: NodeId,
         epoch: Epoch,
-        transfer: u64,
+        transfer_id: u64,
         entries: &[WalEntry],
         ctx: &mut StepContext,
     ) {
         let end = entries.last().map_or(LogPosition::default(), |entry| entry.0);
-        let done = |end| SimMessage::SnapshotDone { shard: self.shard, transfer, end };
+        let done = |end| SimMessage::SnapshotDone { shard: self.shard, transfer_id, end };
         let previous_request = self.machine.epoch_to_replace();
         let verdict = self.machine.validate_snapshot(from, epoch, end.seq);
         let requests_new_epoch =
@@ -417,7 +425,7 @@ impl SimReplica {
             _ if requests_new_epoch
                 && ctx.mutation == Some(ProtocolMutation::InstallSnapshotAfterRestart) => {}
             SnapshotVerdict::Install => {}
-            SnapshotVerdict::AlreadyStored(held) => return ctx.outbox.push((from, done(held))),
+            SnapshotVerdict::AlreadyStored(stored_seq) => return ctx.outbox.push((from, done(stored_seq))),
             SnapshotVerdict::Rejected => return,
         }
         if ctx.rng.random_bool(0.05) {

@@ -20,7 +20,7 @@ const NANOS_PER_MS: i64 = 1_000_000;
 /// Summary of a trace that matches an evidence query.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EvidenceTrace {
-    /// The trace id in hexadecimal.
+    /// The trace ID in hexadecimal.
     pub id: String,
     /// Time from the earliest span start to the latest span end.
     pub duration_ms: u64,

@@ -1,7 +1,7 @@
-//! Sends a delete, or a pin of traces, to the primaries of all shards and waits until each has acknowledged
-//! it.
+//! Sends a request to delete data or to pin traces to the primaries of all shards, and waits until each has
+//! acknowledged it.
 //!
-//! `Cluster::call_primaries` retries until the deadline, which is safe because deletes are idempotent.
+//! `ClusterHandle::call_primaries` retries until the deadline, which is safe because deletes are idempotent.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -33,7 +33,7 @@ impl ExecutionRecorder {
             stats,
             scatter_micros: last_response
                 .map_or(0, |response_time| (response_time - started).as_micros() as u64),
-            micros: started.elapsed().as_micros() as u64,
+            total_micros: started.elapsed().as_micros() as u64,
         }
     }
 }
@@ -48,5 +48,5 @@ pub struct ExecutionStats {
     /// Time until the last data node responded.
     pub scatter_micros: u64,
     /// Total time.
-    pub micros: u64,
+    pub total_micros: u64,
 }

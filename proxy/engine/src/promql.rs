@@ -58,7 +58,7 @@ pub struct SubplanReport {
     /// The calls to data nodes.
     pub calls: Vec<CallReport>,
     /// The number of series or groups after merging.
-    pub columns: usize,
+    pub series_count: usize,
 }
 
 impl SubplanReport {
@@ -163,17 +163,19 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
     };
     for response in &mut scattered {
         output.absorb_costs(response);
-        let report = SubplanReport { calls: std::mem::take(&mut response.calls), columns: 0 };
+        let report = SubplanReport { calls: std::mem::take(&mut response.calls), series_count: 0 };
         output.subplans.push(report);
     }
     output.check_absent(&request.expr)?;
     let started = Instant::now();
-    let columns = merge_subplans(&mut output, scattered, request.context.limits.max_samples).await?;
+    let subplan_results = merge_subplans(&mut output, scattered, request.context.limits.max_samples).await?;
     output.timings.merge = started.elapsed();
     let started = Instant::now();
-    match output.plan.root_subplan().filter(|id| columns.is_plain(*id)) {
-        Some(id) => finish_pushed_down(request, options, columns.into_columns(id), &mut output).await?,
-        None => evaluate_rest(engine, request, options, Arc::new(columns), &mut output).await?,
+    match output.plan.root_subplan().filter(|id| subplan_results.is_plain(*id)) {
+        Some(id) => {
+            finish_pushed_down(request, options, subplan_results.into_columns(id), &mut output).await?
+        }
+        None => evaluate_rest(engine, request, options, Arc::new(subplan_results), &mut output).await?,
     }
     output.timings.evaluation = started.elapsed();
     output.resources.resize(estimate_value_bytes(&output.value), engine.memory())?;
@@ -243,24 +245,24 @@ async fn merge_subplans(
         return Err(too_many_samples(max_samples));
     }
     let subplans = output.plan.subplans.clone();
-    let steps: Vec<Option<StepSamples>> =
+    let step_samples: Vec<Option<StepSamples>> =
         subplans.iter().zip(&output.subplans).map(|(subplan, report)| report.step_samples(subplan)).collect();
     let is_heavy =
         output.subplans.iter().flat_map(|subplan| &subplan.calls).map(|call| call.bytes).sum::<u64>()
             > MAX_INLINE_MERGE_BYTES;
     let merged = tricord_runtime::blocking_when(is_heavy, move || {
-        let mut columns = SubplanResults::default();
-        for ((subplan, steps), scattered) in subplans.iter().zip(steps).zip(scattered) {
-            let (merged, notes) = merge::promql::merge_subplan(subplan, scattered.partials)?;
-            columns.push(MergedColumns { columns: merged, notes, steps });
+        let mut subplan_results = SubplanResults::default();
+        for ((subplan, step_samples), scattered) in subplans.iter().zip(step_samples).zip(scattered) {
+            let (merged, annotations) = merge::promql::merge_subplan(subplan, scattered.partials)?;
+            subplan_results.push(MergedColumns { columns: merged, annotations, step_samples });
         }
-        Ok::<_, Error>(columns)
+        Ok::<_, Error>(subplan_results)
     });
-    let columns = merged.await?;
-    for (report, merged) in output.subplans.iter_mut().zip(columns.series_counts()) {
-        report.columns = merged;
+    let subplan_results = merged.await?;
+    for (report, series_count) in output.subplans.iter_mut().zip(subplan_results.series_counts()) {
+        report.series_count = series_count;
     }
-    Ok(columns)
+    Ok(subplan_results)
 }
 
 /// Completes a query that was pushed down entirely.
@@ -287,20 +289,20 @@ async fn evaluate_rest(
     engine: &Engine,
     request: &QueryRequest,
     options: EvalOptions,
-    columns: Arc<SubplanResults>,
+    subplan_results: Arc<SubplanResults>,
     output: &mut QueryResult,
 ) -> Result<(), Error> {
     let (rest, grid) = (Arc::new(output.plan.rest.clone()), request.grid);
     let (options, is_ordered) = (Arc::new(options), has_explicit_order(&request.expr));
     let mut fetched = Arc::new(RawSampleCache::default());
     for _ in 0..MAX_EVALUATION_ROUNDS {
-        let work = (rest.clone(), options.clone(), columns.clone(), fetched.clone());
-        let is_heavy = !fetched.is_empty() || is_heavy(&rest, columns.series_counts().sum::<usize>(), grid);
+        let work = (rest.clone(), options.clone(), subplan_results.clone(), fetched.clone());
+        let is_heavy =
+            !fetched.is_empty() || is_heavy(&rest, subplan_results.series_counts().sum::<usize>(), grid);
         let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
-            let (rest, options, columns, fetched) = work;
-            let result = evaluate(&rest, grid, &*fetched, &*columns, &options).map(|evaluated| EvalResult {
-                value: sort_unless_ordered(evaluated.value, is_ordered),
-                ..evaluated
+            let (rest, options, subplan_results, fetched) = work;
+            let result = evaluate(&rest, grid, &*fetched, &*subplan_results, &options).map(|evaluated| {
+                EvalResult { value: sort_unless_ordered(evaluated.value, is_ordered), ..evaluated }
             });
             (result, fetched.take_misses())
         });
@@ -312,7 +314,7 @@ async fn evaluate_rest(
             output.annotations = evaluated.annotations;
             output.evaluation = evaluated.stats;
             if is_heavy {
-                drop_in_background((columns, fetched));
+                drop_in_background((subplan_results, fetched));
             }
             return Ok(());
         }
@@ -394,8 +396,8 @@ fn is_heavy(rest: &Expr, series: usize, grid: EvalGrid) -> bool {
     has_subquery || (series + 1) * nodes * grid.steps() > MAX_INLINE_VALUES
 }
 
-/// Sorts a vector by labels unless the whole query defines an order. The evaluator treats every subplan as
-/// ordered.
+/// Sorts a vector by labels unless the original query defines an order. The evaluator cannot do this, because
+/// it assumes that the result of a subplan is already in its final order.
 fn sort_unless_ordered(value: QueryValue, is_ordered: bool) -> QueryValue {
     match value {
         QueryValue::Vector(mut columns) if !is_ordered => {

@@ -40,7 +40,7 @@ pub use missing::{MissingReason, MissingShard, describe_missing, format_shard_ra
 pub enum ShardSelection {
     /// All shards.
     All,
-    /// Every n-th shard, starting with the first. Spans are sharded by trace id, so this is a uniform sample
+    /// Every n-th shard, starting with the first. Spans are sharded by trace ID, so this is a uniform sample
     /// of traces.
     EveryNth(NonZeroUsize),
     /// The shard that stores the tenant's spans of a trace.
@@ -74,7 +74,7 @@ pub struct CallReport {
     /// The statistics that the node reported.
     pub stats: FragmentStats,
     /// Time from request to last byte, in microseconds.
-    pub micros: u64,
+    pub latency_micros: u64,
     /// Size of the encoded partial, in bytes.
     pub bytes: u64,
 }

@@ -25,7 +25,7 @@ pub(super) fn estimate_offsets(spans: &[AnalyzedSpan], tree: &SpanTree) -> Clock
             parent.map_or(tree.roots.first() == Some(index), |parent| is_in_main_tree[parent as usize]);
         if is_in_main_tree[*index as usize] {
             let span = &aligned[*index as usize];
-            shifts.entry(span.clock).or_default().push(span.shifted_ns);
+            shifts.entry(span.clock_service).or_default().push(span.shifted_ns);
         }
     }
     let median = |(service, mut shifts): (StringId, Vec<i64>)| {
@@ -41,7 +41,7 @@ pub(super) fn correct_skew(spans: &mut [AnalyzedSpan], tree: &SpanTree, offsets:
     for index in &tree.order {
         let parent = tree.parent(*index).map(|parent| spans[parent as usize]);
         let span = &mut spans[*index as usize];
-        let known_offset = |span: &AnalyzedSpan| offsets.get(&span.clock).copied();
+        let known_offset = |span: &AnalyzedSpan| offsets.get(&span.clock_service).copied();
         let shift_ns = match parent {
             None if span.is_lost => known_offset(span).unwrap_or(0),
             None => 0,
@@ -50,7 +50,7 @@ pub(super) fn correct_skew(spans: &mut [AnalyzedSpan], tree: &SpanTree, offsets:
                 true => skew_correction_ns(&parent, span),
                 false => parent.shifted_ns,
             },
-            Some(parent) if span.clock == parent.clock => parent.shifted_ns,
+            Some(parent) if span.clock_service == parent.clock_service => parent.shifted_ns,
             Some(parent) if span.is_lost => {
                 let shift_ns = known_offset(span).unwrap_or(0);
                 // Unless the parent is a client span, the placement is only a guess and reveals nothing about

@@ -12,7 +12,7 @@ pub(super) struct TimeInterval {
 /// An interval's length, index and group.
 type Candidate = (i64, u32, u32);
 
-/// The shortest interval, and the shortest interval in any other group.
+/// The shortest interval, and the shortest interval of a different group than the first.
 type ShortestTwo = [Option<Candidate>; 2];
 
 fn offer_candidate(best: &mut ShortestTwo, candidate: Candidate) {
@@ -38,7 +38,7 @@ struct EndTimeIndex {
 
 impl EndTimeIndex {
     fn new(intervals: &[TimeInterval]) -> Self {
-        let mut ends: Vec<i64> = intervals.iter().map(|stretch| stretch.end_ns).collect();
+        let mut ends: Vec<i64> = intervals.iter().map(|interval| interval.end_ns).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
         ends.dedup();
         Self { tree: vec![[None; 2]; ends.len() + 1], ends }
@@ -80,11 +80,12 @@ pub(super) fn find_shortest_enclosing(
         order
     };
     let mut ends = EndTimeIndex::new(intervals);
-    let mut next = by_start(intervals).into_iter().peekable();
+    let mut pending_indexes = by_start(intervals).into_iter().peekable();
     let mut enclosing = vec![None; targets.len()];
     for target_index in by_start(targets) {
         let target = targets[target_index];
-        while let Some(index) = next.next_if(|index| intervals[*index].start_ns <= target.start_ns) {
+        while let Some(index) = pending_indexes.next_if(|index| intervals[*index].start_ns <= target.start_ns)
+        {
             let TimeInterval { start_ns, end_ns, group } = intervals[index];
             ends.add(end_ns, (end_ns - start_ns, index as u32, group));
         }
@@ -117,11 +118,11 @@ mod tests {
         #[test]
         fn matches_brute_force_search((all, targets) in (intervals(), intervals())) {
             let brute_force = |target: &TimeInterval| {
-                let covers = |of: &&(usize, &TimeInterval)| {
-                    of.1.start_ns <= target.start_ns && of.1.end_ns >= target.end_ns && of.1.group != target.group
+                let covers = |entry: &&(usize, &TimeInterval)| {
+                    entry.1.start_ns <= target.start_ns && entry.1.end_ns >= target.end_ns && entry.1.group != target.group
                 };
-                let shortest = all.iter().enumerate().filter(|of| covers(&of));
-                shortest.min_by_key(|(index, of)| (of.end_ns - of.start_ns, *index)).map(|(index, _)| index as u32)
+                let shortest = all.iter().enumerate().filter(|entry| covers(&entry));
+                shortest.min_by_key(|(index, interval)| (interval.end_ns - interval.start_ns, *index)).map(|(index, _)| index as u32)
             };
             let expected: Vec<_> = targets.iter().map(brute_force).collect();
             prop_assert_eq!(find_shortest_enclosing(&all, &targets), expected);

@@ -1,5 +1,5 @@
 //! Error analysis: the chain of errors from the main span down to the span that failed first, and all
-//! failures that no descendant's failure explains.
+//! failures that were not caused by a failed descendant.
 
 use std::collections::HashMap;
 
@@ -19,8 +19,8 @@ pub(super) struct ErrorAnalysis {
     /// The path from the main span, or its topmost failed descendant, to the span that failed first. Includes
     /// lost spans between failed spans.
     pub(super) chain: Vec<u32>,
-    /// Failures that no descendant explains, grouped by operation and ordered by failure time. Each entry is
-    /// the first span of the operation and the number of its failed spans.
+    /// Failures that were not caused by a failed descendant, grouped by operation and ordered by failure
+    /// time. Each entry holds the operation's first failed span and its number of failed spans.
     pub(super) origins: Vec<(u32, u32)>,
 }
 

@@ -48,6 +48,7 @@ struct ServiceSelfTime {
     service: SharedStr,
     spans: u64,
     errors: u64,
+    /// The total self time of the service's spans.
     own_ns: i64,
     /// The part of `own_ns` spent in calls to systems that send no spans.
     outside_ns: i64,
@@ -66,7 +67,7 @@ impl SelfTimeReport {
         let mut services: HashMap<StringId, ServiceSelfTime, RandomState> = HashMap::default();
         let mut spans = Vec::new();
         for (index, span) in (0..).zip(&analyzer.spans).filter(|(_, span)| !span.is_lost) {
-            let (own_ns, owner) = (analyzer.self_times_ns[index as usize], analyzer.self_time_owner(index));
+            let (self_ns, owner) = (analyzer.self_times_ns[index as usize], analyzer.self_time_owner(index));
             let service = services.entry(span.service).or_insert_with(|| ServiceSelfTime {
                 service: analyzer.strings.get(span.service),
                 spans: 0,
@@ -76,19 +77,20 @@ impl SelfTimeReport {
             });
             service.spans += 1;
             service.errors += u64::from(span.is_failed());
-            if owner == SelfTimeOwner::Gap || own_ns == 0 {
+            if owner == SelfTimeOwner::Gap || self_ns == 0 {
                 continue;
             }
-            service.own_ns = service.own_ns.saturating_add(own_ns);
+            service.own_ns = service.own_ns.saturating_add(self_ns);
             if owner == SelfTimeOwner::External {
-                service.outside_ns = service.outside_ns.saturating_add(own_ns);
+                service.outside_ns = service.outside_ns.saturating_add(self_ns);
             }
-            spans.push((own_ns, index));
+            spans.push((self_ns, index));
         }
         let mut services: Vec<ServiceSelfTime> = services.into_values().collect();
         services.sort_by(|a, b| b.own_ns.cmp(&a.own_ns).then_with(|| a.service.cmp(&b.service)));
-        spans.sort_by_key(|(own_ns, index)| (Reverse(*own_ns), *index));
-        let summarize = |(own_ns, index)| SpanSelfTime { span: analyzer.summarize_span(index), own_ns };
+        spans.sort_by_key(|(self_ns, index)| (Reverse(*self_ns), *index));
+        let summarize =
+            |(self_ns, index)| SpanSelfTime { span: analyzer.summarize_span(index), own_ns: self_ns };
         Self {
             services: limit.truncate(services),
             spans: limit.truncate(spans).into_iter().map(summarize).collect(),

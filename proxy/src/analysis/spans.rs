@@ -94,7 +94,7 @@ pub(super) struct AnalyzedSpan {
     pub(super) service: StringId,
     /// The service whose clock recorded the times: the span's service, or for a lost span the service of its
     /// first child.
-    pub(super) clock: StringId,
+    pub(super) clock_service: StringId,
     /// The machine that recorded the span; empty if unknown.
     host: StringId,
     pub(super) name: StringId,
@@ -117,7 +117,7 @@ impl AnalyzedSpan {
         Self {
             id,
             service: StringId::default(),
-            clock: child.clock,
+            clock_service: child.clock_service,
             host: StringId::default(),
             name: StringId::default(),
             peer: StringId::default(),
@@ -234,11 +234,11 @@ pub(super) struct DecodedSpans {
     /// The spans in record order. Building the tree appends the placeholders for lost spans.
     pub(super) all: Vec<AnalyzedSpan>,
     /// The IDs and times from which the tree is built, one entry per stored span.
-    pub(super) heads: Vec<SpanHeader>,
+    pub(super) headers: Vec<SpanHeader>,
     pub(super) strings: StringInterner,
     pub(super) links: Vec<TraceLink>,
     /// The earliest span start before skew correction, in nanoseconds since the Unix epoch.
-    pub(super) epoch_ns: u64,
+    pub(super) base_time_ns: u64,
 }
 
 impl DecodedSpans {
@@ -247,13 +247,13 @@ impl DecodedSpans {
     /// # Errors
     /// [`Error::Internal`] if a resource is not valid OTLP.
     pub(super) fn from_records(records: &[SpanRecord]) -> Result<Self, Error> {
-        let epoch_ns = records.iter().map(|record| record.start_ns).min().unwrap_or(0);
+        let base_time_ns = records.iter().map(|record| record.start_ns).min().unwrap_or(0);
         let mut spans = Self {
             all: Vec::with_capacity(records.len()),
-            heads: Vec::with_capacity(records.len()),
+            headers: Vec::with_capacity(records.len()),
             strings: StringInterner::new(),
             links: Vec::new(),
-            epoch_ns,
+            base_time_ns,
         };
         let mut resources: HashMap<&Bytes, (StringId, StringId), RandomState> = HashMap::default();
         for record in records {
@@ -274,8 +274,8 @@ impl DecodedSpans {
 
     fn add(&mut self, record: &SpanRecord, service: StringId, host: StringId) {
         let fields = SpanFields::decode(&record.span);
-        let since_epoch = |ns: u64| ns.saturating_sub(self.epoch_ns).min(MAX_OFFSET_NS) as i64;
-        let start_ns = since_epoch(record.start_ns);
+        let to_offset_ns = |ns: u64| ns.saturating_sub(self.base_time_ns).min(MAX_OFFSET_NS) as i64;
+        let start_ns = to_offset_ns(record.start_ns);
         let kind = Kind::of_number(fields.kind);
         let peer = match kind {
             Kind::Client | Kind::Producer => self.strings.intern(peer_name(&record.span)),
@@ -284,7 +284,7 @@ impl DecodedSpans {
         let span = AnalyzedSpan {
             id: record.span_id,
             service,
-            clock: service,
+            clock_service: service,
             host,
             name: self.strings.intern(fields.name),
             peer,
@@ -292,7 +292,7 @@ impl DecodedSpans {
             status: Status::of_number(fields.status),
             is_lost: false,
             start_ns,
-            end_ns: since_epoch(record.end_ns).max(start_ns),
+            end_ns: to_offset_ns(record.end_ns).max(start_ns),
             shifted_ns: 0,
         };
         let index = self.all.len() as u32;
@@ -302,7 +302,7 @@ impl DecodedSpans {
             let [trace_id, span_id] = ids.map(|id| record.span.slice_ref(id));
             TraceLink { span: index, trace_id, span_id }
         }));
-        self.heads.push(SpanHeader {
+        self.headers.push(SpanHeader {
             id: record.span_id,
             parent_id: fields.parent.try_into().unwrap_or_default(),
             is_server: span.kind == Kind::Server,

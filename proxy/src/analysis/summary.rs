@@ -54,7 +54,8 @@ pub(super) struct TraceOverview {
     spans: usize,
     errors: usize,
     services: usize,
-    /// The main span: the root, or its substitute if the trace has none.
+    /// The main span: the longest root span or, if the trace has none, the longest span without a known
+    /// parent.
     root: Option<SpanSummary>,
 }
 
@@ -98,7 +99,7 @@ impl TraceAnalyzer<'_> {
     pub(super) fn overview(&self) -> TraceOverview {
         let stored = &self.spans[..self.records.len()];
         let services: HashSet<StringId, RandomState> = stored.iter().map(|span| span.service).collect();
-        let start_ns = i128::from(self.epoch_ns) + i128::from(self.start_ns);
+        let start_ns = i128::from(self.base_time_ns) + i128::from(self.start_ns);
         TraceOverview {
             trace_id: self.records.first().map(|record| record.trace_id.to_string()).unwrap_or_default(),
             start: format!("{:.9}", jiff::Timestamp::from_nanosecond(start_ns).unwrap_or_default()),

@@ -116,8 +116,8 @@ fn check_path(lines: &[&str], expected: &str) {
 #[test]
 fn critical_path_follows_last_finishing_child() {
     check_path(&["a - shop server / 0 100"], "a100");
-    // Of two concurrent spans, the one that ends later is on the path. So is a span that ended before it
-    // started.
+    // Of two concurrent spans, the one that ends later (`d`) is on the path. So is `b`, which ended before
+    // `d` started.
     check_path(
         &[
             "a - shop server / 0 100",
@@ -442,8 +442,8 @@ proptest! {
         let main = &analyzer.spans[analyzer.tree.roots[0] as usize];
         prop_assert_eq!(steps.iter().map(|step| step.self_ns).sum::<i64>(), main.duration_ns());
         prop_assert!(steps.iter().all(|step| step.self_ns >= 0));
-        let is_own = |(own_ns, span): (&i64, &spans::AnalyzedSpan)| *own_ns >= 0 && *own_ns <= span.duration_ns();
-        prop_assert!(analyzer.self_times_ns.iter().zip(&analyzer.spans).all(is_own));
+        let is_within_duration = |(self_ns, span): (&i64, &spans::AnalyzedSpan)| *self_ns >= 0 && *self_ns <= span.duration_ns();
+        prop_assert!(analyzer.self_times_ns.iter().zip(&analyzer.spans).all(is_within_duration));
         prop_assert!(TraceAnalysis::new(&analyzer, &ListLimit::new(5)).is_ok());
         prop_assert!(!to_json(&ServiceCalls::new(&analyzer, &ListLimit::new(5))).is_null());
     }

@@ -31,10 +31,10 @@ pub(super) struct SpanTree {
     pub(super) roots: Vec<u32>,
 }
 
-/// Presents span heads, without attributes, to the TraceQL tree builder.
-struct HeadsOnlyTrace<'a>(&'a [SpanHeader]);
+/// Presents span headers, without attributes, to the TraceQL tree builder.
+struct HeadersOnlyTrace<'a>(&'a [SpanHeader]);
 
-impl TraceqlSpans for HeadsOnlyTrace<'_> {
+impl TraceqlSpans for HeadersOnlyTrace<'_> {
     fn span_count(&self) -> usize {
         self.0.len()
     }
@@ -86,11 +86,11 @@ impl UnionFind {
 impl SpanTree {
     /// Builds the tree and appends placeholders for lost spans to `spans`. The parents of lost spans are
     /// unknown, so they start as roots.
-    pub(super) fn new(spans: &mut Vec<AnalyzedSpan>, heads: &[SpanHeader]) -> Self {
-        let stored_tree = TraceqlTree::new(&HeadsOnlyTrace(heads));
+    pub(super) fn new(spans: &mut Vec<AnalyzedSpan>, headers: &[SpanHeader]) -> Self {
+        let stored_tree = TraceqlTree::new(&HeadersOnlyTrace(headers));
         let mut parents: Vec<Option<u32>> =
-            (0..heads.len()).map(|index| stored_tree.parent(index).map(|parent| parent as u32)).collect();
-        add_lost_spans(spans, heads, &mut parents);
+            (0..headers.len()).map(|index| stored_tree.parent(index).map(|parent| parent as u32)).collect();
+        add_lost_spans(spans, headers, &mut parents);
         let mut subtrees = UnionFind::new(spans.len());
         for (index, parent) in (0..).zip(&mut parents) {
             // Drop the edge that would close a cycle.
@@ -158,16 +158,16 @@ impl SpanTree {
 }
 
 /// Adds a placeholder for each missing parent, with the time range that its children cover.
-fn add_lost_spans(spans: &mut Vec<AnalyzedSpan>, heads: &[SpanHeader], parents: &mut Vec<Option<u32>>) {
-    let ids: HashSet<[u8; 8], RandomState> = heads.iter().map(|head| head.id).collect();
+fn add_lost_spans(spans: &mut Vec<AnalyzedSpan>, headers: &[SpanHeader], parents: &mut Vec<Option<u32>>) {
+    let ids: HashSet<[u8; 8], RandomState> = headers.iter().map(|header| header.id).collect();
     let mut lost: HashMap<[u8; 8], u32, RandomState> = HashMap::default();
-    for (index, head) in heads.iter().enumerate() {
-        if head.parent_id == [0; 8] || ids.contains(&head.parent_id) {
+    for (index, header) in headers.iter().enumerate() {
+        if header.parent_id == [0; 8] || ids.contains(&header.parent_id) {
             continue;
         }
         let child = spans[index];
-        let lost_index = *lost.entry(head.parent_id).or_insert_with(|| {
-            spans.push(AnalyzedSpan::new_lost(head.parent_id, &child));
+        let lost_index = *lost.entry(header.parent_id).or_insert_with(|| {
+            spans.push(AnalyzedSpan::new_lost(header.parent_id, &child));
             parents.push(None);
             parents.len() as u32 - 1
         });

@@ -58,12 +58,12 @@ pub(super) async fn analyze_trace(
     let query = async {
         let (id, view, limit) =
             (parse_trace_id(&id)?, AnalysisView::from_request(&context)?, parse_limit(&context)?);
-        let queries = proxy.start_trace_query(&context).await?;
-        let (trace, trace_memory) = queries.load_trace_with_memory(id).await?;
+        let executor = proxy.start_trace_query(&context).await?;
+        let (trace, trace_memory) = executor.load_trace_with_memory(id).await?;
         let (warning, spans) = (trace.warning(), trace.spans);
         if spans.is_empty() {
             return Err(
-                queries.trace_not_found(&id, || format!("trace {id} not found within the retention period"))
+                executor.trace_not_found(&id, || format!("trace {id} not found within the retention period"))
             );
         }
         let mut analysis_memory = QueryResources::default();
@@ -80,8 +80,8 @@ pub(super) async fn analyze_trace(
             Ok::<_, Error>((body?, limit.has_truncated()))
         };
         let (body, is_truncated) = tricord_runtime::blocking_when(is_large, work).await?;
-        let missing = queries.missing_shards(vec![]);
-        let reply = JsonReply::streamed(bytes_writer(body), queries.into())
+        let missing = executor.missing_shards(vec![]);
+        let reply = JsonReply::streamed(bytes_writer(body), executor.into())
             .with_truncation(is_truncated)
             .with_warning(warning);
         reply.with_missing_shards(missing, context.denies_partial())

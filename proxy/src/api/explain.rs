@@ -46,18 +46,18 @@ pub(super) fn write_stats<R: Serialize>(
         value["node"] = call.node.0.into();
         value["shards"] = call.shards.iter().map(|shard| shard.0).collect::<Vec<_>>().into();
         value["node_micros"] = call.stats.micros.into();
-        value["micros"] = call.micros.into();
+        value["micros"] = call.latency_micros.into();
         value["bytes"] = call.bytes.into();
         value
     };
-    let part = |(id, calls): (usize, &Vec<CallReport>)| {
-        let ran: Vec<Value> = calls.iter().map(call).collect();
-        json!({ "part": id, "pushed": tree.pushed_down_description(id), "ran": ran })
+    let subplan_to_json = |(id, calls): (usize, &Vec<CallReport>)| {
+        let call_reports: Vec<Value> = calls.iter().map(call).collect();
+        json!({ "part": id, "pushed": tree.pushed_down_description(id), "ran": call_reports })
     };
-    data["parts"] = stats.subplans.iter().enumerate().map(part).collect::<Vec<_>>().into();
+    data["parts"] = stats.subplans.iter().enumerate().map(subplan_to_json).collect::<Vec<_>>().into();
     let mut totals = render_stats(&stats.stats);
-    totals["micros"] = stats.micros.into();
+    totals["micros"] = stats.total_micros.into();
     totals["scatter_micros"] = stats.scatter_micros.into();
-    totals["evaluate_micros"] = stats.micros.saturating_sub(stats.scatter_micros).into();
+    totals["evaluate_micros"] = stats.total_micros.saturating_sub(stats.scatter_micros).into();
     data["totals"] = totals;
 }

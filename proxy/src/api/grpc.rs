@@ -27,7 +27,7 @@ use tricord_proxy_engine::{Error, ErrorKind};
 
 use super::context::RequestContext;
 use super::fallback::not_found_response;
-use super::reply::{set_missing_shard_headers, set_missing_spans_header};
+use super::reply::{set_missing_shard_headers, set_omitted_spans_header};
 use crate::panics::guard_task;
 use crate::response_body::WRITE_TIMEOUT;
 use crate::state::Proxy;
@@ -89,10 +89,10 @@ pub(super) fn error_to_status(error: &Error) -> Status {
 }
 
 /// Returns metadata that reports the missing shards and the number of spans omitted because of size limits.
-fn partial_metadata(missing: &[MissingShard], omitted_spans: u64) -> MetadataMap {
+fn partial_result_metadata(missing: &[MissingShard], omitted_spans: u64) -> MetadataMap {
     let mut headers = HeaderMap::new();
     set_missing_shard_headers(&mut headers, missing);
-    set_missing_spans_header(&mut headers, omitted_spans);
+    set_omitted_spans_header(&mut headers, omitted_spans);
     MetadataMap::from_headers(headers)
 }
 
@@ -153,7 +153,7 @@ where
             Ok(missing) => Status::with_metadata(
                 Code::Ok,
                 "",
-                partial_metadata(&missing, omitted_spans.load(Ordering::Relaxed)),
+                partial_result_metadata(&missing, omitted_spans.load(Ordering::Relaxed)),
             ),
             Err(error) => error_to_status(&error),
         };
@@ -191,7 +191,7 @@ pub(super) async fn respond_unary<M>(
     );
     let (message, missing) = result.map_err(|error| error_to_status(&error))?;
     let mut response = tonic::Response::new(message);
-    *response.metadata_mut() = partial_metadata(&missing, 0);
+    *response.metadata_mut() = partial_result_metadata(&missing, 0);
     Ok(response)
 }
 

@@ -50,8 +50,8 @@ pub(super) fn with_middleware(
 
 type FuseBodyFn = fn(Response) -> Response<Fuse<Body>>;
 
-/// Makes a body safe to poll after its end. The compressor does so to look for trailers, and many streams
-/// panic then.
+/// Makes a body safe to poll after its end. The compressor polls a finished body to look for trailers, which
+/// makes many streams panic.
 fn fuse_body(response: Response) -> Response<Fuse<Body>> {
     response.map(Fuse::new)
 }

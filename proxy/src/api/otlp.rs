@@ -286,9 +286,9 @@ mod tests {
         vec![record(1, 0, "x"), record(2, 7, ""), record(3, 0, "y"), record(90, 0, "x"), record(9, 7, "z")]
     }
 
-    fn collect_bytes(mut parts: BodyWriter) -> Vec<u8> {
+    fn collect_bytes(mut writer: BodyWriter) -> Vec<u8> {
         let mut out = Vec::new();
-        while parts(&mut out).unwrap() {}
+        while writer(&mut out).unwrap() {}
         out
     }
 
@@ -316,9 +316,9 @@ mod tests {
             let (complete, rest) = partial.split_at(enveloped.len());
             assert_eq!((complete, rest), (enveloped.as_slice(), &b"\x18\x01\x22\x03why"[..]));
             let to_json = |envelope, partial_message: Option<&str>| -> Value {
-                let parts =
+                let writer =
                     super::render_json(group_spans(&records), envelope, partial_message.map(str::to_owned));
-                serde_json::from_slice(&collect_bytes(parts)).unwrap()
+                serde_json::from_slice(&collect_bytes(writer)).unwrap()
             };
             assert_eq!(to_json(TraceEnvelope::Bare, None), json!({ "batches": expected }));
             assert_eq!(to_json(TraceEnvelope::Bare, Some("why")), json!({ "batches": expected }));

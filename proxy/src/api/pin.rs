@@ -32,6 +32,7 @@ pub(super) async fn pin_traces(
     if end_ms < start_ms {
         return Err(Error::invalid_parameter("end", "end must not be before start").into());
     }
+    // A pin is replicated to the data nodes in the same way as a delete, but removes nothing.
     let pins =
         DeletionSpec { start_ms, end_ms, pin_query: Some(query.to_owned()), ..DeletionSpec::default() };
     delete(proxy.engine(), tenant, &pins).await?;

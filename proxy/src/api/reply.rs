@@ -116,7 +116,7 @@ pub(super) fn set_missing_shard_headers(headers: &mut HeaderMap, missing: &[Miss
 }
 
 /// Sets the header with the number of omitted spans, unless it is zero.
-pub(super) fn set_missing_spans_header(headers: &mut HeaderMap, spans: u64) {
+pub(super) fn set_omitted_spans_header(headers: &mut HeaderMap, spans: u64) {
     if spans > 0 {
         headers.insert(MISSING_SPANS_HEADER, HeaderValue::from(spans));
     }
@@ -150,13 +150,13 @@ pub(crate) fn error_response(error: &Error) -> Response {
     with_retry_after(error, json_response(status, Body::from(error_envelope(error))))
 }
 
-/// Renders an error for a tracing API. `body` creates the body in that API's format.
-pub(super) fn trace_error_response<B: IntoResponse>(
+/// Renders an error for the Loki, Tempo or Jaeger API. `body` creates the body in that API's format.
+pub(super) fn error_response_with_body<B: IntoResponse>(
     error: &Error,
     body: impl FnOnce(StatusCode) -> B,
 ) -> Response {
     let status = match error.kind().status() {
-        // Tempo and Jaeger do not use 422. They report a query that cannot be executed as a bad request.
+        // These APIs do not use 422. They report a query that cannot be executed as a bad request.
         422 => StatusCode::BAD_REQUEST,
         status => StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
     };

@@ -5,7 +5,7 @@ use axum::response::{IntoResponse, Response};
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::MissingShard;
 
-use super::reply::{error_response, set_missing_shard_headers, set_missing_spans_header};
+use super::reply::{error_response, set_missing_shard_headers, set_omitted_spans_header};
 use crate::response_body::{self, BodyWriter, bytes_writer};
 
 /// A successful response without the Prometheus envelope.
@@ -36,9 +36,9 @@ impl ApiResponse {
         Self { content_type, body, missing: vec![], omitted_spans: 0, resources: QueryResources::default() }
     }
 
-    /// Keeps the resources of `queries` until the response has been sent.
-    pub(super) fn with_resources(mut self, queries: impl Into<QueryResources>) -> Self {
-        self.resources = queries.into();
+    /// Holds `resources` until the response has been sent.
+    pub(super) fn with_resources(mut self, resources: impl Into<QueryResources>) -> Self {
+        self.resources = resources.into();
         self
     }
 
@@ -64,7 +64,7 @@ impl IntoResponse for ApiResponse {
         let headers = response.headers_mut();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         set_missing_shard_headers(headers, &self.missing);
-        set_missing_spans_header(headers, self.omitted_spans);
+        set_omitted_spans_header(headers, self.omitted_spans);
         response
     }
 }

@@ -29,8 +29,9 @@ impl MaybePartial for ApiResponse {
 }
 
 impl Proxy {
-    /// Returns the context for a PromQL query or a lookup. It allows partial results, because a reply may
-    /// combine several results: [`JsonReply::missing`] applies `partial_response` to all of them.
+    /// Returns the context for a PromQL query or a lookup. It always allows partial results, because a reply
+    /// may combine several results. [`JsonReply::with_missing_shards`] then applies `partial_response` to the
+    /// combined reply.
     pub(super) fn query_context(&self, context: &RequestContext) -> QueryContext {
         self.engine().context(context.tenants.clone(), context.now_ms).with_partial_results(true)
     }

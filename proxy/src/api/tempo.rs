@@ -43,15 +43,15 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/search/tag/{tag}/values", get(tags::values_v1))
         .route("/api/v2/search/tags", get(tags::tags_v2))
         .route("/api/v2/search/tag/{tag}/values", get(tags::values_v2))
-        .route("/{*rest}", get(unknown_route))
+        .route("/{*rest}", get(unknown_path))
 }
 
 /// Runs the request parsers and discards their results, for fuzzing.
-pub(super) fn parse_parameters(context: &RequestContext) {
+pub(super) fn fuzz_parameters(context: &RequestContext) {
     let _ = (search::parse_search(context), metrics::range_grid(context), metrics::instant_grid(context));
 }
 
-async fn unknown_route(uri: Uri) -> TempoError {
+async fn unknown_path(uri: Uri) -> TempoError {
     TempoError(Error::NotFound(format!("unknown path {}", uri.path())))
 }
 

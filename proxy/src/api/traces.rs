@@ -1,22 +1,22 @@
-//! Trace ids, limits and names that the Tempo and Jaeger APIs share.
+//! Trace IDs, limits and names that the Tempo and Jaeger APIs share.
 
 use tricord_fragment::trace::SpanField;
 use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
 
-/// Maximum number of traces that one search may request.
+/// Maximum number of traces that one Tempo search may request.
 pub(super) const MAX_TRACES: u64 = 10_000;
 /// Jaeger's placeholder name for spans without `service.name`.
 pub(super) const MISSING_SERVICE_NAME: &str = "OTLPResourceNoServiceName";
 
-/// Parses a trace id of up to 32 hex digits. Shorter ids are padded with leading zeros.
+/// Parses a trace ID of up to 32 hex digits. Shorter IDs are padded with leading zeros.
 ///
 /// # Errors
-/// [`Error::BadData`] if `text` has another format, or is the invalid all-zero id.
+/// [`Error::BadData`] if `text` has another format, or is the invalid all-zero ID.
 pub(super) fn parse_trace_id(text: &str) -> Result<TraceId, Error> {
     let invalid =
-        || Error::BadData(format!("invalid trace ID {text:?}: expected 16 or 32 hex digits, not all zero"));
+        || Error::BadData(format!("invalid trace ID {text:?}: expected up to 32 hex digits, not all zero"));
     if text.is_empty() || text.len() > 32 {
         return Err(invalid());
     }

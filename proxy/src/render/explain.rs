@@ -17,7 +17,7 @@ pub use subplans::{SubplanExplainOutput, render_subplans};
 
 /// The plan of a PromQL query, with its result if it was run.
 #[derive(Clone, Copy, Debug)]
-pub struct ExplainOutput<'a> {
+pub struct PromqlExplainOutput<'a> {
     /// The query text.
     pub query: &'a str,
     /// The number of evaluation steps.
@@ -32,34 +32,35 @@ pub struct ExplainOutput<'a> {
 
 /// Renders a summary of the query, followed by its plan as a tree.
 #[must_use]
-pub fn render_promql_plan(output: &ExplainOutput<'_>) -> String {
+pub fn render_promql_plan(output: &PromqlExplainOutput<'_>) -> String {
     let mut out = format!("{}\n", output.query);
-    let steps = if output.steps == 1 { "one instant".to_owned() } else { format!("{} steps", output.steps) };
+    let steps = if output.steps == 1 { "1 step".to_owned() } else { format!("{} steps", output.steps) };
     match output.result {
         None => {
             let _ = writeln!(out, "{steps}; planned, not run\n");
         }
         Some(result) => {
-            let QueryTimings { scatter: scattered, merge: merged, evaluation: evaluated, .. } =
-                result.timings;
+            let QueryTimings {
+                scatter: scatter_time, merge: merge_time, evaluation: evaluation_time, ..
+            } = result.timings;
             let micros = |time: std::time::Duration| time.as_micros() as u64;
             let _ = writeln!(
                 out,
-                "{steps}; {} in all: data nodes {}, merging {}, evaluating the rest {}\n{} of {}, {}\n",
+                "{steps}; {} total: data nodes {}, merge {}, proxy evaluation {}\n{} of {}, {}\n",
                 format_duration(output.micros),
-                format_duration(micros(scattered)),
-                format_duration(micros(merged)),
-                format_duration(micros(evaluated)),
+                format_duration(micros(scatter_time)),
+                format_duration(micros(merge_time)),
+                format_duration(micros(evaluation_time)),
                 format_count(result.stats.samples, "sample"),
                 format_count(result.stats.series, "series"),
-                format_bytes(result.stats.bytes, "inflated"),
+                format_bytes(result.stats.bytes, "decoded"),
             );
         }
     }
     write_step(&mut out, output.tree, &|step| annotate_step(step, output.result), "", "");
-    let raw = output.result.map_or(&[][..], |result| &result.raw_calls);
-    for call in raw {
-        let _ = writeln!(out, "raw samples for the proxy: {}", format_call(call));
+    let raw_calls = output.result.map_or(&[][..], |result| &result.raw_calls);
+    for call in raw_calls {
+        let _ = writeln!(out, "raw samples fetched by the proxy: {}", format_call(call));
     }
     out
 }
@@ -77,7 +78,7 @@ fn annotate_step(step: &PlanStep, result: Option<&QueryResult>) -> NodeAnnotatio
     let (mut suffix, mut detail_lines) = (String::new(), Vec::new());
     let report: Option<&SubplanReport> = step.part.and_then(|id| result?.subplans.get(id));
     if let Some(report) = report {
-        let _ = write!(suffix, "  [{}]", format_count(report.columns, "series"));
+        let _ = write!(suffix, "  [{}]", format_count(report.series_count, "series"));
         detail_lines.extend(report.calls.iter().map(format_call));
     }
     if let Some(read) = &step.read {
@@ -124,15 +125,15 @@ fn branch_prefixes(is_last: bool) -> (&'static str, &'static str) {
 
 fn format_call(call: &CallReport) -> String {
     format!(
-        "node {}, {}: {} of {}, {}, {} there, {} with the way, {}",
+        "node {}, {}: {} of {}, {}, {} on the node, {} round trip, {}",
         call.node.0,
         format_count(call.shards.len(), "shard"),
         format_count(call.stats.samples, "sample"),
         format_count(call.stats.series, "series"),
-        format_bytes(call.stats.bytes, "inflated"),
+        format_bytes(call.stats.bytes, "decoded"),
         format_duration(call.stats.micros),
-        format_duration(call.micros),
-        format_bytes(call.bytes, "answered"),
+        format_duration(call.latency_micros),
+        format_bytes(call.bytes, "returned"),
     )
 }
 
@@ -168,7 +169,7 @@ mod tests {
             (format_duration(999), format_duration(1_500), format_duration(2_500_000)),
             ("999 µs".into(), "1.5 ms".into(), "2.50 s".into())
         );
-        assert_eq!(format_bytes(3 << 20, "answered"), "3.0 MiB answered");
+        assert_eq!(format_bytes(3 << 20, "returned"), "3.0 MiB returned");
     }
 
     #[test]
@@ -183,7 +184,7 @@ mod tests {
             read: Some(read),
             steps: vec![],
         };
-        let text = render_promql_plan(&ExplainOutput {
+        let text = render_promql_plan(&PromqlExplainOutput {
             query: "up",
             steps: 1,
             tree: &tree,
@@ -203,10 +204,14 @@ mod tests {
             steps,
         };
         let tree = step("a", vec![step("b", vec![step("c", vec![])]), step("d", vec![])]);
-        let text =
-            render_promql_plan(&ExplainOutput { query: "q", steps: 1, tree: &tree, result: None, micros: 0 });
-        let expected =
-            "q\none instant; planned, not run\n\nproxy: a\n├─ proxy: b\n│  └─ proxy: c\n└─ proxy: d\n";
+        let text = render_promql_plan(&PromqlExplainOutput {
+            query: "q",
+            steps: 1,
+            tree: &tree,
+            result: None,
+            micros: 0,
+        });
+        let expected = "q\n1 step; planned, not run\n\nproxy: a\n├─ proxy: b\n│  └─ proxy: c\n└─ proxy: d\n";
         assert_eq!(text, expected);
     }
 }

@@ -57,9 +57,9 @@ pub(super) fn write_list<T>(
 /// The JSON object that wraps the data of a successful response.
 #[derive(Clone, Debug, Default)]
 pub struct SuccessEnvelope {
-    /// Indicate that the result may be incorrect or incomplete.
+    /// Messages that indicate that the result may be incorrect or incomplete.
     pub warnings: BTreeSet<String>,
-    /// Indicate that the query may not do what its author intended.
+    /// Messages that indicate that the query may not do what its author intended.
     pub infos: BTreeSet<String>,
 }
 

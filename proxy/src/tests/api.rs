@@ -181,9 +181,9 @@ async fn limit_truncates_results_with_warning() {
     ] {
         for limit in [0, 1, total, total + 1] {
             let (_, body) = cluster.get(&format!("/api/v1/{path}&limit={limit}")).await;
-            let list = body["data"].as_array().or(body["data"]["result"].as_array()).unwrap().len();
+            let result_count = body["data"].as_array().or(body["data"]["result"].as_array()).unwrap().len();
             let is_truncated = limit == 1;
-            assert_eq!(list, if is_truncated { 1 } else { total }, "{path} {limit}: {body}");
+            assert_eq!(result_count, if is_truncated { 1 } else { total }, "{path} {limit}: {body}");
             let warnings = if is_truncated { json!(["results truncated due to limit"]) } else { json!(null) };
             assert_eq!(body["warnings"], warnings, "{path} {limit}");
         }
@@ -301,7 +301,7 @@ async fn explain_runs_query_only_if_requested() {
     let request = Request::get("/api/v1/explain?query=up&format=text").body(Body::empty()).unwrap();
     let (_, headers, body) = cluster.send(request).await;
     assert!(headers["content-type"].to_str().unwrap().starts_with("text/plain"));
-    assert!(String::from_utf8(body).unwrap().starts_with("up\none instant; planned, not run\n"));
+    assert!(String::from_utf8(body).unwrap().starts_with("up\n1 step; planned, not run\n"));
 }
 
 #[tokio::test]

@@ -23,7 +23,7 @@ use tricord_model::{
     Tenant, TraceId,
 };
 use tricord_promql::eval::{
-    AggregateParam, EvalOptions, NoSources, PartialSpec, evaluate_part, evaluate_partial,
+    AggregateParam, EvalOptions, NoRemoteParts, PartialSpec, evaluate_part, evaluate_partial,
 };
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
@@ -196,14 +196,15 @@ fn run_promql(
         delayed_name_removal: fragment.delayed_name_removal,
         count_steps: fragment.count_steps,
         histogram_stats: fragment.histogram_stats,
-        ..EvalOptions::new(fragment.query)
+        ..EvalOptions::new(fragment.query_grid)
     };
     let to_wire_error =
         |error: tricord_promql::eval::EvalError| WireError::new(ErrorKind::Limit, error.to_string());
     let (body, annotations, stats) = match &fragment.aggregate {
         None => {
             let (columns, annotations, stats) =
-                evaluate_part(&expr, fragment.grid, storage, &NoSources, &options).map_err(to_wire_error)?;
+                evaluate_part(&expr, fragment.grid, storage, &NoRemoteParts, &options)
+                    .map_err(to_wire_error)?;
             (PartialBody::Columns(columns), annotations, stats)
         }
         Some(spec) => {
@@ -214,7 +215,7 @@ fn run_promql(
             };
             let spec = PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, nodes);
             let (groups, annotations, stats) =
-                evaluate_partial(&spec, &expr, fragment.grid, storage, &NoSources, &options)
+                evaluate_partial(&spec, &expr, fragment.grid, storage, &NoRemoteParts, &options)
                     .map_err(to_wire_error)?;
             (PartialBody::Groups(groups), annotations, stats)
         }
@@ -226,7 +227,7 @@ fn run_promql(
         steps: stats.steps,
         ..FragmentStats::default()
     };
-    Ok(Partial { notes: annotations, stats, truncated: false, body })
+    Ok(Partial { annotations, stats, truncated: false, body })
 }
 
 #[async_trait::async_trait]
@@ -239,11 +240,11 @@ impl DataNode for FakeNode {
         if let Some(error) = self.injected_errors.lock().pop() {
             return Err(error);
         }
-        let done = |shard_epoch: &pb::ShardEpoch| pb::ShardWriteResult {
+        let success_result = |shard_epoch: &pb::ShardEpoch| pb::ShardWriteResult {
             shard: shard_epoch.shard,
             ..Default::default()
         };
-        let shards = request.shards.iter().map(done).collect();
+        let shards = request.shards.iter().map(success_result).collect();
         self.deletes.lock().push(request);
         Ok(pb::WriteResponse { shards })
     }
@@ -310,7 +311,7 @@ fn partition_by_shard(tenant: &Tenant, data: &MemoryStorage, shards: u32) -> Has
 /// A proxy over fake nodes.
 pub(super) struct FakeCluster {
     pub(super) nodes: Vec<Arc<FakeNode>>,
-    pub(super) cluster: ClusterHandle,
+    pub(super) handle: ClusterHandle,
     pub(super) proxy: Proxy,
     router: Router,
     metrics: EngineMetrics,
@@ -393,7 +394,7 @@ impl FakeCluster {
         let proxy = Proxy::new(config, deps).unwrap();
         Self {
             nodes: fakes,
-            cluster,
+            handle: cluster,
             router: proxy.router(),
             metrics: proxy.engine().metrics().clone(),
             memory,
@@ -403,7 +404,7 @@ impl FakeCluster {
 
     /// Gives a tenant its own series and log streams.
     pub(super) fn set_tenant_data(&self, tenant: &str, data: &MemoryStorage, streams: &[TestStream]) {
-        let shards = self.cluster.map().shards.len() as u32;
+        let shards = self.handle.map().shards.len() as u32;
         let by_shard = partition_by_shard(&Tenant::new(tenant).unwrap(), data, shards);
         for node in &self.nodes {
             let logs = MemoryLogs { streams: streams.to_vec(), shards };
@@ -463,8 +464,8 @@ pub(super) fn example_series() -> MemoryStorage {
     };
     for job in 0..3i64 {
         for instance in 0..4i64 {
-            let (j, i) = (format!("job-{job}"), format!("host-{instance}:9100"));
-            let target = [("job", j.as_str()), ("instance", i.as_str())];
+            let (job_name, instance_name) = (format!("job-{job}"), format!("host-{instance}:9100"));
+            let target = [("job", job_name.as_str()), ("instance", instance_name.as_str())];
             let seed = (job * 4 + instance + 1) as f64;
             add(&[("__name__", "up"), target[0], target[1]], &|index| f64::from(index % 7 != instance));
             add(&[("__name__", "requests_total"), target[0], target[1], ("code", "200")], &|index| {
@@ -480,8 +481,8 @@ pub(super) fn example_series() -> MemoryStorage {
                 });
             }
         }
-        let j = format!("job-{job}");
-        add(&[("__name__", "limits"), ("job", &j)], &|_| 10.0 * (job + 1) as f64);
+        let job_name = format!("job-{job}");
+        add(&[("__name__", "limits"), ("job", &job_name)], &|_| 10.0 * (job + 1) as f64);
     }
     add(&[("__name__", "tiny")], &|index| 1e-17 * index as f64);
     add(&[("__name__", "huge"), ("sign", "plus")], &|index| 1e300 + index as f64);

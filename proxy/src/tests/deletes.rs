@@ -107,7 +107,7 @@ async fn retries_overloaded_node_despite_permanent_error_on_another() {
 #[tokio::test]
 async fn delete_fails_before_cluster_is_initialized() {
     let cluster = cluster_with_admin_api();
-    cluster.cluster.set_map(ShardMap::default());
+    cluster.handle.set_map(ShardMap::default());
     let (status, body) = delete(&cluster, "POST", "match[]=up").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{body}");
 }

@@ -57,11 +57,11 @@ async fn missing_shard_is_reported_and_fails_absent() {
 async fn retries_with_updated_shard_map() {
     let cluster = FakeCluster::new(&example_series(), 3, 3, 1);
     inject_errors(&cluster, 1, ErrorKind::Unavailable, 100_000);
-    let mut map = (*cluster.cluster.map()).clone();
+    let mut map = (*cluster.handle.map()).clone();
     map.version = 2;
     map.shards[ShardId(1).0 as usize].in_sync = vec![NodeId(3)];
     let map_update = tokio::spawn({
-        let cluster = cluster.cluster.clone();
+        let cluster = cluster.handle.clone();
         async move { cluster.set_map(map) }
     });
     let (_, body) = cluster.get("/api/v1/query?query=count(up)&time=400").await;
@@ -109,11 +109,11 @@ async fn shard_corrupt_on_all_replicas_gives_partial_result() {
 async fn last_replica_serves_with_staleness_warning() {
     let cluster = FakeCluster::new(&example_series(), 3, 3, 3);
     let (_, complete) = cluster.get("/api/v1/query?query=count(up)&time=400").await;
-    let mut map = (*cluster.cluster.map()).clone();
+    let mut map = (*cluster.handle.map()).clone();
     map.version = 2;
     map.min_insync = 2;
     map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
-    assert!(cluster.cluster.set_map(map));
+    assert!(cluster.handle.set_map(map));
     cluster.nodes[0].lease_expired.store(true, Ordering::Relaxed);
     cluster.nodes[1..].iter().for_each(|node| node.hangs.store(true, Ordering::Relaxed));
     let warning =
@@ -154,11 +154,11 @@ async fn hedges_call_to_hung_node() {
 async fn abandons_hung_node_after_shard_map_change() {
     let cluster = FakeCluster::new(&example_series(), 1, 2, 1);
     cluster.nodes[0].hangs.store(true, Ordering::Relaxed);
-    let mut map = (*cluster.cluster.map()).clone();
+    let mut map = (*cluster.handle.map()).clone();
     map.version = 2;
     map.shards[0].in_sync = vec![NodeId(2)];
     let node = cluster.nodes[0].clone();
-    let handle = cluster.cluster.clone();
+    let handle = cluster.handle.clone();
     let change = tokio::spawn(async move {
         while node.execute_calls.load(Ordering::Relaxed) == 0 {
             tokio::task::yield_now().await;

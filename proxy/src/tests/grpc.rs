@@ -44,11 +44,11 @@ async fn trailers_report_stale_shards_and_errors() {
     assert!(bytes > 0 && trailers["grpc-status"] == "0", "{trailers:?}");
     assert!(!trailers.contains_key("x-tricord-behind-shards"));
 
-    let mut map = (*cluster.cluster.map()).clone();
+    let mut map = (*cluster.handle.map()).clone();
     map.version = 2;
     map.min_insync = 2;
     map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
-    assert!(cluster.cluster.set_map(map));
+    assert!(cluster.handle.set_map(map));
     cluster.nodes[0].lease_expired.store(true, Ordering::Relaxed);
     let (bytes, trailers) = read_response(send(&cluster, search_request("{}")).await).await;
     assert!(bytes > 0 && trailers["grpc-status"] == "0", "{trailers:?}");

@@ -61,16 +61,16 @@ async fn both_response_types_return_same_samples() {
         (StatusCode::OK, &"application/x-protobuf".parse().unwrap())
     );
     assert_eq!(headers["content-encoding"], "snappy");
-    let plain = decode_samples(&body).unwrap();
-    assert_eq!(plain.iter().map(Vec::len).collect::<Vec<_>>(), [6, 0, 12]);
-    let times: Vec<i64> = plain[0][0].floats.iter().map(|(t_ms, _)| *t_ms).collect();
+    let unstreamed = decode_samples(&body).unwrap();
+    assert_eq!(unstreamed.iter().map(Vec::len).collect::<Vec<_>>(), [6, 0, 12]);
+    let times: Vec<i64> = unstreamed[0][0].floats.iter().map(|(t_ms, _)| *t_ms).collect();
     assert_eq!(times, [30_000, 45_000, 60_000], "both ends are included");
-    assert!(plain.iter().all(|series| series.is_sorted_by(|a, b| a.labels < b.labels)));
+    assert!(unstreamed.iter().all(|series| series.is_sorted_by(|a, b| a.labels < b.labels)));
 
     let (status, headers, body) = read(&cluster, &queries, &[STREAMED_XOR_CHUNKS, SAMPLES]).await;
-    let kind = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
-    assert_eq!((status, headers["content-type"].to_str().unwrap()), (StatusCode::OK, kind));
-    assert_eq!(series_from_frames(&body, 3), plain);
+    let content_type = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
+    assert_eq!((status, headers["content-type"].to_str().unwrap()), (StatusCode::OK, content_type));
+    assert_eq!(series_from_frames(&body, 3), unstreamed);
 }
 
 #[tokio::test]

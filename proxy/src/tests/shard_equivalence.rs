@@ -1,7 +1,7 @@
 //! Checks that a response is byte-identical to a local evaluation over all series, however the series are
 //! distributed over shards and nodes.
 
-use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
+use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::EvalGrid;
 
@@ -118,7 +118,7 @@ fn evaluate_locally_with(
     let expr = parse(query, &ParserOptions::default()).map_err(|error| error.to_string())?;
     let options =
         EvalOptions { delayed_name_removal, query_text: Some(query.into()), ..EvalOptions::new(grid) };
-    let evaluated = evaluate(&expr, grid, &example_series(), &NoSources, &options);
+    let evaluated = evaluate(&expr, grid, &example_series(), &NoRemoteParts, &options);
     let evaluated = evaluated.map_err(|error| error.to_string())?;
     let mut out = vec![b'{'];
     write_result(&mut out, &evaluated.value, grid, shape);

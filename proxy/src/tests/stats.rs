@@ -13,8 +13,8 @@ fn counts(per_step: &Value) -> Vec<u64> {
     per_step.as_array().unwrap().iter().map(|pair| pair[1].as_u64().unwrap()).collect()
 }
 
-/// Queries from 100 s to 200 s with a 20 s step, each with its expected queryable samples and samples read
-/// per step. Samples are 15 s apart.
+/// Range queries from 100 s to 200 s with a 20 s step, over samples that are 15 s apart. Each case lists the
+/// query, the expected `totalQueryableSamplesPerStep` and the expected `samplesReadPerStep`.
 const PER_STEP_CASES: &[(&str, [u64; 6], [u64; 6])] = &[
     ("1 + 2", [0; 6], [0; 6]),
     ("up", [12; 6], [12; 6]),
@@ -29,7 +29,7 @@ const PER_STEP_CASES: &[(&str, [u64; 6], [u64; 6])] = &[
     // Each subquery step (45 s, 60 s, …) reads 24 samples and is counted only once.
     ("max_over_time(sum(requests_total)[1m:15s])", [4; 6], [96, 48, 24, 24, 48, 24]),
     ("max_over_time(requests_total[1m:15s])", [96; 6], [96, 48, 24, 24, 48, 24]),
-    // Each 20 s step covers only 5 s, and the gaps are not read.
+    // Each 20 s step has a subquery window of only 5 s. The samples between the windows are not read.
     ("max_over_time(sum(up)[5s:5s])", [1; 6], [12; 6]),
     ("quantile_over_time(scalar(k) / 4, requests_total[1m])", [97; 6], [97, 49, 25, 25, 49, 25]),
     // The window is shifted back by 30 s.

@@ -24,11 +24,11 @@ async fn search_keeps_separate_resource_groups_per_trace() {
 #[tokio::test]
 async fn all_trace_endpoints_report_stale_shards() {
     let cluster = FakeCluster::new(&example_series(), 1, 3, 3);
-    let mut map = (*cluster.cluster.map()).clone();
+    let mut map = (*cluster.handle.map()).clone();
     map.version = 2;
     map.min_insync = 2;
     map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
-    assert!(cluster.cluster.set_map(map));
+    assert!(cluster.handle.set_map(map));
     cluster.nodes[0].lease_expired.store(true, Ordering::Relaxed);
     for path in [
         "/tempo/api/traces/1",
@@ -96,9 +96,7 @@ async fn explain_reports_span_filter_and_runs_query_if_requested() {
     assert_eq!(body["data"]["parts"][0]["ran"][0]["shards"].as_array().map(Vec::len), Some(3), "{body}");
     assert_eq!(body["data"]["parts"][0]["pushed"], body["data"]["tree"]["steps"][0]["does"]);
     let text = body["data"]["text"].as_str().unwrap();
-    for expected in
-        ["traces; ", "each span alone is asked for { .a = 1 }", "needed for >>", "node 1, 3 shards: "]
-    {
+    for expected in ["trace search; ", "span filter: { .a = 1 }", "to evaluate >>", "node 1, 3 shards: "] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
     let series = url_encode("{} | rate() by(name)");

@@ -14,7 +14,7 @@ use super::{invalid, log, trace};
 /// Evaluates a fragment over a reader.
 ///
 /// # Errors
-/// `Limit` if the fragment exceeds a limit or its series do not allow the operation, `Invalid` if the
+/// `Limit` if the fragment exceeds a limit or the data causes a PromQL execution error, `Invalid` if the
 /// fragment is invalid, `Cancelled` after `cancelled` is set, or a storage error.
 pub(crate) fn evaluate(
     reader: &StoreReader,
@@ -28,7 +28,7 @@ pub(crate) fn evaluate(
     match &fragment.body {
         FragmentBody::Promql(_) => match prepared {
             Some(prepared) => prepared.run(reader, budget, cutoff),
-            None => Err(invalid("the fragment was not prepared")),
+            None => Err(invalid("PromQL fragment was not parsed before evaluation")),
         },
         FragmentBody::Raw(query) => metric::evaluate_raw(reader, query, budget, cutoff),
         FragmentBody::LabelNames(query) => labels::names(reader, query, limits, cutoff),

@@ -46,7 +46,7 @@ struct FragmentContext<'a> {
 /// Executes query fragments over the shards of this node.
 pub(crate) struct FragmentExecutor {
     replicas: Arc<ReplicaManager>,
-    threads: QueryPools,
+    pools: QueryPools,
     fast_path: Arc<FastPathCache>,
     /// New fragments are rejected while this many are waiting for a thread.
     max_queued: usize,
@@ -64,8 +64,8 @@ impl FragmentExecutor {
         registry: &Registry,
         metrics: QuerierMetrics,
     ) -> Self {
-        let threads = QueryPools::new(max_concurrent, registry);
-        Self { replicas, threads, scheduler, fast_path: Arc::default(), max_queued, metrics }
+        let pools = QueryPools::new(max_concurrent, registry);
+        Self { replicas, pools, scheduler, fast_path: Arc::default(), max_queued, metrics }
     }
 
     /// Executes the fragment of a request and records its metrics.
@@ -83,7 +83,7 @@ impl FragmentExecutor {
 
     fn record_metrics(&self, bytes: Result<u64, &Error>, started: Instant) {
         self.metrics.record_fragment(bytes.map_or_else(|error| error.kind.as_str(), |_| "answered"));
-        self.metrics.query_seconds.observe(started.elapsed().as_secs_f64());
+        self.metrics.fragment_seconds.observe(started.elapsed().as_secs_f64());
         bytes.into_iter().for_each(|bytes| self.metrics.partial_bytes.observe(bytes as f64));
     }
 
@@ -95,7 +95,7 @@ impl FragmentExecutor {
         let shards: Vec<(ShardId, Epoch)> =
             request.shards.iter().map(|entry| (ShardId(entry.shard), Epoch(entry.epoch))).collect();
         self.replicas.check_all_readable(&shards, request.may_be_behind)?;
-        if self.threads.compute.waiting() >= self.max_queued {
+        if self.pools.compute.waiting() >= self.max_queued {
             let message = "too many query fragments are queued on this data node; retry later or raise \
                  querier.max_queued_queries";
             return Err(Error::overloaded(message, Duration::from_secs(1)));
@@ -105,8 +105,9 @@ impl FragmentExecutor {
             ms => Duration::from_millis(ms).min(MAX_FRAGMENT_TIMEOUT),
         };
         let context = self.context(&tenant, &shards, &fragment);
-        let inline = self.is_fast_path(&context).then(|| self.run_inline(&context, &fragment)).flatten();
-        let response = match inline {
+        let inline_partial =
+            self.is_fast_path(&context).then(|| self.run_inline(&context, &fragment)).flatten();
+        let response = match inline_partial {
             Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
             None => self.run_in_pool(&context, fragment, encoding, time_limit).await?,
         };
@@ -152,7 +153,7 @@ impl FragmentExecutor {
                 .try_run_inline(context.started + INLINE_TIME_BUDGET)
         };
         let tenant = self.scheduler.context(context.tenant.as_str());
-        let mut partial = self.threads.compute.try_run_inline(tenant.as_ref(), work)??;
+        let mut partial = self.pools.compute.try_run_inline(tenant.as_ref(), work)??;
         let elapsed = context.started.elapsed();
         self.fast_path.end_run(context.fingerprint?, elapsed);
         partial.stats.micros = elapsed.as_micros() as u64;
@@ -183,7 +184,7 @@ impl FragmentExecutor {
             Ok(response)
         };
         let task = self.create_task(context, fragment, cancelled)?;
-        let work = run_parallel(task, &self.threads, self.metrics.cancelled.clone(), finish);
+        let work = run_parallel(task, &self.pools, self.metrics.cancelled_fragments.clone(), finish);
         let timed_out =
             |_| Error::new(ErrorKind::Timeout, format!("query fragment timed out after {time_limit:?}"));
         timeout(time_limit, work).await.map_err(timed_out)?

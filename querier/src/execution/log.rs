@@ -38,8 +38,8 @@ pub(super) fn evaluate_lines(
     let Expr::Log(log) = parse_query(&query.query)? else {
         return Err(invalid("expected a log query, got a metric query"));
     };
-    let needs = RequiredLabels::All;
-    let pipeline = Pipeline::new(&log, None, &needs, now_ns(fragment));
+    let required_labels = RequiredLabels::All;
+    let pipeline = Pipeline::new(&log, None, &required_labels, now_ns(fragment));
     let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
     let mut scan = build_scan(&log, &mut pipeline);
     let mut collector =
@@ -82,14 +82,15 @@ pub(super) fn evaluate_series(
         return Err(invalid("expected a range aggregation in a log series fragment"));
     };
     let groups = query.groups.clone().map(|(without, labels)| Grouping { without, labels });
-    let part = PushedAggregation { range, groups, label_names_only: query.by_names };
+    let aggregation =
+        PushedAggregation { range, outer_grouping: groups, label_names_only: query.label_names_only };
     let steps = StepGrid::from_range(query.start_ns, query.end_ns, query.step_ns);
-    let accumulator = RangeAggregator::new(&part, steps);
+    let accumulator = RangeAggregator::new(&aggregation, steps);
     let (after_ns, until_ns) = accumulator.time_range();
     let pipeline =
-        Pipeline::for_range_aggregation(&part.range, &accumulator.required_labels(), now_ns(fragment));
+        Pipeline::for_range_aggregation(&aggregation.range, &accumulator.required_labels(), now_ns(fragment));
     let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
-    let mut scan = build_scan(&part.range.log, &mut pipeline);
+    let mut scan = build_scan(&aggregation.range.log, &mut pipeline);
     let only_counts_lines =
         scan.line_filters.is_empty() && scan.reads.text == TextUsage::Unused && !pipeline.has_unwrap();
     scan.by_minute = only_counts_lines && accumulator.is_aligned_to(MINUTE_NS);
@@ -97,7 +98,9 @@ pub(super) fn evaluate_series(
     (scan.start_ns, scan.end_ns) = (after_ns.saturating_add(1), until_ns.saturating_add(1));
     // Without pipeline stages, the stream labels determine the series of a line.
     let series_key_labels = match accumulator.required_labels() {
-        RequiredLabels::Only(names) if part.range.log.stages.is_empty() && !part.label_names_only => {
+        RequiredLabels::Only(names)
+            if aggregation.range.log.stages.is_empty() && !aggregation.label_names_only =>
+        {
             Some(names)
         }
         _ => None,
@@ -163,7 +166,7 @@ pub(super) fn evaluate_streams(
 fn stream_summaries(streams: BTreeMap<Labels, StreamCounts>, max_series: u64) -> Result<PartialBody, Error> {
     check_count(streams.len(), "streams", max_series)?;
     let summary =
-        |(labels, StreamCounts { records, bytes })| LogStreamSummary { labels, entries: records, bytes };
+        |(labels, StreamCounts { records, bytes })| LogStreamSummary { labels, lines: records, bytes };
     Ok(PartialBody::LogStreams(streams.into_iter().map(summary).collect()))
 }
 
@@ -211,11 +214,12 @@ fn build_partial(reader: &StoreReader, lines_read: u64, body: PartialBody) -> Pa
 /// `pipeline` and pushed down to storage.
 fn build_scan(log: &LogExpr, pipeline: &mut Pipeline) -> LogsQuery {
     let needles = pipeline::needles(log).into_iter().filter_map(|needle| {
-        let any: Vec<_> = needle.any.iter().map(|text| FilterProbe::new(text, needle.ignore_case)).collect();
+        let probes: Vec<_> =
+            needle.any.iter().map(|text| FilterProbe::new(text, needle.ignore_case)).collect();
         // Block filters cannot rule out a block for a very short search string.
-        let is_selective = !any.iter().any(FilterProbe::matches_every_filter);
+        let is_selective = !probes.iter().any(FilterProbe::matches_every_filter);
         is_selective.then(|| RequiredStrings {
-            any_of: any,
+            any_of: probes,
             is_in_labels: Arc::new(move |labels| needle.is_in_labels(labels)),
         })
     });

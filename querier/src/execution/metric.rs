@@ -12,7 +12,7 @@ use tricord_fragment::{
 };
 use tricord_model::{Labels, SeriesPoints};
 use tricord_promql::ast::{Expr, ExprKind, RangeMode, VectorSelector};
-use tricord_promql::eval::{self, AggregateParam, EvalError, EvalOptions, NoSources, PartialSpec};
+use tricord_promql::eval::{self, AggregateParam, EvalError, EvalOptions, NoRemoteParts, PartialSpec};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
 use tricord_promql::value::EvalGrid;
@@ -164,7 +164,7 @@ impl PreparedFragment {
             max_samples: limits.max_samples,
             default_subquery_step_ms: fragment.default_subquery_step_ms,
             cancelled: Some(cancelled.clone()),
-            ..EvalOptions::new(fragment.query)
+            ..EvalOptions::new(fragment.query_grid)
         };
         let aggregate = fragment.aggregate.as_ref().map(|spec| partial_spec(spec, node_count));
         Ok(Self { expr, options, grid: fragment.grid, aggregate, series_limit: fragment.series_limit })
@@ -210,14 +210,20 @@ impl PreparedFragment {
         let (body, annotations, stats) = match &self.aggregate {
             None => {
                 let (columns, annotations, stats) =
-                    eval::evaluate_part(&self.expr, self.grid, &storage, &NoSources, &self.options)
+                    eval::evaluate_part(&self.expr, self.grid, &storage, &NoRemoteParts, &self.options)
                         .map_err(|error| storage.map_error(&error))?;
                 (PartialBody::Columns(columns), annotations, stats)
             }
             Some(spec) => {
-                let (groups, annotations, stats) =
-                    eval::evaluate_partial(spec, &self.expr, self.grid, &storage, &NoSources, &self.options)
-                        .map_err(|error| storage.map_error(&error))?;
+                let (groups, annotations, stats) = eval::evaluate_partial(
+                    spec,
+                    &self.expr,
+                    self.grid,
+                    &storage,
+                    &NoRemoteParts,
+                    &self.options,
+                )
+                .map_err(|error| storage.map_error(&error))?;
                 (PartialBody::Groups(groups), annotations, stats)
             }
         };
@@ -229,7 +235,7 @@ impl PreparedFragment {
             steps: stats.steps,
             ..FragmentStats::default()
         };
-        Ok(Partial { notes: annotations, stats, truncated: false, body })
+        Ok(Partial { annotations, stats, truncated: false, body })
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) struct ResponseEncoding {
 /// A response whose first partial is encoded.
 pub(crate) struct EncodedResponse {
     encoding: ResponseEncoding,
-    first: Bytes,
+    first_partial: Bytes,
     /// Spans that are not encoded yet.
     remaining_spans: IntoIter<SpanRecord>,
 }
@@ -74,22 +74,22 @@ impl EncodedResponse {
                 return Err(too_many_bytes(max_bytes));
             }
         }
-        let first = encode(&partial, encoding)?;
-        match first.len() as u64 > max_bytes {
+        let first_partial = encode(&partial, encoding)?;
+        match first_partial.len() as u64 > max_bytes {
             true => Err(too_many_bytes(max_bytes)),
-            false => Ok(Self { encoding, first, remaining_spans }),
+            false => Ok(Self { encoding, first_partial, remaining_spans }),
         }
     }
 
     /// Returns the encoded size of the first partial in bytes.
     pub(crate) fn len(&self) -> usize {
-        self.first.len()
+        self.first_partial.len()
     }
 
     /// Returns the message stream. Later partials are encoded as the stream is polled.
     pub(crate) fn into_messages(self) -> ResponseStream<pb::ExecuteChunk> {
-        let Self { encoding, first, remaining_spans } = self;
-        let later = stream::unfold(remaining_spans, move |mut remaining_spans| async move {
+        let Self { encoding, first_partial, remaining_spans } = self;
+        let later_partials = stream::unfold(remaining_spans, move |mut remaining_spans| async move {
             if remaining_spans.as_slice().is_empty() {
                 return None;
             }
@@ -103,7 +103,7 @@ impl EncodedResponse {
             Ok(partial) => stream::iter(split_into_chunks(partial, encoding).map(Ok)).left_stream(),
             Err(error) => stream::iter([Err(error)]).right_stream(),
         };
-        stream::iter([Ok(first)]).chain(later).flat_map(messages).boxed()
+        stream::iter([Ok(first_partial)]).chain(later_partials).flat_map(messages).boxed()
     }
 }
 

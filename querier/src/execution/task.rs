@@ -139,7 +139,7 @@ impl FragmentTask {
     /// `deadline`, or fails.
     pub(crate) fn try_run_inline(self, deadline: Instant) -> Option<Partial> {
         self.store.is_replayed().then_some(())?;
-        let reader = self.reader(&self.shards).ok()?.without_waiting(deadline);
+        let reader = self.reader(&self.shards).ok()?.with_cache_only(deadline);
         let partial = self.evaluate(&reader).ok()?;
         self.finalize(PartialMerger::new(&self.fragment, partial)).ok()
     }
@@ -190,10 +190,10 @@ impl FragmentTask {
     fn run_batches(&self, request_workers: &dyn Fn(WorkerKind)) -> Result<WorkerOutcome, Error> {
         let mut merger: Option<PartialMerger> = None;
         let mut outcome = WorkerOutcome::Done;
-        let mut completed: Option<WorkerProgress> = None;
+        let mut progress: Option<WorkerProgress> = None;
         let clock = ThreadClock::start();
         loop {
-            if completed.is_some()
+            if progress.is_some()
                 && self.next_shard.load(Ordering::Relaxed) < self.shards.len()
                 && fair_scheduler::should_deprioritize()
             {
@@ -201,7 +201,7 @@ impl FragmentTask {
                 break;
             }
             fair_scheduler::yield_if_throttled();
-            let Some((shards, remaining)) = self.next_batch(completed) else { break };
+            let Some((shards, remaining)) = self.next_batch(progress) else { break };
             let batch_start = Instant::now();
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
@@ -210,7 +210,7 @@ impl FragmentTask {
             let partial = self.evaluate(&reader)?;
             // `bytes_read` omits some scans, but includes every sample block.
             let has_read_blocks = self.prepared.is_none() || reader.bytes_read() > 0;
-            let used_files = reader.has_needed_files();
+            let used_files = reader.has_attempted_file_read();
             drop(reader);
             merger = Some(match merger {
                 Some(merger) => merger.merge_partial(partial)?,
@@ -221,12 +221,12 @@ impl FragmentTask {
                 self.apply_result_limit(body);
             }
             let elapsed = batch_start.elapsed();
-            completed.get_or_insert_default().add(shards.len(), elapsed);
+            progress.get_or_insert_default().add(shards.len(), elapsed);
             self.record_batch(elapsed, used_files);
             if elapsed * remaining as u32 > PARALLELISM_THRESHOLD * shards.len().max(1) as u32 {
                 let (wall_time, cpu_time) = clock.elapsed();
-                // A worker that read no files was waiting for a CPU, so more threads would only add
-                // contention.
+                // Low CPU time indicates disk waits only if the batch read stored blocks. Otherwise the
+                // worker was waiting for a CPU, and I/O threads would only add contention.
                 request_workers(if has_read_blocks && cpu_time < wall_time / 2 {
                     WorkerKind::Io
                 } else {
@@ -273,8 +273,9 @@ impl FragmentTask {
 
     fn reader(&self, shards: &[ShardId]) -> Result<StoreReader, Error> {
         let reader = self.store.reader(shards, &self.tenant, self.fragment.horizon_ms);
-        let reader =
-            reader.with_pauses(fair_scheduler::yield_if_throttled).with_cancel(Arc::clone(&self.cancelled));
+        let reader = reader
+            .with_pause_hook(fair_scheduler::yield_if_throttled)
+            .with_cancel(Arc::clone(&self.cancelled));
         Ok(reader.with_log_retention(&self.fragment.expired_logs)?)
     }
 
@@ -326,8 +327,8 @@ fn can_split_into_batches(body: &FragmentBody) -> bool {
     )
 }
 
-/// Returns whether batches can grow after fast batches, which is safe if work concentrated on a few shards is
-/// still short.
+/// Returns whether the batch size may grow after fast batches. A large batch runs on one thread, so this is
+/// limited to queries that stay short even if all their series are in that batch.
 fn can_grow_batches(body: &FragmentBody) -> bool {
     match body {
         FragmentBody::Promql(promql) => {

@@ -26,7 +26,7 @@ use tricord_model::TraceId;
 
 use super::Error;
 use filter::ConditionFilter;
-use search::{ScanResult, end_or_open};
+use search::{ScanResult, end_or_unbounded};
 use tricord_storage::StoreReader;
 
 /// Returns the spans of one trace. If the trace exceeds the byte limit, the partial has the spans that fit,
@@ -37,7 +37,7 @@ pub(super) fn by_id(
     limits: &QueryLimits,
     _cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
-    let (id, end_ns) = (TraceId(query.trace_id), end_or_open(query.end_ns));
+    let (id, end_ns) = (TraceId(query.trace_id), end_or_unbounded(query.end_ns));
     // Reserve part of the limit for resources and scopes.
     let max_bytes = limits.max_bytes - limits.max_bytes / 16;
     let (spans, omitted_spans) = reader.trace_with_limit(&id, query.start_ns, end_ns, max_bytes)?;
@@ -77,11 +77,11 @@ pub(super) fn traceql_series(
     limits: &QueryLimits,
     cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
-    let accumulator = traceql::evaluate_metric(reader, query, limits, cancelled)?;
-    let (spans, weighted_spans) = (accumulator.spans, accumulator.weighted_spans);
+    let result = traceql::evaluate_metric(reader, query, limits, cancelled)?;
+    let (spans, weighted_spans) = (result.spans, result.weighted_spans);
     let stats =
         FragmentStats { spans, weighted_spans, bytes: reader.bytes_read(), ..FragmentStats::default() };
-    Ok(Partial { stats, ..Partial::new(PartialBody::SpanSeries(accumulator.series)) })
+    Ok(Partial { stats, ..Partial::new(PartialBody::SpanSeries(result.series)) })
 }
 
 /// Lists the attribute names, or the values of one attribute, of the spans that pass a TraceQL query's

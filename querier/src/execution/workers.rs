@@ -33,13 +33,13 @@ pub(crate) struct QueryPools {
 }
 
 impl QueryPools {
-    /// Creates pools that run `fragments` fragments concurrently.
-    pub(crate) fn new(fragments: usize, metrics: &Metrics) -> Self {
-        let fragments = fragments.max(1);
-        let io = fragments.saturating_mul(IO_THREAD_FACTOR).min(MAX_IO_THREADS);
+    /// Creates pools that run `max_concurrent` fragments at a time.
+    pub(crate) fn new(max_concurrent: usize, metrics: &Metrics) -> Self {
+        let max_concurrent = max_concurrent.max(1);
+        let io_threads = max_concurrent.saturating_mul(IO_THREAD_FACTOR).min(MAX_IO_THREADS);
         Self {
-            compute: BlockingPool::with_metrics("queries", fragments, metrics),
-            io: BlockingPool::with_metrics("query_reads", io, metrics),
+            compute: BlockingPool::with_metrics("queries", max_concurrent, metrics),
+            io: BlockingPool::with_metrics("query_reads", io_threads, metrics),
             threads_per_fragment: std::thread::available_parallelism().map_or(1, usize::from),
         }
     }
@@ -50,11 +50,11 @@ struct WorkerGroup {
     task: FragmentTask,
     pools: QueryPools,
     /// The number of workers that have started or been requested.
-    requested: AtomicUsize,
-    active: AtomicUsize,
+    requested_workers: AtomicUsize,
+    active_workers: AtomicUsize,
     first_error: Mutex<Option<Error>>,
     completion: Mutex<Option<(FinishFn, ResultSender)>>,
-    cancelled: Counter,
+    cancellation_counter: Counter,
 }
 
 /// I/O threads per compute thread. Disks, especially network disks, serve many reads concurrently.
@@ -62,26 +62,26 @@ const IO_THREAD_FACTOR: usize = 8;
 /// Maximum I/O threads regardless of the CPU count, because writes also need the process' blocking threads.
 const MAX_IO_THREADS: usize = 128;
 
-/// Runs a task on as many threads as its work justifies and returns the result of `finish`. `cancelled`
-/// counts the tasks that end by cancellation.
+/// Runs a task on as many threads as its work justifies and returns the result of `finish`.
+/// `cancellation_counter` is incremented if the task is canceled.
 ///
 /// # Errors
 /// Returns the errors of [`FragmentTask::work`] and `finish`.
 pub(crate) async fn run_parallel(
     task: FragmentTask,
     pools: &QueryPools,
-    cancelled: Counter,
+    cancellation_counter: Counter,
     finish: impl FnOnce(&FragmentTask) -> Result<EncodedResponse, Error> + Send + 'static,
 ) -> Result<EncodedResponse, Error> {
     let (sender, receiver) = oneshot::channel();
     let workers = Arc::new(WorkerGroup {
         task,
         pools: pools.clone(),
-        requested: AtomicUsize::new(1),
-        active: AtomicUsize::new(1),
+        requested_workers: AtomicUsize::new(1),
+        active_workers: AtomicUsize::new(1),
         first_error: Mutex::default(),
         completion: Mutex::new(Some((Box::new(finish), sender))),
-        cancelled,
+        cancellation_counter,
     });
     pools.compute.run(move || WorkerGuard(workers).work()).await;
     receiver.await.unwrap_or_else(|_| Err(Error::new(ErrorKind::Internal, "fragment ended without a result")))
@@ -113,7 +113,7 @@ impl Drop for WorkerGuard {
             let error = Error::new(ErrorKind::Internal, "a fragment worker thread panicked; this is a bug");
             self.0.first_error.lock().get_or_insert(error);
         }
-        if self.0.active.fetch_sub(1, Ordering::AcqRel) == 1 {
+        if self.0.active_workers.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.0.complete();
         }
     }
@@ -127,7 +127,7 @@ impl WorkerGroup {
             WorkerKind::Io => (threads_per_fragment.saturating_mul(IO_THREAD_FACTOR), io),
         };
         let target = target.min(self.task.max_parallelism());
-        for _ in self.requested.fetch_max(target, Ordering::Relaxed)..target {
+        for _ in self.requested_workers.fetch_max(target, Ordering::Relaxed)..target {
             let workers = Arc::clone(self);
             pool.spawn(move || workers.join().into_iter().for_each(WorkerGuard::work));
         }
@@ -136,7 +136,7 @@ impl WorkerGroup {
     /// Adds a worker, or returns `None` if all workers have already left.
     fn join(self: Arc<Self>) -> Option<WorkerGuard> {
         let increment = |active: usize| (active > 0).then_some(active + 1);
-        let joined = self.active.fetch_update(Ordering::AcqRel, Ordering::Relaxed, increment);
+        let joined = self.active_workers.fetch_update(Ordering::AcqRel, Ordering::Relaxed, increment);
         joined.is_ok().then(|| WorkerGuard(self))
     }
 
@@ -147,7 +147,7 @@ impl WorkerGroup {
             Some(error) => {
                 // Count the cancellation here because the request that records the outcome may have been
                 // dropped.
-                self.cancelled.inc_by(u64::from(error.kind == ErrorKind::Cancelled));
+                self.cancellation_counter.inc_by(u64::from(error.kind == ErrorKind::Cancelled));
                 Err(error)
             }
         };

@@ -82,7 +82,11 @@ impl ReplicaManager {
                 Ok(()) if tail.is_some() => {}
                 Ok(()) => {
                     replicas.metrics.backups.inc();
-                    tracing::info!(shard = shard.0, last = end.seq.0, "sent a shard snapshot for a backup");
+                    tracing::info!(
+                        shard = shard.0,
+                        last_seq = end.seq.0,
+                        "sent a shard snapshot for a backup"
+                    );
                 }
                 Err(error) => {
                     tracing::warn!(shard = shard.0, %error, "cannot send a shard snapshot for a backup")

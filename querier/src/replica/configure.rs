@@ -166,7 +166,7 @@ impl ReplicaManager {
         }
         let _message_guard = handle.message_lock.lock().await;
         tracing::debug!(
-            shard = config.shard.0, epoch = config.epoch.0, known = current_epoch.0, primary = ?config.primary,
+            shard = config.shard.0, epoch = config.epoch.0, current_epoch = current_epoch.0, primary = ?config.primary,
             in_sync = ?config.in_sync, joining = ?config.joining, "shard configuration changed"
         );
         if let Err(error) =

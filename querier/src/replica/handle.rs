@@ -20,8 +20,8 @@ const MAX_TAIL_BYTES: usize = 4 << 20;
 /// The position up to which writes are acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct AckPosition {
-    /// Incremented when this node stops being the primary. A waiting writer must ignore sequence numbers from
-    /// a later tenure.
+    /// Identifies one period as primary, and is incremented when this node steps down. A waiting writer must
+    /// ignore sequence numbers from a later tenure.
     pub(crate) tenure: u64,
     pub(crate) seq: Seq,
 }
@@ -77,9 +77,9 @@ impl ReplicaHandle {
         }
     }
 
-    /// Runs `work` on the replica's state. Local actions run before the lock is released, so that an
-    /// acknowledgement is never attributed to a later tenure. Returns the result of `work` and the remaining
-    /// actions.
+    /// Runs `work` on the replica's state. Commit, acknowledge and step-down actions run before the lock is
+    /// released, so that an acknowledgement is never attributed to a later tenure. Returns the result of
+    /// `work` and the remaining actions.
     pub(crate) fn with_state<R>(
         &self,
         store: &Store,
@@ -105,8 +105,8 @@ impl ReplicaHandle {
                 other => remaining.push(other),
             }
         }
-        let (unsent, durable) = (state.machine.unsent_after(), state.machine.durable_seq());
-        state.tail.trim(unsent, durable);
+        let (unsent_after, durable) = (state.machine.last_delivered_seq(), state.machine.durable_seq());
+        state.tail.trim(unsent_after, durable);
         self.read_lease.renew(&state.machine, now_ms);
         (result, remaining)
     }

@@ -34,11 +34,11 @@ impl ReplicaManager {
                 () = self.shutdown.cancelled() => return,
                 _ = ticks.tick() => {}
             }
-            let failed = self.take_new_wal_failure();
+            let wal_just_failed = self.take_new_wal_failure();
             let mut awaits_lease = false;
             for handle in self.handles() {
                 awaits_lease |= self.with_machine(&handle, |machine, now_ms| {
-                    if failed {
+                    if wal_just_failed {
                         machine.on_log_failed();
                     }
                     machine.tick(now_ms);
@@ -160,8 +160,8 @@ impl ReplicaManager {
     ) -> Result<pb::BeaconResponse, Error> {
         self.check_recipient(&request.cluster_id, request.to_node)?;
         let from = NodeId(request.from_node);
-        let pb::BeaconRequest { session, number, answered, answered_by, .. } = *request;
-        let header = HeartbeatHeader { session, number, last_acked: answered, acked_by: answered_by };
+        let pb::BeaconRequest { session, number, answered: last_acked, answered_by: acked_by, .. } = *request;
+        let header = HeartbeatHeader { session, number, last_acked, acked_by };
         let now_ms = self.now_ms();
         let ack_sent_ms = self.heartbeat_receivers.lock().entry(from).or_default().record_heartbeat(
             header,

@@ -17,7 +17,7 @@ impl ReplicaManager {
     /// Sends the state machine's proposal and reports the outcome back to it.
     pub(super) async fn propose(self: Arc<Self>, handle: Arc<ReplicaHandle>, proposed: ReplicaConfig) {
         let _proposal_guard = handle.proposal_lock.lock().await;
-        let expected = proposed.epoch;
+        let expected_epoch = proposed.epoch;
         let config = ShardConfig {
             shard: handle.id,
             epoch: proposed.epoch,
@@ -25,12 +25,12 @@ impl ReplicaManager {
             in_sync: proposed.in_sync,
             joining: proposed.joining,
         };
-        let response = self.cluster.propose(self.node, expected, &config, PROPOSE_TIMEOUT).await;
+        let response = self.cluster.propose(self.node, expected_epoch, &config, PROPOSE_TIMEOUT).await;
         let outcome = match response {
             Ok(response) => {
                 self.metrics.record_proposal(if response.accepted { "accepted" } else { "refused" });
                 log_outcome(&config, &response);
-                let is_newer = response.config.epoch > expected;
+                let is_newer = response.config.epoch > expected_epoch;
                 if is_newer {
                     let min_insync = self.cluster.map().min_insync as usize;
                     self.apply_shard_config(&response.config, min_insync).await;

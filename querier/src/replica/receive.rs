@@ -40,24 +40,27 @@ impl ReplicaManager {
 
     async fn replicate_shard(self: &Arc<Self>, from: NodeId, append: pb::ShardEntries) -> pb::ShardAck {
         let shard = append.shard;
-        let failed = |result: pb::shard_ack::Result, message: String| pb::ShardAck {
+        let failure_ack = |result: pb::shard_ack::Result, message: String| pb::ShardAck {
             shard,
             result: result as i32,
             message,
             ..Default::default()
         };
         let Some(handle) = self.shard(ShardId(shard)) else {
-            return failed(pb::shard_ack::Result::NotReplica, "the shard is not on this node".to_owned());
+            return failure_ack(
+                pb::shard_ack::Result::NotReplica,
+                "the shard is not on this node".to_owned(),
+            );
         };
         let message = match decode_append(&append) {
             Ok(message) => message,
-            Err(error) => return failed(pb::shard_ack::Result::Failed, error.message),
+            Err(error) => return failure_ack(pb::shard_ack::Result::Failed, error.message),
         };
         match self.store_entries(&handle, from, message, Epoch(append.restored_epoch), append.entries).await {
             Ok(ack) => ack_to_proto(shard, ack),
             Err(error) => {
                 tracing::error!(shard, %error, "cannot store entries");
-                failed(pb::shard_ack::Result::Failed, error.to_string())
+                failure_ack(pb::shard_ack::Result::Failed, error.to_string())
             }
         }
     }
@@ -157,8 +160,8 @@ impl ReplicaManager {
         self.wait_durable(handle, last).await?;
         tracing::info!(
             shard = handle.id.0,
-            after = after.0,
-            last = last.0,
+            after_seq = after.0,
+            last_seq = last.0,
             "truncating unacknowledged WAL entries"
         );
         self.metrics.truncations.inc();
@@ -184,7 +187,11 @@ fn decode_append(append: &pb::ShardEntries) -> Result<AppendMessage, Error> {
     for entry in &entries {
         expected += 1;
         if entry.seq.0 != expected || entry.epoch.0 > append.epoch {
-            return Err(Error::new(ErrorKind::Invalid, "entries are not in sequence"));
+            return Err(Error::new(
+                ErrorKind::Invalid,
+                "replicated entries have non-consecutive sequence numbers or a newer epoch than their \
+                 message",
+            ));
         }
     }
     Ok(AppendMessage {

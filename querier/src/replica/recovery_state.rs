@@ -107,8 +107,8 @@ impl ReplicaManager {
         }
     }
 
-    /// Acquires the recovery claim and adds this node's view of the cluster to `status`, if the request
-    /// includes them.
+    /// Acquires the recovery claim if `request.claim` is set, and adds this node's view of the cluster to
+    /// `status` if `request.cluster` is set.
     ///
     /// # Errors
     /// Returns `Conflict` if another client is recovering the metadata group.

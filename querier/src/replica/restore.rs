@@ -48,14 +48,15 @@ impl ReplicaManager {
         status.is_restoring = self.cluster.is_restoring() && self.handles().iter().all(is_idle);
         for replica in &mut status.replicas {
             let Some(handle) = self.shard(ShardId(replica.shard)) else { continue };
-            let is_resumed = self.cluster.is_restoring()
+            let is_already_restored = self.cluster.is_restoring()
                 && handle.inspect_machine(ShardStateMachine::last_position).epoch == Epoch(0);
-            replica.has_client_data = !is_resumed && self.store.has_client_data(handle.id);
+            replica.has_client_data = !is_already_restored && self.store.has_client_data(handle.id);
         }
     }
 
-    /// Returns the epoch in which the shard was restored, for a message to another replica. Returns 0 if it
-    /// never was, or if the restore was interrupted before this replica was replaced.
+    /// Returns the epoch in which the shard was restored, which is sent with entries to other replicas.
+    /// Returns 0 if the shard was never restored, or if the restore was interrupted before this replica was
+    /// replaced.
     pub(super) fn restored_epoch(&self, handle: &ReplicaHandle) -> Epoch {
         let epoch = self.cluster.map().restore.epochs.get(&handle.id).copied();
         epoch.filter(|epoch| !handle.predates_restore(*epoch)).unwrap_or_default()
@@ -88,14 +89,14 @@ impl ReplicaManager {
         let (shard, last) = (ShardId(header.shard), Seq(header.last_seq));
         let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
         let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
-        let restored = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
-        // The restoring state permits only one backup, so an earlier, interrupted run has already restored
-        // this shard.
+        let response = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
+        // If the shard already ends at the backup's last entry, an earlier, interrupted run has restored it.
+        // The restoring state permits only one backup, so the data is the same.
         if self.cluster.is_restoring()
             && handle.inspect_machine(ShardStateMachine::last_position)
                 == (LogPosition { seq: last, epoch: Epoch(0) })
         {
-            return Ok(restored);
+            return Ok(response);
         }
         let config = self.become_sole_replica(&handle, Epoch(header.epoch)).await?;
         if self.cluster.is_restoring() {
@@ -114,9 +115,9 @@ impl ReplicaManager {
         let latest = map.shard(shard).filter(|latest| latest.epoch > config.epoch).unwrap_or(&config);
         self.apply_shard_config(latest, map.min_insync as usize).await;
         installed?;
-        self.metrics.restored.inc();
-        tracing::info!(shard = shard.0, last = last.0, "restored from a backup");
-        Ok(restored)
+        self.metrics.restored_shards.inc();
+        tracing::info!(shard = shard.0, last_seq = last.0, "restored from a backup");
+        Ok(response)
     }
 
     fn check_replaceable(&self, handle: &ReplicaHandle) -> Result<(), Error> {
@@ -170,22 +171,23 @@ impl ReplicaManager {
         handle: &Arc<ReplicaHandle>,
         epoch: Epoch,
     ) -> Result<ShardConfig, Error> {
-        let (view, stored) =
+        let (view, stored_epoch) =
             handle.inspect_machine(|machine| (machine.view().clone(), machine.stored_epoch()));
         let shard = handle.id;
         if view.primary != Some(self.node) {
             let message = format!("node {} is not the primary of shard {shard}", self.node);
             return Err(Error::new(ErrorKind::NotServing, message));
         }
-        if view.epoch != epoch || stored != epoch {
-            let message =
-                format!("shard {shard} is at epoch {stored} on this node, but the request has epoch {epoch}");
+        if view.epoch != epoch || stored_epoch != epoch {
+            let message = format!(
+                "shard {shard} is at epoch {stored_epoch} on this node, but the request has epoch {epoch}"
+            );
             return Err(Error::new(ErrorKind::StaleEpoch, message));
         }
         self.check_replaceable(handle)?;
-        // Skip the proposal if there is no other replica. Otherwise a pending proposal could still add an
-        // empty joining replica, and a new epoch invalidates it. In the restoring state, the proposal also
-        // records the epoch of the restore.
+        // Skip the proposal if there is no other replica. If there is one, a new epoch is needed to
+        // invalidate any pending proposal that would add an empty joining replica to the in-sync set. In the
+        // restoring state, the proposal is always needed because it records the epoch of the restore.
         if !self.cluster.is_restoring() && view.in_sync == [self.node] && view.joining.is_empty() {
             let ReplicaConfig { epoch, primary, in_sync, joining } = view;
             return Ok(ShardConfig { shard, epoch, primary, in_sync, joining });
@@ -215,7 +217,7 @@ impl ReplicaManager {
                     let message = format!("the configuration of shard {id} changed during the restore");
                     return Err(Error::new(ErrorKind::StaleEpoch, message));
                 }
-                if state.machine.may_grow() {
+                if state.machine.is_admission_pending() {
                     let message = format!(
                         "shard {id} has a pending proposal to add an empty replica to the in-sync set"
                     );
@@ -240,14 +242,14 @@ impl ReplicaManager {
         let stored_epoch = handle.inspect_machine(ShardStateMachine::stored_epoch);
         let installed =
             self.raise_min_map_version(0).and_then(|()| self.store.install_backup(handle.id, last, chunks));
-        let ready = match &installed {
+        let recreated = match &installed {
             Ok(()) => Ok(()),
             Err(_) => self.store.create_shard(handle.id),
         };
-        let ready = ready.and_then(|()| self.store.store_epoch(handle.id, stored_epoch));
+        let recreated = recreated.and_then(|()| self.store.store_epoch(handle.id, stored_epoch));
         let machine = self.new_machine(handle.id, stored_epoch);
         self.with_state(handle, |state, _| state.resume_with(machine));
-        Ok(installed.and(ready)?)
+        Ok(installed.and(recreated)?)
     }
 }
 

@@ -31,7 +31,7 @@ impl ReplicaManager {
         };
         let end = match result {
             Ok(end) => {
-                tracing::info!(shard, node = to.0, last = end.0, "sent a snapshot");
+                tracing::info!(shard, node = to.0, last_seq = end.0, "sent a snapshot");
                 self.metrics.snapshots_sent.inc();
                 Some(end)
             }
@@ -52,11 +52,13 @@ impl ReplicaManager {
     ) -> Result<Seq, Error> {
         let epoch = handle.inspect_machine(|machine| machine.view().epoch);
         let node = self.cluster.data_node(to)?;
-        let to = (to, fetch_format(&*node).await?);
+        let peer_and_format = (to, fetch_format(&*node).await?);
         let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
         let (replicas, shard) = (self.clone(), handle.id);
         // The reading thread blocks while the channel is full, and exits if the receiver disconnects.
-        let reading = tokio::task::spawn_blocking(move || replicas.read_snapshot(shard, epoch, to, &sender));
+        let reading = tokio::task::spawn_blocking(move || {
+            replicas.read_snapshot(shard, epoch, peer_and_format, &sender)
+        });
         let sent =
             timeout(SNAPSHOT_TIMEOUT, node.install_snapshot(ReceiverStream::new(receiver).boxed())).await;
         let sent = sent.map_err(|_| Error::new(ErrorKind::Timeout, "snapshot transfer timed out"))?;
@@ -132,7 +134,7 @@ impl ReplicaManager {
         let target = handle.clone();
         receive_chunks(first, chunks, move |chunks| replicas.install_chunks(&target, end, chunks)).await?;
         self.metrics.snapshots_installed.inc();
-        tracing::info!(shard = shard.0, last = end.seq.0, "installed a snapshot");
+        tracing::info!(shard = shard.0, last_seq = end.seq.0, "installed a snapshot");
         Ok(pb::SnapshotResponse { shard: shard.0, durable_seq: end.seq.0 })
     }
 

@@ -482,8 +482,9 @@ async fn rejects_misdirected_and_malformed_requests() {
 async fn joining_replica_gets_snapshot_after_wal_trim() {
     let dir = TempDir::new().unwrap();
     let cluster = ClusterHandle::fixed(shard_map(1, &[1], &[], 1, 1));
-    let small = Config { log_segment_bytes: ByteSize::kib(1), log_keep_segments: 0, ..Config::default() };
-    let first = start_with(&cluster, dir.path(), 1, small).await;
+    let short_wal_config =
+        Config { log_segment_bytes: ByteSize::kib(1), log_keep_segments: 0, ..Config::default() };
+    let first = start_with(&cluster, dir.path(), 1, short_wal_config).await;
     for serial in 0..50 {
         for shard in 0..SHARDS {
             must_write(&cluster, shard, serial).await;

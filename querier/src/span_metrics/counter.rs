@@ -26,7 +26,7 @@ pub(super) struct CounterConfig {
     span_bounds: BucketBounds,
     edge_bounds: BucketBounds,
     dimensions: Vec<String>,
-    by_root: bool,
+    by_trace_root: bool,
 }
 
 /// The durations and total size of the spans with one label set.
@@ -60,7 +60,7 @@ struct TenantCounter {
     /// Hashes of the spans in this period and the previous one. The value is whether the span was last seen
     /// in an odd period.
     seen: HashMap<u64, bool>,
-    is_odd: bool,
+    is_odd_period: bool,
     key: KeyBuffer,
 }
 
@@ -80,14 +80,17 @@ impl<'a> SpanOrigin<'a> {
 impl CounterConfig {
     pub(super) fn new(config: &SpanMetricsConfig) -> Self {
         let bounds = |durations: &[tricord_model::HumanDuration]| BucketBounds {
-            ns: durations.iter().map(|bound| bound.as_millis().saturating_mul(1_000_000)).collect(),
+            upper_bounds_ns: durations
+                .iter()
+                .map(|bound| bound.as_millis().saturating_mul(1_000_000))
+                .collect(),
             histograms: config.histograms,
         };
         Self {
             span_bounds: bounds(&config.buckets),
             edge_bounds: bounds(&config.graph_buckets),
             dimensions: config.dimensions.clone(),
-            by_root: config.by_trace_root,
+            by_trace_root: config.by_trace_root,
         }
     }
 }
@@ -95,7 +98,7 @@ impl CounterConfig {
 /// Returns a span's duration and weight as an exemplar candidate.
 fn to_exemplar(view: &SpanView<'_>, span: &SpanFields<'_>) -> ExemplarSpan {
     ExemplarSpan {
-        ns: view.end_ns.saturating_sub(view.start_ns),
+        duration_ns: view.end_ns.saturating_sub(view.start_ns),
         trace: view.trace_id,
         end_ms: (view.end_ns / 1_000_000) as i64,
         weight: span.weight(&view.trace_id),
@@ -146,7 +149,11 @@ impl SpanCounter {
 impl TenantCounter {
     fn add(&mut self, view: &SpanView<'_>, origin: &SpanOrigin<'_>, config: &CounterConfig) {
         let span = SpanFields::parse(view.span);
-        if !self.is_new(span_hash(&view.trace_id, view.span_id, view.start_ns ^ u64::from(span.kind) << 60)) {
+        if !self.mark_seen(span_hash(
+            &view.trace_id,
+            view.span_id,
+            view.start_ns ^ u64::from(span.kind) << 60,
+        )) {
             return;
         }
         let key = self.key.begin(origin.service.as_bytes()).push(span.name).push(&[span.kind, span.status]);
@@ -155,7 +162,7 @@ impl TenantCounter {
             key.push(value.unwrap_or_default().as_bytes());
         }
         let (exemplar, bytes) = (to_exemplar(view, &span), view.span.len() as u64);
-        if config.by_root {
+        if config.by_trace_root {
             if span.parent.is_none() {
                 let root = RootSpan { service: Arc::clone(&origin.service), name: span.name.into() };
                 self.roots.insert(view.trace_id, root);
@@ -170,28 +177,29 @@ impl TenantCounter {
         self.edges.add(view, &span, exemplar, &origin.service, &config.edge_bounds);
     }
 
-    /// Counts a receipt: a span in another trace consumed a message that a span in this shard produced.
+    /// Counts a receipt, which records that a span in another trace consumed a message from a producer span
+    /// in this shard.
     fn add_receipt(&mut self, receipt: &SpanLinkReceipt<'_>, config: &CounterConfig) {
         let consumer_id = span_hash(&receipt.trace_id, receipt.span_id, receipt.start_ns);
-        if self.is_new(span_hash(&receipt.producer_trace_id, receipt.producer_span_id, consumer_id)) {
+        if self.mark_seen(span_hash(&receipt.producer_trace_id, receipt.producer_span_id, consumer_id)) {
             let service = if receipt.service.is_empty() { UNKNOWN_SERVICE } else { &receipt.service };
             self.edges.add_receipt(receipt, service.into(), &config.edge_bounds);
         }
     }
 
-    /// Records a span and returns `false` if it was seen recently. Clients retry unacknowledged writes,
-    /// possibly batched with other spans.
-    fn is_new(&mut self, id: u64) -> bool {
+    /// Records a span and returns `false` if it is a recent duplicate. Duplicates occur because clients retry
+    /// unacknowledged writes, possibly batched with other spans.
+    fn mark_seen(&mut self, id: u64) -> bool {
         if self.seen.len() >= MAX_DEDUP_SPANS {
             return !self.seen.contains_key(&id);
         }
-        self.seen.insert(id, self.is_odd).is_none()
+        self.seen.insert(id, self.is_odd_period).is_none()
     }
 
     fn end_period(&mut self, config: &CounterConfig) -> PeriodCounts {
-        let is_odd = self.is_odd;
-        self.seen.retain(|_, seen_in_odd| *seen_in_odd == is_odd);
-        self.is_odd = !is_odd;
+        let is_odd_period = self.is_odd_period;
+        self.seen.retain(|_, seen_in_odd| *seen_in_odd == is_odd_period);
+        self.is_odd_period = !is_odd_period;
         for (PendingSpan { key, span, bytes }, root) in self.roots.end_period() {
             let key = self.key.resume(&key);
             if let Some(RootSpan { service, name }) = root {
@@ -223,12 +231,12 @@ fn record_call(
     bytes: u64,
     bounds: &BucketBounds,
 ) {
-    let calls = match calls.get_mut(key) {
-        Some(calls) => calls,
+    let stats = match calls.get_mut(key) {
+        Some(stats) => stats,
         None => calls.entry(key.into()).or_default(),
     };
-    calls.durations.add(span, bounds);
-    calls.bytes = calls.bytes.saturating_add(bytes.saturating_mul(span.weight));
+    stats.durations.add(span, bounds);
+    stats.bytes = stats.bytes.saturating_add(bytes.saturating_mul(span.weight));
 }
 
 #[cfg(test)]

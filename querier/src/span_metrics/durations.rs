@@ -14,14 +14,14 @@ const NS_PER_S: f64 = 1e9;
 /// Upper bounds of classic buckets, in nanoseconds.
 #[derive(Clone, Debug)]
 pub(super) struct BucketBounds {
-    pub(super) ns: Vec<u64>,
+    pub(super) upper_bounds_ns: Vec<u64>,
     pub(super) histograms: Histograms,
 }
 
 /// A span's duration and weight, with the trace ID and time for an exemplar. Ordered by duration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ExemplarSpan {
-    pub(super) ns: u64,
+    pub(super) duration_ns: u64,
     pub(super) trace: TraceId,
     pub(super) end_ms: i64,
     /// The number of spans that this span represents after head sampling.
@@ -34,9 +34,9 @@ pub(super) struct DurationHistogram {
     pub(super) count: u64,
     sum_ns: u128,
     /// Non-cumulative count of each classic bucket, without `+Inf`. Empty until the first span is added.
-    buckets: Vec<u64>,
-    native: BTreeMap<i32, u64>,
-    zeros: u64,
+    classic_buckets: Vec<u64>,
+    native_buckets: BTreeMap<i32, u64>,
+    zero_count: u64,
     /// The longest span.
     pub(super) exemplar: Option<ExemplarSpan>,
 }
@@ -45,19 +45,19 @@ impl DurationHistogram {
     pub(super) fn add(&mut self, exemplar: ExemplarSpan, bounds: &BucketBounds) {
         let weight = exemplar.weight;
         self.count = self.count.saturating_add(weight);
-        self.sum_ns = self.sum_ns.saturating_add(u128::from(exemplar.ns) * u128::from(weight));
+        self.sum_ns = self.sum_ns.saturating_add(u128::from(exemplar.duration_ns) * u128::from(weight));
         self.exemplar = self.exemplar.max(Some(exemplar));
         if bounds.histograms.has_classic() {
-            self.buckets.resize(bounds.ns.len(), 0);
-            let index = bounds.ns.partition_point(|bound| *bound < exemplar.ns);
-            if let Some(bucket) = self.buckets.get_mut(index) {
+            self.classic_buckets.resize(bounds.upper_bounds_ns.len(), 0);
+            let index = bounds.upper_bounds_ns.partition_point(|bound| *bound < exemplar.duration_ns);
+            if let Some(bucket) = self.classic_buckets.get_mut(index) {
                 *bucket = bucket.saturating_add(weight);
             }
         }
         if bounds.histograms.has_native() {
-            let bucket = match exemplar.ns {
-                0 => &mut self.zeros,
-                ns => self.native.entry(native_bucket(ns)).or_default(),
+            let bucket = match exemplar.duration_ns {
+                0 => &mut self.zero_count,
+                ns => self.native_buckets.entry(native_bucket(ns)).or_default(),
             };
             *bucket = bucket.saturating_add(weight);
         }
@@ -70,13 +70,13 @@ impl DurationHistogram {
 
     /// Returns the number of durations at or below the upper bound of a classic bucket.
     pub(super) fn cumulative_count(&self, bucket_index: usize) -> u64 {
-        self.buckets.iter().take(bucket_index + 1).fold(0, |sum, bucket| sum.saturating_add(*bucket))
+        self.classic_buckets.iter().take(bucket_index + 1).fold(0, |sum, bucket| sum.saturating_add(*bucket))
     }
 
     pub(super) fn to_native(&self) -> SampleValue {
         let (mut spans, mut bucket_counts) = (Vec::<BucketSpan>::new(), Vec::new());
         let mut next = 0;
-        for (index, count) in &self.native {
+        for (index, count) in &self.native_buckets {
             match spans.last_mut().filter(|_| *index == next) {
                 Some(run) => run.length += 1,
                 None => spans.push(BucketSpan { offset: *index - next, length: 1 }),
@@ -88,7 +88,7 @@ impl DurationHistogram {
             counter_reset_hint: CounterResetHint::Unknown,
             schema: SCHEMA,
             zero_threshold: 1e-128,
-            zero_count: self.zeros as f64,
+            zero_count: self.zero_count as f64,
             count: self.count as f64,
             sum: self.sum(),
             positive_spans: spans,
@@ -109,9 +109,9 @@ mod tests {
     use super::*;
 
     fn build_histogram(histograms: Histograms, durations_ns: &[u64]) -> DurationHistogram {
-        let bounds = BucketBounds { ns: vec![2_000_000, 4_000_000], histograms };
+        let bounds = BucketBounds { upper_bounds_ns: vec![2_000_000, 4_000_000], histograms };
         let mut durations = DurationHistogram::default();
-        let exemplar = |ns| ExemplarSpan { ns, trace: TraceId::default(), end_ms: 0, weight: 1 };
+        let exemplar = |ns| ExemplarSpan { duration_ns: ns, trace: TraceId::default(), end_ms: 0, weight: 1 };
         durations_ns.iter().for_each(|ns| durations.add(exemplar(*ns), &bounds));
         durations
     }

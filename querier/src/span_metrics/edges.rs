@@ -1,7 +1,8 @@
 //! Builds the service graph by pairing the spans at both ends of each call.
 //!
-//! Both spans of a call belong to one trace, so they are in the same shard's WAL. If a message is consumed in
-//! another trace than the one that produced it, the producer's WAL has a receipt for the consumer.
+//! Both spans of a call belong to one trace, so they are in the same shard's WAL. If a message is produced in
+//! one trace and consumed in another, the WAL of the producer's shard also has a [`SpanLinkReceipt`] that
+//! describes the consumer span.
 //!
 //! A span waits for its counterpart until the next period ends. A call to an uninstrumented service is
 //! counted at that point. A database call is counted immediately.
@@ -50,8 +51,8 @@ struct EdgeEndpoint {
 }
 
 impl EdgeEndpoint {
-    /// Returns whether this span fetched the message that `callee` processes from a queue, instead of
-    /// producing it.
+    /// Returns whether this span only fetched `callee`'s message from a queue. Such a span is not the
+    /// message's producer.
     fn is_fetch_for(&self, callee: &Self) -> bool {
         callee.is_message && !self.is_message && self.service == callee.service
     }
@@ -126,7 +127,7 @@ impl ServiceGraph {
         bounds: &BucketBounds,
     ) {
         let span = ExemplarSpan {
-            ns: receipt.end_ns.saturating_sub(receipt.start_ns),
+            duration_ns: receipt.end_ns.saturating_sub(receipt.start_ns),
             trace: receipt.trace_id,
             end_ms: (receipt.end_ns / 1_000_000) as i64,
             weight: receipt.weight,
@@ -221,9 +222,9 @@ impl ServiceGraph {
         // The parent may also be among the links.
         producers.dedup();
         let producers = producers.into_iter().map(|producer| span_key(&view.trace_id, producer));
-        let unknown: SmallVec<[u128; 4]> =
+        let unseen_producers: SmallVec<[u128; 4]> =
             producers.filter(|id| !self.try_pair(*id, endpoint, bounds)).collect();
-        for producer in unknown {
+        for producer in unseen_producers {
             self.store_unpaired(producer, view.span_id, endpoint.clone());
         }
     }
@@ -270,7 +271,7 @@ impl ServiceGraph {
             Some(edge) => edge,
             None => self.edges.entry(key.into()).or_default(),
         };
-        let weight = weight(caller, callee);
+        let weight = call_weight(caller, callee);
         edge.count = edge.count.saturating_add(weight);
         if caller.into_iter().chain(callee).any(|endpoint| endpoint.failed) {
             edge.failed = edge.failed.saturating_add(weight);
@@ -308,7 +309,7 @@ impl ServiceGraph {
 /// Returns the number of calls that an observed call represents. Spans of one trace are sampled by the same
 /// randomness value, so the larger weight applies. Spans of two traces are sampled independently, so their
 /// weights are multiplied.
-fn weight(caller: Option<&EdgeEndpoint>, callee: Option<&EdgeEndpoint>) -> u64 {
+fn call_weight(caller: Option<&EdgeEndpoint>, callee: Option<&EdgeEndpoint>) -> u64 {
     let [caller, callee] =
         [caller.or(callee), callee.or(caller)].map(|endpoint| endpoint.map(|endpoint| endpoint.span));
     match (caller, callee) {

@@ -53,7 +53,7 @@ pub(super) struct TenantMessage {
 #[derive(Debug)]
 pub(super) struct PeriodOutbox {
     names: SeriesNames,
-    max_sets: usize,
+    max_label_sets: usize,
     pub(super) pending: Vec<PendingPeriod>,
     active: BTreeMap<Tenant, ActiveLabelSets>,
     period: u64,
@@ -70,21 +70,21 @@ struct ActiveLabelSets {
 
 /// Builds one batch for each destination shard.
 struct ShardBatches<'a> {
-    sharder: ShardResolver,
+    shard_resolver: ShardResolver,
     parts: &'a IdempotencyKeys,
     by_shard: BTreeMap<ShardId, BatchWriter>,
     shards_by_part: ShardsByPart,
 }
 
 impl<'a> ShardBatches<'a> {
-    fn new(sharder: ShardResolver, parts: &'a IdempotencyKeys) -> Self {
-        Self { sharder, parts, by_shard: BTreeMap::new(), shards_by_part: BTreeMap::new() }
+    fn new(shard_resolver: ShardResolver, parts: &'a IdempotencyKeys) -> Self {
+        Self { shard_resolver, parts, by_shard: BTreeMap::new(), shards_by_part: BTreeMap::new() }
     }
 
     /// Returns the batch for the shard of a label set, and records that `parts` write to this shard.
     fn batch_for<T>(&mut self, set: &LabelSet<'_>, parts: &PartValues<'_, T>) -> &mut BatchWriter {
         let pairs: Vec<(&str, &str)> = set.iter().map(|(name, value)| (*name, &**value)).collect();
-        let shard = self.sharder.series(&pairs);
+        let shard = self.shard_resolver.series(&pairs);
         for (part, _) in parts {
             self.shards_by_part.entry(*part).or_default().insert(shard);
         }
@@ -102,8 +102,8 @@ impl<'a> ShardBatches<'a> {
             write_metadata(first);
         }
         let batches = self.by_shard.into_iter().map(|(shard, batch)| (shard, batch.finish().into()));
-        let in_outbox = |(part, shards): (usize, _)| Some((*outbox_indexes.get(part)?, shards));
-        (batches.collect(), self.shards_by_part.into_iter().filter_map(in_outbox).collect())
+        let to_outbox_index = |(part, shards): (usize, _)| Some((*outbox_indexes.get(part)?, shards));
+        (batches.collect(), self.shards_by_part.into_iter().filter_map(to_outbox_index).collect())
     }
 }
 
@@ -114,12 +114,12 @@ type PartsByKey<'a, T> = BTreeMap<Cow<'a, [u8]>, Vec<(usize, &'a T)>>;
 #[derive(Clone, Copy)]
 struct LabelSetLimit {
     period: u64,
-    max_sets: usize,
+    max_label_sets: usize,
 }
 
-/// Groups the counts of `parts` by label set. Label sets beyond the limit are grouped by service only, and
-/// the sum of their `count` is returned as the second value. If `idle_part` is set, it supplies zero counts
-/// for recently active label sets that have no new spans.
+/// Groups the counts of `parts` by label set. Label sets beyond the limit are grouped by service only. Also
+/// returns the number of spans or calls in those label sets, as given by `count`. If `idle_part` is set, it
+/// supplies zero counts for recently active label sets that have no new spans.
 fn group_by_label_set<'a, T>(
     parts: impl Iterator<Item = (usize, &'a HashMap<LabelKey, T>)>,
     active: &'a mut HashMap<LabelKey, u64>,
@@ -130,8 +130,9 @@ fn group_by_label_set<'a, T>(
     let (mut sets, mut over_limit) = (PartsByKey::new(), 0);
     for (part, counts) in parts {
         for (key, stats) in counts {
-            let is_active = active.get_mut(key).map(|last| *last = limits.period).is_some();
-            let has_capacity = !is_active && active.len() < limits.max_sets;
+            let is_active =
+                active.get_mut(key).map(|last_active_period| *last_active_period = limits.period).is_some();
+            let has_capacity = !is_active && active.len() < limits.max_label_sets;
             if has_capacity {
                 active.insert(key.clone(), limits.period);
             }
@@ -145,7 +146,10 @@ fn group_by_label_set<'a, T>(
         }
     }
     if let Some(idle_part) = idle_part {
-        for (key, _) in active.iter().filter(|(_, last)| **last + IDLE_EMIT_PERIODS > limits.period) {
+        for (key, _) in active
+            .iter()
+            .filter(|(_, last_active_period)| **last_active_period + IDLE_EMIT_PERIODS > limits.period)
+        {
             sets.entry(Cow::Borrowed(key)).or_insert_with(|| vec![idle_part]);
         }
     }
@@ -156,7 +160,7 @@ impl PeriodOutbox {
     pub(super) fn new(config: &SpanMetricsConfig) -> Self {
         Self {
             names: SeriesNames::new(config),
-            max_sets: config.max_label_sets,
+            max_label_sets: config.max_label_sets,
             pending: Vec::new(),
             active: BTreeMap::new(),
             period: 0,
@@ -169,8 +173,8 @@ impl PeriodOutbox {
         self.period += 1;
         let period = self.period;
         self.active.retain(|_, active| {
-            active.calls.retain(|_, last| *last + EVICT_AFTER_PERIODS > period);
-            active.edges.retain(|_, last| *last + EVICT_AFTER_PERIODS > period);
+            active.calls.retain(|_, last_active_period| *last_active_period + EVICT_AFTER_PERIODS > period);
+            active.edges.retain(|_, last_active_period| *last_active_period + EVICT_AFTER_PERIODS > period);
             !(active.calls.is_empty() && active.edges.is_empty())
         });
     }
@@ -179,7 +183,7 @@ impl PeriodOutbox {
     /// hash, which must be unique for each call.
     pub(super) fn build_messages(
         &mut self,
-        shards: u32,
+        shard_count: u32,
         interval_ms: u64,
         idle_hash: Option<u64>,
     ) -> Vec<TenantMessage> {
@@ -188,14 +192,14 @@ impl PeriodOutbox {
             tenants.extend(self.active.keys().cloned());
         }
         let messages =
-            tenants.into_iter().map(|tenant| self.build_message(tenant, shards, interval_ms, idle_hash));
+            tenants.into_iter().map(|tenant| self.build_message(tenant, shard_count, interval_ms, idle_hash));
         messages.filter(|message| !message.batches.is_empty()).collect()
     }
 
     fn build_message(
         &mut self,
         tenant: Tenant,
-        shards: u32,
+        shard_count: u32,
         interval_ms: u64,
         idle_hash: Option<u64>,
     ) -> TenantMessage {
@@ -204,7 +208,7 @@ impl PeriodOutbox {
         let hashes = pending.iter().map(|period| period.hash).chain(idle_hash).collect();
         let parts = IdempotencyKeys { hashes, interval_ms };
         let active = self.active.entry(tenant.clone()).or_default();
-        let limits = LabelSetLimit { period: self.period, max_sets: self.max_sets };
+        let limits = LabelSetLimit { period: self.period, max_label_sets: self.max_label_sets };
         let (no_calls, no_edge) = (CallStats::default(), EdgeStats::default());
         let (calls, overflow_calls) = group_by_label_set(
             pending.iter().map(|period| &period.counts.calls).enumerate(),
@@ -220,7 +224,7 @@ impl PeriodOutbox {
             |edge| edge.count,
             idle_hash.map(|_| (pending.len(), &no_edge)),
         );
-        let mut batches = ShardBatches::new(ShardResolver::new(tenant.clone(), shards), &parts);
+        let mut batches = ShardBatches::new(ShardResolver::new(tenant.clone(), shard_count), &parts);
         for (key, part_values) in &calls {
             let set = self.names.call_labels(key);
             SeriesWriter { names: &self.names, batch: batches.batch_for(&set, part_values) }

@@ -71,8 +71,8 @@ impl SeriesNames {
         let mut values = key_values(key);
         let (service, name) = (values.next().unwrap_or_default(), values.next());
         let Some(name) = name else { return overflow_labels("service", service) };
-        let code = values.next().unwrap_or_default().as_bytes();
-        let code_at = |index: usize| code.get(index).copied().unwrap_or_default();
+        let kind_and_status = values.next().unwrap_or_default().as_bytes();
+        let code_at = |index: usize| kind_and_status.get(index).copied().unwrap_or_default();
         let mut set: LabelSet<'a> = vec![
             ("service", service.into()),
             ("span_kind", kind_label(code_at(0)).into()),
@@ -159,7 +159,7 @@ impl SeriesWriter<'_> {
         let exemplar = longest.map(|longest| Exemplar {
             labels: Labels::from_pairs([("traceID", &*longest.trace.to_string())]),
             t_ms: longest.end_ms,
-            value: longest.ns as f64 / 1e9,
+            value: longest.duration_ns as f64 / 1e9,
         });
         let histograms = self.names.config.histograms;
         if histograms.has_native() {
@@ -210,6 +210,7 @@ impl SeriesWriter<'_> {
         labels.push((METRIC_NAME, name));
         labels.extend(bound.map(|bound| ("le", bound)));
         labels.sort_unstable();
+        // In a batch with idempotency keys, the timestamp field holds the index of the sample's part.
         let sample = |(part, value)| Sample { t_ms: part as i64, start_ms: 0, value };
         let mut samples: Vec<Sample> = values.map(sample).collect();
         // Most parts add nothing to most buckets, so drop zeros. Keep the first sample, so that the series

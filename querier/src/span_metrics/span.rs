@@ -16,7 +16,7 @@ pub(super) mod kind {
 
 /// The value of `STATUS_CODE_ERROR`.
 const STATUS_ERROR: u8 = 2;
-/// Protobuf field numbers of a resource's attributes, and of a span's attributes and links.
+/// Protobuf field numbers of `Resource.attributes`, `Span.attributes` and `Span.links`.
 const RESOURCE_ATTRIBUTES: u32 = 1;
 const SPAN_ATTRIBUTES: u32 = 9;
 const LINKS: u32 = 13;

@@ -1,7 +1,8 @@
-//! Evicts idle series when there are no writes to carry the evictions.
+//! Evicts idle series when there are no writes. Normally, evictions are appended to the WAL as part of a
+//! write.
 //!
-//! This happens if a shard receives no writes, or if writes are rejected because memory is exhausted. Without
-//! this task, a burst of new series could block all writes indefinitely.
+//! A shard may receive no writes, or writes may be rejected because memory is exhausted. Without this task, a
+//! burst of new series could block all writes indefinitely.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,8 +29,8 @@ impl ShardWriter {
             if !self.replicas.store.is_replayed() {
                 continue;
             }
-            // Skip this pass at the concurrency limit, because the writes in flight carry evictions
-            // themselves.
+            // Skip this pass if admission fails. At the concurrency limit, the writes in flight already
+            // include evictions.
             let Ok(job) = self.admit(Tenant::self_monitoring(), 0) else { continue };
             self.pool.run(move || job.evict_idle()).await;
         }

@@ -16,8 +16,9 @@ use crate::replica::ReplicaHandle;
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl ShardWriter {
-    /// Appends the sampling decision for a time range and waits until it is acknowledged. `time` includes the
-    /// result of [`storage::Store::written_through`] from before the traces were evaluated.
+    /// Appends the sampling decision for a time range and waits until it is acknowledged. `evaluated_range`
+    /// is the range, with the value that [`storage::Store::last_change_seq`] returned before the traces were
+    /// evaluated.
     ///
     /// # Errors
     /// Returns the same errors as a write.
@@ -25,11 +26,11 @@ impl ShardWriter {
         &self,
         handle: Arc<ReplicaHandle>,
         tenant: Tenant,
-        time: (SamplingRange, Seq),
+        evaluated_range: (SamplingRange, Seq),
         decision: SamplingDecision,
     ) -> Result<(), Error> {
         let job = self.admit(tenant, 0)?;
-        let outcome = self.pool.run(move || job.append_sampling(&handle, time, decision)).await;
+        let outcome = self.pool.run(move || job.append_sampling(&handle, evaluated_range, decision)).await;
         self.wait_for_ack(outcome, Instant::now() + self.write_timeout).await.map(drop)
     }
 }
@@ -38,7 +39,7 @@ impl WriteJob {
     fn append_sampling(
         &self,
         handle: &Arc<ReplicaHandle>,
-        time: (SamplingRange, Seq),
+        evaluated_range: (SamplingRange, Seq),
         decision: SamplingDecision,
     ) -> AppendOutcome {
         let store = &self.replicas.store;
@@ -50,7 +51,7 @@ impl WriteJob {
                 handle.inspect_machine(|machine| machine.last_position().seq),
                 APPLY_TIMEOUT,
             ) {
-                true => store.validate_sampling(handle.id, &self.tenant, time, decision),
+                true => store.validate_sampling(handle.id, &self.tenant, evaluated_range, decision),
                 false => Err(storage::Error::Cancelled),
             }
         };

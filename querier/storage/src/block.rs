@@ -50,7 +50,7 @@ pub fn decompress_block(version: u8, block: &[u8], block_kind: &str) -> Result<V
     let (len, compressed) = rest.split_first_chunk::<4>().ok_or_else(|| corrupt("is truncated"))?;
     let len = u32::from_le_bytes(*len) as usize;
     if len > MAX_DECOMPRESSED_BYTES {
-        return Err(corrupt("declares a size that exceeds the maximum"));
+        return Err(corrupt("declares a decompressed size that exceeds the limit of 64 MiB"));
     }
     let body = decompress_zstd(compressed, len).map_err(|_| corrupt("cannot be decompressed"))?;
     if body.len() == len { Ok(body) } else { Err(corrupt("does not decompress to its declared size")) }

@@ -34,7 +34,7 @@ pub struct StoreConfig {
     /// The size of a compacted window at each level, as a number of windows. Compacted windows are aligned to
     /// their size. An empty list disables compaction.
     pub compaction_windows: Vec<u16>,
-    /// How far in the future a sample's timestamp may be, in milliseconds.
+    /// The maximum time by which a sample's timestamp may be ahead of the clock, in milliseconds.
     pub max_future_ms: i64,
     /// The size in bytes at which a new WAL segment is started.
     pub segment_bytes: u64,
@@ -214,8 +214,8 @@ pub struct CleanupReport {
     pub windows: u64,
     /// Bytes of the files written.
     pub bytes: u64,
-    /// Earlier deletes that are not yet applied on disk, because this node does not know whether their
-    /// entries are committed.
+    /// The number of earlier deletes that are not yet applied on disk, because this node does not know
+    /// whether their entries are committed.
     pub pending_deletes: u64,
 }
 

@@ -58,14 +58,14 @@ impl SignalStorage for LogSignal {
         &self,
         sources: &ShardSources,
         tenant: &Tenant,
-        builder: &mut CompactionWriter<'_, '_>,
+        writer: &mut CompactionWriter<'_, '_>,
     ) -> Result<Option<u64>, Error> {
-        builder.compact_logs(sources, tenant).map(Some)
+        writer.compact_logs(sources, tenant).map(Some)
     }
 
-    fn check(&self, stored: &StoredTenant<'_>, counts: &mut CheckStats) -> Result<u64, Error> {
+    fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {
         let count = check::check_blocks(stored)?;
-        counts.logs += count;
+        stats.logs += count;
         Ok(count)
     }
 }

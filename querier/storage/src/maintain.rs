@@ -1,4 +1,4 @@
-//! Entry points for background maintenance: the periodic round, compaction and purging.
+//! Entry points for background maintenance: the periodic round, compaction and tombstone cleanup.
 
 use crate::config::{CleanupReport, CompactionReport, FlushReport};
 use crate::error::Error;
@@ -42,19 +42,25 @@ impl Store {
     /// RocksDB's memtables. Concurrent callers wait.
     ///
     /// # Errors
-    /// [`Error::Cancelled`] if `pace` returns `false`; [`Error`] on corruption or I/O failure. Finished
+    /// [`Error::Cancelled`] if `throttle` returns `false`; [`Error`] on corruption or I/O failure. Finished
     /// compactions are kept and no data is lost.
-    pub fn merge(&self, now_ms: i64, forced: bool, pace: ThrottleFn<'_>) -> Result<CompactionReport, Error> {
-        self.compactor.compact(now_ms, forced, pace)
+    pub fn compact(
+        &self,
+        now_ms: i64,
+        forced: bool,
+        throttle: ThrottleFn<'_>,
+    ) -> Result<CompactionReport, Error> {
+        self.compactor.compact(now_ms, forced, throttle)
     }
 
-    /// Rewrites generations without deleted data, and without log records whose retention rule has expired
-    /// for the whole generation. Flush first: a tombstone stays while any older data is in memory.
+    /// Rewrites generations to remove deleted data, and log records whose retention rule has expired for the
+    /// entire generation. Flush before calling this, because a tombstone stays while any older data is in
+    /// memory.
     ///
     /// # Errors
-    /// Same as [`Store::merge`].
-    pub fn clean(&self, now_ms: i64, pace: ThrottleFn<'_>) -> Result<CleanupReport, Error> {
-        self.compactor.purge(now_ms, pace)
+    /// Same as [`Store::compact`].
+    pub fn clean_tombstones(&self, now_ms: i64, throttle: ThrottleFn<'_>) -> Result<CleanupReport, Error> {
+        self.compactor.purge(now_ms, throttle)
     }
 }
 
@@ -64,7 +70,7 @@ impl Store {
 fn find_idle_series(core: &StoreCore, now_ms: i64) {
     let idle_ms = 2 * core.config.window_ms;
     let is_memory_low = core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_WATERMARK_PERCENT;
-    let used_before_ms =
+    let last_write_before_ms =
         now_ms.saturating_sub(if is_memory_low { LOW_MEMORY_IDLE_TIMEOUT_MS } else { idle_ms });
     for handle in core.handles() {
         let mut shard = handle.state.write();
@@ -76,15 +82,12 @@ fn find_idle_series(core: &StoreCore, now_ms: i64) {
         }
         shard.last_idle_scan_ms = Some(now_ms);
         let newest_ms = shard.newest_window().map_or(i64::MIN, |window_ms| window_ms.min(now_ms));
-        let left_before_ms = newest_ms.saturating_sub(idle_ms).saturating_add(1);
+        let last_window_before_ms = newest_ms.saturating_sub(idle_ms).saturating_add(1);
         let quiet_before_ms = now_ms.saturating_sub(BACKFILL_QUIET_PERIOD_MS);
-        shard.idle_thresholds = IdleThresholds {
-            last_write_before_ms: used_before_ms,
-            last_window_before_ms: left_before_ms,
-            quiet_before_ms,
-        };
-        let idle = shard.idle_thresholds;
+        shard.idle_thresholds =
+            IdleThresholds { last_write_before_ms, last_window_before_ms, quiet_before_ms };
+        let thresholds = shard.idle_thresholds;
         shard.registry.compact();
-        shard.evictable = shard.registry.find_idle(idle, now_ms);
+        shard.evictable = shard.registry.find_idle(thresholds, now_ms);
     }
 }

@@ -74,9 +74,9 @@ impl SignalStorage for MetricsSignal {
         &self,
         sources: &ShardSources,
         tenant: &Tenant,
-        builder: &mut CompactionWriter<'_, '_>,
+        writer: &mut CompactionWriter<'_, '_>,
     ) -> Result<Option<u64>, Error> {
-        builder.compact_series(sources, tenant).map(Some)
+        writer.compact_series(sources, tenant).map(Some)
     }
 
     fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {

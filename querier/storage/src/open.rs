@@ -34,14 +34,14 @@ impl Store {
         Self::open_with(config, Arc::new(OsFileSystem), progress)
     }
 
-    /// Like [`Store::open`], but returns after indexing the WAL, before the shards are replayed. All methods
-    /// behave as after the replay: those that need a shard's data wait for it. [`Store::replay`] replays the
-    /// remaining shards. Corruption in a closed segment may be found only then, and fences the affected
-    /// shard.
+    /// Like [`Store::open`], but returns after indexing the WAL, before the shards are replayed. The store is
+    /// usable immediately: a method that needs a shard's data waits until that shard is replayed.
+    /// [`Store::replay`] replays the remaining shards. Corruption in a closed WAL segment may be detected
+    /// only during the replay, and fences the affected shard.
     ///
     /// # Errors
     /// Same as [`Store::open`].
-    pub fn open_early(config: StoreConfig) -> Result<Arc<Self>, Error> {
+    pub fn open_with_deferred_replay(config: StoreConfig) -> Result<Arc<Self>, Error> {
         Self::open_with_replay(config, Arc::new(OsFileSystem), VerifyMode::OnRead, &|_| Ok(()))
     }
 
@@ -61,7 +61,7 @@ impl Store {
     pub(crate) fn open_with_replay(
         config: StoreConfig,
         files: Arc<dyn WalFileSystem>,
-        check_mode: VerifyMode,
+        verify_mode: VerifyMode,
         replay: &dyn Fn(&Self) -> Result<(), Error>,
     ) -> Result<Arc<Self>, Error> {
         validate_config(&config)?;
@@ -74,18 +74,18 @@ impl Store {
             RetentionClasses::open(&config.dir, &config.retention, || uses_classes(&rocks, &ledger))?;
         let core = Arc::new(StoreCore::new(config, rocks, classes));
         clear_staging(&core)?;
-        let log_config = WalConfig {
+        let wal_config = WalConfig {
             dir: wal::directory(&core.config.dir),
             fsync: core.config.fsync,
             segment_bytes: core.config.segment_bytes,
         };
-        let mut opened = RecoveredWal::open_with_verify_mode(log_config, files, check_mode)?;
-        opened.check_end(ledger.wal_end)?;
+        let mut recovered_wal = RecoveredWal::open_with_verify_mode(wal_config, files, verify_mode)?;
+        recovered_wal.check_end(ledger.wal_end)?;
         if !is_ledger_intact {
             core.corruptions.count_corruption();
         }
-        let void_shards = restore(&core, &mut opened, &ledger, &lost)?;
-        let wal = Arc::new(opened.start(Box::new(ShardApplier(Arc::clone(&core))))?);
+        let void_shards = restore(&core, &mut recovered_wal, &ledger, &lost)?;
+        let wal = Arc::new(recovered_wal.start(Box::new(ShardApplier(Arc::clone(&core))))?);
         // No other thread can have set the WAL, because the store is not shared yet.
         let _ = core.wal.set(wal);
         // From here on, a failure drops the store, which closes the WAL and unlocks the directory.
@@ -135,8 +135,8 @@ fn uses_classes(rocks: &RocksDb, ledger: &Ledger) -> Result<bool, Error> {
     }
 }
 
-/// Returns the ledger and whether it is complete. A store can open without it, but cannot detect missing data
-/// on that start.
+/// Returns the ledger and whether it is intact. If it is missing or corrupt, the store still opens, but
+/// cannot detect missing data during this startup.
 fn read_ledger(config: &StoreConfig, format: u32) -> Result<(Ledger, bool), Error> {
     let path = config.dir.join(ledger::LEDGER_FILE);
     if format < format::LEDGER_SINCE {

@@ -6,8 +6,8 @@ use rayon::prelude::*;
 use crate::error::Error;
 
 /// Maps `items` on at most `max_threads` threads and returns the results in order. Each thread works on one
-/// item at a time. The threads have exited on return: rayon's global pool would idle for the rest of the
-/// process.
+/// item at a time. Uses a temporary thread pool, because the threads of rayon's global pool would idle until
+/// the process exits.
 pub(crate) fn parallel_map<T: Sync, R: Send>(
     items: &[T],
     max_threads: usize,

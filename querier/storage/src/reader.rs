@@ -31,11 +31,12 @@ pub struct StoreReader {
     pub(crate) tenant: Tenant,
     /// Data before this time is past retention.
     pub(crate) horizon_ms: i64,
-    /// Tombstones for the log retention rules, which expire records before `horizon_ms` does.
+    /// Tombstones for the log retention rules, which expire matching records earlier than the tenant's
+    /// retention period does.
     pub(crate) log_retention_tombstones: Vec<Arc<Tombstone>>,
     cancel: Arc<AtomicBool>,
     pub(crate) pause_hook: fn(),
-    pub(crate) bytes: AtomicU64,
+    pub(crate) bytes_read: AtomicU64,
     skipped: PruningStats,
     pub(crate) io_policy: IoPolicy,
     /// While this guard is held, obsolete generations that the reader may have listed are not removed.
@@ -72,7 +73,7 @@ impl StoreReader {
         tenant: Tenant,
         horizon_ms: i64,
     ) -> Self {
-        let (log_retention_tombstones, cancel, bytes, skipped, io_policy) = Default::default();
+        let (log_retention_tombstones, cancel, bytes_read, skipped, io_policy) = Default::default();
         let pause_hook = || ();
         Self {
             core,
@@ -82,7 +83,7 @@ impl StoreReader {
             log_retention_tombstones,
             cancel,
             pause_hook,
-            bytes,
+            bytes_read,
             skipped,
             io_policy,
             _guard: read_guard,
@@ -99,7 +100,7 @@ impl StoreReader {
     /// Sets a hook that is called regularly while samples are read. No lock is held during the call, so the
     /// hook may block.
     #[must_use]
-    pub fn with_pauses(mut self, pause_hook: fn()) -> Self {
+    pub fn with_pause_hook(mut self, pause_hook: fn()) -> Self {
         self.pause_hook = pause_hook;
         self
     }
@@ -107,18 +108,18 @@ impl StoreReader {
     /// Restricts metric reads to memory and caches. A read that needs a file or passes the deadline fails
     /// with [`Error::Cancelled`].
     #[must_use]
-    pub fn without_waiting(mut self, deadline: Instant) -> Self {
+    pub fn with_cache_only(mut self, deadline: Instant) -> Self {
         self.io_policy.deadline = Some(deadline);
         self
     }
 
     /// Returns whether any metric read needed a file, as opposed to only memory and caches.
     #[must_use]
-    pub fn has_needed_files(&self) -> bool {
+    pub fn has_attempted_file_read(&self) -> bool {
         self.io_policy.has_needed_files()
     }
 
-    /// Sets the flag of [`StoreReader::with_cancel`] if the deadline of [`StoreReader::without_waiting`] has
+    /// Sets the flag of [`StoreReader::with_cancel`] if the deadline of [`StoreReader::with_cache_only`] has
     /// passed.
     pub fn check_deadline(&self) {
         if self.io_policy.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
@@ -129,7 +130,7 @@ impl StoreReader {
     /// Returns the number of stored bytes that were read and decompressed so far.
     #[must_use]
     pub fn bytes_read(&self) -> u64 {
-        self.bytes.load(Ordering::Relaxed)
+        self.bytes_read.load(Ordering::Relaxed)
     }
 
     /// Returns the number of log records that were skipped because their blocks cannot contain the search
@@ -232,6 +233,6 @@ impl StoreReader {
         shard: ShardId,
     ) -> GenerationReader<'_> {
         let context = DiskReadContext { io_policy: Some(&self.io_policy), ..self.core.read_context() };
-        GenerationReader::new(context, &self.core.cache, generation, shard, &self.tenant, &self.bytes)
+        GenerationReader::new(context, &self.core.cache, generation, shard, &self.tenant, &self.bytes_read)
     }
 }

@@ -39,8 +39,9 @@ impl Recovery {
         Self { core, ledger, is_repair_failure_logged: AtomicBool::new(false) }
     }
 
-    /// Removes a shard and all its data. The shard is marked void before it leaves the ledger, so a crash in
-    /// between cannot bring it back. Safe to retry. The caller holds the flush lock.
+    /// Removes a shard and all its data. The shard is first marked void, which makes startup erase it, and
+    /// only then removed from the ledger, so a crash in between cannot bring it back. Safe to retry. The
+    /// caller holds the flush lock.
     pub(crate) fn remove_shard(&self, shard: ShardId) -> Result<(), Error> {
         let _rows_guard = self.core.state_rows.lock();
         // The rows of a new replica of the shard must be readable.

@@ -22,7 +22,8 @@ use crate::{Error, ReplayProgress, Store, WalEntry};
 const REPLAY_BATCH_BYTES: usize = 256 << 10;
 
 impl Store {
-    /// Replays all shards in parallel. Calls `go_on` after each shard and stops if it returns `false`.
+    /// Replays all shards in parallel. Calls `should_continue` after each shard and stops if it returns
+    /// `false`.
     ///
     /// # Errors
     /// [`Error`] if the disk fails. The affected shard is fenced and the other shards are still replayed.
@@ -75,8 +76,8 @@ pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> 
             tracing::error!(shard = handle.id.0, %error, "cannot replay shard; fencing it");
             handle.state.write().corruption = Some(error.clone());
         }
-        // Spill now, or the samples of all shards would be in memory together. Maintenance retries and
-        // reports a failure.
+        // Spill now, or the samples of all shards would be in memory together. If the spill fails,
+        // maintenance retries it and reports the error.
         let _ = core.spill(handle);
         core.shards.finish_replay();
         result

@@ -106,8 +106,8 @@ pub(crate) struct Shard {
     pub(crate) base: WalPosition,
     /// Changes to the state rows that are not yet on disk.
     pub(crate) pending_rows: PendingRows,
-    /// IDs of the series that the last idle scan found. The primary may evict them if they are still idle by
-    /// `idle_thresholds`.
+    /// IDs of the series that the last idle scan found. The primary may evict them if they are still idle
+    /// according to `idle_thresholds`.
     pub(crate) evictable: Vec<u32>,
     pub(crate) idle_thresholds: IdleThresholds,
     /// Hashes of recently accepted request parts, for detecting retries.

@@ -33,8 +33,8 @@ pub(crate) enum Signal {
 pub(crate) const SIGNALS: [(Signal, &dyn SignalStorage); 3] =
     [(Signal::Metrics, &MetricsSignal), (Signal::Traces, &TraceSignal), (Signal::Logs, &LogSignal)];
 
-/// The signals with self-contained records, in the order of their sections in an entry. Samples are not
-/// self-contained, because they refer to the shard's series, and precede these sections.
+/// The signals with self-contained records, in the order of their sections in an entry. Metrics are not
+/// listed, because samples refer to the shard's series. They are encoded before these sections.
 pub(crate) const EVENT_SIGNALS: [(Signal, &dyn EventSignal); 2] =
     [(Signal::Traces, &TraceSignal), (Signal::Logs, &LogSignal)];
 

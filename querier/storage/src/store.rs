@@ -252,7 +252,8 @@ impl Store {
         }
     }
 
-    /// Returns the bytes of unflushed data.
+    /// Returns the estimated memory usage in bytes: the shards' in-memory state and the entries queued for
+    /// the WAL.
     #[must_use]
     pub fn memory(&self) -> u64 {
         self.core.memory()
@@ -279,8 +280,8 @@ impl Store {
     #[must_use]
     pub fn stats(&self) -> StoreStats {
         let StoreCore { applied_records, deleted_samples, rocks, wal, .. } = &*self.core;
-        let (wal_entries, wal_syncs) = wal.get().map(|wal| wal.counts()).unwrap_or_default();
-        let (corruption, fenced) = (self.core.corruptions.counts(), self.fenced_shards());
+        let (wal_entries, wal_syncs) = wal.get().map(|wal| wal.record_and_sync_counts()).unwrap_or_default();
+        let (corruption, fenced) = (self.core.corruptions.counts(), self.count_fenced_shards());
         let sst_bytes = |family| rocks.property(family, "rocksdb.total-sst-files-size");
         let handles = self.core.shards.all();
         let sum =
@@ -309,7 +310,7 @@ impl Store {
     }
 
     /// Counts the fully fenced shards, excluding those already counted for corrupt windows.
-    fn fenced_shards(&self) -> u64 {
+    fn count_fenced_shards(&self) -> u64 {
         let is_fenced = |handle: &Arc<ShardHandle>| handle.state.read().corruption.is_some();
         let fenced = self.core.shards.all().into_iter().filter(is_fenced);
         fenced.filter(|handle| self.core.corruptions.shard_error(handle.id).is_none()).count() as u64

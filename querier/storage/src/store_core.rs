@@ -1,7 +1,7 @@
 //! The state that all components of a store share: configuration, RocksDB, the WAL and the shards.
 //!
-//! `Flusher`, `Compactor`, `Recovery` and `LedgerWriter` each hold the core and own the rest of their state. The core
-//! refers to none of them, so a reader or the WAL's apply thread can start no maintenance.
+//! `Flusher`, `Compactor`, `Recovery` and `LedgerWriter` each hold the core and own the rest of their state.
+//! The core refers to none of them, so readers and the WAL's apply thread cannot start maintenance.
 //!
 //! Locks that are held across calls are acquired in this order:
 //!
@@ -82,10 +82,12 @@ impl StoreCore {
         self.shards.find(shard).inspect(|handle| _ = ensure_replayed(self, handle))
     }
 
+    /// Like [`StoreCore::find`], but returns [`Error::UnknownShard`] if this node does not have the shard.
     pub(crate) fn handle(&self, shard: ShardId) -> Result<Arc<ShardHandle>, Error> {
         self.find(shard).ok_or(Error::UnknownShard(shard))
     }
 
+    /// Returns all shards after replaying them if necessary.
     pub(crate) fn handles(&self) -> Vec<Arc<ShardHandle>> {
         let all = self.shards.all();
         all.iter().for_each(|handle| _ = ensure_replayed(self, handle));
@@ -109,13 +111,7 @@ impl StoreCore {
     /// The context for a `GenerationReader` that may block on I/O.
     pub(crate) fn read_context(&self) -> DiskReadContext<'_> {
         let (source, corruptions, window_len_ms) = (self.source(), &self.corruptions, self.config.window_ms);
-        DiskReadContext {
-            source,
-            damages: corruptions,
-            shards: Some(&self.shards),
-            window_len_ms,
-            io_policy: None,
-        }
+        DiskReadContext { source, corruptions, shards: Some(&self.shards), window_len_ms, io_policy: None }
     }
 
     pub(crate) fn wal(&self) -> Result<&Arc<Wal>, Error> {
@@ -184,18 +180,25 @@ impl StoreCore {
     }
 
     /// Reads all manifest entries and reserves their generation numbers.
-    pub(crate) fn read_manifest(&self, known: &BTreeSet<Vec<u8>>) -> Result<StoredManifest, Error> {
-        self.read_manifest_with_suspects(known, &|_, _, _| false)
+    pub(crate) fn read_manifest(
+        &self,
+        known_generations: &BTreeSet<Vec<u8>>,
+    ) -> Result<StoredManifest, Error> {
+        self.read_manifest_with_suspects(known_generations, &|_, _, _| false)
     }
 
     /// Like [`StoreCore::read_manifest`], but sets aside the entries that `is_suspect` selects.
     pub(crate) fn read_manifest_with_suspects(
         &self,
-        known: &BTreeSet<Vec<u8>>,
+        known_generations: &BTreeSet<Vec<u8>>,
         is_suspect: IsSuspectFn<'_>,
     ) -> Result<StoredManifest, Error> {
-        let manifest =
-            StoredManifest::read_with_suspects(&self.rocks, self.config.window_ms, known, is_suspect)?;
+        let manifest = StoredManifest::read_with_suspects(
+            &self.rocks,
+            self.config.window_ms,
+            known_generations,
+            is_suspect,
+        )?;
         manifest
             .highest_numbers
             .iter()

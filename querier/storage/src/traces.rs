@@ -47,7 +47,7 @@ pub use flush::sort_spans;
 pub use long_spans::LongTraces;
 pub use rollup::{RollupGroup, RollupKey, RollupResolution, SpanRollup};
 pub(crate) use sampling_decision::PendingSampling;
-pub use sampling_decision::{SamplingDecision, is_chosen, sampling_weight};
+pub use sampling_decision::{SamplingDecision, is_selected_by_hash, sampling_weight};
 pub use sampling_schedule::{EmptyRangeCache, SamplingRange, TRACE_REACH_NS};
 pub use span_batches::{SpanBatch, SpanBatchVisitor, TraceLocator};
 pub use span_metrics_backlog::SpanEntry;
@@ -78,15 +78,15 @@ impl SignalStorage for TraceSignal {
         &self,
         sources: &ShardSources,
         tenant: &Tenant,
-        builder: &mut CompactionWriter<'_, '_>,
+        writer: &mut CompactionWriter<'_, '_>,
     ) -> Result<Option<u64>, Error> {
-        builder.compact_spans(sources, tenant).map(|()| None)
+        writer.compact_spans(sources, tenant).map(|()| None)
     }
 
-    fn check(&self, stored: &StoredTenant<'_>, checked: &mut CheckStats) -> Result<u64, Error> {
+    fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {
         let count = check::check_spans(stored)?;
         check::check_trace_index(stored)?;
-        checked.spans += count;
+        stats.spans += count;
         Ok(count)
     }
 }

@@ -64,8 +64,8 @@ pub struct Wal {
 pub struct TrimStats {
     /// The number of segments removed.
     pub removed: usize,
-    /// The size of the segments that are kept only for lagging replicas.
-    pub kept_bytes: u64,
+    /// The size in bytes of the segments that are retained only for lagging replicas.
+    pub retained_bytes: u64,
 }
 
 /// For each shard, the last entry that is flushed locally and the last entry that all other replicas have.
@@ -125,13 +125,13 @@ impl RecoveredWal {
         self.segments.iter().map(|segment| segment.len).sum()
     }
 
-    /// Returns an error if the WAL ends before `expected_end`, the position that the ledger records.
+    /// Returns an error if the WAL ends before `expected_end`, the end of the WAL as recorded in the ledger.
     pub(crate) fn check_end(&self, expected_end: WalEnd) -> Result<(), Error> {
-        let last = self.segments.last().map_or(0, |segment| segment.number);
-        let len = self.segments.iter().find(|segment| segment.number == expected_end.segment);
+        let last_number = self.segments.last().map_or(0, |segment| segment.number);
+        let expected_segment = self.segments.iter().find(|segment| segment.number == expected_end.segment);
         let path = segment::path(&self.config.dir, expected_end.segment);
-        match len.map(|segment| segment.len) {
-            _ if last < expected_end.segment => {
+        match expected_segment.map(|segment| segment.len) {
+            _ if last_number < expected_end.segment => {
                 Err(segment::corruption_error(&path, 0, "the segment is missing"))
             }
             Some(len) if len < expected_end.len => {
@@ -158,8 +158,8 @@ impl RecoveredWal {
         self.index.locations(shard, seq, 1).is_some_and(|locations| !locations.is_empty())
     }
 
-    /// Sets the position up to which a shard's entries are flushed. Fails if the entries that follow it have
-    /// been trimmed.
+    /// Sets a shard's base: the position up to which its entries are flushed. Fails if the entries that
+    /// follow it have been trimmed.
     pub fn set_base(&mut self, shard: ShardId, base: WalPosition) -> Result<(), Error> {
         self.index.set_base(shard, base)
     }
@@ -232,11 +232,11 @@ impl Wal {
         wait_for_result(self.submit(WalOperation::Roll))
     }
 
-    fn submit(&self, work: WalOperation) -> oneshot::Receiver<Result<(), Error>> {
+    fn submit(&self, operation: WalOperation) -> oneshot::Receiver<Result<(), Error>> {
         let (sender, receiver) = oneshot::channel();
         // The caller may have dropped the receiver.
         let callback: AppendCallback = Box::new(move |result| drop(sender.send(result)));
-        self.shared.push(WalRequest { operation: work, callback });
+        self.shared.push(WalRequest { operation, callback });
         self.shared.wake();
         receiver
     }
@@ -267,22 +267,22 @@ impl Wal {
 
     /// Removes the oldest segments whose entries are no longer needed by any shard.
     ///
-    /// `flushed` returns the entry up to which a shard does not need the WAL, which must already be stored
-    /// durably as its base. `replicated` returns the entry up to which all other replicas have the shard's
-    /// entries, or `None` if no replica is lagging. At most `max_kept` segments are kept only for lagging
-    /// replicas.
+    /// `flushed` returns a shard's last entry that this node no longer needs. That entry must already be
+    /// stored durably as the shard's base. `replicated` returns the shard's last entry that all other
+    /// replicas have, or `None` if no replica is lagging. At most `max_retained_segments` segments are
+    /// retained only for lagging replicas.
     pub fn trim(
         &self,
-        max_kept: usize,
+        max_retained_segments: usize,
         flushed: &dyn Fn(ShardId) -> Option<Seq>,
         replicated: &dyn Fn(ShardId) -> Option<Seq>,
     ) -> Result<TrimStats, Error> {
         let trim_points = self.collect_trim_points(flushed, replicated);
         let mut index = self.shared.index.write();
         // List the segments under the lock, because a concurrent trim may have removed some.
-        let (removed, stats) = self.removable_segments(&index, max_kept, &trim_points);
-        if let Some(through) = removed.last() {
-            index.trim(*through);
+        let (removed, stats) = self.removable_segments(&index, max_retained_segments, &trim_points);
+        if let Some(last_removed) = removed.last() {
+            index.trim(*last_removed);
             self.shared.remove_segments(&removed)?;
         }
         Ok(stats)
@@ -291,12 +291,12 @@ impl Wal {
     /// Returns what [`Wal::trim`] would do, without removing anything.
     pub fn preview_trim(
         &self,
-        max_kept: usize,
+        max_retained_segments: usize,
         flushed: &dyn Fn(ShardId) -> Option<Seq>,
         replicated: &dyn Fn(ShardId) -> Option<Seq>,
     ) -> TrimStats {
         let trim_points = self.collect_trim_points(flushed, replicated);
-        self.removable_segments(&self.shared.index.read(), max_kept, &trim_points).1
+        self.removable_segments(&self.shared.index.read(), max_retained_segments, &trim_points).1
     }
 
     /// Runs the callbacks without holding the index lock, because they may acquire locks that precede it in
@@ -314,7 +314,7 @@ impl Wal {
     fn removable_segments(
         &self,
         index: &WalIndex,
-        max_kept: usize,
+        max_retained_segments: usize,
         trim_points: &TrimPoints,
     ) -> (Vec<u64>, TrimStats) {
         let points_for = |shard: ShardId| trim_points.get(&shard).copied().unwrap_or((Some(Seq(0)), None));
@@ -323,13 +323,14 @@ impl Wal {
             .into_iter()
             .take_while(|segment| index.is_segment_obsolete(*segment, &|shard| points_for(shard).0))
             .collect();
-        let excess = removable.len().saturating_sub(max_kept);
+        let excess = removable.len().saturating_sub(max_retained_segments);
         let replicated_count = removable
             .iter()
             .take_while(|segment| index.is_segment_obsolete(**segment, &|shard| points_for(shard).1))
             .count();
-        let kept = removable.split_off(replicated_count.max(excess));
-        let stats = TrimStats { removed: removable.len(), kept_bytes: self.shared.segment_bytes(&kept) };
+        let retained = removable.split_off(replicated_count.max(excess));
+        let stats =
+            TrimStats { removed: removable.len(), retained_bytes: self.shared.segment_bytes(&retained) };
         (removable, stats)
     }
 
@@ -361,8 +362,8 @@ impl Wal {
     }
 
     /// Returns the number of records written and the number of fsyncs since startup.
-    pub fn counts(&self) -> (u64, u64) {
-        self.shared.counts()
+    pub fn record_and_sync_counts(&self) -> (u64, u64) {
+        self.shared.record_and_sync_counts()
     }
 
     /// Returns the error that stopped the WAL, if any.

@@ -14,7 +14,7 @@ struct TargetLabels {
 
 /// The metrics of the sender.
 #[derive(Clone, Debug)]
-pub(crate) struct NotifierMetrics {
+pub(crate) struct SenderMetrics {
     sent: Family<TargetLabels, Counter>,
     errors: Family<TargetLabels, Counter>,
     dropped: Family<TargetLabels, Counter>,
@@ -34,7 +34,7 @@ pub(crate) struct TargetMetrics {
     pub(crate) latency: Histogram,
 }
 
-impl NotifierMetrics {
+impl SenderMetrics {
     pub(crate) fn new(metrics: &Metrics) -> Self {
         Self {
             sent: metrics

@@ -58,8 +58,8 @@ struct QueueState {
     /// The number of alerts in the current request.
     in_flight: usize,
     is_closed: bool,
-    /// This queue's share of the queue length gauge. Two entries that name the same Alertmanager share one
-    /// gauge.
+    /// This queue's share of the queue length gauge. If two Alertmanager sets contain the same URL, their
+    /// queues share one gauge.
     reported_length: i64,
 }
 

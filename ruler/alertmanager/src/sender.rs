@@ -15,7 +15,7 @@ use tricord_runtime::{Metrics, Shutdown};
 
 use crate::alertmanager_set::AlertmanagerSet;
 use crate::config::Config;
-use crate::metrics::NotifierMetrics;
+use crate::metrics::SenderMetrics;
 use crate::notification::Notification;
 use crate::send_queue::{QueueOptions, SendQueue};
 
@@ -46,7 +46,7 @@ pub struct AlertSender(Arc<SenderShared>);
 #[derive(Debug)]
 struct SenderShared {
     options: QueueOptions,
-    metrics: NotifierMetrics,
+    metrics: SenderMetrics,
     state: RwLock<SenderState>,
     /// Notified when a new configuration is applied.
     config_changed: Notify,
@@ -81,7 +81,7 @@ impl AlertSender {
             batch_size: options.batch_size.max(1),
             ..options
         };
-        let metrics = NotifierMetrics::new(metrics);
+        let metrics = SenderMetrics::new(metrics);
         metrics.queue_capacity.set(i64::try_from(options.queue_capacity).unwrap_or(i64::MAX));
         Self(Arc::new(SenderShared {
             options,
@@ -96,20 +96,23 @@ impl AlertSender {
         let mut state = self.0.state.write();
         let config = Arc::new(config);
         let previous = mem::replace(&mut state.config, Arc::clone(&config));
-        let sets = mem::take(&mut state.sets);
+        let previous_sets = mem::take(&mut state.sets);
         // If a set's discovery sources are unchanged, keep its discovered targets until the next refresh.
-        let previous_targets = |entry: &AlertmanagerSet| {
-            let old_set =
-                previous.sets.iter().zip(&sets).find(|(old_set, _)| old_set.sources == entry.sources);
+        let previous_targets = |set_config: &AlertmanagerSet| {
+            let old_set = previous
+                .sets
+                .iter()
+                .zip(&previous_sets)
+                .find(|(old_set, _)| old_set.sources == set_config.sources);
             old_set.map(|(_, set)| set.discovered.clone()).unwrap_or_default()
         };
         state.sets = config
             .sets
             .iter()
-            .map(|entry| SetState { discovered: previous_targets(entry), ..SetState::default() })
+            .map(|set_config| SetState { discovered: previous_targets(set_config), ..SetState::default() })
             .collect();
         state.config_version += 1;
-        let mut old_queues = sets.into_iter().flat_map(|set| set.queues).collect();
+        let mut old_queues = previous_sets.into_iter().flat_map(|set| set.queues).collect();
         for index in 0..config.sets.len() {
             self.assign_queues(&mut state, index, &mut old_queues);
         }
@@ -122,8 +125,8 @@ impl AlertSender {
     /// same URL.
     fn assign_queues(&self, state: &mut SenderState, index: usize, old_queues: &mut Vec<Arc<SendQueue>>) {
         let SenderState { config, sets, unstarted, .. } = state;
-        let (Some(entry), Some(set)) = (config.sets.get(index), sets.get_mut(index)) else { return };
-        let targets = entry.resolve_targets(&set.discovered);
+        let (Some(set_config), Some(set)) = (config.sets.get(index), sets.get_mut(index)) else { return };
+        let targets = set_config.resolve_targets(&set.discovered);
         for error in targets.errors {
             tracing::warn!(error, "skipping a discovered Alertmanager with an invalid address");
         }
@@ -131,12 +134,13 @@ impl AlertSender {
         let queue = |url: Url| match old_queues.iter().position(|queue| queue.url == url) {
             Some(index) => {
                 let queue = old_queues.swap_remove(index);
-                queue.set_http(&entry.http);
+                queue.set_http(&set_config.http);
                 queue
             }
             None => {
                 let metrics = self.0.metrics.for_target(url.as_str());
-                let queue = Arc::new(SendQueue::new(url, Arc::clone(&entry.http), self.0.options, metrics));
+                let queue =
+                    Arc::new(SendQueue::new(url, Arc::clone(&set_config.http), self.0.options, metrics));
                 unstarted.push(Arc::clone(&queue));
                 queue
             }
@@ -177,10 +181,10 @@ impl AlertSender {
         if notifications.is_empty() {
             return;
         }
-        for (entry, set) in
+        for (set_config, set) in
             state.config.sets.iter().zip(&state.sets).filter(|(_, set)| !set.queues.is_empty())
         {
-            let notifications = entry.relabel_alerts(&notifications);
+            let notifications = set_config.relabel_alerts(&notifications);
             if !notifications.is_empty() {
                 set.queues.iter().for_each(|queue| queue.push(&notifications));
             }
@@ -218,8 +222,9 @@ impl AlertSender {
             if let Some((latest_version, config)) = config {
                 config_version = latest_version;
                 let mut reusable = mem::take(&mut discoveries);
-                let discovery_for =
-                    |entry: &AlertmanagerSet| ServiceDiscovery::reuse_or_new(&entry.sources, &mut reusable);
+                let discovery_for = |set_config: &AlertmanagerSet| {
+                    ServiceDiscovery::reuse_or_new(&set_config.sources, &mut reusable)
+                };
                 discoveries = config.sets.iter().map(discovery_for).collect();
             }
             let refresh_all = async {

@@ -60,7 +60,12 @@ async fn start_alertmanager(permits: usize) -> (String, UnboundedReceiver<Receiv
 }
 
 async fn next_batch(requests: &mut UnboundedReceiver<ReceivedRequest>) -> String {
-    timeout(TEST_TIMEOUT, requests.recv()).await.expect("a request").expect("a server").alerts.join(" ")
+    timeout(TEST_TIMEOUT, requests.recv())
+        .await
+        .expect("a request should arrive before the timeout")
+        .expect("the mock Alertmanager should be running")
+        .alerts
+        .join(" ")
 }
 
 fn config(urls: &[&str]) -> Config {
@@ -95,7 +100,7 @@ fn assert_metrics(metrics: &Metrics, url: &str, expected: &[(&str, u64)]) {
     for (name, value) in expected {
         let line =
             format!("prometheus_notifications_{name}{{alertmanager=\"{url}{ALERTS_PATH}\"}} {value}\n");
-        assert!(text.contains(&line), "no {line}{text}");
+        assert!(text.contains(&line), "missing metric line {line}in:\n{text}");
     }
 }
 
@@ -206,7 +211,7 @@ fn redirecting_router(
 }
 
 #[tokio::test]
-async fn credentials_do_not_follow_redirects() {
+async fn credentials_are_not_redirected_to_another_origin() {
     let (request_tx, mut requests) = unbounded_channel();
     let (hop_tx, mut hops) = unbounded_channel();
     // The target server redirects again, to itself. The credentials must not reappear on that second hop.

@@ -89,8 +89,9 @@ impl<'a> TemplateExpander<'a> {
         &self,
         templates: &[(String, AlertTemplate)],
     ) -> Result<BTreeMap<String, String>, String> {
-        let expand_one =
-            |(name, text): &(String, AlertTemplate)| Some((name.clone(), self.expand_within_budget(text)?));
+        let expand_one = |(name, alert_template): &(String, AlertTemplate)| {
+            Some((name.clone(), self.expand_within_budget(alert_template)?))
+        };
         templates.iter().map(expand_one).collect::<Option<_>>().ok_or_else(budget_exceeded_message)
     }
 
@@ -100,17 +101,18 @@ impl<'a> TemplateExpander<'a> {
         &self,
         templates: &[(String, AlertTemplate)],
     ) -> BTreeMap<String, String> {
-        let expand_one = |text: &AlertTemplate| {
-            self.expand_within_budget(text).unwrap_or_else(|| format!("<{}>", budget_exceeded_message()))
+        let expand_one = |alert_template: &AlertTemplate| {
+            self.expand_within_budget(alert_template)
+                .unwrap_or_else(|| format!("<{}>", budget_exceeded_message()))
         };
-        templates.iter().map(|(name, text)| (name.clone(), expand_one(text))).collect()
+        templates.iter().map(|(name, alert_template)| (name.clone(), expand_one(alert_template))).collect()
     }
 
     /// Returns `None` if the budget is exhausted. A failing template expands to its error message, so that
     /// the alert still fires.
-    fn expand_within_budget(&self, text: &AlertTemplate) -> Option<String> {
-        self.context.budget.try_consume(|| match &text.template {
-            None => text.source.clone(),
+    fn expand_within_budget(&self, alert_template: &AlertTemplate) -> Option<String> {
+        self.context.budget.try_consume(|| match &alert_template.template {
+            None => alert_template.source.clone(),
             Some(template) => self.expand(template),
         })
     }

@@ -216,7 +216,7 @@ mod tests {
         )));
         assert!(
             !supports_range_evaluation(&group(&distinct.replace("a{x=\"1\"}", "a{y=\"\"}"))),
-            "it reads itself"
+            "the second rule reads its own output"
         );
         let alerts = "- {alert: A, expr: up, labels: {x: '1'}}\n- {alert: A, expr: up, labels: {x: '2'}}\n";
         assert!(supports_range_evaluation(&group(alerts)));

@@ -39,7 +39,7 @@ pub struct RuleGroup {
     pub name: String,
     /// The evaluation interval in milliseconds, or `None` for the default.
     pub interval_ms: Option<i64>,
-    /// The offset of the query time before the evaluation time in milliseconds, or `None` for the default.
+    /// How far the query time lags the evaluation time, in milliseconds, or `None` for the default.
     pub query_offset_ms: Option<i64>,
     /// The maximum number of series or alerts per rule, or 0 for unlimited.
     pub limit: u64,
@@ -162,9 +162,9 @@ impl RuleGroup {
         }
     }
 
-    /// Gives each unchanged expression the language that it has in `previous`, unless the new rule or group
-    /// sets one. Clients send back the output of [`RuleGroup::for_api_clients`], which has no `language`
-    /// fields.
+    /// Copies the language of each unchanged expression from `previous`, unless the new rule or group sets
+    /// one. This is necessary because clients edit and resubmit the output of [`RuleGroup::for_api_clients`],
+    /// which has no `language` fields.
     pub fn inherit_languages(&mut self, previous: &Self) {
         let has_no_group_language = self.language.is_none();
         for rule in self.rules.iter_mut().filter(|rule| has_no_group_language && rule.language.is_none()) {

@@ -8,8 +8,9 @@ use crate::expression::QueryLanguage;
 const LOGQL_FUNCTIONS: [&str; 2] = ["bytes_rate", "bytes_over_time"];
 
 impl QueryLanguage {
-    /// Returns TraceQL if the query fits no other language, LogQL if it has a pipeline, a line filter or a
-    /// function that only LogQL has, and PromQL otherwise.
+    /// Guesses the language of a query. Returns TraceQL if only TraceQL can parse the query or it looks like
+    /// a span filter, LogQL if it has a pipeline, a line filter or a LogQL-only function, and PromQL
+    /// otherwise.
     #[must_use]
     pub fn guess(query: &str) -> Self {
         if is_traceql(query) {
@@ -42,8 +43,8 @@ fn is_traceql(query: &str) -> bool {
         && (tricord_traceql::parse(query).is_ok() || looks_like_span_filter())
 }
 
-/// Returns whether a query starts with `{`, ignoring comments and parentheses. Such a LogQL query returns
-/// lines.
+/// Returns whether a query starts with `{`, ignoring comments and parentheses. In LogQL, such a query is a
+/// log query and not a metric query.
 #[must_use]
 pub fn starts_with_selector(query: &str) -> bool {
     split_at_braces(query).0.trim_start_matches('(').starts_with('{')
@@ -52,7 +53,8 @@ pub fn starts_with_selector(query: &str) -> bool {
 /// Returns the text outside braces and the text inside braces, without whitespace, comments and string
 /// literals. A literal outside braces is reduced to one `"`.
 fn split_at_braces(query: &str) -> (String, String) {
-    let (mut out, mut inner_text, mut in_braces) = (String::with_capacity(query.len()), String::new(), false);
+    let (mut outside_braces, mut inside_braces, mut in_braces) =
+        (String::with_capacity(query.len()), String::new(), false);
     let mut rest = query.chars();
     while let Some(c) = rest.next() {
         match c {
@@ -63,7 +65,7 @@ fn split_at_braces(query: &str) -> (String, String) {
                     }
                 }
                 if !in_braces {
-                    out.push('"');
+                    outside_braces.push('"');
                 }
             }
             '#' => {
@@ -71,12 +73,12 @@ fn split_at_braces(query: &str) -> (String, String) {
             }
             '{' | '}' => {
                 in_braces = c == '{';
-                out.push(c);
+                outside_braces.push(c);
             }
             _ if c.is_whitespace() => {}
-            _ if in_braces => inner_text.push(c),
-            _ => out.push(c),
+            _ if in_braces => inside_braces.push(c),
+            _ => outside_braces.push(c),
         }
     }
-    (out, inner_text)
+    (outside_braces, inside_braces)
 }

@@ -89,7 +89,7 @@ pub struct RuleOutcome {
     eval_ms: i64,
     time_ms: i64,
     samples: Vec<VectorElement>,
-    changes: Vec<AlertTransition>,
+    transitions: Vec<AlertTransition>,
     next: Result<NextRuleState, RuleFailure>,
 }
 
@@ -138,8 +138,8 @@ impl RuleOutcome {
 
     /// Returns the alerts that were created, changed state or were removed.
     #[must_use]
-    pub fn changes(&self) -> &[AlertTransition] {
-        &self.changes
+    pub fn transitions(&self) -> &[AlertTransition] {
+        &self.transitions
     }
 
     /// Returns the error if the rule failed.
@@ -193,7 +193,7 @@ impl GroupState {
             eval_ms,
             time_ms,
             samples: Vec::new(),
-            changes: Vec::new(),
+            transitions: Vec::new(),
             next: Err(missing_rule_failure()),
         };
         let (Some(definition), Some(state)) = (self.group.rules.get(rule_index), self.rules.get(rule_index))
@@ -222,7 +222,7 @@ impl GroupState {
             let stale = self.find_stale_series(rule_index, &series);
             outcome.samples = samples;
             outcome.samples.extend(stale.markers());
-            outcome.changes = alerts::transitions(&state.alerts, &alerts);
+            outcome.transitions = alerts::transitions(&state.alerts, &alerts);
             NextRuleState { series, alerts, stale }
         });
         outcome

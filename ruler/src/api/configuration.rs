@@ -32,7 +32,7 @@ pub enum ApiFlavor {
 /// Grafana matches this text to detect that rule groups are editable, so no other response may contain it.
 const GROUP_NOT_FOUND: &str = "group does not exist";
 const NO_GROUPS_FOUND: &str = "no rule groups found";
-/// Maximum size of a request body. The metadata service accepts groups of half this size.
+/// Maximum size of a request body. This is twice the metadata service's limit for a stored group.
 const MAX_BODY_BYTES: usize = 512 << 10;
 
 #[derive(Clone)]
@@ -176,7 +176,9 @@ async fn post_group(
     let body = body.map_err(|rejection| match rejection.status() {
         StatusCode::PAYLOAD_TOO_LARGE => (
             StatusCode::PAYLOAD_TOO_LARGE,
-            "the rule group is too large; split it into several groups\n".to_owned(),
+            format!(
+                "the rule group is too large (over {MAX_BODY_BYTES} bytes); split it into several groups\n"
+            ),
         ),
         status => (status, format!("{}\n", rejection.body_text())),
     })?;

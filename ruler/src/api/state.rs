@@ -24,7 +24,7 @@ pub(super) struct GroupView {
     key: GroupKey,
     group: Arc<RuleGroup>,
     interval_ms: i64,
-    offset_ms: i64,
+    query_offset_ms: i64,
     status: Option<Arc<GroupStatus>>,
     /// The group as rendered and filtered by the peer that evaluates it.
     peer_json: Option<Value>,
@@ -44,19 +44,20 @@ pub(super) async fn collect_groups(
     parameters: &[(String, String)],
     headers: &HeaderMap,
 ) -> Result<GroupListing, ApiError> {
-    let all = context.groups.all().await;
-    let all = all.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    let group_set = context.groups.all().await;
+    let group_set =
+        group_set.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     let settings = context.settings();
     let (mut groups, mut owners) = (Vec::new(), BTreeSet::new());
-    for (key, group) in all.groups.iter().filter(|(key, _)| tenants.contains(&key.tenant)) {
+    for (key, group) in group_set.groups.iter().filter(|(key, _)| tenants.contains(&key.tenant)) {
         let (key, group) = (key.clone(), Arc::clone(group));
         let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms);
-        let offset_ms = group.query_offset_ms.unwrap_or(settings.query_offset_ms);
+        let query_offset_ms = group.query_offset_ms.unwrap_or(settings.query_offset_ms);
         let status = context.group_status(&key).filter(|status| **status.state.group() == *group);
         if status.is_none() && context.groups.lease(&key).is_none() {
             owners.extend(context.groups.owner(&key));
         }
-        groups.push(GroupView { key, group, interval_ms, offset_ms, status, peer_json: None });
+        groups.push(GroupView { key, group, interval_ms, query_offset_ms, status, peer_json: None });
     }
     let mut warnings = Vec::new();
     if !owners.is_empty() && !peers::is_peer_request(headers) {
@@ -198,7 +199,7 @@ impl RulesFilter {
             let schedule =
                 GroupSchedule::new(key.tenant.as_str(), &key.namespace, &view.group, view.interval_ms);
             rendered["phase"] = json_seconds(schedule.at_or_after(0));
-            rendered["queryOffset"] = json_seconds(view.offset_ms);
+            rendered["queryOffset"] = json_seconds(view.query_offset_ms);
         }
         Some(rendered)
     }
@@ -263,8 +264,8 @@ fn rule_stats(status: Option<&GroupStatus>, state: Option<&RuleState>, index: us
 
 /// Renders all pending and firing alerts.
 pub(super) fn render_alerts(groups: &[GroupView]) -> Vec<Value> {
-    let status = groups.iter().filter_map(|view| view.status.as_ref());
-    let rules = status.flat_map(|status| status.state.rules());
+    let statuses = groups.iter().filter_map(|view| view.status.as_ref());
+    let rules = statuses.flat_map(|status| status.state.rules());
     let local = rules.flat_map(|(_, state)| state.active_alerts()).map(render_alert);
     let peer_rules = groups.iter().filter_map(|view| view.peer_json.as_ref()?["rules"].as_array()).flatten();
     local.chain(peer_rules.filter_map(|rule| rule["alerts"].as_array()).flatten().cloned()).collect()
@@ -340,7 +341,7 @@ mod tests {
         );
         let group = Arc::new(RuleGroup::parse(&text).unwrap());
         let key = GroupKey { tenant: Tenant::default(), namespace: "f".to_owned(), name: name.to_owned() };
-        GroupView { key, group, interval_ms: 30_000, offset_ms: 5000, status: None, peer_json: None }
+        GroupView { key, group, interval_ms: 30_000, query_offset_ms: 5000, status: None, peer_json: None }
     }
 
     fn request(parameters: &str) -> Result<Value, String> {

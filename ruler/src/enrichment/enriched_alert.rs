@@ -27,13 +27,13 @@ impl EnrichedAlert {
         Self {
             service: ServiceId::from_labels(&notification.labels),
             cause: None,
-            is_firing: notification.ends_ms > now_ms,
+            is_firing: notification.ends_at_ms > now_ms,
             notification: Notification {
                 tenant: tenant.clone(),
                 labels: labels.collect(),
                 annotations: notification.annotations,
-                starts_at_ms: notification.starts_ms,
-                ends_at_ms: notification.ends_ms,
+                starts_at_ms: notification.starts_at_ms,
+                ends_at_ms: notification.ends_at_ms,
                 generator_url: notification.generator_url,
             },
             rule_labels: notification.labels,

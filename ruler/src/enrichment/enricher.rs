@@ -24,8 +24,8 @@ const PODS_TTL: Duration = Duration::from_secs(60);
 const HINTS_TTL: Duration = Duration::from_secs(10 * 60);
 /// Alerts of one service that start firing in the same time bucket share their hints.
 const HINTS_BUCKET_MS: i64 = 5 * 60_000;
-const MAX_GRAPHS: usize = 100;
-const MAX_HINTS: usize = 1000;
+const MAX_CACHED_TENANT_SETS: usize = 100;
+const MAX_CACHED_HINTS: usize = 1000;
 /// Limits concurrent hint lookups, because alert storms tend to happen when the cluster is already busy.
 const MAX_CONCURRENT_LOOKUPS: usize = 4;
 
@@ -50,9 +50,9 @@ impl AlertEnricher {
             hints_enabled: config.hints,
             log_lines: config.log_lines,
             services: config.services.clone(),
-            graph_cache: LookupCache::new(GRAPH_TTL, MAX_GRAPHS),
-            pod_cache: LookupCache::new(PODS_TTL, MAX_GRAPHS),
-            hints_cache: LookupCache::new(HINTS_TTL, MAX_HINTS),
+            graph_cache: LookupCache::new(GRAPH_TTL, MAX_CACHED_TENANT_SETS),
+            pod_cache: LookupCache::new(PODS_TTL, MAX_CACHED_TENANT_SETS),
+            hints_cache: LookupCache::new(HINTS_TTL, MAX_CACHED_HINTS),
             lookup_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
         }
     }
@@ -105,7 +105,7 @@ impl AlertEnricher {
 
     /// Returns the annotations that `rules.services` configures for a service, as name-value pairs.
     pub(super) fn configured_annotations(&self, service: &str) -> impl Iterator<Item = (&'static str, &str)> {
-        let entries = self.services.iter().filter(move |entries| entries.service == service);
+        let entries = self.services.iter().filter(move |entry| entry.service == service);
         let pairs = entries.flat_map(|entry| {
             [("owner", &entry.owner), ("runbook_url", &entry.runbook_url), ("urgency", &entry.urgency)]
         });

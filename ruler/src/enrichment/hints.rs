@@ -17,14 +17,14 @@ const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// How far before the alert to search for traces and logs.
 const LOOKBACK_MS: i64 = 10 * MINUTE_MS;
-/// If no trace failed, the hint links to the slowest among this number of recent traces.
+/// Number of recent traces to search. If no trace has an error, the hint links to the slowest of them.
 const MAX_TRACES: u32 = 20;
 const MAX_LINE_CHARS: usize = 240;
 /// Maximum number of versions to check against older spans.
 const MAX_VERSIONS: usize = 3;
 
-/// Resource attributes, as label names, and the annotation that each one provides. The first match wins. The
-/// version is queried, but is not an annotation.
+/// Pairs of a resource attribute, as a label name, and the annotation that it provides. For each annotation,
+/// the first attribute that is present wins. `service_version` is listed only so that it is queried.
 const ATTRIBUTE_ANNOTATIONS: [(&str, &str); 8] = [
     ("service_owner", "owner"),
     ("owner", "owner"),
@@ -201,20 +201,26 @@ impl HintLookup<'_> {
     /// Returns the `versions` that were not in `target_info` an hour before the alert. Returns an empty set
     /// if `target_info` had no versions then.
     async fn new_versions_in_target_info(&self, versions: BTreeSet<String>) -> BTreeSet<String> {
-        let before =
+        let earlier_versions =
             self::versions(&self.target_resources(self.request.time_ms.saturating_sub(HOUR_MS)).await);
-        if before.is_empty() { before } else { versions.difference(&before).cloned().collect() }
+        if earlier_versions.is_empty() {
+            earlier_versions
+        } else {
+            versions.difference(&earlier_versions).cloned().collect()
+        }
     }
 
     /// Returns the `versions` that no span had between two hours and one hour before the alert. Returns an
     /// empty set if the service had no spans then.
     async fn new_versions_in_spans(&self, versions: BTreeSet<String>) -> BTreeSet<String> {
         let until_ms = self.request.time_ms.saturating_sub(HOUR_MS);
-        let before = until_ms.saturating_sub(HOUR_MS)..until_ms;
+        let earlier_range_ms = until_ms.saturating_sub(HOUR_MS)..until_ms;
         let mut new_versions = BTreeSet::new();
         // If a query fails, the version does not count as new.
         let has_spans = async |extra_filter: &str| {
-            self.search_traces(extra_filter, before.clone(), 1).await.map(|traces| !traces.is_empty())
+            self.search_traces(extra_filter, earlier_range_ms.clone(), 1)
+                .await
+                .map(|traces| !traces.is_empty())
         };
         if versions.is_empty() || !matches!(has_spans("").await, Ok(true)) {
             return new_versions;

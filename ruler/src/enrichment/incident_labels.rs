@@ -23,7 +23,8 @@ pub(super) const INCIDENT_LABEL: &str = "incident";
 pub(super) const INCIDENT_ROLE_LABEL: &str = "incident_role";
 /// How often the assignment of an alert that keeps firing is written again.
 const REWRITE_INTERVAL_MS: i64 = 6 * 3_600_000;
-/// How long an unused assignment is retained. This is longer than resolved alerts are resent.
+/// How long an unused assignment is retained. This exceeds the 15 minutes for which resolved alerts are
+/// resent.
 const ASSIGNMENT_TTL_MS: i64 = 20 * 60_000;
 
 /// The incident assignments of all alerts of a group.

@@ -61,9 +61,10 @@ struct ActiveConfig {
     rules: Arc<WebRules>,
     /// Without an access file, every authenticated client has all permissions.
     access: Option<Arc<AccessPolicy>>,
-    /// The tokens from the metadata group. `version` is the version of the map that contained them.
+    /// The tokens from the metadata group.
     tokens: Arc<TokenTable>,
-    version: u64,
+    /// The version of the shard map that contained `tokens`.
+    map_version: u64,
 }
 
 impl Authenticator {
@@ -121,14 +122,14 @@ impl Authenticator {
         self.active.read().access.is_some()
     }
 
-    /// Replaces the tokens from the metadata group if the map `version` is newer. They take effect only if an
-    /// access file is configured.
-    pub fn set_tokens(&self, version: u64, credentials: &TokenCredentials) {
+    /// Replaces the tokens from the metadata group, if they come from a newer shard map than the current
+    /// tokens. They take effect only if an access file is configured.
+    pub fn set_tokens(&self, map_version: u64, credentials: &TokenCredentials) {
         let mut active = self.active.write();
-        if version > active.version {
+        if map_version > active.map_version {
             let tokens = TokenTable::from_credentials(credentials);
             tokens.inherit_state(&active.tokens);
-            (active.tokens, active.version) = (Arc::new(tokens), version);
+            (active.tokens, active.map_version) = (Arc::new(tokens), map_version);
         }
     }
 

@@ -48,7 +48,8 @@ impl WebConfig {
         Ok(config.unwrap_or_default())
     }
 
-    /// Returns the paths that the configuration refers to, relative to its own directory.
+    /// Returns the paths that the configuration refers to. Relative paths are relative to the directory of
+    /// the configuration file.
     pub fn files(&self) -> BTreeSet<&Path> {
         let tls = self.tls_server_config.iter();
         let files = tls.flat_map(|tls| [&tls.cert_file, &tls.key_file, &tls.client_ca_file]);

@@ -213,23 +213,23 @@ impl OidcValidator {
         let cached = || self.keys.cached.read().clone();
         if let Some((fetched_at, keys)) = cached().filter(|(_, keys)| find_key(keys, id).is_some()) {
             if let Some(fetch) = fetch.filter(|_| fetched_at.elapsed() > JWKS_TTL) {
-                let (shared, fetch) = (self.clone_parts(), Arc::clone(fetch));
+                let (config_and_cache, fetch) = (self.config_and_cache(), Arc::clone(fetch));
                 // The cached keys stay in use during the refresh, and also if the issuer is unreachable.
                 spawn_background(async move {
-                    refresh_keys(&shared, now, || false, &fetch).await;
+                    refresh_keys(&config_and_cache, now, || false, &fetch).await;
                 });
             }
             return Ok(keys);
         }
         let fetch = fetch.ok_or(AuthRejection::Unverifiable)?;
         let has_key = || cached().is_some_and(|(_, keys)| find_key(&keys, id).is_some());
-        if !refresh_keys(&self.clone_parts(), now, has_key, fetch).await {
+        if !refresh_keys(&self.config_and_cache(), now, has_key, fetch).await {
             return Err(AuthRejection::Unverifiable);
         }
         cached().map(|(_, keys)| keys).ok_or(AuthRejection::Unverifiable)
     }
 
-    fn clone_parts(&self) -> (Arc<OidcConfig>, Arc<JwksCache>) {
+    fn config_and_cache(&self) -> (Arc<OidcConfig>, Arc<JwksCache>) {
         (Arc::clone(&self.config), Arc::clone(&self.keys))
     }
 }
@@ -248,7 +248,8 @@ fn rejection_reason(error: &ErrorKind) -> &'static str {
     }
 }
 
-/// Fetches the keys, unless they were fetched after `since` or `has_key` finds the required key.
+/// Fetches the keys, unless they were fetched after `since` or `has_key` finds the required key. Returns
+/// `false` if the fetch fails or a recent failure prevents it.
 async fn refresh_keys(
     (config, keys): &(Arc<OidcConfig>, Arc<JwksCache>),
     since: Instant,

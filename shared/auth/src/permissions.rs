@@ -41,10 +41,10 @@ impl Permissions {
     pub(crate) fn authorize(&self, request: &mut Request) -> Result<(), String> {
         let required = required_permission(request.method(), request.uri().path());
         match required {
-            RequiredPermission::ForTenant(right) if !self.rights.contains(&right) => {
+            RequiredPermission::ForTenant(permission) if !self.rights.contains(&permission) => {
                 return Err(format!(
                     "this request requires the {} permission",
-                    format!("{right:?}").to_lowercase()
+                    format!("{permission:?}").to_lowercase()
                 ));
             }
             RequiredPermission::Cluster

@@ -96,7 +96,8 @@ impl BasicAuthUsers {
         let (is_known, Some(hash)) = (self.hashes.contains_key(&name), hash.cloned()) else {
             return AuthResult::Unauthenticated;
         };
-        // Each unknown name has its own cache entry, so that it takes as long as a known name.
+        // Each unknown user name gets a separate cache entry, so that cache hits do not reveal which users
+        // exist.
         let cache_name = if is_known { "" } else { &name };
         let Some(entry) = self.cache.get_or_insert(cache_key(cache_name, &hash, &password)) else {
             return AuthResult::Busy;

@@ -147,7 +147,8 @@ pub struct PromqlFragment {
     /// The fragment's evaluation timestamps. Inside a subquery, they differ from those of the query.
     pub grid: EvalGrid,
     /// The top-level query's evaluation timestamps, for `@ start()`, `@ end()`, `step()` and `range()`.
-    pub query: EvalGrid,
+    #[serde(rename = "query")]
+    pub query_grid: EvalGrid,
     /// The lookback delta of instant selectors, in milliseconds.
     pub lookback_ms: i64,
     /// The step of subqueries that do not specify one, in milliseconds.

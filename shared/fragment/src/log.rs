@@ -55,7 +55,8 @@ pub struct LogSeriesQuery {
     pub groups: Option<(bool, Vec<String>)>,
     /// Whether to group streams by their set of label names, ignoring the values.
     #[serde(default)]
-    pub by_names: bool,
+    #[serde(rename = "by_names")]
+    pub label_names_only: bool,
 }
 
 /// The information that a stream lookup returns.
@@ -98,7 +99,7 @@ pub struct LogStreamSummary {
     /// The stream's labels.
     pub labels: Labels,
     /// Number of lines.
-    pub entries: u64,
+    pub lines: u64,
     /// Total size of the lines and their metadata.
     pub bytes: u64,
 }
@@ -155,7 +156,7 @@ pub struct LogLine {
     /// query has no cursor.
     pub ordinal: u64,
     /// Index of the line's labels in [`LogLines::labels`].
-    pub labels: u32,
+    pub labels_index: u32,
     /// The content of the line.
     pub text: String,
 }
@@ -163,12 +164,12 @@ pub struct LogLine {
 impl LogStreamSummary {
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         self.labels.encode(out);
-        out.u64(self.entries);
+        out.u64(self.lines);
         out.u64(self.bytes);
     }
 
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        Ok(Self { labels: Labels::decode(input)?, entries: input.u64()?, bytes: input.u64()? })
+        Ok(Self { labels: Labels::decode(input)?, lines: input.u64()?, bytes: input.u64()? })
     }
 }
 
@@ -182,7 +183,7 @@ impl LogLines {
         let label_offset = self.labels.len() as u32;
         self.labels.extend(other.labels);
         self.lines.extend(other.lines.into_iter().map(|mut line| {
-            line.labels += label_offset;
+            line.labels_index += label_offset;
             line
         }));
     }
@@ -216,7 +217,7 @@ impl LogLines {
             out.i64(line.time_ns.wrapping_sub(previous_ns));
             out.raw(&line.stream.to_le_bytes());
             out.u64(line.ordinal);
-            out.u64(u64::from(line.labels));
+            out.u64(u64::from(line.labels_index));
             out.str(&line.text);
             previous_ns = line.time_ns;
         }
@@ -234,12 +235,18 @@ impl LogLines {
             let time_ns = previous_ns.wrapping_add(input.i64()?);
             let mut stream = [0; 8];
             stream.copy_from_slice(input.raw(8)?);
-            let (ordinal, labels) = (input.u64()?, input.u32()?);
-            if labels as usize >= decoded.labels.len() {
+            let (ordinal, labels_index) = (input.u64()?, input.u32()?);
+            if labels_index as usize >= decoded.labels.len() {
                 return Err(CodecError::Invalid("log line refers to an unknown label set"));
             }
             let stream = u64::from_le_bytes(stream);
-            decoded.lines.push(LogLine { time_ns, stream, ordinal, labels, text: input.str()?.to_owned() });
+            decoded.lines.push(LogLine {
+                time_ns,
+                stream,
+                ordinal,
+                labels_index,
+                text: input.str()?.to_owned(),
+            });
             previous_ns = time_ns;
         }
         Ok(decoded)

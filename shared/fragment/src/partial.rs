@@ -34,8 +34,8 @@ const MAX_DECOMPRESSED_BYTES: usize = 2 << 30;
 /// A data node's result for one fragment.
 #[derive(Clone, Debug)]
 pub struct Partial {
-    /// Warnings and infos, which refer to nodes of the fragment's expression by number.
-    pub notes: AnnotationCollector,
+    /// PromQL warnings and info annotations. They refer to the nodes of the fragment's expression by number.
+    pub annotations: AnnotationCollector,
     /// Execution statistics.
     pub stats: FragmentStats,
     /// Whether the result was truncated by a limit that the fragment specified.
@@ -110,7 +110,7 @@ impl Partial {
     #[must_use]
     pub fn new(body: PartialBody) -> Self {
         Self {
-            notes: AnnotationCollector::default(),
+            annotations: AnnotationCollector::default(),
             stats: FragmentStats::default(),
             truncated: false,
             body,
@@ -130,8 +130,8 @@ impl Partial {
         }
         let mut bytes = vec![PARTIAL_VERSION, 1];
         Writer::new(&mut bytes).u64(body.len() as u64);
-        // Sums and their rounding errors contain repeats of only a few bytes, which level 1 does not search
-        // for.
+        // Aggregation states hold sums and their rounding errors, in which only short byte sequences repeat.
+        // zstd does not search for such short matches at level 1.
         let level = if matches!(self.body, PartialBody::Groups(_)) { 3 } else { 1 };
         bytes.extend(zstd::bulk::compress(body, level).map_err(|error| encoding_error(&error))?);
         Ok(bytes)
@@ -145,7 +145,7 @@ impl Partial {
         let mut bytes = Vec::with_capacity(self.body.size_hint());
         bytes.extend_from_slice(&[PARTIAL_VERSION, 0]);
         let out = &mut Writer::new(&mut bytes);
-        out.bytes(&to_msgpack(&(&self.notes, &self.stats, self.truncated))?);
+        out.bytes(&to_msgpack(&(&self.annotations, &self.stats, self.truncated))?);
         self.body.encode(out)?;
         Ok(bytes)
     }
@@ -174,8 +174,9 @@ impl Partial {
         };
         drop(bytes);
         let mut input = Reader::new(&body);
-        let (notes, stats, truncated) = from_msgpack(input.bytes().map_err(|error| encoding_error(&error))?)?;
-        Ok(Self { notes, stats, truncated, body: PartialBody::decode(&mut input, &body)? })
+        let (annotations, stats, truncated) =
+            from_msgpack(input.bytes().map_err(|error| encoding_error(&error))?)?;
+        Ok(Self { annotations, stats, truncated, body: PartialBody::decode(&mut input, &body)? })
     }
 
     /// Returns the decompressed size of an encoded partial. The input is not validated.
@@ -191,7 +192,7 @@ impl Partial {
 fn decompress(compressed: &mut Reader<'_>) -> Result<Vec<u8>, Error> {
     let size = usize::try_from(compressed.u64()?).unwrap_or(usize::MAX);
     if size > MAX_DECOMPRESSED_BYTES {
-        return Err(encoding_error(&"decompressed size exceeds the limit"));
+        return Err(encoding_error(&"decompressed size exceeds the limit of 2 GiB"));
     }
     zstd::bulk::decompress(compressed.rest(), size).map_err(|error| encoding_error(&error))
 }

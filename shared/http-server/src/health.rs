@@ -89,8 +89,8 @@ fn metrics_response(metrics: &Metrics, headers: &HeaderMap) -> Response {
     ([(header::CONTENT_TYPE, content_type)], text).into_response()
 }
 
-/// Converts OpenMetrics to the Prometheus text format, which has fewer types and whose metadata uses the
-/// sample names.
+/// Converts OpenMetrics to the Prometheus text format. That format has fewer metric types, and its `# TYPE`
+/// and `# HELP` lines include the `_total` or `_info` suffix of the name.
 fn to_prometheus_text(text: &str) -> String {
     let mut suffixes = HashMap::new();
     for line in text.lines() {
@@ -106,17 +106,17 @@ fn to_prometheus_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for line in text.lines().filter(|line| !line.starts_with("# EOF") && !line.starts_with("# UNIT")) {
         let metadata =
-            ["# TYPE ", "# HELP "].into_iter().find_map(|start| Some((start, line.strip_prefix(start)?)));
-        match metadata.and_then(|(start, rest)| Some((start, rest.split_once(' ')?))) {
+            ["# TYPE ", "# HELP "].into_iter().find_map(|prefix| Some((prefix, line.strip_prefix(prefix)?)));
+        match metadata.and_then(|(prefix, rest)| Some((prefix, rest.split_once(' ')?))) {
             None => out.push_str(line),
-            Some((start, (name, rest))) => {
+            Some((prefix, (name, rest))) => {
                 let suffix = suffixes.get(name).copied().unwrap_or_default();
                 let rest = match rest {
-                    "info" if start == "# TYPE " => "gauge",
-                    "unknown" if start == "# TYPE " => "untyped",
+                    "info" if prefix == "# TYPE " => "gauge",
+                    "unknown" if prefix == "# TYPE " => "untyped",
                     rest => rest,
                 };
-                out.extend([start, name, suffix, " ", rest]);
+                out.extend([prefix, name, suffix, " ", rest]);
             }
         }
         out.push('\n');

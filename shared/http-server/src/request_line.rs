@@ -122,7 +122,8 @@ fn escape_target(target: &[u8]) -> Option<Vec<u8>> {
     })
 }
 
-/// Returns the body length, or `None` unless at most one plain `Content-Length` determines it.
+/// Returns the body length, which is 0 without a `Content-Length` header. Returns `None` if that header is
+/// repeated or malformed, or one of [`FRAMING_HEADERS`] is present.
 fn body_length(headers: &[Header<'_>]) -> Option<u64> {
     let mut length = None;
     for Header { name, value } in headers {

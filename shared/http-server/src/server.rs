@@ -106,8 +106,8 @@ pub async fn serve_http(
     serve_with_limits(listener, router, shutdown, ServerLimits::default(), authenticator).await
 }
 
-/// Like [`serve_http`], but calls `routes` for each request. The returned router should already have its
-/// state.
+/// Like [`serve_http`], but calls `routes` for each request. Call `Router::with_state` on the router in
+/// advance, because otherwise axum rebuilds its layers for every request.
 ///
 /// # Errors
 /// If the listener fails.
@@ -311,16 +311,17 @@ async fn accept(
 /// Logs that a client attempted TLS on a plaintext port. The client only sees an unintelligible response.
 fn log_unexpected_tls() {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
-    if let Some(others) = LOG_LIMITER.should_log() {
+    if let Some(suppressed) = LOG_LIMITER.should_log() {
         tracing::warn!(
-            others,
+            suppressed,
             "received a TLS handshake on a plaintext port; configure the client with http:// \
              (OpenTelemetry Collector: `tls: {{insecure: true}}`)"
         );
     }
 }
 
-/// Returns whether an accept error is transient: the client disconnected, or file descriptors ran out.
+/// Returns whether an accept error is transient: the client disconnected, or file descriptors or memory ran
+/// out. The numbers are Linux's `ENFILE`, `EMFILE`, `ENOBUFS` and `ENOMEM`.
 fn is_transient(error: &io::Error) -> bool {
     use io::ErrorKind as K;
     matches!(error.kind(), K::ConnectionAborted | K::ConnectionReset | K::Interrupted | K::WouldBlock)

@@ -164,7 +164,8 @@ pub enum LabelSelector {
 
 /// The former name of [`LabelSelector`].
 #[deprecated(note = "renamed to `LabelSelector`")]
-pub type LabelPick = LabelSelector;
+// A type alias would not allow importing the variants.
+pub use self::LabelSelector as LabelPick;
 
 /// A metric expression.
 #[derive(Clone, Debug, PartialEq)]

@@ -35,7 +35,7 @@ pub struct PushedAggregation {
     /// The grouping of the enclosing aggregation, if applying it early does not change the result. That is
     /// the case for sums of counts or sums, maxima of maxima and minima of minima. It reduces the number of
     /// series that data nodes send.
-    pub groups: Option<Grouping>,
+    pub outer_grouping: Option<Grouping>,
     /// Whether to group lines only by the names of their stream labels. The resulting label values are empty.
     pub label_names_only: bool,
 }

@@ -298,29 +298,29 @@ impl Pipeline {
 
     /// Runs the pipeline on a line. Returns `None` if a filter drops the line or the label to unwrap is
     /// missing.
-    pub fn run<'p>(&'p mut self, record: &PipelineInput<'p>) -> Option<PipelineOutput<'p>> {
+    pub fn run<'p>(&'p mut self, input: &PipelineInput<'p>) -> Option<PipelineOutput<'p>> {
         let (line_filters, steps) = self.steps.split_at_mut(self.line_filter_count);
         for filter in line_filters {
             if let PipelineStep::Line(line_filter) = filter
-                && !line_filter.matches(record.line)
+                && !line_filter.matches(input.line)
             {
                 return None;
             }
         }
         if let Some(prefilter) = &mut self.prefilter
-            && !prefilter.may_match(steps, record, &mut self.labels)
+            && !prefilter.may_match(steps, input, &mut self.labels)
         {
             return None;
         }
-        self.labels.start_line(record.metadata);
+        self.labels.start_line(input.metadata);
         let mut state = LineState {
             labels: &mut self.labels,
             required_names: self.required_names.as_ref(),
-            original: record.line,
+            original: input.line,
             rewritten: &mut self.rewritten,
             is_rewritten: false,
             scratch: &mut self.scratch,
-            time_ns: record.time_ns,
+            time_ns: input.time_ns,
             now_ns: self.now_ns,
         };
         for step in steps {
@@ -334,7 +334,7 @@ impl Pipeline {
             None => None,
         };
         self.labels.finish();
-        let line = if is_rewritten { self.rewritten.as_str() } else { record.line };
+        let line = if is_rewritten { self.rewritten.as_str() } else { input.line };
         Some(PipelineOutput { line, labels: &self.labels, value })
     }
 }

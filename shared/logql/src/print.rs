@@ -31,7 +31,7 @@ impl Display for Expr {
 impl Display for LogExpr {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         f.write_str("{")?;
-        write_list(f, &self.matchers, ", ", labels::matcher)?;
+        write_list(f, &self.matchers, ", ", labels::write_matcher)?;
         f.write_str("}")?;
         self.stages.iter().try_for_each(|stage| write!(f, " {stage}"))
     }
@@ -52,16 +52,16 @@ impl Display for Stage {
             Self::LineFormat(template) => write!(f, "| line_format {}", quoted(template)),
             Self::LabelFormat(formats) => {
                 f.write_str("| label_format ")?;
-                write_list(f, formats, ",", labels::format)
+                write_list(f, formats, ",", labels::write_label_format)
             }
             Self::Decolorize => f.write_str("| decolorize"),
-            Self::Drop(picks) => {
+            Self::Drop(selectors) => {
                 f.write_str("| drop ")?;
-                write_list(f, picks, ",", labels::pick)
+                write_list(f, selectors, ",", labels::write_selector)
             }
-            Self::Keep(picks) => {
+            Self::Keep(selectors) => {
                 f.write_str("| keep ")?;
-                write_list(f, picks, ",", labels::pick)
+                write_list(f, selectors, ",", labels::write_selector)
             }
         }
     }

@@ -70,8 +70,8 @@ impl Template {
     /// # Errors
     /// [`TemplateError`] if a function fails or a limit is exceeded. The caller must then discard the
     /// appended text.
-    pub fn render(&self, scope: &dyn TemplateContext, out: &mut String) -> Result<(), TemplateError> {
-        execute::<LokiDialect>(&self.0, scope, &Value::Labels, out)
+    pub fn render(&self, context: &dyn TemplateContext, out: &mut String) -> Result<(), TemplateError> {
+        execute::<LokiDialect>(&self.0, context, &Value::Labels, out)
     }
 }
 
@@ -108,7 +108,8 @@ impl Dialect for LokiDialect {
     }
 
     fn compile_regex(pattern: &str) -> Result<Regex, String> {
-        // A pattern that is computed from a line has its own budget, because it is dropped after the call.
+        // A pattern that is computed while rendering a line gets a fresh regex memory budget, because the
+        // compiled regex is dropped after the function call.
         let regex = with_regex_budget(|| compile_search(pattern));
         regex.and_then(|regex| regex).map_err(|error| error.to_string())
     }

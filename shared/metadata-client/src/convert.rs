@@ -124,7 +124,7 @@ pub fn credential_to_proto(name: &str, credential: &TokenCredential) -> pb::Cred
     pb::Credential {
         name: name.to_owned(),
         tenants: credential.tenants.iter().cloned().collect(),
-        rights: credential.rights.iter().map(|right| right.as_str().to_owned()).collect(),
+        rights: credential.rights.iter().map(|permission| permission.as_str().to_owned()).collect(),
         secrets: secrets
             .map(|(sha256, made_s)| pb::Secret { sha256: sha256.clone(), made_s: *made_s })
             .collect(),

@@ -106,7 +106,7 @@ impl HeartbeatSender {
             // The timeout keeps the loop running while no member responds.
             let heartbeat = members.call(interval * 2, |member| self.send_heartbeat(member, false));
             let result = tokio::select! {
-                end = &mut stop_receiver => break end.is_ok(),
+                stop_signal = &mut stop_receiver => break stop_signal.is_ok(),
                 result = heartbeat => result,
             };
             match result {
@@ -125,8 +125,8 @@ impl HeartbeatSender {
                 tracing::info!("heartbeats to the metadata service recovered");
             }
             is_failing = result.is_err();
-            if let Ok(end) = timeout(interval, &mut stop_receiver).await {
-                break end.is_ok();
+            if let Ok(stop_signal) = timeout(interval, &mut stop_receiver).await {
+                break stop_signal.is_ok();
             }
         };
         if is_graceful {

@@ -39,9 +39,9 @@ impl NodeReports {
     /// Checks that a new metadata group can be formed from these reports without losing data and without
     /// competing with a live group.
     ///
-    /// If no reachable node knows a configuration, then all replicas that used it are unreachable. That is
+    /// The reports can miss a shard configuration only if all replicas that used it are unreachable. That is
     /// impossible while fewer than `min_insync` nodes are unreachable, so the newest reported configuration
-    /// is authoritative.
+    /// is then authoritative.
     ///
     /// # Errors
     /// `Conflict` with a user-facing explanation of why recovery is unsafe.

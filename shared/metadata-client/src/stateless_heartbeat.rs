@@ -41,7 +41,7 @@ impl StatelessHeartbeatSender {
     }
 
     async fn send_heartbeat(&self, session: u64, cluster_id: String, report: HeartbeatReport, leaving: bool) {
-        // The cluster may not exist until the first shard map arrives.
+        // No shard map has arrived, so the cluster may not have been created yet.
         if cluster_id.is_empty() {
             return;
         }

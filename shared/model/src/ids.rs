@@ -90,8 +90,8 @@ impl Tenant {
         &self.0
     }
 
-    /// Returns whether this is the default or the self-monitoring tenant, to which the `unnamed` limits
-    /// apply.
+    /// Returns whether this is the default or the self-monitoring tenant. The `limits.unnamed` settings apply
+    /// to these two.
     #[must_use]
     pub fn is_unnamed(&self) -> bool {
         matches!(self.as_str(), Self::DEFAULT | Self::SELF_MONITORING)

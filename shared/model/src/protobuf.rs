@@ -167,8 +167,8 @@ impl<'a> ProtoFields<'a> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
-    /// Reads the value that follows `tag`. It is the body of both `next` and `try_next`, so it must not
-    /// become a call.
+    /// Reads the value that follows `tag`. Always inlined, because it does most of the work of both `next`
+    /// and `try_next`.
     #[inline(always)]
     fn value(&mut self, tag: u64) -> Result<WireValue<'a>, WireError> {
         Ok(match tag & 7 {

@@ -22,7 +22,7 @@ pub(crate) use finish::finish_groups;
 pub use histograms::HistogramSum;
 pub use moments::Moments;
 pub use spec::{AggregateParam, PartialSpec};
-pub use state::{GroupState, MergedGroups, StateError};
+pub use state::{GroupState, MergedGroups, StateMismatchError};
 
 pub(crate) use select::select_series;
 pub(crate) use state::{StepStates, count_values_labels, group_labels};

@@ -22,7 +22,8 @@ enum AnnotationLevel {
     Info,
 }
 
-/// Details accumulated over all annotations with the same text. They are rendered only if the position is.
+/// Details accumulated over all annotations with the same text. They are rendered only if the position is
+/// also rendered.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 enum AnnotationDetail {
     None,

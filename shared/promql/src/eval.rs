@@ -17,7 +17,7 @@ mod info;
 mod invariant;
 mod limits;
 mod matching;
-mod metadata_labels;
+mod metric_schema;
 mod options;
 mod range;
 mod relabel;
@@ -37,7 +37,7 @@ pub use duration::{resolve_duration_ms, subquery_grid};
 pub use histogram_usage::reads_stats_only;
 pub use info::first_selector;
 pub use invariant::{depends_on_time, is_step_invariant};
-pub use metadata_labels::{drop_metric_schema, is_metric_schema_label};
+pub use metric_schema::{drop_metric_schema, is_metric_schema_label};
 pub use options::EvalOptions;
 pub use relabel::expand_template;
 pub use result::{
@@ -53,18 +53,18 @@ pub use crate::annotations::AnnotationCollector;
 pub use crate::error::{ErrorKind, EvalError};
 use evaluator::Evaluator;
 
-/// The results of plan parts that were computed remotely, for the [`ExprKind::Remote`] leaves of an
-/// expression.
-pub trait Sources {
-    /// Returns the series of a vector part, on the grid of its leaf.
+/// Supplies the result of each part of a query. A part is a subexpression that was evaluated remotely, and is
+/// represented by an [`ExprKind::Remote`] leaf with its ID.
+pub trait RemotePartResults {
+    /// Returns the series of a part that is an instant vector, on the grid that its leaf is evaluated on.
     fn columns(&self, id: usize) -> Option<&[SeriesColumn]>;
 
-    /// Returns the part's sample counts per step of that grid, if they were recorded.
+    /// Returns the sample counts of a part for each step of its grid, if they were recorded.
     fn step_samples(&self, _id: usize) -> Option<&StepSamples> {
         None
     }
 
-    /// Returns the values of a scalar part, one per step of the grid of its leaf.
+    /// Returns the values of a part that is a scalar, one for each step of its grid.
     fn scalar(&self, _id: usize) -> Option<&[f64]> {
         None
     }
@@ -75,11 +75,11 @@ pub trait Sources {
     }
 }
 
-/// The [`Sources`] of an expression without remote parts.
+/// The [`RemotePartResults`] of an expression without remote parts.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NoSources;
+pub struct NoRemoteParts;
 
-impl Sources for NoSources {
+impl RemotePartResults for NoRemoteParts {
     fn columns(&self, _id: usize) -> Option<&[SeriesColumn]> {
         None
     }
@@ -109,10 +109,10 @@ pub fn evaluate(
     expr: &Expr,
     grid: EvalGrid,
     storage: &dyn Storage,
-    sources: &dyn Sources,
+    remote_results: &dyn RemotePartResults,
     options: &EvalOptions,
 ) -> std::result::Result<EvalResult, EvalError> {
-    let mut evaluator = Evaluator::new(storage, sources, options, grid)?;
+    let mut evaluator = Evaluator::new(storage, remote_results, options, grid)?;
     if options.query.start_ms != options.query.end_ms {
         check_range_type(expr)?;
     }
@@ -135,10 +135,10 @@ pub fn evaluate_part(
     expr: &Expr,
     grid: EvalGrid,
     storage: &dyn Storage,
-    sources: &dyn Sources,
+    remote_results: &dyn RemotePartResults,
     options: &EvalOptions,
 ) -> std::result::Result<(Vec<SeriesColumn>, AnnotationCollector, EvalStats), EvalError> {
-    let mut evaluator = Evaluator::new(storage, sources, options, grid)?;
+    let mut evaluator = Evaluator::new(storage, remote_results, options, grid)?;
     let columns = evaluator.eval_columns(expr, grid)?;
     let columns = result::finish_part(columns, options.delayed_name_removal)?;
     let (annotations, stats) = evaluator.finish();
@@ -156,10 +156,10 @@ pub fn evaluate_partial(
     expr: &Expr,
     grid: EvalGrid,
     storage: &dyn Storage,
-    sources: &dyn Sources,
+    remote_results: &dyn RemotePartResults,
     options: &EvalOptions,
 ) -> std::result::Result<(Vec<GroupState>, AnnotationCollector, EvalStats), EvalError> {
-    let mut evaluator = Evaluator::new(storage, sources, options, grid)?;
+    let mut evaluator = Evaluator::new(storage, remote_results, options, grid)?;
     let states = evaluator.fold_groups(spec, expr, grid)?;
     let (annotations, stats) = evaluator.finish();
     Ok((states, annotations, stats))

@@ -37,7 +37,8 @@ impl Display for Expr {
             ExprKind::VectorSelector(selector) => Display::fmt(selector, f),
             ExprKind::MatrixSelector(matrix) => Display::fmt(matrix, f),
             ExprKind::Subquery(subquery) => Display::fmt(&**subquery, f),
-            // Only for log messages. A `Remote` node is never sent to another process.
+            // Not valid PromQL. It appears in `explain` output, but a `Remote` node is never sent to a data
+            // node.
             ExprKind::Remote(remote) => write!(f, "<part {}>", remote.id),
         }
     }

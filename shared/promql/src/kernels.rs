@@ -62,6 +62,7 @@ pub(crate) struct KernelContext<'a> {
     pub(crate) mode: RangeMode,
     /// The values of the scalar arguments at this step, in argument order.
     pub(crate) params: [f64; 2],
+    /// Whether start timestamps are used to detect counter resets and to limit extrapolation.
     pub(crate) start_timestamps: bool,
     /// The metric name, for annotations.
     pub(crate) name: &'a str,

@@ -35,8 +35,8 @@ pub(crate) fn float_f(value: f64) -> String {
     non_finite_name(value).map_or_else(|| format!("{value}"), str::to_owned)
 }
 
-/// Formats `value` like Go's `%g`: the fewest digits that round-trip, with an exponent below 1e-04 and at or
-/// above 1e+06.
+/// Formats `value` like Go's `%g`, with the fewest digits that round-trip. Uses exponent notation if the
+/// magnitude is below 1e-04 or at least 1e+06.
 #[must_use]
 pub fn float_g(value: f64) -> String {
     if let Some(text) = non_finite_name(value) {

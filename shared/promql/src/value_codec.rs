@@ -35,7 +35,7 @@ impl SeriesColumn {
         for _ in 0..input.count(2)? {
             let step = input.u32()?;
             if step as usize >= steps || histograms.last().is_some_and(|(last, _)| *last >= step) {
-                return Err(CodecError::Invalid("steps are not ascending"));
+                return Err(CodecError::Invalid("histogram steps are out of order or out of range"));
             }
             let histogram = FloatHistogram::decode(input)?;
             if !crate::histogram::is_well_formed(&histogram) {

@@ -306,7 +306,7 @@ enum ParserAgreement {
     BothReject,
     OnlyTricordAccepts,
     SameTree,
-    /// The trees only differ in ways that are known.
+    /// The trees differ only in the ways that `has_only_known_differences` allows.
     KnownDifference,
     /// Only the reference parser accepts the input, for a reason listed in `KNOWN_LENIENCIES`.
     KnownLeniency,

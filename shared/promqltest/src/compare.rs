@@ -119,7 +119,7 @@ pub(super) fn check_step(eval: &EvalCommand, value: &QueryValue, step: usize) ->
         other => return Err(format!("expected a vector or a scalar, got {other:?}")),
     };
     if eval.scalar.is_some() {
-        return Err(format!("expected a scalar, got a vector of {}", columns.len()));
+        return Err(format!("expected a scalar, got a vector with {} series", columns.len()));
     }
     let present: Vec<(&Labels, SampleValue)> =
         columns.iter().filter_map(|column| Some((&column.labels, value_at(column, step)?))).collect();

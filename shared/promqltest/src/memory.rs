@@ -6,7 +6,7 @@ use tricord_model::{Labels, Sample, SeriesPoints};
 
 use crate::script::LoadedSeries;
 use crate::{QueryOutcome, TestTarget};
-use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
+use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError, set_reset_hints};
 use tricord_promql::value::EvalGrid;
@@ -94,8 +94,8 @@ impl TestTarget for LocalTarget {
             query_text: self.annotation_positions.then(|| query.into()),
             ..EvalOptions::new(grid)
         };
-        let evaluated =
-            evaluate(&expr, grid, &self.storage, &NoSources, &options).map_err(|error| error.to_string())?;
+        let evaluated = evaluate(&expr, grid, &self.storage, &NoRemoteParts, &options)
+            .map_err(|error| error.to_string())?;
         Ok((evaluated.value, evaluated.annotations))
     }
 

@@ -38,12 +38,12 @@ enum RelabelAction {
 #[serde(try_from = "RelabelConfig")]
 pub struct RelabelRule {
     action: RelabelAction,
-    #[serde(rename = "sources")]
+    /// The labels whose values, joined with `separator`, are the input of the rule.
     source_labels: Vec<String>,
     separator: String,
     regex: Regex,
     modulus: u64,
-    #[serde(rename = "target")]
+    /// The label that the rule writes, or compares with its input for `keepequal` and `dropequal`.
     target_label: String,
     replacement: String,
 }

@@ -79,12 +79,17 @@ impl PriorLeases {
     pub(crate) fn new(previous: &ReplicaConfig, view: &ReplicaConfig) -> Self {
         // The primary may have missed the epoch in which it was appointed; no other replica was primary then.
         // Any lease holder was in sync in that epoch, so it was in sync or joining in the epoch before.
-        let missed_one = previous.epoch > Epoch(0) && previous.epoch.0 + 2 == view.epoch.0;
-        let earliest = if missed_one { Epoch(view.epoch.0 - 1) } else { view.epoch };
+        let missed_one_epoch = previous.epoch > Epoch(0) && previous.epoch.0 + 2 == view.epoch.0;
+        let earliest = if missed_one_epoch { Epoch(view.epoch.0 - 1) } else { view.epoch };
         let was_not_primary = |id: &&NodeId| previous.primary != Some(**id);
-        let earlier =
-            previous.in_sync.iter().chain(&previous.joining).filter(was_not_primary).filter(|_| missed_one);
-        let unconfirmed = earlier.chain(&view.in_sync).filter(|id| view.primary != Some(**id)).copied();
+        let earlier_replicas = previous
+            .in_sync
+            .iter()
+            .chain(&previous.joining)
+            .filter(was_not_primary)
+            .filter(|_| missed_one_epoch);
+        let unconfirmed =
+            earlier_replicas.chain(&view.in_sync).filter(|id| view.primary != Some(**id)).copied();
         Self { release_epochs: (earliest, view.epoch), released_ms: None, unconfirmed: unconfirmed.collect() }
     }
 
@@ -155,11 +160,11 @@ impl ShardStateMachine {
         let RoleState::Primary(primary) = &self.role else { return None };
         let timing = self.timing;
         let oldest_pending_ms = primary.append_times.appended_ms(self.log.durable().next());
-        let stuck =
+        let is_disk_stuck =
             oldest_pending_ms.is_some_and(|appended_ms| now_ms > appended_ms + timing.follower_timeout_ms);
-        let slow = stuck || primary.disk_latency.is_slow(now_ms, timing.follower_timeout_ms);
+        let is_disk_slow = is_disk_stuck || primary.disk_latency.is_slow(now_ms, timing.follower_timeout_ms);
         let is_link_slow = self.is_reported_slow(primary, now_ms);
-        if !self.resigning && !slow && !is_link_slow {
+        if !self.resigning && !is_disk_slow && !is_link_slow {
             return None;
         }
         let is_eligible = |id: &&NodeId| {
@@ -168,9 +173,9 @@ impl ShardStateMachine {
                     peer.last_heartbeat.is_some_and(|heartbeat| now_ms < heartbeat.sent_ms + timing.lease_ms);
                 let failing = peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms);
                 // A handover does not help if all disks are slow.
-                let ahead = self.resigning || is_link_slow || peer.matched > self.log.durable();
+                let handover_helps = self.resigning || is_link_slow || peer.matched > self.log.durable();
                 let is_fast = self.resigning || !peer.is_slow(now_ms, timing.follower_timeout_ms);
-                leased && ahead && is_fast && !failing
+                leased && handover_helps && is_fast && !failing
             })
         };
         let members = self.view.in_sync.iter().filter(|id| **id != self.node);
@@ -267,12 +272,12 @@ mod tests {
     fn flap_backoff_doubles_and_expires() {
         let mut flaps = FlapTracker::default();
         let node = NodeId(1);
-        let mut oldest_pending_ms = Vec::new();
+        let mut settle_periods_ms = Vec::new();
         for second in 1..8 {
             flaps.record_removal(node, second * 1_000, 100);
-            oldest_pending_ms.push(flaps.settle_ms(node, second * 1_000, 100));
+            settle_periods_ms.push(flaps.settle_ms(node, second * 1_000, 100));
         }
-        assert_eq!(oldest_pending_ms, [100, 200, 400, 800, 1_600, 1_600, 1_600]);
+        assert_eq!(settle_periods_ms, [100, 200, 400, 800, 1_600, 1_600, 1_600]);
         assert_eq!(flaps.settle_ms(node, 7_000 + 30_000, 100), 100);
         assert_eq!(flaps.settle_ms(NodeId(2), 7_000, 100), 100);
     }

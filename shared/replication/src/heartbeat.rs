@@ -29,6 +29,7 @@ pub struct HeartbeatHeader {
 pub struct HeartbeatSender {
     session: u64,
     next_number: u64,
+    /// The number and send time of each recent heartbeat.
     sent: VecDeque<(u64, u64)>,
     last_acked: u64,
     acked_by: u64,
@@ -56,7 +57,7 @@ impl HeartbeatSender {
     /// Records an ack for heartbeat `number`, and returns when that heartbeat was sent if it is still
     /// tracked.
     pub fn record_ack(&mut self, number: u64, responder_session: u64) -> Option<u64> {
-        let sent_ms = self.sent.iter().find(|(sent, _)| *sent == number)?.1;
+        let sent_ms = self.sent.iter().find(|(sent_number, _)| *sent_number == number)?.1;
         if number > self.last_acked {
             (self.last_acked, self.acked_by) = (number, responder_session);
         }
@@ -68,6 +69,7 @@ impl HeartbeatSender {
 #[derive(Debug, Default)]
 pub struct HeartbeatReceiver {
     session: u64,
+    /// The number of each recent heartbeat, and the time at which its ack was sent.
     acks: VecDeque<(u64, u64)>,
 }
 

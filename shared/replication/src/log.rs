@@ -21,7 +21,7 @@ pub trait EpochLookup: Send {
 
 /// Tracks the end of the log and the epochs of its entries.
 pub(crate) struct LogIndex {
-    older: Box<dyn EpochLookup>,
+    wal_epochs: Box<dyn EpochLookup>,
     /// Entries after this one are described by `runs`.
     base: LogPosition,
     /// The first sequence number and the epoch of each run of entries with the same epoch, in ascending
@@ -32,8 +32,8 @@ pub(crate) struct LogIndex {
 }
 
 impl LogIndex {
-    pub(crate) fn new(end: LogPosition, older: Box<dyn EpochLookup>) -> Self {
-        Self { older, base: end, runs: Vec::new(), last: end, durable: end.seq }
+    pub(crate) fn new(end: LogPosition, wal_epochs: Box<dyn EpochLookup>) -> Self {
+        Self { wal_epochs, base: end, runs: Vec::new(), last: end, durable: end.seq }
     }
 
     pub(crate) fn last(&self) -> LogPosition {
@@ -88,7 +88,7 @@ impl LogIndex {
             return Some(self.base.epoch);
         }
         if seq < self.base.seq {
-            return self.older.epoch_at(seq);
+            return self.wal_epochs.epoch_at(seq);
         }
         let run = self.runs.partition_point(|run| run.0 <= seq);
         Some(run.checked_sub(1).and_then(|i| self.runs.get(i)).map_or(self.base.epoch, |run| run.1))

@@ -267,7 +267,7 @@ impl ShardStateMachine {
     pub fn on_send_failed(&mut self, now_ms: u64, peer: NodeId, ticket: u64) {
         let retry_at_ms = now_ms + self.timing.retry_ms;
         if let Some(progress) = self.peer_for_ticket(peer, ticket) {
-            progress.retry_at(retry_at_ms);
+            progress.schedule_retry(retry_at_ms);
         }
     }
 
@@ -305,7 +305,7 @@ impl ShardStateMachine {
                 progress.needs_probe = true;
                 self.actions.push(ReplicaAction::Send(peer));
             }
-            None => progress.retry_at(retry_at_ms),
+            None => progress.schedule_retry(retry_at_ms),
         }
     }
 
@@ -326,9 +326,9 @@ impl ShardStateMachine {
             AckResult::Mismatch => self.rewind(now_ms, from, &ack),
             AckResult::Failed => {
                 progress.failed = true;
-                progress.retry_at(retry_at_ms);
+                progress.schedule_retry(retry_at_ms);
             }
-            AckResult::Ok | AckResult::Stale | AckResult::NotReplica => progress.retry_at(retry_at_ms),
+            AckResult::Ok | AckResult::Stale | AckResult::NotReplica => progress.schedule_retry(retry_at_ms),
         }
         if ack.epoch > self.stored_epoch {
             self.actions.push(ReplicaAction::Refresh);
@@ -354,7 +354,7 @@ impl ShardStateMachine {
     fn rewind(&mut self, now_ms: u64, peer: NodeId, ack: &AppendAck) {
         let last = self.log.last().seq;
         let joining = self.view.joining.contains(&peer);
-        let same_end =
+        let last_entry_matches =
             ack.durable.seq <= last && self.log.epoch_at(ack.durable.seq) == Some(ack.durable.epoch);
         let retry_at_ms = now_ms + self.timing.retry_ms;
         let RoleState::Primary(primary) = &mut self.role else { return };
@@ -364,12 +364,13 @@ impl ShardStateMachine {
             // A failed snapshot installation may have erased the peer's entries.
             progress.matched = progress.matched.min(ack.durable.seq);
         }
-        let hints = [same_end.then_some(ack.durable.seq), Some(ack.committed).filter(|seq| *seq <= last)];
+        let hints =
+            [last_entry_matches.then_some(ack.durable.seq), Some(ack.committed).filter(|seq| *seq <= last)];
         match hints.into_iter().flatten().find(|seq| seq.next() < progress.next) {
             Some(seq) => {
                 progress.next = seq.next();
                 if progress.failed {
-                    progress.retry_at(retry_at_ms);
+                    progress.schedule_retry(retry_at_ms);
                 }
             }
             None if joining => {
@@ -378,7 +379,7 @@ impl ShardStateMachine {
             }
             None => {
                 progress.failed = true;
-                progress.retry_at(retry_at_ms);
+                progress.schedule_retry(retry_at_ms);
             }
         }
     }
@@ -388,15 +389,16 @@ impl ShardStateMachine {
         let (node, lease_ms) = (self.node, self.timing.lease_ms);
         let (durable, committed) = (self.log.durable(), self.committed);
         let RoleState::Primary(primary) = &mut self.role else { return };
-        let stored = primary
+        let min_matched = primary
             .required_peers(&self.view, node)
             .map(|peer| peer.map_or(Seq(0), |peer| peer.matched))
             .min();
-        let replicated = stored.map_or(durable, |stored| stored.min(durable));
+        let replicated = min_matched.map_or(durable, |min_matched| min_matched.min(durable));
         primary.append_times.trim(replicated);
-        let announced =
+        let all_accepted_epoch =
             primary.required_peers(&self.view, node).all(|peer| peer.is_some_and(|peer| !peer.needs_probe));
-        primary.reconciled |= announced && replicated >= primary.epoch_start && !primary.needs_new_epoch;
+        primary.reconciled |=
+            all_accepted_epoch && replicated >= primary.epoch_start && !primary.needs_new_epoch;
         for peer in primary.peers.values_mut() {
             let is_close = peer.matched.0 + MAX_JOIN_LAG >= committed.0;
             let kept_up = is_close && !peer.needs_probe && !peer.snapshot_in_flight;
@@ -459,7 +461,7 @@ impl ShardStateMachine {
     /// Returns the last entry that is durable and that all peers have received. The driver should keep later
     /// entries in memory for sending.
     #[must_use]
-    pub fn unsent_after(&self) -> Seq {
+    pub fn last_delivered_seq(&self) -> Seq {
         let durable = self.log.durable();
         let RoleState::Primary(primary) = &self.role else { return durable };
         let sent = primary.peers.values().map(|peer| Seq(peer.next.0.saturating_sub(1))).min();

@@ -24,7 +24,7 @@ pub(crate) struct PeerProgress {
     /// Set until the peer has accepted a message in this epoch. While set, the peer gets a message even if
     /// there are no entries to send.
     pub(crate) needs_probe: bool,
-    /// The time since which the peer has needed that message.
+    /// When `needs_probe` was last set.
     pub(crate) probe_since_ms: u64,
     /// The message in flight, if any. Only one is sent at a time, so that messages cannot be reordered.
     pub(crate) ticket: Option<u64>,
@@ -46,8 +46,8 @@ pub(crate) struct PeerProgress {
     heartbeat_latency: SlownessDetector,
     /// Whether the peer is joining and has requested a new epoch.
     pub(crate) requests_new_epoch: bool,
-    /// Set when the peer is about to be proposed for the in-sync set. Committing any later entry already
-    /// requires the peer.
+    /// Set when the peer is about to be proposed for the in-sync set. Entries after this one are committed
+    /// only once the peer has stored them too.
     pub(crate) required_after: Option<Seq>,
 }
 
@@ -117,7 +117,7 @@ impl PeerProgress {
         self.append_latency.is_slow(now_ms, timeout_ms) || self.heartbeat_latency.is_slow(now_ms, timeout_ms)
     }
 
-    pub(crate) fn retry_at(&mut self, at_ms: u64) {
+    pub(crate) fn schedule_retry(&mut self, at_ms: u64) {
         self.ticket = None;
         self.retry_at_ms = at_ms;
     }

@@ -7,7 +7,7 @@ use crate::primary::PrimaryState;
 use crate::progress::PeerProgress;
 use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
 
-/// Maximum lag, in entries, at which acknowledgements may start to require a joining replica.
+/// Maximum lag, in entries, at which a joining replica counts as keeping up.
 pub(crate) const MAX_JOIN_LAG: u64 = 1024;
 /// A rejected proposal is retried after this many retry intervals.
 const REJECTED_BACKOFF_FACTOR: u64 = 8;
@@ -119,8 +119,8 @@ impl ShardStateMachine {
         if fast.is_empty() || fast.len() + 1 < self.min_insync { Vec::new() } else { slow }
     }
 
-    /// Starts to require the joining replicas that keep up for acknowledgements, and stops requiring any that
-    /// start to lag.
+    /// Makes acknowledgements wait for each joining replica that keeps up, which is the first step of its
+    /// admission. Reverts this for a replica that starts to lag before it is proposed.
     fn require_caught_up_joiners(&mut self, now_ms: u64) {
         let (timing, last, committed) = (self.timing, self.log.last().seq, self.committed);
         // Without a spare replica, a flapping replica is better than none.
@@ -138,7 +138,8 @@ impl ShardStateMachine {
         // A primary that cannot reconcile does not know the commit position, only that its log contains every
         // acknowledged entry. It may replace a dead replica only after waiting long enough that the replica,
         // if it is in fact alive as a primary, has stopped serving queries.
-        let waited = now_ms >= primary.tenure_start_ms + timing.confirm_ms + timing.confirm_ms / 4;
+        let has_waited_out_old_primary =
+            now_ms >= primary.tenure_start_ms + timing.confirm_ms + timing.confirm_ms / 4;
         for (id, peer) in primary.peers.iter_mut().filter(|(id, _)| self.view.joining.contains(id)) {
             let leased =
                 peer.last_heartbeat.is_some_and(|heartbeat| now_ms < heartbeat.sent_ms + timing.lease_ms);
@@ -147,10 +148,15 @@ impl ShardStateMachine {
             let settled = peer.kept_up_since_ms.is_some_and(|since| now_ms >= since + settle_ms);
             let failing = peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms);
             let slow = has_enough_healthy && peer.is_slow(now_ms, timing.follower_timeout_ms);
-            let overdue = failing || slow || peer.requests_new_epoch;
-            if peer.required_after.is_none() && leased && settled && !overdue && (serving || waited) {
+            let is_ineligible = failing || slow || peer.requests_new_epoch;
+            if peer.required_after.is_none()
+                && leased
+                && settled
+                && !is_ineligible
+                && (serving || has_waited_out_old_primary)
+            {
                 peer.required_after = Some(if serving { committed } else { last });
-            } else if overdue && !primary.proposals.maybe_added.contains(id) {
+            } else if is_ineligible && !primary.proposals.maybe_added.contains(id) {
                 peer.required_after = None;
             }
         }
@@ -166,7 +172,7 @@ impl ShardStateMachine {
     /// Returns whether a proposal to add a replica to the in-sync set in this epoch is in flight or may have
     /// been accepted.
     #[must_use]
-    pub fn may_grow(&self) -> bool {
+    pub fn is_admission_pending(&self) -> bool {
         matches!(&self.role, RoleState::Primary(primary) if !primary.proposals.maybe_added.is_empty())
     }
 

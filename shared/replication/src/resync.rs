@@ -55,8 +55,8 @@ impl ShardStateMachine {
         is_current && self.view.joining.contains(&self.node) && !self.view.in_sync.contains(&self.node)
     }
 
-    /// Returns whether a snapshot may replace this replica, provided that the snapshot covers everything that
-    /// this process has stored. If not, requests a new epoch in which it may.
+    /// Returns whether a snapshot may replace this replica in the current epoch, and requests a new epoch if
+    /// not. The caller must check that the snapshot covers everything that this process has stored.
     pub(crate) fn may_be_replaced(&mut self) -> bool {
         let is_allowed = self.is_epoch_newer_than_boot();
         if !is_allowed {

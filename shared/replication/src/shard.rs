@@ -74,8 +74,8 @@ impl ReplicaConfig {
     }
 }
 
-/// A side effect that the driver must perform. Collect them with [`ShardStateMachine::actions`] after each
-/// call.
+/// A side effect that the driver must perform. Collect them with [`ShardStateMachine::take_actions`] after
+/// each call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaAction {
     /// Entries up to this one are committed and may be flushed.
@@ -92,8 +92,9 @@ pub enum ReplicaAction {
     Propose(ReplicaConfig),
     /// A peer has a newer epoch. Fetch the shard map.
     Refresh,
-    /// Notify this node, the primary of this epoch, so that it calls [`ShardStateMachine::released_epoch`].
-    /// If the notification is lost, the node waits for the grace period.
+    /// Notify this node, which is the primary of this epoch, so that it calls
+    /// [`ShardStateMachine::on_leases_released`]. If the notification is lost, the node waits for the grace
+    /// period.
     Release(NodeId, Epoch),
     /// This replica is no longer the primary. Report to pending writers that the outcome of their writes is
     /// unknown.
@@ -134,7 +135,7 @@ pub enum ReplicaRole {
 }
 
 impl ReplicaRole {
-    /// The name that people see.
+    /// Returns the role's name, as shown in status reports.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -174,7 +175,9 @@ pub struct ShardStateMachine {
     pub(crate) id: ShardId,
     pub(crate) timing: ReplicationTiming,
     pub(crate) min_insync: usize,
+    /// This replica's view of the shard: the latest configuration that it has adopted.
     pub(crate) view: ReplicaConfig,
+    /// The highest epoch that is durable on this node. It may be newer than the epoch of `view`.
     pub(crate) stored_epoch: Epoch,
     /// The epoch that was stored when this process started. The node may have appended under it before the
     /// restart.
@@ -293,17 +296,17 @@ impl ShardStateMachine {
 
     fn become_primary(&mut self, now_ms: u64, view: ReplicaConfig) {
         let is_newer_than_boot = view.epoch > self.boot_epoch;
-        let sole = view.is_sole_replica();
+        let is_sole_replica = view.is_sole_replica();
         let previous = std::mem::replace(&mut self.view, view);
         if matches!(self.role, RoleState::Primary(_)) && self.view.epoch.0 == previous.epoch.0 + 1 {
             self.continue_tenure(now_ms, &previous);
         } else {
             // Another replica may have been primary in an epoch that this one has not seen.
             let is_first_epoch = self.view.epoch <= FIRST_EPOCH;
-            let last_ack_ms = self.last_heartbeat_ack_ms.filter(|_| !(is_first_epoch && sole));
+            let last_ack_ms = self.last_heartbeat_ack_ms.filter(|_| !(is_first_epoch && is_sole_replica));
             let serve_after_ms = last_ack_ms.map_or(0, |ack_ms| ack_ms + self.timing.grace_ms);
             let start = self.log.last().seq;
-            let needs_new_epoch = !(is_newer_than_boot || sole);
+            let needs_new_epoch = !(is_newer_than_boot || is_sole_replica);
             let prior_leases = PriorLeases::new(&previous, &self.view);
             let primary = PrimaryState::new(now_ms, prior_leases, start, serve_after_ms, needs_new_epoch);
             self.role = RoleState::Primary(Box::new(primary));

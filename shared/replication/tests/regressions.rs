@@ -292,32 +292,31 @@ fn wal_failure_rejects_writes_and_proposes_successor() {
 fn admission_is_uncertain_until_rejected_or_superseded() {
     let mut primary = TestReplica::new(1);
     primary.configure(10_000, view(1, 1, &[1], &[2]));
-    let run_until_proposal = |primary: &mut TestReplica, from_ms: u64| {
-        (from_ms..from_ms + 20_000).step_by(100).find(|now_ms| {
-            primary.ack_from_followers(*now_ms, &[2]);
-            primary.machine.tick(*now_ms);
-            let both = |proposed: &ReplicaConfig| proposed.in_sync == [NodeId(1), NodeId(2)];
-            primary
-                .machine
-                .take_actions()
-                .iter()
-                .any(|action| matches!(action, ReplicaAction::Propose(proposed) if both(proposed)))
-        })
-    };
-    assert!(!primary.machine.may_grow());
+    let run_until_proposal =
+        |primary: &mut TestReplica, from_ms: u64| {
+            (from_ms..from_ms + 20_000).step_by(100).find(|now_ms| {
+                primary.ack_from_followers(*now_ms, &[2]);
+                primary.machine.tick(*now_ms);
+                let has_both_nodes = |proposed: &ReplicaConfig| proposed.in_sync == [NodeId(1), NodeId(2)];
+                primary.machine.take_actions().iter().any(
+                    |action| matches!(action, ReplicaAction::Propose(proposed) if has_both_nodes(proposed)),
+                )
+            })
+        };
+    assert!(!primary.machine.is_admission_pending());
     let now_ms = run_until_proposal(&mut primary, 10_000).expect("a proposal");
-    assert!(primary.machine.may_grow(), "the proposal is in flight");
+    assert!(primary.machine.is_admission_pending(), "the proposal is in flight");
     primary.machine.on_proposal_outcome(now_ms, ProposalOutcome::Rejected);
-    assert!(!primary.machine.may_grow());
+    assert!(!primary.machine.is_admission_pending());
 
     let now_ms = run_until_proposal(&mut primary, now_ms).expect("another proposal");
     primary.machine.on_proposal_outcome(now_ms, ProposalOutcome::Unknown);
-    assert!(primary.machine.may_grow(), "the proposal may have been accepted");
+    assert!(primary.machine.is_admission_pending(), "the proposal may have been accepted");
     let now_ms = run_until_proposal(&mut primary, now_ms).expect("a third proposal");
     primary.machine.on_proposal_outcome(now_ms, ProposalOutcome::Rejected);
-    assert!(primary.machine.may_grow(), "the second proposal may still be accepted");
+    assert!(primary.machine.is_admission_pending(), "the second proposal may still be accepted");
     primary.configure(now_ms, view(2, 1, &[1], &[2]));
-    assert!(!primary.machine.may_grow(), "the proposal's epoch has ended");
+    assert!(!primary.machine.is_admission_pending(), "the proposal's epoch has ended");
 }
 
 /// The successor's first heartbeat often arrives before the new configuration does.

@@ -75,9 +75,9 @@ impl RocksDb {
         Ok(files)
     }
 
-    /// Returns the files below L0 for which reading the first key fails with an error that mentions no file,
-    /// as happens with a corrupt properties block. The result may include intact files that overlap a corrupt
-    /// one, because they are unreadable at that key too.
+    /// Finds the corrupt files below L0 whose errors do not name them, as happens with a corrupt properties
+    /// block. Reads the first key of each file and returns the files for which that fails. The result may
+    /// include intact files that overlap a corrupt one, because they are unreadable at that key too.
     fn probe_unreadable_files(&self, family: &str, files: &[CorruptSst]) -> Result<Vec<String>, Error> {
         let fails = |key: &[u8]| -> Result<bool, Error> {
             let cursor = self.cursor(family, key, &[key, &[0]].concat())?;
@@ -125,7 +125,8 @@ impl RocksDb {
     /// Drops corrupt files, which loses the data in their key ranges.
     ///
     /// RocksDB keeps L0 files until they are removed from the MANIFEST ([`crate::remove_from_manifest`]).
-    /// Until then, a range tombstone hides them from all reads that do not need the start of the file.
+    /// Until then, a range tombstone covers the key range of each such file. Reads that need the start of the
+    /// file can still fail.
     ///
     /// # Errors
     /// Returns an [`Error`] on I/O failure.

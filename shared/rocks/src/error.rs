@@ -12,7 +12,7 @@ pub enum Error {
         path: String,
     },
     /// The disk is full.
-    #[error("the disk of {path} is full: free space, then restart")]
+    #[error("the disk that holds {path} is full; free up space, then restart")]
     DiskFull {
         /// The directory.
         path: String,

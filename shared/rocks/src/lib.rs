@@ -135,12 +135,12 @@ impl RocksDb {
 
     fn family_state(&self, name: &str) -> Result<&rewrite_cf::OpenColumnFamily, Error> {
         let state = self.families.iter().find(|family| family.name == name);
-        state.ok_or_else(|| Error::Invalid(format!("no column family {name:?}")))
+        state.ok_or_else(|| Error::Invalid(format!("unknown column family {name:?}")))
     }
 
     fn family_handle(&self, name: &str) -> Result<Arc<BoundColumnFamily<'_>>, Error> {
         let handle = self.family_state(name)?.handle(&self.db);
-        handle.ok_or_else(|| Error::Invalid(format!("no column family {name:?}")))
+        handle.ok_or_else(|| Error::Invalid(format!("unknown column family {name:?}")))
     }
 
     /// Returns the SST files of a column family.

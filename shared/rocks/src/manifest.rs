@@ -118,22 +118,22 @@ fn parse_family_ids(contents: &[u8]) -> HashMap<String, u64> {
 /// Returns the name and ID of the column family that a record adds, if any. Such a record lists no files.
 /// RocksDB encodes integers and byte strings in the same way as Tricord's codec.
 fn parse_added_family(record: &[u8]) -> Option<(String, u64)> {
-    let mut rest = Reader::new(record);
-    let (mut name, mut number) = (None, None);
-    while !rest.is_empty() {
-        match rest.u64().ok()? {
+    let mut reader = Reader::new(record);
+    let (mut name, mut family_id) = (None, None);
+    while !reader.is_empty() {
+        match reader.u64().ok()? {
             TAG_LOG_NUMBER | TAG_NEXT_FILE | TAG_LAST_SEQUENCE | TAG_PREVIOUS_LOG | TAG_MIN_LOG
             | TAG_MAX_FAMILY => {
-                rest.u64().ok()?;
+                reader.u64().ok()?;
             }
-            TAG_FAMILY => number = Some(rest.u64().ok()?),
-            TAG_FAMILY_ADDED => name = Some(String::from_utf8_lossy(rest.bytes().ok()?).into_owned()),
-            TAG_COMPARATOR => drop(rest.bytes().ok()?),
-            tag if tag & TAG_IGNORABLE_MASK > 0 => drop(rest.bytes().ok()?),
+            TAG_FAMILY => family_id = Some(reader.u64().ok()?),
+            TAG_FAMILY_ADDED => name = Some(String::from_utf8_lossy(reader.bytes().ok()?).into_owned()),
+            TAG_COMPARATOR => drop(reader.bytes().ok()?),
+            tag if tag & TAG_IGNORABLE_MASK > 0 => drop(reader.bytes().ok()?),
             _ => break,
         }
     }
-    name.zip(number)
+    name.zip(family_id)
 }
 
 #[cfg(test)]

@@ -72,9 +72,9 @@ pub(crate) fn build(options: &RocksOptions) -> (rocksdb::Options, Vec<(&'static 
     db.create_if_missing(options.create);
     db.create_missing_column_families(true);
     db.set_paranoid_checks(!options.tolerate_corruption);
+    db.set_manual_wal_flush(options.buffer_unsynced_writes);
     // A crash may leave a partial record at the end of RocksDB's WAL. Anything else is corruption and must
     // not be skipped.
-    db.set_manual_wal_flush(options.buffer_unsynced_writes);
     db.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     db.set_max_open_files(options.max_open_files);
     // RocksDB preallocates its WAL up to this size, and by default preallocates 4 MiB for the MANIFEST.

@@ -164,7 +164,7 @@ impl RocksDb {
         fill: &mut dyn FnMut(&mut ColumnFamilyRewrite<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let handle = self.db.cf_handle(physical);
-        let handle = handle.ok_or_else(|| Error::Invalid(format!("no column family {physical:?}")))?;
+        let handle = handle.ok_or_else(|| Error::Invalid(format!("unknown column family {physical:?}")))?;
         let mut rewrite =
             ColumnFamilyRewrite { db: &self.db, path: self.path(), handle, batch: WriteBatch::default() };
         fill(&mut rewrite)?;

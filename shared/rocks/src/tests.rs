@@ -176,9 +176,11 @@ fn finds_corrupt_file_that_error_does_not_mention() {
 }
 
 /// Applies a function to every SST file of a database.
-fn for_each_sst(dir: &Path, harm: impl Fn(&Path)) {
+fn for_each_sst(dir: &Path, action: impl Fn(&Path)) {
     let files = std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    files.filter(|path| path.extension().is_some_and(|end| end == "sst")).for_each(|path| harm(&path));
+    files
+        .filter(|path| path.extension().is_some_and(|extension| extension == "sst"))
+        .for_each(|path| action(&path));
 }
 
 #[test]
@@ -240,12 +242,12 @@ fn rewrite_takes_effect_only_when_complete() {
     assert_eq!(keys(&rocks, "plain"), [b"a".to_vec()]);
     // Simulate a crash before the end marker is written, and then a crash after it.
     drop(rocks);
-    for (last, expected) in [(None, b"a"), (Some(LAST_KEY), b"b")] {
+    for (end_marker, expected) in [(None, b"a"), (Some(LAST_KEY), b"b")] {
         let rocks = open(dir.path());
         rocks.db.create_cf("plain~2", &rocksdb::Options::default()).unwrap();
         let handle = rocks.db.cf_handle("plain~2").unwrap();
         rocks.db.put_cf(&handle, b"b", b"2").unwrap();
-        last.into_iter().for_each(|last| rocks.db.put_cf(&handle, last, b"").unwrap());
+        end_marker.into_iter().for_each(|end_marker| rocks.db.put_cf(&handle, end_marker, b"").unwrap());
         drop(handle);
         drop(rocks);
         let read_only = RocksDb::open_read_only(
@@ -275,13 +277,13 @@ fn create_overlapping_files(dir: &Path) -> RocksDb {
 #[test]
 fn finds_corrupt_level0_file_and_removes_it_from_manifest() {
     let options = RocksOptions { families: families(), tolerate_corruption: true, ..RocksOptions::default() };
-    let kinds: [fn(&Path); 4] = [
+    let corruptions: [fn(&Path); 4] = [
         |path| std::fs::remove_file(path).unwrap(),
         |path| std::fs::write(path, std::fs::read(path).unwrap().split_at(999).0).unwrap(),
         |path| flip_bit(path, |len| len / 3),
         |path| flip_bit(path, |len| len - 10),
     ];
-    for corrupt in kinds {
+    for corrupt in corruptions {
         let (dir, scratch_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let rocks = create_overlapping_files(dir.path());
         assert!(rocks.file_stats("plain").unwrap().iter().all(|(_, level, _)| *level == 0));
@@ -310,8 +312,8 @@ fn finds_corrupt_level0_file_and_removes_it_from_manifest() {
             );
             assert!(found.iter().all(|key| key[0] != 10));
         }
-        let named = BTreeSet::from([files[0].name.clone()]);
-        assert_eq!(find(&named).len(), 1, "a dropped file is reported even if it is intact");
+        let dropped_names = BTreeSet::from([files[0].name.clone()]);
+        assert_eq!(find(&dropped_names).len(), 1, "a dropped file is reported even if it is intact");
     }
 }
 
@@ -333,8 +335,8 @@ fn finds_corruption_under_range_tombstone() {
 fn checks_only_start_of_large_level0_files() {
     let options = RocksOptions { families: families(), tolerate_corruption: true, ..RocksOptions::default() };
     type OffsetFn = fn(usize) -> usize;
-    let kinds: [(OffsetFn, usize); 3] = [(|_| 100, 1), (|len| len / 2, 0), (|len| len - 10, 1)];
-    for (offset_fn, expected) in kinds {
+    let cases: [(OffsetFn, usize); 3] = [(|_| 100, 1), (|len| len / 2, 0), (|len| len - 10, 1)];
+    for (offset_fn, expected) in cases {
         let (dir, scratch_dir) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let rocks = create_overlapping_files(dir.path());
         let file = rocks.all_files("plain").unwrap().into_iter().max_by_key(|file| file.last_key.clone());

@@ -1,8 +1,9 @@
 //! The process-wide memory limit. In-flight requests reserve bytes before they allocate them, so that an
 //! overload rejects single requests instead of getting the process killed.
 //!
-//! Long-lived stores enforce their own limits and report their usage through [`MemoryBudget::set_held`]. A
-//! child budget ([`MemoryBudget::child_budget`]) caps one kind of work so that it cannot starve the others.
+//! Long-lived stores enforce their own limits and report their usage through
+//! [`MemoryBudget::set_store_usage`]. A child budget ([`MemoryBudget::child_budget`]) caps one kind of work
+//! so that it cannot starve the others.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ struct BudgetState {
     parent: Option<MemoryBudget>,
     limit_bytes: u64,
     reserved: AtomicU64,
-    held: AtomicU64,
+    store_bytes: AtomicU64,
     rejections: Counter,
     gauge: Gauge,
 }
@@ -66,8 +67,8 @@ impl MemoryBudget {
     }
 
     fn build(parent: Option<Self>, limit_bytes: u64, rejections: Counter, gauge: Gauge) -> Self {
-        let (reserved, held) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self(Arc::new(BudgetState { parent, limit_bytes, reserved, held, rejections, gauge }))
+        let (reserved, store_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
+        Self(Arc::new(BudgetState { parent, limit_bytes, reserved, store_bytes, rejections, gauge }))
     }
 
     /// Reserves `bytes` until the returned guard is dropped. Returns `None` if that would exceed the limit.
@@ -89,7 +90,7 @@ impl MemoryBudget {
     }
 
     fn try_acquire(&self, bytes: u64) -> bool {
-        let capacity = self.0.limit_bytes.saturating_sub(self.0.held.load(Ordering::Relaxed));
+        let capacity = self.0.limit_bytes.saturating_sub(self.0.store_bytes.load(Ordering::Relaxed));
         let result = self.0.reserved.fetch_update(Ordering::AcqRel, Ordering::Acquire, |reserved| {
             reserved.checked_add(bytes).filter(|sum| *sum <= capacity)
         });
@@ -117,14 +118,14 @@ impl MemoryBudget {
     }
 
     /// Sets the number of bytes that long-lived stores use, which reduces the capacity for reservations.
-    pub fn set_held(&self, bytes: u64) {
-        self.0.held.store(bytes, Ordering::Relaxed);
+    pub fn set_store_usage(&self, bytes: u64) {
+        self.0.store_bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Returns the bytes currently reserved by requests or used by long-lived stores.
     #[must_use]
     pub fn usage(&self) -> u64 {
-        self.0.reserved.load(Ordering::Relaxed).saturating_add(self.0.held.load(Ordering::Relaxed))
+        self.0.reserved.load(Ordering::Relaxed).saturating_add(self.0.store_bytes.load(Ordering::Relaxed))
     }
 
     /// Returns the limit in bytes.
@@ -238,7 +239,7 @@ mod tests {
         assert_eq!((budget.usage(), first.bytes()), (100, 100));
         drop(first);
         assert_eq!(budget.usage(), 0);
-        budget.set_held(90);
+        budget.set_store_usage(90);
         assert!(budget.try_reserve(11).is_none());
         assert!(budget.try_reserve(10).is_some());
     }

@@ -71,7 +71,7 @@ impl BlockingPool {
         let permit = {
             let _waiting = GaugeGuard::new(&self.waiting_gauge);
             let _count = QueuedGuard::new(&self.waiting);
-            Arc::clone(submitter.throttled.as_ref().unwrap_or(&self.permits)).acquire_owned().await
+            Arc::clone(submitter.throttled_permits.as_ref().unwrap_or(&self.permits)).acquire_owned().await
         };
         match tokio::task::spawn_blocking(self.instrument_work(permit.ok(), submitter, work)).await {
             Ok(result) => result,
@@ -120,7 +120,7 @@ impl BlockingPool {
 
     /// Returns a permit if one is free and the submitter is not throttled.
     fn try_acquire_permit(&self, submitter: &TaskSubmitter) -> Option<OwnedSemaphorePermit> {
-        submitter.throttled.is_none().then(|| self.permits.clone().try_acquire_owned().ok())?
+        submitter.throttled_permits.is_none().then(|| self.permits.clone().try_acquire_owned().ok())?
     }
 
     /// Wraps work so that it holds its permit, counts as running and is charged to the submitter's tenant.
@@ -131,7 +131,7 @@ impl BlockingPool {
         work: W,
     ) -> impl FnOnce() -> R + use<R, W> {
         let (running, span) = (self.running_gauge.clone(), tracing::Span::current());
-        let (tenant, is_low_priority) = (submitter.tenant, submitter.throttled.is_some());
+        let (tenant, is_low_priority) = (submitter.tenant, submitter.throttled_permits.is_some());
         move || {
             let _permit = permit;
             let _running = GaugeGuard::new(&running);
@@ -144,14 +144,14 @@ impl BlockingPool {
 struct TaskSubmitter {
     tenant: Option<TenantContext>,
     /// The permits that replace the pool's own while the tenant is throttled.
-    throttled: Option<Arc<Semaphore>>,
+    throttled_permits: Option<Arc<Semaphore>>,
 }
 
 impl TaskSubmitter {
     fn current() -> Self {
         let tenant = fair_scheduler::current_tenant();
-        let throttled = tenant.as_ref().and_then(TenantContext::throttled_permits);
-        Self { tenant, throttled }
+        let throttled_permits = tenant.as_ref().and_then(TenantContext::throttled_permits);
+        Self { tenant, throttled_permits }
     }
 }
 
@@ -189,7 +189,7 @@ pub async fn blocking_when<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> R {
     let submitter = TaskSubmitter::current();
-    if is_expensive || submitter.throttled.is_some() {
+    if is_expensive || submitter.throttled_permits.is_some() {
         shared_pool().run_for(submitter, work).await
     } else {
         work()
@@ -197,7 +197,7 @@ pub async fn blocking_when<R: Send + 'static>(
 }
 
 /// Registers the metrics of the process-wide pool.
-pub(crate) fn observe_blocking_pool(metrics: &Metrics) {
+pub(crate) fn register_shared_pool_metrics(metrics: &Metrics) {
     shared_pool().register_metrics("blocking", metrics);
 }
 

@@ -26,7 +26,7 @@ pub fn register_process_metrics(metrics: &Metrics) {
     let start_seconds = since_epoch().as_secs_f64();
     let version = vec![("version".to_owned(), env!("CARGO_PKG_VERSION").to_owned())];
     let info = prometheus_client::metrics::info::Info::new(version);
-    crate::pool::observe_blocking_pool(metrics);
+    crate::pool::register_shared_pool_metrics(metrics);
     let mut registry = metrics.registry();
     registry.register("tricord_build", "Version of the running Tricord binary", info);
     registry.register_collector(Box::new(ProcessCollector { start_seconds }));

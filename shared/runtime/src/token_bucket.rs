@@ -18,9 +18,9 @@ pub struct TokenRate {
 }
 
 impl TokenRate {
-    /// Creates a rate whose burst equals `seconds` at that rate.
+    /// Creates a rate whose burst is the number of tokens that accrue in `seconds`.
     #[must_use]
-    pub fn with_seconds(rate: f64, seconds: f64) -> Self {
+    pub fn with_burst_seconds(rate: f64, seconds: f64) -> Self {
         Self { rate, burst: rate * seconds }
     }
 }
@@ -46,8 +46,8 @@ impl TokenBucket {
 pub struct TokenBuckets(Mutex<HashMap<String, TokenBucket>>);
 
 impl TokenBuckets {
-    /// Takes `items` tokens from the bucket `name`. `now` is any monotonic time. A full bucket admits more
-    /// than the burst and goes into debt.
+    /// Takes `items` tokens from the bucket `name`. `now` is any monotonic time. A request for more than the
+    /// burst succeeds if the bucket is full, and leaves it with a negative balance.
     ///
     /// # Errors
     /// The time until enough tokens are available.

@@ -96,10 +96,10 @@ pub async fn run_self_monitoring(
     let TelemetryBuffers { spans, lines } = buffers;
     let snapshots =
         run_periodically(interval, &shutdown, || flush_metrics_and_spans(&metrics, &spans, &process, &*sink));
-    let lines = run_periodically(interval.min(LINE_FLUSH_INTERVAL), &shutdown, || {
+    let line_flushes = run_periodically(interval.min(LINE_FLUSH_INTERVAL), &shutdown, || {
         flush_lines(&lines, &process, &*sink)
     });
-    line::without_self_logging(async { tokio::join!(snapshots, lines) }).await;
+    line::without_self_logging(async { tokio::join!(snapshots, line_flushes) }).await;
 }
 
 /// Runs `work` every `interval` and once more at shutdown. A run that is in progress at shutdown is completed
@@ -112,7 +112,7 @@ async fn run_periodically<F: Future<Output = ()>>(
     let mut ticks = tokio::time::interval(interval);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut in_flight = pin!(None);
-    // The first tick is immediate, so it captures only the startup.
+    // The first tick fires immediately, so the first run covers only the process's startup.
     loop {
         tokio::select! {
             _ = ticks.tick() => in_flight.set(Some(work())),
@@ -214,19 +214,19 @@ fn with_labels(exposition: &str, labels: &[(&str, &str)]) -> String {
         match name_end {
             None => out.push_str(line),
             Some(end) => {
-                let (name, final_flush) = line.split_at(end);
+                let (name, rest) = line.split_at(end);
                 out.push_str(name);
                 out.push('{');
                 out.push_str(&added);
-                match final_flush.strip_prefix('{') {
-                    Some(final_flush) if final_flush.starts_with('}') => out.push_str(final_flush),
-                    Some(final_flush) => {
+                match rest.strip_prefix('{') {
+                    Some(rest) if rest.starts_with('}') => out.push_str(rest),
+                    Some(rest) => {
                         out.push(',');
-                        out.push_str(final_flush);
+                        out.push_str(rest);
                     }
                     None => {
                         out.push('}');
-                        out.push_str(final_flush);
+                        out.push_str(rest);
                     }
                 }
             }

@@ -5,7 +5,8 @@ use std::cell::Cell;
 
 /// The work allowed for one execution, in bytes that functions read and write. It also bounds memory.
 const MAX_WORK_BYTES: usize = 64 << 20;
-/// The cost in bytes of a command, template call or loop iteration, which allows 262,144 of them.
+/// The cost in bytes of a command, template call or loop iteration. The work budget covers 262,144 such
+/// steps.
 pub const STEP_COST: usize = 256;
 
 /// Execution limits and costs that depend on the dialect.

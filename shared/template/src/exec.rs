@@ -168,11 +168,11 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
                     }
                 }
             },
-            TemplateNode::If(branch) => return self.render_conditional(dot, branch, false),
-            TemplateNode::With(branch) => return self.render_conditional(dot, branch, true),
-            TemplateNode::Range(branch) => {
+            TemplateNode::If(block) => return self.render_conditional(dot, block, false),
+            TemplateNode::With(block) => return self.render_conditional(dot, block, true),
+            TemplateNode::Range(block) => {
                 let scope = self.variables.len();
-                let flow = self.render_range(dot, branch)?;
+                let flow = self.render_range(dot, block)?;
                 self.variables.truncate(scope);
                 return Ok(flow);
             }
@@ -187,12 +187,12 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
     fn render_conditional(
         &mut self,
         dot: &Value<'a>,
-        branch: &'a ControlBlock<D>,
+        block: &'a ControlBlock<D>,
         sets_dot: bool,
     ) -> RenderResult<ControlFlow> {
         let (scope, depth) = (self.variables.len(), self.depth);
         let flow = 'arms: {
-            for (index, (pipe, list)) in branch.arms.iter().enumerate() {
+            for (index, (pipe, list)) in block.arms.iter().enumerate() {
                 if D::NESTS_ELSE_IF && index > 0 {
                     self.enter_nested()?;
                 }
@@ -201,7 +201,7 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
                     break 'arms self.render_list(if sets_dot { &value } else { dot }, list)?;
                 }
             }
-            self.render_list(dot, &branch.else_body)?
+            self.render_list(dot, &block.else_body)?
         };
         self.variables.truncate(scope);
         self.depth = depth;
@@ -232,8 +232,8 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
         Ok(())
     }
 
-    fn render_range(&mut self, dot: &Value<'a>, branch: &'a ControlBlock<D>) -> RenderResult<ControlFlow> {
-        let Some((pipe, body)) = branch.arms.first() else { return Ok(ControlFlow::Next) };
+    fn render_range(&mut self, dot: &Value<'a>, block: &'a ControlBlock<D>) -> RenderResult<ControlFlow> {
+        let Some((pipe, body)) = block.arms.first() else { return Ok(ControlFlow::Next) };
         let value = match self.eval_pipeline(dot, pipe)? {
             Value::DurationPointer(ns) => Value::duration(*ns),
             value => value,
@@ -275,7 +275,7 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
         if has_elements {
             return Ok(ControlFlow::Next);
         }
-        Ok(match self.render_list(dot, &branch.else_body)? {
+        Ok(match self.render_list(dot, &block.else_body)? {
             ControlFlow::Break if !D::ELSE_BREAKS_OUTER_LOOP => ControlFlow::Next,
             flow => flow,
         })
@@ -364,8 +364,8 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
 /// Returns the field name if the pipeline is just `.name`, the most common action.
 fn single_field<D: Dialect>(pipe: &Pipeline<D>) -> Option<&str> {
     let ([command], []) = (&pipe.commands[..], &pipe.variables[..]) else { return None };
-    let [word] = &command.operands[..] else { return None };
-    match &word.kind {
+    let [operand] = &command.operands[..] else { return None };
+    match &operand.kind {
         OperandKind::Field(names) if names.len() == 1 => Some(&names[0]),
         _ => None,
     }

@@ -110,14 +110,14 @@ impl<'t> TemplateLexer<'t> {
                 self.push(TokenKind::Text, text.len());
             }
             self.offset += open - text.len();
-            let marker = if trims { 2 } else { 0 };
-            if action[marker..].starts_with("/*") {
-                self.offset += 2 + marker;
+            let trim_marker_length = if trims { 2 } else { 0 };
+            if action[trim_marker_length..].starts_with("/*") {
+                self.offset += 2 + trim_marker_length;
                 trim_next = self.skip_comment()?;
                 continue;
             }
             self.push(TokenKind::LeftDelimiter, 2);
-            self.offset += marker;
+            self.offset += trim_marker_length;
             self.paren_depth = 0;
             trim_next = self.lex_action()?;
         }

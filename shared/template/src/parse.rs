@@ -317,13 +317,13 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
     fn parse_control_block(&mut self, keyword: &str) -> ParseResult<ControlBlock<D>> {
         let (scope, nesting_depth) = (self.variables.len(), self.nesting_depth);
         let is_loop = keyword == "range";
-        let mut branch = ControlBlock { arms: Vec::new(), else_body: Vec::new() };
+        let mut block = ControlBlock { arms: Vec::new(), else_body: Vec::new() };
         loop {
             let pipe = self.parse_pipeline(keyword, TokenKind::RightDelimiter)?;
             self.loop_depth += usize::from(is_loop);
             let (list, terminator) = self.parse_list(false)?;
             self.loop_depth -= usize::from(is_loop);
-            branch.arms.push((pipe, list));
+            block.arms.push((pipe, list));
             if terminator == ListTerminator::End {
                 break;
             }
@@ -342,12 +342,12 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
             if terminator != ListTerminator::End {
                 return Err(self.error(&format!("expected end; found {}", terminator.as_str())));
             }
-            branch.else_body = else_body;
+            block.else_body = else_body;
             break;
         }
         self.variables.truncate(scope);
         self.nesting_depth = nesting_depth;
-        Ok(branch)
+        Ok(block)
     }
 
     fn parse_pipeline(&mut self, context: &str, end: TokenKind) -> ParseResult<Pipeline<D>> {

@@ -112,7 +112,7 @@ impl Dialect for PrometheusDialect {
     };
     const ERROR_STYLE: ErrorStyle = ErrorStyle::Prometheus;
     const SHARES_TEXT: bool = true;
-    // Rule files use long chains to map codes to names.
+    // Rule files use long `else if` chains to map codes to names.
     const NESTS_ELSE_IF: bool = false;
     const ELSE_BREAKS_OUTER_LOOP: bool = false;
     const NAN_IS_GREATER: bool = true;

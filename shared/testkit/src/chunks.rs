@@ -125,13 +125,13 @@ fn read_header(data: &[u8], header_bytes: usize) -> Result<(usize, BitReader<'_>
 pub fn decode_floats(data: &[u8]) -> Result<Vec<(i64, f64)>> {
     let (count, mut reader) = read_header(data, 2)?;
     let mut samples = Vec::with_capacity(count);
-    let (mut t_ms, mut delta_ms, mut value) = (0i64, 0i64, XorDecoder::new(0.0));
+    let (mut t_ms, mut delta_ms, mut decoder) = (0i64, 0i64, XorDecoder::new(0.0));
     for index in 0..count {
         match index {
             0 => {
                 t_ms = reader.read_varint()?;
-                value = XorDecoder::new(reader.read_float()?);
-                samples.push((t_ms, value.value));
+                decoder = XorDecoder::new(reader.read_float()?);
+                samples.push((t_ms, decoder.value));
                 continue;
             }
             1 => delta_ms = reader.read_uvarint()? as i64,
@@ -144,7 +144,7 @@ pub fn decode_floats(data: &[u8]) -> Result<Vec<(i64, f64)>> {
             }
         }
         t_ms = t_ms.wrapping_add(delta_ms);
-        samples.push((t_ms, value.decode_next(&mut reader)?));
+        samples.push((t_ms, decoder.decode_next(&mut reader)?));
     }
     Ok(samples)
 }
@@ -192,7 +192,7 @@ pub fn decode_float_histograms(data: &[u8]) -> Result<Vec<(i64, ReadHistogram)>>
     let bucket_count = positive.iter().chain(&negative).map(|(_, length)| *length as usize).sum::<usize>();
     let positive_count = positive.iter().map(|(_, length)| *length as usize).sum();
     let (mut t_ms, mut delta_ms) = (reader.read_varbit_int()?, 0);
-    let mut values = (0..3 + bucket_count)
+    let mut decoders = (0..3 + bucket_count)
         .map(|_| Ok(XorDecoder::new(reader.read_float()?)))
         .collect::<Result<Vec<_>>>()?;
     let mut samples = Vec::with_capacity(count);
@@ -200,11 +200,11 @@ pub fn decode_float_histograms(data: &[u8]) -> Result<Vec<(i64, ReadHistogram)>>
         if index > 0 {
             delta_ms += reader.read_varbit_int()?;
             t_ms += delta_ms;
-            for value in &mut values {
-                value.decode_next(reader)?;
+            for decoder in &mut decoders {
+                decoder.decode_next(reader)?;
             }
         }
-        let (totals, bucket_values) = values.split_at(3);
+        let (totals, bucket_values) = decoders.split_at(3);
         let (positive_values, negative_values) = bucket_values.split_at(positive_count);
         let values = |decoders: &[XorDecoder]| decoders.iter().map(|xor| xor.value).collect::<Vec<_>>();
         let histogram = ReadHistogram {

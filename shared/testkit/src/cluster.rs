@@ -295,10 +295,10 @@ impl LocalCluster {
         }
         let members: Vec<ClusterMember> =
             serde_json::from_slice(&std::fs::read(&list_path)?).context("cluster.json")?;
-        let logs = self.data_dir();
+        let log_dir = self.data_dir();
         let adopted = members.into_iter().map(|member| {
             let process =
-                TestProcess::adopt(&member.name, member.pid, &logs.join(format!("{}.log", member.name)))?;
+                TestProcess::adopt(&member.name, member.pid, &log_dir.join(format!("{}.log", member.name)))?;
             Ok((member, process))
         });
         self.members = adopted.collect::<Result<_>>()?;

@@ -16,8 +16,8 @@ use rand::Rng;
 
 const PORTS: Range<u16> = 10_000..32_000;
 const BLOCK_SIZE: u16 = 10;
-/// A process that runs many tests releases its oldest blocks beyond this number, which belong to finished
-/// tests.
+/// The maximum number of blocks that one process keeps locked. Beyond it, the oldest blocks are released, on
+/// the assumption that their tests have finished.
 const MAX_RESERVED_BLOCKS: usize = 500;
 
 /// The locked files of this process, oldest first. The kernel releases the locks when the process exits.

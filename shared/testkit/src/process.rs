@@ -181,8 +181,8 @@ impl Drop for TestProcess {
 type SpawnResult = std::io::Result<Child>;
 type SpawnRequest = (Command, Sender<SpawnResult>);
 
-/// Spawns `command` from a thread that lives as long as this process. Children exit with the thread that
-/// spawned them, so that killing the tests leaves no orphans, and a test's own thread would exit too early.
+/// Spawns `command` from a thread that lives as long as this process. To leave no orphans, a child exits when
+/// the thread that spawned it does, and the thread of a test would exit too early.
 fn spawn(command: Command) -> SpawnResult {
     static SPAWNER: OnceLock<Mutex<Sender<SpawnRequest>>> = OnceLock::new();
     let spawner = SPAWNER.get_or_init(|| {

@@ -1,6 +1,6 @@
 //! Protobuf messages that the Prometheus remote write and remote read protocols share, following
-//! `prompb/types.proto`. Fields that are in a `oneof` or can be -0 are optional, because other fields are
-//! omitted when they are zero.
+//! `prompb/types.proto`. The encoder omits a non-optional field that is zero, so fields that are in a `oneof`
+//! or can be -0 are declared optional.
 
 #![allow(missing_docs, reason = "the protocol defines these fields")]
 

@@ -265,7 +265,7 @@ fn to_spans(buckets: &[(i32, f64)]) -> Vec<Span> {
 ///
 /// # Errors
 /// Fails if the request is too large for Snappy.
-pub fn write_body(series: &[ReadSeries]) -> Result<Vec<u8>> {
+pub fn remote_write_body_with_histograms(series: &[ReadSeries]) -> Result<Vec<u8>> {
     let counts = |buckets: &[(i32, f64)]| buckets.iter().map(|(_, count)| *count).collect();
     let histogram = |(t_ms, h): &(i64, ReadHistogram)| Histogram {
         count_float: Some(h.count),

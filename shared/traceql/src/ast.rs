@@ -39,7 +39,7 @@ pub enum Stage {
     Aggregate(Aggregate),
     /// `by(…)`: splits each spanset by the value of an expression.
     Group(Expr),
-    /// `coalesce_buckets()`: merges all spansets of a trace into one.
+    /// `coalesce()`: merges all spansets of a trace into one.
     Coalesce,
     /// `select(…)`: adds attributes to the response.
     Select(Vec<Attribute>),
@@ -95,7 +95,8 @@ pub enum StructuralResult {
 
 /// The former name of [`StructuralResult`].
 #[deprecated(note = "renamed to `StructuralResult`")]
-pub type Form = StructuralResult;
+// A type alias would not allow importing the variants.
+pub use self::StructuralResult as Form;
 
 /// An aggregate filter such as `avg(duration) > 2s`.
 #[derive(Clone, Debug, PartialEq)]
@@ -299,7 +300,8 @@ pub enum SecondStage {
 
 /// The former name of [`SecondStage`].
 #[deprecated(note = "renamed to `SecondStage`")]
-pub type Second = SecondStage;
+// A type alias would not allow importing the variants.
+pub use self::SecondStage as Second;
 
 impl Intrinsic {
     /// Every intrinsic with its canonical name and its alternative name, which is empty if there is none.

@@ -9,7 +9,8 @@ use crate::ast::{Attribute, Expr, Intrinsic, Op, Scope};
 use crate::spans::{AttributeValues, SpanSource, TraceTree};
 use crate::value::{Status, Value};
 
-/// A compiled expression that is evaluated on one span at a time.
+/// A compiled expression that is evaluated on one span at a time. Besides filter conditions, it also
+/// represents the arguments of `by()` and of aggregates.
 #[derive(Clone, Debug)]
 pub struct SpanFilter {
     pub(crate) node: FilterNode,
@@ -21,6 +22,7 @@ pub(crate) enum FilterNode {
     Attribute(Attribute),
     Not(Box<Self>),
     Minus(Box<Self>),
+    /// An existence check. The flag is true for `!= nil` and false for `= nil`.
     Exists(Box<Self>, bool),
     /// A regex match. The flag is true for a negated match.
     Regex(Box<Self>, Regex, bool),
@@ -50,6 +52,7 @@ impl SpanFilter {
     pub fn new(expr: &Expr) -> Self {
         let mut operands = Vec::new();
         collect_conjuncts(expr, &mut operands);
+        // Event and link conditions must match the same event or link only if the filter has no `||`.
         let node = match contains_or(expr) {
             true => compile(expr),
             false => conjunction(operands.into_iter().map(compile).collect()),
@@ -315,10 +318,15 @@ fn compile_node(expr: &Expr) -> FilterNode {
             _ => FilterNode::Value(Value::Bool(false)),
         },
         Expr::Binary(op, left, right) => {
-            let id =
+            let normalized_literal =
                 |operand, value| normalize_trace_id(operand, value).map(|id| Box::new(FilterNode::Value(id)));
-            let (a, b) = (id(right, left), id(left, right));
-            FilterNode::Binary(*op, a.unwrap_or_else(|| boxed(left)), b.unwrap_or_else(|| boxed(right)))
+            let (left_literal, right_literal) =
+                (normalized_literal(right, left), normalized_literal(left, right));
+            FilterNode::Binary(
+                *op,
+                left_literal.unwrap_or_else(|| boxed(left)),
+                right_literal.unwrap_or_else(|| boxed(right)),
+            )
         }
     }
 }

@@ -3,10 +3,10 @@
 //! [`parse`] turns a query into an [`ast`], whose `Display` output parses back to the same tree. The parse
 //! functions and the syntax tree are the crate's stable API.
 //!
-//! Queries are evaluated one trace at a time. The caller exposes its spans through the trait in [`spans`],
-//! and [`search`] runs a pipeline over them. Conditions that depend on a single span can also be evaluated
-//! without the trace, including directly on dictionary-encoded [`columns`], which lets a data node skip most
-//! traces early.
+//! Queries are evaluated one trace at a time. The caller exposes its spans through [`spans::SpanSource`], and
+//! [`search`] runs a pipeline over them. A span-local condition is one that depends on a single span. It can
+//! be evaluated without the rest of the trace, even directly on dictionary-encoded [`columns`], which lets a
+//! data node skip most traces early.
 //!
 //! For metrics queries, [`metric`] aggregates spans into partial series that merge exactly across shards.
 //! [`sampling`] uses TraceQL filters to decide which old traces are retained.

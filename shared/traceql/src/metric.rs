@@ -33,10 +33,10 @@ pub struct PartialSeries {
 impl PartialSeries {
     /// Merges the partial result of another shard.
     pub fn merge(&mut self, other: Self) {
-        for (key, column) in other.series {
+        for (key, state) in other.series {
             match self.series.entry(key) {
-                std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(column)),
-                std::collections::btree_map::Entry::Occupied(mut entry) => entry.get_mut().merge(column),
+                std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(state)),
+                std::collections::btree_map::Entry::Occupied(mut entry) => entry.get_mut().merge(state),
             }
         }
         self.exemplars.merge(other.exemplars);
@@ -50,7 +50,7 @@ impl PartialSeries {
     /// Returns the number of spans in all series, or 0 if the metric does not count spans.
     #[must_use]
     pub fn span_count(&self) -> u64 {
-        let counts = self.series.values().flat_map(|column| match column {
+        let counts = self.series.values().flat_map(|state| match state {
             SeriesState::Counts(counts) => counts.as_slice(),
             _ => &[],
         });
@@ -61,16 +61,16 @@ impl PartialSeries {
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
         let series_bytes =
-            |(key, column): (&Vec<Value<'_>>, &SeriesState)| key.len() * 64 + column.memory_bytes();
+            |(key, state): (&Vec<Value<'_>>, &SeriesState)| key.len() * 64 + state.memory_bytes();
         self.series.iter().map(series_bytes).sum()
     }
 
     /// Appends the binary encoding to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.series.len() as u64);
-        for (key, column) in &self.series {
+        for (key, state) in &self.series {
             encode_values(key, out);
-            column.encode(out);
+            state.encode(out);
         }
         self.exemplars.encode(out);
     }

@@ -302,15 +302,16 @@ impl<'a> QueryParser<'a> {
                 Stage::Group(group)
             }
             Some(function) => {
-                let of =
+                let argument =
                     if function == Function::Count { None } else { Some(self.nested(Self::parse_expr)?) };
                 self.expect(")")?;
-                of.iter()
+                argument
+                    .iter()
                     .try_for_each(check::check_aggregate)
                     .map_err(|message| self.error_at(start, message))?;
                 let op = self.parse_comparison()?;
-                let with = self.parse_literal()?;
-                return Ok(Stage::Aggregate(Aggregate { function, of, op, with }));
+                let threshold = self.parse_literal()?;
+                return Ok(Stage::Aggregate(Aggregate { function, of: argument, op, with: threshold }));
             }
         };
         self.expect(")")?;

@@ -192,7 +192,8 @@ impl SamplingRules {
         self.rules.iter().find(|rule| rule.matches(spans, tree))
     }
 
-    /// Returns the fraction to keep of the traces that no filtered rule matches.
+    /// Returns the fraction to keep of the traces that match no rule's filter: that of the first rule without
+    /// a filter, or all traces if there is no such rule.
     #[must_use]
     pub fn default_threshold(&self) -> SamplingThreshold {
         self.configured_rules()

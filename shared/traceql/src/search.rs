@@ -40,7 +40,7 @@ enum SpansetNode {
 pub struct Spanset {
     /// The indexes of the spans in the trace, in ascending order.
     pub spans: Vec<u32>,
-    /// The results of stages such as `span_count()` and `by(…)`.
+    /// The results of stages such as `count()` and `by(…)`.
     pub attributes: Vec<(String, AttributeValues<'static>)>,
 }
 
@@ -100,16 +100,16 @@ pub fn span_condition(stages: &[Stage]) -> Option<Expr> {
 }
 
 /// Extracts a span-local condition from a filter expression.
-type SpanPredicateFn = fn(&Expr) -> Option<Expr>;
+type ConditionExtractor = fn(&Expr) -> Option<Expr>;
 
-fn condition_from_stages(stages: &[Stage], extract: SpanPredicateFn) -> Option<Expr> {
+fn condition_from_stages(stages: &[Stage], extract: ConditionExtractor) -> Option<Expr> {
     stages.iter().find_map(|stage| match stage {
         Stage::Spans(spans) => condition_from_spans(spans, extract),
         _ => None,
     })
 }
 
-fn condition_from_spans(spans: &SpansExpr, extract: SpanPredicateFn) -> Option<Expr> {
+fn condition_from_spans(spans: &SpansExpr, extract: ConditionExtractor) -> Option<Expr> {
     match spans {
         SpansExpr::Filter(expr) => extract(expr),
         SpansExpr::Pipeline(stages) => condition_from_stages(stages, extract),

@@ -77,8 +77,8 @@ impl SelectedAttributes {
             SpansExpr::Binary(op, left, right) => {
                 self.add_spans(left);
                 self.add_spans(right);
-                // Clients rebuild the tree from `nestedSetParent`, so spans on both sides of the operator
-                // return it.
+                // Clients rebuild the tree from `nestedSetParent`. If the query references it, return it for
+                // every span, not only for the spans that satisfy a condition on it.
                 let parent = Attribute::Intrinsic(Intrinsic::NestedSetParent);
                 if matches!(op, SpansOp::Structure(..))
                     && self.attributes.iter().any(|(existing, _)| *existing == parent)
@@ -154,14 +154,14 @@ impl SelectedAttributes {
             return self.add(&Attribute::Named(Scope::Resource, name.clone()), None);
         }
         let existing = self.attributes.iter_mut().find(|(existing, _)| existing == attribute);
-        match (existing.map(|(_, condition)| condition), predicate) {
-            (Some(condition), None) => *condition = ValueSelection::All,
+        match (existing.map(|(_, selection)| selection), predicate) {
+            (Some(selection), None) => *selection = ValueSelection::All,
             (Some(ValueSelection::Any(predicates)), Some(predicate)) => predicates.push(predicate),
             (Some(ValueSelection::All), Some(_)) => {}
             (None, predicate) => {
-                let condition =
+                let selection =
                     predicate.map_or(ValueSelection::All, |predicate| ValueSelection::Any(vec![predicate]));
-                self.attributes.push((attribute.clone(), condition));
+                self.attributes.push((attribute.clone(), selection));
             }
         }
     }
@@ -173,9 +173,9 @@ impl SelectedAttributes {
         tree: &'a TraceTree,
         span: usize,
     ) -> impl Iterator<Item = (&'a Attribute, AttributeValues<'a>)> {
-        self.attributes.iter().filter_map(move |(attribute, condition)| {
+        self.attributes.iter().filter_map(move |(attribute, selection)| {
             let select_values = |mut values: AttributeValues<'a>| {
-                if let ValueSelection::Any(predicates) = condition {
+                if let ValueSelection::Any(predicates) = selection {
                     values.items.retain(|value| predicates.iter().any(|predicate| predicate.matches(value)));
                 }
                 (!values.items.is_empty()).then_some((attribute, values))
@@ -183,7 +183,7 @@ impl SelectedAttributes {
             match (attribute, attribute.of_many()) {
                 _ if attribute.is_of_trace() => select_values(tree.attribute_values(spans, span, attribute)),
                 (_, None) => select_values(spans.values(span, attribute, 0)),
-                (_, Some(scope)) if spans.member_count(span, scope) == 0 => match condition {
+                (_, Some(scope)) if spans.member_count(span, scope) == 0 => match selection {
                     ValueSelection::All => select_values(attribute.missing_value().into()),
                     ValueSelection::Any(_) => None,
                 },

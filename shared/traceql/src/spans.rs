@@ -91,8 +91,8 @@ impl AttributeValues<'_> {
     }
 }
 
-/// The parent-child structure of a trace. Spans that are not connected to a root never match a structural
-/// operator.
+/// The parent-child structure of a trace. For structural operators, a span that is not connected to a root is
+/// not related to any other span.
 #[derive(Clone, Debug, Default)]
 pub struct TraceTree {
     /// The index of each span's parent.
@@ -169,9 +169,9 @@ impl TraceTree {
         self.nested_set[root] = [next(), 0, -1];
         self.preorder.push(root as u32);
         let mut path = vec![(root, 0)];
-        while let Some((span, child)) = path.last_mut() {
-            if let Some(child_index) = children[*span].get(*child).map(|index| *index as usize) {
-                *child += 1;
+        while let Some((span, next_child)) = path.last_mut() {
+            if let Some(child_index) = children[*span].get(*next_child).map(|index| *index as usize) {
+                *next_child += 1;
                 self.nested_set[child_index] = [next(), 0, self.nested_set[*span][0]];
                 self.preorder.push(child_index as u32);
                 path.push((child_index, 0));
@@ -241,9 +241,9 @@ impl TraceTree {
             Relation::Parent | Relation::Ancestor | Relation::Sibling => {
                 // Add a slot for a virtual parent of all roots, which makes them siblings.
                 marks.push(0);
-                let roots = self.parents.len();
+                let virtual_parent = self.parents.len();
                 marked.for_each(|span| {
-                    marks[self.parents[*span as usize].map_or(roots, |parent| parent as usize)] += 1;
+                    marks[self.parents[*span as usize].map_or(virtual_parent, |parent| parent as usize)] += 1;
                 });
             }
         }

@@ -132,6 +132,7 @@ impl FieldReader {
         result
     }
 
+    /// Returns a scalar field's text, whether it is plain (see [`NodeKind::Scalar`]), and its position.
     fn scalar<'a>(
         &mut self,
         fields: &MapFields<'a>,

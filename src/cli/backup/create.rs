@@ -54,7 +54,7 @@ pub(crate) struct BackupArguments {
     #[arg(long, value_name = "BYTES", default_value = "8MiB", value_parser = cli::min_size_parser(ByteSize::kib(64)))]
     part_bytes: ByteSize,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 // The schedule of periodic backups. Not a doc comment: that would become the help of the command.
@@ -81,21 +81,21 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &BackupArguments) ->
     print_summary(&create_from_arguments(cluster, &map, arguments, REPORTER).await?, arguments)
 }
 
-/// Runs the command once with the shard map known to the data nodes. A replica serves a backup only while it
-/// holds a lease, so the content of the backup does not depend on the source of the map.
+/// Runs the command once, using the shard map that the data nodes last received. That map may be outdated,
+/// which is safe because a replica serves a backup only while it holds a lease.
 pub(crate) async fn run_without_metadata(arguments: &BackupArguments) -> Result<()> {
-    let survey_result = discover_nodes(&TcpDialer, &arguments.data_nodes, "").await?;
-    for (node, reason) in &survey_result.unreachable {
+    let node_reports = discover_nodes(&TcpDialer, &arguments.data_nodes, "").await?;
+    for (node, reason) in &node_reports.unreachable {
         stderr::print(&format!("tricord: data node {node} is unreachable: {reason}\n"));
     }
-    let cluster = ClusterHandle::fixed(survey_result.map.clone());
-    print_summary(&create_from_arguments(&cluster, &survey_result.map, arguments, REPORTER).await?, arguments)
+    let cluster = ClusterHandle::fixed(node_reports.map.clone());
+    print_summary(&create_from_arguments(&cluster, &node_reports.map, arguments, REPORTER).await?, arguments)
 }
 
 /// Waits for the first shard map.
 pub(super) async fn wait_for_map(cluster: &ClusterHandle, arguments: &BackupArguments) -> Result<ShardMap> {
     let is_known = |map: &ShardMap| map.version > 0 && map.shard_count() > 0;
-    let map = cluster.wait_for(arguments.patience.timeout, is_known).await;
+    let map = cluster.wait_for(arguments.timeout_arguments.timeout, is_known).await;
     Ok((*map.context(
         "no shard map is available; check that the cluster was created with `tricord cluster init`",
     )?)
@@ -114,7 +114,7 @@ pub(super) async fn create_from_arguments(
         keep: arguments.keep.map(|keep| keep as usize),
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
         part_bytes: arguments.part_bytes,
-        rule_groups_timeout: arguments.data_nodes.is_empty().then_some(arguments.patience.timeout),
+        rule_groups_timeout: arguments.data_nodes.is_empty().then_some(arguments.timeout_arguments.timeout),
     };
     create_backup(cluster, map, &open_location(&arguments.into)?, options, reporter).await
 }

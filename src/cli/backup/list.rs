@@ -24,7 +24,7 @@ Examples:
 pub(crate) struct ListArguments {
     /// Backup location, as passed to `tricord cluster backup --into`
     #[arg(long = "in", value_name = "LOCATION")]
-    place: PathBuf,
+    location: PathBuf,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -73,12 +73,14 @@ impl BackupRow {
 
 /// Runs the command.
 pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
-    let location = open_location(&arguments.place)?;
+    let location = open_location(&arguments.location)?;
     let mut rows = Vec::new();
     for backup in list_backups(&location).await? {
         let (state, manifest) = match BackupManifest::find(&location, &backup.name).await {
             Ok(Some(manifest)) => (describe_state(&manifest), Some(manifest)),
             Ok(None) if backup.is_in_progress() => {
+                // The directory has a marker, which a running backup, check or restore writes. This text is
+                // part of the JSON output and must not change.
                 ("being written, or marks that backups are read".to_owned(), None)
             }
             // The backup was deleted or interrupted. Its directory may still hold files that other backups

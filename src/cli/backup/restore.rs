@@ -39,7 +39,7 @@ pub(crate) struct RestoreArguments {
     #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = cli::parse_duration)]
     wait: Option<Duration>,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Runs the command.
@@ -48,7 +48,7 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -
         allow_partial: arguments.partial,
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
         replication_timeout: arguments.wait,
-        timeout: arguments.patience.timeout,
+        timeout: arguments.timeout_arguments.timeout,
     };
     let manifest = restore_backup(cluster, &open_location(&arguments.from)?, options, REPORTER).await?;
     table::print(&format!(

@@ -21,7 +21,7 @@ use crate::server::process::ProcessContext;
 /// The delay after the first failure. It doubles with each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
 const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
-/// Reports progress rarely, because stderr is a log.
+/// Reports progress rarely, because the stderr of a long-running process usually goes to a log.
 const LOG_REPORTER: ProgressReporter =
     ProgressReporter { progress_interval: Duration::from_secs(600), ..REPORTER };
 
@@ -77,9 +77,11 @@ pub(crate) async fn run(
             auth::watch_access(file, &mut process);
         }
         let router = process.health.router(&process.metrics);
-        let (frontend_shutdown, web) = (process.frontend_shutdown.clone(), process.client_auth.clone());
-        process
-            .spawn_frontend(async move { Ok(serve_http(listener, router, frontend_shutdown, web).await?) });
+        let (frontend_shutdown, client_auth) =
+            (process.frontend_shutdown.clone(), process.client_auth.clone());
+        process.spawn_frontend(async move {
+            Ok(serve_http(listener, router, frontend_shutdown, client_auth).await?)
+        });
     }
     let backup_loop = async {
         let mut failures = 0;

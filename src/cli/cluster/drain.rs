@@ -31,14 +31,15 @@ pub(crate) struct DrainArguments {
     #[arg(long)]
     allow_fewer_copies: bool,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &DrainArguments) -> Result<()> {
     let DrainArguments { node, undo, allow_fewer_copies, .. } = *arguments;
-    let request_drain =
-        || cluster.drain(DrainRequest { node, undo, allow_fewer_copies }, arguments.patience.timeout);
+    let request_drain = || {
+        cluster.drain(DrainRequest { node, undo, allow_fewer_copies }, arguments.timeout_arguments.timeout)
+    };
     if undo {
         request_drain().await?;
         return table::print(&format!("drain canceled; node {node} accepts replicas again\n"));

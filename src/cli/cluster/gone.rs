@@ -16,13 +16,13 @@ pub(crate) struct GoneArguments {
     /// Node ID, as shown by `cluster status`
     node: u64,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Marks the node as lost in the metadata group and prints the effect on its replicas.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &GoneArguments) -> Result<()> {
     let node = NodeId(arguments.node);
-    let response = cluster.mark_gone(node, arguments.patience.timeout).await?;
+    let response = cluster.mark_gone(node, arguments.timeout_arguments.timeout).await?;
     table::print(&describe_outcome(node, &response))
 }
 

@@ -27,7 +27,7 @@ pub(crate) struct InitArguments {
     #[arg(long)]
     if_absent: bool,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -48,7 +48,7 @@ pub(super) async fn run(
         min_insync: settings.min_insync.unwrap_or(replicas.min(2)),
         recover: None,
     };
-    let request_timeout = arguments.patience.timeout;
+    let request_timeout = arguments.timeout_arguments.timeout;
     let outcome = match arguments.if_absent {
         true => create_if_absent(cluster, request, request_timeout).await,
         false => cluster

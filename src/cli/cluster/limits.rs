@@ -1,4 +1,5 @@
-//! `tricord tenant limits`: shows and sets per-tenant overrides of the configured limits.
+//! `tricord tenant limits`, also available as `tricord cluster limits`: shows and sets per-tenant overrides
+//! of the configured limits.
 
 use anyhow::{Result, bail};
 use clap::Args;
@@ -65,7 +66,7 @@ pub(crate) struct LimitsArguments {
     #[arg(long, requires = "tenant")]
     clear: bool,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -93,7 +94,7 @@ impl LimitsArguments {
 /// Applies the requested changes, if any, and prints the overrides of one tenant or all tenants.
 pub(crate) async fn run(cluster: &ClusterHandle, arguments: &LimitsArguments) -> Result<()> {
     let (requested, tenant, clear) = (arguments.to_overrides(), arguments.tenant.as_ref(), arguments.clear);
-    let timeout = arguments.patience.timeout;
+    let timeout = arguments.timeout_arguments.timeout;
     if clear && !requested.is_empty() {
         bail!(
             "--clear cannot be combined with limit values; run --clear first to remove the other \

@@ -21,7 +21,7 @@ pub(crate) struct JoinArguments {
     #[arg(value_name = "HOST:PORT")]
     address: String,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Removes a member from the metadata group
@@ -30,7 +30,7 @@ pub(crate) struct RemoveArguments {
     /// ID of the member to remove, as shown by `cluster status`
     member: u64,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Replaces a metadata member, which may be lost, with a new member
@@ -42,12 +42,12 @@ pub(crate) struct ReplaceArguments {
     #[arg(value_name = "HOST:PORT")]
     address: String,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Adds a member. The process must run `tricord metadata` with an empty data directory.
 pub(super) async fn join(cluster: &ClusterHandle, arguments: &JoinArguments) -> Result<()> {
-    let JoinArguments { address, patience: timeout_arguments } = arguments;
+    let JoinArguments { address, timeout_arguments } = arguments;
     let request = pb::ChangeMemberRequest { rpc: address.clone(), ..Default::default() };
     let members = add_member(cluster, timeout_arguments.timeout, request).await?;
     ensure!(
@@ -59,18 +59,19 @@ pub(super) async fn join(cluster: &ClusterHandle, arguments: &JoinArguments) -> 
 
 /// Removes a member, whose process can then be shut down.
 pub(super) async fn remove(cluster: &ClusterHandle, arguments: &RemoveArguments) -> Result<()> {
-    let RemoveArguments { member, patience: timeout_arguments } = *arguments;
+    let RemoveArguments { member, timeout_arguments } = *arguments;
     let members = remove_member(cluster, timeout_arguments.timeout, member).await?;
     table::print(&format!("member {member} was removed\n\n{}", render(&members)))
 }
 
 /// Replaces a member, which may be lost. The new member may reuse the old member's address.
 pub(super) async fn replace(cluster: &ClusterHandle, arguments: &ReplaceArguments) -> Result<()> {
-    let (member, address, timeout) = (arguments.member, &arguments.address, arguments.patience.timeout);
+    let (member, address, timeout) =
+        (arguments.member, &arguments.address, arguments.timeout_arguments.timeout);
     let request = pb::ChangeMemberRequest { rpc: address.clone(), member, remove: false };
     let mut members = add_member(cluster, timeout, request).await?;
-    // A leader with an older version only adds members, and mistakes an existing member at this address for
-    // the new member.
+    // A leader that runs an older version cannot replace members, only add them. If a member already has this
+    // address, that leader reports success without changing anything.
     if !is_voter(&members, address, Some(member)) {
         bail!(
             "no member was replaced: the metadata leader runs an older version that cannot reuse the \

@@ -37,7 +37,7 @@ pub(crate) struct RecoverArguments {
     #[arg(long, value_name = "CLUSTER")]
     confirm: Option<String>,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Minimum time allowed for the new members to elect their first leader.
@@ -49,16 +49,16 @@ pub(super) async fn run(
     members: Vec<String>,
     arguments: &RecoverArguments,
 ) -> Result<()> {
-    let (nodes, timeout) = (&arguments.data_nodes, arguments.patience.timeout);
+    let (nodes, timeout) = (&arguments.data_nodes, arguments.timeout_arguments.timeout);
     let mut unused_cluster = None;
     for member in &members {
         unused_cluster = check_member(member).await?.or(unused_cluster);
     }
-    let survey_result = discover_nodes(&TcpDialer, nodes, "").await?;
-    survey_result.check_recoverable()?;
-    let cluster_id = &survey_result.map.cluster_id;
+    let node_reports = discover_nodes(&TcpDialer, nodes, "").await?;
+    node_reports.check_recoverable()?;
+    let cluster_id = &node_reports.map.cluster_id;
     let Some(confirmed) = &arguments.confirm else {
-        table::print(&describe_plan(&survey_result, &members))?;
+        table::print(&describe_plan(&node_reports, &members))?;
         if let Some(unused) = &unused_cluster {
             table::print(&format!(
                 "cluster {unused}, which these members created and which has no data, would be discarded\n"
@@ -76,14 +76,14 @@ pub(super) async fn run(
     // Claim the data nodes, so that no second group can be recovered from them. Only the state that they
     // report after the claim is authoritative.
     let claim = format!("{:032x}", rand::random::<u128>());
-    let survey_result = discover_nodes(&TcpDialer, nodes, &claim).await?;
-    survey_result.check_recoverable()?;
+    let node_reports = discover_nodes(&TcpDialer, nodes, &claim).await?;
+    node_reports.check_recoverable()?;
     let request = pb::InitRequest {
         members,
-        shards: survey_result.map.shard_count(),
-        replicas: survey_result.map.replicas,
-        min_insync: survey_result.map.min_insync,
-        recover: Some(convert::map_to_proto(&survey_result.map)),
+        shards: node_reports.map.shard_count(),
+        replicas: node_reports.map.replicas,
+        min_insync: node_reports.map.min_insync,
+        recover: Some(convert::map_to_proto(&node_reports.map)),
     };
     let response = cluster
         .init(request, FIRST_ELECTION_TIMEOUT.max(timeout))
@@ -125,8 +125,8 @@ async fn check_member(address: &str) -> Result<Option<String>> {
     Ok(identity.unused.then_some(identity.cluster_id))
 }
 
-fn describe_plan(survey_result: &NodeReports, members: &[String]) -> String {
-    let map = &survey_result.map;
+fn describe_plan(node_reports: &NodeReports, members: &[String]) -> String {
+    let map = &node_reports.map;
     let alive = map.nodes.iter().filter(|node| node.alive).count();
     let mut text = format!(
         "cluster {}: {}, {} {}; last contact with the metadata group was {} s ago\n",
@@ -134,9 +134,9 @@ fn describe_plan(survey_result: &NodeReports, members: &[String]) -> String {
         table::format_count(u64::from(map.shard_count()), "shard"),
         table::format_count(alive as u64, "data node"),
         if alive == 1 { "is reachable" } else { "are reachable" },
-        survey_result.map_age.as_secs()
+        node_reports.map_age.as_secs()
     );
-    for (node, reason) in &survey_result.unreachable {
+    for (node, reason) in &node_reports.unreachable {
         text.push_str(&format!("node {node} is unreachable and would be marked as dead: {reason}\n"));
     }
     text.push_str(&format!("the new metadata group would be {}\n", members.join(", ")));

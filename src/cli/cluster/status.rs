@@ -13,7 +13,7 @@ use crate::cli::table;
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -23,7 +23,7 @@ pub(crate) struct StatusArguments {
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &StatusArguments) -> Result<()> {
     let no_leader_hint =
         "no metadata leader responded; check that --metadata lists the members' --rpc-listen addresses";
-    let status = cluster.status(arguments.patience.timeout).await.context(no_leader_hint)?;
+    let status = cluster.status(arguments.timeout_arguments.timeout).await.context(no_leader_hint)?;
     let view = ClusterView::new(&status);
     table::print(&match arguments.json {
         true => format!("{}\n", serde_json::to_string_pretty(&view)?),

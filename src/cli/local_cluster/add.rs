@@ -52,11 +52,12 @@ pub(super) async fn request_node(dir: &Path) -> Result<()> {
             dir.display()
         )
     })?;
-    let holder = data_dir::lock_holder(dir).with_context(|| {
+    let supervisor_pid = data_dir::lock_holder(dir).with_context(|| {
         format!("no local cluster is running in {}; start it without --add-node", dir.display())
     })?;
-    let pid = Pid::from_raw(holder).with_context(|| format!("{holder} is not a valid process ID"))?;
-    kill_process(pid, Signal::USR1).with_context(|| format!("cannot signal process {holder}"))?;
+    let pid = Pid::from_raw(supervisor_pid)
+        .with_context(|| format!("{supervisor_pid} is not a valid process ID"))?;
+    kill_process(pid, Signal::USR1).with_context(|| format!("cannot signal process {supervisor_pid}"))?;
     let deadline = Instant::now() + RESPONSE_TIMEOUT;
     loop {
         let current = read_process_list(&list_path).unwrap_or_default();

@@ -15,8 +15,8 @@ type LineKey = (i64, u128);
 pub(super) struct LineDeduplicator(HashMap<LineKey, u32>);
 
 impl LineDeduplicator {
-    /// Returns the lines that have not been printed yet, and records them. `lines` must have no gaps: only
-    /// its end may be truncated.
+    /// Returns the lines that have not been printed yet, and records them. `lines` must be consecutive and
+    /// must start with the first line of a timestamp.
     pub(super) fn retain_new(&mut self, lines: Vec<LogLine>) -> Vec<LogLine> {
         self.retain_new_after(&[], lines)
     }

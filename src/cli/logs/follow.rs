@@ -162,8 +162,8 @@ impl<'a> LogFollower<'a> {
     }
 }
 
-/// Returns the oldest timestamp that a line can still arrive with after `response`. Uses the server's clock,
-/// because the local clock may differ.
+/// Returns the server time of `response` minus [`MAX_LATENESS`]. Uses the server's clock, because the local
+/// clock may differ.
 fn watermark_from_response(response: &HttpResponse) -> i64 {
     let now = response.date.unwrap_or_else(jiff::Timestamp::now);
     i64::try_from(now.as_nanosecond() - MAX_LATENESS.as_nanos() as i128).unwrap_or_default()

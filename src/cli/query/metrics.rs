@@ -28,10 +28,10 @@ pub(super) fn render(data: &Value) -> Result<String> {
         }
         Some("matrix") => {
             let mut rows = Vec::new();
-            for stream in result.as_array().into_iter().flatten() {
-                for point in stream["values"].as_array().into_iter().flatten() {
+            for series in result.as_array().into_iter().flatten() {
+                for point in series["values"].as_array().into_iter().flatten() {
                     rows.push(vec![
-                        format_series(&stream["metric"]),
+                        format_series(&series["metric"]),
                         point[0].to_string(),
                         format_value(point),
                     ]);

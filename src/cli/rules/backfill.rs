@@ -143,8 +143,8 @@ pub(super) async fn run(
                 tenants => server.with_tenant(tenants.join("|")),
             };
             let (tenant_reader, writer) = (server.clone(), writer.clone());
-            let remote = BackfillClient { reader, tenant_reader, writer, progress: &progress };
-            let result = evaluate::backfill_group(plan, &remote, retention_ms).await;
+            let client = BackfillClient { reader, tenant_reader, writer, progress: &progress };
+            let result = evaluate::backfill_group(plan, &client, retention_ms).await;
             failures.extend(result.with_context(|| format!("group {}", plan.group.name))?);
         }
         anyhow::Ok(failures)
@@ -194,11 +194,11 @@ impl BackfillArguments {
                  that they have written so far"
             ));
         }
-        let (mut plans, mut unknown) = (Vec::new(), BTreeMap::new());
+        let (mut plans, mut unknown_groups) = (Vec::new(), BTreeMap::new());
         for selected in selected {
-            plans.push(self.plan_group(selected, server_groups, range, &mut unknown)?);
+            plans.push(self.plan_group(selected, server_groups, range, &mut unknown_groups)?);
         }
-        for (namespace, names) in &unknown {
+        for (namespace, names) in &unknown_groups {
             print_message(&format!(
                 "the server does not evaluate {} of {namespace} yet ({}); if it later loads them from \
                  another path, its evaluation timestamps will differ from the backfilled ones",
@@ -218,7 +218,7 @@ impl BackfillArguments {
         selected: SelectedGroup,
         server_groups: &[ServerGroup],
         range: BackfillRange,
-        unknown: &mut BTreeMap<String, Vec<String>>,
+        unknown_groups: &mut BTreeMap<String, Vec<String>>,
     ) -> Result<GroupPlan> {
         let SelectedGroup { path, group, rules } = selected;
         let server_group =
@@ -245,7 +245,7 @@ impl BackfillArguments {
                         ))
                     }
                     Some(_) => {}
-                    None => unknown.entry(namespace.to_owned()).or_default().push(name.clone()),
+                    None => unknown_groups.entry(namespace.to_owned()).or_default().push(name.clone()),
                 }
                 let tenant = self.client.tenant().map(str::to_owned);
                 let tenant = tenant.unwrap_or_else(|| tricord_model::Tenant::default().to_string());

@@ -21,7 +21,7 @@ Columns: `series` counts active series, `items/s` is the rate of samples, spans 
 #[command(after_help = HELP)]
 pub(crate) struct ListTenantsArguments {
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -29,7 +29,7 @@ pub(crate) struct ListTenantsArguments {
 
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &ListTenantsArguments) -> Result<()> {
-    let status = cluster.status(arguments.patience.timeout).await?;
+    let status = cluster.status(arguments.timeout_arguments.timeout).await?;
     let limits = status.map.unwrap_or_default().limits;
     let mut limits: BTreeMap<String, LimitOverrides> = limits
         .into_iter()

@@ -31,14 +31,14 @@ pub(crate) struct ImportArguments {
     /// Overrides file in the format `overrides: {TENANT: {LIMIT: VALUE}}`
     file: PathBuf,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Prints tenant limits as a Mimir overrides file
 #[derive(Debug, Args)]
 pub(crate) struct ExportArguments {
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -98,7 +98,7 @@ pub(super) async fn import(cluster: &ClusterHandle, arguments: &ImportArguments)
         let limits = Some(convert::limits_to_proto(&limits));
         let request = pb::SetLimitsRequest { tenant: tenant.clone(), limits, clear: false };
         cluster
-            .set_limits(request, arguments.patience.timeout)
+            .set_limits(request, arguments.timeout_arguments.timeout)
             .await
             .with_context(|| format!("tenant {tenant}"))?;
         imported += 1;
@@ -108,7 +108,7 @@ pub(super) async fn import(cluster: &ClusterHandle, arguments: &ImportArguments)
 
 /// Prints the limits that have a Mimir equivalent.
 pub(super) async fn export(cluster: &ClusterHandle, arguments: &ExportArguments) -> Result<()> {
-    let limits = cluster.status(arguments.patience.timeout).await?.map.unwrap_or_default().limits;
+    let limits = cluster.status(arguments.timeout_arguments.timeout).await?.map.unwrap_or_default().limits;
     let convert_entry = |entry: pb::TenantLimits| {
         let limits = convert::limits_from_proto(&entry.limits.unwrap_or_default());
         (entry.tenant, to_mimir_limits(&limits))

@@ -42,7 +42,7 @@ pub(crate) struct CreateTokenArguments {
     #[arg(long, value_name = "RIGHT,…", value_delimiter = ',', value_parser = parse_permission)]
     rights: Vec<Permission>,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -57,14 +57,14 @@ pub(crate) struct RevokeArguments {
     #[arg(long, value_name = "DIGITS")]
     secret: Option<String>,
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
 }
 
 /// Lists tokens and when each was last used
 #[derive(Debug, Args)]
 pub(crate) struct ListArguments {
     #[command(flatten)]
-    patience: TimeoutArguments,
+    timeout_arguments: TimeoutArguments,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -84,7 +84,8 @@ pub(super) async fn create(cluster: &ClusterHandle, arguments: &CreateTokenArgum
         add_sha256: hex::encode(Sha256::digest(&token)),
         ..Default::default()
     };
-    let stored = cluster.set_credential(request, arguments.patience.timeout).await?.unwrap_or_default();
+    let stored =
+        cluster.set_credential(request, arguments.timeout_arguments.timeout).await?.unwrap_or_default();
     let (name, credential) = convert::credential_from_proto(stored);
     if arguments.json {
         let value = json!({
@@ -106,7 +107,7 @@ pub(super) async fn create(cluster: &ClusterHandle, arguments: &CreateTokenArgum
 
 /// Revokes a token or one of its secrets.
 pub(super) async fn revoke(cluster: &ClusterHandle, arguments: &RevokeArguments) -> Result<()> {
-    let RevokeArguments { name, secret, patience: timeout_arguments } = arguments;
+    let RevokeArguments { name, secret, timeout_arguments } = arguments;
     if secret.as_ref().is_some_and(String::is_empty) {
         bail!(
             "--secret is empty; pass a secret ID from `tricord tenant tokens`, or omit the flag to \
@@ -128,7 +129,7 @@ pub(super) async fn revoke(cluster: &ClusterHandle, arguments: &RevokeArguments)
 
 /// Lists all tokens and their secrets.
 pub(super) async fn list(cluster: &ClusterHandle, arguments: &ListArguments) -> Result<()> {
-    let status = cluster.status(arguments.patience.timeout).await?;
+    let status = cluster.status(arguments.timeout_arguments.timeout).await?;
     let credentials = status.map.unwrap_or_default().credentials;
     let last_used_by_secret: BTreeMap<(String, String), i64> =
         status.credentials.into_iter().map(|used| ((used.name, used.secret), used.last_used_s)).collect();

@@ -71,9 +71,9 @@ pub(crate) fn reference_doc() -> String {
 }
 
 fn table_row(setting: &SettingSpec) -> String {
-    let SettingSpec { path, description: meaning, .. } = setting;
+    let SettingSpec { path, description, .. } = setting;
     let default = match &setting.default_description {
-        Some(description) => description.clone(),
+        Some(text) => text.clone(),
         None => setting.default_text().map(|text| format!("`{text}`")).unwrap_or_default(),
     };
     let choices = match setting.undocumented_choices() {
@@ -81,7 +81,7 @@ fn table_row(setting: &SettingSpec) -> String {
         choices => format!(" (`{}`)", choices.join("`, `")),
     };
     format!(
-        "| `{path}` | `--{}` | `{}` | {default} | {meaning}{choices} |\n",
+        "| `{path}` | `--{}` | `{}` | {default} | {description}{choices} |\n",
         flag_name(path),
         variable_name(path)
     )

@@ -67,7 +67,8 @@ impl QueryBackend for ProxyQueryBackend {
 
 fn classify_error(error: Error) -> BackendError {
     match &error {
-        // An internal error may be transient, for example from a node that is crashing, or may be a bug.
+        // An internal error may be transient, for example if a node is crashing, or may be a bug. It is
+        // classified as a timeout, which the ruler may retry before it fails the rule.
         Error::Timeout(_) | Error::Internal(_) => BackendError::Timeout(error.to_string()),
         Error::Canceled(_) => BackendError::Transient(error.to_string()),
         _ if error.retryable() => BackendError::Transient(error.to_string()),

@@ -18,9 +18,10 @@ use super::{
 };
 use crate::error::Error;
 
-/// Response size of each action.
-const ITEM_BYTES: usize = 64;
-/// Additional response size of a failed action, excluding a reason that varies.
+/// Estimated bytes that each action adds to the response.
+const RESPONSE_ITEM_BYTES: usize = 64;
+/// Estimated additional response bytes for a failed action. A reason of variable length is charged
+/// separately.
 const FAILED_ITEM_BYTES: usize = 128;
 
 /// Assigns roles to the fields of a document, by their flattened names.
@@ -32,7 +33,8 @@ pub struct FieldMapping {
     time: Vec<String>,
     /// Fields that become stream labels.
     stream: Vec<String>,
-    /// Whether the client set `stream`. Only the default labels are subject to `ignored`.
+    /// Whether the client set `_stream_fields`. If so, those fields become labels even if they match
+    /// `ignored`.
     has_explicit_stream: bool,
     /// Fields to drop. A trailing `*` matches any suffix.
     ignored: Vec<String>,
@@ -119,8 +121,8 @@ impl FieldMapping {
         })
     }
 
-    /// Returns valid JSON without its ignored fields, or `None` if it has none. `outer` is the name of the
-    /// field that holds `json`, unless `json` is a whole document.
+    /// Removes the ignored fields from `json`, which must be valid. Returns `None` if nothing was removed.
+    /// `outer` is the name of the field that holds `json`, or `None` for a top-level document.
     fn without_ignored(&self, json: &str, outer: Option<&str>) -> Option<String> {
         if self.ignored.is_empty() || !json.contains('{') {
             return None;
@@ -172,12 +174,12 @@ fn timestamp_rejection(time_ms: i64, accepted: &RangeInclusive<i64>) -> Option<S
     if accepted.contains(&time_ms) {
         return None;
     }
-    let (time, first, last) =
+    let (time, earliest, latest) =
         (format_timestamp(time_ms), format_timestamp(*accepted.start()), format_timestamp(*accepted.end()));
     Some(match time_ms < *accepted.start() {
-        true => format!("timestamp {time} is before the retention horizon {first}"),
+        true => format!("timestamp {time} is before the retention horizon {earliest}"),
         false => {
-            format!("timestamp {time} is after the latest accepted time {last}; check the client's clock")
+            format!("timestamp {time} is after the latest accepted time {latest}; check the client's clock")
         }
     })
 }
@@ -196,7 +198,7 @@ pub fn decode(
     let mut lines = body.split('\n').map(str::trim).filter(|line| !line.is_empty());
     let (mut fields, mut pairs) = (RecordFields::default(), Vec::new());
     while let Some(line) = lines.next() {
-        collector.budget.charge(ITEM_BYTES)?;
+        collector.budget.charge(RESPONSE_ITEM_BYTES)?;
         let action = parse_action(line)?;
         if action == "delete" {
             collector.budget.charge(FAILED_ITEM_BYTES)?;
@@ -231,7 +233,7 @@ pub fn decode(
             Ok(Some(time_ns)) => items.0.push((action, Ok(time_ns.div_euclid(1_000_000)))),
             Ok(None) => items.0.push((action, Err("document exceeds a tenant limit".into()))),
             Err(reason) => {
-                // The reason is kept for the item and copied into the response.
+                // The reason is stored twice: in `items` and in the response body.
                 collector.budget.charge(FAILED_ITEM_BYTES + 2 * reason.len())?;
                 collector.reject(1, &*reason);
                 items.0.push((action, Err(reason.into())));
@@ -277,7 +279,7 @@ fn flatten_document<'a>(
 fn flatten_members<'a>(
     json: &mut JsonReader<'a>,
     outer: Option<FieldText<'a>>,
-    depth: u32,
+    remaining_depth: u32,
     mapping: &FieldMapping,
     fields: &mut RecordFields<'a>,
 ) -> Result<(), JsonError> {
@@ -297,8 +299,8 @@ fn flatten_members<'a>(
                 Some(text) => FieldText::Borrowed(text),
                 None => fields.write_text(|out| text.unescape_into(out)),
             },
-            JsonToken::Object if depth > 0 => {
-                flatten_members(json, Some(name), depth - 1, mapping, fields)?;
+            JsonToken::Object if remaining_depth > 0 => {
+                flatten_members(json, Some(name), remaining_depth - 1, mapping, fields)?;
                 continue;
             }
             JsonToken::Object | JsonToken::Array => {

@@ -23,9 +23,9 @@ pub(crate) struct EditedJson<'a> {
     pub(crate) unparsed: &'a str,
 }
 
-/// Calls `edit` for every field in `source` and applies the results. An array is a field, and so is each
-/// member of the objects in it. `outer` is the name of the field that holds `source`, unless `source` is a
-/// whole document.
+/// Calls `edit` for every field in `source` and applies the results. For an array, `edit` is called with the
+/// entire array and, if it keeps the array, with each member of the objects in it. `outer` is the name of the
+/// field that holds `source`, or `None` for a top-level document.
 pub(crate) fn edit_fields<'a>(
     source: &'a str,
     outer: Option<&str>,

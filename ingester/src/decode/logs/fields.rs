@@ -55,7 +55,7 @@ impl<'a> RecordFields<'a> {
     /// Records that the following fields come from the attribute `key`, for
     /// [`RecordFields::drop_repeated_keys`].
     pub(super) fn begin_key(&mut self, key: &'a str) {
-        // An attribute without fields replaces nothing.
+        // Remove the previous key if it produced no fields, so that it does not replace an earlier attribute.
         self.keys.pop_if(|(_, first)| *first == self.pairs.len());
         self.keys.push((key, self.pairs.len()));
     }
@@ -154,13 +154,13 @@ impl<'a> RecordFields<'a> {
             return self.write_text(|out| {
                 out.push_str(outer);
                 out.push('_');
-                push_key_part(key, out);
+                push_name_segment(key, out);
             });
         };
         let start = self.buffer.len();
         self.buffer.extend_from_within(from..to);
         self.buffer.push('_');
-        push_key_part(key, &mut self.buffer);
+        push_name_segment(key, &mut self.buffer);
         FieldText::Buffered(start, self.buffer.len())
     }
 
@@ -196,7 +196,7 @@ impl<'a> RecordFields<'a> {
 pub(super) fn append_key(key: &str, is_nested: bool, out: &mut String) {
     if is_nested {
         out.push('_');
-        push_key_part(key, out);
+        push_name_segment(key, out);
     } else if super::is_valid_label_name(key) {
         out.push_str(key);
     } else {
@@ -208,10 +208,10 @@ fn push_name(key: &str, out: &mut String) {
     if key.starts_with(|c: char| c.is_ascii_digit()) {
         out.push_str("key_");
     }
-    push_key_part(key, out);
+    push_name_segment(key, out);
 }
 
-fn push_key_part(key: &str, out: &mut String) {
+fn push_name_segment(key: &str, out: &mut String) {
     if key.is_ascii() { push_sanitized(key, out) } else { push_sanitized(&escape_non_latin(key), out) }
 }
 
@@ -234,13 +234,13 @@ fn escape_non_latin(key: &str) -> String {
 }
 
 fn push_sanitized(key: &str, out: &mut String) {
-    let mut is_in_run = false;
+    let mut follows_underscore = false;
     for c in key.chars() {
         let is_allowed = c.is_ascii_alphanumeric();
-        if is_allowed || !is_in_run {
+        if is_allowed || !follows_underscore {
             out.push(if is_allowed { c } else { '_' });
         }
-        is_in_run = !is_allowed;
+        follows_underscore = !is_allowed;
     }
 }
 

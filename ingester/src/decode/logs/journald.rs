@@ -127,7 +127,7 @@ impl JournalReader {
         let end = memchr::memchr2(b'\n', b'=', bytes);
         let name = &bytes[..end.unwrap_or(bytes.len())];
         if self.name.len() + name.len() > MAX_NAME_BYTES {
-            return Err(invalid_export("field name is too long"));
+            return Err(invalid_export(&format!("field name exceeds the limit of {MAX_NAME_BYTES} bytes")));
         }
         self.name.extend_from_slice(name);
         match end.map(|end| bytes[end]) {

@@ -48,7 +48,7 @@ fn strip_ansi_codes(text: &str) -> String {
     plain.extend(pieces.next());
     for piece in pieces {
         plain.push_str(match piece.strip_prefix(['[', '(']) {
-            // The sequence ends with its first character in this range.
+            // A control sequence ends at the first character from `@` to `~`.
             Some(sequence) => {
                 sequence.split_once(|c: char| matches!(c, '@'..='~')).map_or("", |(_, rest)| rest)
             }
@@ -217,7 +217,7 @@ fn level_from_word(line: &str, offset: usize) -> Option<&'static str> {
         ["info", "error", "warn", "warning", "debug", "err", "trace", "fatal", "critical"];
     let rest = &line.as_bytes()[offset..];
     let len = rest.iter().take(9).position(|byte| !byte.is_ascii_alphabetic()).unwrap_or(rest.len().min(9));
-    let is_end = match rest.get(len..) {
+    let is_word_end = match rest.get(len..) {
         None | Some([]) => true,
         Some([b'"', b':', ..]) => false,
         Some([b'.', next, ..]) => !next.is_ascii_alphanumeric(),
@@ -225,7 +225,7 @@ fn level_from_word(line: &str, offset: usize) -> Option<&'static str> {
             next.is_ascii() && !next.is_ascii_alphanumeric() && !matches!(next, b'_' | b'-' | b'/')
         }
     };
-    let word = line.get(offset..offset + len).filter(|_| is_end)?;
+    let word = line.get(offset..offset + len).filter(|_| is_word_end)?;
     WORDS.iter().find(|candidate| candidate.eq_ignore_ascii_case(word)).and_then(|word| canonical_level(word))
 }
 

@@ -64,13 +64,15 @@ struct SyslogFields<'a> {
 #[derive(Default)]
 pub struct SyslogDecoder {
     field_buffer: RecordFields<'static>,
-    /// Set when a batch is decoded again: the timestamps that the data nodes accepted the first time.
+    /// Set only by [`SyslogDecoder::for_rejected`]: the timestamp range that the data nodes accepted in the
+    /// first write.
     accepted_ms: Option<RangeInclusive<i64>>,
 }
 
 impl SyslogDecoder {
-    /// Returns a decoder for the second write of a batch. It skips messages with a timestamp in
-    /// `accepted_ms`, which are already stored, and gives all others the arrival time.
+    /// Returns a decoder for rewriting the messages of a batch that the data nodes rejected because of their
+    /// timestamps. It skips messages with a timestamp in `accepted_ms`, which are already stored, and gives
+    /// all others the arrival time.
     pub(crate) fn for_rejected(accepted_ms: RangeInclusive<i64>) -> Self {
         Self { accepted_ms: Some(accepted_ms), ..Self::default() }
     }
@@ -174,20 +176,20 @@ fn split_structured_data(text: &str) -> (&str, &str) {
     if let Some(rest) = text.strip_prefix('-') {
         return ("", rest.strip_prefix(' ').unwrap_or(rest));
     }
-    let (mut is_inside, mut is_quoted, mut is_escaped) = (false, false, false);
+    let (mut is_in_element, mut is_quoted, mut is_escaped) = (false, false, false);
     for (offset, byte) in text.bytes().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,
             b'\\' if is_quoted => is_escaped = true,
-            b'"' if is_inside => is_quoted = !is_quoted,
-            b']' if !is_quoted => is_inside = false,
-            b'[' if !is_inside => is_inside = true,
-            _ if is_inside => {}
+            b'"' if is_in_element => is_quoted = !is_quoted,
+            b']' if !is_quoted => is_in_element = false,
+            b'[' if !is_in_element => is_in_element = true,
+            _ if is_in_element => {}
             _ => return (&text[..offset], text[offset..].strip_prefix(' ').unwrap_or(&text[offset..])),
         }
     }
     // Unterminated structured data is treated as message text.
-    if is_inside { ("", text) } else { (text, "") }
+    if is_in_element { ("", text) } else { (text, "") }
 }
 
 /// Adds each structured data parameter as a field named `<element>_<parameter>`.
@@ -275,11 +277,11 @@ fn is_hostname(word: &str) -> bool {
     is_identifier(word) && (!word.contains(':') || word.parse::<Ipv6Addr>().is_ok())
 }
 
-/// Splits `APP[PROCESS]: TEXT` or `APP: TEXT` into its parts.
+/// Splits `APP[PROCID]: TEXT` or `APP: TEXT` into its parts. The part before the colon is the tag.
 ///
 /// A process ID identifies a tag reliably, so any name may precede it, such as Docker's `IMAGE:VERSION`.
-/// Without a process ID, the only colon must end the word, and the name must contain a letter. That excludes
-/// URLs, times of day and the sequence numbers of Cisco devices.
+/// Without a process ID, the first word must end in a colon, contain no other colon, and contain a letter.
+/// That excludes URLs, times of day and the sequence numbers of Cisco devices.
 fn split_tag(text: &str) -> Option<(&str, &str, &str)> {
     let (name, rest) = text.split_at(text.find([' ', '[']).unwrap_or(text.len()));
     let (app, proc_id, rest) = match rest.strip_prefix('[') {

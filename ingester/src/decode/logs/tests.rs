@@ -353,9 +353,9 @@ fn bulk_response_reports_shard_rejections_per_document() {
             serde_json::from_str(&items.to_response_body(Some(&accepted))).unwrap();
         let results =
             response["items"].as_array().unwrap().iter().flat_map(|item| item.as_object().unwrap().values());
-        results.map(|result| result["error"]["reason"].as_str().unwrap_or("taken").to_owned()).collect()
+        results.map(|result| result["error"]["reason"].as_str().unwrap_or("accepted").to_owned()).collect()
     };
-    assert_eq!(reasons_for(i64::MIN..=i64::MAX), ["taken"; 3]);
+    assert_eq!(reasons_for(i64::MIN..=i64::MAX), ["accepted"; 3]);
     let reasons = reasons_for(1001..=1_999_999);
     assert_eq!(
         reasons[0],

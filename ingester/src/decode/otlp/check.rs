@@ -20,8 +20,8 @@ const DOUBLE_TAG: u8 = 4 << 3 | 1;
 /// Maximum message nesting depth. Each list or map in an attribute value uses up to three levels.
 pub(super) const MAX_DEPTH: u32 = 96;
 
-/// Validates a request and charges its decoded size. Spans are only sliced out of the body and never built,
-/// so each is charged only for its record.
+/// Validates a request and charges its decoded size. Spans stay encoded, so each is charged a fixed size for
+/// its `SpanRecord` and nothing for its contents.
 ///
 /// # Errors
 /// [`Error::Invalid`], naming the malformed message, or [`Error::TooLarge`] if the budget is exhausted.
@@ -43,10 +43,12 @@ pub(super) fn validate_submessage(
     validate_message(schema, bytes, MAX_DEPTH - level, true, budget)
 }
 
+/// Validates a message recursively. `is_materialized` is true if the message will be decoded into structs,
+/// in which case their size is charged to the budget.
 fn validate_message(
     schema: &'static MessageSchema,
     bytes: &[u8],
-    depth: u32,
+    remaining_depth: u32,
     is_materialized: bool,
     budget: &mut DecodeBudget,
 ) -> Result<(), Error> {
@@ -54,7 +56,7 @@ fn validate_message(
         let name = schema.name.to_lowercase().replace('_', " ");
         Error::Invalid(format!("body is not a valid OTLP request: {name}: {error}"))
     };
-    if depth == 0 {
+    if remaining_depth == 0 {
         return Err(invalid(WireError::TooDeep(MAX_DEPTH)));
     }
     if is_materialized || std::ptr::eq(schema, &SPAN) {
@@ -68,7 +70,7 @@ fn validate_message(
             FieldKind::Message(inner) => {
                 let bytes = value.try_bytes(number).map_err(invalid)?;
                 if is_materialized || !std::ptr::eq(inner, &KEY_VALUE) || !is_simple_attribute(bytes) {
-                    validate_message(inner, bytes, depth - 1, is_materialized, budget)?;
+                    validate_message(inner, bytes, remaining_depth - 1, is_materialized, budget)?;
                 }
             }
             _ => {
@@ -81,7 +83,7 @@ fn validate_message(
 }
 
 /// Fast path for the most common attributes: a short ASCII key with a short ASCII string, a number or a
-/// boolean. They need no further validation, and cost nothing unless they are built.
+/// boolean. They need no further validation, and are charged only if they are decoded into structs.
 fn is_simple_attribute(bytes: &[u8]) -> bool {
     let Some((key, value)) = parse_short_key_value(bytes) else { return false };
     key.is_ascii() && is_simple_value(value)

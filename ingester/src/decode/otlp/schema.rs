@@ -9,7 +9,7 @@ pub(super) struct MessageSchema {
     /// The known fields.
     pub(super) fields: &'static [FieldSchema],
     /// Estimated memory use of one decoded message, in bytes.
-    pub(super) cost: usize,
+    pub(super) decoded_bytes: usize,
 }
 
 /// Describes a field of a message.
@@ -59,7 +59,7 @@ impl MessageSchema {
     }
 
     pub(super) fn charge(&self, budget: &mut DecodeBudget) -> Result<(), crate::error::Error> {
-        budget.charge(self.cost)
+        budget.charge(self.decoded_bytes)
     }
 }
 
@@ -81,8 +81,8 @@ const fn repeated(number: u32, json_name: &'static str, kind: FieldKind) -> Fiel
 }
 
 macro_rules! message {
-    ($name:ident, $cost:literal, [$($field:expr),* $(,)?]) => {
-        pub(super) static $name: MessageSchema = MessageSchema { name: stringify!($name), fields: &[$($field),*], cost: $cost };
+    ($name:ident, $decoded_bytes:literal, [$($field:expr),* $(,)?]) => {
+        pub(super) static $name: MessageSchema = MessageSchema { name: stringify!($name), fields: &[$($field),*], decoded_bytes: $decoded_bytes };
     };
 }
 
@@ -236,7 +236,7 @@ message!(
     [repeated(1, "dataPoints", msg(&EXPONENTIAL_POINT)), single(2, "aggregationTemporality", TEMPORALITY),]
 );
 message!(SUMMARY, 24, [repeated(1, "dataPoints", msg(&SUMMARY_POINT))]);
-// The cost of a data point includes the series and the sample that it becomes.
+// The size of a data point includes the series and the sample that it becomes.
 message!(
     NUMBER_POINT,
     300,

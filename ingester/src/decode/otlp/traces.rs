@@ -8,9 +8,9 @@ use super::super::{DecodeBudget, DecodedRequest};
 use super::OtlpSignal;
 use crate::error::Error;
 
-/// Routing copies a resource and scope into every message that holds one of their spans. The estimate assumes
-/// a copy for each span of a scope up to this count (different shards), and then one copy per interval of
-/// this length (a new message).
+/// Controls the memory estimate for a resource and scope, which routing copies into every message that holds
+/// one of their spans. The first 256 spans of a scope are charged one copy each, because they may go to
+/// different shards. After that, every 256th span is charged one copy, for the start of a new message.
 const CONTEXT_COPY_INTERVAL: usize = 256;
 
 /// Decodes a traces request. Spans without valid IDs are counted in `rejected`; the others are kept.
@@ -55,7 +55,7 @@ struct ScopeContext {
 }
 
 impl ScopeContext {
-    /// Returns the bytes that a clone allocates.
+    /// Returns the size of the schema URLs, which are the only fields that a clone allocates.
     fn url_bytes(&self) -> usize {
         self.resource_schema_url.len() + self.scope_schema_url.len()
     }
@@ -109,10 +109,10 @@ fn decode_scope_spans(
             _ => {}
         }
     }
-    let (mut message, first) = (ProtoFields(bytes), decoded.batch.spans.len());
+    let (mut message, first_span_index) = (ProtoFields(bytes), decoded.batch.spans.len());
     while let Some((number, field)) = message.try_next()? {
         if number == 2 {
-            budget.charge(context.copied_bytes(decoded.batch.spans.len() - first))?;
+            budget.charge(context.copied_bytes(decoded.batch.spans.len() - first_span_index))?;
             match decode_span(body, field.try_bytes(number)?, &context)? {
                 Ok(record) => decoded.batch.spans.push(record),
                 Err(reason) => {

@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::Value as Json;
 
-use super::super::json::{JsonReader as Reader, JsonToken, replace_lone_surrogates};
+use super::super::json::{JsonReader, JsonToken, replace_lone_surrogates};
 use super::super::labels::truncate_for_message;
 use super::super::{DecodeBudget, DecodedRequest};
 use super::{SpanCollector, ZipkinEndpoint, ZipkinSpan};
@@ -21,7 +21,7 @@ use crate::error::Error;
 /// # Errors
 /// [`Error::Invalid`] if the body is not a JSON array, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(text: &str, arrival_ns: u64, budget: &mut DecodeBudget) -> Result<DecodedRequest, Error> {
-    let (mut spans, mut list, mut is_first) = (SpanCollector::new(budget), Reader::new(text), true);
+    let (mut spans, mut list, mut is_first) = (SpanCollector::new(budget), JsonReader::new(text), true);
     if list.next_token()? != JsonToken::Array {
         return Err(Error::Invalid("body is not a JSON array of Zipkin spans".to_owned()));
     }

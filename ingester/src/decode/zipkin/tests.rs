@@ -161,7 +161,7 @@ fn merges_fragment_into_span_of_same_service() {
     let (web, db) = (json!({ "serviceName": "web" }), json!({ "serviceName": "db" }));
     let client = json!({ "traceId": "1", "id": "2", "kind": "CLIENT", "timestamp": 5, "localEndpoint": web });
     let annotations = json!([{ "timestamp": 8, "value": "retry" }]);
-    let in_parts = from_json(&json!([
+    let fragmented = from_json(&json!([
         { "traceId": "1", "id": "2", "localEndpoint": db, "tags": { "error": "deadlock", "rows": "2" } },
         client,
         {
@@ -174,8 +174,8 @@ fn merges_fragment_into_span_of_same_service() {
         "traceId": "1", "id": "2", "kind": "SERVER", "name": "query", "timestamp": 6, "duration": 3,
         "localEndpoint": db, "annotations": annotations, "tags": { "db": "shop", "error": "deadlock", "rows": "2" },
     }]));
-    assert!(in_parts.rejected.is_empty(), "{:?}", in_parts.rejected);
-    assert_eq!(in_parts.batch.spans, complete.batch.spans);
+    assert!(fragmented.rejected.is_empty(), "{:?}", fragmented.rejected);
+    assert_eq!(fragmented.batch.spans, complete.batch.spans);
 }
 
 #[test]

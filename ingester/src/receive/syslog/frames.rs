@@ -22,7 +22,7 @@ pub(super) struct FrameDecoder {
     offset: usize,
     /// Remaining bytes of a truncated length-prefixed message, which must be discarded.
     bytes_to_skip: usize,
-    /// Whether the bytes up to the next trailer belong to a truncated message and must be discarded.
+    /// Whether the bytes up to the next line feed or NUL belong to a truncated message and must be discarded.
     is_skipping_line: bool,
 }
 
@@ -77,7 +77,7 @@ impl FrameDecoder {
         }
     }
 
-    /// Returns the incomplete message at the end of the stream: a line without a trailer, or the start of a
+    /// Returns the incomplete message at the end of the stream: an unterminated line, or the start of a
     /// length-prefixed message.
     pub(super) fn finish(&mut self) -> Option<SyslogFrame> {
         self.skip_truncated();

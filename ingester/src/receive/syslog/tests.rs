@@ -66,7 +66,7 @@ fn parses_addresses_with_tenants() {
     }
 }
 
-/// Checks nothing if `logger` is not installed.
+/// Passes without checking anything if `logger` is not installed.
 #[tokio::test(flavor = "multi_thread")]
 async fn accepts_messages_from_util_linux_logger() {
     let (setup, address, shutdown, task) = start(Config::default()).await;

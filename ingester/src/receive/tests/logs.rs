@@ -54,18 +54,18 @@ async fn push_reports_permanent_failures() {
     assert_eq!(lines(&setup), ["fine"]);
     // The status is 400 because some shippers retry 413 and 415 indefinitely.
     let long = format!(r#"{{"streams":[{{"stream":{{}},"values":[["1","{}"]]}}]}}"#, "x".repeat(70_000));
-    let bad = StatusCode::BAD_REQUEST;
-    assert_eq!(post(&setup, PUSH, &[JSON], long).await.status, bad);
-    assert_eq!(post(&setup, PUSH, &[JSON, ("content-encoding", "br")], "{}").await.status, bad);
-    assert_eq!(post(&setup, PUSH, &[JSON, ("x-scope-orgid", "a/b")], TWO_LINES).await.status, bad);
-    assert_eq!(post(&setup, PUSH, &[], "not snappy").await.status, bad);
+    let bad_request = StatusCode::BAD_REQUEST;
+    assert_eq!(post(&setup, PUSH, &[JSON], long).await.status, bad_request);
+    assert_eq!(post(&setup, PUSH, &[JSON, ("content-encoding", "br")], "{}").await.status, bad_request);
+    assert_eq!(post(&setup, PUSH, &[JSON, ("x-scope-orgid", "a/b")], TWO_LINES).await.status, bad_request);
+    assert_eq!(post(&setup, PUSH, &[], "not snappy").await.status, bad_request);
     assert_eq!(post(&setup, PUSH, &[JSON], "{}").await.status, StatusCode::UNPROCESSABLE_ENTITY);
     for node in &setup.nodes {
         node.inject(InjectedFault::RejectLogs(1));
     }
     let response = post(&setup, PUSH, &[JSON], TWO_LINES).await;
     assert!(
-        response.status == bad && response.text().starts_with("1 log records were written, 1"),
+        response.status == bad_request && response.text().starts_with("1 log records were written, 1"),
         "{}",
         response.text()
     );
@@ -153,10 +153,10 @@ async fn elasticsearch(
 #[tokio::test]
 async fn push_and_query_routes_share_the_loki_prefix() {
     let setup = setup(Config::default());
-    let unknown = || async { StatusCode::NOT_FOUND };
+    let not_found = || async { StatusCode::NOT_FOUND };
     let queries = axum::Router::new()
-        .route("/api/v1/query", axum::routing::get(unknown))
-        .route("/{*rest}", axum::routing::any(unknown));
+        .route("/api/v1/query", axum::routing::get(not_found))
+        .route("/{*rest}", axum::routing::any(not_found));
     let routes = axum::Router::new().nest("/loki", queries).merge(router(Arc::clone(&setup.ingester)));
     let status = async |request: http::request::Builder| {
         routes.clone().oneshot(request.body(Body::from(TWO_LINES)).unwrap()).await.unwrap().status()
@@ -243,9 +243,9 @@ async fn streams_journal_larger_than_body_limit() {
     let setup = setup(Config { max_body_bytes: ByteSize::kib(1), ..Config::default() });
     let entry =
         |index: usize| format!("__REALTIME_TIMESTAMP={index}\n_HOSTNAME=h\nMESSAGE={}\n\n", "x".repeat(1000));
-    let parts = (0..12_000).map(move |index| Ok::<_, std::convert::Infallible>(entry(index)));
+    let chunks = (0..12_000).map(move |index| Ok::<_, std::convert::Infallible>(entry(index)));
     let headers = [("content-type", "application/vnd.fdo.journal")];
-    let body = Body::from_stream(futures::stream::iter(parts));
+    let body = Body::from_stream(futures::stream::iter(chunks));
     let response = post(&setup, "/journald/upload", &headers, body).await;
     assert_eq!((response.status, &*response.text()), (StatusCode::OK, "OK\n"));
     assert_eq!((setup.records().len(), setup.memory.usage()), (12_000, 0));

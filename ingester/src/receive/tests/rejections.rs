@@ -41,8 +41,8 @@ async fn rate_limit_is_shared_by_all_ingesters() {
     tokio::time::timeout(std::time::Duration::from_secs(20), polling).await.unwrap();
 }
 
-/// The histogram point becomes five series, and `target_info` corresponds to no point, but clients count data
-/// points.
+/// Clients count data points, not series. The histogram point becomes five series, and `target_info` has no
+/// data point.
 #[tokio::test]
 async fn rejections_are_counted_in_data_points() {
     let point = |seconds: u64| format!(r#""timeUnixNano":"{}""#, seconds * 1_000_000_000);
@@ -97,8 +97,11 @@ async fn invalid_utf8_in_otlp_protobuf_is_replaced() {
         );
     }
     let batch = setup.batch();
-    let name = &batch.spans[1].span;
-    assert!(batch.spans.len() == 2 && name.windows(7).any(|window| window == "b\u{fffd}\u{fffd}".as_bytes()));
+    let encoded_span = &batch.spans[1].span;
+    assert!(
+        batch.spans.len() == 2
+            && encoded_span.windows(7).any(|window| window == "b\u{fffd}\u{fffd}".as_bytes())
+    );
     assert_eq!((batch.sample_count(), &*batch.metadata[0].1.help), (1, "b\u{fffd}\u{fffd}"));
     assert_eq!(setup.memory.usage(), 0);
 }

@@ -138,8 +138,8 @@ async fn server_survives_malformed_requests() {
     let server =
         TestServer::start(Config { body_timeout: HumanDuration::from_millis(50), ..Config::default() }).await;
     let head = "POST /v1/traces HTTP/1.1\r\nhost: t\r\ncontent-type: application/json\r\n";
-    let half = send_raw(&server, format!("{head}content-length: 100\r\n\r\n{{\"res").as_bytes()).await;
-    assert!(half.starts_with("HTTP/1.1 503"), "{half}");
+    let truncated = send_raw(&server, format!("{head}content-length: 100\r\n\r\n{{\"res").as_bytes()).await;
+    assert!(truncated.starts_with("HTTP/1.1 503"), "{truncated}");
     let huge = send_raw(&server, format!("{head}content-length: 99999999999\r\n\r\n").as_bytes()).await;
     assert!(huge.starts_with("HTTP/1.1 413"), "{huge}");
     let garbage = send_raw(&server, b"\x16\x03\x01 this is not HTTP\r\n\r\n").await;

@@ -113,8 +113,8 @@ proptest! {
             now_ms += pause_ms;
             let times: Vec<i64> = (0..lines as i64).map(|line| now_ms - late_ms + line * 37).collect();
             sent.push((now_ms, route(&spreader, now_ms, &times), times));
-            let (at_ms, rounds, times) = &sent[repeated.index(sent.len())];
-            if now_ms - at_ms < 15 * 60_000 {
+            let (sent_ms, rounds, times) = &sent[repeated.index(sent.len())];
+            if now_ms - sent_ms < 15 * 60_000 {
                 prop_assert_eq!(&route(&spreader, now_ms, times), rounds);
             }
         }

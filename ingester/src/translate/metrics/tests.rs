@@ -134,8 +134,8 @@ fn adds_resource_and_scope_labels() {
     let id = attribute("service.instance.id", "i-1");
     let zone = attribute("cloud.zone", "b");
     check(&name, &metric, &["up{job=shop} 60000=1"]);
-    let named = [attribute("service.namespace", "eu"), name.clone(), id.clone()].join(",");
-    check(&named, &metric, &["up{instance=i-1,job=eu/shop} 60000=1"]);
+    let identity_attributes = [attribute("service.namespace", "eu"), name.clone(), id.clone()].join(",");
+    check(&identity_attributes, &metric, &["up{instance=i-1,job=eu/shop} 60000=1"]);
     check(&zone, &metric, &["up{} 60000=1"]);
     let resource = [name.clone(), id.clone(), zone.clone()].join(",");
     let info = "target_info{cloud_zone=b,instance=i-1,job=shop} 60000=1";
@@ -233,8 +233,8 @@ fn scope_labels_override_point_attributes() {
 #[test]
 fn derives_job_from_resource_attributes() {
     let metric = format!(r#"{{"name":"up","gauge":{{"dataPoints":[{{{POINT},"asInt":1}}]}}}}"#);
-    let empty = [attribute("service.namespace", ""), attribute("service.name", "shop")].join(",");
-    check(&empty, &metric, &["up{job=/shop} 60000=1"]);
+    let empty_namespace = [attribute("service.namespace", ""), attribute("service.name", "shop")].join(",");
+    check(&empty_namespace, &metric, &["up{job=/shop} 60000=1"]);
     // `target_info` can get its `job` label from a `job` attribute.
     let resource = [attribute("job", "own"), attribute("a", "b")].join(",");
     check(&resource, &metric, &["up{} 60000=1", "target_info{a=b,job=own} 60000=1"]);

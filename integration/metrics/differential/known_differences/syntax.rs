@@ -119,7 +119,7 @@ pub(super) const SYNTAX_DIFFERENCES: &[KnownDifference] = &[
     KnownDifference {
         name: "any label name in label_replace and count_values",
         since: "3.3.0",
-        note: "#15974: allow UTF-8 labels in label_replace(); 3.0.0: UTF-8 support, so in count_values",
+        note: "#15974: allow UTF-8 labels in label_replace(); count_values has accepted them since 3.0.0",
         explains: |case| {
             case.prometheus_rejects(&["invalid destination label name", "invalid source label name"])
                 || case.has_node(is_count_values) && case.prometheus_rejects(&["invalid label name"])

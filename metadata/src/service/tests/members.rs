@@ -43,7 +43,7 @@ async fn empty_member_detects_existing_cluster() {
     // If it is the only listed member, it detects the cluster from incoming calls. Otherwise it queries the
     // other members.
     for members in [&MEMBERS[..1], &MEMBERS[..]] {
-        let error = empty.init(request(members)).await.unwrap_err();
+        let error = empty.init(init_request(members)).await.unwrap_err();
         assert!(error.kind == ErrorKind::Conflict && error.message.contains("already exists"), "{error}");
     }
     assert!(empty.readiness().unwrap_err().contains("tricord cluster replace 1 m1:1"));
@@ -55,7 +55,7 @@ async fn empty_member_detects_cluster_from_watch_request() {
     let member = fixture.network.members.lock()["m1:1"].clone();
     let watch = pb::WatchRequest { version: 7, cluster_id: "known".into() };
     assert!(member.watch(watch).await.is_err());
-    let error = member.init(request(&MEMBERS)).await.unwrap_err();
+    let error = member.init(init_request(&MEMBERS)).await.unwrap_err();
     assert!(error.kind == ErrorKind::Conflict && error.message.contains("cluster known"), "{error}");
 }
 
@@ -98,7 +98,7 @@ async fn recovered_group_uses_higher_versions_epochs_and_ids() {
     let mut fixture = Fixture::empty(&MEMBERS).await;
     let recover_request = |map: &ShardMap| {
         let map = tricord_metadata_client::convert::map_to_proto(map);
-        pb::InitRequest { recover: Some(map), ..request(&MEMBERS) }
+        pb::InitRequest { recover: Some(map), ..init_request(&MEMBERS) }
     };
     // Simulate an interrupted recovery, after which the data nodes report a different configuration.
     let member = fixture.network.members.lock()["m1:1"].clone();

@@ -35,7 +35,7 @@ async fn wait_for_buckets(leases: &RuleLeases, expected: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn rule_group_changes_reach_other_clients() {
     let (mut fixture, cluster) = Fixture::with_rules().await;
-    let map = cluster.map().version;
+    let map_version = cluster.map().version;
     let first = cluster.set_rule_group(&key("a"), Some(0), Some("one"), TIMEOUT).await.unwrap();
     cluster.set_rule_group(&key("b"), None, Some("two"), TIMEOUT).await.unwrap();
     let other = fixture.client();
@@ -55,7 +55,7 @@ async fn rule_group_changes_reach_other_clients() {
     tokio::time::timeout(TIMEOUT, changed.wait_for(|revision| *revision > second)).await.unwrap().unwrap();
     let after = other.rule_groups(TIMEOUT).await.unwrap();
     assert_eq!((after.groups.len(), after.groups[&key("a")].revision), (1, second));
-    assert_eq!(cluster.map().version, map, "the shard map must not change");
+    assert_eq!(cluster.map().version, map_version, "the shard map must not change");
 
     let large = "x".repeat(1 << 20);
     let error = cluster.set_rule_group(&key("c"), None, Some(&large), TIMEOUT).await.unwrap_err();
@@ -83,9 +83,8 @@ async fn rulers_share_buckets_and_renew_without_writes() {
 
     // Both rulers renew their leases without adding Raft log entries.
     let earliest_expiries = || {
-        [&first, &second].map(|leases| {
-            leases.buckets().active_leases(Instant::now()).map(|(_, leases)| leases.until).min()
-        })
+        [&first, &second]
+            .map(|leases| leases.buckets().active_leases(Instant::now()).map(|(_, lease)| lease.until).min())
     };
     let applied = cluster.status(TIMEOUT).await.unwrap().raft_applied;
     let (before, deadline) = (earliest_expiries(), Instant::now() + TIMEOUT);

@@ -115,8 +115,8 @@ impl<'a> LogQueryExecutor<'a> {
                 true => query.start_ns = last_ns.saturating_add(interval_ns),
                 false => query.end_ns = last_ns.saturating_sub(interval_ns).saturating_add(1),
             }
-            // If lines are dense, only the first line of a page is kept, so size the next page by the yield
-            // of this page.
+            // If lines are dense, only the first line of a page is kept. Size the next page by the number of
+            // lines kept from this page.
             query.limit = (added * 2).min(limit - sampler.len().min(limit)).max(1) as u32;
         }
         let lines = sampler.into_lines(limit);
@@ -126,19 +126,20 @@ impl<'a> LogQueryExecutor<'a> {
 
     /// Evaluates a metric query. Call [`LogQueryExecutor::reserve_for_result`] with the final value.
     pub async fn evaluate(&self, expr: MetricExpr, steps: StepGrid) -> Result<MetricValue, Error> {
-        let parts = pushed_aggregations(&expr);
-        self.evaluate_subplans(expr, parts, steps).await
+        let aggregations = pushed_aggregations(&expr);
+        self.evaluate_subplans(expr, aggregations, steps).await
     }
 
-    /// Evaluates `expr` with `parts` in place of the subplans that would be derived from it.
+    /// Evaluates `expr`, but pushes down `aggregations` instead of the aggregations derived from `expr`.
     pub(super) async fn evaluate_subplans(
         &self,
         expr: MetricExpr,
-        parts: Vec<PushedAggregation>,
+        aggregations: Vec<PushedAggregation>,
         steps: StepGrid,
     ) -> Result<MetricValue, Error> {
-        let fragments =
-            parts.into_iter().map(|part| FragmentBody::LogSeries(plan::build_series_query(part, steps)));
+        let fragments = aggregations
+            .into_iter()
+            .map(|aggregation| FragmentBody::LogSeries(plan::build_series_query(aggregation, steps)));
         let requests = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment));
         let mut gathered = try_join_all(requests).await?;
         self.record_calls(&mut gathered);
@@ -147,11 +148,11 @@ impl<'a> LogQueryExecutor<'a> {
             let message = format!("cannot evaluate absent_over_time() on a {}", describe_missing(&missing));
             return Err(Error::Unavailable(message));
         }
-        let is_heavy = gathered.iter().any(|part| part.is_heavy);
+        let is_heavy = gathered.iter().any(|subplan| subplan.is_heavy);
         let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
-            let parts = gathered.into_iter().map(|part| merge::merge_series(part.partials));
-            let parts = parts.collect::<Result<_, _>>()?;
-            evaluate(&expr, steps, parts).map_err(Error::from)
+            let states = gathered.into_iter().map(|subplan| merge::merge_series(subplan.partials));
+            let states = states.collect::<Result<_, _>>()?;
+            evaluate(&expr, steps, states).map_err(Error::from)
         });
         let remaining = self.session.context.deadline.saturating_duration_since(Instant::now());
         tokio::time::timeout(remaining, evaluating).await.map_err(|_| timed_out())?

@@ -87,7 +87,7 @@ async fn mine_newest_lines(
         let levels: Vec<&str> = lines.labels.iter().map(find_level).collect();
         let mut miner = PatternMiner::new(step_ns);
         for line in &lines.lines {
-            let level = levels.get(line.labels as usize).copied().unwrap_or_default();
+            let level = levels.get(line.labels_index as usize).copied().unwrap_or_default();
             miner.add(level, &line.text, [(line.time_ns, 1)]);
         }
         miner

@@ -63,10 +63,11 @@ impl VolumeRequest {
         let steps = plan::volume_steps(self.range, step_ns);
         let request = self.with_default_labels(executor).await?;
         let series = if request.by_name {
-            let part = plan::build_volume_by_names(request.matchers.clone(), step_ns);
-            let expr = MetricExpr::Range(part.range.clone());
-            let sets = into_series(executor.evaluate_subplans(expr, vec![part], steps).await?);
-            let mut series = merge::sum_by_label_name(sets, |name| request.includes(name));
+            let aggregation = plan::build_volume_by_names(request.matchers.clone(), step_ns);
+            let expr = MetricExpr::Range(aggregation.range.clone());
+            let series_by_name_set =
+                into_series(executor.evaluate_subplans(expr, vec![aggregation], steps).await?);
+            let mut series = merge::sum_by_label_name(series_by_name_set, |name| request.includes(name));
             if executor.is_multi_tenant() && request.includes(TENANT_LABEL) {
                 // Every stream has the tenant label, but data nodes do not store it.
                 let total_expr = plan::build_volume_expr(request.matchers.clone(), vec![], step_ns);

@@ -110,11 +110,11 @@ pub fn merge_streams(partials: Vec<Partial>) -> Result<Vec<LogStreamSummary>, Er
         };
         for stream in streams {
             let (entries, bytes) = merged.entry(stream.labels).or_default();
-            *entries += stream.entries;
+            *entries += stream.lines;
             *bytes += stream.bytes;
         }
     }
-    let summary = |(labels, (entries, bytes))| LogStreamSummary { labels, entries, bytes };
+    let summary = |(labels, (entries, bytes))| LogStreamSummary { labels, lines: entries, bytes };
     Ok(merged.into_iter().map(summary).collect())
 }
 

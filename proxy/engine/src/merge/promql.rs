@@ -6,7 +6,7 @@ use tricord_model::Labels;
 use tricord_promql::aggregate::{GroupState, finish};
 use tricord_promql::ast::AggregateOp;
 use tricord_promql::eval::{
-    AggregateParam, AnnotationCollector, PartialSpec, Sources, StepSamples, merge_same_labels,
+    AggregateParam, AnnotationCollector, PartialSpec, RemotePartResults, StepSamples, merge_same_labels,
 };
 use tricord_promql::value::{ABSENT, EvalGrid, SeriesColumn, is_absent};
 
@@ -23,9 +23,9 @@ pub struct MergedColumns {
     /// The series, one column each.
     pub columns: Vec<SeriesColumn>,
     /// Warnings and infos from the data nodes and from finalizing the aggregation.
-    pub notes: AnnotationCollector,
+    pub annotations: AnnotationCollector,
     /// The number of samples read per step, if the query counts them.
-    pub steps: Option<StepSamples>,
+    pub step_samples: Option<StepSamples>,
 }
 
 impl SubplanResults {
@@ -37,7 +37,7 @@ impl SubplanResults {
     /// Returns whether subplan `id` has only series, with no annotations and no per-step sample counts.
     #[must_use]
     pub fn is_plain(&self, id: usize) -> bool {
-        self.0.get(id).is_some_and(|subplan| subplan.notes.is_empty() && subplan.steps.is_none())
+        self.0.get(id).is_some_and(|subplan| subplan.annotations.is_empty() && subplan.step_samples.is_none())
     }
 
     /// Returns the series of subplan `id`, or an empty list if it does not exist.
@@ -52,17 +52,17 @@ impl SubplanResults {
     }
 }
 
-impl Sources for SubplanResults {
+impl RemotePartResults for SubplanResults {
     fn columns(&self, id: usize) -> Option<&[SeriesColumn]> {
         self.0.get(id).map(|subplan| subplan.columns.as_slice())
     }
 
     fn annotations(&self, id: usize) -> Option<&AnnotationCollector> {
-        self.0.get(id).map(|subplan| &subplan.notes)
+        self.0.get(id).map(|subplan| &subplan.annotations)
     }
 
     fn step_samples(&self, id: usize) -> Option<&StepSamples> {
-        self.0.get(id).and_then(|subplan| subplan.steps.as_ref())
+        self.0.get(id).and_then(|subplan| subplan.step_samples.as_ref())
     }
 }
 
@@ -76,25 +76,25 @@ pub fn merge_subplan(
     subplan: &Subplan,
     partials: Vec<Partial>,
 ) -> Result<(Vec<SeriesColumn>, AnnotationCollector), Error> {
-    let mut notes = AnnotationCollector::default();
+    let mut annotations = AnnotationCollector::default();
     let mut bodies = Vec::with_capacity(partials.len());
     for partial in partials {
-        notes.merge(partial.notes);
+        annotations.merge(partial.annotations);
         bodies.push(partial.body);
     }
     let columns = match &subplan.merge_strategy {
         MergeStrategy::Concatenate { .. } => concatenate(bodies)?,
         MergeStrategy::States => {
             let groups = merge_groups(&subplan.fragment, bodies)?;
-            finish_groups(subplan, groups, &mut notes)?
+            finish_groups(subplan, groups, &mut annotations)?
         }
         MergeStrategy::Absent(labels) => {
             let groups = merge_groups(&subplan.fragment, bodies)?;
-            let present = finish_groups(subplan, groups, &mut notes)?;
+            let present = finish_groups(subplan, groups, &mut annotations)?;
             absent_series(labels, &present, subplan.fragment.grid)
         }
     };
-    Ok((columns, notes))
+    Ok((columns, annotations))
 }
 
 fn unexpected_partial() -> Error {
@@ -125,7 +125,7 @@ fn merge_groups(fragment: &PromqlFragment, bodies: Vec<PartialBody>) -> Result<V
 fn finish_groups(
     subplan: &Subplan,
     groups: Vec<GroupState>,
-    notes: &mut AnnotationCollector,
+    annotations: &mut AnnotationCollector,
 ) -> Result<Vec<SeriesColumn>, Error> {
     let fragment = &subplan.fragment;
     let Some(spec) = &fragment.aggregate else { return Ok(vec![]) };
@@ -136,8 +136,8 @@ fn finish_groups(
     };
     let spec = PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, subplan.node_count);
     let result = finish(&spec, groups, fragment.grid);
-    let (columns, final_notes) = result.map_err(|error| Error::Internal(error.to_string()))?;
-    notes.merge(final_notes);
+    let (columns, final_annotations) = result.map_err(|error| Error::Internal(error.to_string()))?;
+    annotations.merge(final_annotations);
     Ok(columns)
 }
 

@@ -20,7 +20,7 @@ pub fn add_tenant_label(
     tenant_index: usize,
     labeling: TenantLabeling,
 ) {
-    let name = match labeling {
+    let label_value = match labeling {
         TenantLabeling::Unchanged => return,
         TenantLabeling::Groups => None,
         TenantLabeling::LabelSets | TenantLabeling::LabelNames | TenantLabeling::LabelValue => {
@@ -28,7 +28,7 @@ pub fn add_tenant_label(
         }
     };
     let relabel = |labels: &mut Labels| {
-        if let Some(relabeled) = with_tenant_label(labels, name) {
+        if let Some(relabeled) = with_tenant_label(labels, label_value) {
             *labels = relabeled;
         }
     };

@@ -11,7 +11,7 @@ use tricord_traceql::metric::PartialSeries;
 use super::lists::unexpected_partial;
 use crate::error::Error;
 
-/// Returns the spans of a trace, sorted by start time. Spans with the same id are duplicates only if their
+/// Returns the spans of a trace, sorted by start time. Spans with the same ID are duplicates only if their
 /// span and resource bytes are also equal.
 ///
 /// # Errors
@@ -31,7 +31,8 @@ pub fn merge_spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
         let key = |span: &SpanRecord| (span.start_ns, span.span_id);
         key(a).cmp(&key(b)).then_with(|| (&a.span, &a.resource).cmp(&(&b.span, &b.resource)))
     };
-    // The sort allocates a buffer for half of the spans even if they are already sorted.
+    // Check the order first, because the sort allocates a buffer for half of the spans even if they are
+    // already sorted.
     if !merged.is_sorted_by(|a, b| order(a, b).is_le()) {
         merged.sort_by(order);
     }
@@ -39,7 +40,7 @@ pub fn merge_spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
     Ok(merged)
 }
 
-/// Returns the newest `limit` traces, newest first. Trace ids break ties.
+/// Returns the newest `limit` traces, newest first. Trace IDs break ties.
 ///
 /// # Errors
 /// Same as [`merge_spans`].

@@ -46,14 +46,14 @@ pub fn align_steps(range: LogRange, step_ns: i64) -> StepGrid {
 
 /// Builds the fragment that computes the states of one range aggregation on the data nodes.
 #[must_use]
-pub fn build_series_query(part: PushedAggregation, steps: StepGrid) -> LogSeriesQuery {
+pub fn build_series_query(aggregation: PushedAggregation, steps: StepGrid) -> LogSeriesQuery {
     LogSeriesQuery {
-        query: part.range.to_string(),
+        query: aggregation.range.to_string(),
         start_ns: steps.start_ns,
         end_ns: steps.end_ns,
         step_ns: steps.step_ns,
-        groups: part.groups.map(|groups| (groups.without, groups.labels)),
-        by_names: part.label_names_only,
+        groups: aggregation.outer_grouping.map(|groups| (groups.without, groups.labels)),
+        label_names_only: aggregation.label_names_only,
     }
 }
 
@@ -123,7 +123,11 @@ pub fn build_patterns_expr(log: &LogExpr, step_ns: i64) -> MetricExpr {
 /// names.
 #[must_use]
 pub fn build_volume_by_names(matchers: Vec<Matcher>, step_ns: i64) -> PushedAggregation {
-    PushedAggregation { range: bytes_over_time(matchers, step_ns), groups: None, label_names_only: true }
+    PushedAggregation {
+        range: bytes_over_time(matchers, step_ns),
+        outer_grouping: None,
+        label_names_only: true,
+    }
 }
 
 /// Returns the steps whose windows cover `range` without gaps or overlap. A window includes its end and

@@ -13,7 +13,7 @@ use tricord_promql::ast::{
     VectorSelector,
 };
 use tricord_promql::eval::{
-    EvalError, EvalOptions, NoSources, evaluate, first_selector, is_step_invariant, reads_stats_only,
+    EvalError, EvalOptions, NoRemoteParts, evaluate, first_selector, is_step_invariant, reads_stats_only,
     subquery_grid,
 };
 use tricord_promql::functions::Function;
@@ -233,10 +233,10 @@ impl<'a> PromqlPlanner<'a> {
         let Some(seasons) = seasons else { return Ok(None) };
         self.path.push(arg);
         let mut args = Vec::new();
-        for earlier in seasons.subqueries(subquery, self.options)? {
-            let inner = subquery_grid(&earlier, grid, self.options)?;
-            let earlier = Subquery { expr: self.split(&subquery.expr, inner)?, ..earlier };
-            args.push(Expr { pos: arg.pos, kind: ExprKind::Subquery(Box::new(earlier)) });
+        for period_subquery in seasons.subqueries(subquery, self.options)? {
+            let inner = subquery_grid(&period_subquery, grid, self.options)?;
+            let period_subquery = Subquery { expr: self.split(&subquery.expr, inner)?, ..period_subquery };
+            args.push(Expr { pos: arg.pos, kind: ExprKind::Subquery(Box::new(period_subquery)) });
         }
         self.path.pop();
         Ok(Some(args))
@@ -256,7 +256,7 @@ impl<'a> PromqlPlanner<'a> {
         let fragment = PromqlFragment {
             expr: pushed.to_string(),
             grid,
-            query: self.options.query,
+            query_grid: self.options.query,
             lookback_ms: self.options.lookback_ms,
             default_subquery_step_ms: self.options.default_subquery_step_ms,
             delayed_name_removal: self.options.delayed_name_removal,
@@ -283,7 +283,7 @@ impl<'a> PromqlPlanner<'a> {
     /// are equal.
     fn evaluate_param(&self, param: Option<&Expr>, grid: EvalGrid) -> Result<Vec<f64>, EvalError> {
         let Some(param) = param else { return Ok(vec![]) };
-        match evaluate(param, grid, &NoStorage, &NoSources, self.options)?.value {
+        match evaluate(param, grid, &NoStorage, &NoRemoteParts, self.options)?.value {
             QueryValue::Scalar(values) => {
                 let all_equal = values.windows(2).all(|pair| pair[0].to_bits() == pair[1].to_bits());
                 Ok(if all_equal { values.into_iter().take(1).collect() } else { values })

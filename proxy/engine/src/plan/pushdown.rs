@@ -106,8 +106,8 @@ pub fn has_mergeable_state(op: AggregateOp) -> bool {
     use AggregateOp as A;
     match op {
         A::Sum | A::Avg | A::Count | A::Min | A::Max | A::Group | A::Stddev | A::Stdvar => true,
-        // The proxy repeats a selection over the nodes' selections. The state of a quantile is its values
-        // without labels.
+        // For `topk`, `bottomk` and `limitk`, the proxy selects again among the series that the data nodes
+        // selected. The state of `quantile` is the list of values, without labels.
         A::Topk | A::Bottomk | A::Limitk | A::Quantile => true,
         // The groups of `count_values` depend on sample values, and `limit_ratio` must be applied only once.
         A::CountValues | A::LimitRatio => false,
@@ -116,7 +116,7 @@ pub fn has_mergeable_state(op: AggregateOp) -> bool {
 
 /// Returns whether matching series are guaranteed to be on the same shard. That requires comparing all stored
 /// labels except the name, because a label that `on` or `ignoring` excludes may have determined the shard.
-fn match_implies_shard(matching: &VectorMatching) -> bool {
+fn matches_within_one_shard(matching: &VectorMatching) -> bool {
     let is_plain = matches!(matching.card, Cardinality::OneToOne | Cardinality::ManyToMany);
     let has_fill = matching.fill_left.is_some() || matching.fill_right.is_some();
     is_plain && !has_fill && !matching.on && matching.labels.is_empty() && matching.include.is_empty()
@@ -147,8 +147,8 @@ fn call_locality(call: &Call) -> Locality {
     let all_local =
         localities.iter().all(|arg_locality| matches!(arg_locality, Locality::Anywhere | Locality::Shard));
     match classify_function(call.func) {
-        // Without an argument, `hour()` and similar functions return one element in total, not one per shard,
-        // so they fall through to the proxy.
+        // The `has_series` guards send `hour()` and similar functions without an argument to the proxy,
+        // because they return one element in total, not one per shard.
         FunctionClass::NoSeries if call.func.signature().returns == ValueType::Scalar && all_local => {
             Locality::Anywhere
         }
@@ -163,7 +163,7 @@ fn binary_locality(binary: &Binary) -> Locality {
         (Locality::Anywhere, Locality::Anywhere) => Locality::Anywhere,
         (Locality::Shard, Locality::Anywhere) | (Locality::Anywhere, Locality::Shard) => Locality::Shard,
         (Locality::Shard, Locality::Shard)
-            if binary.matching.as_ref().is_some_and(match_implies_shard)
+            if binary.matching.as_ref().is_some_and(matches_within_one_shard)
                 && (binary.op.is_set() || is_unique_without_names(&binary.rhs)) =>
         {
             Locality::Shard
@@ -201,8 +201,8 @@ fn has_one_name(selector: &VectorSelector) -> bool {
 /// them.
 #[must_use]
 pub fn can_push_down_aggregate(aggregate: &Aggregate) -> bool {
-    let param = aggregate.param.as_ref().is_none_or(|param| locality(param) == Locality::Anywhere);
-    has_mergeable_state(aggregate.op) && param && locality(&aggregate.expr) == Locality::Shard
+    let is_param_local = aggregate.param.as_ref().is_none_or(|param| locality(param) == Locality::Anywhere);
+    has_mergeable_state(aggregate.op) && is_param_local && locality(&aggregate.expr) == Locality::Shard
 }
 
 /// Returns whether the data nodes can compute a [`Locality::Shard`] expression separately for each tenant of

@@ -18,7 +18,7 @@ use crate::error::Error;
 pub const TENANT_LABEL: &str = "__tenant_id__";
 /// The name under which a stored `__tenant_id__` label appears in a multi-tenant query, as in Mimir.
 pub const STORED_TENANT_LABEL: &str = "original___tenant_id__";
-/// The bit offset of the tenant index within a log line's sequence number.
+/// The bit offset of the tenant index within a log line's `ordinal`.
 pub const TENANT_INDEX_SHIFT: u32 = 56;
 
 /// A fragment that has been rewritten for one tenant of a multi-tenant query.
@@ -82,7 +82,8 @@ pub fn rewrite_fragment(
         B::LabelValues { name, query } => {
             let Some(query) = rewrite_label_query(tenant, query) else { return Ok(None) };
             match name.as_str() {
-                // A tenant has a matching series exactly if it has a label name.
+                // Every series has a label, so one label name is enough to show that the tenant has a
+                // matching series.
                 TENANT_LABEL => tenant_fragment(
                     B::LabelNames(LabelQuery { limit: 1, ..query }),
                     TenantLabeling::LabelValue,
@@ -161,9 +162,13 @@ fn rewrite_promql(tenant: &Tenant, mut fragment: PromqlFragment) -> Result<Optio
         None => TenantLabeling::LabelSets,
         Some(spec) => {
             let groups = &mut spec.grouping;
-            let is_named = groups.labels.iter().any(|label| label == TENANT_LABEL);
+            let names_tenant_label = groups.labels.iter().any(|label| label == TENANT_LABEL);
             groups.labels.retain(|label| label != TENANT_LABEL);
-            if is_named == groups.without { TenantLabeling::Groups } else { TenantLabeling::LabelSets }
+            if names_tenant_label == groups.without {
+                TenantLabeling::Groups
+            } else {
+                TenantLabeling::LabelSets
+            }
         }
     };
     Ok(Some(TenantFragment { body: FragmentBody::Promql(fragment), labeling }))
@@ -194,20 +199,20 @@ fn rewrite_log_lines(
     log.matchers = matchers;
     insert_tenant_stage(tenant, &mut log);
     query.query = LogqlExpr::Log(log).to_string();
-    query.cursor = query.cursor.map(|from| cursor_for_tenant(tenant_index, from));
+    query.cursor = query.cursor.map(|cursor| cursor_for_tenant(tenant_index, cursor));
     Ok(Some(TenantFragment { body: FragmentBody::LogLines(query), labeling: TenantLabeling::LabelSets }))
 }
 
 /// Converts a cursor over the lines of all tenants into a cursor for one tenant. Lines with the same
 /// timestamp and stream labels are ordered by tenant index.
-fn cursor_for_tenant(tenant_index: usize, from: LogCursor) -> LogCursor {
+fn cursor_for_tenant(tenant_index: usize, cursor: LogCursor) -> LogCursor {
     let mask = (1_u64 << TENANT_INDEX_SHIFT) - 1;
-    let before = match (tenant_index as u64).cmp(&(from.preceding_lines >> TENANT_INDEX_SHIFT)) {
+    let preceding_lines = match (tenant_index as u64).cmp(&(cursor.preceding_lines >> TENANT_INDEX_SHIFT)) {
         std::cmp::Ordering::Less => mask,
-        std::cmp::Ordering::Equal => from.preceding_lines & mask,
+        std::cmp::Ordering::Equal => cursor.preceding_lines & mask,
         std::cmp::Ordering::Greater => 0,
     };
-    LogCursor { preceding_lines: before, ..from }
+    LogCursor { preceding_lines, ..cursor }
 }
 
 /// Inserts a `label_format` stage that sets the tenant label for all later stages. Leading filter and `drop`
@@ -248,7 +253,7 @@ fn rewrite_log_series(tenant: &Tenant, mut query: LogSeriesQuery) -> Result<Opti
         *without || labels.iter().any(|label| mentions_tenant_label(label))
     };
     let is_in_result =
-        range.op != RangeOp::Absent && !query.by_names && groupings.iter().all(may_keep_tenant);
+        range.op != RangeOp::Absent && !query.label_names_only && groupings.iter().all(may_keep_tenant);
     // Templates may read any label.
     let may_read_tenant = |stage: &Stage| {
         matches!(stage, Stage::LineFormat(_) | Stage::LabelFormat(_))
@@ -272,13 +277,13 @@ fn rewrite_log_streams(tenant: &Tenant, mut query: LogStreamsQuery) -> Option<Te
         StreamDetail::Counts | StreamDetail::Totals | StreamDetail::Labels => TenantLabeling::LabelSets,
         StreamDetail::Names => TenantLabeling::LabelNames,
         StreamDetail::Sums(names) => {
-            let is_named = names.iter().any(|name| name == TENANT_LABEL);
+            let names_tenant_label = names.iter().any(|name| name == TENANT_LABEL);
             names.retain(|name| name != TENANT_LABEL);
             names
                 .iter_mut()
                 .filter(|name| *name == STORED_TENANT_LABEL)
                 .for_each(|name| *name = TENANT_LABEL.into());
-            if is_named { TenantLabeling::LabelSets } else { TenantLabeling::Groups }
+            if names_tenant_label { TenantLabeling::LabelSets } else { TenantLabeling::Groups }
         }
         StreamDetail::Values(name) if name == TENANT_LABEL => {
             query.detail = StreamDetail::Names;

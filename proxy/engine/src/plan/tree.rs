@@ -6,7 +6,7 @@ use serde::Serialize;
 use tricord_fragment::{CostEstimate, LabelQuery};
 use tricord_model::{Labels, SeriesPoints};
 use tricord_promql::ast::{BinaryOp, Expr, ExprKind, UnaryOp};
-use tricord_promql::eval::{EvalOptions, Sources, evaluate, evaluate_part};
+use tricord_promql::eval::{EvalOptions, RemotePartResults, evaluate, evaluate_part};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
@@ -89,7 +89,11 @@ impl TreeBuilder<'_> {
             ExprKind::Number(_) | ExprKind::String(_) => return None,
             ExprKind::Paren(inner) => return self.expr_step(inner),
             ExprKind::Remote(remote) => {
-                return self.plan.subplans.get(remote.id).map(|subplan| self.subplan(remote.id, subplan));
+                return self
+                    .plan
+                    .subplans
+                    .get(remote.id)
+                    .map(|subplan| self.subplan_step(remote.id, subplan));
             }
             ExprKind::Unary(op, inner) => {
                 (if *op == UnaryOp::Minus { "unary -" } else { "unary +" }.to_owned(), vec![inner])
@@ -126,7 +130,7 @@ impl TreeBuilder<'_> {
     }
 
     /// Returns the merge step of a subplan, with the data nodes' work and reads below it.
-    fn subplan(&self, id: usize, subplan: &Subplan) -> PlanStep {
+    fn subplan_step(&self, id: usize, subplan: &Subplan) -> PlanStep {
         let pushed =
             new_step(ExecutionSite::DataNodes, describe_subplan(subplan), None, self.subplan_reads(subplan));
         new_step(
@@ -162,7 +166,7 @@ fn format_binary(op: BinaryOp, lhs: Option<String>, rhs: Option<String>) -> Stri
 /// Provides an empty result for every subplan.
 struct EmptySources;
 
-impl Sources for EmptySources {
+impl RemotePartResults for EmptySources {
     fn columns(&self, _id: usize) -> Option<&[SeriesColumn]> {
         Some(&[])
     }

@@ -74,13 +74,13 @@ fn count_coverage(
     shards: &[ShardId],
     tried: &HashSet<(ShardId, NodeId)>,
 ) -> BTreeMap<NodeId, usize> {
-    let mut load = BTreeMap::new();
+    let mut coverage = BTreeMap::new();
     for config in shards.iter().filter_map(|shard| map.shard(*shard)) {
         for node in config.in_sync.iter().filter(|node| !tried.contains(&(config.shard, **node))) {
-            *load.entry(*node).or_default() += 1;
+            *coverage.entry(*node).or_default() += 1;
         }
     }
-    load
+    coverage
 }
 
 #[cfg(test)]

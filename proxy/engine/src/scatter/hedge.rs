@@ -103,9 +103,10 @@ impl ScatterExecutor {
     ) -> Result<Vec<NodeResponse>, NodeFailure> {
         self.hedge_budget.credit();
         let cluster_id = map.cluster_id.clone();
-        let mut first = pin!(self.call(job, cluster_id, node, shards.clone(), fragment.clone(), false));
+        let mut original_call =
+            pin!(self.call(job, cluster_id, node, shards.clone(), fragment.clone(), false));
         let mut replica_lost = pin!(self.wait_for_replica_loss(node, &shards, job.deadline));
-        let slow = async {
+        let hedge_timer = async {
             match self.config.hedge_after {
                 Some(max_delay) => tokio::time::sleep(self.latencies.hedge_delay(max_delay)).await,
                 None => std::future::pending().await,
@@ -113,22 +114,22 @@ impl ScatterExecutor {
         };
         tokio::select! {
             biased;
-            response = &mut first => return response.map(|response| vec![response]),
+            response = &mut original_call => return response.map(|response| vec![response]),
             () = &mut replica_lost => return Err(replica_lost_failure(node, &shards)),
-            () = slow => {}
+            () = hedge_timer => {}
         }
-        let mut second = pin!(self.send_hedged(job, &map, node, &shards, fragment));
+        let mut hedged_calls = pin!(self.send_hedged(job, &map, node, &shards, fragment));
         tokio::select! {
             biased;
-            response = &mut first => return response.map(|response| vec![response]),
+            response = &mut original_call => return response.map(|response| vec![response]),
             () = &mut replica_lost => return Err(replica_lost_failure(node, &shards)),
-            responses = &mut second => if let Some(responses) = responses {
+            responses = &mut hedged_calls => if let Some(responses) = responses {
                 return Ok(responses);
             }
         }
         tokio::select! {
             biased;
-            response = first => response.map(|response| vec![response]),
+            response = original_call => response.map(|response| vec![response]),
             () = replica_lost => Err(replica_lost_failure(node, &shards)),
         }
     }

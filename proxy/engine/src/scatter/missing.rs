@@ -77,7 +77,7 @@ pub fn describe_missing(missing: &[MissingShard]) -> String {
             _ => Some(format!("shards {} {plural}", format_shards(&shards))),
         }
     };
-    let absent = describe(MissingReason::NoReplica, "has no live replica", "have no live replica");
+    let no_replica = describe(MissingReason::NoReplica, "has no live replica", "have no live replica");
     let corrupt = describe(
         MissingReason::Corrupt,
         "is corrupt on all live replicas",
@@ -85,7 +85,7 @@ pub fn describe_missing(missing: &[MissingShard]) -> String {
     );
     let stale_text = "may be missing the newest writes because too few replicas are live";
     let stale = describe(MissingReason::PossiblyStale, stale_text, stale_text);
-    let clauses: Vec<String> = absent.into_iter().chain(corrupt).chain(stale).collect();
+    let clauses: Vec<String> = no_replica.into_iter().chain(corrupt).chain(stale).collect();
     format!("partial result: {}", clauses.join(", "))
 }
 

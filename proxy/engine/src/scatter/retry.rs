@@ -21,9 +21,12 @@ const RECONFIGURATION_WAIT_FACTOR: u32 = 5;
 
 /// The retry state of one fragment.
 pub(super) struct RetryState {
+    /// Shards that have no response and no call in flight.
     pub(super) waiting: Vec<ShardId>,
+    /// Replicas that have failed in the current round.
     pub(super) tried: HashSet<(ShardId, NodeId)>,
-    /// Whether each shard gets its own request. Set after a batch has failed because of one of its shards.
+    /// Whether each shard gets its own request. Set after a request for several shards has failed because of
+    /// one of them.
     pub(super) isolate_shards: bool,
     /// Shards for which a replica reported corrupt data.
     pub(super) corrupt: HashSet<ShardId>,

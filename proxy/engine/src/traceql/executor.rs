@@ -256,8 +256,8 @@ impl<'a> TraceQueryExecutor<'a> {
                 points: grid.points as u32,
                 exemplars,
             };
-            // Roll-ups contain no trace ids. To keep their speed and exact counts, exemplars take a second
-            // query.
+            // Roll-ups contain no trace IDs. Fetch the exemplars with a second query, so that the counts can
+            // still come from the roll-ups, which are fast and exact.
             let has_separate_exemplars = may_sample
                 && SpanAggregator::new(metric, grid, 0)
                     .with_sampling_weights(is_weighted)

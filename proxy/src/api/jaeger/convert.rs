@@ -70,7 +70,7 @@ impl JaegerTrace {
     }
 
     /// Renders the trace as JSON, incrementally.
-    pub(super) fn into_parts(self) -> BodyWriter {
+    pub(super) fn into_writer(self) -> BodyWriter {
         let Self { id, spans, processes, scopes, warning } = self;
         let warnings = warning.map_or(Value::Null, |warning| json!([warning]));
         let prefix = format!("{{\"traceID\":\"{id}\",\"spans\":[");
@@ -281,8 +281,8 @@ mod tests {
     }
 
     fn render_trace(id: TraceId, records: &[SpanRecord]) -> Value {
-        let (mut parts, mut out) = (JaegerTrace::new(id, records).unwrap().into_parts(), Vec::new());
-        while parts(&mut out).unwrap() {}
+        let (mut writer, mut out) = (JaegerTrace::new(id, records).unwrap().into_writer(), Vec::new());
+        while writer(&mut out).unwrap() {}
         serde_json::from_slice(&out).unwrap()
     }
 

@@ -6,7 +6,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 
 use super::convert::JaegerTrace;
-use crate::api::reply::trace_error_response;
+use crate::api::reply::error_response_with_body;
 use crate::api::response::ApiResponse;
 use crate::response_body::{BodyWriter, bytes_writer, chain, nested_array_writer};
 
@@ -21,7 +21,7 @@ impl From<Error> for JaegerError {
 
 impl IntoResponse for JaegerError {
     fn into_response(self) -> Response {
-        trace_error_response(&self.0, |status| {
+        error_response_with_body(&self.0, |status| {
             ApiResponse::json(&json!({
                 "data": null, "total": 0, "limit": 0, "offset": 0,
                 "errors": [{ "code": status.as_u16(), "msg": self.0.to_string() }],
@@ -44,7 +44,7 @@ pub(super) fn traces_response(
 ) -> ApiResponse {
     let total = traces.len();
     wrap_in_envelope(
-        nested_array_writer(traces.into_iter().map(JaegerTrace::into_parts).collect()),
+        nested_array_writer(traces.into_iter().map(JaegerTrace::into_writer).collect()),
         total,
         limit,
         missing,

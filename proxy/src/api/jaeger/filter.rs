@@ -38,7 +38,8 @@ pub(super) const OPERATORS: [&str; 16] = [
 
 /// Maximum length of the generated query, and of its parse error, in an error message.
 const MAX_QUERY_CHARS_IN_ERROR: usize = 300;
-/// The strings of a longer list are combined into one regex, because TraceQL limits the number of operators.
+/// If an `in` or `not_in` list has more values than this, its strings are combined into one regex, because
+/// TraceQL limits the number of operators.
 const MAX_EQUALITY_COMPARISONS: usize = 16;
 
 /// Returns the TraceQL query that is equivalent to `filter`.
@@ -97,8 +98,8 @@ fn attribute_expr(attribute: &Attribute) -> Box<Expr> {
     Box::new(Expr::Attribute(attribute.clone()))
 }
 
-/// Returns a condition that `attr` is set. Every span has all string fields, so they count as set only if
-/// they are not empty.
+/// Returns a condition that `attr` is set. String fields are always present on a span, so they count as set
+/// only if they are not empty.
 fn exists_expr(attr: &Attribute, field_type: Option<FieldType>) -> Expr {
     let unset_value = match attr {
         Attribute::Intrinsic(Intrinsic::ParentId) => "0".repeat(16),

@@ -42,19 +42,19 @@ pub(super) async fn find_traces(
         }
         let (mut limit, mut missing) = (0, vec![]);
         let query = if ids.is_empty() { Some(parse_search(&context)?) } else { None };
-        let queries = proxy.start_trace_query(&context).await?;
+        let executor = proxy.start_trace_query(&context).await?;
         if let Some(query) = query {
             limit = u64::from(query.limit);
-            let result = queries.search(query).await?;
+            let result = executor.search(query).await?;
             ids = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
             missing = result.missing;
         }
-        let loads = ids.into_iter().map(|id| load_trace(&queries, id));
+        let loads = ids.into_iter().map(|id| load_trace(&executor, id));
         let loaded: Vec<Option<JaegerTrace>> =
             futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         let traces = loaded.into_iter().flatten().collect();
-        let response = traces_response(traces, limit, queries.missing_shards(missing));
-        Ok(response.with_omitted_spans(queries.omitted_spans()).with_resources(queries))
+        let response = traces_response(traces, limit, executor.missing_shards(missing));
+        Ok(response.with_omitted_spans(executor.omitted_spans()).with_resources(executor))
     };
     Ok(proxy.observe("trace", execute).await?)
 }
@@ -68,20 +68,20 @@ pub(super) async fn get_trace(
 ) -> Result<ApiResponse, JaegerError> {
     let execute = async {
         let id = parse_trace_id(&id)?;
-        let queries = proxy.start_trace_query(&context).await?;
-        match load_trace(&queries, id).await? {
-            Some(trace) => Ok(traces_response(vec![trace], 0, queries.missing_shards(vec![]))
-                .with_omitted_spans(queries.omitted_spans())
-                .with_resources(queries)),
-            None => Err(queries.trace_not_found(&id, || "trace not found".to_owned())),
+        let executor = proxy.start_trace_query(&context).await?;
+        match load_trace(&executor, id).await? {
+            Some(trace) => Ok(traces_response(vec![trace], 0, executor.missing_shards(vec![]))
+                .with_omitted_spans(executor.omitted_spans())
+                .with_resources(executor)),
+            None => Err(executor.trace_not_found(&id, || "trace not found".to_owned())),
         }
     };
     Ok(proxy.observe("trace", execute).await?)
 }
 
 /// Loads a trace and converts it to Jaeger's model. Returns `None` if the trace does not exist.
-async fn load_trace(queries: &TraceQueryExecutor<'_>, id: TraceId) -> Result<Option<JaegerTrace>, Error> {
-    let result = queries.load_trace(id).await?;
+async fn load_trace(executor: &TraceQueryExecutor<'_>, id: TraceId) -> Result<Option<JaegerTrace>, Error> {
+    let result = executor.load_trace(id).await?;
     if result.spans.is_empty() {
         return Ok(None);
     }
@@ -153,8 +153,8 @@ pub(super) async fn get_dependencies(
         };
         let nanos = |ms: u64| ms.saturating_mul(1_000_000);
         let range = (nanos(end_ms.saturating_sub(lookback_ms)), nanos(end_ms));
-        let queries = proxy.start_trace_query(&context).await?;
-        let calls = load_dependencies(&queries, range).await?;
+        let executor = proxy.start_trace_query(&context).await?;
+        let calls = load_dependencies(&executor, range).await?;
         let links: Vec<Value> = calls
             .items
             .into_iter()
@@ -167,20 +167,20 @@ pub(super) async fn get_dependencies(
 
 /// Counts the calls between services in the newest traces of `range`, which is in nanoseconds.
 pub(super) async fn load_dependencies(
-    queries: &TraceQueryExecutor<'_>,
+    executor: &TraceQueryExecutor<'_>,
     range: (u64, u64),
 ) -> Result<PartialList<((String, String), u64)>, Error> {
-    let result = queries.search(build_search_query(vec![], range, DEPENDENCY_TRACES)).await?;
+    let result = executor.search(build_search_query(vec![], range, DEPENDENCY_TRACES)).await?;
     let ids = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
-    let items = count_calls(queries, ids).await?.into_iter().collect();
-    Ok(PartialList { items, missing: queries.missing_shards(result.missing) })
+    let items = count_calls(executor, ids).await?.into_iter().collect();
+    Ok(PartialList { items, missing: executor.missing_shards(result.missing) })
 }
 
 async fn count_calls(
-    queries: &TraceQueryExecutor<'_>,
+    executor: &TraceQueryExecutor<'_>,
     ids: Vec<TraceId>,
 ) -> Result<BTreeMap<(String, String), u64>, Error> {
-    let loads = futures::stream::iter(ids.into_iter().map(|id| queries.load_trace_with_memory(id)))
+    let loads = futures::stream::iter(ids.into_iter().map(|id| executor.load_trace_with_memory(id)))
         .buffer_unordered(MAX_CONCURRENT_LOADS);
     let mut calls = BTreeMap::new();
     let mut loads = std::pin::pin!(loads);
@@ -191,7 +191,7 @@ async fn count_calls(
     Ok(calls)
 }
 
-/// Adds a trace's edges between services.
+/// Adds the trace's calls between services to `calls`, which is keyed by caller and callee.
 fn add_calls(spans: &[SpanRecord], calls: &mut BTreeMap<(String, String), u64>) -> Result<(), Error> {
     let (mut names, mut resources) = (Vec::new(), HashMap::new());
     let (mut services, mut edges) = (HashMap::new(), Vec::with_capacity(spans.len()));

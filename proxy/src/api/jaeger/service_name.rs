@@ -1,4 +1,5 @@
-//! Converts service names to and from Jaeger's, which has a placeholder for spans without one.
+//! Converts between stored service names and Jaeger's service names. Jaeger uses a placeholder if a span has
+//! no service name.
 
 use std::collections::BTreeSet;
 

@@ -137,13 +137,13 @@ async fn send_traces(
 ) -> Result<Vec<MissingShard>, Error> {
     let mut missing = Vec::new();
     for ids in ids.chunks(MAX_CONCURRENT_LOADS) {
-        let queries = proxy.start_trace_query(context).await?;
-        let loads = futures::stream::iter(ids.iter().copied().map(|id| queries.load_trace_with_memory(id)));
+        let executor = proxy.start_trace_query(context).await?;
+        let loads = futures::stream::iter(ids.iter().copied().map(|id| executor.load_trace_with_memory(id)));
         let loaded: Vec<_> = loads.buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
-        missing = queries.missing_shards(missing);
-        sender.add_omitted_spans(queries.omitted_spans());
+        missing = executor.missing_shards(missing);
+        sender.add_omitted_spans(executor.omitted_spans());
         // Release the query permit, so that a slow client does not block other queries.
-        drop(queries);
+        drop(executor);
         for (trace, _memory) in loaded {
             for part in split_trace(&trace.spans) {
                 sender.send(to_traces_data(part)).await?;
@@ -314,9 +314,9 @@ impl DependencyReader for RemoteStorageService {
     ) -> Result<Response<pb::GetDependenciesResponse>, Status> {
         let (context, params) = (request_context(&request)?, request.get_ref());
         let dependencies = async {
-            let queries = self.0.start_trace_query(&context).await?;
+            let executor = self.0.start_trace_query(&context).await?;
             let calls = load_dependencies(
-                &queries,
+                &executor,
                 (timestamp_to_nanos(params.start_time), timestamp_to_nanos(params.end_time)),
             )
             .await?;
@@ -337,7 +337,7 @@ impl Capabilities for RemoteStorageService {
         &self,
         _: Request<pb::GetCapabilitiesRequest>,
     ) -> Result<Response<pb::GetCapabilitiesResponse>, Status> {
-        let to_strings = |to_strings: &[&str]| to_strings.iter().map(|word| (*word).to_owned()).collect();
+        let to_strings = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
         let filter = pb::FilterCapabilities {
             levels: to_strings(&filter::LEVELS.map(|(level, _)| level)),
             operators: to_strings(&filter::OPERATORS),

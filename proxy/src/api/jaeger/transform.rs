@@ -77,8 +77,8 @@ mod tests {
             "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "scope": scope, "spans": spans }] }],
         });
         let render = |trace: JaegerTrace| -> Value {
-            let (mut parts, mut out) = (trace.into_parts(), Vec::new());
-            while parts(&mut out).unwrap() {}
+            let (mut writer, mut out) = (trace.into_writer(), Vec::new());
+            while writer(&mut out).unwrap() {}
             serde_json::from_slice(&out).unwrap()
         };
         let traces = group_by_trace(serde_json::from_value(data).unwrap()).unwrap();

@@ -22,7 +22,7 @@ use super::service_name::{from_jaeger_service, root_service, service_names, to_j
 use crate::api::context::RequestContext;
 use crate::api::otlp;
 use crate::api::params::parse_rfc3339;
-use crate::api::reply::trace_error_response;
+use crate::api::reply::error_response_with_body;
 use crate::api::response::ApiResponse;
 use crate::api::traces::parse_trace_id;
 use crate::state::Proxy;
@@ -49,7 +49,7 @@ impl From<Error> for JaegerV3Error {
 
 impl IntoResponse for JaegerV3Error {
     fn into_response(self) -> Response {
-        trace_error_response(&self.0, |status| {
+        error_response_with_body(&self.0, |status| {
             ApiResponse::json(
                 &json!({ "error": { "httpCode": status.as_u16(), "message": self.0.to_string() } }),
             )
@@ -163,17 +163,17 @@ async fn find_traces(
 ) -> Result<ApiResponse, JaegerV3Error> {
     let execute = async {
         let search = parse_search(&context)?;
-        let queries = proxy.start_trace_query(&context).await?;
-        let result = search.run(&queries).await?;
+        let executor = proxy.start_trace_query(&context).await?;
+        let result = search.run(&executor).await?;
         let ids: Vec<TraceId> = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
-        let loads = ids.into_iter().map(|id| queries.load_trace(id));
+        let loads = ids.into_iter().map(|id| executor.load_trace(id));
         let loaded: Vec<_> =
             futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         // Group each trace separately, because clients such as Grafana assume that a group contains only one
         // trace.
         let groups = loaded.iter().flat_map(|trace| group_spans(&trace.spans)).collect();
-        let response = traces_response(groups)?.with_missing_shards(queries.missing_shards(result.missing));
-        Ok(response.with_omitted_spans(queries.omitted_spans()).with_resources(queries))
+        let response = traces_response(groups)?.with_missing_shards(executor.missing_shards(result.missing));
+        Ok(response.with_omitted_spans(executor.omitted_spans()).with_resources(executor))
     };
     Ok(proxy.observe("trace", execute).await?)
 }
@@ -186,10 +186,10 @@ async fn get_trace(
 ) -> Result<ApiResponse, JaegerV3Error> {
     let execute = async {
         let id = parse_trace_id(&id)?;
-        let queries = proxy.start_trace_query(&context).await?;
-        let groups = group_spans(&queries.load_trace(id).await?.spans);
-        let response = traces_response(groups)?.with_missing_shards(queries.missing_shards(vec![]));
-        Ok(response.with_omitted_spans(queries.omitted_spans()).with_resources(queries))
+        let executor = proxy.start_trace_query(&context).await?;
+        let groups = group_spans(&executor.load_trace(id).await?.spans);
+        let response = traces_response(groups)?.with_missing_shards(executor.missing_shards(vec![]));
+        Ok(response.with_omitted_spans(executor.omitted_spans()).with_resources(executor))
     };
     Ok(proxy.observe("trace", execute).await?)
 }

@@ -83,12 +83,12 @@ impl ExplainQuery {
     }
 
     /// Executes the query as the query endpoints do, and discards the result.
-    async fn run(self, logs: &LogQueryExecutor<'_>) -> Result<(), Error> {
+    async fn run(self, executor: &LogQueryExecutor<'_>) -> Result<(), Error> {
         match self {
             Self::Log { query, interval_ns, .. } => {
-                drop(logs.query_lines_at_interval(query, interval_ns).await?)
+                drop(executor.query_lines_at_interval(query, interval_ns).await?)
             }
-            Self::Metric { expr, steps } => drop(logs.evaluate(expr, steps).await?),
+            Self::Metric { expr, steps } => drop(executor.evaluate(expr, steps).await?),
         }
         Ok(())
     }
@@ -106,9 +106,9 @@ pub(super) async fn explain(
         let explain_query = ExplainQuery::from_request(&context)?;
         let (query, steps) = (explain_query.query_text(), explain_query.steps());
         let mut tree = explain_query.plan_tree(params::now_ns(&context))?;
-        let logs = proxy.start_log_query(&context).await?;
-        logs.estimate_reads(&mut tree).await?;
-        let stats = if analyze { Some(run_and_measure(&logs, explain_query).await?) } else { None };
+        let executor = proxy.start_log_query(&context).await?;
+        executor.estimate_reads(&mut tree).await?;
+        let stats = if analyze { Some(run_and_measure(&executor, explain_query).await?) } else { None };
         let text = render_subplans(&SubplanExplainOutput {
             query: &query,
             steps: steps.map(|steps| steps.points as u64),
@@ -117,7 +117,7 @@ pub(super) async fn explain(
         });
         if as_text {
             return Ok(finish_response(
-                logs,
+                executor,
                 ApiResponse::streamed(TEXT_CONTENT_TYPE, bytes_writer(text.into_bytes())),
             ));
         }
@@ -133,18 +133,18 @@ pub(super) async fn explain(
         if let Some(stats) = &stats {
             write_stats(stats, &tree, &mut data, render_fragment_stats);
         }
-        Ok(data_response(logs, bytes_writer(data.to_string().into_bytes())))
+        Ok(data_response(executor, bytes_writer(data.to_string().into_bytes())))
     };
     Ok(proxy.observe("explain", execute).await?)
 }
 
 async fn run_and_measure(
-    logs: &LogQueryExecutor<'_>,
+    executor: &LogQueryExecutor<'_>,
     explain_query: ExplainQuery,
 ) -> Result<ExecutionStats, Error> {
     let started = Instant::now();
-    explain_query.run(logs).await?;
-    Ok(logs.take_execution_stats(started))
+    explain_query.run(executor).await?;
+    Ok(executor.take_execution_stats(started))
 }
 
 fn render_fragment_stats(stats: &FragmentStats) -> Value {

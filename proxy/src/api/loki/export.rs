@@ -42,7 +42,7 @@ const CLOSE_GRACE_PERIOD: Duration = Duration::from_millis(200);
 struct LogExport {
     proxy: Proxy,
     context: RequestContext,
-    /// The query of the most recent page, with `from` set to the start of the next page.
+    /// The query of the most recent page, with `cursor` set to the start of the next page.
     query: LogLinesQuery,
     /// The time range that remains to be exported.
     range: LogRange,
@@ -222,14 +222,14 @@ impl LogExport {
         };
         loop {
             self.query.limit = u64::from(self.page_line_limit).min(self.remaining_lines) as u32;
-            let logs = self.proxy.start_log_query(&self.context).await?;
-            match logs.query_lines(self.query.clone()).await {
+            let executor = self.proxy.start_log_query(&self.context).await?;
+            match executor.query_lines(self.query.clone()).await {
                 Err(Error::Execution(_)) if self.query.limit > 1 => {
                     self.page_line_limit = self.query.limit.div_ceil(8)
                 }
                 lines => {
                     let lines = lines?;
-                    let (missing, resources) = logs.finish();
+                    let (missing, resources) = executor.finish();
                     return Ok((lines, missing, resources));
                 }
             }
@@ -290,18 +290,18 @@ fn line_position(line: &LogLine) -> LogCursor {
 
 /// Formats a cursor, which identifies a line by its timestamp, its stream and its index among the lines with
 /// that timestamp and stream.
-fn format_cursor(LogCursor { time_ns, stream, preceding_lines: nth }: LogCursor) -> String {
-    format!("{time_ns}_{stream:016x}_{nth}")
+fn format_cursor(LogCursor { time_ns, stream, preceding_lines: ordinal }: LogCursor) -> String {
+    format!("{time_ns}_{stream:016x}_{ordinal}")
 }
 
 fn parse_cursor(text: &str) -> Option<LogCursor> {
     let mut parts = text.split('_');
-    let (time, stream, nth) = (parts.next()?, parts.next()?, parts.next()?);
-    let nth = nth.parse().ok().filter(|nth| *nth < u64::MAX && parts.next().is_none())?;
+    let (time, stream, ordinal) = (parts.next()?, parts.next()?, parts.next()?);
+    let ordinal = ordinal.parse().ok().filter(|ordinal| *ordinal < u64::MAX && parts.next().is_none())?;
     Some(LogCursor {
         time_ns: time.parse().ok()?,
         stream: u64::from_str_radix(stream, 16).ok()?,
-        preceding_lines: nth,
+        preceding_lines: ordinal,
     })
 }
 

@@ -24,7 +24,7 @@ const DEFAULT_LIMIT: u64 = 1000;
 
 /// Detects the fields in the newest lines that match the request's query.
 async fn detect_fields(
-    logs: &LogQueryExecutor<'_>,
+    executor: &LogQueryExecutor<'_>,
     context: &RequestContext,
 ) -> Result<FieldDetector, Error> {
     let Expr::Log(log) = parse(context.params.get("query"))? else {
@@ -34,7 +34,7 @@ async fn detect_fields(
     };
     let (range, limit) =
         (params::parse_range(context)?, params::parse_line_limit(&context.params, "line_limit")?);
-    let lines = logs.query_lines(plan::build_lines_query(&log, range, limit, false)).await?;
+    let lines = executor.query_lines(plan::build_lines_query(&log, range, limit, false)).await?;
     let now_ns = params::now_ns(context);
     let has_lines = !lines.lines.is_empty();
     let detector = tricord_runtime::blocking_when(has_lines, move || {
@@ -52,12 +52,12 @@ pub(super) async fn detected_fields(
 ) -> Result<ApiResponse, LokiError> {
     let execute = async {
         let limit = params::parse_positive_count(&context.params, "limit", DEFAULT_LIMIT)?;
-        let logs = proxy.start_log_query(&context).await?;
-        let detector = detect_fields(&logs, &context).await?;
+        let executor = proxy.start_log_query(&context).await?;
+        let detector = detect_fields(&executor, &context).await?;
         let fields: Vec<_> =
             detector.fields().take(limit as usize).map(|(name, field)| field.to_json(name)).collect();
         let body = if fields.is_empty() { json!({}) } else { json!({ "fields": fields, "limit": limit }) };
-        Ok(object_response(logs, body))
+        Ok(object_response(executor, body))
     };
     Ok(proxy.observe("logs", execute).await?)
 }
@@ -70,8 +70,8 @@ pub(super) async fn detected_field_values(
 ) -> Result<ApiResponse, LokiError> {
     let execute = async {
         let limit = params::parse_positive_count(&context.params, "limit", DEFAULT_LIMIT)?;
-        let logs = proxy.start_log_query(&context).await?;
-        let detector = detect_fields(&logs, &context).await?;
+        let executor = proxy.start_log_query(&context).await?;
+        let detector = detect_fields(&executor, &context).await?;
         let values = detector.fields().find(|(field, _)| *field == name).map(|(_, field)| field.values());
         let body = match values {
             Some(values) => {
@@ -80,7 +80,7 @@ pub(super) async fn detected_field_values(
             }
             None => json!({}),
         };
-        Ok(object_response(logs, body))
+        Ok(object_response(executor, body))
     };
     Ok(proxy.observe("logs", execute).await?)
 }

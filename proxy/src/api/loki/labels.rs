@@ -28,8 +28,8 @@ pub(super) fn parse_optional_selector(context: &RequestContext) -> Result<Vec<Ve
     }
 }
 
-/// Parses a selector for the routes on which Loki also accepts `{}`. That selects all streams and has no
-/// matchers.
+/// Like `parse_selector`, but also accepts `{}`, as Loki does on some routes. `{}` selects all streams and
+/// yields no matchers.
 pub(super) fn parse_selector_or_all(text: &str) -> Result<Vec<Matcher>, ParseError> {
     if text.chars().filter(|c| !c.is_whitespace()).eq("{}".chars()) {
         Ok(vec![])
@@ -46,10 +46,10 @@ async fn list_names_or_values(
 ) -> Result<ApiResponse, LokiError> {
     let execute = async {
         let (matchers, range) = (parse_optional_selector(context)?, params::parse_range(context)?);
-        let logs = proxy.start_log_query(context).await?;
-        let items = logs.query_labels(matchers, range, name).await?;
+        let executor = proxy.start_log_query(context).await?;
+        let items = executor.query_labels(matchers, range, name).await?;
         let items = array_writer(items, |out, text| write_string(out, &text));
-        Ok(data_response(logs, items))
+        Ok(data_response(executor, items))
     };
     Ok(proxy.observe("logs", execute).await?)
 }
@@ -82,10 +82,10 @@ pub(super) async fn series(
             with_regex_budget(|| selectors.map(parse_selector_or_all).collect::<Result<Vec<_>, _>>());
         let matchers = matchers.map_err(|error| Error::BadData(error.to_string()))??;
         let range = params::parse_range(&context)?;
-        let logs = proxy.start_log_query(&context).await?;
-        let streams = logs.query_label_sets(matchers, range).await?;
+        let executor = proxy.start_log_query(&context).await?;
+        let streams = executor.query_label_sets(matchers, range).await?;
         let streams = array_writer(streams, |out, labels| write_labels(out, &labels));
-        Ok(data_response(logs, streams))
+        Ok(data_response(executor, streams))
     };
     Ok(proxy.observe("logs", execute).await?)
 }
@@ -97,8 +97,8 @@ pub(super) async fn detected_labels(
 ) -> Result<ApiResponse, LokiError> {
     let execute = async {
         let (matchers, range) = (parse_optional_selector(&context)?, params::parse_range(&context)?);
-        let logs = proxy.start_log_query(&context).await?;
-        let streams = logs.query_label_sets(matchers, range).await?;
+        let executor = proxy.start_log_query(&context).await?;
+        let streams = executor.query_label_sets(matchers, range).await?;
         let mut values: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         for (name, value) in streams.iter().flat_map(Labels::iter) {
             values.entry(name).or_default().insert(value);
@@ -111,7 +111,7 @@ pub(super) async fn detected_labels(
             .map(|(name, values)| json!({ "label": name, "cardinality": values.len() }))
             .collect();
         let body = if labels.is_empty() { json!({}) } else { json!({ "detectedLabels": labels }) };
-        Ok(object_response(logs, body))
+        Ok(object_response(executor, body))
     };
     Ok(proxy.observe("logs", execute).await?)
 }

@@ -30,13 +30,13 @@ pub(super) async fn patterns(
         };
         let range = params::parse_range(&context)?;
         let step_ns = params::parse_step(&context, range)?;
-        let logs = proxy.start_log_query(&context).await?;
-        let patterns = find_patterns(&logs, &log, range, step_ns, MAX_PATTERNS).await?;
+        let executor = proxy.start_log_query(&context).await?;
+        let patterns = find_patterns(&executor, &log, range, step_ns, MAX_PATTERNS).await?;
         let json = patterns.into_iter().map(
             |pattern| json!({ "pattern": pattern.text, "level": pattern.level, "samples": pattern.samples }),
         );
         let body = serde_json::Value::from_iter(json).to_string();
-        Ok(data_response(logs, bytes_writer(body.into_bytes())))
+        Ok(data_response(executor, bytes_writer(body.into_bytes())))
     };
     Ok(proxy.observe("logs", execute).await?)
 }

@@ -31,10 +31,10 @@ pub(super) async fn instant_query(
         };
         let time_ns =
             params::parse_time_param(&context.params, "time")?.unwrap_or_else(|| params::now_ns(&context));
-        let logs = proxy.start_log_query(&context).await?;
-        let value = logs.evaluate(expr, StepGrid::instant(time_ns)).await?;
-        logs.reserve_for_result(&value)?;
-        Ok(data_response(logs, render::instant_result(value, time_ns)))
+        let executor = proxy.start_log_query(&context).await?;
+        let value = executor.evaluate(expr, StepGrid::instant(time_ns)).await?;
+        executor.reserve_for_result(&value)?;
+        Ok(data_response(executor, render::instant_result(value, time_ns)))
     };
     Ok(proxy.observe("logs", execute).await?)
 }
@@ -67,12 +67,12 @@ async fn run_log_query(
         (params::parse_line_limit(&context.params, "limit")?, params::is_forward(&context.params)?);
     let query = plan::build_lines_query(log, range, limit, forward);
     let interval_ns = params::parse_interval(&context.params)?;
-    let logs = proxy.start_log_query(context).await?;
-    let lines = logs.query_lines_at_interval(query, interval_ns).await?;
+    let executor = proxy.start_log_query(context).await?;
+    let lines = executor.query_lines_at_interval(query, interval_ns).await?;
     let flags = EncodingFlags::from_headers(headers);
     let (is_large, categorize) = (lines.lines.len() > MAX_INLINE_LINES, flags.should_categorize());
     let streams = tricord_runtime::blocking_when(is_large, move || group_by_stream(lines, categorize)).await;
-    Ok(data_response(logs, render::streams_result(streams, &flags)))
+    Ok(data_response(executor, render::streams_result(streams, &flags)))
 }
 
 async fn run_metric_query(
@@ -82,8 +82,8 @@ async fn run_metric_query(
     range: LogRange,
 ) -> Result<ApiResponse, Error> {
     let steps = plan::align_steps(range, params::parse_step(context, range)?);
-    let logs = proxy.start_log_query(context).await?;
-    let value = logs.evaluate(expr, steps).await?;
-    logs.reserve_for_result(&value)?;
-    Ok(data_response(logs, render::range_result(value, steps)))
+    let executor = proxy.start_log_query(context).await?;
+    let value = executor.evaluate(expr, steps).await?;
+    executor.reserve_for_result(&value)?;
+    Ok(data_response(executor, render::range_result(value, steps)))
 }

@@ -132,7 +132,7 @@ pub(super) fn export_lines(lines: LogLines, cursor: impl Fn(&LogLine) -> String)
     for line in &lines.lines {
         let time = jiff::Timestamp::from_nanosecond(line.time_ns.into()).unwrap_or_default();
         let _ = write!(out, "{{\"timestamp\":\"{time:.9}\",");
-        out.extend_from_slice(sets.get(line.labels as usize).map_or(&b"\"labels\":{}"[..], |set| set));
+        out.extend_from_slice(sets.get(line.labels_index as usize).map_or(&b"\"labels\":{}"[..], |set| set));
         out.extend_from_slice(b",\"line\":");
         write_string(&mut out, &line.text);
         let _ = writeln!(out, ",\"cursor\":\"{}\"}}", cursor(line));

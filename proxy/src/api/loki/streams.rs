@@ -32,11 +32,14 @@ pub(super) struct StreamLine {
 pub(super) fn group_by_stream(lines: LogLines, categorize: bool) -> Vec<ResponseStream> {
     let mut stream_indexes: HashMap<Vec<(String, String)>, usize> = HashMap::new();
     let mut streams: Vec<ResponseStream> = Vec::new();
-    let mut sets: Vec<Option<(usize, Option<Arc<LineLabels>>)>> = vec![None; lines.labels.len()];
+    // For each label set in `lines`: the index of its response stream and its per-line labels, computed on
+    // first use.
+    let mut resolved_label_sets: Vec<Option<(usize, Option<Arc<LineLabels>>)>> =
+        vec![None; lines.labels.len()];
     let mut labels: Vec<LineLabels> = lines.labels;
     for line in lines.lines {
-        let labels_index = line.labels as usize;
-        let Some(set) = sets.get_mut(labels_index) else { continue };
+        let labels_index = line.labels_index as usize;
+        let Some(set) = resolved_label_sets.get_mut(labels_index) else { continue };
         let (stream, line_labels) = set.get_or_insert_with(|| {
             let mut set = std::mem::take(&mut labels[labels_index]);
             let (key, line_labels) = match categorize {
@@ -78,7 +81,7 @@ mod tests {
     }
 
     fn line(time_ns: i64, stream: u64, labels: u32, text: &str) -> LogLine {
-        LogLine { time_ns, stream, ordinal: 0, labels, text: text.to_owned() }
+        LogLine { time_ns, stream, ordinal: 0, labels_index: labels, text: text.to_owned() }
     }
 
     #[test]

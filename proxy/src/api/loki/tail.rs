@@ -32,7 +32,7 @@ use crate::state::Proxy;
 use dedup::LineDeduplicator;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// A line that arrives later than this is not sent.
+/// A line that arrives more than this long after its timestamp is not sent.
 const MAX_LATENESS_NS: i64 = 15_000_000_000;
 /// Maximum number of lines per message, unless more lines share one timestamp.
 const PAGE_LINES: u32 = 1000;
@@ -99,11 +99,11 @@ pub(super) async fn tail(
 impl TailSession {
     async fn run(mut self, mut socket: WebSocket, limit: u32) {
         let mut lines = self.fetch_initial(limit).await;
-        let mut reported: Option<String> = None;
+        let mut reported_warning: Option<String> = None;
         loop {
-            if reported != self.warning {
-                reported.clone_from(&self.warning);
-                let message = serde_json::json!({ "streams": [], "warnings": reported.as_slice() });
+            if reported_warning != self.warning {
+                reported_warning.clone_from(&self.warning);
+                let message = serde_json::json!({ "streams": [], "warnings": reported_warning.as_slice() });
                 if !send(&mut socket, Message::text(message.to_string())).await {
                     return;
                 }
@@ -131,7 +131,8 @@ impl TailSession {
         }
     }
 
-    /// Returns the newest `limit` lines, oldest first.
+    /// Returns the newest `limit` lines, oldest first. The flag has the same meaning as in `fetch_new` and is
+    /// always `false`.
     async fn fetch_initial(&mut self, limit: u32) -> Result<(LogLines, bool), Error> {
         let until_ns = self.until_ns();
         let range = LogRange { start_ns: self.from_ns.min(until_ns), end_ns: until_ns };
@@ -186,16 +187,16 @@ impl TailSession {
 
     async fn query_lines(&mut self, range: LogRange, limit: u32, forward: bool) -> Result<LogLines, Error> {
         let context = RequestContext { now_ms: now_ms(), ..self.context.clone() };
-        let logs = self.proxy.start_log_query(&context).await?;
-        let lines = logs.query_lines(plan::build_lines_query(&self.log, range, limit, forward)).await?;
-        self.warning = logs.warning();
+        let executor = self.proxy.start_log_query(&context).await?;
+        let lines = executor.query_lines(plan::build_lines_query(&self.log, range, limit, forward)).await?;
+        self.warning = executor.warning();
         Ok(lines)
     }
 }
 
-fn collect_to_string(mut parts: BodyWriter) -> Result<String, Error> {
+fn collect_to_string(mut writer: BodyWriter) -> Result<String, Error> {
     let mut text = Vec::new();
-    while parts(&mut text)? {}
+    while writer(&mut text)? {}
     String::from_utf8(text).map_err(|error| Error::Internal(error.to_string()))
 }
 

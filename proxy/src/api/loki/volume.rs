@@ -26,13 +26,13 @@ pub(super) async fn index_stats(
 ) -> Result<ApiResponse, LokiError> {
     let execute = async {
         let (matchers, range) = (labels::parse_optional_selector(&context)?, params::parse_range(&context)?);
-        let logs = proxy.start_log_query(&context).await?;
-        let LogTotals { streams, lines, bytes } = logs.query_totals(matchers, range).await?;
+        let executor = proxy.start_log_query(&context).await?;
+        let LogTotals { streams, lines, bytes } = executor.query_totals(matchers, range).await?;
         let streams = streams.len();
         // Tricord has no per-stream chunks. Report the stream count instead, because clients only check for
         // zero.
         let stats = json!({ "streams": streams, "chunks": streams, "entries": lines, "bytes": bytes });
-        Ok(object_response(logs, stats))
+        Ok(object_response(executor, stats))
     };
     Ok(proxy.observe("logs", execute).await?)
 }
@@ -54,12 +54,12 @@ fn parse_request(context: &RequestContext) -> Result<VolumeRequest, Error> {
     let target_labels = context.params.get("targetLabels").split(',').map(str::trim);
     let target_labels: BTreeSet<String> =
         target_labels.filter(|name| !name.is_empty()).map(str::to_owned).collect();
-    let is_named = !target_labels.is_empty();
-    let labels: BTreeSet<String> = match is_named {
+    let has_explicit_labels = !target_labels.is_empty();
+    let labels: BTreeSet<String> = match has_explicit_labels {
         true => target_labels,
         false => matchers.iter().map(|matcher| matcher.name.clone()).collect(),
     };
-    if is_named && !by_name {
+    if has_explicit_labels && !by_name {
         for name in &labels {
             matchers.push(
                 plan::label_exists_matcher(name)
@@ -69,7 +69,7 @@ fn parse_request(context: &RequestContext) -> Result<VolumeRequest, Error> {
     }
     let (labels, range) = (labels.into_iter().collect(), params::parse_range(context)?);
     let limit = params::parse_positive_count(&context.params, "limit", DEFAULT_LIMIT)? as usize;
-    Ok(VolumeRequest { matchers, labels, has_explicit_labels: is_named, by_name, range, limit })
+    Ok(VolumeRequest { matchers, labels, has_explicit_labels, by_name, range, limit })
 }
 
 /// `GET|POST /index/volume`
@@ -79,10 +79,10 @@ pub(super) async fn volume(
 ) -> Result<ApiResponse, LokiError> {
     let execute = async {
         let request = parse_request_with_regex_budget(&context)?;
-        let logs = proxy.start_log_query(&context).await?;
+        let executor = proxy.start_log_query(&context).await?;
         let time_ns = request.range.end_ns;
-        let value = request.query_total(&logs).await?;
-        Ok(data_response(logs, render::instant_result(value, time_ns)))
+        let value = request.query_total(&executor).await?;
+        Ok(data_response(executor, render::instant_result(value, time_ns)))
     };
     Ok(proxy.observe("logs", execute).await?)
 }
@@ -95,9 +95,9 @@ pub(super) async fn volume_range(
     let execute = async {
         let request = parse_request_with_regex_budget(&context)?;
         let step_ns = params::parse_step(&context, request.range)?;
-        let logs = proxy.start_log_query(&context).await?;
-        let (value, steps) = request.query_by_step(&logs, step_ns).await?;
-        Ok(data_response(logs, render::range_result(value, steps)))
+        let executor = proxy.start_log_query(&context).await?;
+        let (value, steps) = request.query_by_step(&executor, step_ns).await?;
+        Ok(data_response(executor, render::range_result(value, steps)))
     };
     Ok(proxy.observe("logs", execute).await?)
 }

@@ -28,7 +28,7 @@ const DEFAULT_LIMIT: u64 = 20;
 const MAX_LIMIT: u64 = 500;
 /// Maximum number of `label_names[]` per request.
 const MAX_REQUESTED_LABELS: usize = 20;
-/// Maximum number of label names whose values `label_names` counts.
+/// Maximum number of label names for which the `label_names` endpoint counts values.
 const MAX_SCANNED_LABEL_NAMES: u64 = 500;
 
 /// The parameters that all cardinality endpoints share.
@@ -123,10 +123,14 @@ pub(super) async fn label_names(
         drop(result.resources);
         let mut counts = Vec::with_capacity(names.items.len());
         for name in names.items {
-            let query = proxy.query_context(&context);
-            let values =
-                lookup::list_label_values(proxy.engine(), &query, name.clone(), request.label_query(0))
-                    .await?;
+            let query_context = proxy.query_context(&context);
+            let values = lookup::list_label_values(
+                proxy.engine(),
+                &query_context,
+                name.clone(),
+                request.label_query(0),
+            )
+            .await?;
             missing.extend(values.missing);
             counts.push((name, values.value.items.len()));
         }
@@ -187,8 +191,8 @@ pub(super) async fn active_series(
             .query_vector(&proxy, &context, (&request.selector, request.time_ms), &mut missing)
             .await?;
         let is_truncated = columns.len() > request.limit && !context.params.get("limit").is_empty();
-        let keep = if is_truncated { request.limit } else { columns.len() };
-        let sets: Vec<Labels> = columns.into_iter().take(keep).map(|column| column.labels).collect();
+        let max_series = if is_truncated { request.limit } else { columns.len() };
+        let sets: Vec<Labels> = columns.into_iter().take(max_series).map(|column| column.labels).collect();
         let sets = array_writer(sets, |out, labels| write_labels(out, &labels));
         let reply = JsonReply::streamed(chain(bytes_writer(b"{\"data\":".to_vec()), sets), resources);
         JsonReply { is_bare: true, ..reply }

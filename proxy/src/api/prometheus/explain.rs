@@ -16,7 +16,7 @@ use super::query::{parse_instant_request, parse_range_request};
 use crate::api::context::RequestContext;
 use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze};
 use crate::api::reply::{ErrorReply, JsonReply};
-use crate::render::{ExplainOutput, render_promql_plan};
+use crate::render::{PromqlExplainOutput, render_promql_plan};
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
@@ -44,6 +44,7 @@ pub(super) async fn explain(
     Ok(reply.into_response())
 }
 
+/// Returns the JSON reply, and stores the text form of the plan in `text`.
 async fn build_explain_reply(
     proxy: &Proxy,
     context: &RequestContext,
@@ -56,7 +57,7 @@ async fn build_explain_reply(
     let mut result = if analyze { Some(promql::execute(proxy.engine(), request).await?) } else { None };
     let micros = if analyze { started.elapsed().as_micros() as u64 } else { 0 };
     let (query, steps) = (request.expr.to_string(), request.grid.steps());
-    *text = render_promql_plan(&ExplainOutput {
+    *text = render_promql_plan(&PromqlExplainOutput {
         query: &query,
         steps,
         tree: &tree,
@@ -87,7 +88,7 @@ async fn build_explain_reply(
 
 fn add_measurements(data: &mut Value, result: &QueryResult, micros: u64) {
     data["proxy"] = json!(result.plan.rest.to_string());
-    data["parts"] = parts_to_json(result).into();
+    data["parts"] = subplans_to_json(result).into();
     data["raw"] = result.raw_calls.iter().map(call_to_json).collect::<Vec<_>>().into();
     data["totals"] = json!({
         "micros": micros,
@@ -101,18 +102,18 @@ fn add_measurements(data: &mut Value, result: &QueryResult, micros: u64) {
     });
 }
 
-fn parts_to_json(result: &QueryResult) -> Vec<Value> {
-    let parts = result.plan.subplans.iter().zip(&result.subplans).enumerate();
-    let parts = parts.map(|(id, (part, report))| {
+fn subplans_to_json(result: &QueryResult) -> Vec<Value> {
+    let subplans = result.plan.subplans.iter().zip(&result.subplans).enumerate();
+    let subplans = subplans.map(|(id, (subplan, report))| {
         json!({
             "part": id,
-            "pushed": describe_subplan(part),
-            "merge": describe_merge(part),
-            "columns": report.columns,
+            "pushed": describe_subplan(subplan),
+            "merge": describe_merge(subplan),
+            "columns": report.series_count,
             "ran": report.calls.iter().map(call_to_json).collect::<Vec<_>>(),
         })
     });
-    parts.collect()
+    subplans.collect()
 }
 
 fn call_to_json(call: &CallReport) -> Value {
@@ -123,7 +124,7 @@ fn call_to_json(call: &CallReport) -> Value {
         "samples": call.stats.samples,
         "stored_bytes": call.stats.bytes,
         "node_micros": call.stats.micros,
-        "micros": call.micros,
+        "micros": call.latency_micros,
         "bytes": call.bytes,
     })
 }

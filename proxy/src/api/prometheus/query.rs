@@ -71,11 +71,12 @@ fn parse_expression(proxy: &Proxy, context: &RequestContext) -> Result<Expr, Err
 pub(super) fn parse_instant_request(proxy: &Proxy, context: &RequestContext) -> Result<QueryRequest, Error> {
     let limit = context.params.count("limit")?;
     let t_ms = context.params.time("time")?.unwrap_or(context.now_ms);
-    let (query, lookback_ms) = (context_with_timeout(proxy, context)?, parse_lookback_delta(context)?);
+    let (query_context, lookback_ms) =
+        (context_with_timeout(proxy, context)?, parse_lookback_delta(context)?);
     let expr = parse_expression(proxy, context)?;
     let text = context.params.get("query").into();
     let (grid, count_steps) = (EvalGrid::instant(t_ms), stats::is_requested(context));
-    Ok(QueryRequest { context: query, expr, text, grid, lookback_ms, count_steps, limit })
+    Ok(QueryRequest { context: query_context, expr, text, grid, lookback_ms, count_steps, limit })
 }
 
 /// Parses the parameters of a range query.
@@ -96,7 +97,8 @@ pub(super) fn parse_range_request(proxy: &Proxy, context: &RequestContext) -> Re
                     resolution (?step=XX)";
         return Err(Error::BadData(message.to_owned()));
     }
-    let (query, lookback_ms) = (context_with_timeout(proxy, context)?, parse_lookback_delta(context)?);
+    let (query_context, lookback_ms) =
+        (context_with_timeout(proxy, context)?, parse_lookback_delta(context)?);
     let expr = parse_expression(proxy, context)?;
     let kind = expr.value_type();
     if !matches!(kind, ValueType::Scalar | ValueType::Vector) {
@@ -108,15 +110,15 @@ pub(super) fn parse_range_request(proxy: &Proxy, context: &RequestContext) -> Re
     }
     let text = context.params.get("query").into();
     let (grid, count_steps) = (EvalGrid { start_ms, end_ms, step_ms }, stats::is_requested(context));
-    Ok(QueryRequest { context: query, expr, text, grid, lookback_ms, count_steps, limit })
+    Ok(QueryRequest { context: query_context, expr, text, grid, lookback_ms, count_steps, limit })
 }
 
 /// Returns the query context, with the request's `timeout` applied.
 pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> Result<QueryContext, Error> {
-    let query = proxy.query_context(context);
+    let query_context = proxy.query_context(context);
     Ok(match context.params.duration("timeout")? {
-        Some(ms) => query.with_timeout(Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
-        None => query,
+        Some(ms) => query_context.with_timeout(Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
+        None => query_context,
     })
 }
 
@@ -171,10 +173,10 @@ fn render_result(
 
 /// Keeps the first `limit` series, or all if `limit` is zero. Returns whether any series was dropped.
 fn truncate_series(value: &mut QueryValue, limit: u64) -> bool {
-    let keep = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
+    let max_series = if limit == 0 { usize::MAX } else { usize::try_from(limit).unwrap_or(usize::MAX) };
     match value {
-        QueryValue::Vector(columns) if columns.len() > keep => columns.truncate(keep),
-        QueryValue::Matrix(series) if series.len() > keep => series.truncate(keep),
+        QueryValue::Vector(columns) if columns.len() > max_series => columns.truncate(max_series),
+        QueryValue::Matrix(series) if series.len() > max_series => series.truncate(max_series),
         _ => return false,
     }
     true

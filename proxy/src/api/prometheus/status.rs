@@ -95,7 +95,7 @@ pub(super) async fn runtimeinfo(State(proxy): State<Proxy>, context: RequestCont
     let settings = proxy.settings();
     let retention = match settings.max_retention_ms(&context.tenants) {
         None => "unbounded".to_owned(),
-        Some(keep_ms) => HumanDuration::from_millis(keep_ms.cast_unsigned()).to_string(),
+        Some(retention_ms) => HumanDuration::from_millis(retention_ms.cast_unsigned()).to_string(),
     };
     let started = format_rfc3339(proxy.started_ms());
     JsonReply::json(&json!({

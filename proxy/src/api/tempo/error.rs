@@ -3,7 +3,7 @@
 use axum::response::{IntoResponse, Response};
 use tricord_proxy_engine::Error;
 
-use crate::api::reply::trace_error_response;
+use crate::api::reply::error_response_with_body;
 
 /// An error as a line of plain text, as Tempo returns it.
 pub(super) struct TempoError(pub(super) Error);
@@ -16,7 +16,7 @@ impl From<Error> for TempoError {
 
 impl IntoResponse for TempoError {
     fn into_response(self) -> Response {
-        trace_error_response(&self.0, |_| self.0.to_string())
+        error_response_with_body(&self.0, |_| self.0.to_string())
     }
 }
 

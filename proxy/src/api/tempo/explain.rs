@@ -89,6 +89,7 @@ pub(super) async fn explain(
     })
 }
 
+/// Returns the JSON reply, and stores the text form of the plan in `text`.
 async fn explain_query(
     proxy: &Proxy,
     context: &RequestContext,

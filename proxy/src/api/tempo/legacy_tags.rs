@@ -60,9 +60,9 @@ fn tag_condition(key: &str, value: String) -> SpanCondition {
         key => SpanField::Anywhere(key.to_owned()),
     };
     // As in Tempo, values match as substrings.
-    let is_part = field != SpanField::Status;
+    let is_substring = field != SpanField::Status;
     SpanCondition {
-        is_substring: is_part,
+        is_substring,
         ..SpanCondition::new(field, ComparisonOp::Equal, ConditionValue::Text(value))
     }
 }

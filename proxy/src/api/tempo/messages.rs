@@ -82,7 +82,8 @@ fn to_any_value(value: &Value<'_>) -> Any {
 fn to_labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
     let label = |(name, value): &(String, Value<'static>)| {
         let value = match value {
-            // TraceQL evaluates trace ids without leading zeros, but logs contain all 32 digits.
+            // TraceQL evaluates trace IDs without leading zeros. Pad them, because logs contain all 32
+            // digits.
             Value::Text(id) if name == "trace:id" => Any::StringValue(format!("{id:0>32}")),
             value => to_any_value(value),
         };
@@ -92,25 +93,25 @@ fn to_labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
 }
 
 /// Converts a series of a range query. Steps whose value is NaN are omitted.
-pub(super) fn to_series(grid: &StepGrid, line: &TimeSeries) -> pb::Series {
+pub(super) fn to_series(grid: &StepGrid, series: &TimeSeries) -> pb::Series {
     let timestamp_ms = |step: usize| (grid.start_ns + step as i64 * grid.step_ns) / 1_000_000;
-    let points = line.points.iter().enumerate().filter(|(_, value)| !value.is_nan());
+    let points = series.points.iter().enumerate().filter(|(_, value)| !value.is_nan());
     let exemplar = |exemplar: &Exemplar| pb::Exemplar {
         labels: to_labels(&exemplar.labels),
         value: exemplar.value.unwrap_or(f64::NAN),
         timestamp_ms: exemplar.time_ns / 1_000_000,
     };
     pb::Series {
-        labels: to_labels(&line.labels),
+        labels: to_labels(&series.labels),
         samples: points
             .map(|(step, value)| pb::Sample { value: *value, timestamp_ms: timestamp_ms(step) })
             .collect(),
-        exemplars: line.exemplars.iter().map(exemplar).collect(),
+        exemplars: series.exemplars.iter().map(exemplar).collect(),
     }
 }
 
 /// Converts a series of an instant query.
-pub(super) fn to_instant_series(line: &TimeSeries) -> pb::InstantSeries {
-    let value = line.points.first().copied().unwrap_or(f64::NAN);
-    pb::InstantSeries { labels: to_labels(&line.labels), value }
+pub(super) fn to_instant_series(series: &TimeSeries) -> pb::InstantSeries {
+    let value = series.points.first().copied().unwrap_or(f64::NAN);
+    pb::InstantSeries { labels: to_labels(&series.labels), value }
 }

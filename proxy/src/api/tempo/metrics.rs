@@ -65,7 +65,7 @@ impl MetricsQuery {
             (Some(Value::Bool(false)), _) => Some(0),
             (Some(Value::Int(count)), _) => Some((*count).clamp(0, MAX_EXEMPLARS) as u32),
             (_, Ok(count @ 1..)) => Some(count.min(MAX_EXEMPLARS as u32)),
-            // As in Tempo, 0 means unset: gRPC cannot distinguish the two.
+            // As in Tempo, 0 means unset, because a gRPC request cannot distinguish 0 from an unset field.
             _ => None,
         };
         let max_series = match params.count("maxSeries")? {
@@ -110,7 +110,8 @@ pub(super) async fn query_range(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<ApiResponse, TempoError> {
-    let render = |grid: &StepGrid, line: &TimeSeries| render::series_json(&messages::to_series(grid, line));
+    let render =
+        |grid: &StepGrid, series: &TimeSeries| render::series_json(&messages::to_series(grid, series));
     let handler = async { execute(&proxy, &context, MetricsQuery::parse_range(&context)?, &render).await };
     Ok(proxy.observe("trace", handler).await?)
 }
@@ -121,7 +122,7 @@ pub(super) async fn query(
     context: RequestContext,
 ) -> Result<ApiResponse, TempoError> {
     let render =
-        |_: &StepGrid, line: &TimeSeries| render::instant_series_json(&messages::to_instant_series(line));
+        |_: &StepGrid, series: &TimeSeries| render::instant_series_json(&messages::to_instant_series(series));
     let handler = async { execute(&proxy, &context, MetricsQuery::parse_instant(&context)?, &render).await };
     Ok(proxy.observe("trace", handler).await?)
 }
@@ -134,11 +135,12 @@ async fn execute(
 ) -> Result<ApiResponse, Error> {
     let executor = proxy.start_trace_query(context).await?;
     let result = query.run(&executor).await?;
-    let lines: Vec<Json> = result.items.iter().map(|line| render(&query.grid, line)).collect();
-    let lines = array_writer(lines, |out, line| out.extend_from_slice(line.to_string().as_bytes()));
+    let rendered_series: Vec<Json> = result.items.iter().map(|series| render(&query.grid, series)).collect();
+    let rendered_series =
+        array_writer(rendered_series, |out, series| out.extend_from_slice(series.to_string().as_bytes()));
     let message = executor.extrapolation_notice().map(|text| format!(",\"message\":{}", Json::from(text)));
     let end = bytes_writer(format!(",\"metrics\":{{}}{}}}", message.unwrap_or_default()).into_bytes());
-    let body = chain(bytes_writer(b"{\"series\":".to_vec()), chain(lines, end));
+    let body = chain(bytes_writer(b"{\"series\":".to_vec()), chain(rendered_series, end));
     Ok(ApiResponse::streamed("application/json", body)
         .with_missing_shards(result.missing)
         .with_resources(executor))

@@ -73,11 +73,11 @@ fn values_context(request: &Request<pb::ValuesRequest>) -> Result<RequestContext
     RequestContext::from_grpc(request.metadata(), params)
 }
 
-/// Returns the status and message of a metrics response. Missing shards take precedence over `estimate`, the
-/// warning that values are extrapolated.
-fn completeness(missing: &[MissingShard], estimate: Option<&str>) -> (i32, String) {
+/// Returns the status and message of a metrics response. The message about missing shards takes precedence
+/// over `extrapolation_notice`.
+fn status_and_message(missing: &[MissingShard], extrapolation_notice: Option<&str>) -> (i32, String) {
     match missing.is_empty() {
-        true => (pb::Status::Complete.into(), estimate.unwrap_or_default().to_owned()),
+        true => (pb::Status::Complete.into(), extrapolation_notice.unwrap_or_default().to_owned()),
         false => (pb::Status::Partial.into(), describe_missing(missing)),
     }
 }
@@ -110,9 +110,9 @@ impl StreamingQuerier for StreamingQuerierService {
             ("end", number_param(body.end.into())),
         ];
         let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+        Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let search = search::parse_search(&context)?;
-            send_traces(&proxy, &context, search, &outbox).await
+            send_traces(&proxy, &context, search, &sender).await
         }))
     }
 
@@ -121,10 +121,10 @@ impl StreamingQuerier for StreamingQuerierService {
         request: Request<pb::TagsRequest>,
     ) -> Result<Response<Self::SearchTagsStream>, Status> {
         let (context, proxy) = (tags_context(&request)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+        Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let (names, missing) = tags::fetch_tag_names(&proxy, &context).await?;
             for tag_names in split_into_batches(names, String::len) {
-                outbox.send(pb::TagsResponse { tag_names }).await?;
+                sender.send(pb::TagsResponse { tag_names }).await?;
             }
             Ok(missing)
         }))
@@ -135,14 +135,14 @@ impl StreamingQuerier for StreamingQuerierService {
         request: Request<pb::TagsRequest>,
     ) -> Result<Response<Self::SearchTagsV2Stream>, Status> {
         let (context, proxy) = (tags_context(&request)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+        Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let (scopes, missing) = tags::fetch_tags_by_scope(&proxy, &context).await?;
             let scopes = scopes.into_iter().flat_map(|(name, tags)| {
                 let parts = split_into_batches(tags, String::len).into_iter();
                 parts.map(move |tags| pb::Scope { name: name.clone(), tags })
             });
             for scopes in split_into_batches(scopes, Message::encoded_len) {
-                outbox.send(pb::ScopedTagsResponse { scopes }).await?;
+                sender.send(pb::ScopedTagsResponse { scopes }).await?;
             }
             Ok(missing)
         }))
@@ -154,10 +154,10 @@ impl StreamingQuerier for StreamingQuerierService {
     ) -> Result<Response<Self::SearchTagValuesStream>, Status> {
         let (context, proxy) = (values_context(&request)?, self.0.clone());
         let tag = request.into_inner().tag_name;
-        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+        Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let (values, missing) = tags::fetch_unscoped_values(&proxy, &context, tag).await?;
             for tag_values in split_into_batches(values, String::len) {
-                outbox.send(pb::ValuesResponse { tag_values }).await?;
+                sender.send(pb::ValuesResponse { tag_values }).await?;
             }
             Ok(missing)
         }))
@@ -169,11 +169,11 @@ impl StreamingQuerier for StreamingQuerierService {
     ) -> Result<Response<Self::SearchTagValuesV2Stream>, Status> {
         let (context, proxy) = (values_context(&request)?, self.0.clone());
         let tag = request.into_inner().tag_name;
-        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+        Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let result = tags::fetch_scoped_values(&proxy, &context, &tag).await?;
             let values = result.items.into_iter().map(|(r#type, value)| pb::TypedValue { r#type, value });
             for tag_values in split_into_batches(values, Message::encoded_len) {
-                outbox.send(pb::TypedValuesResponse { tag_values }).await?;
+                sender.send(pb::TypedValuesResponse { tag_values }).await?;
             }
             Ok(result.missing)
         }))
@@ -193,19 +193,19 @@ impl StreamingQuerier for StreamingQuerierService {
             ("maxSeries", number_param(body.max_series.into())),
         ];
         let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+        Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let query = MetricsQuery::parse_range(&context)?;
             let executor = proxy.start_trace_query(&context).await?;
             let result = query.run(&executor).await?;
-            let estimate = executor.extrapolation_notice();
+            let extrapolation_notice = executor.extrapolation_notice();
             let _memory = executor.into_memory();
-            let (status, message) = completeness(&result.missing, estimate);
-            let series = result.items.iter().map(|line| messages::to_series(&query.grid, line));
+            let (status, message) = status_and_message(&result.missing, extrapolation_notice);
+            let series = result.items.iter().map(|series| messages::to_series(&query.grid, series));
             // Clients merge the series of successive messages, but never replace a value that they already
             // have.
             for series in split_into_batches(series, Message::encoded_len) {
                 let message = message.clone();
-                outbox
+                sender
                     .send(pb::RangeResponse { series, progress: COMPLETE_PROGRESS, status, message })
                     .await?;
             }
@@ -221,26 +221,26 @@ impl StreamingQuerier for StreamingQuerierService {
         let params =
             [("q", body.query.clone()), ("start", number_param(body.start)), ("end", number_param(body.end))];
         let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |outbox| async move {
+        Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let query = MetricsQuery::parse_instant(&context)?;
             let executor = proxy.start_trace_query(&context).await?;
             let result = query.run(&executor).await?;
-            let estimate = executor.extrapolation_notice();
+            let extrapolation_notice = executor.extrapolation_notice();
             let _memory = executor.into_memory();
             let series = result.items.iter().map(messages::to_instant_series).collect();
-            outbox.send(instant_response(series, &result.missing, estimate)).await?;
+            sender.send(instant_response(series, &result.missing, extrapolation_notice)).await?;
             Ok(result.missing)
         }))
     }
 }
 
-/// Sends the traces of a search as soon as they are final. Each step sends at least one message, to report
-/// progress.
+/// Runs a search incrementally, and sends each trace as soon as it is certain to be in the result. Each step
+/// sends at least one message, to report progress.
 async fn send_traces(
     proxy: &Proxy,
     context: &RequestContext,
     search: TraceSearchRequest,
-    outbox: &ResponseSender<pb::SearchResponse>,
+    sender: &ResponseSender<pb::SearchResponse>,
 ) -> Result<Vec<MissingShard>, Error> {
     let now_ns = u64::try_from(context.now_ms).unwrap_or(0).saturating_mul(1_000_000);
     let (mut steps, mut missing) = (IncrementalSearch::new(search, now_ns), Vec::new());
@@ -254,7 +254,7 @@ async fn send_traces(
         let progress = Some(pb::Progress { completed_jobs, total_jobs });
         let traces = ready.iter().map(|trace| truncate_to_message_limit(messages::to_trace(trace)));
         for traces in split_into_batches(traces, Message::encoded_len) {
-            outbox.send(pb::SearchResponse { traces, progress }).await?;
+            sender.send(pb::SearchResponse { traces, progress }).await?;
         }
     }
     missing.sort_unstable();
@@ -279,9 +279,9 @@ fn truncate_to_message_limit(mut trace: pb::Trace) -> pb::Trace {
 fn instant_response(
     mut series: Vec<pb::InstantSeries>,
     missing: &[MissingShard],
-    estimate: Option<&str>,
+    extrapolation_notice: Option<&str>,
 ) -> pb::InstantResponse {
-    let (mut status, mut message) = completeness(missing, estimate);
+    let (mut status, mut message) = status_and_message(missing, extrapolation_notice);
     let (mut remaining_bytes, total) = (MAX_MESSAGE_BYTES, series.len());
     let fits = |series: &pb::InstantSeries| {
         // Includes the field's tag and length prefix.

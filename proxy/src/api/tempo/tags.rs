@@ -24,8 +24,8 @@ const DEFAULT_VALUE_LIMIT: u64 = 1000;
 /// Valid values of the `scope` parameter. `none` and the empty string select all scopes.
 const SCOPES: [&str; 8] = ["", "none", "span", "resource", "instrumentation", "event", "link", "intrinsic"];
 
-/// Returns the sorted names of the intrinsics that editors know. Omits Tricord's extensions, and the child
-/// count and nested set fields, which are not user-facing.
+/// Returns the sorted names of the intrinsics that query editors support. Omits Tricord's extensions, and the
+/// child count and nested set fields, which are not user-facing.
 fn intrinsic_names() -> Vec<String> {
     let is_structural = |field: Intrinsic| {
         use Intrinsic::{ChildCount, NestedSetLeft, NestedSetParent, NestedSetRight};
@@ -106,8 +106,8 @@ pub(super) async fn tags_v1(
     Ok(proxy.observe("trace", handler).await?)
 }
 
-/// Returns the pipeline that narrows a tag list, or an empty string for all spans. Editors send the query as
-/// typed so far, so only the complete conditions of an invalid query apply.
+/// Returns the TraceQL pipeline that selects the spans whose tags are listed, or an empty string for all
+/// spans. Editors send the query as typed so far, so only the complete conditions of an invalid query apply.
 fn span_filter(text: &str) -> String {
     match parse(text).ok().or_else(|| partial_query::parse_complete_conditions(text)).map(|query| query.body)
     {

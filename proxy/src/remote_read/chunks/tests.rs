@@ -192,15 +192,15 @@ proptest! {
             read.extend(decoded);
         }
         prop_assert_eq!(read.len(), samples.len());
-        for (sample, (t_ms, got)) in samples.iter().zip(read) {
+        for (sample, (t_ms, actual)) in samples.iter().zip(read) {
             let SampleValue::Histogram(h) = &sample.value else { continue };
-            prop_assert_eq!((sample.t_ms, h.count, h.sum, h.schema), (t_ms, got.count, got.sum, got.schema));
-            let bucket_counts: Vec<f64> = got.positive.iter().map(|(_, population)| *population).collect();
+            prop_assert_eq!((sample.t_ms, h.count, h.sum, h.schema), (t_ms, actual.count, actual.sum, actual.schema));
+            let bucket_counts: Vec<f64> = actual.positive.iter().map(|(_, count)| *count).collect();
             prop_assert_eq!(&bucket_counts, &h.positive_buckets);
-            prop_assert_eq!(got.positive[0].0, -3);
+            prop_assert_eq!(actual.positive[0].0, -3);
             let first = h.negative_spans[0].offset;
-            prop_assert_eq!(got.negative, vec![(first, 1.0), (first + 3, h.negative_buckets[1])]);
-            prop_assert_eq!(got.hint == 3, h.counter_reset_hint == CounterResetHint::Gauge);
+            prop_assert_eq!(actual.negative, vec![(first, 1.0), (first + 3, h.negative_buckets[1])]);
+            prop_assert_eq!(actual.hint == 3, h.counter_reset_hint == CounterResetHint::Gauge);
         }
     }
 }

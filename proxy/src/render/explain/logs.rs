@@ -14,15 +14,15 @@ use super::subplans::ExplainScan;
 const NANOS_PER_MS: i64 = 1_000_000;
 
 impl ExplainScan for LogRead {
-    const RESULT_NOUN: &'static str = "lines";
+    const QUERY_KIND: &'static str = "log query";
 
     fn format_stats(stats: &FragmentStats) -> String {
         format!(
             "{} read, {}; {} skipped, {}",
             format_count(stats.lines, "line"),
-            format_bytes(stats.bytes, "inflated"),
+            format_bytes(stats.bytes, "decoded"),
             format_count(stats.skipped_lines, "line"),
-            format_bytes(stats.skipped_bytes, "of them"),
+            format_bytes(stats.skipped_bytes, "skipped"),
         )
     }
 
@@ -32,7 +32,7 @@ impl ExplainScan for LogRead {
         if let Some(estimate) = self.estimated {
             let (lines, streams) =
                 (format_count(estimate.lines, "line"), format_count(estimate.streams, "stream"));
-            let _ = write!(suffix, "  [{lines} of {streams}, {}]", format_bytes(estimate.bytes, "there"));
+            let _ = write!(suffix, "  [{lines} of {streams}, {}]", format_bytes(estimate.bytes, "in total"));
         }
         suffix
     }
@@ -40,14 +40,14 @@ impl ExplainScan for LogRead {
     fn detail_lines(&self) -> Vec<String> {
         let mut lines: Vec<String> = self.needles.iter().map(format_needle).collect();
         if self.needles.is_empty() {
-            lines.push("reads every block: there is no text that each line needs".to_owned());
+            lines.push("reads every block: the query requires no particular string".to_owned());
         }
         let metadata = match &self.metadata {
             None => "all metadata".to_owned(),
             Some(names) if names.is_empty() => "no metadata".to_owned(),
-            Some(names) => format!("the metadata {}", names.join(", ")),
+            Some(names) => format!("metadata {}", names.join(", ")),
         };
-        let text = if self.text { "texts" } else { "no texts" };
+        let text = if self.text { "line text" } else { "no line text" };
         lines.push(format!("reads {text} and {metadata}"));
         lines
     }
@@ -56,8 +56,8 @@ impl ExplainScan for LogRead {
 fn format_needle(needle: &SearchNeedle) -> String {
     // Escape the strings, which may contain terminal control characters.
     let alternatives: Vec<String> = needle.any.iter().map(|text| format!("{text:?}")).collect();
-    let case = if needle.ignore_case { ", in any case" } else { "" };
-    format!("each line needs {}{case}", alternatives.join(" or "))
+    let case = if needle.ignore_case { " (case-insensitive)" } else { "" };
+    format!("line must contain {}{case}", alternatives.join(" or "))
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
             metadata: Some(vec!["level".to_owned()]),
             matchers: vec![],
         };
-        let reading = PlanStep {
+        let read_step = PlanStep {
             at: ExecutionSite::DataNodes,
             does: "read {}".into(),
             part: None,
@@ -99,7 +99,7 @@ mod tests {
             does: "part 0".into(),
             part: Some(0),
             read: None,
-            steps: vec![reading],
+            steps: vec![read_step],
         };
         let stats =
             FragmentStats { lines: 5, skipped_lines: 1995, micros: 7, bytes: 9, ..FragmentStats::default() };
@@ -107,26 +107,26 @@ mod tests {
             node: NodeId(3),
             shards: vec![ShardId(1)],
             stats: stats.clone(),
-            micros: 8,
+            latency_micros: 8,
             bytes: 1,
         };
         let execution_stats =
-            ExecutionStats { subplans: vec![vec![call]], stats, scatter_micros: 8, micros: 10 };
+            ExecutionStats { subplans: vec![vec![call]], stats, scatter_micros: 8, total_micros: 10 };
         let text = render_subplans(&SubplanExplainOutput {
             query: "q",
             steps: None,
             tree: &tree,
             execution_stats: Some(&execution_stats),
         });
-        let costs = "5 lines read, 9 bytes inflated; 1,995 lines skipped, 0 bytes of them";
+        let scan_stats = "5 lines read, 9 bytes decoded; 1,995 lines skipped, 0 bytes skipped";
         let expected = format!(
-            "q\nlines; 10 µs in all: data nodes 8 µs, merging and evaluating the rest 2 µs\n{costs}\n\n\
+            "q\nlog query; 10 µs total: data nodes 8 µs, merge and proxy evaluation 2 µs\n{scan_stats}\n\n\
              proxy: part 0\n\
              ├─ data nodes: read {{}}  1970-01-01T00:00:00Z to 1970-01-01T00:01:00Z  \
-             [2,000 lines of 1 stream, 4.0 KiB there]\n\
-             │  ├─ each line needs \"time\\u{{1b}}out\", in any case\n\
-             │  └─ reads no texts and the metadata level\n\
-             └─ node 3, 1 shard: {costs}; 7 µs there, 8 µs with the way, 1 bytes answered\n"
+             [2,000 lines of 1 stream, 4.0 KiB in total]\n\
+             │  ├─ line must contain \"time\\u{{1b}}out\" (case-insensitive)\n\
+             │  └─ reads no line text and metadata level\n\
+             └─ node 3, 1 shard: {scan_stats}; 7 µs on the node, 8 µs round trip, 1 bytes returned\n"
         );
         assert_eq!(text, expected);
     }

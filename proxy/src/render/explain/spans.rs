@@ -11,16 +11,16 @@ use super::subplans::ExplainScan;
 const NANOS_PER_MS: u64 = 1_000_000;
 
 impl ExplainScan for SpanRead {
-    const RESULT_NOUN: &'static str = "traces";
+    const QUERY_KIND: &'static str = "trace search";
 
     fn format_stats(stats: &FragmentStats) -> String {
-        format!("{} read, {}", format_count(stats.spans, "span"), format_bytes(stats.bytes, "inflated"))
+        format!("{} read, {}", format_count(stats.spans, "span"), format_bytes(stats.bytes, "decoded"))
     }
 
     fn suffix(&self) -> String {
         let ms = |time_ns: u64| format_timestamp((time_ns / NANOS_PER_MS) as i64);
         match (self.start_ns, self.end_ns) {
-            (0, 0) => "  of any time".to_owned(),
+            (0, 0) => "  no time range".to_owned(),
             (start_ns, 0) => format!("  from {}", ms(start_ns)),
             (start_ns, end_ns) => format!("  {} to {}", ms(start_ns), ms(end_ns)),
         }
@@ -28,14 +28,16 @@ impl ExplainScan for SpanRead {
 
     fn detail_lines(&self) -> Vec<String> {
         let filter = match &self.filter {
-            Some(filter) => format!("each span alone is asked for {filter}"),
-            None => "every span is taken: nothing is asked of spans alone".to_owned(),
+            Some(filter) => format!("span filter: {filter}"),
+            None => "no span filter: every span is a candidate".to_owned(),
         };
-        let because_of = self.because_of.join(", ");
+        let reasons = self.because_of.join(", ");
         let traces = match self.whole_traces {
-            FullTraceReads::None => "no whole traces are needed".to_owned(),
-            FullTraceReads::Answered => "whole traces are read for the answer only".to_owned(),
-            FullTraceReads::Candidates => format!("the whole trace of each is needed for {because_of}"),
+            FullTraceReads::None => "reads no full traces".to_owned(),
+            FullTraceReads::Answered => "reads full traces only for the results".to_owned(),
+            FullTraceReads::Candidates => {
+                format!("reads the full trace of every matching span to evaluate {reasons}")
+            }
         };
         vec![filter, traces]
     }

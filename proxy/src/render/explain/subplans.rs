@@ -26,8 +26,8 @@ pub struct SubplanExplainOutput<'a, R> {
 
 /// Describes a data node's scan in `explain` output.
 pub trait ExplainScan {
-    /// The plural noun for the results of a non-metric query, such as `lines`.
-    const RESULT_NOUN: &'static str;
+    /// The description of a non-metric query in the summary line, such as `log query`.
+    const QUERY_KIND: &'static str;
 
     /// Formats the statistics that are relevant to this kind of scan.
     fn format_stats(stats: &FragmentStats) -> String;
@@ -44,27 +44,27 @@ pub trait ExplainScan {
 pub fn render_subplans<R: ExplainScan>(output: &SubplanExplainOutput<'_, R>) -> String {
     let mut out = format!("{}\n", output.query);
     let _ = match output.steps {
-        None => write!(out, "{}", R::RESULT_NOUN),
-        Some(1) => write!(out, "one instant"),
+        None => write!(out, "{}", R::QUERY_KIND),
+        Some(1) => write!(out, "1 step"),
         Some(steps) => write!(out, "{}", format_count(steps, "step")),
     };
     match &output.execution_stats {
         None => out.push_str("; planned, not run\n\n"),
         Some(execution_stats) => {
-            let proxy_micros = execution_stats.micros.saturating_sub(execution_stats.scatter_micros);
+            let proxy_micros = execution_stats.total_micros.saturating_sub(execution_stats.scatter_micros);
             let _ = writeln!(
                 out,
-                "; {} in all: data nodes {}, merging and evaluating the rest {}\n{}\n",
-                format_duration(execution_stats.micros),
+                "; {} total: data nodes {}, merge and proxy evaluation {}\n{}\n",
+                format_duration(execution_stats.total_micros),
                 format_duration(execution_stats.scatter_micros),
                 format_duration(proxy_micros),
                 R::format_stats(&execution_stats.stats),
             );
         }
     }
-    let parts = output.execution_stats.map_or(&[][..], |execution_stats| &execution_stats.subplans);
+    let subplans = output.execution_stats.map_or(&[][..], |execution_stats| &execution_stats.subplans);
     let annotate = |step: &PlanStep<R>| {
-        let calls = step.part.and_then(|id| parts.get(id)).into_iter().flatten();
+        let calls = step.part.and_then(|id| subplans.get(id)).into_iter().flatten();
         let details = calls.map(format_call::<R>).chain(step.read.iter().flat_map(ExplainScan::detail_lines));
         NodeAnnotations {
             suffix: step.read.as_ref().map(ExplainScan::suffix).unwrap_or_default(),
@@ -77,12 +77,12 @@ pub fn render_subplans<R: ExplainScan>(output: &SubplanExplainOutput<'_, R>) -> 
 
 fn format_call<R: ExplainScan>(call: &CallReport) -> String {
     format!(
-        "node {}, {}: {}; {} there, {} with the way, {}",
+        "node {}, {}: {}; {} on the node, {} round trip, {}",
         call.node.0,
         format_count(call.shards.len(), "shard"),
         R::format_stats(&call.stats),
         format_duration(call.stats.micros),
-        format_duration(call.micros),
-        format_bytes(call.bytes, "answered"),
+        format_duration(call.latency_micros),
+        format_bytes(call.bytes, "returned"),
     )
 }

@@ -13,24 +13,24 @@ use super::*;
 async fn reports_invalid_queries_in_plain_text() {
     let cluster = cluster();
     let query = |text: &str| format!("query={}", url_encode(text));
-    let (log, bytes) = (query("{app=\"shop\"}"), query("bytes_over_time({app=\"shop\"}[1m])"));
+    let (log_query, metric_query) = (query("{app=\"shop\"}"), query("bytes_over_time({app=\"shop\"}[1m])"));
     for (path, expected) in [
         ("query_range?query=".to_owned(), "parse error"),
-        (format!("query_range?{log}&limit=0"), "limit"),
-        (format!("query_range?{log}&limit=100000"), "50000"),
-        (format!("query_range?{log}&direction=sideways"), "sideways"),
-        (format!("query_range?{log}&start=x"), "start"),
-        (format!("query_range?{log}&start=9&end=8"), "before start"),
-        (format!("query_range?{bytes}&start=0&end=100&step=0"), "step"),
-        (format!("query_range?{bytes}&start=0&end=100000&step=1"), "11000"),
-        (format!("query?{log}"), "query_range"),
-        (format!("query?{bytes}&time=x"), "time"),
+        (format!("query_range?{log_query}&limit=0"), "limit"),
+        (format!("query_range?{log_query}&limit=100000"), "50000"),
+        (format!("query_range?{log_query}&direction=sideways"), "sideways"),
+        (format!("query_range?{log_query}&start=x"), "start"),
+        (format!("query_range?{log_query}&start=9&end=8"), "before start"),
+        (format!("query_range?{metric_query}&start=0&end=100&step=0"), "step"),
+        (format!("query_range?{metric_query}&start=0&end=100000&step=1"), "11000"),
+        (format!("query?{log_query}"), "query_range"),
+        (format!("query?{metric_query}&time=x"), "time"),
         (format!("labels?{}", query("{app=\"shop\"} |= \"x\"")), "only label matchers"),
         (format!("series?match[]={}", url_encode("{app=\"\"}")), "matcher"),
-        (format!("index/volume?{log}&aggregateBy=x"), "aggregateBy"),
-        (format!("index/volume_range?{log}&targetLabels=a&step=x"), "step"),
-        (format!("detected_fields?{bytes}"), "lines"),
-        (format!("patterns?{bytes}"), "lines"),
+        (format!("index/volume?{log_query}&aggregateBy=x"), "aggregateBy"),
+        (format!("index/volume_range?{log_query}&targetLabels=a&step=x"), "step"),
+        (format!("detected_fields?{metric_query}"), "lines"),
+        (format!("patterns?{metric_query}"), "lines"),
         (
             format!("query?{}", query("sum_over_time({app=\"shop\"} | logfmt | unwrap city [1m])&time=5")),
             "parse error",
@@ -55,21 +55,21 @@ async fn reports_missing_shards_or_fails_if_partial_results_are_denied() {
     let cluster = cluster_with_streams(&example_streams(), (2, 2, 1), Config::default());
     *cluster.nodes[1].injected_errors.lock() =
         vec![WireError::new(ErrorKind::Unavailable, "it is gone"); 10_000];
-    let log = url_encode("{app=~\".+\"}");
+    let log_query = url_encode("{app=~\".+\"}");
     for path in [
-        format!("query_range?query={log}&start=0&end=200"),
+        format!("query_range?query={log_query}&start=0&end=200"),
         format!("query?query={}&time=200", url_encode("sum(count_over_time({app=~\".+\"}[1h]))")),
         "labels?start=0&end=200".to_owned(),
         "label/app/values?start=0&end=200".to_owned(),
         "series?start=0&end=200".to_owned(),
         "detected_labels?start=0&end=200".to_owned(),
-        format!("index/stats?query={log}&start=0&end=200"),
-        format!("index/volume?query={log}&start=0&end=200"),
-        format!("index/volume_range?query={log}&start=0&end=200"),
-        format!("detected_fields?query={log}&start=0&end=200"),
-        format!("detected_field/x/values?query={log}&start=0&end=200"),
-        format!("patterns?query={log}&start=0&end=200"),
-        format!("explain?query={log}&start=0&end=200"),
+        format!("index/stats?query={log_query}&start=0&end=200"),
+        format!("index/volume?query={log_query}&start=0&end=200"),
+        format!("index/volume_range?query={log_query}&start=0&end=200"),
+        format!("detected_fields?query={log_query}&start=0&end=200"),
+        format!("detected_field/x/values?query={log_query}&start=0&end=200"),
+        format!("patterns?query={log_query}&start=0&end=200"),
+        format!("explain?query={log_query}&start=0&end=200"),
     ] {
         let (status, headers, text) = loki_get(&cluster, &format!("/api/v1/{path}")).await;
         assert_eq!(status, StatusCode::OK, "{path}: {text}");

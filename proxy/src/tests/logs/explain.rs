@@ -21,7 +21,7 @@ async fn explain_reports_scans_and_search_strings() {
     assert_eq!(shards(&data["parts"][0]), 7);
     assert_eq!(data["parts"][0]["pushed"], data["tree"]["steps"][0]["does"]);
     let text = data["text"].as_str().unwrap();
-    for expected in ["each line needs \"city=oslo\"", "[10 lines of 2 streams", "node ", "skipped"] {
+    for expected in ["line must contain \"city=oslo\"", "[10 lines of 2 streams", "node ", "skipped"] {
         assert!(text.contains(expected), "{expected:?} is not in {text}");
     }
     let query = url_encode("sum by (city) (rate({app=\"shop\"}[5s])) / rate({app=\"gate\"}[5s])");
@@ -46,7 +46,7 @@ async fn explain_runs_query_only_if_requested() {
         loki_get(&cluster, &format!("/api/v1/explain?query={query}&format=text")).await;
     assert_eq!(status, StatusCode::OK);
     assert!(headers["content-type"].to_str().unwrap().starts_with("text/plain"));
-    assert!(text.starts_with("{app=\"shop\"}\nlines; planned, not run\n"), "{text}");
+    assert!(text.starts_with("{app=\"shop\"}\nlog query; planned, not run\n"), "{text}");
     for invalid in ["analyze=perhaps", "format=svg", "limit=0"] {
         let (status, _, text) = loki_get(&cluster, &format!("/api/v1/explain?query={query}&{invalid}")).await;
         assert_eq!(status, StatusCode::BAD_REQUEST, "{invalid}: {text}");

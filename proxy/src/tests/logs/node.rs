@@ -58,10 +58,10 @@ impl MemoryLogs {
     ) -> Option<Result<Partial, WireError>> {
         let shards: Vec<u32> = request.shards.iter().map(|shard| shard.shard).collect();
         let streams = || {
-            let is_here = |stream: &&TestStream| {
+            let is_on_requested_shard = |stream: &&TestStream| {
                 shards.contains(&((hash(&stream.labels) % u64::from(self.shards)) as u32))
             };
-            self.streams.iter().filter(is_here)
+            self.streams.iter().filter(is_on_requested_shard)
         };
         let now_ns = fragment.now_ms * 1_000_000;
         let body = match &fragment.body {
@@ -107,17 +107,23 @@ fn query_lines<'a>(
             let labels = *sets.entry(set).or_insert(next);
             let text = output.line.to_owned();
             let stream = hash(&stream.labels);
-            found.lines.push(LogLine { time_ns: line.time_ns, stream, ordinal: 0, labels, text });
+            found.lines.push(LogLine {
+                time_ns: line.time_ns,
+                stream,
+                ordinal: 0,
+                labels_index: labels,
+                text,
+            });
         }
     }
     found.labels = vec![LineLabels::default(); sets.len()];
     sets.into_iter().for_each(|(set, index)| found.labels[index as usize] = set);
     found.lines.sort_by_key(|line| (line.time_ns, line.stream));
-    if let Some(LogCursor { time_ns, stream, preceding_lines: before }) = query.cursor {
+    if let Some(LogCursor { time_ns, stream, preceding_lines }) = query.cursor {
         let tie_groups = found.lines.chunk_by_mut(|a, b| (a.time_ns, a.stream) == (b.time_ns, b.stream));
         tie_groups.for_each(|group| group.iter_mut().zip(0..).for_each(|(line, nth)| line.ordinal = nth));
         let is_at_or_after_cursor =
-            |line: &LogLine| (line.time_ns, line.stream, line.ordinal) >= (time_ns, stream, before);
+            |line: &LogLine| (line.time_ns, line.stream, line.ordinal) >= (time_ns, stream, preceding_lines);
         found.lines.retain(|line| is_at_or_after_cursor(line) == query.forward);
     }
     if !query.forward {
@@ -136,16 +142,18 @@ fn query_series<'a>(
         return Err(invalid("not a range aggregation"));
     };
     let groups = query.groups.clone().map(|(without, labels)| Grouping { without, labels });
-    let part = PushedAggregation { range, groups, label_names_only: query.by_names };
+    let aggregation =
+        PushedAggregation { range, outer_grouping: groups, label_names_only: query.label_names_only };
     let steps = StepGrid::from_range(query.start_ns, query.end_ns, query.step_ns);
-    let mut folder = RangeAggregator::new(&part, steps);
+    let mut aggregator = RangeAggregator::new(&aggregation, steps);
     let mut pipeline =
-        Pipeline::for_range_aggregation(&part.range, &folder.required_labels(), now_ns).map_err(invalid)?;
-    let (after, until) = folder.time_range();
-    for stream in streams.filter(|stream| matches(&stream.labels, &part.range.log.matchers)) {
+        Pipeline::for_range_aggregation(&aggregation.range, &aggregator.required_labels(), now_ns)
+            .map_err(invalid)?;
+    let (after_ns, until_ns) = aggregator.time_range();
+    for stream in streams.filter(|stream| matches(&stream.labels, &aggregation.range.log.matchers)) {
         pipeline.set_stream(&stream.labels);
         for (order, line) in stream.lines.iter().enumerate() {
-            if line.time_ns <= after || line.time_ns > until {
+            if line.time_ns <= after_ns || line.time_ns > until_ns {
                 continue;
             }
             let metadata: Vec<(&str, &str)> =
@@ -153,10 +161,10 @@ fn query_series<'a>(
             let record = PipelineInput { time_ns: line.time_ns, line: &line.text, metadata: &metadata };
             let Some(output) = pipeline.run(&record) else { continue };
             let (labels, bytes) = (output.labels, output.line.len());
-            folder.push(labels, line.time_ns, order as u64, bytes, output.value).map_err(invalid)?;
+            aggregator.push(labels, line.time_ns, order as u64, bytes, output.value).map_err(invalid)?;
         }
     }
-    Ok(folder.finish())
+    Ok(aggregator.finish())
 }
 
 /// Reduces stream summaries to the requested level of detail.
@@ -177,7 +185,7 @@ fn project_streams(streams: Vec<LogStreamSummary>, detail: &StreamDetail) -> Par
         }
         StreamDetail::Totals => PartialBody::LogTotals(LogTotals {
             streams: streams.iter().map(|stream| stream.labels.fingerprint() as u64).collect(),
-            lines: streams.iter().map(|stream| stream.entries).sum(),
+            lines: streams.iter().map(|stream| stream.lines).sum(),
             bytes: streams.iter().map(|stream| stream.bytes).sum(),
         }),
         StreamDetail::Labels => {
@@ -207,10 +215,10 @@ fn summarize_streams<'a>(
         };
         let sizes: Vec<u64> = in_range.map(|line| (line.text.len() + metadata(line)) as u64).collect();
         let labels = stream.labels.clone();
-        LogStreamSummary { labels, entries: sizes.len() as u64, bytes: sizes.iter().sum() }
+        LogStreamSummary { labels, lines: sizes.len() as u64, bytes: sizes.iter().sum() }
     };
     let mut found: Vec<_> =
-        streams.filter(matches_any).map(summary).filter(|stream| stream.entries > 0).collect();
+        streams.filter(matches_any).map(summary).filter(|stream| stream.lines > 0).collect();
     found.sort_by(|a, b| a.labels.cmp(&b.labels));
     found
 }

@@ -40,13 +40,13 @@ async fn line_order_is_independent_of_shards_and_replicas() {
 #[tokio::test]
 async fn range_includes_start_and_excludes_end() {
     let cluster = cluster();
-    let path = "&start=3&end=5&direction=forward";
-    let found = query_result(&cluster, "query_range", "{city=\"oslo\"}", path).await;
+    let parameters = "&start=3&end=5&direction=forward";
+    let found = query_result(&cluster, "query_range", "{city=\"oslo\"}", parameters).await;
     assert_eq!(timed_lines(&found).into_iter().map(|(time, _)| time).collect::<Vec<_>>(), [3, 4]);
     let found = query_result(&cluster, "query_range", "{city=\"oslo\"}", "&start=0&end=10&interval=3s").await;
     assert_eq!(timed_lines(&found).into_iter().map(|(time, _)| time).collect::<Vec<_>>(), [9, 6, 3, 0]);
-    let path = "&start=0&end=10&interval=2s&limit=3&direction=forward";
-    let found = query_result(&cluster, "query_range", "{app=\"shop\"}", path).await;
+    let parameters = "&start=0&end=10&interval=2s&limit=3&direction=forward";
+    let found = query_result(&cluster, "query_range", "{app=\"shop\"}", parameters).await;
     let mut times: Vec<i64> = timed_lines(&found).into_iter().map(|(time, _)| time).collect();
     times.sort_unstable();
     assert_eq!(times, [0, 2, 4], "expected one line per interval across all streams");

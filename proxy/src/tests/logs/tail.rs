@@ -14,10 +14,10 @@ use super::*;
 
 type TailSocket = WebSocketStream<MaybeTlsStream<TcpStream>>;
 
-/// Starts an HTTP server for `cluster` and connects a tail client. `path` is the query string.
-async fn connect_tail(cluster: &FakeCluster, path: &str) -> TailSocket {
+/// Starts an HTTP server for `cluster` and connects a tail client.
+async fn connect_tail(cluster: &FakeCluster, query_string: &str) -> TailSocket {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("ws://{}/loki/api/v1/tail?{path}", listener.local_addr().unwrap());
+    let url = format!("ws://{}/loki/api/v1/tail?{query_string}", listener.local_addr().unwrap());
     tokio::spawn(axum::serve(listener, cluster.router()).into_future());
     let mut request = url.into_client_request().unwrap();
     request.headers_mut().insert("X-Loki-Response-Encoding-Flags", "categorize-labels".parse().unwrap());

@@ -83,7 +83,7 @@ pub(super) struct LineCollector {
     max_bytes: u64,
     /// The timestamp at which other batches filled the limit. Lines beyond it are not needed.
     cutoff_ns: Option<i64>,
-    stream: u64,
+    current_stream_hash: u64,
     heap: BinaryHeap<HeapEntry>,
     /// The estimated size of the retained lines and their labels.
     retained_bytes: u64,
@@ -107,7 +107,7 @@ impl LineCollector {
             evicted_in_last_group: 0,
             max_bytes,
             cutoff_ns,
-            stream: 0,
+            current_stream_hash: 0,
             heap: BinaryHeap::new(),
             retained_bytes: 0,
             last_labels: Arc::default(),
@@ -147,7 +147,7 @@ impl LineCollector {
     }
 
     fn position_of(&self, time_ns: i64, order: u64) -> LinePosition {
-        (time_ns, self.stream | u64::from(shard_from_order(order)), order)
+        (time_ns, self.current_stream_hash | u64::from(shard_from_order(order)), order)
     }
 
     /// Returns the lines in query order, and the number of lines that were read.
@@ -163,7 +163,7 @@ impl LineCollector {
                 time_ns,
                 stream,
                 ordinal: 0,
-                labels: label_index,
+                labels_index: label_index,
                 text: text.into(),
             });
         }
@@ -197,7 +197,7 @@ impl LogsVisitor for LineCollector {
     }
 
     fn start_stream(&mut self, labels: &Labels) {
-        self.stream = stream_hash(labels);
+        self.current_stream_hash = stream_hash(labels);
         self.pipeline.set_stream(labels);
     }
 
@@ -223,6 +223,7 @@ impl LogsVisitor for LineCollector {
         let Some(output) = self.pipeline.run(&record) else { return Ok(()) };
         if let (Some(cursor_group_matches), Some(cursor)) = (&mut self.cursor_group_matches, self.cursor) {
             *cursor_group_matches += 1;
+            // Skip the lines that an earlier page returned. Going forward, they precede the cursor.
             if (*cursor_group_matches <= cursor.preceding_lines) == self.forward {
                 return Ok(());
             }

@@ -133,17 +133,17 @@ impl LogsVisitor for SeriesAggregator {
     fn visit_row(&mut self, row: &LogRow<'_>, info: RecordInfo) -> Result<(), storage::Error> {
         let RecordInfo { line_bytes, order, run_key, has_value } = info;
         let record = PipelineInput { time_ns: row.time_ns, line: row.line, metadata: row.metadata };
-        let folded = self.pipeline.run(&record).map(|output| {
+        let push_result = self.pipeline.run(&record).map(|output| {
             let bytes = if self.reads_length { line_bytes } else { output.line.len() };
             self.accumulator.push(output.labels, row.time_ns, order, bytes, output.value)
         });
-        let series = match folded.transpose() {
+        let cacheable_series = match push_result.transpose() {
             Err(error) => return self.fail(invalid(error.to_string())),
             // The line's timestamp is in no step's range. Other lines of its class may be, so cache nothing.
             Ok(Some(None)) => None,
             Ok(series) => Some(series.flatten()),
         };
-        if let (Some(series), Some(run_key)) = (series, run_key)
+        if let (Some(series), Some(run_key)) = (cacheable_series, run_key)
             && (has_value || series.is_none() || !self.pipeline.has_unwrap())
             && self.classes.len() < MAX_LINE_CLASSES
         {

@@ -11,7 +11,7 @@ const GROWTH_FACTOR: u64 = 8;
 
 /// Evaluates as few series as are needed to find the first `limit` results. `run` receives the last series to
 /// read, and returns its result and the number of result series. If there are too few, `run` is repeated over
-/// more series. A `cutoff` from earlier batches is used directly.
+/// more series. If earlier batches have set `cutoff`, `run` is called once, up to that series.
 pub(super) fn run_with_series_limit<T>(
     reader: &StoreReader,
     (matchers, range): (&Vec<Matcher>, (i64, i64)),

@@ -23,7 +23,7 @@ enum MergedBody {
 
 impl PartialMerger {
     pub(super) fn new(fragment: &Fragment, partial: Partial) -> Self {
-        let Partial { notes: annotations, stats, truncated, body } = partial;
+        let Partial { annotations, stats, truncated, body } = partial;
         let aggregate = match &fragment.body {
             FragmentBody::Promql(promql) => promql.aggregate.as_ref(),
             _ => None,
@@ -38,7 +38,7 @@ impl PartialMerger {
     }
 
     pub(super) fn merge_partial(mut self, partial: Partial) -> Result<Self, Error> {
-        self.annotations.merge(partial.notes);
+        self.annotations.merge(partial.annotations);
         self.stats.add(&partial.stats);
         // All batches use the fragment's step grid, so their per-step statistics can be added.
         if let Some(incoming) = partial.stats.steps {
@@ -64,7 +64,7 @@ impl PartialMerger {
             MergedBody::Other(body) => body,
         };
         let Self { annotations, stats, truncated, .. } = other;
-        self.merge_partial(Partial { notes: annotations, stats, truncated, body })
+        self.merge_partial(Partial { annotations, stats, truncated, body })
     }
 
     /// Returns the merged body, unless it consists of aggregation groups.
@@ -80,7 +80,7 @@ impl PartialMerger {
             MergedBody::Groups(groups) => PartialBody::Groups(groups.finish()),
             MergedBody::Other(body) => sort_body(body),
         };
-        Partial { notes: self.annotations, stats: self.stats, truncated: self.truncated, body }
+        Partial { annotations: self.annotations, stats: self.stats, truncated: self.truncated, body }
     }
 }
 

@@ -10,7 +10,7 @@ use super::view::{ScalarValue, equals_json};
 pub(super) struct CompiledCondition {
     pub(super) condition: SpanCondition,
     regex: Option<Matcher>,
-    /// The operand parsed as JSON, if it is a tag value that contains an array or object.
+    /// The operand parsed as JSON, if the condition is a Jaeger tag search for an array or object.
     json: Option<serde_json::Value>,
 }
 
@@ -52,18 +52,18 @@ impl CompiledCondition {
     }
 
     fn matches_value(&self, value: &ScalarValue<'_>) -> bool {
-        let (op, is_tag) = (self.condition.op, matches!(self.condition.field, SpanField::Anywhere(_)));
+        let (op, is_jaeger_tag) = (self.condition.op, matches!(self.condition.field, SpanField::Anywhere(_)));
         if let Some(regex) = &self.regex {
             let is_match = match value {
                 ScalarValue::Text(text) => regex.matches(text),
                 _ if self.condition.is_substring => return self.equals_tag(value),
                 ScalarValue::Id(_) => regex.matches(&value.to_string()),
-                _ if is_tag => regex.matches(&value.to_string()),
+                _ if is_jaeger_tag => regex.matches(&value.to_string()),
                 _ => return false,
             };
             return is_match != (op == ComparisonOp::NotRegex);
         }
-        if is_tag && op == ComparisonOp::Equal {
+        if is_jaeger_tag && op == ComparisonOp::Equal {
             return self.equals_tag(value);
         }
         let order = match (value, &self.condition.value) {
@@ -79,14 +79,14 @@ impl CompiledCondition {
             (ScalarValue::Int(a), ConditionValue::Float(b)) => return compare_floats(*a as f64, *b, op),
             (ScalarValue::Float(a), ConditionValue::Int(b)) => return compare_floats(*a, *b as f64, op),
             (ScalarValue::Float(a), ConditionValue::Float(b)) => return compare_floats(*a, *b, op),
-            (_, ConditionValue::Text(b)) if is_tag => value.to_string().as_str().cmp(b.as_str()),
+            (_, ConditionValue::Text(b)) if is_jaeger_tag => value.to_string().as_str().cmp(b.as_str()),
             _ => return false,
         };
         satisfies(Some(order), op)
     }
 
-    /// Returns whether `value` equals the tag in the condition. Tags are strings, so the tag is parsed as the
-    /// type of `value`, as in Jaeger's storage backends.
+    /// Returns whether `value` equals the operand of a Jaeger tag search. The operand is always a string, so
+    /// it is parsed as the type of `value`, as in Jaeger's storage backends.
     fn equals_tag(&self, value: &ScalarValue<'_>) -> bool {
         let ConditionValue::Text(text) = &self.condition.value else { return false };
         match value {

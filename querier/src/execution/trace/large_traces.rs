@@ -1,5 +1,6 @@
-//! Assembles traces whose spans are stored in several locations. For a trace that is too large to hold, only
-//! the columns that the query needs are kept, which takes a tenth of the memory or less.
+//! Assembles traces whose spans are spread over several blocks or memtables. A trace that is too large to
+//! hold in memory is projected to the columns that the query needs, which takes a tenth of the memory or
+//! less.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::BuildHasher;
@@ -17,7 +18,7 @@ use super::span_reader::SpanReader;
 /// A trace whose encoded spans exceed this size is projected to the columns that the query needs.
 const LARGE_TRACE_BYTES: usize = 16 << 20;
 
-/// A trace assembled from several locations.
+/// A trace assembled from several blocks or memtables.
 pub(super) enum AssembledTrace {
     /// The complete spans, as they were received.
     Full(Vec<SpanRecord>),
@@ -110,7 +111,7 @@ impl DictionaryColumn {
 /// The columns of a large trace that a query needs.
 pub(super) struct ProjectedTrace {
     id: TraceId,
-    heads: Vec<SpanHeader>,
+    headers: Vec<SpanHeader>,
     /// The sampling weight of each span: the number of spans that it represents.
     weights: Vec<u64>,
     /// Span indexes sorted by start time. All other vectors are in insertion order.
@@ -118,7 +119,7 @@ pub(super) struct ProjectedTrace {
     columns: Vec<(Attribute, DictionaryColumn)>,
     /// For events and for links, the end offset of each span's entries in the columns.
     member_ends: Vec<(Scope, Vec<u32>)>,
-    seen: HashSet<u64, RandomState>,
+    span_hashes: HashSet<u64, RandomState>,
 }
 
 impl ProjectedTrace {
@@ -128,24 +129,24 @@ impl ProjectedTrace {
         let scopes: BTreeSet<Scope> = needed.iter().filter_map(|attribute| attribute.of_many()).collect();
         Self {
             id,
-            heads: Vec::new(),
+            headers: Vec::new(),
             weights: Vec::new(),
             order: Vec::new(),
             columns: needed.into_iter().map(|attribute| (attribute, DictionaryColumn::default())).collect(),
             member_ends: scopes.into_iter().map(|scope| (scope, Vec::new())).collect(),
-            seen: HashSet::default(),
+            span_hashes: HashSet::default(),
         }
     }
 
     /// Adds a span. Returns `false` if it is a duplicate.
     pub(super) fn add(&mut self, record: &SpanRecord) -> bool {
         let key = (record.span_id, record.start_ns, &record.span, &record.resource, &record.scope);
-        let hash = self.seen.hasher().hash_one(key);
-        if !self.seen.insert(hash) {
+        let hash = self.span_hashes.hasher().hash_one(key);
+        if !self.span_hashes.insert(hash) {
             return false;
         }
         let span = RecordSpans(from_ref(record));
-        self.heads.push(span.header(0));
+        self.headers.push(span.header(0));
         self.weights.push(span.weight(0));
         for (attribute, column) in &mut self.columns {
             let members = attribute.of_many().map_or(1, |scope| span.member_count(0, scope));
@@ -161,12 +162,12 @@ impl ProjectedTrace {
     /// Sorts the spans by start time and frees the deduplication state. Call this after the last span was
     /// added.
     pub(super) fn into_sorted(mut self) -> Self {
-        self.order = (0..self.heads.len() as u32).collect();
+        self.order = (0..self.headers.len() as u32).collect();
         self.order.sort_by_key(|index| {
-            let head = &self.heads[*index as usize];
-            (head.start_ns, head.id, head.is_server, head.end_ns)
+            let header = &self.headers[*index as usize];
+            (header.start_ns, header.id, header.is_server, header.end_ns)
         });
-        self.seen = HashSet::default();
+        self.span_hashes = HashSet::default();
         self.columns.iter_mut().for_each(|(_, column)| column.code_by_hash = HashMap::default());
         self
     }
@@ -186,7 +187,7 @@ impl SpanSource for ProjectedTrace {
     }
 
     fn header(&self, span: usize) -> SpanHeader {
-        self.heads[self.order[span] as usize]
+        self.headers[self.order[span] as usize]
     }
 
     fn member_count(&self, span: usize, scope: Scope) -> usize {
@@ -196,7 +197,7 @@ impl SpanSource for ProjectedTrace {
     fn values(&self, span: usize, attribute: &Attribute, member: usize) -> AttributeValues<'_> {
         let index = self.order[span] as usize;
         if let Attribute::Intrinsic(field) = attribute
-            && let Some(value) = intrinsic_from_header(&self.id, &self.heads[index], *field)
+            && let Some(value) = intrinsic_from_header(&self.id, &self.headers[index], *field)
         {
             return value.into();
         }

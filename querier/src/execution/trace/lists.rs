@@ -22,7 +22,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::super::{Error, invalid};
 use super::filter::{ConditionFilter, field_values};
 use super::records::{RecordSpans, owned_context_values, owned_scope_field};
-use super::search::{ScanResult, check_cancelled, end_or_open};
+use super::search::{ScanResult, check_cancelled, end_or_unbounded};
 use super::span_reader::{BlockColumns, ScanBatch, SpanReader, block_predicate};
 use super::traceql::parse_stages;
 use super::view::{self, span};
@@ -30,7 +30,7 @@ use super::view::{self, span};
 /// A list request stops after scanning this many spans. The newest spans are a good enough sample.
 const MAX_SCANNED_SPANS: u64 = 10_000_000;
 /// Maximum number of items in a list.
-const MAX_NAMES: usize = 10_000;
+const MAX_LIST_ITEMS: usize = 10_000;
 /// Longer values are not listed.
 const MAX_VALUE_BYTES: usize = 512;
 
@@ -38,29 +38,29 @@ const MAX_VALUE_BYTES: usize = 512;
 type CollectFn<'a, T> =
     &'a mut dyn FnMut(&mut ScanBatch<'_>, &RowSet, &mut BTreeSet<T>) -> Result<(), storage::Error>;
 
-/// Collects distinct items from the spans that pass `filter`, newest first. Stops at `max_names` items or
+/// Collects distinct items from the spans that pass `filter`, newest first. Stops at `max_items` items or
 /// [`MAX_SCANNED_SPANS`] spans.
 fn collect_distinct<T: Ord>(
     source: &dyn SpanReader,
     (start_ns, end_ns): (u64, u64),
     filter: Option<&Prefilter>,
-    (max_names, cancelled): (usize, &AtomicBool),
+    (max_items, cancelled): (usize, &AtomicBool),
     collect: CollectFn<'_, T>,
 ) -> Result<ScanResult<T>, Error> {
-    let (mut names, mut spans, mut truncated) = (BTreeSet::new(), 0u64, false);
-    let range = (start_ns, end_or_open(end_ns));
+    let (mut items, mut spans, mut truncated) = (BTreeSet::new(), 0u64, false);
+    let range = (start_ns, end_or_unbounded(end_ns));
     source.visit_batches(range, 0, &block_predicate(filter), &mut |mut batch, _, _| {
         spans += batch.count() as u64;
         let rows = batch.matching_rows(filter, range)?;
         if !rows.is_empty() {
-            collect(&mut batch, &rows, &mut names)?;
+            collect(&mut batch, &rows, &mut items)?;
         }
-        truncated = spans >= MAX_SCANNED_SPANS || names.len() > max_names;
+        truncated = spans >= MAX_SCANNED_SPANS || items.len() > max_items;
         let should_stop = truncated || cancelled.load(Ordering::Relaxed);
         Ok(if should_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
     check_cancelled(cancelled)?;
-    Ok(ScanResult { items: names.into_iter().take(max_names).collect(), spans, truncated })
+    Ok(ScanResult { items: items.into_iter().take(max_items).collect(), spans, truncated })
 }
 
 /// Decodes each of `rows` into a complete span and visits it.
@@ -87,20 +87,20 @@ pub(super) fn operations(
         name: name.to_owned(),
         kind: kind.to_owned(),
     };
-    collect_distinct(source, range, None, (MAX_NAMES, cancelled), &mut |batch, rows, names| {
-        let add_record = |record: &SpanRecord, names: &mut BTreeSet<ServiceOperation>| {
+    collect_distinct(source, range, None, (MAX_LIST_ITEMS, cancelled), &mut |batch, rows, items| {
+        let add_record = |record: &SpanRecord, items: &mut BTreeSet<ServiceOperation>| {
             let span_service = view::service(&record.resource);
             if service.is_empty() || span_service == service {
-                names.insert(operation(span_service, span::name(&record.span), span::kind(&record.span)));
+                items.insert(operation(span_service, span::name(&record.span), span::kind(&record.span)));
             }
         };
         let ScanBatch::Block(block) = batch else {
-            return for_each_span(batch, rows.iter(), &mut |record| add_record(record, names));
+            return for_each_span(batch, rows.iter(), &mut |record| add_record(record, items));
         };
-        let raw_rows = block.verbatim_rows()?;
+        let verbatim_rows = block.verbatim_rows()?;
         let columns =
             [block.column(column::NAME)?, block.column(column::KIND)?].map(Option::unwrap_or_default);
-        let text = |column_index: usize, row: usize| {
+        let code_and_text = |column_index: usize, row: usize| {
             let code = columns[column_index].codes.get(row).copied().unwrap_or(0);
             (
                 code,
@@ -108,19 +108,20 @@ pub(super) fn operations(
             )
         };
         let mut seen = HashSet::new();
-        for row in rows.iter().filter(|row| raw_rows.binary_search(row).is_err()) {
+        for row in rows.iter().filter(|row| verbatim_rows.binary_search(row).is_err()) {
             let context = block.headers()[row].context;
-            let ((name, name_text), (kind, kind_text)) = (text(0, row), text(1, row));
-            if seen.insert((context, name, kind)) {
+            let ((name_code, name_text), (kind_code, kind_text)) =
+                (code_and_text(0, row), code_and_text(1, row));
+            if seen.insert((context, name_code, kind_code)) {
                 let span_service = view::service(&block.contexts()[context as usize].resource);
                 if service.is_empty() || span_service == service {
                     let kind = span::kind_name(kind_text.parse().unwrap_or(0));
-                    names.insert(operation(span_service, name_text, kind));
+                    items.insert(operation(span_service, name_text, kind));
                 }
             }
         }
-        let raw_rows = raw_rows.into_iter().filter(|row| rows.contains(*row));
-        for_each_span(batch, raw_rows, &mut |record| add_record(record, names))
+        let verbatim_rows = verbatim_rows.into_iter().filter(|row| rows.contains(*row));
+        for_each_span(batch, verbatim_rows, &mut |record| add_record(record, items))
     })
 }
 
@@ -151,7 +152,7 @@ pub(super) fn tags(
     filter: Option<&Prefilter>,
     cancelled: &AtomicBool,
 ) -> Result<ScanResult<String>, Error> {
-    collect_distinct(source, range, filter, (MAX_NAMES, cancelled), &mut |batch, rows, names| {
+    collect_distinct(source, range, filter, (MAX_LIST_ITEMS, cancelled), &mut |batch, rows, names| {
         let mut add_record = |record: &SpanRecord| {
             add_names("span", &record.span, span::ATTRIBUTES, names);
             add_names("resource", &record.resource, view::RESOURCE_ATTRIBUTES, names);
@@ -174,18 +175,18 @@ pub(super) fn tags(
             add_event_and_link_names(block.remainder(row)?, names);
         }
         // A span that is stored verbatim has its attributes in the remainder instead of the columns.
-        let raw_rows = block.verbatim_rows()?.into_iter().filter(|row| rows.contains(*row));
-        for row in raw_rows {
+        let verbatim_rows = block.verbatim_rows()?.into_iter().filter(|row| rows.contains(*row));
+        for row in verbatim_rows {
             add_names("span", block.remainder(row)?, span::ATTRIBUTES, names);
         }
         Ok(())
     })
 }
 
-/// Caps a requested list size at [`MAX_NAMES`]. 0 selects the maximum.
+/// Caps a requested list size at [`MAX_LIST_ITEMS`]. 0 selects the maximum.
 pub(super) fn effective_limit(limit: u64) -> usize {
-    match usize::try_from(limit).unwrap_or(MAX_NAMES).min(MAX_NAMES) {
-        0 => MAX_NAMES,
+    match usize::try_from(limit).unwrap_or(MAX_LIST_ITEMS).min(MAX_LIST_ITEMS) {
+        0 => MAX_LIST_ITEMS,
         limit => limit,
     }
 }
@@ -206,7 +207,7 @@ pub(super) fn tag_values(
         other => (other.clone(), false),
     };
     let is_keyword = matches!(field, SpanField::Status | SpanField::Kind);
-    collect_distinct(source, range, None, (effective_limit(limit), cancelled), &mut |batch, rows, names| {
+    collect_distinct(source, range, None, (effective_limit(limit), cancelled), &mut |batch, rows, items| {
         for_each_span(batch, rows.iter(), &mut |record| {
             if (roots_only && span::parent(&record.span).is_some()) || !filter.span_matches(record) {
                 return;
@@ -214,8 +215,8 @@ pub(super) fn tag_values(
             for value in field_values(&field, record) {
                 let text = value.to_string();
                 if text.len() <= MAX_VALUE_BYTES && !text.is_empty() {
-                    let kind = if is_keyword { "keyword" } else { value.type_name() };
-                    names.insert(format!("{kind}\0{text}"));
+                    let type_name = if is_keyword { "keyword" } else { value.type_name() };
+                    items.insert(format!("{type_name}\0{text}"));
                 }
             }
         })
@@ -265,7 +266,7 @@ pub(super) fn traceql_values(
     if filter.is_none() && !roots_only && is_context_attribute(&attribute) {
         return list_context_values(
             source,
-            (range.0, end_or_open(range.1)),
+            (range.0, end_or_unbounded(range.1)),
             &attribute,
             effective_limit(query.limit),
         );
@@ -275,14 +276,14 @@ pub(super) fn traceql_values(
         range,
         filter,
         (effective_limit(query.limit), cancelled),
-        &mut |batch, rows, names| {
-            let add_record = |record: &SpanRecord, names: &mut BTreeSet<String>| {
+        &mut |batch, rows, items| {
+            let add_record = |record: &SpanRecord, items: &mut BTreeSet<String>| {
                 let records = RecordSpans(from_ref(record));
                 if roots_only && records.header(0).parent_id != [0; 8] {
                     return;
                 }
                 if attribute == service_name() && !roots_only {
-                    names.extend(
+                    items.extend(
                         records
                             .resource_attribute(0, SERVICE_NAME)
                             .items
@@ -291,15 +292,15 @@ pub(super) fn traceql_values(
                     );
                 }
                 for member in 0..attribute.of_many().map_or(1, |scope| records.member_count(0, scope)) {
-                    names.extend(
+                    items.extend(
                         records.values(0, &attribute, member).items.iter().filter_map(format_typed_value),
                     );
                 }
             };
             let ScanBatch::Block(block) = batch else {
-                return for_each_span(batch, rows.iter(), &mut |record| add_record(record, names));
+                return for_each_span(batch, rows.iter(), &mut |record| add_record(record, items));
             };
-            let raw_rows = block.verbatim_rows()?;
+            let verbatim_rows = block.verbatim_rows()?;
             let (mut rows, mut columns) = (rows.clone(), BlockColumns(block));
             if roots_only {
                 rows.intersect_with(&columns.roots());
@@ -313,20 +314,20 @@ pub(super) fn traceql_values(
                     }
                 }
                 return for_each_span(batch, rows_with_remainder.into_iter(), &mut |record| {
-                    add_record(record, names)
+                    add_record(record, items)
                 });
             };
             let mut is_used = vec![false; column.values.len()];
-            let columnar_rows = rows.iter().filter(|row| raw_rows.binary_search(row).is_err());
+            let columnar_rows = rows.iter().filter(|row| verbatim_rows.binary_search(row).is_err());
             columnar_rows.for_each(|row| is_used[column.codes[row] as usize] = true);
             for (values, _) in column.values.iter().zip(is_used).filter(|(_, is_used)| *is_used) {
-                names.extend(values.items.iter().filter_map(format_typed_value));
+                items.extend(values.items.iter().filter_map(format_typed_value));
             }
             if attribute == service_name() && !roots_only {
                 // Also list service names that were not sent as strings.
                 for context in used_contexts(columns.0, &rows) {
                     let resource = &columns.0.contexts()[context].resource;
-                    names.extend(
+                    items.extend(
                         owned_context_values(Scope::Any, SERVICE_NAME, resource)
                             .items
                             .iter()
@@ -334,8 +335,8 @@ pub(super) fn traceql_values(
                     );
                 }
             }
-            let raw_rows = raw_rows.into_iter().filter(|row| rows.contains(*row));
-            for_each_span(batch, raw_rows, &mut |record| add_record(record, names))
+            let verbatim_rows = verbatim_rows.into_iter().filter(|row| rows.contains(*row));
+            for_each_span(batch, verbatim_rows, &mut |record| add_record(record, items))
         },
     )
 }
@@ -354,9 +355,9 @@ fn list_context_values(
     source: &dyn SpanReader,
     range: (u64, u64),
     attribute: &Attribute,
-    max_names: usize,
+    max_items: usize,
 ) -> Result<ScanResult<String>, Error> {
-    let mut names = BTreeSet::new();
+    let mut items = BTreeSet::new();
     let [mut seen, mut seen_strings]: [HashSet<u128, RandomState>; 2] = Default::default();
     source.visit_contexts(range, &mut |resource, scope| {
         let (message, is_resource) = match attribute {
@@ -364,10 +365,10 @@ fn list_context_values(
             _ => (scope, false),
         };
         // Most spans share a few contexts, so skip the contexts that were already seen.
-        if names.len() > max_names || seen.contains(&message.hash) {
+        if items.len() > max_items || seen.contains(&message.hash) {
             return;
         }
-        if seen.len() < MAX_NAMES {
+        if seen.len() < MAX_LIST_ITEMS {
             seen.insert(message.hash);
         }
         let message = message.bytes;
@@ -377,7 +378,7 @@ fn list_context_values(
                 Value::Text(text) => seen_strings.insert(xxh3_128(text.as_bytes())),
                 _ => true,
             };
-            names.extend(values.items.iter().filter(is_new).filter_map(format_typed_value));
+            items.extend(values.items.iter().filter(is_new).filter_map(format_typed_value));
         };
         match attribute {
             Attribute::Intrinsic(field) => add(&owned_scope_field(*field, message)),
@@ -392,8 +393,8 @@ fn list_context_values(
             Attribute::OfParent(_) => {}
         }
     })?;
-    let truncated = names.len() > max_names;
-    Ok(ScanResult { items: names.into_iter().take(max_names).collect(), spans: 0, truncated })
+    let truncated = items.len() > max_items;
+    Ok(ScanResult { items: items.into_iter().take(max_items).collect(), spans: 0, truncated })
 }
 
 /// Formats a float with an explicit exponent sign, as Go does.
@@ -408,7 +409,7 @@ fn format_float(number: f64) -> String {
 /// Formats a value as `type NUL value`. Returns `None` for nil, durations and values longer than
 /// [`MAX_VALUE_BYTES`].
 fn format_typed_value(value: &Value<'_>) -> Option<String> {
-    let (kind, text) = match value {
+    let (type_name, text) = match value {
         Value::Nil | Value::Duration(_) => return None,
         Value::Bool(flag) => ("bool", flag.to_string()),
         Value::Int(number) => ("int", number.to_string()),
@@ -417,5 +418,5 @@ fn format_typed_value(value: &Value<'_>) -> Option<String> {
         Value::Status(status) => ("keyword", status.name().to_owned()),
         Value::Kind(kind) => ("keyword", kind.name().to_owned()),
     };
-    (text.len() <= MAX_VALUE_BYTES).then(|| format!("{kind}\0{text}"))
+    (text.len() <= MAX_VALUE_BYTES).then(|| format!("{type_name}\0{text}"))
 }

@@ -16,7 +16,7 @@ use super::span_reader::{BlockColumns, ScanBatch};
 
 /// The columns of a block that a query needs.
 pub(super) struct ProjectedColumns {
-    heads: Vec<SpanHeader>,
+    headers: Vec<SpanHeader>,
     columns: Vec<(Attribute, DictionaryColumn)>,
 }
 
@@ -45,15 +45,15 @@ impl ProjectedColumns {
         let kinds = columns.iter().find(|(attribute, _)| *attribute == kind);
         let is_server_row =
             |row: usize| kinds.is_some_and(|(_, kinds)| is_server(&kinds.values[kinds.codes[row] as usize]));
-        let head = |(row, head): (usize, &storage::traces::SpanHeader)| SpanHeader {
-            id: head.id,
-            parent_id: head.parent.unwrap_or_default(),
+        let header = |(row, header): (usize, &storage::traces::SpanHeader)| SpanHeader {
+            id: header.id,
+            parent_id: header.parent.unwrap_or_default(),
             is_server: is_server_row(row),
-            start_ns: head.start_ns,
-            end_ns: head.end_ns,
+            start_ns: header.start_ns,
+            end_ns: header.end_ns,
         };
-        let heads = block.headers().iter().enumerate().map(head).collect();
-        Ok(Some(Self { heads, columns }))
+        let headers = block.headers().iter().enumerate().map(header).collect();
+        Ok(Some(Self { headers, columns }))
     }
 
     /// Returns a view of the trace that occupies `rows`.
@@ -75,7 +75,7 @@ impl SpanSource for ProjectedBlockTrace<'_> {
     }
 
     fn header(&self, span: usize) -> SpanHeader {
-        self.block.heads[self.rows.start + span]
+        self.block.headers[self.rows.start + span]
     }
 
     /// Queries on events and links never use projected columns.

@@ -32,16 +32,16 @@ fn trace_id_value(bytes: &[u8]) -> Value<'static> {
 /// Returns the value of an intrinsic if the trace ID and the span header determine it.
 pub(super) fn intrinsic_from_header(
     trace_id: &TraceId,
-    head: &SpanHeader,
+    header: &SpanHeader,
     field: Intrinsic,
 ) -> Option<Value<'static>> {
     Some(match field {
-        Intrinsic::Duration => Value::Duration(to_int(head.end_ns.saturating_sub(head.start_ns))),
-        Intrinsic::SpanId => span_id_value(&head.id),
-        Intrinsic::ParentId => span_id_value(&head.parent_id),
+        Intrinsic::Duration => Value::Duration(to_int(header.end_ns.saturating_sub(header.start_ns))),
+        Intrinsic::SpanId => span_id_value(&header.id),
+        Intrinsic::ParentId => span_id_value(&header.parent_id),
         Intrinsic::TraceId => trace_id_value(&trace_id.0),
-        Intrinsic::StartTime => Value::Int(to_int(head.start_ns)),
-        Intrinsic::EndTime => Value::Int(to_int(head.end_ns)),
+        Intrinsic::StartTime => Value::Int(to_int(header.start_ns)),
+        Intrinsic::EndTime => Value::Int(to_int(header.end_ns)),
         _ => return None,
     })
 }
@@ -262,8 +262,8 @@ fn to_any_value(value: &Value<'_>) -> AnyValue {
 pub(super) fn encode_key_value(key: &str, values: &AttributeValues<'_>) -> Vec<u8> {
     let value = match values.items.as_slice() {
         [value] => to_any_value(value),
-        many => {
-            let values = many.iter().map(to_any_value).collect();
+        items => {
+            let values = items.iter().map(to_any_value).collect();
             AnyValue { value: Some(Any::ArrayValue(ArrayValue { values })) }
         }
     };

@@ -46,17 +46,17 @@ impl SpanSource for RollupSpan<'_> {
 
 /// Returns the rollup resolution that a metrics query needs, or `None` if the query must read spans.
 pub(super) fn required_resolution(aggregator: &SpanAggregator) -> Option<RollupResolution> {
-    aggregator.rollup_requirements().map(|RollupRequirements { unit_ns, needs_names: names, service }| {
-        RollupResolution { unit_ns, needs_names: names, service }
+    aggregator.rollup_requirements().map(|RollupRequirements { unit_ns, needs_names, service }| {
+        RollupResolution { unit_ns, needs_names, service }
     })
 }
 
 /// Adds the span counts of a rollup to `aggregator`.
 pub(super) fn add_rollup(aggregator: &mut SpanAggregator, rollup: &SpanRollup) {
-    for RollupGroup { key: of, duration_log2: power, cells } in &rollup.groups {
+    for RollupGroup { key, duration_log2, cells } in &rollup.groups {
         let time_ns = |end_s: u64| i64::try_from(end_s.saturating_mul(1_000_000_000)).unwrap_or(i64::MAX);
         let counts = cells.iter().map(|(end_s, spans)| (time_ns(*end_s), *spans));
-        let power = Some(*power).filter(|power| *power > 0);
-        aggregator.add_rollup(&RollupSpan { key: of, service: service_name() }, power, counts);
+        let bucket = Some(*duration_log2).filter(|bucket| *bucket > 0);
+        aggregator.add_rollup(&RollupSpan { key, service: service_name() }, bucket, counts);
     }
 }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::fast::RandomState;
 use tricord_model::{HeadSampling, SamplingThreshold, SpanRecord, TraceId};
-use tricord_storage::traces::{BlockPredicate, SamplingDecision, is_chosen, sampling_weight};
+use tricord_storage::traces::{BlockPredicate, SamplingDecision, is_selected_by_hash, sampling_weight};
 use tricord_storage::{self as storage, StoreReader};
 use tricord_traceql::sampling::SamplingRules;
 use tricord_traceql::spans::{SpanSource, TraceTree, service_name};
@@ -48,7 +48,7 @@ struct TraceSampler<'r> {
     default_threshold: SamplingThreshold,
     /// Start of the sampled time range, inclusive.
     start_ns: u64,
-    explicit: Vec<(TraceId, u32)>,
+    explicit_weights: Vec<(TraceId, u32)>,
     has_dropped_traces: bool,
     rule_stats: BTreeMap<String, RuleStats>,
 }
@@ -59,17 +59,17 @@ impl TraceSampler<'_> {
         id: &TraceId,
         spans: &dyn SpanSource,
         bytes: u64,
-        state: &str,
+        tracestate: &str,
     ) -> Result<(), storage::Error> {
         let rule = self.rules.find(spans, &TraceTree::new(spans));
-        let keep = rule.map_or(SamplingThreshold::ALL, |rule| rule.keep);
+        let threshold = rule.map_or(SamplingThreshold::ALL, |rule| rule.keep);
         let already_dropped = self.was_dropped_earlier(id, spans)?;
-        let weight = if already_dropped { 0 } else { self.sample_weight(id, keep, spans, state) };
+        let weight = if already_dropped { 0 } else { self.sample_weight(id, threshold, spans, tracestate) };
         self.has_dropped_traces |= weight == 0;
         if weight != SamplingDecision::default_weight(self.default_threshold, id)
-            && self.explicit.len() <= MAX_EXPLICIT_TRACES
+            && self.explicit_weights.len() <= MAX_EXPLICIT_TRACES
         {
-            self.explicit.push((*id, weight));
+            self.explicit_weights.push((*id, weight));
         }
         if already_dropped {
             return Ok(());
@@ -84,37 +84,42 @@ impl TraceSampler<'_> {
         Ok(())
     }
 
-    /// Returns the number of traces that this trace represents, including itself, or 0 if it is dropped. The
-    /// weight excludes the traces that head sampling has already dropped.
+    /// Returns the trace's sampling weight: the number of traces that it represents, including itself, or 0
+    /// if it is dropped. The weight does not count the traces that head sampling has already dropped.
     fn sample_weight(
         &self,
         id: &TraceId,
-        keep: SamplingThreshold,
+        threshold: SamplingThreshold,
         spans: &dyn SpanSource,
-        state: &str,
+        tracestate: &str,
     ) -> u32 {
-        let head_sampling = HeadSampling::from_trace_state(state);
+        let head_sampling = HeadSampling::from_trace_state(tracestate);
         if !head_sampling.keeps_all() || !self.rules.are_sampled_by_senders() {
             let ratio =
-                keep.max(head_sampling.threshold).probability() / head_sampling.threshold.probability();
-            return if keep.keeps(head_sampling.randomness(id)) { sampling_weight(id, ratio) } else { 0 };
+                threshold.max(head_sampling.threshold).probability() / head_sampling.threshold.probability();
+            return if threshold.keeps(head_sampling.randomness(id)) {
+                sampling_weight(id, ratio)
+            } else {
+                0
+            };
         }
-        // The clients also sampled by trace ID, but each with its own algorithm.
+        // The clients sampled without recording it in the trace state. They also decide by trace ID, but each
+        // with its own algorithm, so the rule's threshold cannot be combined with theirs.
         let is_root = |span: &usize| spans.header(*span).parent_id == [0; 8];
         let root = (0..spans.span_count()).find(is_root).unwrap_or_default();
         let service = spans.values(root, &service_name(), 0);
         let service = if let Some(Value::Text(name)) = service.items.first() { name } else { "" };
-        let ratio = (keep.probability() / self.rules.head_sampling_rate(service)).min(1.0);
-        if is_chosen(id, ratio) { sampling_weight(id, ratio) } else { 0 }
+        let ratio = (threshold.probability() / self.rules.head_sampling_rate(service)).min(1.0);
+        if is_selected_by_hash(id, ratio) { sampling_weight(id, ratio) } else { 0 }
     }
 
     /// Returns whether the trace starts before this time range and was dropped when that earlier range was
     /// sampled.
     fn was_dropped_earlier(&self, id: &TraceId, spans: &dyn SpanSource) -> Result<bool, storage::Error> {
-        let heads = || (0..spans.span_count()).map(|span| spans.header(span));
-        let first_ns = heads().map(|head| head.start_ns).min().unwrap_or_default();
+        let headers = || (0..spans.span_count()).map(|span| spans.header(span));
+        let first_ns = headers().map(|header| header.start_ns).min().unwrap_or_default();
         if first_ns.saturating_sub(self.start_ns) > TRACE_REACH_NS
-            || heads().any(|head| head.parent_id == [0; 8])
+            || headers().any(|header| header.parent_id == [0; 8])
         {
             return Ok(false);
         }
@@ -150,7 +155,7 @@ pub(crate) fn evaluate_rules(
         rules,
         default_threshold,
         start_ns: range.0,
-        explicit: Vec::new(),
+        explicit_weights: Vec::new(),
         has_dropped_traces: false,
         rule_stats: BTreeMap::new(),
     };
@@ -169,7 +174,7 @@ pub(crate) fn evaluate_rules(
                     let bytes = spans.iter().map(|span| span.span.len() as u64).sum();
                     sampler.add(&id, &RecordSpans(&spans), bytes, spans.first().map_or("", trace_state))?;
                 } else if assembled.insert(id) {
-                    let (mut bytes, mut first_state) = (0, None);
+                    let (mut bytes, mut first_tracestate) = (0, None);
                     let trace = assemble_trace(
                         source,
                         &id,
@@ -178,21 +183,21 @@ pub(crate) fn evaluate_rules(
                         MAX_TRACE_BYTES,
                         &mut |span| {
                             bytes += span.span.len() as u64;
-                            first_state.get_or_insert_with(|| trace_state(span).to_owned());
+                            first_tracestate.get_or_insert_with(|| trace_state(span).to_owned());
                         },
                     )?;
                     trace.with_spans(|spans| {
-                        sampler.add(&id, spans, bytes, &first_state.unwrap_or_default())
+                        sampler.add(&id, spans, bytes, &first_tracestate.unwrap_or_default())
                     })?;
                 }
             }
             Ok(ControlFlow::Continue(()))
         },
     )?;
-    let TraceSampler { explicit, rule_stats, has_dropped_traces, .. } = sampler;
+    let TraceSampler { explicit_weights, rule_stats, has_dropped_traces, .. } = sampler;
     let decision = match has_dropped_traces {
-        true => (explicit.len() <= MAX_EXPLICIT_TRACES)
-            .then(|| SamplingDecision::new(default_threshold, explicit)),
+        true => (explicit_weights.len() <= MAX_EXPLICIT_TRACES)
+            .then(|| SamplingDecision::new(default_threshold, explicit_weights)),
         false => Some(SamplingDecision::default()),
     };
     Ok(SamplingResult { decision, rule_stats })

@@ -44,12 +44,12 @@ pub(super) struct ScanResult<T> {
 }
 
 /// Maps an end time of 0, which means unlimited, to `u64::MAX`.
-pub(super) fn end_or_open(end_ns: u64) -> u64 {
+pub(super) fn end_or_unbounded(end_ns: u64) -> u64 {
     if end_ns == 0 { u64::MAX } else { end_ns }
 }
 
-/// Returns the start times to read when assembling a trace that a scan of `range` found. `extent` is the time
-/// range of the trace's long spans, if it has any.
+/// Returns the range of span start times to read when assembling a trace that a scan of `range` found.
+/// `extent` is the time range of the trace's long spans, if it has any.
 pub(super) fn assembly_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64, u64) {
     let (start_ns, end_ns) = extent.unwrap_or(range);
     (start_ns.min(range.0).saturating_sub(TRACE_REACH_NS), end_ns.max(range.1).saturating_add(TRACE_REACH_NS))
@@ -87,7 +87,7 @@ pub(super) trait TraceMatcher {
 pub(super) struct SpanMatches {
     total: u32,
     /// The earliest matching spans, ordered by start time and ID.
-    first: Vec<MatchedSpan>,
+    earliest: Vec<MatchedSpan>,
 }
 
 impl SpanMatches {
@@ -95,10 +95,10 @@ impl SpanMatches {
     fn add(&mut self, span: &SpanRecord, max_spans: usize, build: impl FnOnce() -> MatchedSpan) {
         self.total = self.total.saturating_add(1);
         let key = (span.start_ns, span.span_id);
-        let index = self.first.partition_point(|other| (other.start_ns, other.span_id) <= key);
+        let index = self.earliest.partition_point(|other| (other.start_ns, other.span_id) <= key);
         if index < max_spans {
-            self.first.insert(index, build());
-            self.first.truncate(max_spans);
+            self.earliest.insert(index, build());
+            self.earliest.truncate(max_spans);
         }
     }
 }
@@ -133,7 +133,7 @@ impl TraceMatcher for ConditionMatcher<'_> {
     }
 
     fn observe_span(&self, span: &SpanRecord, matches: &mut SpanMatches) {
-        let range = self.query.start_ns..=end_or_open(self.query.end_ns);
+        let range = self.query.start_ns..=end_or_unbounded(self.query.end_ns);
         if range.contains(&span.start_ns) && self.filter.span_matches(span) {
             let max_spans = self.query.spans_per_trace.min(MAX_SPANS_PER_TRACE) as usize;
             matches.add(span, max_spans, || matched_span(span, &self.filter));
@@ -142,7 +142,7 @@ impl TraceMatcher for ConditionMatcher<'_> {
 
     fn evaluate(&self, id: &TraceId, spans: &dyn SpanSource, matches: SpanMatches) -> Option<TraceSummary> {
         let Self { query, filter, .. } = self;
-        let SpanMatches { total: matched_total, first: matched } = matches;
+        let SpanMatches { total: matched_total, earliest: matched } = matches;
         // The trace may have been deleted since the scan found it.
         let trace = if matched_total > 0 { summarize_trace(id, spans)? } else { return None };
         let trace = TraceSummary { matched, matched_total, ..trace };
@@ -155,7 +155,7 @@ impl TraceMatcher for ConditionMatcher<'_> {
 /// Builds a filter from the conditions that can be evaluated on columns. Narrowing the search to one service
 /// avoids most of the work.
 fn build_prefilter(conditions: &[SpanCondition]) -> Option<Prefilter> {
-    let expr = |condition: &SpanCondition| {
+    let to_expr = |condition: &SpanCondition| {
         let attribute = match &condition.field {
             SpanField::Resource(key) => Attribute::Named(Scope::Resource, key.clone()),
             SpanField::Name => Attribute::Intrinsic(Intrinsic::Name),
@@ -175,7 +175,7 @@ fn build_prefilter(conditions: &[SpanCondition]) -> Option<Prefilter> {
         };
         Some(Expr::Binary(op, Box::new(Expr::Attribute(attribute)), Box::new(Expr::Value(value))))
     };
-    let combined = conditions.iter().filter_map(expr);
+    let combined = conditions.iter().filter_map(to_expr);
     let combined = combined.reduce(|left, right| Expr::Binary(Op::And, Box::new(left), Box::new(right)));
     combined.as_ref().map(Prefilter::new)
 }
@@ -190,7 +190,7 @@ pub(super) fn search(
     let filter = ConditionFilter::new(&query.conditions, &query.select)?;
     let (prefilter, attributes) = (build_prefilter(&query.conditions), BTreeSet::new());
     let matcher = ConditionMatcher { query, filter, prefilter, attributes };
-    let range = (query.start_ns, end_or_open(query.end_ns));
+    let range = (query.start_ns, end_or_unbounded(query.end_ns));
     find_traces(source, &matcher, SearchLimits { range, max_traces: query.limit as usize, limits, cancelled })
 }
 
@@ -276,12 +276,12 @@ pub(super) fn find_traces(
                     }
                     match projection.as_ref().and_then(Option::as_ref) {
                         Some(projection) => {
-                            Evaluation::new(matcher, &id, &projection.trace(id, trace_rows), matches)
+                            TraceEvaluation::new(matcher, &id, &projection.trace(id, trace_rows), matches)
                         }
                         None => {
                             let spans = batch.spans(trace_rows)?;
                             spans.iter().for_each(|span| matcher.observe_span(span, &mut matches));
-                            Evaluation::new(matcher, &id, &RecordSpans(&spans), matches)
+                            TraceEvaluation::new(matcher, &id, &RecordSpans(&spans), matches)
                         }
                     }
                 }
@@ -332,22 +332,22 @@ fn assemble_and_evaluate(
     id: &TraceId,
     range: (u64, u64),
     limits: &QueryLimits,
-) -> Result<Evaluation, storage::Error> {
+) -> Result<TraceEvaluation, storage::Error> {
     let mut matches = SpanMatches::default();
     let mut on_span = |span: &SpanRecord| matcher.observe_span(span, &mut matches);
     let trace =
         assemble_trace(source, id, range, Some(matcher.attributes()), limits.max_bytes, &mut on_span)?;
-    Ok(trace.with_spans(|spans| Evaluation::new(matcher, id, spans, matches)))
+    Ok(trace.with_spans(|spans| TraceEvaluation::new(matcher, id, spans, matches)))
 }
 
 /// The result of a query for the spans of one trace that were read.
-struct Evaluation {
+struct TraceEvaluation {
     /// Set if the trace matches.
     summary: Option<TraceSummary>,
     has_root: bool,
 }
 
-impl Evaluation {
+impl TraceEvaluation {
     fn new(matcher: &dyn TraceMatcher, id: &TraceId, spans: &dyn SpanSource, matches: SpanMatches) -> Self {
         let has_root = (0..spans.span_count()).any(|index| spans.header(index).parent_id == [0; 8]);
         Self { summary: matcher.evaluate(id, spans, matches), has_root }
@@ -356,18 +356,18 @@ impl Evaluation {
 
 /// Estimates the size of a trace summary in a response, in bytes.
 fn estimate_size(trace: &TraceSummary) -> u64 {
-    let span =
+    let span_bytes =
         |span: &MatchedSpan| 100 + span.name.len() + span.attributes.iter().map(Vec::len).sum::<usize>();
     let sets = trace.sets.iter().flat_map(|set| &set.spans);
-    (200 + trace.matched.iter().chain(sets).map(span).sum::<usize>()) as u64
+    (200 + trace.matched.iter().chain(sets).map(span_bytes).sum::<usize>()) as u64
 }
 
 /// Builds the query-independent fields of a trace summary. Returns `None` if the trace has no spans because
 /// they were deleted since the scan.
 pub(super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<TraceSummary> {
-    let heads: Vec<SpanHeader> = (0..spans.span_count()).map(|index| spans.header(index)).collect();
-    let start_ns = heads.iter().map(|head| head.start_ns).min()?;
-    let end_ns = heads.iter().map(|head| head.end_ns).max()?;
+    let headers: Vec<SpanHeader> = (0..spans.span_count()).map(|index| spans.header(index)).collect();
+    let start_ns = headers.iter().map(|header| header.start_ns).min()?;
+    let end_ns = headers.iter().map(|header| header.end_ns).max()?;
     let (service, status) = (service_name(), Attribute::Intrinsic(Intrinsic::Status));
     let text = |index: usize, attribute: &Attribute| match spans
         .values(index, attribute, 0)
@@ -380,19 +380,20 @@ pub(super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<Tr
     };
     let mut services: BTreeMap<Cow<'_, str>, (u32, u32)> = BTreeMap::new();
     let mut errors = 0;
-    for index in 0..heads.len() {
-        let failed = Value::Status(Status::Error);
-        let failed = u32::from(spans.values(index, &status, 0).items.first() == Some(&failed));
+    for index in 0..headers.len() {
+        let error_status = Value::Status(Status::Error);
+        let failed = u32::from(spans.values(index, &status, 0).items.first() == Some(&error_status));
         let counts = services.entry(text(index, &service)).or_default();
         *counts = (counts.0 + 1, counts.1 + failed);
         errors += failed;
     }
-    let ids: HashSet<[u8; 8], RandomState> = heads.iter().map(|head| head.id).collect();
-    let is_root = |head: &SpanHeader| head.parent_id == [0; 8];
-    let orphans = heads.iter().filter(|head| !is_root(head) && !ids.contains(&head.parent_id)).count();
+    let ids: HashSet<[u8; 8], RandomState> = headers.iter().map(|header| header.id).collect();
+    let is_root = |header: &SpanHeader| header.parent_id == [0; 8];
+    let orphans =
+        headers.iter().filter(|header| !is_root(header) && !ids.contains(&header.parent_id)).count();
     // Select the same root as TraceQL does.
-    let roots = heads.iter().enumerate().filter(|(_, head)| is_root(head));
-    let root = roots.max_by_key(|(_, head)| head.root_rank()).map(|(index, _)| index);
+    let roots = headers.iter().enumerate().filter(|(_, header)| is_root(header));
+    let root = roots.max_by_key(|(_, header)| header.root_rank()).map(|(index, _)| index);
     let name = Attribute::Intrinsic(Intrinsic::Name);
     let root_text = |attribute| root.map_or_else(String::new, |root| text(root, attribute).into_owned());
     Some(TraceSummary {
@@ -401,7 +402,7 @@ pub(super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<Tr
         root_name: root_text(&name),
         start_ns,
         duration_ns: end_ns.saturating_sub(start_ns),
-        spans: u32::try_from(heads.len()).unwrap_or(u32::MAX),
+        spans: u32::try_from(headers.len()).unwrap_or(u32::MAX),
         errors,
         orphans: u32::try_from(orphans).unwrap_or(u32::MAX),
         services: services

@@ -150,8 +150,8 @@ impl ScanBatch<'_> {
         }
     }
 
-    /// Returns the number of traces that each trace represents, including itself. Returns `None` if the batch
-    /// was not sampled.
+    /// Returns each trace's sampling weight: the number of traces that it represents, including itself.
+    /// Returns `None` if the batch was not sampled.
     pub(super) fn trace_weights(&self) -> Option<&[u32]> {
         if let Self::Block(block) = self { block.weights() } else { None }
     }
@@ -193,10 +193,12 @@ impl ScanBatch<'_> {
                     && filter.is_none_or(|filter| filter.matches_locally(&RecordSpans(span), 0))
             })),
             Self::Block(block) => {
-                let (heads, starts) = (block.headers(), block.start_range());
-                let mut rows = match range.contains(&starts.0) && range.contains(&starts.1) {
-                    true => RowSet::all(heads.len()),
-                    false => RowSet::from_predicate(heads.len(), |row| range.contains(&heads[row].start_ns)),
+                let (headers, start_range) = (block.headers(), block.start_range());
+                let mut rows = match range.contains(&start_range.0) && range.contains(&start_range.1) {
+                    true => RowSet::all(headers.len()),
+                    false => {
+                        RowSet::from_predicate(headers.len(), |row| range.contains(&headers[row].start_ns))
+                    }
                 };
                 if let Some(filter) = filter {
                     rows.intersect_with(&filter_block(block, filter)?);
@@ -259,7 +261,7 @@ impl BlockColumns<'_, '_> {
 
     /// Builds a column from each row's resource and scope.
     fn context_column(&self, value: impl Fn(&[u8], &[u8]) -> AttributeValues<'static>) -> DictionaryColumn {
-        let codes = self.0.headers().iter().map(|head| head.context).collect();
+        let codes = self.0.headers().iter().map(|header| header.context).collect();
         let contexts = self.0.contexts().iter();
         DictionaryColumn {
             codes,
@@ -269,7 +271,7 @@ impl BlockColumns<'_, '_> {
 
     /// Builds a column of resource or scope schema URLs.
     fn schema_column(&self, url: impl Fn(&SpanContext) -> &str) -> DictionaryColumn {
-        let codes = self.0.headers().iter().map(|head| head.context).collect();
+        let codes = self.0.headers().iter().map(|header| header.context).collect();
         let value = |context| Value::Text(url(context).to_owned().into()).into();
         DictionaryColumn { codes, values: self.0.contexts().iter().map(value).collect() }
     }
@@ -376,8 +378,8 @@ impl SpanColumns for BlockColumns<'_, '_> {
     }
 
     fn roots(&self) -> RowSet {
-        let heads = self.0.headers();
-        RowSet::from_predicate(heads.len(), |row| heads[row].parent.is_none_or(|parent| parent == [0; 8]))
+        let headers = self.0.headers();
+        RowSet::from_predicate(headers.len(), |row| headers[row].parent.is_none_or(|parent| parent == [0; 8]))
     }
 
     fn durations(&self) -> Vec<i64> {
@@ -385,7 +387,7 @@ impl SpanColumns for BlockColumns<'_, '_> {
     }
 
     fn start_times(&self) -> Vec<u64> {
-        self.0.headers().iter().map(|head| head.start_ns).collect()
+        self.0.headers().iter().map(|header| header.start_ns).collect()
     }
 
     fn weights(&mut self) -> Result<Option<Vec<u64>>, storage::Error> {
@@ -410,6 +412,6 @@ fn time_value(nanos: u64) -> Value<'static> {
 }
 
 fn duration(block: &SpanBlock<'_>, row: usize) -> i64 {
-    let head = &block.headers()[row];
-    i64::try_from(head.end_ns.saturating_sub(head.start_ns)).unwrap_or(i64::MAX)
+    let header = &block.headers()[row];
+    i64::try_from(header.end_ns.saturating_sub(header.start_ns)).unwrap_or(i64::MAX)
 }

@@ -26,7 +26,7 @@ use super::records::{RecordSpans, encode_key_value};
 use super::rollup;
 use super::search::{
     MAX_SPANS_PER_TRACE, ScanResult, SearchLimits, SpanMatches, TRACE_REACH_NS, TraceMatcher, assembly_range,
-    check_cancelled, end_or_open, find_traces, summarize_trace,
+    check_cancelled, end_or_unbounded, find_traces, summarize_trace,
 };
 use super::span_reader::{BlockColumns, LookupRange, ScanBatch, SpanReader, block_predicate};
 
@@ -71,7 +71,7 @@ impl TraceMatcher for CompiledQuery<'_> {
 
     fn evaluate(&self, id: &TraceId, spans: &dyn SpanSource, _: SpanMatches) -> Option<TraceSummary> {
         let trace = summarize_trace(id, spans)?;
-        let overlaps = trace.start_ns <= end_or_open(self.query.end_ns)
+        let overlaps = trace.start_ns <= end_or_unbounded(self.query.end_ns)
             && trace.start_ns.saturating_add(trace.duration_ns) >= self.query.start_ns;
         if !overlaps {
             return None;
@@ -97,11 +97,11 @@ impl CompiledQuery<'_> {
     }
 
     fn build_matched_span(&self, index: usize, source: &dyn SpanSource, tree: &TraceTree) -> MatchedSpan {
-        let head = source.header(index);
+        let header = source.header(index);
         let mut span = MatchedSpan {
-            span_id: head.id,
-            start_ns: head.start_ns,
-            duration_ns: head.end_ns.saturating_sub(head.start_ns),
+            span_id: header.id,
+            start_ns: header.start_ns,
+            duration_ns: header.end_ns.saturating_sub(header.start_ns),
             ..MatchedSpan::default()
         };
         for (attribute, values) in self.selection.values_for_span(source, tree, index) {
@@ -133,16 +133,16 @@ pub(super) fn search(
     let (pipeline, selection) = (SpansetPipeline::new(&stages), SelectedAttributes::new(&stages));
     let matcher = CompiledQuery { query, pipeline, selection, attributes: stage_attributes(&stages) };
     // A trace that overlaps the range may have started before it.
-    let range = (query.start_ns.saturating_sub(TRACE_REACH_NS), end_or_open(query.end_ns));
+    let range = (query.start_ns.saturating_sub(TRACE_REACH_NS), end_or_unbounded(query.end_ns));
     find_traces(source, &matcher, SearchLimits { range, max_traces: query.limit as usize, limits, cancelled })
 }
 
 /// The aggregation states of a metrics query's series, with scan statistics.
-pub(super) struct MetricAccumulator {
+pub(super) struct MetricScanResult {
     pub(super) series: PartialSeries,
     /// Number of spans scanned.
     pub(super) spans: u64,
-    /// Number of scanned spans that also represent spans that sampling dropped.
+    /// Number of scanned spans whose sampling weight is greater than 1.
     pub(super) weighted_spans: u64,
 }
 
@@ -152,7 +152,7 @@ pub(super) fn evaluate_metric(
     query: &TraceqlSeries,
     limits: &QueryLimits,
     cancelled: &AtomicBool,
-) -> Result<MetricAccumulator, Error> {
+) -> Result<MetricScanResult, Error> {
     let parsed = tricord_traceql::parse(&query.query).map_err(|error| invalid(error.to_string()))?;
     let is_weighted = parsed.is_weighed();
     let Body::Series(Series::Of(metric)) = parsed.body else {
@@ -161,11 +161,11 @@ pub(super) fn evaluate_metric(
     let grid = StepGrid::with_points(query.first_ns, query.step_ns, query.points as usize);
     let mut aggregator =
         SpanAggregator::new(&metric, grid, query.exemplars as usize).with_sampling_weights(is_weighted);
-    let time = |ns: i64| u64::try_from(ns).unwrap_or(0);
-    let range = (time(grid.after_ns().saturating_add(1)), time(grid.until_ns()));
+    let to_unsigned = |ns: i64| u64::try_from(ns).unwrap_or(0);
+    let range = (to_unsigned(grid.after_ns().saturating_add(1)), to_unsigned(grid.until_ns()));
     // If the query depends on entire traces, the spans that make a trace match may be outside the range.
-    let reach = if aggregator.is_span_local() { 0 } else { TRACE_REACH_NS };
-    let scan_range = (range.0.saturating_sub(reach), range.1.saturating_add(reach));
+    let reach_ns = if aggregator.is_span_local() { 0 } else { TRACE_REACH_NS };
+    let scan_range = (range.0.saturating_sub(reach_ns), range.1.saturating_add(reach_ns));
     let (mut assembled, mut spans, mut weighted_spans) = (HashSet::new(), 0, 0);
     let predicate = block_predicate(aggregator.local_filter().or(aggregator.required_filter()))
         .errors_only(aggregator.local_filter().is_some_and(SpanFilter::requires_error_status))
@@ -173,7 +173,7 @@ pub(super) fn evaluate_metric(
     let attributes = metric_attributes(&metric);
     let long_traces =
         if aggregator.is_span_local() { LongTraces::new() } else { source.long_traces(scan_range)? };
-    source.visit_batches(scan_range, reach, &predicate, &mut |mut batch, window, is_complete| {
+    source.visit_batches(scan_range, reach_ns, &predicate, &mut |mut batch, window, is_complete| {
         spans += batch.count() as u64;
         if spans > limits.max_samples
             || aggregator.memory_bytes() as u64 > limits.max_bytes
@@ -262,7 +262,7 @@ pub(super) fn evaluate_metric(
     }
     check_cancelled(cancelled)?;
     check_limits(&metric, spans, aggregator.memory_bytes(), limits)?;
-    Ok(MetricAccumulator { series: aggregator.finish(), spans, weighted_spans })
+    Ok(MetricScanResult { series: aggregator.finish(), spans, weighted_spans })
 }
 
 fn check_limits(metric: &Metric, spans: u64, bytes: usize, limits: &QueryLimits) -> Result<(), Error> {
@@ -298,13 +298,13 @@ fn add_rows(
         return Ok(());
     }
     if let ScanBatch::Block(block) = batch {
-        let raw_rows: Vec<usize> =
+        let verbatim_rows: Vec<usize> =
             block.verbatim_rows()?.into_iter().filter(|row| rows.contains(*row)).collect();
-        raw_rows.iter().for_each(|row| rows.set(*row, false));
-        // Rows are visited in ascending order, so each trace is hashed once. Holds the trace's end row and
-        // its hash.
+        verbatim_rows.iter().for_each(|row| rows.set(*row, false));
+        // Caches the current trace's end row and hash. Rows are visited in ascending order, so each trace is
+        // hashed once.
         let current_trace = Cell::new((0, 0));
-        let trace = |columns: &BlockColumns<'_, '_>, row: usize| {
+        let trace_hash_at = |columns: &BlockColumns<'_, '_>, row: usize| {
             let (end, hash) = current_trace.get();
             if row < end {
                 return hash;
@@ -319,15 +319,15 @@ fn add_rows(
             current_trace.set((end, hash));
             hash
         };
-        let label = |columns: &mut BlockColumns<'_, '_>, row: usize| {
+        let span_labels_at = |columns: &mut BlockColumns<'_, '_>, row: usize| {
             let mut span = Vec::new();
             columns.0.decode_spans(row..row + 1, &mut span)?;
             Ok(span_labels(&RecordSpans(&span), 0))
         };
-        if aggregator.add_rows(&mut BlockColumns(block), &rows, &trace, &label)? {
+        if aggregator.add_rows(&mut BlockColumns(block), &rows, &trace_hash_at, &span_labels_at)? {
             rows = RowSet::none(rows.row_count());
         }
-        raw_rows.into_iter().for_each(|row| rows.set(row, true));
+        verbatim_rows.into_iter().for_each(|row| rows.set(row, true));
     }
     for row in rows.iter() {
         aggregator.add_span(&RecordSpans(&batch.spans(row..row + 1)?), 0);
@@ -338,7 +338,7 @@ fn add_rows(
 fn too_many_spans(metric: &Metric, limit: u64) -> Error {
     let message = format!(
         "{} reads more than {limit} spans on one data node; query a shorter time range or raise the \
-         proxy's max_samples_per_query",
+         proxy's max_samples",
         metric.function
     );
     Error::new(tricord_wire::ErrorKind::Limit, message)

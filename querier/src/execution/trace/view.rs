@@ -154,29 +154,29 @@ pub(super) type ScalarValues<'a> = SmallVec<[ScalarValue<'a>; 2]>;
 
 /// Returns whether an `AnyValue` is an array.
 pub(super) fn is_list(any_value: &[u8]) -> bool {
-    ProtoFields(any_value).last().is_some_and(|(number, _)| number == 5)
+    ProtoFields(any_value).last().is_some_and(|(field_number, _)| field_number == 5)
 }
 
 /// Returns whether an `AnyValue` equals a JSON value.
 pub(super) fn equals_json(any_value: &[u8], json: &Value) -> bool {
-    let Some((number, wire)) = ProtoFields(any_value).last() else {
+    let Some((field_number, field_value)) = ProtoFields(any_value).last() else {
         return json.is_null();
     };
-    match (number, json) {
-        (1, Value::String(text)) => wire.bytes() == text.as_bytes(),
-        (2, Value::Bool(flag)) => (wire.number() != 0) == *flag,
-        (3, Value::Number(number)) => number.as_i64() == Some(wire.number() as i64),
-        (4, Value::Number(number)) => number.as_f64() == Some(f64::from_bits(wire.number())),
+    match (field_number, json) {
+        (1, Value::String(text)) => field_value.bytes() == text.as_bytes(),
+        (2, Value::Bool(flag)) => (field_value.number() != 0) == *flag,
+        (3, Value::Number(number)) => number.as_i64() == Some(field_value.number() as i64),
+        (4, Value::Number(number)) => number.as_f64() == Some(f64::from_bits(field_value.number())),
         (5, Value::Array(list)) => {
-            let mut elements = messages(wire.bytes(), 1);
+            let mut elements = messages(field_value.bytes(), 1);
             list.iter().all(|json| elements.next().is_some_and(|element| equals_json(element, json)))
                 && elements.next().is_none()
         }
         (6, Value::Object(map)) => {
-            let mut pairs = messages(wire.bytes(), 1);
+            let mut pairs = messages(field_value.bytes(), 1);
             let is_same =
                 |pair: &[u8]| map.get(text(pair, 1)).is_some_and(|json| equals_json(bytes(pair, 2), json));
-            messages(wire.bytes(), 1).count() == map.len() && pairs.all(is_same)
+            messages(field_value.bytes(), 1).count() == map.len() && pairs.all(is_same)
         }
         _ => false,
     }
@@ -184,19 +184,19 @@ pub(super) fn equals_json(any_value: &[u8], json: &Value) -> bool {
 
 /// Appends an `AnyValue` to `out`. For an array, appends its elements.
 pub(super) fn push_scalars<'a>(any_value: &'a [u8], out: &mut ScalarValues<'a>) {
-    let Some((number, wire)) = ProtoFields(any_value).last() else {
+    let Some((field_number, field_value)) = ProtoFields(any_value).last() else {
         return;
     };
-    out.push(match number {
-        1 => ScalarValue::Text(std::str::from_utf8(wire.bytes()).unwrap_or_default()),
-        2 => ScalarValue::Bool(wire.number() != 0),
-        3 => ScalarValue::Int(wire.number() as i64),
-        4 => ScalarValue::Float(f64::from_bits(wire.number())),
+    out.push(match field_number {
+        1 => ScalarValue::Text(std::str::from_utf8(field_value.bytes()).unwrap_or_default()),
+        2 => ScalarValue::Bool(field_value.number() != 0),
+        3 => ScalarValue::Int(field_value.number() as i64),
+        4 => ScalarValue::Float(f64::from_bits(field_value.number())),
         5 => {
             // Flatten only one level. Nested arrays stay opaque.
-            for element in messages(wire.bytes(), 1) {
+            for element in messages(field_value.bytes(), 1) {
                 let mut inner = ScalarValues::new();
-                if ProtoFields(element).last().is_some_and(|(number, _)| number < 5) {
+                if ProtoFields(element).last().is_some_and(|(field_number, _)| field_number < 5) {
                     push_scalars(element, &mut inner);
                 } else {
                     inner.push(ScalarValue::Other(element));

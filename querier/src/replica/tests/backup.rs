@@ -83,7 +83,7 @@ async fn restores_empty_shard_on_primary_and_replicates_it() {
     }
 
     let target = ClusterHandle::fixed(shard_map(1, &[1, 2, 3], &[], 3, 2));
-    // A follower timeout would start a new epoch, which this test attributes to the restore.
+    // A follower timeout would start a new epoch, which this test would mistake for an effect of the restore.
     let config = Config { follower_timeout: HumanDuration::from_secs(30), ..Config::default() };
     let mut target_nodes = Vec::new();
     for node in 1..=3 {
@@ -126,13 +126,13 @@ async fn restores_empty_shard_on_primary_and_replicates_it() {
     target.wait_for(DEADLINE, complete).await.unwrap();
     must_write(&target, 2, 31).await;
     let all: Vec<u64> = (0..31).collect();
-    let more = [all.as_slice(), &[31]].concat();
-    let expected = BTreeMap::from([(0, vec![5]), (1, all), (2, more), (3, vec![99])]);
+    let with_new_write = [all.as_slice(), &[31]].concat();
+    let expected = BTreeMap::from([(0, vec![5]), (1, all), (2, with_new_write), (3, vec![99])]);
     for node in 1..=3 {
         assert_eq!(read(&target, node).await, expected, "node {node}");
     }
-    let again = restore(&target, 1, readdress(&target, backups[1].clone(), 1)).await.unwrap_err();
-    assert!(again.message.contains("shard 1 has data"), "{again}");
+    let repeat_error = restore(&target, 1, readdress(&target, backups[1].clone(), 1)).await.unwrap_err();
+    assert!(repeat_error.message.contains("shard 1 has data"), "{repeat_error}");
     for node in nodes.into_iter().chain(target_nodes) {
         node.stop().await.unwrap();
     }

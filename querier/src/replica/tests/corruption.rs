@@ -53,7 +53,7 @@ async fn assert_resynced(cluster: &ClusterHandle, third: &Querier, serial: u64) 
 /// The SST files to corrupt.
 #[derive(Clone, Copy, PartialEq)]
 enum CorruptionTarget {
-    /// All files, while only windows have been flushed.
+    /// All files, before the state column family has been flushed. They hold only window data.
     Windows,
     /// All files, including those of the state column family.
     All,
@@ -61,16 +61,17 @@ enum CorruptionTarget {
     State,
 }
 
-/// Starts three replicas, corrupts the SST files of the third and restarts it. With `is_joining`, the third
-/// replica is already joining when it crashes. It must then request a new epoch first, because it may be
-/// about to enter the in-sync set.
+/// Starts three replicas, corrupts the SST files of the third and restarts it. With `is_trimmed`, the other
+/// replicas also flush, which trims their WALs. With `is_joining`, the third replica is already joining when
+/// it crashes. It must then request a new epoch first, because it may be about to enter the in-sync set.
 async fn check_resync(is_trimmed: bool, is_joining: bool, target: CorruptionTarget, corrupt: CorruptFileFn) {
     let dir = TempDir::new().unwrap();
     let cluster = ClusterHandle::fixed(shard_map(1, &[1, 2, 3], &[], 3, 2));
-    let small = Config { log_segment_bytes: ByteSize::kib(1), log_keep_segments: 0, ..Config::default() };
+    let short_wal_config =
+        Config { log_segment_bytes: ByteSize::kib(1), log_keep_segments: 0, ..Config::default() };
     let mut queriers = Vec::new();
     for node in 1..=3 {
-        queriers.push(start_with(&cluster, dir.path(), node, small.clone()).await);
+        queriers.push(start_with(&cluster, dir.path(), node, short_wal_config.clone()).await);
     }
     for serial in 0..50 {
         for shard in 0..SHARDS {
@@ -110,12 +111,12 @@ async fn check_resync(is_trimmed: bool, is_joining: bool, target: CorruptionTarg
     sst_files.retain(|path| target != CorruptionTarget::State || state_files.contains(path));
     assert!(!sst_files.is_empty());
     sst_files.iter().for_each(corrupt);
-    queriers.push(start_with(&cluster, dir.path(), 3, small.clone()).await);
+    queriers.push(start_with(&cluster, dir.path(), 3, short_wal_config.clone()).await);
     assert_eq!(queriers[2].replicas.store.stats().corrupt_shards, u64::from(SHARDS));
     assert_resynced(&cluster, &queriers[2], 50).await;
     // The resynced data is still intact after another restart.
     kill(&cluster, queriers.remove(2), 3).await;
-    queriers.push(start_with(&cluster, dir.path(), 3, small).await);
+    queriers.push(start_with(&cluster, dir.path(), 3, short_wal_config).await);
     assert_eq!(queriers[2].replicas.store.stats().corruptions_detected, 0);
     assert_resynced(&cluster, &queriers[2], 51).await;
     for querier in queriers {

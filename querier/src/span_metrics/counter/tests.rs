@@ -20,7 +20,8 @@ fn attributes(pairs: &[(&str, &str)]) -> Vec<KeyValue> {
     pairs.iter().map(pair).collect()
 }
 
-/// Creates a span that lasts `id` milliseconds.
+/// Creates a span that lasts `id` milliseconds. The attributes `state`, `error` and `link` also set its trace
+/// state, status and links.
 fn span(service: &str, kind: u8, id: u8, parent: u8, attrs: &[(&str, &str)]) -> SpanRecord {
     let otlp = OtlpSpan {
         name: format!("work {kind}"),
@@ -169,15 +170,15 @@ fn pairs_consumers_in_other_traces() {
     let mut shard = TestShard::new(&SpanMetricsConfig::default());
     let produced = [span("shop", PRODUCER, 6, 1, &[]), span("shop", PRODUCER, 7, 1, &[])];
     let consumer_in_other_trace = |id: u8, attrs: &[(&str, &str)]| {
-        let spans = span("mail", CONSUMER, id, 0, attrs);
-        SpanRecord { trace_id: TraceId([9; 16]), ..spans }
+        let consumer = span("mail", CONSUMER, id, 0, attrs);
+        SpanRecord { trace_id: TraceId([9; 16]), ..consumer }
     };
     let consumed = [
         consumer_in_other_trace(8, &[("link", "6"), ("link", "7")]),
         consumer_in_other_trace(9, &[("link", "6"), ("error", "")]),
     ];
-    for is_first in [true, false] {
-        if is_first {
+    for receipts_arrive_first in [true, false] {
+        if receipts_arrive_first {
             shard.add_receipts(&consumed);
         }
         shard.add(&produced);

@@ -23,7 +23,7 @@ pub(crate) fn bit_width(number: u64) -> u32 {
 
 impl<'a> BitReader<'a> {
     /// Creates a reader that starts at `bit_offset`.
-    pub(crate) fn at(bytes: &'a [u8], bit_offset: usize) -> Self {
+    pub(crate) fn new(bytes: &'a [u8], bit_offset: usize) -> Self {
         Self { bytes, bit_offset }
     }
 
@@ -43,12 +43,12 @@ impl<'a> BitReader<'a> {
     /// Reads `count` bits, at most 64.
     #[inline]
     pub(crate) fn read(&mut self, count: u32) -> u64 {
-        let low = count.min(PEEK_BITS);
-        let mut bits = self.peek() & mask(low);
-        self.skip(low);
-        if count > low {
-            bits |= (self.peek() & mask(count - low)) << low;
-            self.skip(count - low);
+        let low_count = count.min(PEEK_BITS);
+        let mut bits = self.peek() & mask(low_count);
+        self.skip(low_count);
+        if count > low_count {
+            bits |= (self.peek() & mask(count - low_count)) << low_count;
+            self.skip(count - low_count);
         }
         bits
     }

@@ -208,19 +208,19 @@ fn encode_xor(values: &[f64], flags: u8, out: &mut Vec<u8>) {
 /// the entire column from `input`.
 pub fn decode(input: &mut Reader<'_>, count: usize, limit: usize, out: &mut Vec<f64>) -> Result<(), Error> {
     let codec = input.u8()?;
-    let first = out.len();
+    let out_start = out.len();
     let limit = limit.min(count);
     match codec & !STALE_FLAG {
         CONSTANT if count == 0 => {}
         CONSTANT => {
             let value = input.f64()?;
-            out.resize(first + limit, value);
+            out.resize(out_start + limit, value);
         }
         XOR => decode_xor(input, count, limit, out)?,
-        integers => {
-            match INTEGER_CODECS.iter().find(|(_, candidate)| *candidate == integers & !FACTOR_FLAG) {
+        integer_codec => {
+            match INTEGER_CODECS.iter().find(|(_, candidate)| *candidate == integer_codec & !FACTOR_FLAG) {
                 Some((layout, _)) => {
-                    decode_integers(input, *layout, integers & FACTOR_FLAG != 0, count, limit, out)?
+                    decode_integers(input, *layout, integer_codec & FACTOR_FLAG != 0, count, limit, out)?
                 }
                 None => {
                     return Err(Error::corrupt(
@@ -232,7 +232,7 @@ pub fn decode(input: &mut Reader<'_>, count: usize, limit: usize, out: &mut Vec<
     }
     if codec & STALE_FLAG != 0 {
         for index in read_stale_indexes(input, count)? {
-            if let Some(value) = out.get_mut(first + index) {
+            if let Some(value) = out.get_mut(out_start + index) {
                 *value = STALE_NAN;
             }
         }
@@ -252,11 +252,11 @@ fn decode_integers(
     if scale > MAX_SCALE {
         return Err(Error::corrupt("decimal column has an invalid scale"));
     }
-    let first = out.len();
+    let out_start = out.len();
     out.reserve(limit);
     if has_factor {
-        let (factor, start) = (input.i64()?, input.i64()?);
-        let to_float = |multiple: &i64| start.wrapping_add(multiple.wrapping_mul(factor)) as f64;
+        let (factor, base) = (input.i64()?, input.i64()?);
+        let to_float = |multiple: &i64| base.wrapping_add(multiple.wrapping_mul(factor)) as f64;
         integers::decode(input, layout, count, limit, |multiples| {
             out.extend(multiples.iter().map(to_float))
         })?;
@@ -266,7 +266,7 @@ fn decode_integers(
     }
     if scale > 0 {
         let power = POWERS_OF_TEN[scale];
-        out[first..].iter_mut().for_each(|value| *value /= power);
+        out[out_start..].iter_mut().for_each(|value| *value /= power);
     }
     Ok(())
 }

@@ -21,7 +21,7 @@ pub(super) struct DeltaLayout {
 /// The maximum delta width in bytes for byte planes. Wider deltas are stored as varints.
 const MAX_PLANE_WIDTH: u32 = 4;
 /// The number of integers decoded per batch. The batch buffers are small enough for the stack.
-const CHUNK_LEN: usize = 128;
+const BATCH_LEN: usize = 128;
 
 /// The zigzag-encoded deltas of a column. The leading one or two are large, so they are stored apart from the
 /// rest.
@@ -34,9 +34,9 @@ impl Deltas {
     fn from_integers(integers: &[i64], delta_of_delta: bool) -> Self {
         let (mut previous, mut delta) = (0i64, 0i64);
         let mut deltas = integers.iter().map(|integer| {
-            let next = integer.wrapping_sub(previous);
-            let encoded = if delta_of_delta { next.wrapping_sub(delta) } else { next };
-            (previous, delta) = (*integer, next);
+            let next_delta = integer.wrapping_sub(previous);
+            let encoded = if delta_of_delta { next_delta.wrapping_sub(delta) } else { next_delta };
+            (previous, delta) = (*integer, next_delta);
             zigzag_encode(encoded)
         });
         let leading = deltas.by_ref().take(leading_count(delta_of_delta)).collect();
@@ -90,9 +90,10 @@ fn varint_len(differences: &[u64]) -> usize {
 
 /// Appends a column in the most suitable layout and returns that layout.
 pub(super) fn encode(integers: &[i64], out: &mut Vec<u8>) -> DeltaLayout {
-    let (single, double) = (Deltas::from_integers(integers, false), Deltas::from_integers(integers, true));
-    let is_double = double.encoded_len() < single.encoded_len();
-    let chosen = if is_double { double } else { single };
+    let (deltas, deltas_of_deltas) =
+        (Deltas::from_integers(integers, false), Deltas::from_integers(integers, true));
+    let use_delta_of_delta = deltas_of_deltas.encoded_len() < deltas.encoded_len();
+    let chosen = if use_delta_of_delta { deltas_of_deltas } else { deltas };
     let plane_width = chosen.plane_width();
     let mut writer = Writer::new(out);
     plane_width.iter().for_each(|width| writer.u8(*width as u8));
@@ -105,7 +106,7 @@ pub(super) fn encode(integers: &[i64], out: &mut Vec<u8>) -> DeltaLayout {
             }
         }
     }
-    DeltaLayout { delta_of_delta: is_double, byte_planes: plane_width.is_some() }
+    DeltaLayout { delta_of_delta: use_delta_of_delta, byte_planes: plane_width.is_some() }
 }
 
 /// Decodes the first `limit` integers of a column of `count` integers and passes them to `emit` in batches.
@@ -117,7 +118,7 @@ pub(super) fn decode(
     limit: usize,
     emit: impl FnMut(&[i64]),
 ) -> Result<(), Error> {
-    let decoder = DeltaDecoder { previous: 0, delta: 0, buffer: [0; CHUNK_LEN], emit };
+    let decoder = DeltaDecoder { previous: 0, delta: 0, buffer: [0; BATCH_LEN], emit };
     match (layout.byte_planes, layout.delta_of_delta) {
         (true, false) => decode_planes::<false>(input, count, limit, decoder),
         (true, true) => decode_planes::<true>(input, count, limit, decoder),
@@ -131,26 +132,26 @@ struct DeltaDecoder<F> {
     previous: i64,
     delta: i64,
     /// The output buffer for one batch.
-    buffer: [i64; CHUNK_LEN],
+    buffer: [i64; BATCH_LEN],
     emit: F,
 }
 
 impl<F: FnMut(&[i64])> DeltaDecoder<F> {
-    /// Decodes at most [`CHUNK_LEN`] deltas and emits the integers.
+    /// Decodes at most [`BATCH_LEN`] deltas and emits the integers.
     #[inline]
-    fn add<const DOUBLE: bool>(&mut self, differences: &[i64]) {
+    fn decode_batch<const DELTA_OF_DELTA: bool>(&mut self, differences: &[i64]) {
         let (mut previous, mut delta) = (self.previous, self.delta);
         for (sum, difference) in self.buffer.iter_mut().zip(differences) {
-            delta = if DOUBLE { delta.wrapping_add(*difference) } else { *difference };
+            delta = if DELTA_OF_DELTA { delta.wrapping_add(*difference) } else { *difference };
             previous = previous.wrapping_add(delta);
             *sum = previous;
         }
         (self.previous, self.delta) = (previous, delta);
-        (self.emit)(&self.buffer[..differences.len().min(CHUNK_LEN)]);
+        (self.emit)(&self.buffer[..differences.len().min(BATCH_LEN)]);
     }
 }
 
-fn decode_varints<const DOUBLE: bool>(
+fn decode_varints<const DELTA_OF_DELTA: bool>(
     input: &mut Reader<'_>,
     count: usize,
     limit: usize,
@@ -159,15 +160,15 @@ fn decode_varints<const DOUBLE: bool>(
     if count > input.rest().len() {
         return Err(CodecError::Truncated.into());
     }
-    let (limit, mut differences) = (limit.min(count), [0i64; CHUNK_LEN]);
+    let (limit, mut differences) = (limit.min(count), [0i64; BATCH_LEN]);
     let mut decoded_count = 0;
     while decoded_count < limit {
-        let chunk = &mut differences[..CHUNK_LEN.min(limit - decoded_count)];
-        for difference in &mut *chunk {
+        let batch = &mut differences[..BATCH_LEN.min(limit - decoded_count)];
+        for difference in &mut *batch {
             *difference = zigzag_decode(input.u64()?);
         }
-        decoder.add::<DOUBLE>(chunk);
-        decoded_count += chunk.len();
+        decoder.decode_batch::<DELTA_OF_DELTA>(batch);
+        decoded_count += batch.len();
     }
     for _ in limit..count {
         input.u64()?;
@@ -175,7 +176,7 @@ fn decode_varints<const DOUBLE: bool>(
     Ok(())
 }
 
-fn decode_planes<const DOUBLE: bool>(
+fn decode_planes<const DELTA_OF_DELTA: bool>(
     input: &mut Reader<'_>,
     count: usize,
     limit: usize,
@@ -185,19 +186,19 @@ fn decode_planes<const DOUBLE: bool>(
     if width > MAX_PLANE_WIDTH as usize {
         return Err(Error::corrupt("integer column has an invalid width"));
     }
-    let leading = leading_count(DOUBLE).min(count);
-    let mut first = [0i64; 2];
-    for difference in &mut first[..leading] {
+    let leading_len = leading_count(DELTA_OF_DELTA).min(count);
+    let mut leading_deltas = [0i64; 2];
+    for difference in &mut leading_deltas[..leading_len] {
         *difference = zigzag_decode(input.u64()?);
     }
-    decoder.add::<DOUBLE>(&first[..leading.min(limit)]);
-    let rest_count = count - leading;
+    decoder.decode_batch::<DELTA_OF_DELTA>(&leading_deltas[..leading_len.min(limit)]);
+    let rest_count = count - leading_len;
     let planes = input.raw(rest_count * width)?;
-    let (mut zigzag, mut differences) = ([0u32; CHUNK_LEN], [0i64; CHUNK_LEN]);
+    let (mut zigzag, mut differences) = ([0u32; BATCH_LEN], [0i64; BATCH_LEN]);
     let mut decoded_count = 0;
-    let limit = limit.saturating_sub(leading).min(rest_count);
+    let limit = limit.saturating_sub(leading_len).min(rest_count);
     while decoded_count < limit {
-        let len = CHUNK_LEN.min(limit - decoded_count);
+        let len = BATCH_LEN.min(limit - decoded_count);
         let (zigzag, differences) = (&mut zigzag[..len], &mut differences[..len]);
         zigzag.fill(0);
         for plane in 0..width {
@@ -211,7 +212,7 @@ fn decode_planes<const DOUBLE: bool>(
             .iter_mut()
             .zip(&*zigzag)
             .for_each(|(difference, zigzag)| *difference = zigzag_decode_u32(*zigzag));
-        decoder.add::<DOUBLE>(differences);
+        decoder.decode_batch::<DELTA_OF_DELTA>(differences);
         decoded_count += len;
     }
     Ok(())

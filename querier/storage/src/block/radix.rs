@@ -16,7 +16,8 @@ use crate::Error;
 
 /// The number of integers between checkpoints.
 const STRIDE_LEN: usize = 256;
-/// One in this many deltas may be an outlier above the range, and one an outlier below it.
+/// Limits the share of outliers: at most one delta in this many is above the range, and the same share below
+/// it.
 const DELTAS_PER_OUTLIER: usize = 50;
 const MAX_RADIX: u64 = 1 << 48;
 
@@ -24,8 +25,8 @@ const MAX_RADIX: u64 = 1 << 48;
 #[derive(Clone, Copy)]
 struct GroupLayout {
     radix: u64,
-    digits: usize,
-    /// `radix` to the power of `digits`. A number below it fits in `bits` bits.
+    digits_per_group: usize,
+    /// `radix` to the power of `digits_per_group`. A number below it fits in `bits` bits.
     power: u64,
     bits: u32,
 }
@@ -35,7 +36,7 @@ impl GroupLayout {
         let power = radix.checked_pow(digits).filter(|power| (1..=1 << PEEK_BITS).contains(power))?;
         (1..=PEEK_BITS).contains(&digits).then(|| Self {
             radix,
-            digits: digits as usize,
+            digits_per_group: digits as usize,
             power,
             bits: bit_width(power - 1),
         })
@@ -43,13 +44,13 @@ impl GroupLayout {
 
     /// Returns the number of bytes that `count` digits occupy.
     fn encoded_len(self, count: usize) -> usize {
-        (count.div_ceil(self.digits) * self.bits as usize).div_ceil(8)
+        (count.div_ceil(self.digits_per_group) * self.bits as usize).div_ceil(8)
     }
 
     /// Returns the smallest binary fraction whose expansion in the radix starts with `digits`.
     fn to_fraction(self, digits: &[u64]) -> u64 {
-        let number =
-            (0..self.digits).fold(0, |number, index| number * self.radix + digits.get(index).unwrap_or(&0));
+        let number = (0..self.digits_per_group)
+            .fold(0, |number, index| number * self.radix + digits.get(index).unwrap_or(&0));
         (u128::from(number) << self.bits).div_ceil(u128::from(self.power)) as u64
     }
 
@@ -78,15 +79,15 @@ fn inlier_range(deltas: &[i64]) -> Option<(i64, i64)> {
     Some(inliers.fold((low, high), |(low, high), delta| (low.min(*delta), high.max(*delta))))
 }
 
-/// An encoded column. `head` may benefit from compression, but `digits` does not.
+/// An encoded column. `header` may benefit from compression, but `digits` does not.
 pub(crate) struct EncodedColumn {
-    pub(crate) head: Vec<u8>,
+    pub(crate) header: Vec<u8>,
     pub(crate) digits: Vec<u8>,
 }
 
 impl EncodedColumn {
     pub(crate) fn len(&self) -> usize {
-        self.head.len() + self.digits.len()
+        self.header.len() + self.digits.len()
     }
 }
 
@@ -102,10 +103,10 @@ pub(crate) fn encode(integers: &[i64]) -> Option<EncodedColumn> {
     let radix = Some(max_delta.abs_diff(min_delta) + 1).filter(|radix| *radix <= MAX_RADIX)?;
     let candidates = (1..=PEEK_BITS).rev().filter_map(|digits| GroupLayout::new(radix, digits));
     let layout = candidates.min_by_key(|layout| layout.encoded_len(deltas.len()))?;
-    let mut head = Vec::new();
-    let out = &mut Writer::new(&mut head);
+    let mut header = Vec::new();
+    let out = &mut Writer::new(&mut header);
     out.i64(factor);
-    out.u8(layout.digits as u8);
+    out.u8(layout.digits_per_group as u8);
     out.i64(min_delta);
     out.u64(radix);
     out.i64(first);
@@ -122,8 +123,8 @@ pub(crate) fn encode(integers: &[i64]) -> Option<EncodedColumn> {
             previous_outlier = index;
         }
     }
-    let fractions = digits.chunks(layout.digits).map(|digits| layout.to_fraction(digits));
-    Some(EncodedColumn { head, digits: bits::pack(fractions, layout.bits) })
+    let fractions = digits.chunks(layout.digits_per_group).map(|digits| layout.to_fraction(digits));
+    Some(EncodedColumn { header, digits: bits::pack(fractions, layout.bits) })
 }
 
 /// Returns the sum of a stride's deltas if all of them are in the middle of the range. Checkpoints are stored
@@ -134,21 +135,22 @@ fn expected_stride_sum(min_delta: i64, radix: u64) -> i64 {
 
 /// Decodes a non-empty `range` of a column of `count` integers. `buffer` is scratch space for the digits.
 pub(crate) fn decode<'r>(
-    (head, digits): (&[u8], &[u8]),
+    (header, digits): (&[u8], &[u8]),
     count: usize,
     range: Range<usize>,
     buffer: &'r mut Vec<i64>,
 ) -> Result<impl Iterator<Item = i64> + use<'r>, Error> {
-    let head = &mut Reader::new(head);
-    let (factor, digits_per_group, min_delta, radix) = (head.i64()?, head.u8()?, head.i64()?, head.u64()?);
+    let header = &mut Reader::new(header);
+    let (factor, digits_per_group, min_delta, radix) =
+        (header.i64()?, header.u8()?, header.i64()?, header.u64()?);
     let is_consistent = |layout: &GroupLayout| {
         !range.is_empty() && range.end <= count && layout.encoded_len(count - 1) == digits.len()
     };
     let layout = GroupLayout::new(radix, digits_per_group.into()).filter(is_consistent);
     let layout = layout.ok_or_else(|| Error::corrupt("dense column is malformed"))?;
-    let (mut integer, skipped_strides) = (head.i64()?, range.start / STRIDE_LEN);
+    let (mut integer, skipped_strides) = (header.i64()?, range.start / STRIDE_LEN);
     for stride in 0..(count - 1) / STRIDE_LEN {
-        let stride_sum = head.i64()?.wrapping_add(expected_stride_sum(min_delta, radix));
+        let stride_sum = header.i64()?.wrapping_add(expected_stride_sum(min_delta, radix));
         if stride < skipped_strides {
             integer = integer.wrapping_add(stride_sum.wrapping_mul(factor));
         }
@@ -156,9 +158,9 @@ pub(crate) fn decode<'r>(
     let stride_start = skipped_strides * STRIDE_LEN;
     let decoded = read_digits(digits, layout, stride_start..range.end, buffer);
     let mut index = 0usize;
-    while !head.is_empty() && index < range.end {
-        index = index.saturating_add(head.u64()? as usize);
-        let outlier = head.i64()?;
+    while !header.is_empty() && index < range.end {
+        index = index.saturating_add(header.u64()? as usize);
+        let outlier = header.i64()?;
         if let Some(digit) = index.checked_sub(stride_start).and_then(|index| decoded.get_mut(index)) {
             *digit = outlier;
         }
@@ -179,13 +181,14 @@ fn read_digits<'r>(
     range: Range<usize>,
     buffer: &'r mut Vec<i64>,
 ) -> &'r mut [i64] {
-    let (first, skipped) = (range.start / layout.digits, range.start % layout.digits);
-    let count = (skipped + range.len()).next_multiple_of(layout.digits);
+    let (first_group, skipped) =
+        (range.start / layout.digits_per_group, range.start % layout.digits_per_group);
+    let count = (skipped + range.len()).next_multiple_of(layout.digits_per_group);
     buffer.resize(buffer.len().max(count), 0);
-    let (input, out) = (BitReader::at(bytes, first * layout.bits as usize), &mut buffer[..count]);
+    let (input, out) = (BitReader::new(bytes, first_group * layout.bits as usize), &mut buffer[..count]);
     // Constant arguments let the compiler unroll the inner loop, whose overhead would dominate for small
     // groups.
-    match layout.digits {
+    match layout.digits_per_group {
         1 => layout.decode_groups(1, input, out),
         2 => layout.decode_groups(2, input, out),
         3 => layout.decode_groups(3, input, out),
@@ -239,19 +242,19 @@ mod tests {
             let count = integers.len();
             outliers.iter().for_each(|(index, integer)| integers[index % count] = *integer);
             integers.iter_mut().for_each(|integer| *integer *= factor);
-            let Some(EncodedColumn { head, digits }) = encode(&integers) else { return Err(TestCaseError::reject("wide")) };
+            let Some(EncodedColumn { header, digits }) = encode(&integers) else { return Err(TestCaseError::reject("wide")) };
             let (a, b, mut buffer) = (a % count, b % count, Vec::new());
             for range in [a.min(b)..a.max(b) + 1, 0..count, count - 1..count] {
-                prop_assert_eq!(decode((&head, &digits), count, range.clone(), &mut buffer).unwrap().collect::<Vec<_>>(), &integers[range]);
+                prop_assert_eq!(decode((&header, &digits), count, range.clone(), &mut buffer).unwrap().collect::<Vec<_>>(), &integers[range]);
             }
         }
 
         #[test]
         fn corrupt_header_does_not_panic(changes in prop::collection::vec(any::<(usize, u8)>(), 1..4), from in 0usize..600) {
-            let EncodedColumn { mut head, digits } = encode(&counter(600, 150)).unwrap();
-            let len = head.len();
-            changes.iter().for_each(|(index, byte)| head[index % len] = *byte);
-            if let Ok(integers) = decode((&head, &digits), 600, from..600, &mut Vec::new()) {
+            let EncodedColumn { mut header, digits } = encode(&counter(600, 150)).unwrap();
+            let len = header.len();
+            changes.iter().for_each(|(index, byte)| header[index % len] = *byte);
+            if let Ok(integers) = decode((&header, &digits), 600, from..600, &mut Vec::new()) {
                 prop_assert_eq!(integers.count(), 600 - from);
             }
         }

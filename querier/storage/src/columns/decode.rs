@@ -44,6 +44,7 @@ struct ColumnState {
 #[derive(Debug)]
 struct DictionaryIndexes {
     planes: BytePlanes,
+    /// The decoded indexes. Empty until the column is opened.
     entries: Vec<u16>,
 }
 
@@ -67,13 +68,13 @@ enum ColumnEncoding {
         ends: Vec<u32>,
     },
     Integers {
-        width: usize,
+        padded_width: usize,
         base: u64,
         planes: BytePlanes,
     },
     /// Delta encoding. The prefix sums are computed on first access.
     Deltas {
-        width: usize,
+        padded_width: usize,
         base: u64,
         planes: BytePlanes,
         sums: Vec<u64>,
@@ -139,6 +140,7 @@ impl<'a> ColumnReader<'a> {
         if is_fully_consumed { Ok(Self { sections, columns }) } else { Err(corrupt()) }
     }
 
+    /// Opens a column if necessary. Returns its values and the index into them for `position`.
     #[inline]
     fn resolve(
         &mut self,
@@ -250,15 +252,15 @@ impl ColumnSections<'_> {
         let encoding = match kind & !AFFIX_FLAG {
             CONSTANT => ColumnEncoding::Constant(read_string_range(input, &self.kinds)?),
             STRINGS => {
-                let (text, lens) = (input.u32()? as usize, input.u32()? as usize);
+                let (text_bytes, lens_bytes) = (input.u32()? as usize, input.u32()? as usize);
                 ColumnEncoding::Strings {
-                    text: take_range(&mut offsets.text, self.text.size(), text)?,
-                    lens: take_range(&mut offsets.lens, self.lens.size(), lens)?,
+                    text: take_range(&mut offsets.text, self.text.size(), text_bytes)?,
+                    lens: take_range(&mut offsets.lens, self.lens.size(), lens_bytes)?,
                     ends: Vec::new(),
                 }
             }
             INTEGERS => {
-                let (width, is_delta, base) = (usize::from(input.u8()?), input.u8()?, input.u64()?);
+                let (padded_width, is_delta, base) = (usize::from(input.u8()?), input.u8()?, input.u64()?);
                 let planes = BytePlanes::locate_by_size(
                     &mut offsets.numbers,
                     self.numbers.size(),
@@ -266,13 +268,13 @@ impl ColumnSections<'_> {
                     input.u8()?,
                 )?;
                 match is_delta {
-                    _ if width > MAX_DIGITS => return Err(corrupt()),
-                    0 => ColumnEncoding::Integers { width, base, planes },
-                    1 => ColumnEncoding::Deltas { width, base, planes, sums: Vec::new() },
+                    _ if padded_width > MAX_DIGITS => return Err(corrupt()),
+                    0 => ColumnEncoding::Integers { padded_width, base, planes },
+                    1 => ColumnEncoding::Deltas { padded_width, base, planes, sums: Vec::new() },
                     _ => return Err(corrupt()),
                 }
             }
-            digits @ (LOWER_HEX | UPPER_HEX) => {
+            hex_kind @ (LOWER_HEX | UPPER_HEX) => {
                 let len = input.u32()? as usize;
                 let range = take_range(
                     &mut offsets.hex,
@@ -282,7 +284,7 @@ impl ColumnSections<'_> {
                 ColumnEncoding::Hex {
                     start: range.start,
                     len,
-                    digits: if digits == LOWER_HEX { LOWER_HEX_DIGITS } else { UPPER_HEX_DIGITS },
+                    digits: if hex_kind == LOWER_HEX { LOWER_HEX_DIGITS } else { UPPER_HEX_DIGITS },
                 }
             }
             UUIDS => {
@@ -312,8 +314,8 @@ impl ColumnSections<'_> {
     }
 }
 
-/// Decodes dictionary indexes. A stored index counts back from the entries seen so far, and 0 means the next
-/// new entry.
+/// Decodes dictionary indexes. A stored 0 selects the next unused entry, and any other number `n` selects the
+/// `n`th entry before that one.
 fn decode_dictionary_indexes(planes: BytePlanes, section: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
     let (mut seen, mut is_valid, mut entries) = (0usize, distinct <= 1 << u16::BITS, Vec::new());
     entries.reserve_exact(planes.count());
@@ -380,11 +382,15 @@ impl ColumnValues {
                 let (from, to) = string_bounds(ends, position);
                 out.extend_from_slice(&sections.text.get()?[text.start + from..text.start + to]);
             }
-            ColumnEncoding::Integers { width, base, planes } => {
-                push_decimal(base.wrapping_add(planes.get(sections.numbers.get()?, position)), *width, out);
+            ColumnEncoding::Integers { padded_width, base, planes } => {
+                push_decimal(
+                    base.wrapping_add(planes.get(sections.numbers.get()?, position)),
+                    *padded_width,
+                    out,
+                );
             }
-            ColumnEncoding::Deltas { width, sums, .. } => {
-                push_decimal(sums[position], *width, out);
+            ColumnEncoding::Deltas { padded_width, sums, .. } => {
+                push_decimal(sums[position], *padded_width, out);
             }
             ColumnEncoding::Hex { start, len, digits } => {
                 let bytes = &sections.hex.get()?[start + position * len..start + (position + 1) * len];
@@ -400,9 +406,9 @@ impl ColumnValues {
                 }
             }
             ColumnEncoding::Timestamps { format, base, planes } => {
-                let steps = time_ns.div_euclid(format.resolution_ns()).wrapping_add(*base);
-                let steps = steps.wrapping_add(planes.get(sections.numbers.get()?, position) as i64);
-                format.write(steps, out).ok_or_else(corrupt)?;
+                let ticks = time_ns.div_euclid(format.resolution_ns()).wrapping_add(*base);
+                let ticks = ticks.wrapping_add(planes.get(sections.numbers.get()?, position) as i64);
+                format.write(ticks, out).ok_or_else(corrupt)?;
             }
         }
         Ok(())
@@ -423,14 +429,14 @@ fn push_hex(byte: u8, digits: &[u8; 16], out: &mut Vec<u8>) {
 }
 
 /// Appends a decimal number, zero-padded to `width`.
-fn push_decimal(mut number: u64, width: usize, out: &mut Vec<u8>) {
+fn push_decimal(mut number: u64, padded_width: usize, out: &mut Vec<u8>) {
     let (mut digits, mut index) = ([b'0'; 20], 20);
     while number > 0 {
         index -= 1;
         digits[index] = b'0' + (number % 10) as u8;
         number /= 10;
     }
-    out.extend_from_slice(&digits[index.min(20 - width.clamp(1, 20))..]);
+    out.extend_from_slice(&digits[index.min(20 - padded_width.clamp(1, 20))..]);
 }
 
 #[cfg(test)]

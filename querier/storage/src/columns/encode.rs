@@ -22,7 +22,7 @@
 //! | 7 timestamps | `separator`, `decimal_mark` and `digits` (one byte each), time zone, minimum offset (zigzag), bytes per value |
 //! | + `0x80` | for kinds 2 to 4: the common prefix and suffix precede the header |
 //!
-//! A dictionary index counts back from the entries seen so far, and 0 means the next new entry. A timestamp
+//! Dictionary index 0 selects the next unused entry, and index `n` the `n`th entry before it. A timestamp
 //! is stored as its offset from the row's time, in units of its last digit.
 
 use std::collections::HashMap;
@@ -76,20 +76,20 @@ impl ColumnEncoder {
             self.kinds.writer().str(first);
             return Some(vec![first]);
         }
-        let numbers = IntegerColumn::parse(values, 0, 0);
-        if numbers.as_ref().is_none_or(|numbers| numbers.bytes > 1)
+        let integers = IntegerColumn::parse(values, 0, 0);
+        if integers.as_ref().is_none_or(|integers| integers.bytes_per_value > 1)
             && let Some((entries, indexes)) = build_dictionary(values)
             && (entries.len() <= SMALL_DICTIONARY_LEN || !fit_in_two_bytes(&entries))
         {
             self.kinds.bytes.push(DICTIONARY);
             self.kinds.writer().u64(entries.len() as u64);
             self.push_plain(&entries, None);
-            let bytes = byte_width(&indexes);
-            self.kinds.bytes.push(bytes);
-            self.indexes.push_planes(&indexes, bytes);
+            let bytes_per_index = byte_width(&indexes);
+            self.kinds.bytes.push(bytes_per_index);
+            self.indexes.push_planes(&indexes, bytes_per_index);
             return Some(entries);
         }
-        self.push_plain(values, numbers);
+        self.push_plain(values, integers);
         None
     }
 
@@ -98,13 +98,13 @@ impl ColumnEncoder {
     pub(crate) fn push_timestamps(&mut self, values: &[&str], times: &[i64]) -> bool {
         let Some(format) = TimestampFormat::detect_common(values) else { return false };
         let difference = |(value, time): (&&str, &i64)| {
-            format.parse(value).map(|steps| steps.wrapping_sub(time.div_euclid(format.resolution_ns())))
+            format.parse(value).map(|ticks| ticks.wrapping_sub(time.div_euclid(format.resolution_ns())))
         };
         let Some(differences) = values.iter().zip(times).map(difference).collect::<Option<Vec<i64>>>() else {
             return false;
         };
         let base = differences.iter().copied().min().unwrap_or(0);
-        let numbers: Vec<u64> = differences.iter().map(|steps| steps.wrapping_sub(base) as u64).collect();
+        let numbers: Vec<u64> = differences.iter().map(|ticks| ticks.wrapping_sub(base) as u64).collect();
         let writer = &mut self.kinds.writer();
         writer.u64(values.len() as u64);
         writer.raw(&[TIMESTAMPS, format.separator, format.decimal_mark, format.digits]);
@@ -115,9 +115,9 @@ impl ColumnEncoder {
         true
     }
 
-    fn push_plain(&mut self, values: &[&str], numbers: Option<IntegerColumn>) {
-        if let Some(numbers) = numbers.or_else(|| IntegerColumn::parse(values, 0, 0)) {
-            return self.push_numbers(&numbers, None);
+    fn push_plain(&mut self, values: &[&str], integers: Option<IntegerColumn>) {
+        if let Some(integers) = integers.or_else(|| IntegerColumn::parse(values, 0, 0)) {
+            return self.push_numbers(&integers, None);
         }
         if let Some(kind) = hex_kind(values, 0, 0) {
             return self.push_hex(values, kind, None);
@@ -136,22 +136,22 @@ impl ColumnEncoder {
         if prefix_len + suffix_len > 0 {
             let (first, suffix_start) = (values[0], values[0].len() - suffix_len);
             let affixes = Some((&first[..prefix_len], &first[suffix_start..]));
-            if let Some(numbers) = IntegerColumn::parse(values, prefix_len, suffix_len) {
-                return self.push_numbers(&numbers, affixes);
+            if let Some(integers) = IntegerColumn::parse(values, prefix_len, suffix_len) {
+                return self.push_numbers(&integers, affixes);
             }
             if let Some(kind) = hex_kind(values, prefix_len, suffix_len) {
                 return self.push_hex(values, kind, affixes);
             }
         }
-        let (text, lens) = (self.text.bytes.len(), self.lens.bytes.len());
+        let (text_start, lens_start) = (self.text.bytes.len(), self.lens.bytes.len());
         for value in values {
             self.lens.writer().u64(value.len() as u64);
             self.text.bytes.extend_from_slice(value.as_bytes());
         }
         self.kinds.bytes.push(STRINGS);
         let writer = &mut self.kinds.writer();
-        writer.u64((self.text.bytes.len() - text) as u64);
-        writer.u64((self.lens.bytes.len() - lens) as u64);
+        writer.u64((self.text.bytes.len() - text_start) as u64);
+        writer.u64((self.lens.bytes.len() - lens_start) as u64);
     }
 
     fn push_kind(&mut self, kind: u8, affixes: Option<(&str, &str)>) {
@@ -163,14 +163,14 @@ impl ColumnEncoder {
         }
     }
 
-    fn push_numbers(&mut self, numbers: &IntegerColumn, affixes: Option<(&str, &str)>) {
+    fn push_numbers(&mut self, integers: &IntegerColumn, affixes: Option<(&str, &str)>) {
         self.push_kind(INTEGERS, affixes);
         let writer = &mut self.kinds.writer();
-        writer.u8(numbers.padded_width);
-        writer.u8(u8::from(numbers.is_delta));
-        writer.u64(numbers.base);
-        writer.u8(numbers.bytes);
-        self.numbers.push_planes(&numbers.numbers, numbers.bytes);
+        writer.u8(integers.padded_width);
+        writer.u8(u8::from(integers.is_delta));
+        writer.u64(integers.base);
+        writer.u8(integers.bytes_per_value);
+        self.numbers.push_planes(&integers.numbers, integers.bytes_per_value);
     }
 
     fn push_hex(&mut self, values: &[&str], kind: u8, affixes: Option<(&str, &str)>) {
@@ -213,7 +213,8 @@ fn build_dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> 
 /// Returns whether all values are integers that fit in two bytes without a dictionary.
 fn fit_in_two_bytes(entries: &[&str]) -> bool {
     let (prefix_len, suffix_len) = affix_lengths(entries);
-    IntegerColumn::parse(entries, prefix_len, suffix_len).is_some_and(|numbers| numbers.bytes <= 2)
+    IntegerColumn::parse(entries, prefix_len, suffix_len)
+        .is_some_and(|integers| integers.bytes_per_value <= 2)
 }
 
 /// A column of decimal integers, ready to be written.
@@ -221,7 +222,7 @@ struct IntegerColumn {
     padded_width: u8,
     is_delta: bool,
     base: u64,
-    bytes: u8,
+    bytes_per_value: u8,
     numbers: Vec<u64>,
 }
 
@@ -275,8 +276,8 @@ impl IntegerColumn {
         } else {
             (base, numbers.iter().map(|number| number - base).collect())
         };
-        let bytes = byte_width(&numbers);
-        Self { padded_width, is_delta, base, bytes, numbers }
+        let bytes_per_value = byte_width(&numbers);
+        Self { padded_width, is_delta, base, bytes_per_value, numbers }
     }
 }
 
@@ -319,8 +320,8 @@ fn affix_lengths(values: &[&str]) -> (usize, usize) {
     let is_boundary = |byte: &u8| byte.is_ascii() && !byte.is_ascii_digit();
     // End an affix where a number can start, and never inside a UTF-8 character.
     let prefix_len = first[..prefix_len].iter().rposition(is_boundary).map_or(0, |index| index + 1);
-    let suffix_len = &first[first.len() - suffix_len..];
-    let suffix_len = suffix_len.iter().position(is_boundary).map_or(0, |index| suffix_len.len() - index);
+    let suffix = &first[first.len() - suffix_len..];
+    let suffix_len = suffix.iter().position(is_boundary).map_or(0, |index| suffix.len() - index);
     let min_len = values.iter().map(|value| value.len()).min().unwrap_or(0);
     if prefix_len + suffix_len < min_len { (prefix_len, suffix_len) } else { (0, 0) }
 }

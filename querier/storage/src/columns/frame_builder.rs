@@ -1,5 +1,5 @@
-//! Builder for a compressed frame. It records the offsets at which the kind of data changes, for the entropy
-//! coder.
+//! Builder for a compressed frame. It records the offsets at which the kind of data changes, so that zstd can
+//! use a separate entropy table for each part.
 
 use tricord_model::codec::Writer;
 use tricord_model::logs::frame;

@@ -77,16 +77,16 @@ pub struct MetadataBuffer {
 }
 
 impl<'a> MetadataReader<'a> {
-    /// Opens the output of [`write`] for `rows` rows. Consumes all of `input`.
-    pub(crate) fn open(input: &mut Reader<'a>, rows: usize) -> Result<Self, Error> {
+    /// Opens the output of [`write`] for `row_count` rows. Consumes all of `input`.
+    pub(crate) fn open(input: &mut Reader<'a>, row_count: usize) -> Result<Self, Error> {
         check_version(input, VERSION)?;
-        let shapes = frame::read(input)?;
-        let shapes = &mut Reader::new(&shapes);
-        let count = shapes.count(1)?;
-        let names = (0..count).map(|_| shapes.str().map(str::to_owned)).collect::<Result<Vec<_>, _>>()?;
-        let lists = read_shapes(shapes, names.len())?;
-        let bytes = shapes.u8()?;
-        let row_index = RowIndex::new(lists, shapes.rest(), rows, bytes)?;
+        let header = frame::read(input)?;
+        let header = &mut Reader::new(&header);
+        let count = header.count(1)?;
+        let names = (0..count).map(|_| header.str().map(str::to_owned)).collect::<Result<Vec<_>, _>>()?;
+        let shape_columns = read_shapes(header, names.len())?;
+        let shape_width = header.u8()?;
+        let row_index = RowIndex::new(shape_columns, header.rest(), row_count, shape_width)?;
         let mut columns = Vec::with_capacity(names.len());
         for _ in &names {
             columns.push(LazyColumn::Compressed(input.clone()));
@@ -109,41 +109,47 @@ impl<'a> MetadataReader<'a> {
     ///
     /// # Errors
     /// Same as [`MetadataReader::load`].
-    pub(crate) fn column(&mut self, name: &str, rows: usize) -> Result<Option<DictionaryColumn>, Error> {
-        let Some(name) = self.names.iter().position(|candidate| candidate == name) else { return Ok(None) };
+    pub(crate) fn column(&mut self, name: &str, row_count: usize) -> Result<Option<DictionaryColumn>, Error> {
+        let Some(name_index) = self.names.iter().position(|candidate| candidate == name) else {
+            return Ok(None);
+        };
         let shapes = 0..self.row_index.shape_count();
         let count = |shape| {
-            self.row_index.columns(shape).iter().filter(|candidate| **candidate as usize == name).count()
-                as u32
+            self.row_index
+                .columns(shape)
+                .iter()
+                .filter(|candidate| **candidate as usize == name_index)
+                .count() as u32
         };
         let counts: Vec<u32> = shapes.map(count).collect();
-        let columns = self.columns[name].open()?;
-        let (mut codes_by_value, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
-        let mut column = DictionaryColumn { codes: vec![0; rows], values: Vec::new() };
+        let reader = self.columns[name_index].open()?;
+        let (mut codes_by_value_code, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
+        let mut column = DictionaryColumn { codes: vec![0; row_count], values: Vec::new() };
         let mut recent = [0u32; RECENT_VALUE_SLOTS];
         for (row, code) in column.codes.iter_mut().enumerate() {
             let count = counts[self.row_index.shape(row)];
             if count == 0 {
                 continue;
             }
-            let value_code = columns.value_code(0, position)?.map(usize::from);
-            *code = value_code.and_then(|value_code| codes_by_value.get(value_code)).copied().unwrap_or(0);
+            let value_code = reader.value_code(0, position)?.map(usize::from);
+            *code =
+                value_code.and_then(|value_code| codes_by_value_code.get(value_code)).copied().unwrap_or(0);
             if *code == 0 {
                 text.clear();
-                columns.append_value(0, position, 0, &mut text)?;
+                reader.append_value(0, position, 0, &mut text)?;
                 let value = std::str::from_utf8(&text)
                     .map_err(|_| Error::corrupt("metadata column is not valid UTF-8"))?;
                 // Integer columns may have no codes but usually have few distinct values, so deduplicate by
                 // hash.
                 let slot = &mut recent[xxh3_64(&text) as usize % RECENT_VALUE_SLOTS];
-                if (*slot as usize).checked_sub(1).is_none_or(|slot| column.values[slot] != value) {
+                if (*slot as usize).checked_sub(1).is_none_or(|index| column.values[index] != value) {
                     column.values.push(value.to_owned());
                     *slot = column.values.len() as u32;
                 }
                 *code = *slot;
                 if let Some(value_code) = value_code {
-                    codes_by_value.resize(codes_by_value.len().max(value_code + 1), 0);
-                    codes_by_value[value_code] = *code;
+                    codes_by_value_code.resize(codes_by_value_code.len().max(value_code + 1), 0);
+                    codes_by_value_code[value_code] = *code;
                 }
             }
             position += count;
@@ -153,11 +159,14 @@ impl<'a> MetadataReader<'a> {
 
     /// Returns the names that any of `rows` has.
     pub(crate) fn names_in_rows(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
-        let mut shapes = vec![false; self.row_index.shape_count()];
-        rows.for_each(|row| shapes[self.row_index.shape(row)] = true);
+        let mut is_shape_used = vec![false; self.row_index.shape_count()];
+        rows.for_each(|row| is_shape_used[self.row_index.shape(row)] = true);
         let mut is_present = vec![false; self.names.len()];
-        for (shape, _) in shapes.iter().enumerate().filter(|(_, is_used)| **is_used) {
-            self.row_index.columns(shape).iter().for_each(|name| is_present[*name as usize] = true);
+        for (shape, _) in is_shape_used.iter().enumerate().filter(|(_, is_used)| **is_used) {
+            self.row_index
+                .columns(shape)
+                .iter()
+                .for_each(|name_index| is_present[*name_index as usize] = true);
         }
         self.names
             .iter()
@@ -201,10 +210,11 @@ impl<'a> MetadataReader<'a> {
         if names.is_empty() {
             return Ok(());
         }
-        for (name, position) in self.row_index.row_positions(row).filter(|(name, _)| names.0[*name as usize])
+        for (name_index, position) in
+            self.row_index.row_positions(row).filter(|(name_index, _)| names.0[*name_index as usize])
         {
-            self.columns[name as usize].open()?.append_value(0, position, 0, &mut buffer.text)?;
-            buffer.ends.push((name, buffer.text.len()));
+            self.columns[name_index as usize].open()?.append_value(0, position, 0, &mut buffer.text)?;
+            buffer.ends.push((name_index, buffer.text.len()));
         }
         Ok(())
     }
@@ -226,9 +236,10 @@ impl<'a> MetadataReader<'a> {
         if code > u64::from(u16::MAX) {
             return Ok(None);
         }
-        for (name, position) in self.row_index.row_positions(row).filter(|(name, _)| names.0[*name as usize])
+        for (name_index, position) in
+            self.row_index.row_positions(row).filter(|(name_index, _)| names.0[*name_index as usize])
         {
-            let Some(value) = self.columns[name as usize].open()?.value_code(0, position)? else {
+            let Some(value) = self.columns[name_index as usize].open()?.value_code(0, position)? else {
                 return Ok(None);
             };
             if code.leading_zeros() < u16::BITS {
@@ -247,10 +258,10 @@ impl<'a> MetadataReader<'a> {
         let corrupt = || Error::corrupt("block metadata is not valid UTF-8");
         let text = std::str::from_utf8(&buffer.text).map_err(|_| corrupt())?;
         let mut start = 0;
-        let pair = |(name, end): &(u32, usize)| {
+        let pair = |(name_index, end): &(u32, usize)| {
             let value = text.get(start..*end).ok_or_else(corrupt)?;
             start = *end;
-            Ok((self.names[*name as usize].as_str(), value))
+            Ok((self.names[*name_index as usize].as_str(), value))
         };
         buffer.ends.iter().map(pair).collect()
     }
@@ -283,22 +294,22 @@ fn read_column<'a>(content: &[u8]) -> Result<ColumnReader<'a>, Error> {
 }
 
 /// Returns the concatenated name indexes of all shapes and the end offset of each shape.
-fn read_shapes(input: &mut Reader<'_>, names: usize) -> Result<(Vec<u32>, Vec<u32>), Error> {
-    let (mut shapes, mut ends) = (Vec::new(), Vec::new());
+fn read_shapes(input: &mut Reader<'_>, name_count: usize) -> Result<(Vec<u32>, Vec<u32>), Error> {
+    let (mut name_indexes, mut ends) = (Vec::new(), Vec::new());
     for _ in 0..input.count(1)? {
         for _ in 0..input.count(1)? {
-            shapes.push(input.u32()?);
+            name_indexes.push(input.u32()?);
         }
-        ends.push(shapes.len() as u32);
+        ends.push(name_indexes.len() as u32);
     }
-    if shapes.iter().any(|name| *name as usize >= names) {
+    if name_indexes.iter().any(|name_index| *name_index as usize >= name_count) {
         return Err(Error::corrupt("block metadata has a name index that is out of range"));
     }
-    Ok((shapes, ends))
+    Ok((name_indexes, ends))
 }
 
-/// Appends the metadata of `rows`, each a list of name indexes and values. Calls `on_column` with the values
-/// of each name, which may include duplicates.
+/// Appends the metadata of `rows`, each a list of name indexes and values. Calls `on_column` with the index
+/// and the values of each name. The values may include duplicates.
 pub(crate) fn write(
     names: &[String],
     rows: &[&[(u32, &str)]],
@@ -306,7 +317,7 @@ pub(crate) fn write(
     on_column: &mut dyn FnMut(usize, &[&str]),
 ) {
     let mut counts = vec![0; names.len()];
-    rows.iter().copied().flatten().for_each(|(name, _)| counts[*name as usize] += 1);
+    rows.iter().copied().flatten().for_each(|(name_index, _)| counts[*name_index as usize] += 1);
     let mut columns: Vec<Vec<&str>> = counts.into_iter().map(Vec::with_capacity).collect();
     let mut shapes: Vec<Vec<u32>> = Vec::new();
     let mut shape_ids: HashMap<Vec<u32>, u64, RandomState> = HashMap::default();
@@ -314,10 +325,10 @@ pub(crate) fn write(
     let mut shape: Vec<u32> = Vec::new();
     for row in rows {
         // Adjacent rows usually have the same names.
-        let is_same = !row_shapes.is_empty() && row.iter().map(|(name, _)| name).eq(&shape);
+        let is_same = !row_shapes.is_empty() && row.iter().map(|(name_index, _)| name_index).eq(&shape);
         if !is_same {
             shape.clear();
-            shape.extend(row.iter().map(|(name, _)| *name));
+            shape.extend(row.iter().map(|(name_index, _)| *name_index));
         }
         let shape_id = if is_same { row_shapes.last() } else { shape_ids.get(&shape) };
         row_shapes.push(shape_id.copied().unwrap_or_else(|| {
@@ -325,26 +336,26 @@ pub(crate) fn write(
             shape_ids.insert(shape.clone(), shapes.len() as u64 - 1);
             shapes.len() as u64 - 1
         }));
-        row.iter().for_each(|(name, value)| columns[*name as usize].push(value));
+        row.iter().for_each(|(name_index, value)| columns[*name_index as usize].push(value));
     }
-    let mut content = FrameBuilder::default();
-    let writer = &mut content.writer();
+    let mut header = FrameBuilder::default();
+    let writer = &mut header.writer();
     writer.u64(names.len() as u64);
     names.iter().for_each(|name| writer.str(name));
     writer.u64(shapes.len() as u64);
     for shape in &shapes {
         writer.u64(shape.len() as u64);
-        shape.iter().for_each(|name| writer.u64(u64::from(*name)));
+        shape.iter().for_each(|name_index| writer.u64(u64::from(*name_index)));
     }
-    let bytes = byte_width(&row_shapes);
-    writer.u8(bytes);
-    content.push_planes(&row_shapes, bytes);
+    let shape_width = byte_width(&row_shapes);
+    writer.u8(shape_width);
+    header.push_planes(&row_shapes, shape_width);
     out.push(VERSION);
-    content.write(out);
-    for (name, column) in columns.iter().enumerate() {
+    header.write(out);
+    for (name_index, column) in columns.iter().enumerate() {
         let mut encoder = ColumnEncoder::default();
         let distinct = encoder.push(column);
-        on_column(name, distinct.as_deref().unwrap_or(column));
+        on_column(name_index, distinct.as_deref().unwrap_or(column));
         let mut column_frame = FrameBuilder::default();
         encoder.sections().into_iter().for_each(|section| column_frame.append(section));
         column_frame.write(out);

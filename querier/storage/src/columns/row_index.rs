@@ -18,46 +18,49 @@ pub(crate) struct RowIndex {
     /// number.
     is_uniform: bool,
     /// The shape of each row, as byte planes.
-    rows: Vec<u8>,
+    row_shapes: Vec<u8>,
     planes: BytePlanes,
-    /// The number of rows of each shape before `next`.
-    seen: Vec<u32>,
-    next: usize,
+    /// The number of rows of each shape before `next_row`.
+    rows_per_shape: Vec<u32>,
+    next_row: usize,
     /// The rows selected by [`RowIndex::seek`].
     range: Range<usize>,
-    is_ready: bool,
+    /// Whether `row_offsets` and `positions` have been computed for `range`.
+    has_positions: bool,
     /// The offset in `positions` of each row of the range.
     row_offsets: Vec<u32>,
     positions: Vec<u32>,
 }
 
 impl RowIndex {
-    /// Creates an index from the concatenated column lists of all shapes and their end offsets. `rows` has
-    /// the shapes of `count` rows as `width` byte planes.
+    /// Creates an index from the concatenated column lists of all shapes and their end offsets. `row_shapes`
+    /// has the shapes of `count` rows as `width` byte planes.
     pub(crate) fn new(
         (columns, ends): (Vec<u32>, Vec<u32>),
-        rows: &[u8],
+        row_shapes: &[u8],
         count: usize,
         width: u8,
     ) -> Result<Self, Error> {
         let corrupt = || Error::corrupt("row index is malformed");
         let mut end = 0;
-        let planes = BytePlanes::locate(&mut end, rows, count, width)?;
-        if end != rows.len() || planes.to_vec(rows).into_iter().any(|shape| shape >= ends.len() as u64) {
+        let planes = BytePlanes::locate(&mut end, row_shapes, count, width)?;
+        if end != row_shapes.len()
+            || planes.to_vec(row_shapes).into_iter().any(|shape| shape >= ends.len() as u64)
+        {
             return Err(corrupt());
         }
-        let seen = vec![0; ends.len()];
+        let rows_per_shape = vec![0; ends.len()];
         Ok(Self {
             is_uniform: ends.len() == 1
                 && columns.iter().enumerate().all(|(index, column)| !columns[..index].contains(column)),
             columns,
             ends,
-            rows: rows.to_vec(),
+            row_shapes: row_shapes.to_vec(),
             planes,
-            seen,
-            next: 0,
+            rows_per_shape,
+            next_row: 0,
             range: 0..0,
-            is_ready: false,
+            has_positions: false,
             row_offsets: Vec::new(),
             positions: Vec::new(),
         })
@@ -71,7 +74,7 @@ impl RowIndex {
     /// Returns the shape of a row.
     #[inline]
     pub(crate) fn shape(&self, row: usize) -> usize {
-        self.planes.get(&self.rows, row) as usize
+        self.planes.get(&self.row_shapes, row) as usize
     }
 
     #[inline]
@@ -83,17 +86,17 @@ impl RowIndex {
     /// Selects the rows that will be read next. Moving forward is cheap, but moving back recounts from the
     /// first row.
     pub(crate) fn seek(&mut self, rows: Range<usize>) {
-        if rows.start < self.next {
-            self.seen.fill(0);
-            self.next = 0;
+        if rows.start < self.next_row {
+            self.rows_per_shape.fill(0);
+            self.next_row = 0;
         }
-        (self.range, self.is_ready) = (rows, false);
+        (self.range, self.has_positions) = (rows, false);
     }
 
     /// Returns the columns of a row, with its position in each.
     #[inline]
     pub(crate) fn row_positions(&mut self, row: usize) -> impl Iterator<Item = (u32, u32)> {
-        if !self.is_ready && !self.is_uniform {
+        if !self.has_positions && !self.is_uniform {
             self.compute_positions();
         }
         let (positions, uniform_position) = match self.is_uniform {
@@ -106,19 +109,22 @@ impl RowIndex {
 
     #[cold]
     fn compute_positions(&mut self) {
-        for row in self.next..self.range.start {
+        for row in self.next_row..self.range.start {
             let shape = self.shape(row);
-            self.seen[shape] += 1;
+            self.rows_per_shape[shape] += 1;
         }
-        let mut counts = vec![0u32; self.columns.iter().max().map_or(0, |last| *last as usize + 1)];
-        for (shape, seen) in self.seen.iter().enumerate().filter(|(_, seen)| **seen > 0) {
-            self.columns(shape).iter().for_each(|column| counts[*column as usize] += seen);
+        let mut counts =
+            vec![0u32; self.columns.iter().max().map_or(0, |max_column| *max_column as usize + 1)];
+        for (shape, row_count) in
+            self.rows_per_shape.iter().enumerate().filter(|(_, row_count)| **row_count > 0)
+        {
+            self.columns(shape).iter().for_each(|column| counts[*column as usize] += row_count);
         }
         self.row_offsets.clear();
         self.positions.clear();
         for row in self.range.clone() {
             let shape = self.shape(row);
-            self.seen[shape] += 1;
+            self.rows_per_shape[shape] += 1;
             self.row_offsets.push(self.positions.len() as u32);
             let start = shape.checked_sub(1).map_or(0, |previous| self.ends[previous]);
             for column in &self.columns[start as usize..self.ends[shape] as usize] {
@@ -127,6 +133,6 @@ impl RowIndex {
                 *count += 1;
             }
         }
-        (self.next, self.is_ready) = (self.range.end, true);
+        (self.next_row, self.has_positions) = (self.range.end, true);
     }
 }

@@ -152,15 +152,15 @@ impl TimestampFormat {
             text[offset] = b'0' + (number / 10) as u8;
             text[offset + 1] = b'0' + (number % 10) as u8;
         };
-        let (second, (year, month, day)) =
+        let (second_of_day, (year, month, day)) =
             (seconds.rem_euclid(SECONDS_PER_DAY), date_from_days(seconds.div_euclid(SECONDS_PER_DAY)));
         write_two_digits(0, year / 100);
         write_two_digits(2, year % 100);
         write_two_digits(5, month);
         write_two_digits(8, day);
-        write_two_digits(11, second / 3600);
-        write_two_digits(14, second / 60 % 60);
-        write_two_digits(17, second % 60);
+        write_two_digits(11, second_of_day / 3600);
+        write_two_digits(14, second_of_day / 60 % 60);
+        write_two_digits(17, second_of_day % 60);
         out.extend_from_slice(&text);
         if self.decimal_mark > 0 {
             self.write_fraction(fraction as u32, out);

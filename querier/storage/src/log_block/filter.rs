@@ -116,17 +116,17 @@ impl<'a> BloomFilter<'a> {
 /// Builds a filter at the maximum size, and then halves it while the fill ratio allows.
 pub(super) struct FilterBuilder<'a> {
     bits: Vec<u64>,
-    grams: NgramHasher<'a>,
+    ngram_hasher: NgramHasher<'a>,
 }
 
 impl<'a> FilterBuilder<'a> {
     pub(super) fn new() -> Self {
-        Self { bits: vec![0; 1 << (MAX_POWER - 6)], grams: NgramHasher::new(CaseMode::Exact) }
+        Self { bits: vec![0; 1 << (MAX_POWER - 6)], ngram_hasher: NgramHasher::new(CaseMode::Exact) }
     }
 
     pub(super) fn add(&mut self, text: &'a str) {
         let bits = &mut self.bits;
-        self.grams.for_each_hash(text, |hash| {
+        self.ngram_hasher.for_each_hash(text, |hash| {
             bit_positions(hash, MAX_POWER)
                 .into_iter()
                 .for_each(|position| bits[position / 64] |= 1 << (position % 64));
@@ -168,19 +168,21 @@ pub(super) fn write(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>, out: 
     for (column, _) in templates.columns.iter().zip(is_indexed).filter(|(_, is_indexed)| *is_indexed) {
         // Skip consecutive duplicates, which are common: all lines of a request have the same ID, for
         // example.
-        let mut last = "";
-        for token in column.tokens.iter().filter(|token| **token != std::mem::replace(&mut last, token)) {
+        let mut previous_token = "";
+        for token in
+            column.tokens.iter().filter(|token| **token != std::mem::replace(&mut previous_token, token))
+        {
             filter.add(token);
         }
     }
-    let mut last: Vec<&str> = Vec::new();
+    let mut previous_values: Vec<&str> = Vec::new();
     for (row, template) in rows.iter().zip(&templates.row_templates) {
         if (*template as usize).checked_sub(1).is_none_or(|template| needs_full_line[template]) {
             filter.add(row.line);
         }
-        last.resize(last.len().max(row.pairs.len()), "");
-        for ((_, value), last) in row.pairs.iter().zip(&mut last) {
-            if std::mem::replace(last, value) != *value {
+        previous_values.resize(previous_values.len().max(row.pairs.len()), "");
+        for ((_, value), previous_value) in row.pairs.iter().zip(&mut previous_values) {
+            if std::mem::replace(previous_value, value) != *value {
                 filter.add(value);
             }
         }
@@ -192,14 +194,14 @@ pub(super) fn write(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>, out: 
 /// be hashed in full.
 fn has_ngram_across_placeholder(template: &str) -> bool {
     let bytes = template.as_bytes();
-    let at = |offset: usize| bytes.get(offset).copied().unwrap_or_default();
+    let byte_at = |offset: usize| bytes.get(offset).copied().unwrap_or_default();
     let is_digit = |byte: u8| byte.is_ascii_digit() || byte == PLACEHOLDER as u8;
     let continues_run = |adjacent: u8, next: u8| !adjacent.is_ascii() || (adjacent == b'.' && is_digit(next));
     let mut placeholders = template.match_indices(PLACEHOLDER);
     placeholders.any(|(offset, _)| {
-        let (previous, second_previous) = (at(offset.wrapping_sub(1)), at(offset.wrapping_sub(2)));
+        let (previous, second_previous) = (byte_at(offset.wrapping_sub(1)), byte_at(offset.wrapping_sub(2)));
         // An escape sequence consists of a backslash and the start of the following token.
-        continues_run(at(offset + 1), at(offset + 2))
+        continues_run(byte_at(offset + 1), byte_at(offset + 2))
             || continues_run(previous, second_previous)
             || previous == b'\\'
     })

@@ -97,11 +97,12 @@ impl BlockHeader {
     /// Returns the approximate memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let stream = |stream: &StreamSummary| {
-            let labels: usize = stream.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
-            size_of::<StreamSummary>() + 2 * labels + stream.level_counts.len() * 16
+        let stream_bytes = |stream_bytes: &StreamSummary| {
+            let labels: usize =
+                stream_bytes.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+            size_of::<StreamSummary>() + 2 * labels + stream_bytes.level_counts.len() * 16
         };
-        size_of::<Self>() + self.streams.iter().map(stream).sum::<usize>()
+        size_of::<Self>() + self.streams.iter().map(stream_bytes).sum::<usize>()
     }
 
     /// Returns the number of rows in the block.

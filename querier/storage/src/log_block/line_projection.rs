@@ -87,13 +87,13 @@ impl BlockProjection {
         cache: &mut ProjectionCache<'_>,
         lines: &mut LineReader<'_>,
         (row, time_ns): (usize, i64),
-        amount: &NumericLabel,
+        numeric_label: &NumericLabel,
     ) -> Result<Option<NumericMatch>, Error> {
         let mut text = std::mem::take(&mut self.buffer);
         text.clear();
         let number_text = self
             .projection_for_row(cache, lines, row)?
-            .and_then(|ProjectedTemplate(projection, _)| projection.amount.as_ref());
+            .and_then(|ProjectedTemplate(projection, _)| projection.numeric_label_template.as_ref());
         let outcome = match number_text {
             Some(number_text) => {
                 lines.append_tokens(
@@ -102,7 +102,7 @@ impl BlockProjection {
                     (&number_text.text, &number_text.word_indexes),
                     &mut text,
                 )?;
-                std::str::from_utf8(&text).ok().and_then(|text| amount.evaluate(text))
+                std::str::from_utf8(&text).ok().and_then(|text| numeric_label.evaluate(text))
             }
             None => None,
         };
@@ -110,9 +110,9 @@ impl BlockProjection {
         Ok(outcome)
     }
 
-    /// Returns a key that rows share if they have the same projected line and the same `metadata_code`, or
-    /// `None` if that cannot be determined without building the line. If `is_number_evaluated` is set, the
-    /// rows may differ in the numeric label.
+    /// Returns a key that is equal for rows with the same projected line and the same `metadata_code`, or
+    /// `None` if computing it would require building the line. If `is_number_evaluated` is set, the key
+    /// ignores the value of the numeric label.
     pub(crate) fn run_key(
         &mut self,
         cache: &mut ProjectionCache<'_>,
@@ -125,10 +125,10 @@ impl BlockProjection {
         };
         let mut codes: SmallVec<[u64; 6]> = SmallVec::from_slice(&[metadata_code, u64::from(*text_id)]);
         let excluded = projection
-            .amount
+            .numeric_label_template
             .as_ref()
             .filter(|_| is_number_evaluated)
-            .map_or(&[][..], |amount| &amount.word_indexes);
+            .map_or(&[][..], |number_text| &number_text.word_indexes);
         if !lines.append_token_codes(row, (projection, excluded), &mut codes)? {
             return Ok(None);
         }
@@ -166,7 +166,7 @@ impl LineReader<'_> {
         self.open_columns()?;
         let Some(values) = &self.columns else { return Ok(false) };
         let columns = self.row_index.columns(template);
-        let all = |tokens: &[usize], predicate: fn(&ColumnContent<'_>) -> bool| {
+        let all_columns = |tokens: &[usize], predicate: fn(&ColumnContent<'_>) -> bool| {
             let content = |token: &usize| values.content(*columns.get(*token)?).ok();
             tokens.iter().all(|token| content(token).is_some_and(|content| predicate(&content)))
         };
@@ -179,7 +179,8 @@ impl LineReader<'_> {
             memchr(b' ', content.alphabet).is_none()
                 && content.strings.iter().all(|text| memchr(b' ', text).is_none())
         };
-        Ok(all(&projection.numeric_words, has_only_digits) && all(&projection.unspaced_words, has_no_spaces))
+        Ok(all_columns(&projection.numeric_words, has_only_digits)
+            && all_columns(&projection.unspaced_words, has_no_spaces))
     }
 
     /// Appends `text`, replacing its placeholders with the row's tokens at the indexes in `tokens`.

@@ -6,8 +6,8 @@
 //!
 //! Layout: version `1` and a frame with the index of the last column, the number of templates (excluding
 //! template 0), each template's text with the column index of each placeholder, and each row's template ID
-//! (byte width, planes). The six sections of [`columns`](crate::columns::encode) follow, one frame each. The
-//! last column holds the verbatim lines.
+//! (the width in bytes, then the byte planes). The six sections of [`columns`](crate::columns::encode)
+//! follow, one frame each. The last column holds the verbatim lines.
 
 use std::ops::Range;
 

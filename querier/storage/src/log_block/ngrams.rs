@@ -123,10 +123,10 @@ fn is_between_digits(bytes: &[u8], offset: usize) -> bool {
 
 fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64)) {
     let (mut ngram, mut hashes) = (0u64, [u64::MAX; MINIMIZER_WINDOW]);
-    // The numbers of consecutive trailing bytes that are ASCII letters or `_`, and that are any ASCII
-    // character.
+    // The lengths of two suffixes of the bytes read so far: the longest one with only ASCII letters and `_`,
+    // and the longest one with only ASCII characters.
     let (mut letter_count, mut ascii_count) = (0usize, 0usize);
-    let mut last = 0;
+    let mut last_minimizer = 0;
     for (offset, byte) in run.iter().enumerate() {
         ngram = (ngram << 8 | u64::from(*byte)) & 0xff_ffff_ffff;
         ascii_count = if byte.is_ascii() { ascii_count + 1 } else { 0 };
@@ -145,9 +145,9 @@ fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64)) 
             && (case_mode == CaseMode::Exact || ascii_count >= NGRAM_LEN + MINIMIZER_WINDOW - 1)
         {
             let min_hash = hashes.iter().copied().min().unwrap_or(hash);
-            if min_hash != last {
+            if min_hash != last_minimizer {
                 emit(min_hash);
-                last = min_hash;
+                last_minimizer = min_hash;
             }
         }
     }

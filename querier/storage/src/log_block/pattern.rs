@@ -28,8 +28,8 @@ pub(crate) fn line_pattern(line: &str) -> String {
     }
 }
 
-/// Patterns of a block's templates: `None` until the first row of a template is read, then `Some(None)` if
-/// the template merges distinct statements.
+/// Cache of the patterns of a block's templates, indexed by template. `None` means not yet computed, and
+/// `Some(None)` means that the template is too general to be a pattern (see `is_too_general`).
 #[derive(Default)]
 pub(crate) struct PatternCache(Vec<Option<Option<String>>>);
 
@@ -66,8 +66,8 @@ impl PatternCache {
 }
 
 /// Returns whether a template is too general to be the pattern of `line`, one of its rows. Templates are
-/// chosen for compression, so they may merge distinct statements: then they have no text, or wildcards for
-/// two adjacent constant words.
+/// chosen for compression, so one template may cover distinct log statements. Such a template has no letters,
+/// or has wildcards in place of two adjacent constant words.
 fn is_too_general(template: &str, line: &str) -> bool {
     let expected = line_pattern(line);
     let differs: Vec<bool> =

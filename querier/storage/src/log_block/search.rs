@@ -77,9 +77,9 @@ impl LineFilters {
     pub fn new(filters: Vec<CompiledLineFilter>) -> Self {
         let prepared = filters.into_iter().map(|filter| {
             let literals = filter.literals().map(|extracted| {
-                let text =
+                let to_literal =
                     |text: &String| SearchLiteral::new(text, extracted.ignore_case, extracted.is_exact);
-                extracted.alternatives.iter().map(text).collect()
+                extracted.alternatives.iter().map(to_literal).collect()
             });
             PreparedFilter { literals: literals.unwrap_or_default(), filter }
         });
@@ -132,20 +132,21 @@ impl SearchLiteral {
     /// Determines which parts of the literal a column can contain. `is_verbatim` is set if the column holds
     /// entire lines.
     fn column_match(&self, content: &ColumnContent<'_>, is_verbatim: bool) -> ColumnMatch {
-        let all = |bytes: &[u8]| bytes.iter().fold(0, |all, byte| all | self.byte_masks[usize::from(*byte)]);
+        let mask_for =
+            |bytes: &[u8]| bytes.iter().fold(0, |mask, byte| mask | self.byte_masks[usize::from(*byte)]);
         let [text, ..] = content.strings;
-        let mut mask = all(content.alphabet);
+        let mut mask = mask_for(content.alphabet);
         if is_verbatim {
             mask = u128::MAX;
         } else if text.len() > MAX_SCANNED_BYTES {
-            mask |= all(TOKEN_PUNCTUATION)
+            mask |= mask_for(TOKEN_PUNCTUATION)
                 | (0..=u8::MAX)
                     .filter(|byte| is_word_byte(*byte))
                     .fold(0, |mask, byte| mask | self.byte_masks[usize::from(byte)]);
         } else {
-            mask |= all(text);
+            mask |= mask_for(text);
         }
-        mask |= content.strings[1..].iter().fold(0, |mask, text| mask | all(text));
+        mask |= content.strings[1..].iter().fold(0, |mask, text| mask | mask_for(text));
         // Encoded numbers, IDs and timestamps are not inspected individually, so they may always contain the
         // literal.
         let may_contain =
@@ -286,8 +287,8 @@ impl<'s> BlockMatcher<'s> {
         }
         let column_matches = &mut self.column_matches[literal_index];
         let mut columns = lines.row_index.columns(template).iter();
-        // The prefixes of the literal that end here: `constant_state` uses only constant text, and `state`
-        // also uses tokens.
+        // Both states have a bit for each prefix of the literal that ends at the current position.
+        // `constant_state` matches only constant text, and `state` also matches tokens.
         let (mut constant_state, mut state, mut crosses_token_boundary) = (0u128, 0u128, false);
         for byte in line.iter().copied() {
             if byte != PLACEHOLDER as u8 {

@@ -19,8 +19,8 @@ use crate::columns::timestamps;
 
 /// A template with fewer lines uses more space than it saves.
 const MIN_LINES_PER_TEMPLATE: usize = 4;
-/// The maximum number of clusters with the same skeleton, that is, clusters that differ only in their tokens.
-const MAX_SIMILAR_TEMPLATES: usize = 64;
+/// The maximum number of clusters with the same skeleton, which is the text between the tokens.
+const MAX_CLUSTERS_PER_SKELETON: usize = 64;
 
 type FastHashMap<K, V> = HashMap<K, V, foldhash::fast::RandomState>;
 
@@ -75,7 +75,7 @@ struct GroupCluster<'a> {
 /// Splits the lines of `rows` into templates and token columns.
 pub(super) fn extract_templates<'a>(rows: &[BlockRow<'a>]) -> BlockTemplates<'a> {
     let (mut groups, mut group_ids): (Vec<LineGroup<'a>>, FastHashMap<String, usize>) = Default::default();
-    let (mut clusters, mut similar): (Vec<GroupCluster<'a>>, FastHashMap<String, Vec<usize>>) =
+    let (mut clusters, mut clusters_by_skeleton): (Vec<GroupCluster<'a>>, FastHashMap<String, Vec<usize>>) =
         Default::default();
     // `variable_tokens` holds the variable tokens of all rows, concatenated.
     let (mut row_groups, mut variable_tokens) = (Vec::with_capacity(rows.len()), Vec::new());
@@ -88,7 +88,7 @@ pub(super) fn extract_templates<'a>(rows: &[BlockRow<'a>]) -> BlockTemplates<'a>
         let index = match group_ids.get(&template) {
             Some(index) => *index,
             None => {
-                let cluster = assign_cluster(row.line, &tokens, &mut clusters, &mut similar);
+                let cluster = assign_cluster(row.line, &tokens, &mut clusters, &mut clusters_by_skeleton);
                 groups.push(LineGroup { tokens: tokens.clone(), line_count: 0, cluster });
                 group_ids.insert(template.clone(), groups.len() - 1);
                 groups.len() - 1
@@ -114,22 +114,22 @@ fn assign_cluster<'a>(
     line: &'a str,
     tokens: &[LineToken<'a>],
     clusters: &mut Vec<GroupCluster<'a>>,
-    similar: &mut FastHashMap<String, Vec<usize>>,
+    clusters_by_skeleton: &mut FastHashMap<String, Vec<usize>>,
 ) -> usize {
-    let similar = similar.entry(skeleton(line, tokens)).or_default();
+    let candidates = clusters_by_skeleton.entry(skeleton(line, tokens)).or_default();
     let constant_count = tokens.iter().filter(|token| !token.is_variable).count();
     let shared_tokens = |cluster: &usize| {
         let pairs = clusters[*cluster].tokens.iter().zip(tokens);
         pairs.filter(|(constant, token)| !token.is_variable && **constant == Some(token.text)).count()
     };
-    let best = similar
+    let best = candidates
         .iter()
         .map(|cluster| (shared_tokens(cluster), *cluster))
         .max_by_key(|(shared_tokens, _)| *shared_tokens);
     if let Some((shared_tokens, cluster)) = best
         && (shared_tokens * 2 > constant_count
             || constant_count == 0
-            || similar.len() >= MAX_SIMILAR_TEMPLATES)
+            || candidates.len() >= MAX_CLUSTERS_PER_SKELETON)
     {
         for (constant, token) in clusters[cluster].tokens.iter_mut().zip(tokens) {
             if token.is_variable || *constant != Some(token.text) {
@@ -140,7 +140,7 @@ fn assign_cluster<'a>(
     }
     let tokens = tokens.iter().map(|token| (!token.is_variable).then_some(token.text)).collect();
     clusters.push(GroupCluster { line, tokens, line_count: 0, template: 0 });
-    similar.push(clusters.len() - 1);
+    candidates.push(clusters.len() - 1);
     clusters.len() - 1
 }
 
@@ -247,7 +247,8 @@ struct ColumnMapping<'a> {
     variable_count: usize,
 }
 
-/// Returns the end of `literal` from its last word, which is the key and separator that precede a value.
+/// Returns the suffix of `literal` that starts at its last word. This is the key and separator that precede a
+/// value.
 fn key_suffix(literal: &str) -> &str {
     let bytes = literal.as_bytes();
     let end = bytes.iter().rposition(|byte| is_word_byte(*byte)).map_or(0, |offset| offset + 1);

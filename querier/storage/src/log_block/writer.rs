@@ -23,8 +23,7 @@ const PAIR_OVERHEAD_BYTES: usize = 8;
 /// Accumulates log rows and encodes them as one block.
 ///
 /// Rows may arrive in any order. The block sorts them by stream (in order of first appearance), timestamp and
-/// arrival. The order across blocks is up to the caller, which must push rows in sorted order if it needs
-/// one.
+/// arrival. To get a sort order across blocks, the caller must push rows in that order.
 #[derive(Default)]
 pub struct LogBlockWriter {
     streams: Vec<Labels>,
@@ -177,7 +176,7 @@ impl LogBlockWriter {
 /// level names in ID order.
 fn assign_level_ids<'a>(streams: &'a [Labels], names: &[String], rows: &mut [BlockRow<'a>]) -> Vec<&'a str> {
     let labels: Vec<Option<&str>> = streams.iter().map(|labels| labels.get(LEVEL_LABEL)).collect();
-    let level_name_id = names.iter().position(|level_name_id| level_name_id == LEVEL_LABEL);
+    let level_name_id = names.iter().position(|name| name == LEVEL_LABEL);
     let (mut levels, mut level_ids): (Vec<&str>, HashMap<&str, u32>) = Default::default();
     for row in rows {
         let metadata =

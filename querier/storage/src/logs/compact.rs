@@ -28,7 +28,7 @@ impl CompactionWriter<'_, '_> {
             retention::expired_rule_tombstones(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
         deletes.extend(expired.iter().cloned());
         let (mut block_counts, mut records) = (vec![0u32; usize::from(self.plan.windows)], 0);
-        for source in shard.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
+        for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
             let first_window = self.plan.window_index(source.0, window_ms);
             let reader = GenerationReader::new(
                 core.read_context(),

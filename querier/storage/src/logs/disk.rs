@@ -60,7 +60,7 @@ impl GenerationReader<'_> {
     ) -> Result<Arc<BlockMinuteCounts>, Error> {
         let mut key = self.cache_key(CacheKeyKind::LogMinutes);
         key.number(window_index.map_or(u64::MAX, u64::from));
-        self.cache.minutes(key.finish(), || self.log_minute_counts(window_index, headers))
+        self.cache.minute_counts(key.finish(), || self.log_minute_counts(window_index, headers))
     }
 
     /// Like [`Self::log_headers`], but uses the read cache.
@@ -70,7 +70,7 @@ impl GenerationReader<'_> {
     ) -> Result<Arc<LogBlockHeaders>, Error> {
         let mut key = self.cache_key(CacheKeyKind::LogHeaders);
         key.number(window_index.map_or(u64::MAX, u64::from));
-        self.cache.headers(key.finish(), || self.log_headers(window_index))
+        self.cache.log_headers(key.finish(), || self.log_headers(window_index))
     }
 
     /// Returns whether any block has a stream that matches the selectors and time range of a deletion.

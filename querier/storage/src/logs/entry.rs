@@ -43,8 +43,8 @@ impl EventSignal for LogSignal {
                 accepted_chunks.push(accepted);
             }
         }
-        // Record only accepted streams. A retry of rejected records may succeed after a clock is corrected or
-        // retention is extended.
+        // Record only the hashes of accepted streams. A retry of rejected records may succeed after a clock
+        // is corrected or retention is extended.
         accepted_chunks.iter().flat_map(LogsChunk::streams).for_each(|stream| dedup.insert(stream.hash));
         Ok(section.into())
     }

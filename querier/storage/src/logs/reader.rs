@@ -79,7 +79,7 @@ pub trait LogsVisitor {
         false
     }
 
-    /// Returns whether the visitor needs the next record. Called before anything else of the record is read.
+    /// Returns whether the visitor needs the next record. Called before any other part of the record is read.
     /// `order` breaks ties between records with the same stream and timestamp: first by shard (see
     /// [`shard_from_order`]), then by arrival.
     fn accepts(&mut self, _time_ns: i64, _order: u64) -> bool {
@@ -198,8 +198,8 @@ impl SelectedBlock<'_> {
     }
 }
 
-/// A chunk or block, with the time range of its selected streams. `order` is the order of its first row, and
-/// follows WAL order.
+/// A chunk or block, with the time range of its selected streams. `order` is the tiebreaker of its first row
+/// (see [`LogsVisitor::accepts`]), which increases in WAL order.
 pub(super) struct RecordSource<'r> {
     pub(super) order: u64,
     pub(super) min_ns: i64,
@@ -379,7 +379,7 @@ impl StoreReader {
             range.until_ms.saturating_add(window_ms),
         );
         deletes.extend(self.log_retention_tombstones.iter().cloned());
-        for generation in self.generations(&shard, range, |listed| listed.records[Signal::Logs] > 0)? {
+        for generation in self.generations(&shard, range, |entry| entry.records[Signal::Logs] > 0)? {
             for window_index in 0..generation.1.window_count {
                 let start_ms = generation.0.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
                 if start_ms <= range.until_ms && start_ms.saturating_add(window_ms) > range.from_ms {

@@ -46,12 +46,13 @@ fn to_tombstones(tenant: &Tenant, rules: &[ExpiredLogs]) -> Result<Vec<Arc<Tombs
     let to_tombstone = |rule: &ExpiredLogs| {
         let log = parse_retention_selector(&rule.selector)
             .map_err(|reason| Error::Invalid(format!("retention_logs, {}: {reason}", rule.selector)))?;
-        let (start_ms, end_ms, logs) = (i64::MIN, rule.before_ms.saturating_sub(1), Some(log.to_string()));
+        let (start_ms, end_ms, log_query) =
+            (i64::MIN, rule.before_ms.saturating_sub(1), Some(log.to_string()));
         let deletion = DeletionSpec {
             selectors: vec![log.matchers],
             start_ms,
             end_ms,
-            log_query: logs,
+            log_query,
             ..DeletionSpec::default()
         };
         Ok(Arc::new(Tombstone::from_retention_rule(tenant.clone(), deletion)))
@@ -132,12 +133,18 @@ pub(crate) fn has_expired_logs(
     if core.config.retention.log_rules().is_empty() {
         return Ok(false);
     }
-    let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
+    let (cache, bytes_read) = (ReadCache::new(0, 0), AtomicU64::new(0));
     for tenant in shard.tenants(core.source())? {
         let expired = expired_rule_tombstones(core, &tenant, end_ms, now_ms)?;
-        for source in shard.sources.iter().filter(|(_, listed)| listed.records[Signal::Logs] > 0) {
-            let reader =
-                GenerationReader::new(core.read_context(), &cache, *source, shard.handle.id, &tenant, &bytes);
+        for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
+            let reader = GenerationReader::new(
+                core.read_context(),
+                &cache,
+                *source,
+                shard.handle.id,
+                &tenant,
+                &bytes_read,
+            );
             for tombstone in reader.pending_tombstones(&expired)? {
                 if reader.has_logs_matching(&tombstone.deletion)? {
                     return Ok(true);

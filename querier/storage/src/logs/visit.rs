@@ -74,7 +74,7 @@ impl StoreReader {
             matcher: BlockMatcher::new(&query.line_filters),
             supports_runs: visitor.supports_runs(),
             deletes: LogDeleteFilter::new(tombstones)?,
-            amount: None,
+            numeric_label: None,
             block_projection: BlockProjection::default(),
             patterns: wants_pattern(reads).then(PatternCache::default),
             line: Vec::new(),
@@ -93,9 +93,11 @@ impl StoreReader {
             scanner.deletes.set_stream(&stream.labels);
             // A stream label or metadata with the same name takes precedence over the parsed label, which
             // disables the numeric fast path.
-            scanner.amount = query.projector.as_ref().and_then(LineProjector::amount).filter(|amount| {
-                stream.labels.get(amount.label()).is_none() && !scanner.metadata.has_name(amount.label())
-            });
+            scanner.numeric_label =
+                query.projector.as_ref().and_then(LineProjector::numeric_label).filter(|numeric_label| {
+                    stream.labels.get(numeric_label.label()).is_none()
+                        && !scanner.metadata.has_name(numeric_label.label())
+                });
             scanner.metadata.seek(first..end);
             scanner.lines.seek(first..end);
             for row in in_scan_order(first..end, query.forward) {
@@ -127,7 +129,7 @@ struct BlockScanner<'a> {
     deletes: LogDeleteFilter,
     /// The numeric label that the query unwraps or compares. `None` if there is none, or if a stream label or
     /// metadata has the same name.
-    amount: Option<&'a NumericLabel>,
+    numeric_label: Option<&'a NumericLabel>,
     block_projection: BlockProjection,
     /// `None` unless the query reads patterns.
     patterns: Option<PatternCache>,
@@ -153,10 +155,13 @@ impl BlockScanner<'_> {
         if line_match == MatchResult::No {
             return Ok(());
         }
-        let number_match = match self.amount {
-            Some(amount) => {
-                self.block_projection.evaluate_number(projections, &mut self.lines, (row, time_ns), amount)?
-            }
+        let number_match = match self.numeric_label {
+            Some(numeric_label) => self.block_projection.evaluate_number(
+                projections,
+                &mut self.lines,
+                (row, time_ns),
+                numeric_label,
+            )?,
             None => None,
         };
         let run_key = match line_match {

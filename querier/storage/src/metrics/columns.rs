@@ -20,7 +20,8 @@ use crate::Error;
 
 /// Memory used by an empty column, including its hash table entry.
 const EMPTY_COLUMN_BYTES: usize = size_of::<(u32, SampleEncoder)>() + 8;
-/// Smaller amounts are not worth a file. This also keeps queries on a small head free of system calls.
+/// The minimum size of a spill. Smaller amounts are not worth a file, and without a file, queries on a small
+/// head need no system calls.
 const MIN_SPILL_BYTES: usize = 512 << 10;
 /// Average chunk memory per growing column that justifies a spill. It is two chunks, because a column
 /// allocates one right after each spill.
@@ -129,12 +130,12 @@ impl MemtableColumns {
     }
 
     fn find(&self, id: u32) -> Option<usize> {
-        let slot = self.by_id.find(hash_id(id), |slot| self.is_at(*slot as usize, id));
+        let slot = self.by_id.find(hash_id(id), |slot| self.is_in_slot(*slot as usize, id));
         slot.map(|slot| *slot as usize)
     }
 
     #[inline]
-    fn is_at(&self, slot: usize, id: u32) -> bool {
+    fn is_in_slot(&self, slot: usize, id: u32) -> bool {
         self.entries.get(slot).is_some_and(|(slot_id, _)| *slot_id == id)
     }
 
@@ -166,7 +167,7 @@ impl MemtableColumns {
     /// then sets it to the next slot, because clients usually send series in the same order.
     #[inline]
     pub(crate) fn slot_of(&self, id: u32, guess: &mut usize) -> Option<usize> {
-        let slot = if self.is_at(*guess, id) { *guess } else { self.find(id)? };
+        let slot = if self.is_in_slot(*guess, id) { *guess } else { self.find(id)? };
         *guess = slot + 1;
         Some(slot)
     }
@@ -317,12 +318,12 @@ impl MemtableColumns {
 /// Builds the view of a column. The row in the scratch file is ignored if the column was re-encoded after the
 /// spill.
 fn column_view<'a>(
-    file: Option<&'a SpillIndex>,
+    spill_index: Option<&'a SpillIndex>,
     id: u32,
     floats: EncodedSamples<'a>,
     non_float: Option<&'a NonFloatData>,
 ) -> SeriesColumn<'a> {
-    let spilled = file.filter(|_| floats.is_spilled()).and_then(|file| file.row(id));
+    let spilled = spill_index.filter(|_| floats.is_spilled()).and_then(|spill_index| spill_index.row(id));
     SeriesColumn { floats, spilled, non_float }
 }
 

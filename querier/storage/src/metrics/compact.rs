@@ -6,7 +6,7 @@ pub(crate) mod tombstone_filter;
 
 use std::sync::atomic::Ordering;
 
-use tricord_model::codec::Writer as Out;
+use tricord_model::codec::Writer;
 use tricord_model::{Labels, Tenant};
 
 use super::deletes::TombstoneMatcher;
@@ -28,9 +28,9 @@ impl CompactionWriter<'_, '_> {
     pub(crate) fn compact_series(&mut self, input: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
         let prefix = keys::tenant(self.generation, input.handle.id, tenant);
         let core = self.core;
-        let (shard, cache, bytes) = (input.handle.id, &self.cache, &self.bytes_read);
+        let (shard, cache, bytes_read) = (input.handle.id, &self.cache, &self.bytes_read);
         let open_reader = |generation: &(i64, ManifestEntry)| {
-            GenerationReader::new(core.read_context(), cache, *generation, shard, tenant, bytes)
+            GenerationReader::new(core.read_context(), cache, *generation, shard, tenant, bytes_read)
         };
         let (filter, deleted_exemplars) = self.tombstone_filter(input, tenant)?;
         let mut merged = SeriesMerger::new(input.sources.iter().map(open_reader).collect(), filter)?;
@@ -150,8 +150,8 @@ impl CompactionWriter<'_, '_> {
                 }
             }
             sort_exemplars(&mut exemplars);
-            Out::new(&mut body).u64(u64::from(position));
-            encode_exemplars(&exemplars, &mut Out::new(&mut body));
+            Writer::new(&mut body).u64(u64::from(position));
+            encode_exemplars(&exemplars, &mut Writer::new(&mut body));
         }
     }
 }

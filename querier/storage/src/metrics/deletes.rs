@@ -3,7 +3,7 @@
 //! Applying a delete entry immediately removes the matching data from memory. Generations on disk are not
 //! modified. Instead, a *tombstone* with the entry's sequence number hides the data that was written before
 //! the entry. Each generation records the entry up to which deletes have been applied to it
-//! ([`crate::shard::ManifestEntry::deletes_applied_through`]), and compaction and purging apply the later
+//! ([`crate::shard::ManifestEntry::deletes_applied_through`]), and compaction and cleanup apply the later
 //! ones. A tombstone is removed when it no longer hides anything.
 //!
 //! Trace sampling uses the same mechanism: its entry specifies which traces in a time range are dropped.
@@ -34,7 +34,7 @@ pub(crate) const MAX_TOMBSTONES: usize = 1000;
 pub(crate) const MAX_TOMBSTONE_BYTES: usize = 4 << 20;
 /// Maximum number of pins per shard.
 const MAX_PINS: usize = 1000;
-/// Maximum total encoded size of a shard's sampling tombstones. The next purge frees them.
+/// Maximum total encoded size of a shard's sampling tombstones. The next cleanup frees them.
 const MAX_SAMPLING_BYTES: usize = 16 << 20;
 
 /// A delete or sampling decision that may still hide data on disk, or a pin. A pin hides nothing; it exempts
@@ -46,7 +46,7 @@ pub(crate) struct Tombstone {
     pub(crate) tenant: Tenant,
     pub(crate) deletion: DeletionSpec,
     /// For a sampling tombstone, the traces that are kept in its time range.
-    pub(crate) sampled: Option<SamplingDecision>,
+    pub(crate) sampling: Option<SamplingDecision>,
     /// Encoded size in bytes.
     bytes: usize,
 }
@@ -55,7 +55,7 @@ impl Tombstone {
     /// Creates the tombstone for a log retention rule. It has no WAL entry, and hides expired records
     /// regardless of when they were written.
     pub(crate) fn from_retention_rule(tenant: Tenant, deletion: DeletionSpec) -> Self {
-        Self { seq: Seq(u64::MAX), tenant, deletion, sampled: None, bytes: 0 }
+        Self { seq: Seq(u64::MAX), tenant, deletion, sampling: None, bytes: 0 }
     }
 
     /// Returns a copy that hides nothing and only records how far traces have been sampled.
@@ -65,18 +65,18 @@ impl Tombstone {
             seq,
             tenant: tenant.clone(),
             deletion: deletion.clone(),
-            sampled: Some(SamplingDecision::default()),
+            sampling: Some(SamplingDecision::default()),
             bytes: 0,
         }
     }
 
     /// Returns whether this is a sampling tombstone that may drop traces.
     pub(crate) fn hides_traces(&self) -> bool {
-        self.sampled.as_ref().is_some_and(|sampled| *sampled != SamplingDecision::default())
+        self.sampling.as_ref().is_some_and(|sampling| *sampling != SamplingDecision::default())
     }
 
     fn hides_anything(&self) -> bool {
-        !self.is_pin() && (self.sampled.is_none() || self.hides_traces())
+        !self.is_pin() && (self.sampling.is_none() || self.hides_traces())
     }
 
     /// Returns whether this is a pin, which exempts traces from sampling.
@@ -114,14 +114,14 @@ pub(crate) fn delete_payload(tenant: &Tenant, deletion: &DeletionSpec) -> Bytes 
 pub(crate) fn sampling_payload(
     tenant: &Tenant,
     (start_ms, end_ms): (i64, i64),
-    sampled: &SamplingDecision,
+    sampling: &SamplingDecision,
 ) -> Bytes {
-    encode_payload(tenant, &DeletionSpec { start_ms, end_ms, ..DeletionSpec::default() }, Some(sampled))
+    encode_payload(tenant, &DeletionSpec { start_ms, end_ms, ..DeletionSpec::default() }, Some(sampling))
 }
 
-fn encode_payload(tenant: &Tenant, deletion: &DeletionSpec, sampled: Option<&SamplingDecision>) -> Bytes {
+fn encode_payload(tenant: &Tenant, deletion: &DeletionSpec, sampling: Option<&SamplingDecision>) -> Bytes {
     let mut bytes = vec![DELETE_ENTRY_TAG];
-    encode(tenant, deletion, sampled, &mut Writer::new(&mut bytes));
+    encode(tenant, deletion, sampling, &mut Writer::new(&mut bytes));
     Bytes::from(bytes)
 }
 
@@ -137,17 +137,17 @@ pub(crate) fn decode_payload(payload: &[u8], seq: Seq) -> Result<Tombstone, Erro
 pub(crate) fn encode(
     tenant: &Tenant,
     deletion: &DeletionSpec,
-    sampled: Option<&SamplingDecision>,
+    sampling: Option<&SamplingDecision>,
     out: &mut Writer<'_>,
 ) {
     out.str(tenant.as_str());
-    match sampled {
+    match sampling {
         None => deletion.encode(out),
-        Some(sampled) => {
+        Some(sampling) => {
             out.u8(SAMPLING_VERSION);
             out.i64(deletion.start_ms);
             out.i64(deletion.end_ms);
-            sampled.encode(out);
+            sampling.encode(out);
         }
     }
 }
@@ -156,7 +156,7 @@ pub(crate) fn encode(
 pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
     let mut input = Reader::new(bytes);
     let tenant = Tenant::new(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
-    let (deletion, sampled) = if input.rest().first() == Some(&SAMPLING_VERSION) {
+    let (deletion, sampling) = if input.rest().first() == Some(&SAMPLING_VERSION) {
         input.u8()?;
         let deletion =
             DeletionSpec { start_ms: input.i64()?, end_ms: input.i64()?, ..DeletionSpec::default() };
@@ -167,7 +167,7 @@ pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
     if !input.is_empty() {
         return Err(CodecError::Invalid("trailing bytes after deletion").into());
     }
-    Ok(Tombstone { seq, tenant, deletion, sampled, bytes: bytes.len() })
+    Ok(Tombstone { seq, tenant, deletion, sampling, bytes: bytes.len() })
 }
 
 /// The tombstones of a shard.
@@ -180,7 +180,7 @@ pub(crate) struct TombstoneSet {
 
 impl TombstoneSet {
     pub(crate) fn insert(&mut self, tombstone: Arc<Tombstone>) {
-        if tombstone.sampled.is_some() {
+        if tombstone.sampling.is_some() {
             let progress = (tombstone.deletion.end_ms, tombstone.seq);
             let last = self.last_sampling.entry(tombstone.tenant.clone()).or_insert(progress);
             *last = progress.max(*last);
@@ -223,7 +223,7 @@ impl TombstoneSet {
         // Skip the sampling marker that each tenant keeps. Its size is negligible.
         let active = self
             .iter()
-            .filter(|tombstone| tombstone.sampled.is_some() == for_sampling && tombstone.hides_anything());
+            .filter(|tombstone| tombstone.sampling.is_some() == for_sampling && tombstone.hides_anything());
         active.fold((0, 0), |(count, bytes), tombstone| (count + 1, bytes + tombstone.bytes))
     }
 
@@ -241,7 +241,7 @@ impl TombstoneSet {
 
     /// Returns whether this is the sampling tombstone with the latest end time of its tenant.
     pub(crate) fn is_last_sampling(&self, tombstone: &Tombstone) -> bool {
-        tombstone.sampled.is_some()
+        tombstone.sampling.is_some()
             && self.last_sampling.get(&tombstone.tenant).is_some_and(|(_, seq)| *seq == tombstone.seq)
     }
 
@@ -323,7 +323,7 @@ impl TombstoneMatcher {
     /// Creates a matcher from the tombstones that delete samples, ignoring all other kinds.
     pub(crate) fn new(mut tombstones: Vec<Arc<Tombstone>>) -> Self {
         tombstones.retain(|tombstone| {
-            tombstone.deletion.log_query.is_none() && tombstone.sampled.is_none() && !tombstone.is_pin()
+            tombstone.deletion.log_query.is_none() && tombstone.sampling.is_none() && !tombstone.is_pin()
         });
         Self { tombstones, matching: FastMap::default() }
     }
@@ -374,7 +374,7 @@ mod tests {
             end_ms,
             ..DeletionSpec::default()
         };
-        Arc::new(Tombstone { seq: Seq(seq), tenant: Tenant::default(), deletion, sampled: None, bytes: 100 })
+        Arc::new(Tombstone { seq: Seq(seq), tenant: Tenant::default(), deletion, sampling: None, bytes: 100 })
     }
 
     #[test]

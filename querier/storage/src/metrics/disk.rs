@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use roaring::RoaringBitmap;
-use tricord_model::codec::Reader as In;
+use tricord_model::codec::Reader;
 use tricord_model::{Exemplar, Labels, MatchOp, Matcher};
 
 use super::flush::{INDEX_VERSION, SERIES_PER_INDEX_BLOCK};
@@ -44,7 +44,7 @@ pub(crate) struct IndexedSeries<'b> {
 impl IndexedSeries<'_> {
     /// Calls `visit` with each label name and value, without allocating.
     pub(crate) fn visit_labels(&self, visit: &mut dyn FnMut(&str, &str)) -> Result<(), Error> {
-        let input = &mut In::new(self.labels);
+        let input = &mut Reader::new(self.labels);
         for _ in 0..input.count(2)? {
             visit(input.str()?, input.str()?);
         }
@@ -52,7 +52,7 @@ impl IndexedSeries<'_> {
     }
 
     pub(crate) fn labels(&self) -> Result<Labels, Error> {
-        Ok(Labels::decode(&mut In::new(self.labels))?)
+        Ok(Labels::decode(&mut Reader::new(self.labels))?)
     }
 
     /// Converts the series to a row. Decodes the labels only if `cached_labels` has none for their
@@ -90,7 +90,8 @@ impl<'a> GenerationReader<'a> {
         let key = self.cache_key(CacheKeyKind::TimestampColumns).number(u64::from(number)).finish();
         let section = if self.is_compacted() { KeySection::LongTimes } else { KeySection::Times };
         self.attribute_corruption(
-            self.cache.times(key, || times::decode(&self.required_block(keys::DATA, section, number)?)),
+            self.cache
+                .timestamps(key, || times::decode(&self.required_block(keys::DATA, section, number)?)),
         )
     }
 
@@ -148,7 +149,7 @@ impl<'a> GenerationReader<'a> {
         let Some(header) = self.get(keys::INDEX, &keys::section(self.prefix(), KeySection::Header))? else {
             return Ok(0);
         };
-        let input = &mut In::new(&header);
+        let input = &mut Reader::new(&header);
         if input.u8()? != INDEX_VERSION {
             return Err(Error::corrupt(
                 "unknown index version; the data may have been written by a newer Tricord version",
@@ -232,18 +233,18 @@ impl<'a> GenerationReader<'a> {
         visit: &mut dyn FnMut(&str) -> Result<bool, Error>,
     ) -> Result<(), Error> {
         let prefix = keys::section(self.prefix(), KeySection::Postings);
-        // The visitor's errors are not corruption of this generation, so they bypass `told`.
-        let mut visited = Ok(true);
-        let scanned =
+        // The visitor's errors are not corruption of this generation, so they bypass `attribute_corruption`.
+        let mut visit_result = Ok(true);
+        let scan_result =
             self.source()?.skip_scan(keys::INDEX, &prefix, &keys::prefix_end(&prefix), &mut |key| {
                 let pair = keys::parse_label(key.get(prefix.len()..).unwrap_or_default());
                 let (name, _) = pair.ok_or_else(|| Error::corrupt("malformed index key"))?;
-                visited = visit(&name);
-                Ok(matches!(visited, Ok(true))
+                visit_result = visit(&name);
+                Ok(matches!(visit_result, Ok(true))
                     .then(|| keys::prefix_end(&keys::label_name(self.prefix(), &name))))
             });
-        self.attribute_corruption(scanned)?;
-        visited.map(|_| ())
+        self.attribute_corruption(scan_result)?;
+        visit_result.map(|_| ())
     }
 
     /// Visits the series at the given positions in ascending order.
@@ -297,7 +298,7 @@ impl<'a> GenerationReader<'a> {
 /// Decodes an exemplar block into series positions, in ascending order, and their exemplars.
 pub(crate) fn decode_exemplar_block(block: &[u8]) -> Result<Vec<(u32, Vec<Exemplar>)>, Error> {
     let body = decompress_block(INDEX_VERSION, block, "exemplar")?;
-    let input = &mut In::new(&body);
+    let input = &mut Reader::new(&body);
     let mut exemplars = Vec::new();
     while !input.is_empty() {
         exemplars.push((input.u32()?, decode_exemplars(input)?));
@@ -321,7 +322,7 @@ pub(crate) fn series_at(block: &[u8], slot: usize) -> Result<IndexedSeries<'_>, 
         |slot: usize| offsets.get(slot * 4..)?.first_chunk::<4>().map(|le| u32::from_le_bytes(*le) as usize);
     let from = offset(slot).ok_or_else(malformed)?;
     let to = offset(slot + 1).unwrap_or(body.len());
-    let input = &mut In::new(body.get(from..to).ok_or_else(malformed)?);
+    let input = &mut Reader::new(body.get(from..to).ok_or_else(malformed)?);
     let location = ValueLocation { block: input.u32()?, slot: input.u32()? };
     Ok(IndexedSeries { location, labels: input.rest() })
 }

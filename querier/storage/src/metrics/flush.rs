@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
-use tricord_model::codec::Writer as Out;
+use tricord_model::codec::Writer;
 use tricord_model::{Exemplar, Labels, SeriesPoints, Tenant};
 
 use super::label_sets::{SortedSeries, SortedSeriesEntry};
@@ -85,7 +85,7 @@ impl FlushWriter {
         locations: &[(u32, u32)],
     ) -> Result<(), Error> {
         let sets: Vec<&[u32]> = series.label_sets().map(|(ranks, _)| ranks).collect();
-        let encode = |ranks: &&[u32], out: &mut Out<'_>| series.encode(ranks, out);
+        let encode = |ranks: &&[u32], out: &mut Writer<'_>| series.encode(ranks, out);
         write_series_blocks(prefix, &sets, encode, locations, &mut |key, value| self.put_index(key, value));
         let mut postings_by_rank = vec![RoaringBitmap::new(); series.pairs.len()];
         for (id, ranks) in (0..).zip(sets) {
@@ -101,8 +101,8 @@ impl FlushWriter {
         let mut number = 0;
         let mut body = Vec::new();
         for (id, exemplars) in by_series {
-            Out::new(&mut body).u64(*id as u64);
-            encode_exemplars(exemplars, &mut Out::new(&mut body));
+            Writer::new(&mut body).u64(*id as u64);
+            encode_exemplars(exemplars, &mut Writer::new(&mut body));
             if body.len() >= EXEMPLAR_BLOCK_BYTES {
                 self.put_data(
                     keys::block(prefix, KeySection::Exemplars, number),
@@ -147,12 +147,12 @@ pub(crate) fn build_index(
 fn write_series_blocks<L>(
     prefix: &[u8],
     labels: &[L],
-    encode: impl Fn(&L, &mut Out<'_>),
+    encode: impl Fn(&L, &mut Writer<'_>),
     locations: &[(u32, u32)],
     put: &mut dyn FnMut(Vec<u8>, Vec<u8>),
 ) {
     let mut header = vec![INDEX_VERSION];
-    Out::new(&mut header).u64(labels.len() as u64);
+    Writer::new(&mut header).u64(labels.len() as u64);
     put(keys::section(prefix, KeySection::Header), header);
     let size = SERIES_PER_INDEX_BLOCK as usize;
     for (number, (labels, locations)) in (0..).zip(labels.chunks(size).zip(locations.chunks(size))) {
@@ -163,14 +163,14 @@ fn write_series_blocks<L>(
 /// Encodes an index block: an offset for each series, followed by each series' value block, slot and labels.
 fn encode_index_block<L>(
     labels: &[L],
-    encode: impl Fn(&L, &mut Out<'_>),
+    encode: impl Fn(&L, &mut Writer<'_>),
     locations: &[(u32, u32)],
 ) -> Vec<u8> {
     let mut offsets = Vec::with_capacity(labels.len() * 4);
     let mut body = Vec::new();
     for (labels, (block, slot)) in labels.iter().zip(locations) {
         offsets.extend_from_slice(&(body.len() as u32).to_le_bytes());
-        let out = &mut Out::new(&mut body);
+        let out = &mut Writer::new(&mut body);
         out.u64(u64::from(*block));
         out.u64(u64::from(*slot));
         encode(labels, out);

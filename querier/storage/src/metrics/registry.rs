@@ -353,9 +353,9 @@ impl SeriesRegistry {
 
     /// Hides a series from new writes before its eviction entry, which belongs to `epoch`, is applied.
     ///
-    /// The series stays in its slot, because earlier entries may still use it or even introduce it. It
-    /// becomes writable again only if a later epoch introduces it, which means that the eviction entry was
-    /// truncated.
+    /// The series stays in its slot, because earlier entries that are not yet applied may still refer to it
+    /// or announce its labels. It becomes writable again only if an entry of a later epoch announces its
+    /// labels, which means that the eviction entry was truncated.
     pub(crate) fn begin_eviction(&mut self, id: u32, epoch: Epoch) {
         let Some(slot) = self.slot_of(id, u32::MAX) else { return };
         let Some(series) = self.series_mut(slot) else { return };
@@ -444,12 +444,12 @@ impl SeriesRegistry {
 
     /// Returns the IDs of the idle series. A series without a write since startup is treated as written at
     /// `now_ms`.
-    pub(crate) fn find_idle(&mut self, find_idle: IdleThresholds, now_ms: i64) -> Vec<u32> {
+    pub(crate) fn find_idle(&mut self, thresholds: IdleThresholds, now_ms: i64) -> Vec<u32> {
         let mut idle_ids = Vec::new();
         for series in self.slots.iter_mut().flatten() {
             if series.last_write_ms() == i64::MIN {
                 series.record_write(now_ms);
-            } else if find_idle.is_idle(series) {
+            } else if thresholds.is_idle(series) {
                 idle_ids.push(series.id);
             }
         }
@@ -457,8 +457,8 @@ impl SeriesRegistry {
     }
 
     /// Returns whether a series is idle and was last written before `before_ms`.
-    pub(crate) fn is_idle(&self, id: u32, idle: IdleThresholds, before_ms: i64) -> bool {
-        self.get(id).is_some_and(|series| idle.is_idle(series) && series.last_write_ms() < before_ms)
+    pub(crate) fn is_idle(&self, id: u32, thresholds: IdleThresholds, before_ms: i64) -> bool {
+        self.get(id).is_some_and(|series| thresholds.is_idle(series) && series.last_write_ms() < before_ms)
     }
 
     /// Returns the inverted index of a tenant.

@@ -324,7 +324,7 @@ impl<'a> EncodedSamples<'a> {
                 buffer
             }
         };
-        let input = &mut BitReader::at(bytes, 0);
+        let input = &mut BitReader::new(bytes, 0);
         let (mut offset, mut step, mut last, mut layout) = (0u32, 0u32, 0u64, ValueLayout::default());
         for _ in 0..self.len {
             let (next, width) = (input.peek(), u32::from(layout.width));

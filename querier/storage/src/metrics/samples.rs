@@ -26,8 +26,8 @@ use crate::window::cache::{CacheKeyKind, CachedSeries};
 /// If a query covers at least this many generations of a shard, the set of generations with matching series
 /// is cached.
 const CACHE_MIN_GENERATIONS: usize = 4;
-/// If a query covers at least this many shards, the set of shards with matching series is cached. The shard
-/// batches of a fragment are smaller and vary over time.
+/// If a query covers at least this many shards, the set of shards with matching series is cached. The
+/// threshold excludes the batches of shards in which a fragment runs, which are smaller and vary over time.
 const CACHE_MIN_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
 
 /// The generations that a query must read in one shard.
@@ -55,17 +55,17 @@ struct SampleCollector {
     samples: u64,
     max_samples: u64,
     /// Series whose labels sort after this label set are skipped.
-    last: Option<Labels>,
+    max_labels: Option<Labels>,
 }
 
 impl SampleCollector {
-    fn vacant(max_samples: u64, last: Option<Labels>) -> Self {
+    fn new(max_samples: u64, max_labels: Option<Labels>) -> Self {
         let (by_fingerprint, series, blocks) = (FastMap::default(), Vec::new(), LoadedBlocks::default());
-        Self { by_fingerprint, series, blocks, samples: 0, max_samples, last }
+        Self { by_fingerprint, series, blocks, samples: 0, max_samples, max_labels }
     }
 
-    fn is_within_limit(&self, labels: &Labels) -> bool {
-        self.last.as_ref().is_none_or(|last| labels <= last)
+    fn should_collect(&self, labels: &Labels) -> bool {
+        self.max_labels.as_ref().is_none_or(|max_labels| labels <= max_labels)
     }
 
     fn labels(&self, fingerprint: u128) -> Option<Labels> {
@@ -176,21 +176,21 @@ impl StoreReader {
         self.select_up_to(matchers, (after_ms, until_ms), max_samples, None)
     }
 
-    /// Like [`StoreReader::select_unsorted`], but skips series whose labels sort after `last`, without
+    /// Like [`StoreReader::select_unsorted`], but skips series whose labels sort after `max_labels`, without
     /// reading their samples.
     pub fn select_up_to(
         &self,
         matchers: &[Matcher],
         (after_ms, until_ms): (i64, i64),
         max_samples: u64,
-        last: Option<&Labels>,
+        max_labels: Option<&Labels>,
     ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
         let from_ms = after_ms.saturating_add(1);
         let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(Vec::new()) };
         if after_ms == i64::MAX {
             return Ok(Vec::new());
         }
-        let mut collector = SampleCollector::vacant(max_samples, last.cloned());
+        let mut collector = SampleCollector::new(max_samples, max_labels.cloned());
         let (mut generations, mut shards) = (Vec::new(), Vec::with_capacity(self.handles.len()));
         for handle in self.handles.iter() {
             self.check_cancel_at(0)?;
@@ -317,7 +317,7 @@ impl StoreReader {
             let series = shard.registry.get(id).filter(|series| series.memtable_count() > 0);
             let Some(series) = series else { continue };
             let labels = LazyCell::new(|| shard.registry.labels(series));
-            if collector.last.is_some() && !collector.is_within_limit(&labels) {
+            if collector.max_labels.is_some() && !collector.should_collect(&labels) {
                 continue;
             }
             for (window_ms, window) in &windows {
@@ -360,7 +360,7 @@ impl StoreReader {
                 reader.scan_series(&positions, &mut |_, series| {
                     self.check_cancel_at(index)?;
                     index += 1;
-                    if collector.last.is_some() && !collector.is_within_limit(&series.labels()?) {
+                    if collector.max_labels.is_some() && !collector.should_collect(&series.labels()?) {
                         return Ok(());
                     }
                     let Some(run) =
@@ -385,7 +385,7 @@ impl StoreReader {
         collector.blocks.start_generation();
         for (index, row) in rows.iter().enumerate() {
             self.check_cancel_at(index)?;
-            if !collector.is_within_limit(&row.labels) {
+            if !collector.should_collect(&row.labels) {
                 continue;
             }
             if let Some(run) =

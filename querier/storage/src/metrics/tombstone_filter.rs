@@ -84,7 +84,7 @@ impl StoreReader {
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`] if the query is canceled.
-    pub fn has_matching_series(&self, deletion: &DeletionSpec) -> Result<bool, Error> {
+    pub fn has_matching_data(&self, deletion: &DeletionSpec) -> Result<bool, Error> {
         if deletion.log_query.is_some() {
             return Ok(!self.log_streams(&LogsQuery::from_deletion(deletion))?.is_empty());
         }

@@ -1,8 +1,8 @@
 //! Value blocks. A block has a directory followed by the values of up to 64 series of one window, sorted by
 //! metric name and labels.
 //!
-//! Timestamps are stored separately, in the blocks of [`crate::block::times_number`]. Each series refers to
-//! its timestamp column by number.
+//! Timestamps are stored separately, in the blocks of [`crate::block::times`]. Each series refers to its
+//! timestamp column by number.
 
 mod dense;
 
@@ -105,14 +105,14 @@ impl ValueBlockBuilder {
         }
         out.raw(&self.data);
         self.data.clear();
-        let packed = if self.sliced {
+        let compressed = if self.sliced {
             compress_block_with_level(SLICED_ZSTD_LEVEL, SLICED_VERSION, &body)
         } else {
             compress_block(PLAIN_VERSION, &body)
         }?;
-        let Some(dense) = &mut self.dense else { return Ok(packed) };
+        let Some(dense) = &mut self.dense else { return Ok(compressed) };
         let mut block = vec![DENSE_VERSION];
-        Writer::new(&mut block).bytes(&packed);
+        Writer::new(&mut block).bytes(&compressed);
         block.extend(dense.finish());
         Ok(block)
     }

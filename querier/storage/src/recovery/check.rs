@@ -5,8 +5,8 @@
 //! continues as far as possible. Memory usage is limited to one WAL segment, one block, and the lists of
 //! segments and generations.
 
-mod log;
 mod rows;
+mod wal;
 mod windows;
 
 use std::path::Path;
@@ -17,7 +17,7 @@ use tricord_rocks::RocksDb;
 use super::ledger::{self, Ledger};
 use super::safe_open;
 use crate::{Error, StoreConfig, format};
-pub use log::read_entry;
+pub use wal::read_entry;
 pub(crate) use windows::{StoredTenant, is_generation_intact};
 
 /// Maximum number of findings in a report. Further findings are only counted.
@@ -113,8 +113,8 @@ pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport
     let window_ms = StoreConfig::new(dir).window_ms;
     let report = CheckReport::default();
     let mut checker = StoreChecker { dir, window_ms, ledger: Ledger::default(), report, progress };
-    let rocks = safe_open::directory(dir);
-    if !dir.join("FORMAT").exists() && !rocks.exists() {
+    let rocks_dir = safe_open::directory(dir);
+    if !dir.join("FORMAT").exists() && !rocks_dir.exists() {
         return Err(Error::Invalid(format!("no store found in {}", dir.display())));
     }
     let has_ledger = checker.check_format()?;
@@ -127,7 +127,7 @@ pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport
         }
         Err(error) if error.is_corruption() => {
             checker.report_problem(
-                &rocks.display().to_string(),
+                &rocks_dir.display().to_string(),
                 error.to_string(),
                 "all flushed data",
                 RESTORE_DIRECTORY_ADVICE,

@@ -1,8 +1,10 @@
 //! Drops missing and corrupt SST files, which block later writes to their key range.
 //!
-//! Several shards share a file, so the other shards' generations in it are fenced, and the ledger is written,
-//! before the file is dropped. A corrupt file stays while it serves another shard and does not block reads of
-//! the removed shard. If it does block them, the readable data of the other shards is rewritten first.
+//! Files are dropped when a shard is removed, but a file holds the data of several shards. Before it is
+//! dropped, the other shards' generations in it are therefore fenced and the ledger is written.
+//!
+//! A corrupt file that another shard still uses is dropped only if it blocks reads of the removed shard's
+//! keys. In that case, the readable data of the other shards is rewritten first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -32,14 +34,14 @@ pub(super) fn drop_corrupt_files(
         return Ok(());
     }
     let handles: Vec<_> = core.handles().into_iter().filter(|handle| handle.id != removed).collect();
-    let (mut lost, mut shared) = (core.rocks.corrupt_files(keys::INDEX)?, Vec::new());
+    let (mut lost, mut blocking_files) = (core.rocks.corrupt_files(keys::INDEX)?, Vec::new());
     lost.extend(core.rocks.corrupt_files(keys::DATA)?);
     for file in lost.extract_if(.., |file| file.is_present && is_in_use(file, &handles)) {
         if file.level > 0 && blocks_reads(core, &file, removed)? {
-            shared.push(file);
+            blocking_files.push(file);
         }
     }
-    if shared.is_empty() {
+    if blocking_files.is_empty() {
         return fence_and_drop(core, ledger, &handles, lost, &BTreeSet::new());
     }
     // With compactions paused, the rewritten data stays in level 0, where dropping files by key range cannot
@@ -47,10 +49,12 @@ pub(super) fn drop_corrupt_files(
     core.rocks.without_compactions(keys::INDEX, &mut || {
         core.rocks.without_compactions(keys::DATA, &mut || {
             let mut unreadable = BTreeSet::new();
-            shared.iter().try_for_each(|file| rewrite_range(core, file, &handles, &mut unreadable))?;
+            blocking_files
+                .iter()
+                .try_for_each(|file| rewrite_range(core, file, &handles, &mut unreadable))?;
             [keys::INDEX, keys::DATA].iter().try_for_each(|family| core.rocks.flush(family))?;
             fence_and_drop(core, ledger, &handles, lost.clone(), &unreadable)?;
-            drop_files(core, &shared)
+            drop_files(core, &blocking_files)
         })
     })
 }
@@ -103,7 +107,7 @@ fn rewrite_range(
     Ok(())
 }
 
-/// Writes the pairs of a range again, shadowing the old copies. They are durable after the next flush.
+/// Rewrites the key-value pairs of a range, shadowing the old copies. They are durable after the next flush.
 fn rewrite_keys(core: &StoreCore, family: &str, from: &[u8], to: &[u8]) -> Result<(), Error> {
     if from >= to {
         return Ok(());
@@ -132,11 +136,11 @@ fn fence_and_drop(
     }
     for handle in handles {
         let is_lost = |shard: ShardId, generation: GenerationId, _: &ManifestEntry| {
-            let was_in = |file: &CorruptSst| match &*file.family {
+            let was_in_file = |file: &CorruptSst| match &*file.family {
                 keys::INDEX => overlaps(file, &keys::shard(generation, shard)),
                 _ => may_contain(file, shard, generation),
             };
-            unreadable.contains(&(shard, generation)) || files.iter().any(was_in)
+            unreadable.contains(&(shard, generation)) || files.iter().any(was_in_file)
         };
         fence_lost(core, handle.id, &mut handle.state.write().manifest, is_lost);
     }

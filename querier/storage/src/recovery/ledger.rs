@@ -10,7 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use tricord_model::codec::{Reader as In, Writer as Out};
+use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Epoch, Seq, ShardId};
 
 use crate::block::{compress_block, decompress_block};
@@ -79,12 +79,12 @@ impl Ledger {
         if magic != MAGIC || crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
             return Err(corrupt("has a checksum mismatch"));
         }
-        let (version, signals) = if body.first() == Some(&VERSION_WITHOUT_LOGS) {
+        let (version, signal_count) = if body.first() == Some(&VERSION_WITHOUT_LOGS) {
             (VERSION_WITHOUT_LOGS, 2)
         } else {
             (VERSION, 3)
         };
-        Self::decode(&decompress_block(version, body, "ledger")?, signals).map(Some)
+        Self::decode(&decompress_block(version, body, "ledger")?, signal_count).map(Some)
     }
 
     /// Writes the ledger durably and atomically. After a crash, the file holds either the old or the new
@@ -102,7 +102,7 @@ impl Ledger {
 
     fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        let out = &mut Out::new(&mut bytes);
+        let out = &mut Writer::new(&mut bytes);
         out.u64(self.wal_end.segment);
         out.u64(self.wal_end.len);
         out.u64(self.shards.len() as u64);
@@ -125,8 +125,8 @@ impl Ledger {
         bytes
     }
 
-    fn decode(bytes: &[u8], signals: usize) -> Result<Self, Error> {
-        let input = &mut In::new(bytes);
+    fn decode(bytes: &[u8], signal_count: usize) -> Result<Self, Error> {
+        let input = &mut Reader::new(bytes);
         let wal_end = WalEnd { segment: input.u64()?, len: input.u64()? };
         let mut shards = BTreeMap::new();
         for _ in 0..input.count(6)? {
@@ -138,19 +138,19 @@ impl Ledger {
                 let generation = keys::parse_generation(input.bytes()?)
                     .ok_or_else(|| Error::corrupt("ledger contains an invalid generation key"))?;
                 let through = Seq(input.u64()?);
-                let records = RecordCounts::read(input, signals)?;
-                let windows = u16::try_from(input.u32()?)
+                let records = RecordCounts::read(input, signal_count)?;
+                let window_count = u16::try_from(input.u32()?)
                     .map_err(|_| Error::corrupt("ledger contains an invalid window count"))?;
-                let (deleted, is_merged) = (Seq(input.u64()?), input.u64()? != 0);
+                let (deletes_applied_through, is_compacted) = (Seq(input.u64()?), input.u64()? != 0);
                 let GenerationId { class, number, .. } = generation;
                 let entry = ManifestEntry {
                     class,
                     number,
                     through,
-                    deletes_applied_through: deleted,
+                    deletes_applied_through,
                     records,
-                    window_count: windows,
-                    is_compacted: is_merged,
+                    window_count,
+                    is_compacted,
                 };
                 shard_ledger.manifest.push((generation.window_ms, entry));
             }

@@ -16,14 +16,15 @@ pub(crate) struct LedgerWriter {
     core: Arc<StoreCore>,
     /// Held while the ledger is written.
     last_write: Mutex<LastLedgerWrite>,
-    /// Number of changes since startup that the ledger should record. Removals write it directly instead.
+    /// Number of changes since startup that the ledger should record. Data removals are not counted, because
+    /// they write the ledger immediately.
     changes: AtomicU64,
 }
 
 #[derive(Default)]
 struct LastLedgerWrite {
-    /// The end of the WAL at that time.
-    log_end: WalEnd,
+    /// The end of the WAL that the write recorded.
+    wal_end: WalEnd,
     /// Number of changes that the write covered.
     changes: u64,
 }
@@ -61,7 +62,7 @@ impl LedgerWriter {
         }
         // The ledger must not be ahead of the durable WAL.
         wal.sync().and_then(|()| ledger.write(&self.core.config.dir))?;
-        *last_write = LastLedgerWrite { log_end: ledger.wal_end, changes };
+        *last_write = LastLedgerWrite { wal_end: ledger.wal_end, changes };
         for (handle, shard_ledger) in handles.iter().zip(ledger.shards.values()) {
             handle.set_ledger_base(shard_ledger.base.seq);
         }
@@ -81,7 +82,7 @@ impl LedgerWriter {
     /// Writes the ledger if it is stale or the WAL has started a new segment.
     pub(crate) fn refresh(&self) -> Result<(), Error> {
         let segment = self.core.wal.get().map_or(0, |wal| wal.end().segment);
-        let has_new_segment = self.last_write.lock().log_end.segment != segment;
+        let has_new_segment = self.last_write.lock().wal_end.segment != segment;
         if has_new_segment { self.write() } else { self.write_if_stale() }
     }
 

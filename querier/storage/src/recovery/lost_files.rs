@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use tricord_model::ShardId;
-use tricord_model::codec::{Reader as In, Writer as Out};
+use tricord_model::codec::{Reader, Writer};
 use tricord_rocks::CorruptSst;
 
 use super::check;
@@ -58,7 +58,7 @@ impl LostFiles {
     pub(crate) fn unlist(config: &StoreConfig, database: &Path) -> Result<Self, Error> {
         let mut lost = Self::read(&config.dir)?;
         let staging_dir = config.dir.join("staging").join("first-level");
-        let broken = tricord_rocks::find_corrupt_level0_files(
+        let corrupt_files = tricord_rocks::find_corrupt_level0_files(
             database,
             &safe_open::options(config, false),
             &[keys::INDEX, keys::DATA],
@@ -66,10 +66,10 @@ impl LostFiles {
             MAX_VERIFIED_L0_BYTES,
             &staging_dir,
         )?;
-        if broken.is_empty() {
+        if corrupt_files.is_empty() {
             return Ok(lost);
         }
-        for CorruptSst { name, family, first_key: first, last_key: last, .. } in &broken {
+        for CorruptSst { name, family, first_key: first, last_key: last, .. } in &corrupt_files {
             safe_open::quarantine_file(&database.join(name), &config.dir.join(LOST_DIR));
             if lost.already_fenced.contains(name) {
                 continue;
@@ -83,7 +83,7 @@ impl LostFiles {
             ranges.push((first.clone(), last.clone()));
         }
         lost.write(&config.dir)?;
-        tricord_rocks::remove_from_manifest(database, &broken)?;
+        tricord_rocks::remove_from_manifest(database, &corrupt_files)?;
         Ok(lost)
     }
 
@@ -141,7 +141,7 @@ impl LostFiles {
     /// Encodes a version byte, the CRC32C of the body, and the body.
     fn encode(&self) -> Vec<u8> {
         let mut body = Vec::new();
-        let out = &mut Out::new(&mut body);
+        let out = &mut Writer::new(&mut body);
         for ranges in [&self.index, &self.data] {
             out.u64(ranges.len() as u64);
             for (first, last) in ranges {
@@ -160,7 +160,7 @@ impl LostFiles {
         if *version != VERSION || crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
             return None;
         }
-        let input = &mut In::new(body);
+        let input = &mut Reader::new(body);
         let mut lost = Self::default();
         for ranges in [&mut lost.index, &mut lost.data] {
             for _ in 0..input.count(2).ok()? {
@@ -175,8 +175,9 @@ impl LostFiles {
 }
 
 /// Returns whether a generation was lost with level 0 files. RocksDB's own flushes hold only deletions and
-/// span wide key ranges, so most data in a lost file's range is still intact. The generation is therefore
-/// verified by reading it, if its record count fits in `budget`.
+/// span wide key ranges, so most data in a lost file's range is still intact. A generation in that range is
+/// therefore verified by reading it. It counts as lost without being read if its record count exceeds
+/// `budget`, or if a dropped file covers only part of its keys.
 pub(crate) fn is_generation_lost(
     core: &StoreCore,
     lost: &LostFiles,

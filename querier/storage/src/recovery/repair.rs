@@ -40,11 +40,11 @@ pub(super) fn rewrite_rows(core: &StoreCore) -> Result<(), Error> {
     if omitted > 0 {
         quarantine_state_files(core, &core.config.dir.join(LOST_DIR));
     }
-    core.rocks.rewrite_family::<Error>(keys::STATE, &mut |fresh| {
-        copied.iter().try_for_each(|shard| copy_rows(core, *shard, fresh))?;
+    core.rocks.rewrite_family::<Error>(keys::STATE, &mut |rewrite| {
+        copied.iter().try_for_each(|shard| copy_rows(core, *shard, rewrite))?;
         void_ids
             .iter()
-            .try_for_each(|shard| Ok(fresh.put(&keys::row(*shard, StateRowKind::Installing), &[1])?))
+            .try_for_each(|shard| Ok(rewrite.put(&keys::row(*shard, StateRowKind::Installing), &[1])?))
     })?;
     core.state_rows.health.mark_repaired();
     tracing::warn!(
@@ -76,10 +76,10 @@ fn row_recovery(core: &StoreCore, shard: ShardId, is_fenced: bool) -> Result<Row
     }
 }
 
-fn copy_rows(core: &StoreCore, shard: ShardId, fresh: &mut ColumnFamilyRewrite<'_>) -> Result<(), Error> {
+fn copy_rows(core: &StoreCore, shard: ShardId, rewrite: &mut ColumnFamilyRewrite<'_>) -> Result<(), Error> {
     let prefix = keys::state(shard);
     core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::prefix_end(&prefix), &mut |key, row| {
-        fresh.put(key, row)?;
+        rewrite.put(key, row)?;
         Ok(true)
     })
 }
@@ -87,19 +87,19 @@ fn copy_rows(core: &StoreCore, shard: ShardId, fresh: &mut ColumnFamilyRewrite<'
 /// Returns the removed shards that still have data on disk, which must not be mistaken for the data of a new
 /// copy.
 fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
-    let mut known: BTreeSet<Vec<u8>> = BTreeSet::new();
+    let mut generation_prefixes: BTreeSet<Vec<u8>> = BTreeSet::new();
     for handle in core.handles() {
         let mut manifest = core.corruptions.lost_generations(handle.id);
         for (window_ms, entries) in &handle.state.read().manifest {
             manifest.extend(entries.iter().map(|entry| (*window_ms, *entry)));
         }
-        known
+        generation_prefixes
             .extend(manifest.iter().map(|(window_ms, entry)| keys::generation(entry.generation(*window_ms))));
     }
-    let mut shards: BTreeSet<ShardId> = match core.read_manifest(&known) {
+    let mut shards: BTreeSet<ShardId> = match core.read_manifest(&generation_prefixes) {
         Ok(manifest) => manifest.live.into_keys().collect(),
         // No generation is known, so the unreadable entries cannot belong to a live one.
-        Err(error) if error.is_corruption() && known.is_empty() => BTreeSet::new(),
+        Err(error) if error.is_corruption() && generation_prefixes.is_empty() => BTreeSet::new(),
         Err(error) => return Err(error),
     };
     let mut cursor = core.rocks.cursor(keys::STATE, &[], &[0xff; 8])?;

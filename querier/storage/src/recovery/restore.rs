@@ -72,7 +72,7 @@ pub(crate) fn restore(
             shards_to_erase.insert(id);
             continue;
         }
-        let (mut shard, has_rows) = load_shard(core, stored, shard_ledger, wal)?;
+        let (mut shard, has_deferred_rows) = load_shard(core, stored, shard_ledger, wal)?;
         let through = shard_manifest.values().flatten().map(|entry| entry.through).max().unwrap_or(Seq(0));
         shard.manifest = shard_manifest;
         // Only committed entries are flushed.
@@ -87,8 +87,13 @@ pub(crate) fn restore(
             )));
         }
         let (through, bytes) = wal.replay_extent(id, shard.base.seq);
-        handles
-            .insert(id, ShardHandle::with_pending_replay(shard, PendingReplay { has_rows, through, bytes }));
+        handles.insert(
+            id,
+            ShardHandle::with_pending_replay(
+                shard,
+                PendingReplay { has_rows: has_deferred_rows, through, bytes },
+            ),
+        );
     }
     for shard in wal.shards() {
         if !handles.contains_key(&shard) {
@@ -100,9 +105,11 @@ pub(crate) fn restore(
     Ok(shards_to_erase.into_iter().collect())
 }
 
-/// Loads a shard without its generations. Fences it if its rows are unreadable, or are older than the ledger
-/// and the WAL does not cover the gap. The flag is true if the rows other than the meta row are left for the
-/// replay, which is safe when their corruption could not affect startup.
+/// Loads a shard without its generations. Fences it if its rows are unreadable, or if they are older than the
+/// ledger and the WAL does not cover the gap.
+///
+/// Also returns whether only the meta row was read, so that the replay must load the other rows. They are
+/// deferred only if their corruption could not make startup fail.
 fn load_shard(
     core: &StoreCore,
     stored: StoredShard,

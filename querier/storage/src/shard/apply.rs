@@ -13,12 +13,12 @@ use crate::signal::{EVENT_SIGNALS, Signal, SignalTables};
 use crate::traces::EntryMetadata;
 use crate::{Error, WalEntry, WalPosition};
 
-/// A window is packed once the next window has this many samples for each of its series. Few late samples
-/// arrive after that.
+/// A window is packed once the next window has this many samples per series of the earlier window. By then,
+/// late samples for the earlier window are rare.
 const SAMPLES_BEFORE_PACKING: u64 = 4;
 
-/// Lookup hints from the previous series of an entry. Clients usually send series in the same order, so the
-/// next position is checked first, and most samples belong to the same window.
+/// Lookup hints from the previous series of an entry. Clients usually send series in the same order, so
+/// lookups try the next registry slot and the next column first. Most samples also belong to the same window.
 #[derive(Default)]
 struct ApplyCursor {
     slot: u32,
@@ -317,8 +317,8 @@ impl Shard {
         }
     }
 
-    /// Returns the window that contains `time_ms`, and whether entry `seq` is flushed there. The result is
-    /// cached in `cursor`.
+    /// Returns the window that contains `time_ms`, and whether the data of entry `seq` in that window is
+    /// already flushed. The result is cached in `cursor`.
     #[inline]
     fn window_at(&self, time_ms: i64, seq: Seq, cursor: &mut ApplyCursor) -> TargetWindow {
         match cursor.window {

@@ -21,7 +21,7 @@ impl Shard {
         let tombstone = Arc::new(decode_payload(&entry.payload, entry.seq)?);
         let deletion = &tombstone.deletion;
         let mut applied = ApplyStats::default();
-        if tombstone.sampled.is_some() {
+        if tombstone.sampling.is_some() {
             self.seal_for_sampling(&tombstone);
         } else if tombstone.is_pin() {
             // A pin removes nothing. Only trace sampling reads it.

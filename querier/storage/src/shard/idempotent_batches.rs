@@ -24,15 +24,15 @@ impl Shard {
     ///
     /// # Errors
     /// [`Error::Invalid`] if the batch is inconsistent. The shard is unchanged in that case.
-    pub(super) fn validate_parts(
+    pub(super) fn validate_idempotent_batch(
         &mut self,
         tenant: &Tenant,
         batch: &BatchView<'_>,
-        parts: &IdempotencyKeys,
+        idempotency_keys: &IdempotencyKeys,
         rules: ValidationRules,
     ) -> Result<ValidatedBatch, Error> {
         let dedup = self.dedup.for_tenant(tenant);
-        let is_new: Vec<bool> = parts.hashes.iter().map(|hash| !dedup.contains(*hash)).collect();
+        let is_new: Vec<bool> = idempotency_keys.hashes.iter().map(|hash| !dedup.contains(*hash)).collect();
         let duplicates = is_new.iter().filter(|is_new| !**is_new).count() as u64;
         let mut counts = WriteCounts { duplicates, ..WriteCounts::default() };
         if !is_new.contains(&true) {
@@ -47,7 +47,7 @@ impl Shard {
             let slot = self.registry.find(tenant_number, series.fingerprint, u32::MAX);
             let Some(totals) = slot.and_then(|slot| self.registry.totals_or_default(slot)) else { continue };
             let (state, samples) =
-                delta::add_period_count(totals.latest(), &value, rules.now_ms, parts.interval_ms);
+                delta::add_period_count(totals.latest(), &value, rules.now_ms, idempotency_keys.interval_ms);
             totals.set_validated(state);
             match value {
                 SampleValue::Float(_) => counts.samples += 1,
@@ -66,8 +66,13 @@ impl Shard {
                 exemplars: &exemplars,
             });
         }
-        let new_hashes: Vec<u64> =
-            parts.hashes.iter().zip(is_new).filter(|(_, is_new)| *is_new).map(|(hash, _)| *hash).collect();
+        let new_hashes: Vec<u64> = idempotency_keys
+            .hashes
+            .iter()
+            .zip(is_new)
+            .filter(|(_, is_new)| *is_new)
+            .map(|(hash, _)| *hash)
+            .collect();
         let mut dedup = self.dedup.for_tenant(tenant);
         new_hashes.iter().for_each(|hash| dedup.insert(*hash));
         let metadata = batch

@@ -11,7 +11,8 @@ pub(crate) struct IdleThresholds {
     /// A series is also idle if its newest window starts before this time and it was last written before
     /// `quiet_before_ms`.
     pub(crate) last_window_before_ms: i64,
-    /// Keeps a series that is being backfilled from becoming idle only because its samples are old.
+    /// The time before which a series with only old samples must have been last written. It keeps a series
+    /// from being evicted while it is being backfilled.
     pub(crate) quiet_before_ms: i64,
 }
 

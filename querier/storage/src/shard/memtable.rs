@@ -43,8 +43,8 @@ impl MemTable {
         self.through.max(self.last_delete_seq)
     }
 
-    /// Returns the entry after which sampling entries apply to this memtable. None applies to an open
-    /// memtable, because applying a sampling entry seals the affected memtables.
+    /// Returns the sequence number after which sampling entries affect this memtable. For an open memtable,
+    /// returns the maximum: applying a sampling entry seals the memtables that it affects.
     pub(crate) fn sampled_after(&self) -> Seq {
         if self.through == Seq(0) { Seq(u64::MAX) } else { self.through }
     }

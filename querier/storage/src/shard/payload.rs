@@ -228,8 +228,7 @@ impl<'a> PayloadReader<'a> {
             LEGACY_VERSION => true,
             _ => {
                 return Err(Error::corrupt(
-                    "WAL entry has an unknown format version; it may have been written by a newer version \
-                 of Tricord",
+                    "WAL entry has an unknown format version; it may have been written by a newer release",
                 ));
             }
         };

@@ -17,7 +17,8 @@ pub(crate) enum PendingRow {
     Delta(u32, DeltaState),
     /// The metadata of a metric family.
     Metadata(Tenant, String, MetricMetadata),
-    /// The tombstone of this entry. It is written only if it still exists.
+    /// The tombstone that the entry with this sequence number created. The row is written only if the shard
+    /// still has the tombstone.
     Tombstone(Seq),
 }
 
@@ -62,14 +63,14 @@ impl PendingRows {
 
     /// Iterates over the rows of the entries up to `seq`. They stay queued until
     /// [`PendingRows::mark_persisted`] is called.
-    pub(crate) fn through(&self, seq: Seq) -> impl Iterator<Item = &PendingRow> {
+    pub(crate) fn rows_through(&self, seq: Seq) -> impl Iterator<Item = &PendingRow> {
         self.pending.iter().take_while(move |(entry_seq, _)| *entry_seq <= seq).map(|(_, row)| row)
     }
 
     /// Iterates over the series IDs in the rows of the entries up to `seq`.
     pub(crate) fn series_through(&self, seq: Seq) -> impl Iterator<Item = u32> {
         let ids = |row: &PendingRow| if let PendingRow::Series(ids) = row { Some(ids.clone()) } else { None };
-        self.through(seq).filter_map(ids).flatten()
+        self.rows_through(seq).filter_map(ids).flatten()
     }
 
     /// Iterates over the series evicted by the entries up to `seq`.

@@ -80,7 +80,7 @@ pub(crate) fn row_reader(bytes: &[u8]) -> Result<Reader<'_>, Error> {
     match bytes.split_first() {
         Some((&VERSION, rest)) => Ok(Reader::new(rest)),
         _ => Err(Error::corrupt(
-            "state row has an unknown format version; it may have been written by a newer version of Tricord",
+            "state row has an unknown format version; it may have been written by a newer release",
         )),
     }
 }
@@ -100,7 +100,7 @@ fn encode_delta_row(state: &DeltaState) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn read_delta(bytes: &[u8]) -> Result<DeltaState, Error> {
+pub(crate) fn decode_delta_row(bytes: &[u8]) -> Result<DeltaState, Error> {
     let input = &mut row_reader(bytes)?;
     let total = decode_samples(input)?.pop();
     let Sample { start_ms, t_ms, value } =
@@ -119,8 +119,8 @@ pub(crate) fn parse_series_id(key: &[u8]) -> Result<u32, Error> {
     id.ok_or_else(|| Error::corrupt("malformed state row key"))
 }
 
-/// Lists the shards that have state rows, plus the `known` shards, which must have some. Corruption that the
-/// scan finds is recorded in `health`.
+/// Lists the shards that have state rows, plus the `known` shards, whose rows count as missing if they have
+/// none. Records any corruption that the scan finds in `health`.
 pub(crate) fn list_stored_shards(
     rocks: &RocksDb,
     known: impl Iterator<Item = ShardId>,
@@ -193,14 +193,14 @@ impl StateRowsHealth {
 /// Reads and writes the state rows of all shards.
 pub(crate) struct StateRows {
     rocks: Arc<RocksDb>,
-    window_ms: i64,
+    window_len_ms: i64,
     write_lock: Mutex<()>,
     pub(crate) health: StateRowsHealth,
 }
 
 impl StateRows {
-    pub(crate) fn new(rocks: Arc<RocksDb>, window_ms: i64) -> Self {
-        Self { rocks, window_ms, write_lock: Mutex::new(()), health: StateRowsHealth::default() }
+    pub(crate) fn new(rocks: Arc<RocksDb>, window_len_ms: i64) -> Self {
+        Self { rocks, window_len_ms, write_lock: Mutex::new(()), health: StateRowsHealth::default() }
     }
 
     /// Serializes collecting and writing rows, so that an older state never overwrites a newer one.
@@ -215,7 +215,7 @@ impl StateRows {
 
     /// Creates a shard from its meta row, without reading its other rows.
     pub(crate) fn shard_from_meta(&self, id: ShardId, meta: ShardMeta) -> Shard {
-        let mut shard = Shard::new(id, meta.base, meta.epoch, self.window_ms);
+        let mut shard = Shard::new(id, meta.base, meta.epoch, self.window_len_ms);
         shard.registry.raise_next_id(meta.next_id);
         shard.has_client_data = meta.base.seq > Seq(0) && !meta.is_internal_only;
         shard
@@ -248,7 +248,7 @@ impl StateRows {
         })?;
         let (from, to) = range(StateRowKind::Delta);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
-            shard.restore_delta(parse_series_id(key)?, read_delta(row)?);
+            shard.restore_delta(parse_series_id(key)?, decode_delta_row(row)?);
             Ok(true)
         })?;
         let (from, to) = range(StateRowKind::Tombstone);
@@ -368,11 +368,14 @@ impl StateRows {
         let size_before = batch.size_bytes();
         // Find the last entry that the shard no longer needs once these rows are on disk.
         let memtables = shard.windows.values().flat_map(HeadWindow::memtables);
-        let floor =
+        let candidate_base =
             memtables.map(|memtable| Seq(memtable.first_seq.0.saturating_sub(1))).fold(through, Seq::min);
-        let floor = shard.span_metrics_backlog.trim_point().map_or(floor, |needed| floor.min(needed));
-        let base = match wal.epoch_at(shard.id, floor) {
-            Some(epoch) if floor > shard.base.seq => WalPosition { seq: floor, epoch },
+        let candidate_base = shard
+            .span_metrics_backlog
+            .trim_point()
+            .map_or(candidate_base, |trim_point| candidate_base.min(trim_point));
+        let base = match wal.epoch_at(shard.id, candidate_base) {
+            Some(epoch) if candidate_base > shard.base.seq => WalPosition { seq: candidate_base, epoch },
             _ => shard.base,
         };
         let dedup_row = shard.dedup.updated_row(base.seq, || self.read_dedup_row(shard.id));
@@ -381,7 +384,7 @@ impl StateRows {
         if base == shard.base && !has_other_changes && shard.can_defer_rows(through) {
             return None;
         }
-        shard.pending_rows.through(through).for_each(|row| put_row(batch, shard, row));
+        shard.pending_rows.rows_through(through).for_each(|row| put_row(batch, shard, row));
         for id in shard.pending_rows.evicted_through(base.seq) {
             if shard.registry.get(id).is_none_or(|series| series.has_flag(SeriesFlag::Evicted)) {
                 batch.delete(keys::STATE, &keys::series_row(shard.id, StateRowKind::Series, id));
@@ -416,7 +419,7 @@ impl Shard {
     /// earlier series rows of the shard every few seconds.
     fn can_defer_rows(&self, through: Seq) -> bool {
         !self.registry.has_pending_rows()
-            && self.pending_rows.through(through).all(|row| matches!(row, PendingRow::Series(_)))
+            && self.pending_rows.rows_through(through).all(|row| matches!(row, PendingRow::Series(_)))
     }
 }
 
@@ -458,7 +461,7 @@ pub(crate) fn put_tombstone(
     deletes::encode(
         &tombstone.tenant,
         &tombstone.deletion,
-        tombstone.sampled.as_ref(),
+        tombstone.sampling.as_ref(),
         &mut Writer::new(&mut value),
     );
     batch.put(keys::STATE, &keys::tombstone_row(shard, tombstone.seq), &value);

@@ -106,15 +106,15 @@ impl Shard {
         rules: ValidationRules,
     ) -> Result<ValidatedBatch, Error> {
         if let Some(parts) = batch.idempotency_keys.take() {
-            return self.validate_parts(tenant, &batch, &parts, rules);
+            return self.validate_idempotent_batch(tenant, &batch, &parts, rules);
         }
         let (series, metadata) = (std::mem::take(&mut batch.series), std::mem::take(&mut batch.metadata));
         let tenant_number = self.registry.intern_tenant(tenant);
         let series_limit = rules.series_quota.map(|quota| {
             (self.registry.active_series_count(tenant_number).saturating_add(quota.remaining), quota)
         });
-        let accepted = rules.accepted_range();
-        let lookups = self.look_up_series(tenant_number, &series, &accepted)?;
+        let accepted_range = rules.accepted_range();
+        let lookups = self.look_up_series(tenant_number, &series, &accepted_range)?;
         let (mut counts, mut sections) = (WriteCounts::default(), NonSeriesSections::default());
         // Validate spans and logs before changing any series, because this can fail.
         let mut event_counts = WriteCounts::default();
@@ -126,12 +126,12 @@ impl Shard {
         for ((index, view), lookup) in (0u32..).zip(&series).zip(lookups) {
             match (view.as_plain_samples(), &lookup) {
                 (Some(plain), SeriesLookup::Known(slot))
-                    if plain.iter().all(|(t_ms, _)| accepted.contains(&t_ms)) =>
+                    if plain.iter().all(|(t_ms, _)| accepted_range.contains(&t_ms)) =>
                 {
                     self.validate_plain(*slot, plain, rules.now_ms, &mut payload, &mut counts);
                 }
                 (_, SeriesLookup::Known(slot))
-                    if !view.is_delta() && is_fully_accepted(view, &accepted, &mut samples) =>
+                    if !view.is_delta() && is_fully_accepted(view, &accepted_range, &mut samples) =>
                 {
                     self.validate_accepted(
                         *slot,
@@ -201,7 +201,7 @@ impl Shard {
         &self,
         tenant: u32,
         series: &[SeriesView<'_>],
-        accepted: &RangeInclusive<i64>,
+        accepted_range: &RangeInclusive<i64>,
     ) -> Result<Vec<SeriesLookup>, Error> {
         let mut slot_hint = 0;
         let mut lookups = Vec::with_capacity(series.len());
@@ -212,7 +212,7 @@ impl Shard {
                     SeriesLookup::Known(slot)
                 }
                 None if matches!(view.labels, LabelsView::Omitted) => {
-                    let is_accepted = |sample: Sample| accepted.contains(&sample.t_ms);
+                    let is_accepted = |sample: Sample| accepted_range.contains(&sample.t_ms);
                     if view.samples().iter().any(is_accepted) || !view.exemplars().is_empty() {
                         return Err(Error::UnknownSeries(self.id));
                     }
@@ -443,13 +443,13 @@ impl Shard {
     }
 
     /// Takes up to [`MAX_EVICTIONS_PER_ENTRY`] candidates from the last idle scan and returns those that are
-    /// still idle. This excludes the series of the current batch.
+    /// still idle. A series in the current batch has just been written, so it is never returned.
     fn take_evictable(&mut self, now_ms: i64) -> Vec<u32> {
         let remaining = self.evictable.len().saturating_sub(MAX_EVICTIONS_PER_ENTRY);
         let candidates = self.evictable.split_off(remaining);
         let is_idle = |id: &u32| self.registry.is_idle(*id, self.idle_thresholds, now_ms);
         let evicted: Vec<u32> = candidates.into_iter().filter(is_idle).collect();
-        // Retire them immediately, so that the next batch assigns a new ID instead of using an ID that this
+        // Start the eviction now, so that the next batch assigns a new ID instead of using an ID that this
         // entry evicts.
         evicted.iter().for_each(|id| self.registry.begin_eviction(*id, self.epoch));
         evicted
@@ -460,14 +460,14 @@ impl Shard {
 /// samples into `samples`.
 fn is_fully_accepted(
     view: &SeriesView<'_>,
-    accepted: &RangeInclusive<i64>,
+    accepted_range: &RangeInclusive<i64>,
     samples: &mut Vec<Sample>,
 ) -> bool {
     samples.clear();
     samples.extend(view.samples().iter());
     let mut times =
         samples.iter().map(|sample| sample.t_ms).chain(view.exemplars().iter().map(|exemplar| exemplar.t_ms));
-    !samples.is_empty() && times.all(|t_ms| accepted.contains(&t_ms))
+    !samples.is_empty() && times.all(|t_ms| accepted_range.contains(&t_ms))
 }
 
 fn count_accepted(samples: &[Sample], exemplars: &[Exemplar], counts: &mut WriteCounts) {

@@ -78,10 +78,10 @@ impl Store {
     ) -> Result<(), Error> {
         let core = &self.core;
         let _flush_guard = core.locks.flush();
-        let epoch = core.find(shard).map(|handle| handle.state.read().epoch);
+        let previous_epoch = core.find(shard).map(|handle| handle.state.read().epoch);
         self.recovery.remove_shard(shard)?;
         let mut installer = SnapshotInstaller::begin(core, shard, origin)?;
-        let result = installer.read_chunks(chunks).and_then(|()| installer.finish(position, epoch));
+        let result = installer.read_chunks(chunks).and_then(|()| installer.finish(position, previous_epoch));
         if result.is_err() {
             drop(installer);
             self.recovery.remove_shard(shard)?;
@@ -104,9 +104,9 @@ enum SnapshotOrigin {
 
 impl SnapshotOrigin {
     /// Maps an epoch in the snapshot to the epoch that is stored locally.
-    fn local_epoch(self, local_epoch: Epoch) -> Epoch {
+    fn local_epoch(self, snapshot_epoch: Epoch) -> Epoch {
         match self {
-            Self::Replica => local_epoch,
+            Self::Replica => snapshot_epoch,
             Self::Backup => Epoch(0),
         }
     }
@@ -132,7 +132,8 @@ struct SnapshotInstaller<'a> {
 }
 
 impl<'a> SnapshotInstaller<'a> {
-    /// Marks the shard as void until the install finishes.
+    /// Starts an install. The shard is marked as void until the install finishes, so that it is discarded
+    /// after a crash.
     fn begin(core: &'a StoreCore, shard: ShardId, origin: SnapshotOrigin) -> Result<Self, Error> {
         core.state_rows.mark_void(shard)?;
         Ok(Self {
@@ -163,7 +164,9 @@ impl<'a> SnapshotInstaller<'a> {
             }
             buffer.drain(..consumed);
             if buffer.len() > MAX_ITEM_BYTES {
-                return Err(Error::corrupt("snapshot item exceeds the maximum size"));
+                return Err(Error::corrupt(format!(
+                    "snapshot item is larger than the limit of {MAX_ITEM_BYTES} bytes"
+                )));
             }
         }
         if buffer.is_empty() { Ok(()) } else { Err(Error::corrupt("snapshot is truncated")) }
@@ -225,7 +228,10 @@ impl<'a> SnapshotInstaller<'a> {
     fn reserve_generation(&self, key: &[u8]) -> Result<Option<GenerationId>, Error> {
         let Some(generation) = keys::parse_generation(key) else { return Ok(None) };
         if generation.number > MAX_GENERATION {
-            return Err(Error::corrupt("snapshot has a generation number that is out of range"));
+            return Err(Error::corrupt(format!(
+                "snapshot has generation number {}, which exceeds the limit of {MAX_GENERATION}",
+                generation.number
+            )));
         }
         self.core.generations.mark_used(generation.window_ms, generation.number);
         Ok(Some(generation))
@@ -317,7 +323,7 @@ impl<'a> SnapshotInstaller<'a> {
         if entries.is_empty() { Ok(()) } else { self.core.wal()?.append_and_wait(entries) }
     }
 
-    fn finish(&mut self, position: WalPosition, epoch: Option<Epoch>) -> Result<(), Error> {
+    fn finish(&mut self, position: WalPosition, previous_epoch: Option<Epoch>) -> Result<(), Error> {
         self.append_entries()?;
         let handle = self.open_shard()?;
         let reached = self.core.wal()?.position(self.shard);
@@ -329,7 +335,7 @@ impl<'a> SnapshotInstaller<'a> {
         }
         let meta = {
             let mut state = handle.state.write();
-            state.epoch = state.epoch.max(epoch.unwrap_or_default());
+            state.epoch = state.epoch.max(previous_epoch.unwrap_or_default());
             state.committed = state.committed.max(position.seq);
             ShardMeta::from_shard(&state)
         };

@@ -1,8 +1,8 @@
 //! Streams a snapshot of a shard, for a joining replica or a backup. [`Store::install`] consumes the stream.
 //!
 //! The stream is a sequence of items: retention class names, the shard's state rows, the key-value pairs of
-//! its generations, and the committed WAL entries after its base. Data that an open stream needs is not
-//! removed unless the entire shard is, in which case the stream ends with an error.
+//! its generations, and the committed WAL entries after its base. The store keeps the data that an open
+//! stream needs. If the entire shard is removed, the stream ends with an error.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -67,6 +67,7 @@ struct SnapshotSender {
     buffer: Vec<u8>,
     /// The key ranges that remain to be sent: item kind, next key and end key.
     ranges: VecDeque<(ItemKind, Vec<u8>, Vec<u8>)>,
+    /// The WAL entries in `(after, last]` remain to be sent.
     after: Seq,
     last: Seq,
 }
@@ -191,9 +192,9 @@ impl Store {
     }
 }
 
-/// If the pair is a manifest entry that records deletes after `last`, returns its value with that position
-/// lowered to `last`. The receiver does not have those deletes, and may reuse their sequence numbers for
-/// other deletes.
+/// If the pair is a manifest entry whose `deletes_applied_through` is after `last`, returns its value with
+/// that field lowered to `last`. The receiver does not have the later deletes, and may reuse their sequence
+/// numbers for other deletes.
 fn manifest_entry_as_of(last: Seq, key: &[u8], value: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let generation = keys::parse_manifest_entry(key).and_then(|_| keys::parse_generation(key));
     let Some(generation) = generation else { return Ok(None) };

@@ -15,7 +15,7 @@ fn no_throttle(_: u64) -> bool {
 }
 
 fn compact(node: &TestNode, now_ms: i64) -> CompactionReport {
-    node.store().merge(now_ms, false, &no_throttle).unwrap()
+    node.store().compact(now_ms, false, &no_throttle).unwrap()
 }
 
 /// Writes five series with one sample per minute, and flushes after each window.
@@ -55,6 +55,7 @@ fn query_results(node: &TestNode) -> impl PartialEq + std::fmt::Debug + use<> {
     (node.all_samples(), node.spans(), exemplars, trace, values, selected)
 }
 
+/// Returns the first window (counted from `DAY_START_MS`), window count and number of each generation.
 fn generations(node: &TestNode) -> Vec<(i64, u16, u32)> {
     let handles = node.store().core.handles();
     let manifest = handles.iter().flat_map(|handle| handle.state.read().manifest.clone()).collect::<Vec<_>>();
@@ -169,7 +170,7 @@ fn canceled_compaction_changes_nothing() {
     for max_calls in 0..40 {
         let calls = std::sync::atomic::AtomicU64::new(0);
         let throttle = |_| calls.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < max_calls;
-        if node.store().merge(LATER_MS, false, &throttle).is_ok() {
+        if node.store().compact(LATER_MS, false, &throttle).is_ok() {
             assert!(max_calls > 3, "compaction finished after only {max_calls} throttle calls");
             break;
         }
@@ -197,17 +198,17 @@ fn crash_before_removing_sources_causes_no_duplicates() {
     let node = TestNode::new();
     fill(&node, 0..12);
     let open_reader = node.reader();
-    node.store().merge(DAY_START_MS + 14 * WINDOW_MS, false, &no_throttle).unwrap();
+    node.store().compact(DAY_START_MS + 14 * WINDOW_MS, false, &no_throttle).unwrap();
     let t_ms = DAY_START_MS + 40 * WINDOW_MS;
     node.append(0, batch(vec![series("a", 9, &[(t_ms, 1.0)])]), t_ms);
     node.store().commit(ShardId(0), node.store().position(ShardId(0)).seq);
     node.store().flush().unwrap();
-    let once = open_crash_copy(&node);
+    let copy_after_first = open_crash_copy(&node);
     // Compact again while the reader still holds the first replaced generations.
-    node.store().merge(LATER_MS, false, &no_throttle).unwrap();
-    let twice = open_crash_copy(&node);
+    node.store().compact(LATER_MS, false, &no_throttle).unwrap();
+    let copy_after_second = open_crash_copy(&node);
     drop(open_reader);
-    for (mut node, windows) in [(once, 12), (twice, 48)] {
+    for (mut node, windows) in [(copy_after_first, 12), (copy_after_second, 48)] {
         assert!(
             generations(&node).iter().any(|(start, window_count, _)| (*start, *window_count) == (0, windows))
         );
@@ -281,12 +282,12 @@ fn compacted_shard_can_be_moved_and_dropped() {
     let (node, mut joiner) = (TestNode::new(), TestNode::new());
     fill(&node, 0..14);
     let open_reader = node.reader();
-    node.store().merge(DAY_START_MS + 14 * WINDOW_MS, false, &no_throttle).unwrap();
+    node.store().compact(DAY_START_MS + 14 * WINDOW_MS, false, &no_throttle).unwrap();
     let expected = query_results(&node);
     // The joiner has its own generations with the same numbers, including some that compaction has replaced.
     fill(&joiner, 0..14);
     let joiner_reader = joiner.reader();
-    joiner.store().merge(DAY_START_MS + 14 * WINDOW_MS, false, &no_throttle).unwrap();
+    joiner.store().compact(DAY_START_MS + 14 * WINDOW_MS, false, &no_throttle).unwrap();
     for shard in 0..3 {
         let (position, mut chunks) = node.store().snapshot(ShardId(shard)).unwrap();
         joiner.store().install(ShardId(shard), position, &mut chunks).unwrap();
@@ -319,10 +320,10 @@ fn skips_generations_that_replay_depends_on() {
         node.write(0, batch(vec![series("a", 1, &[(DAY_START_MS + window * WINDOW_MS, 1.0)])]));
     }
     node.store().flusher.flush(&|_, window_ms| window_ms < DAY_START_MS + 12 * WINDOW_MS).unwrap();
-    assert_eq!(node.store().merge(LATER_MS, true, &no_throttle).unwrap(), CompactionReport::default());
+    assert_eq!(node.store().compact(LATER_MS, true, &no_throttle).unwrap(), CompactionReport::default());
     assert_eq!(open_crash_copy(&node).all_samples(), node.all_samples());
     node.store().flush().unwrap();
-    assert_eq!(node.store().merge(DAY_START_MS + 14 * WINDOW_MS, false, &no_throttle).unwrap().windows, 1);
+    assert_eq!(node.store().compact(DAY_START_MS + 14 * WINDOW_MS, false, &no_throttle).unwrap().windows, 1);
     assert_eq!(
         (node.all_samples()[&labels("a", 1)].len(), open_crash_copy(&node).all_samples()),
         (13, node.all_samples())

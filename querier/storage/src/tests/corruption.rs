@@ -347,7 +347,7 @@ fn outdated_rocksdb_manifest_fences_only_lost_windows() {
         // Writes still succeed, even to the lost window, which stays fenced.
         node.write(0, batch(vec![series("a", 1, &[(OLD_WINDOW_MS + 10 * WINDOW_MS + 1, 6.0)])]));
         store.flush().unwrap();
-        store.merge(T0 + 1000 * WINDOW_MS, true, &|_| true).unwrap();
+        store.compact(T0 + 1000 * WINDOW_MS, true, &|_| true).unwrap();
         assert!(read(0, OLD_WINDOW_MS + 10 * WINDOW_MS, OLD_WINDOW_MS + 11 * WINDOW_MS).is_err());
         node.store = None;
     }
@@ -414,7 +414,7 @@ fn cleanup_keeps_fence_and_tombstone_of_lost_generation() {
     std::fs::remove_file(&first).unwrap();
     for _ in 0..2 {
         node.open().unwrap();
-        let _ = node.store().clean(NOW_MS, &|_| true);
+        let _ = node.store().clean_tombstones(NOW_MS, &|_| true);
         node.store().maintain(NOW_MS).unwrap();
         assert!(node.reader().select(&[], OLD_WINDOW_MS - 1, OLD_WINDOW_MS, 10).unwrap_err().is_corruption());
         assert_eq!(node.store().stats().tombstones, 1, "the file may still be restored");
@@ -423,7 +423,7 @@ fn cleanup_keeps_fence_and_tombstone_of_lost_generation() {
     std::fs::write(&first, saved_bytes).unwrap();
     node.open().unwrap();
     assert_eq!(node.select(&[]), [], "deleted data stays deleted");
-    assert_eq!(node.store().clean(NOW_MS, &|_| true).unwrap().pending_deletes, 0);
+    assert_eq!(node.store().clean_tombstones(NOW_MS, &|_| true).unwrap().pending_deletes, 0);
     assert_eq!(node.store().stats().tombstones, 0);
 }
 

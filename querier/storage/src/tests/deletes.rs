@@ -21,7 +21,7 @@ fn full_deletion(name: &str) -> DeletionSpec {
 
 fn flush_and_clean(node: &TestNode) -> CleanupReport {
     node.store().flush().unwrap();
-    node.store().clean(NOW_MS, &|_| true).unwrap()
+    node.store().clean_tombstones(NOW_MS, &|_| true).unwrap()
 }
 
 #[test]
@@ -42,7 +42,7 @@ fn data_written_after_delete_is_kept() {
         match step {
             0 => drop(node.store().flush().unwrap()),
             1 | 3 => node.reopen(),
-            2 => drop(node.store().merge(LATER_MS, true, &|_| true).unwrap()),
+            2 => drop(node.store().compact(LATER_MS, true, &|_| true).unwrap()),
             _ => drop(flush_and_clean(&node)),
         }
     }
@@ -90,7 +90,7 @@ fn tombstone_survives_restart_and_snapshot() {
 fn cleanup_rewrites_only_affected_generations() {
     let mut node = TestNode::new();
     fill(&node, 0..14);
-    node.store().merge(DAY_START_MS + 14 * WINDOW_MS, false, &|_| true).unwrap();
+    node.store().compact(DAY_START_MS + 14 * WINDOW_MS, false, &|_| true).unwrap();
     let before = node.store().stats().deleted_samples;
     // Delete from a compacted window, from an uncompacted window, and with a selector that matches no series.
     node.delete(0, &metric_deletion("a", DAY_START_MS + 2 * WINDOW_MS, DAY_START_MS + 4 * WINDOW_MS - 1));
@@ -114,7 +114,7 @@ fn cleanup_rewrites_only_affected_generations() {
         node.reopen();
     }
     assert_eq!(flush_and_clean(&node), CleanupReport::default(), "a second cleanup does nothing");
-    node.store().merge(LATER_MS, false, &|_| true).unwrap();
+    node.store().compact(LATER_MS, false, &|_| true).unwrap();
     assert_eq!((node.all_samples(), node.spans()), (expected, spans));
 }
 
@@ -126,7 +126,7 @@ fn compaction_purges_deleted_data_and_tombstone() {
     (0..2).for_each(|shard| node.delete(shard, &metric_deletion("a", DAY_START_MS, last - WINDOW_MS)));
     node.store().flush().unwrap();
     let expected = node.all_samples();
-    node.store().merge(LATER_MS, false, &|_| true).unwrap();
+    node.store().compact(LATER_MS, false, &|_| true).unwrap();
     assert_eq!((node.all_samples(), node.store().stats().tombstones), (expected.clone(), 0));
     node.reopen();
     assert_eq!(node.all_samples(), expected);
@@ -222,7 +222,7 @@ fn delete_does_not_affect_other_tenants() {
 fn finds_matching_series_in_memory_and_on_disk() {
     let node = TestNode::new();
     node.write(0, batch(vec![series("a", 1, &[(T0, 1.0)])]));
-    let has_any = |deletion: &DeletionSpec| node.reader().has_matching_series(deletion).unwrap();
+    let has_any = |deletion: &DeletionSpec| node.reader().has_matching_data(deletion).unwrap();
     assert!(has_any(&full_deletion("a")) && !has_any(&full_deletion("b")));
     node.store().flush().unwrap();
     assert!(has_any(&full_deletion("a")) && !has_any(&full_deletion("b")));

@@ -148,7 +148,7 @@ fn decodes_legacy_delta_row() {
     let mut row = vec![1];
     let total = Sample { start_ms: T0, ..Sample::float(T0 + 30, 6.0) };
     tricord_model::encode_samples(&[total], &mut tricord_model::codec::Writer::new(&mut row));
-    let state = crate::shard::state::read_delta(&row).unwrap();
+    let state = crate::shard::state::decode_delta_row(&row).unwrap();
     assert_eq!((state.start_ms, state.end_ms, state.total), (T0, T0 + 30, SampleValue::Float(6.0)));
     let find = |start_ms, t_ms| state.counted.status(&Sample { start_ms, ..Sample::float(t_ms, 1.0) });
     assert_eq!(find(T0 + 10, T0 + 20), crate::metrics::intervals::IntervalStatus::Counted);

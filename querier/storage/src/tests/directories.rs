@@ -23,7 +23,7 @@ pub(super) fn compacted_node() -> TestNode {
     let mut node = TestNode::with_config(|config| config.segment_bytes = 2000);
     (0..12).for_each(|window| write_logs(&node, (window % 2) as u32, window));
     fill(&node, 0..12);
-    node.store().merge(LATER_MS, false, &|_| true).unwrap();
+    node.store().compact(LATER_MS, false, &|_| true).unwrap();
     (12..15).for_each(|window| write_logs(&node, (window % 2) as u32, window));
     fill(&node, 12..15);
     // Write enough for a file with many blocks, so that corruption affects only one of them.

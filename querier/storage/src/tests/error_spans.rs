@@ -27,24 +27,24 @@ fn write_traces_with_errors(node: &TestNode, traces: std::ops::Range<u8>, one_in
 
 /// Runs a query for error spans. Returns the number of spans read, and the trace number of each error span.
 fn read_error_spans(node: &TestNode) -> (usize, Vec<u8>) {
-    let (mut count, mut failed) = (0, Vec::new());
-    let visit = &mut |part: SpanBatch<'_>, _: &TraceLocator<'_>| {
+    let (mut count, mut error_traces) = (0, Vec::new());
+    let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {
         let mut spans = Vec::new();
-        match part {
+        match span_batch {
             SpanBatch::Records(records) => spans.extend_from_slice(records),
             SpanBatch::Block(mut block) => block.decode_spans(0..block.rows(), &mut spans)?,
             SpanBatch::Rollup(_) => {}
         }
         count += spans.len();
         let is_error = |span: &&SpanRecord| span.span.ends_with(&[3 << 3, 2]);
-        failed.extend(spans.iter().filter(is_error).map(|span| span.trace_id.0[0]));
+        error_traces.extend(spans.iter().filter(is_error).map(|span| span.trace_id.0[0]));
         Ok(ControlFlow::Continue(()))
     };
     node.reader()
         .scan_span_batches((0, u64::MAX / 2), 0, &BlockPredicate::default().errors_only(true), visit)
         .unwrap();
-    failed.sort_unstable();
-    (count, failed)
+    error_traces.sort_unstable();
+    (count, error_traces)
 }
 
 #[test]
@@ -52,25 +52,25 @@ fn error_query_reads_only_error_spans() {
     let mut node = TestNode::new();
     node.store().store_epoch(SHARD, Epoch(1)).unwrap();
     write_traces_with_errors(&node, 1..101, 25, DAY_START_MS);
-    let failed = vec![25, 50, 75, 100];
+    let error_traces = vec![25, 50, 75, 100];
     assert_eq!(
         read_error_spans(&node),
-        (400, failed.clone()),
+        (400, error_traces.clone()),
         "in memory, error spans are not stored separately"
     );
     node.store().flush().unwrap();
-    assert_eq!(read_error_spans(&node), (4, failed.clone()));
+    assert_eq!(read_error_spans(&node), (4, error_traces.clone()));
     // Add a window without errors and a window with many.
     write_traces_with_errors(&node, 101..121, 121, DAY_START_MS + WINDOW_MS);
     (0..300).for_each(|late_ms| {
         write_traces_with_errors(&node, 121..125, 1, DAY_START_MS + 2 * WINDOW_MS + late_ms)
     });
     node.store().flush().unwrap();
-    let all = [failed, (0..1200).map(|index| 121 + (index / 300) as u8).collect()].concat();
+    let all = [error_traces, (0..1200).map(|index| 121 + (index / 300) as u8).collect()].concat();
     for stage in ["flushed", "compacted", "reopened"] {
         assert_eq!(read_error_spans(&node), (4 + 4800, all.clone()), "{stage}");
         match stage {
-            "flushed" => drop(node.store().merge(LATER_MS, true, &|_| true).unwrap()),
+            "flushed" => drop(node.store().compact(LATER_MS, true, &|_| true).unwrap()),
             _ => node.reopen(),
         }
     }
@@ -78,7 +78,7 @@ fn error_query_reads_only_error_spans() {
     let remaining = [&[25, 75], &all[4..]].concat();
     for stage in ["sampled", "cleaned"] {
         assert_eq!(read_error_spans(&node), (2 + 4800, remaining.clone()), "{stage}");
-        node.store().clean(LATER_MS, &|_| true).unwrap();
+        node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
     }
     // Add late spans without errors to a window that has error spans.
     write_traces_with_errors(&node, 1..11, 11, DAY_START_MS);
@@ -94,8 +94,8 @@ fn spans_count_once_when_rollup_is_missing() {
         write(&node, 1..41, ids, DAY_START_MS);
         node.store().flush().unwrap();
     }
-    let detail = RollupResolution { unit_ns: 60_000_000_000, needs_names: false, service: None };
-    assert_eq!(super::sampling::count_spans(&node, Some(&detail)), (640, 0, 0));
+    let resolution = RollupResolution { unit_ns: 60_000_000_000, needs_names: false, service: None };
+    assert_eq!(super::sampling::count_spans(&node, Some(&resolution)), (640, 0, 0));
     // Remove the roll-up of the second generation, as if an older version had written it.
     let core = &node.store().core;
     let generation = GenerationId { class: 0, window_ms: DAY_START_MS, number: 2 };
@@ -103,11 +103,11 @@ fn spans_count_once_when_rollup_is_missing() {
     let mut batch = core.rocks.batch();
     (0..3).for_each(|level| batch.delete(keys::DATA, &rollup::rollup_key(&prefix, 0, level)));
     core.rocks.write(batch, true).unwrap();
-    assert_eq!(super::sampling::count_spans(&node, Some(&detail)).0, 0);
+    assert_eq!(super::sampling::count_spans(&node, Some(&resolution)).0, 0);
     sample(&node, (DAY_START_MS, DAY_START_MS + WINDOW_MS - 1));
     node.store().flush().unwrap();
-    node.store().clean(LATER_MS, &|_| true).unwrap();
-    assert_eq!(super::sampling::count_spans(&node, Some(&detail)), (640, 0, 0));
+    node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
+    assert_eq!(super::sampling::count_spans(&node, Some(&resolution)), (640, 0, 0));
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn pins_last_until_their_range_is_sampled() {
     write(&node, 1..11, 1..4, DAY_START_MS);
     node.store().flush().unwrap();
     let range_ms = (DAY_START_MS, DAY_START_MS + WINDOW_MS - 1);
-    let evaluated_through = node.store().written_through(SHARD, range_ms).unwrap();
+    let evaluated_through = node.store().last_change_seq(SHARD, range_ms).unwrap();
     let pin = DeletionSpec {
         start_ms: DAY_START_MS + 5,
         end_ms: DAY_START_MS + 60_000,
@@ -126,7 +126,7 @@ fn pins_last_until_their_range_is_sampled() {
     };
     node.delete(SHARD.0, &pin);
     assert_ne!(
-        node.store().written_through(SHARD, range_ms).unwrap(),
+        node.store().last_change_seq(SHARD, range_ms).unwrap(),
         evaluated_through,
         "a pin invalidates a sampling evaluation in progress"
     );
@@ -143,28 +143,28 @@ fn pins_last_until_their_range_is_sampled() {
         assert_eq!(node.store().pins(SHARD, &Tenant::self_monitoring(), range_ms).unwrap(), []);
         assert_eq!(node.spans().len(), 30, "a pin hides nothing");
         node.store().flush().unwrap();
-        assert_eq!(node.store().clean(LATER_MS, &|_| true).unwrap().pending_deletes, 0);
+        assert_eq!(node.store().clean_tombstones(LATER_MS, &|_| true).unwrap().pending_deletes, 0);
         node.reopen();
     }
     sample(&node, range_ms);
     node.store().flush().unwrap();
-    node.store().clean(LATER_MS, &|_| true).unwrap();
+    node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
     assert_eq!(pins(&node, range_ms), expected, "pinned traces can continue in the next window");
     sample(&node, (DAY_START_MS + WINDOW_MS, DAY_START_MS + 4 * WINDOW_MS - 1));
     node.store().flush().unwrap();
-    node.store().clean(LATER_MS, &|_| true).unwrap();
+    node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
     assert_eq!(pins(&node, range_ms), []);
     // A pin is kept even if its range has no data yet, because data may still arrive.
-    let early = DeletionSpec {
+    let future_pin = DeletionSpec {
         start_ms: DAY_START_MS + 90 * WINDOW_MS,
         end_ms: DAY_START_MS + 91 * WINDOW_MS,
         ..pin
     };
-    node.delete(SHARD.0, &early);
+    node.delete(SHARD.0, &future_pin);
     write(&node, 1..11, 1..4, DAY_START_MS + 100 * WINDOW_MS);
     node.store().flush().unwrap();
-    node.store().clean(LATER_MS, &|_| true).unwrap();
-    assert_eq!(pins(&node, (early.start_ms, early.end_ms)).len(), 1);
-    node.store().clean(early.end_ms + 400 * 86_400_000, &|_| true).unwrap();
-    assert_eq!(pins(&node, (early.start_ms, early.end_ms)), [], "the pin is outside retention");
+    node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
+    assert_eq!(pins(&node, (future_pin.start_ms, future_pin.end_ms)).len(), 1);
+    node.store().clean_tombstones(future_pin.end_ms + 400 * 86_400_000, &|_| true).unwrap();
+    assert_eq!(pins(&node, (future_pin.start_ms, future_pin.end_ms)), [], "the pin is outside retention");
 }

@@ -49,7 +49,7 @@ fn populated_node() -> (TestNode, BTreeSet<Labels>) {
         }
         if window == -2 {
             node.store().flush().unwrap();
-            node.store().merge(NOW_MS, true, &|_| true).unwrap();
+            node.store().compact(NOW_MS, true, &|_| true).unwrap();
         } else if window == -1 {
             node.store().flush().unwrap();
         }
@@ -126,7 +126,7 @@ fn label_queries_match_naive_model_in_every_storage_state() {
     check(&node, &all);
     node.store().flush().unwrap();
     check(&node, &all);
-    node.store().merge(NOW_MS, true, &|_| true).unwrap();
+    node.store().compact(NOW_MS, true, &|_| true).unwrap();
     check(&node, &all);
     node.reopen();
     check(&node, &all);

@@ -145,7 +145,7 @@ fn records_are_readable_from_head_through_compaction() {
     node.commit_all();
     node.store().flush().unwrap();
     assert_eq!(node.query_logs(&match_all_query()), all, "flushed");
-    let report = node.store().merge(LATER_MS, false, &|_| true).unwrap();
+    let report = node.store().compact(LATER_MS, false, &|_| true).unwrap();
     assert!(report.windows > 0);
     assert_eq!(node.query_logs(&match_all_query()), all, "compacted");
     node.reopen();
@@ -254,9 +254,11 @@ fn skips_blocks_without_search_string() {
         node.write_logs(0, &lines.collect::<Vec<_>>());
     }
     node.store().flush().unwrap();
-    let bytes = |needles: Vec<RequiredStrings>, expected: usize| {
+    let bytes = |search_strings: Vec<RequiredStrings>, expected: usize| {
         let (reader, mut found) = (node.reader(), CollectedRecords::default());
-        reader.scan_logs(&LogsQuery { required_strings: needles, ..match_all_query() }, &mut found).unwrap();
+        reader
+            .scan_logs(&LogsQuery { required_strings: search_strings, ..match_all_query() }, &mut found)
+            .unwrap();
         assert!(found.records.len() >= expected);
         assert_eq!(found.records.len() as u64 + reader.skipped().0, 1000);
         reader.bytes_read()
@@ -366,9 +368,9 @@ fn delete_removes_existing_records_but_not_later_ones() {
     node.write_logs(0, &records(0));
     node.store().flush().unwrap();
     node.write_logs(0, &records(1));
-    let secret = deletion("a", r#"{app="a"} |= "card 1""#, DAY_START_MS, DAY_START_MS + 2 * WINDOW_MS);
-    assert!(node.reader().has_matching_series(&secret).unwrap());
-    node.delete(0, &secret);
+    let card_deletion = deletion("a", r#"{app="a"} |= "card 1""#, DAY_START_MS, DAY_START_MS + 2 * WINDOW_MS);
+    assert!(node.reader().has_matching_data(&card_deletion).unwrap());
+    node.delete(0, &card_deletion);
     let is_retained = |(app, _, line): &TestLogRecord| *app != "a" || !line.starts_with("card 1");
     let retained: Vec<TestLogRecord> =
         sorted([records(0), records(1)].concat().into_iter().filter(is_retained).collect());
@@ -398,7 +400,7 @@ fn delete_removes_existing_records_but_not_later_ones() {
     node.commit_all();
     node.store().flush().unwrap();
     check(&node, &retained, "flushed");
-    let report = node.store().clean(NOW_MS, &|_| true).unwrap();
+    let report = node.store().clean_tombstones(NOW_MS, &|_| true).unwrap();
     assert!(report.windows > 0 && report.pending_deletes == 0, "{report:?}");
     check(&node, &retained, "cleaned");
     // Records that arrive after the delete are kept.
@@ -438,7 +440,7 @@ impl TestNode {
     }
 
     fn clean_at(&self, now_ms: i64) -> u64 {
-        self.store().clean(now_ms, &|_| true).unwrap().windows
+        self.store().clean_tombstones(now_ms, &|_| true).unwrap().windows
     }
 }
 
@@ -475,7 +477,7 @@ fn expired_records_are_hidden_immediately_and_purged_once() {
         assert_eq!(node.query_logs_at(now_ms), retained(now_ms), "at {now_ms}");
     }
     node.store().flush().unwrap();
-    assert!(node.store().merge(midnight + 2 * WINDOW_MS, false, &|_| true).unwrap().windows > 0);
+    assert!(node.store().compact(midnight + 2 * WINDOW_MS, false, &|_| true).unwrap().windows > 0);
     assert_eq!(node.clean_at(midnight + 20 * WINDOW_MS), 0, "part of the day has not expired");
     assert_eq!(node.query_logs_at(midnight + 20 * WINDOW_MS), retained(midnight + 20 * WINDOW_MS));
 

@@ -144,7 +144,7 @@ fn lose_range_deletion_files(node: &mut TestNode, windows: impl Iterator<Item = 
 fn losing_file_with_only_range_deletions_is_harmless() {
     let mut node = TestNode::new();
     compaction::fill(&node, 0..12);
-    assert_eq!(node.store().merge(compaction::LATER_MS, false, &|_| true).unwrap().windows, 1);
+    assert_eq!(node.store().compact(compaction::LATER_MS, false, &|_| true).unwrap().windows, 1);
     compaction::fill(&node, 12..14);
     let expected = (node.all_samples(), node.spans());
     // The key range of the lost files covers both the compacted window and the two windows after it.

@@ -97,7 +97,7 @@ fn run_step(node: &mut TestNode, model: &mut ReferenceModel, step: &ModelStep) {
         ModelStep::Compact(now) => {
             // With an open reader, the replaced generations are removed later or at the next startup.
             let _open_reader = now.is_some().then(|| node.reader());
-            node.store().merge(now.unwrap_or(NOW_MS), now.is_none(), &|_| true).unwrap();
+            node.store().compact(now.unwrap_or(NOW_MS), now.is_none(), &|_| true).unwrap();
         }
         ModelStep::Reopen => {
             node.reopen();
@@ -144,7 +144,7 @@ fn run_step(node: &mut TestNode, model: &mut ReferenceModel, step: &ModelStep) {
         }
         ModelStep::Clean => {
             node.store().flush().unwrap();
-            assert_eq!(node.store().clean(NOW_MS, &|_| true).unwrap().pending_deletes, 0);
+            assert_eq!(node.store().clean_tombstones(NOW_MS, &|_| true).unwrap().pending_deletes, 0);
             assert_eq!(node.store().stats().tombstones, 0);
         }
     }

@@ -1,4 +1,4 @@
-//! Tests of nonblocking readers, which cancel a query instead of waiting for disk I/O or past a deadline.
+//! Tests of nonblocking readers, which cancel a query if it needs disk I/O or reaches its deadline.
 
 use std::time::{Duration, Instant};
 
@@ -35,26 +35,26 @@ fn reads_memory_and_caches_but_not_files() {
     let node = node_with_samples();
     let expected = query_results(&node.reader()).map(Result::unwrap);
     assert_eq!(expected[2], "0 1 2");
-    assert_eq!(query_results(&node.reader().without_waiting(in_a_minute())).map(Result::unwrap), expected);
+    assert_eq!(query_results(&node.reader().with_cache_only(in_a_minute())).map(Result::unwrap), expected);
     node.store().flush().unwrap();
-    assert!(are_all_canceled(&node.reader().without_waiting(in_a_minute())));
+    assert!(are_all_canceled(&node.reader().with_cache_only(in_a_minute())));
     // Warm the cache shard by shard, as the batches of a fragment do.
     for shard in 0..3 {
         for has_needed_files in [true, false] {
             let reader = node.store().reader(&[ShardId(shard)], &Tenant::default(), i64::MIN);
             assert!(query_results(&reader).iter().all(Result::is_ok));
-            assert_eq!(reader.has_needed_files(), has_needed_files);
+            assert_eq!(reader.has_attempted_file_read(), has_needed_files);
         }
     }
-    assert_eq!(query_results(&node.reader().without_waiting(in_a_minute())).map(Result::unwrap), expected);
+    assert_eq!(query_results(&node.reader().with_cache_only(in_a_minute())).map(Result::unwrap), expected);
 }
 
 #[test]
 fn cancels_at_deadline_or_if_shard_stays_locked() {
     let node = node_with_samples();
-    assert!(are_all_canceled(&node.reader().without_waiting(Instant::now())));
+    assert!(are_all_canceled(&node.reader().with_cache_only(Instant::now())));
     let handle = node.store().core.find(ShardId(2)).unwrap();
     let _locked = handle.state.write();
-    let reader = node.reader().without_waiting(Instant::now() + Duration::from_millis(50));
+    let reader = node.reader().with_cache_only(Instant::now() + Duration::from_millis(50));
     assert!(are_all_canceled(&reader));
 }

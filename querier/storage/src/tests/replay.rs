@@ -14,13 +14,13 @@ fn node_before_replay() -> (TestNode, BTreeMap<Labels, Vec<Sample>>) {
         }
     }
     let expected = node.all_samples();
-    reopen_early(&mut node);
+    reopen_without_replay(&mut node);
     (node, expected)
 }
 
-fn reopen_early(node: &mut TestNode) {
+fn reopen_without_replay(node: &mut TestNode) {
     node.store = None;
-    node.store = Some(Store::open_early(node.config.clone()).unwrap());
+    node.store = Some(Store::open_with_deferred_replay(node.config.clone()).unwrap());
 }
 
 fn series_in_memory(node: &TestNode) -> [u64; 3] {
@@ -53,7 +53,7 @@ fn write_is_applied_after_replayed_entries() {
         let all = node.all_samples();
         assert_eq!(floats(&all[&labels("a", 0)]), [(T0, 1.0), (T0 + 1, 1.0), (T0 + 2, 2.0)]);
         assert_eq!(floats(&all[&labels("b", 0)]), [(T0, 3.0)]);
-        reopen_early(&mut node);
+        reopen_without_replay(&mut node);
     }
 }
 
@@ -71,11 +71,11 @@ fn replicated_entry_is_applied_once() {
 fn wal_of_unreplayed_shard_is_not_trimmed() {
     let (mut node, expected) = node_before_replay();
     node.store().maintain(NOW_MS).unwrap();
-    reopen_early(&mut node);
+    reopen_without_replay(&mut node);
     node.store().flush().unwrap();
     // Closing the store before the replay loses no data either.
-    reopen_early(&mut node);
-    reopen_early(&mut node);
+    reopen_without_replay(&mut node);
+    reopen_without_replay(&mut node);
     assert_eq!(node.all_samples(), expected);
 }
 
@@ -92,7 +92,7 @@ fn concurrent_readers_see_fully_replayed_shard() {
 }
 
 /// Returns a closed node with several WAL segments, and the path of the first segment.
-fn with_closed_segments() -> (TestNode, std::path::PathBuf) {
+fn node_with_closed_segments() -> (TestNode, std::path::PathBuf) {
     let mut node = TestNode::with_config(|config| config.segment_bytes = 1024);
     for offset_ms in 0..30 {
         (0..3).for_each(|shard| {
@@ -112,7 +112,7 @@ fn modify_file(path: &std::path::Path, modify: impl FnOnce(&mut Vec<u8>)) {
 
 #[test]
 fn corrupt_closed_segment_fences_shard_until_restored() {
-    let (mut node, first_segment) = with_closed_segments();
+    let (mut node, first_segment) = node_with_closed_segments();
     let bytes = std::fs::read(&first_segment).unwrap();
     let mut records = wal::segment::records(&bytes).map(|record| record.unwrap().0);
     let entry = records.find(|record| record.kind == wal::record::RecordKind::Entry).unwrap();
@@ -123,7 +123,7 @@ fn corrupt_closed_segment_fences_shard_until_restored() {
         node.open().unwrap_err().to_string().contains(&location),
         "a full open must detect the corruption"
     );
-    reopen_early(&mut node);
+    reopen_without_replay(&mut node);
     assert!(node.store().replay(&|_| true).is_err());
     let errors =
         [0, 1, 2].map(|shard| node.store().corruption(ShardId(shard)).map(|error| error.to_string()));
@@ -132,29 +132,29 @@ fn corrupt_closed_segment_fences_shard_until_restored() {
     node.store().maintain(NOW_MS).unwrap();
     node.store = None;
     modify_file(&first_segment, |bytes| bytes[last] ^= 1);
-    reopen_early(&mut node);
+    reopen_without_replay(&mut node);
     assert_eq!(node.sample_count(&Tenant::default()), 90);
 }
 
 #[test]
 fn ignores_corrupt_or_mismatched_summary() {
-    let (mut node, first_segment) = with_closed_segments();
+    let (mut node, first_segment) = node_with_closed_segments();
     let summary = first_segment.with_extension("log.summary");
     modify_file(&summary, |bytes| bytes[3] ^= 1);
-    reopen_early(&mut node);
+    reopen_without_replay(&mut node);
     assert_eq!(node.sample_count(&Tenant::default()), 90);
     node.store = None;
     modify_file(&summary, |bytes| bytes[3] ^= 1);
     modify_file(&first_segment, |bytes| bytes.truncate(bytes.len() - 1));
-    assert!(Store::open_early(node.config.clone()).is_err_and(|error| error.is_corruption()));
+    assert!(Store::open_with_deferred_replay(node.config.clone()).is_err_and(|error| error.is_corruption()));
 }
 
 #[test]
 fn summaries_are_removed_with_their_segments() {
-    let (mut node, first_segment) = with_closed_segments();
+    let (mut node, first_segment) = node_with_closed_segments();
     let orphan = first_segment.with_file_name("00000000000000000000.log.summary");
     std::fs::write(orphan, b"").unwrap();
-    reopen_early(&mut node);
+    reopen_without_replay(&mut node);
     (0..3).map(ShardId).for_each(|shard| node.store().commit(shard, node.store().position(shard).seq));
     node.store().flush().unwrap();
     assert_eq!(std::fs::read_dir(first_segment.parent().unwrap()).unwrap().count(), 1);

@@ -125,7 +125,7 @@ fn tenant_keeps_existing_data_after_changing_class() {
     let samples =
         |node: &TestNode| class_stats(node).into_iter().map(|(_, samples, _)| samples).collect::<Vec<_>>();
     assert_eq!(samples(&node), [0, 4, 4], "late data goes to the class that already holds its window");
-    node.store().merge(LATER_MS, false, &|_| true).unwrap();
+    node.store().compact(LATER_MS, false, &|_| true).unwrap();
     assert_eq!((values(&node), samples(&node)), (vec![1.0, 1.0, 2.0, 2.0], vec![0, 2, 4]));
     node.delete_as(
         &tenant("a"),
@@ -144,7 +144,7 @@ fn tenant_keeps_existing_data_after_changing_class() {
             _ => {
                 node.store().commit(ShardId(0), node.store().position(ShardId(0)).seq);
                 node.store().flush().unwrap();
-                assert_eq!(node.store().clean(NOW_MS, &|_| true).unwrap().pending_deletes, 0);
+                assert_eq!(node.store().clean_tombstones(NOW_MS, &|_| true).unwrap().pending_deletes, 0);
             }
         }
     }
@@ -173,7 +173,7 @@ fn cleanup_does_not_affect_other_classes_in_window() {
         &DeletionSpec { selectors, start_ms: DAY_START_MS, end_ms: DAY_START_MS, ..DeletionSpec::default() },
     );
     node.store().flush().unwrap();
-    assert_eq!(node.store().clean(NOW_MS, &|_| true).unwrap().pending_deletes, 0);
+    assert_eq!(node.store().clean_tombstones(NOW_MS, &|_| true).unwrap().pending_deletes, 0);
     for _ in 0..2 {
         assert_eq!(names.map(|name| node.sample_count(&tenant(name))), [2, 1, 2]);
         node.reopen();

@@ -29,16 +29,17 @@ pub(super) fn write(node: &TestNode, traces: std::ops::Range<u8>, ids: std::ops:
 
 /// Returns a sampling decision that keeps the odd-numbered traces, each with a weight of 3.
 fn keep_odd_traces() -> SamplingDecision {
-    let kept = (0..=255u8).filter(|trace| trace % 2 == 1).map(|trace| (TraceId([trace; 16]), 3));
-    SamplingDecision::new(SamplingThreshold::NONE, kept)
+    let weights = (0..=255u8).filter(|trace| trace % 2 == 1).map(|trace| (TraceId([trace; 16]), 3));
+    SamplingDecision::new(SamplingThreshold::NONE, weights)
 }
 
 /// Samples a time range as the primary does. Spans that are still in memory count as late and are kept.
 pub(super) fn sample(node: &TestNode, range_ms: (i64, i64)) {
     let store = node.store();
-    let evaluated_through = store.written_through(SHARD, range_ms).unwrap();
-    let time = (range_ms, evaluated_through);
-    let validated = store.validate_sampling(SHARD, &Tenant::default(), time, keep_odd_traces()).unwrap();
+    let evaluated_through = store.last_change_seq(SHARD, range_ms).unwrap();
+    let evaluation = (range_ms, evaluated_through);
+    let validated =
+        store.validate_sampling(SHARD, &Tenant::default(), evaluation, keep_odd_traces()).unwrap();
     append(node, validated.payload);
 }
 
@@ -65,29 +66,29 @@ fn spans_per_trace(node: &TestNode) -> Vec<(u8, usize)> {
 
 /// Returns the number of spans counted from roll-ups, the number of spans read, and the total weight of the
 /// spans read.
-pub(super) fn count_spans(node: &TestNode, detail: Option<&RollupResolution>) -> (u64, u64, u64) {
+pub(super) fn count_spans(node: &TestNode, resolution: Option<&RollupResolution>) -> (u64, u64, u64) {
     let (mut rolled_up, mut read, mut weighted) = (0, 0, 0);
     let rollup_total = |rollup: &SpanRollup| -> u64 {
         rollup.groups.iter().flat_map(|group| &group.cells).map(|(_, spans)| spans).sum()
     };
-    let wanted = BlockPredicate::default().with_rollups(detail.cloned());
+    let predicate = BlockPredicate::default().with_rollups(resolution.cloned());
     let reader = node.reader();
-    let visit = &mut |part: SpanBatch<'_>, _: &TraceLocator<'_>| {
-        match part {
+    let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {
+        match span_batch {
             SpanBatch::Rollup(rollup) => rolled_up += rollup_total(rollup),
             SpanBatch::Records(spans) => {
                 (read, weighted) = (read + spans.len() as u64, weighted + spans.len() as u64)
             }
             SpanBatch::Block(block) => {
                 read += block.rows() as u64;
-                let counts = block.weights().map_or_else(|| vec![1; block.traces().len()], <[u32]>::to_vec);
+                let weights = block.weights().map_or_else(|| vec![1; block.traces().len()], <[u32]>::to_vec);
                 let rows = block.traces().iter().map(|(_, rows)| rows.len() as u64);
-                weighted += rows.zip(counts).map(|(rows, count)| rows * u64::from(count)).sum::<u64>();
+                weighted += rows.zip(weights).map(|(rows, count)| rows * u64::from(count)).sum::<u64>();
             }
         }
         Ok(ControlFlow::Continue(()))
     };
-    reader.scan_span_batches((0, u64::MAX / 2), 0, &wanted, visit).unwrap();
+    reader.scan_span_batches((0, u64::MAX / 2), 0, &predicate, visit).unwrap();
     (rolled_up, read, weighted)
 }
 
@@ -103,7 +104,7 @@ fn dropped_traces_are_hidden_immediately_but_still_counted() {
     write(&node, 1..11, 4..5, DAY_START_MS);
     node.store().flush().unwrap();
     write(&node, 41..51, 1..4, DAY_START_MS);
-    let (all, detail) =
+    let (all, resolution) =
         (3 * 120 + 10 + 30, RollupResolution { unit_ns: 60_000_000_000, needs_names: false, service: None });
     assert_eq!(spans_per_trace(&node).len(), 50);
     assert_eq!(due_ranges(&node, DAY_START_MS + 48 * WINDOW_MS - 1).len(), 0, "the day has not ended");
@@ -111,18 +112,18 @@ fn dropped_traces_are_hidden_immediately_but_still_counted() {
     assert_eq!(day, (DAY_START_MS, DAY_START_MS + 48 * WINDOW_MS - 1));
 
     sample(&node, day);
-    let kept = spans_per_trace(&node);
-    assert_eq!(kept.len(), 20 + 10);
-    assert!(kept.iter().all(|(trace, spans)| {
+    let retained = spans_per_trace(&node);
+    assert_eq!(retained.len(), 20 + 10);
+    assert!(retained.iter().all(|(trace, spans)| {
         let late = usize::from(*trace < 11);
         if *trace < 41 { trace % 2 == 1 && *spans == 9 + late } else { *spans == 3 }
     }));
     let check = |node: &TestNode, stage: &str| {
-        assert_eq!(spans_per_trace(node), kept, "{stage}");
+        assert_eq!(spans_per_trace(node), retained, "{stage}");
         let is_dropped =
             |trace: u8| node.reader().is_sampled_out(&TraceId([trace; 16]), 0, u64::MAX / 2).unwrap();
         assert!(is_dropped(2) && !is_dropped(1) && !is_dropped(99), "{stage}");
-        let spans: usize = kept.iter().map(|(_, spans)| spans).sum();
+        let spans: usize = retained.iter().map(|(_, spans)| spans).sum();
         assert_eq!(count_spans(node, None).1, spans as u64, "{stage}");
         assert!(due_ranges(node, LATER_MS).is_empty(), "{stage}");
     };
@@ -132,13 +133,13 @@ fn dropped_traces_are_hidden_immediately_but_still_counted() {
     check(&node, "flushed");
     node.reopen();
     check(&node, "reopened");
-    assert!(node.store().clean(LATER_MS, &|_| true).unwrap().windows > 0);
+    assert!(node.store().clean_tombstones(LATER_MS, &|_| true).unwrap().windows > 0);
     check(&node, "cleaned");
-    let rolled_up = count_spans(&node, Some(&detail));
+    let rolled_up = count_spans(&node, Some(&resolution));
     assert_eq!(rolled_up.0 + rolled_up.1, all, "{rolled_up:?}");
-    assert!(node.store().merge(LATER_MS, true, &|_| true).unwrap().windows > 0);
+    assert!(node.store().compact(LATER_MS, true, &|_| true).unwrap().windows > 0);
     check(&node, "compacted");
-    assert_eq!(count_spans(&node, Some(&detail)), (all, 0, 0), "roll-ups count dropped spans");
+    assert_eq!(count_spans(&node, Some(&resolution)), (all, 0, 0), "roll-ups count dropped spans");
     node.reopen();
     check(&node, "reopened after compaction");
 
@@ -162,9 +163,9 @@ fn fully_dropped_generation_is_still_counted() {
     assert!(spans_per_trace(&node).is_empty());
     // Flush first, because cleanup applies only the entries up to the shard's base.
     node.store().flush().unwrap();
-    node.store().clean(LATER_MS, &|_| true).unwrap();
-    let detail = RollupResolution { unit_ns: 60_000_000_000, needs_names: true, service: None };
-    assert_eq!(count_spans(&node, Some(&detail)), (8, 0, 0));
+    node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
+    let resolution = RollupResolution { unit_ns: 60_000_000_000, needs_names: true, service: None };
+    assert_eq!(count_spans(&node, Some(&resolution)), (8, 0, 0));
     assert!(node.reader().is_sampled_out(&TraceId([2; 16]), 0, u64::MAX / 2).unwrap());
 }
 
@@ -181,16 +182,16 @@ fn sampling_applies_to_unflushed_spans() {
             &keep_odd_traces(),
         ),
     );
-    let kept = vec![(1, 3), (3, 3), (5, 3), (7, 3), (9, 3)];
-    assert_eq!(spans_per_trace(&node), kept);
+    let retained = vec![(1, 3), (3, 3), (5, 3), (7, 3), (9, 3)];
+    assert_eq!(spans_per_trace(&node), retained);
     // Spans after the sampling entry are kept, even if they are flushed together with the earlier spans.
     write(&node, 2..3, 9..10, DAY_START_MS);
-    let all = [&[kept[0], (2, 1)], &kept[1..]].concat();
+    let all = [&[retained[0], (2, 1)], &retained[1..]].concat();
     assert_eq!(spans_per_trace(&node), all);
     node.store().flush().unwrap();
     assert_eq!(spans_per_trace(&node), all);
     assert_eq!(count_spans(&node, None).2, 15 * 3 + 1);
-    assert!(node.store().clean(LATER_MS, &|_| true).unwrap().windows > 0);
+    assert!(node.store().clean_tombstones(LATER_MS, &|_| true).unwrap().windows > 0);
     assert_eq!((spans_per_trace(&node), count_spans(&node, None).2), (all, 15 * 3 + 1));
     let rolled_up = count_spans(
         &node,
@@ -206,7 +207,7 @@ fn flush_during_evaluation_cancels_sampling() {
     write(&node, 1..11, 1..4, DAY_START_MS);
     node.store().flush().unwrap();
     let day = (DAY_START_MS, DAY_START_MS + 48 * WINDOW_MS - 1);
-    let evaluated_through = node.store().written_through(SHARD, day).unwrap();
+    let evaluated_through = node.store().last_change_seq(SHARD, day).unwrap();
     let validate = |evaluated_through| {
         node.store().validate_sampling(SHARD, &Tenant::default(), (day, evaluated_through), keep_odd_traces())
     };
@@ -234,12 +235,12 @@ fn large_trace_is_found_by_id_after_cleanup() {
     };
     write_batch(1..80);
     write_batch(80..160);
-    node.store().merge(LATER_MS, true, &|_| true).unwrap();
+    node.store().compact(LATER_MS, true, &|_| true).unwrap();
     let spans = |trace: u8| node.reader().trace(&TraceId([trace; 16]), 0, u64::MAX / 2).unwrap().len();
     assert_eq!((spans(3), spans(5)), (159, 1));
     sample(&node, (DAY_START_MS, DAY_START_MS + WINDOW_MS - 1));
     for stage in ["after sampling", "after cleanup"] {
         assert_eq!([1, 2, 3, 5, 8].map(spans), [1, 0, 159, 1, 0], "{stage}");
-        node.store().clean(LATER_MS, &|_| true).unwrap();
+        node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
     }
 }

@@ -123,10 +123,13 @@ fn nonblocking_reader_does_not_read_scratch_files() {
     let node = TestNode::new();
     write(&node, T0..T0 + SAMPLES_TO_SPILL);
     let select = |reader: &StoreReader| reader.select(&[], T0 - 1, T0, u64::MAX).map(|found| found.len());
-    let nonblocking = || node.reader().without_waiting(Instant::now() + Duration::from_secs(60));
+    let nonblocking = || node.reader().with_cache_only(Instant::now() + Duration::from_secs(60));
     assert_eq!(select(&nonblocking()).unwrap(), SERIES_COUNT as usize);
     maintain_and_measure(&node);
     assert!(matches!(select(&nonblocking()), Err(Error::Cancelled)));
     let blocking = node.reader();
-    assert_eq!((select(&blocking).unwrap(), blocking.has_needed_files()), (SERIES_COUNT as usize, true));
+    assert_eq!(
+        (select(&blocking).unwrap(), blocking.has_attempted_file_read()),
+        (SERIES_COUNT as usize, true)
+    );
 }

@@ -203,13 +203,14 @@ fn series_rows_are_written_on_flush() {
     assert_eq!((node.store().series_count(ShardId(0)), node.sample_count(&Tenant::default())), (3, 4));
 }
 
-/// The primary has flushed and evicted a series that a follower still has in memory. A delete then removes it
-/// from the follower's memory, while its labels are in an entry before the base.
+/// The primary flushes and evicts a series that a follower still has in memory. A delete then removes the
+/// series from the follower's memory. The follower must still write its row, because the entry with its
+/// labels is no longer replayed once the base has passed it.
 #[test]
 fn row_is_written_for_series_removed_from_memory_early() {
     let (primary, mut follower) = (TestNode::new(), TestNode::new());
     let (shard, next, later) = (ShardId(0), T0 + WINDOW_MS, T0 + 6 * WINDOW_MS);
-    let follow = || {
+    let replicate = || {
         let entries = primary.store().entries(shard, follower.store().position(shard).seq, usize::MAX);
         follower.store().append(entries.unwrap().unwrap()).blocking_recv().unwrap().unwrap();
         follower.store().commit(shard, follower.store().position(shard).seq);
@@ -217,14 +218,14 @@ fn row_is_written_for_series_removed_from_memory_early() {
     for (name, t_ms) in [("gone", T0), ("stays", next), ("gone", next)] {
         primary.append(0, batch(vec![series(name, 1, &[(t_ms, 1.0)])]), next);
     }
-    follow();
+    replicate();
     primary.store().commit(shard, Seq(3));
     primary.store().flush().unwrap();
     primary.store().maintain(later).unwrap();
     primary.append(0, batch(vec![series("new", 1, &[(later, 1.0)])]), later);
     let selectors = vec![vec![Matcher::equal("__name__", "gone")]];
     primary.delete(0, &DeletionSpec { selectors, start_ms: T0, end_ms: later, ..DeletionSpec::default() });
-    follow();
+    replicate();
     assert_eq!((follower.store().series_count(shard), series_with_rows(&follower).len()), (2, 0));
     follower.store().flusher.flush(&|_, window_ms| window_ms == T0).unwrap();
     assert_eq!(follower.store().core.find(shard).unwrap().state.read().base.seq, Seq(1));

@@ -2,9 +2,9 @@
 
 mod filter;
 mod message;
-mod messages;
 mod read;
 mod sampling;
+mod span_columns;
 #[cfg(test)]
 mod tests;
 mod write;

@@ -27,7 +27,7 @@ impl CompactionWriter<'_, '_> {
         let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
         let (core, rocks) = (self.core, &self.core.rocks);
         let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
-        let mut rollups = vec![rollup::RollupMerger::default(); usize::from(self.plan.windows)];
+        let mut rollup_mergers = vec![rollup::RollupMerger::default(); usize::from(self.plan.windows)];
         let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(tenant);
         let (mut sources, mut long_spans) = (Vec::new(), BTreeSet::new());
         for generation in &shard_sources.sources {
@@ -50,14 +50,14 @@ impl CompactionWriter<'_, '_> {
             let mut remaps = Vec::new();
             for source_window in 0..generation.1.window_count {
                 let window = first_window + usize::from(source_window);
-                let (Some(block_count), Some(rollups)) =
-                    (block_counts.get_mut(window), rollups.get_mut(window))
+                let (Some(block_count), Some(rollup_merger)) =
+                    (block_counts.get_mut(window), rollup_mergers.get_mut(window))
                 else {
                     return Err(Error::corrupt(
                         "source generation has spans outside the windows being compacted",
                     ));
                 };
-                let number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
+                let first_number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
                 let compacted_index = generation.1.is_compacted.then_some(source_window);
                 let (from, to) = reader.block_range(KeySection::Spans, compacted_index);
                 let start_ms = generation
@@ -71,7 +71,7 @@ impl CompactionWriter<'_, '_> {
                     start_ms,
                     until_ms,
                 );
-                rollups.add(&reader, compacted_index)?;
+                rollup_merger.add(&reader, compacted_index)?;
                 let mut put = |number, encoded: block::EncodedBlock| {
                     self.index.put(keys::block(&prefix, KeySection::SpanFilters, number), encoded.filter)?;
                     self.data.put(keys::block(&prefix, KeySection::Spans, number), encoded.block)?;
@@ -88,38 +88,39 @@ impl CompactionWriter<'_, '_> {
                                 error_indexes: Vec::new(),
                             },
                         };
-                        put(number + count, encoded)?;
+                        put(first_number + count, encoded)?;
                         count += 1;
                         Ok(true)
                     })?;
                     remaps.push(BlockRemap::Offset(window as u32 * BLOCKS_PER_WINDOW + *block_count));
                     count
                 } else {
-                    let sampled = write_sampled_blocks(&reader, (&from, &to), &sampling, number, &mut put)?;
+                    let sampled =
+                        write_sampled_blocks(&reader, (&from, &to), &sampling, first_number, &mut put)?;
                     self.dropped_spans += sampled.dropped_spans;
                     remaps.push(sampled.remap);
                     sampled.block_count
                 };
                 if *block_count + count >= BLOCKS_PER_WINDOW {
-                    return Err(Error::Invalid(
-                        "cannot compact a window: it has too many span blocks".to_owned(),
-                    ));
+                    return Err(Error::Invalid(format!(
+                        "cannot compact a window with {BLOCKS_PER_WINDOW} or more span blocks"
+                    )));
                 }
                 *block_count += count;
             }
             sources.push((TraceIndexCursor::new(rocks, &reader)?, remaps));
         }
-        for (window, mut sum) in rollups.into_iter().enumerate() {
-            if sum.is_incomplete() {
+        for (window, mut rollup_merger) in rollup_mergers.into_iter().enumerate() {
+            if rollup_merger.is_incomplete() {
                 // Without a roll-up, queries count and deduplicate the spans themselves. That is not possible
                 // after sampling has dropped spans, so build the missing roll-up in that case.
                 let start_ms = self.plan.start_ms.saturating_add(core.config.window_ms * window as i64);
                 if sampled_until_ms.is_none_or(|until_ms| until_ms < start_ms) {
                     continue;
                 }
-                sum.complete(self.count_spans(shard_sources, tenant, window)?);
+                rollup_merger.add_missing_counts(self.build_missing_rollup(shard_sources, tenant, window)?);
             }
-            for (level, encoded) in sum.encode().into_iter().enumerate() {
+            for (level, encoded) in rollup_merger.encode().into_iter().enumerate() {
                 if let Some(encoded) = encoded {
                     self.data.put(rollup::rollup_key(&prefix, window as u16, level), encoded)?;
                 }

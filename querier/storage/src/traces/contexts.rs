@@ -100,13 +100,13 @@ impl StoreReader {
                     return Ok(true);
                 }
                 if spans::is_legacy(block) || bounds.min_ns < start_ns || bounds.max_ns > end_ns {
-                    self.bytes.fetch_add(block.len() as u64, Ordering::Relaxed);
+                    self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
                     visit_record_contexts(&spans::decode(block)?, (start_ns, end_ns), visit);
                     return Ok(true);
                 }
                 for context in block::decode_contexts(block)? {
                     let bytes = context.resource.len() + context.scope.len();
-                    self.bytes.fetch_add(bytes as u64, Ordering::Relaxed);
+                    self.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
                     visit(context.resource[..].into(), context.scope[..].into());
                 }
                 Ok(true)
@@ -122,7 +122,7 @@ impl GenerationReader<'_> {
     fn cached_span_contexts(&self, window_index: Option<u16>) -> Result<Arc<CachedSpanContexts>, Error> {
         let mut key = self.cache_key(CacheKeyKind::SpanContexts);
         key.number(window_index.map_or(u64::MAX, u64::from));
-        self.cache.contexts(key.finish(), || {
+        self.cache.span_contexts(key.finish(), || {
             let ((from, to), mut found) =
                 (self.block_range(keys::KeySection::Spans, window_index), BTreeSet::new());
             let (mut min_ns, mut max_ns) = (u64::MAX, 0);

@@ -19,15 +19,15 @@ impl EventSignal for TraceSignal {
     fn validate<'a>(
         &self,
         batch: &mut BatchView<'a>,
-        repeats: &mut TenantDedupWindow<'_>,
+        dedup: &mut TenantDedupWindow<'_>,
         rules: ValidationRules,
         counts: &mut WriteCounts,
     ) -> Result<SectionChunks<'a>, Error> {
         let invalid = |error: CodecError| Error::Invalid(format!("cannot decode spans: {error}"));
         let receipts = accepted_receipts(std::mem::take(&mut batch.receipts), rules)?;
         let spans: Cow<'a, [u8]> = match accept_without_copying(batch, rules).map_err(invalid)? {
-            Some((section, spans)) => {
-                counts.spans += spans;
+            Some((section, span_count)) => {
+                counts.spans += span_count;
                 section.into()
             }
             None => {
@@ -44,13 +44,14 @@ impl EventSignal for TraceSignal {
         let mut hasher = Xxh3::new();
         [&spans, receipts.bytes()].into_iter().for_each(|bytes| hasher.update(bytes));
         let hash = hasher.digest();
-        if repeats.contains(hash) {
-            // Reject a retry. Queries deduplicate spans, but span metrics would count them twice.
+        if dedup.contains(hash) {
+            // Skip the spans of a retried request. Queries deduplicate spans, but span metrics would count
+            // them twice.
             counts.duplicates += counts.spans;
             counts.spans = 0;
             return Ok(SectionChunks::default());
         }
-        repeats.insert(hash);
+        dedup.insert(hash);
         let mut metadata = EntryMetadata::CountSpans(hash).encode();
         metadata.extend_from_slice(receipts.bytes());
         Ok(match spans {
@@ -59,24 +60,26 @@ impl EventSignal for TraceSignal {
         })
     }
 
-    fn apply(&self, section: &[u8], arrival: &mut ApplyContext<'_>) -> Result<(), Error> {
+    fn apply(&self, section: &[u8], context: &mut ApplyContext<'_>) -> Result<(), Error> {
         if !section.is_empty() {
             match span_note(section).map(EntryMetadata::decode).transpose()? {
                 Some(EntryMetadata::CountSpans(hash)) => {
-                    arrival.record_part_hashes([hash].into_iter());
-                    arrival.queue_for_span_metrics();
+                    context.record_part_hashes([hash].into_iter());
+                    context.queue_for_span_metrics();
                 }
-                Some(EntryMetadata::PeriodEnd { delivered: sent, .. }) => arrival.end_span_period(sent),
-                Some(EntryMetadata::BatchHashes(hashes)) => arrival.record_part_hashes(hashes.into_iter()),
+                Some(EntryMetadata::PeriodEnd { delivered: delivered_seq, .. }) => {
+                    context.end_span_period(delivered_seq)
+                }
+                Some(EntryMetadata::BatchHashes(hashes)) => context.record_part_hashes(hashes.into_iter()),
                 Some(EntryMetadata::Internal | EntryMetadata::Unknown) | None => {}
             }
-            let spans = decode_shared_spans(&arrival.slice_payload(section))?;
-            let window = |span: &SpanRecord| span.start_ms().div_euclid(arrival.window_len_ms());
-            // Spans share one buffer only within a window. Otherwise the window that is flushed last would
-            // keep it all alive.
+            let spans = decode_shared_spans(&context.slice_payload(section))?;
+            let window = |span: &SpanRecord| span.start_ms().div_euclid(context.window_len_ms());
+            // Let the spans share the entry's buffer only if they are all in one window. Otherwise the entire
+            // buffer would stay in memory until the last of their windows is flushed.
             let is_single_window = spans.windows(2).all(|pair| window(&pair[0]) == window(&pair[1]));
             for span in if is_single_window { spans } else { decode_spans(section)? } {
-                arrival.insert_records(span.start_ms(), 1, |tables, tenant| tables.traces.push(tenant, span));
+                context.insert_records(span.start_ms(), 1, |tables, tenant| tables.traces.push(tenant, span));
             }
         }
         Ok(())
@@ -103,8 +106,8 @@ fn accept_without_copying<'a>(
     Ok((count > 0).then_some((section, count)))
 }
 
-/// Returns the accepted receipts. Receipts are used only for span metrics. They are validated by the same
-/// time rules as the spans that they come from, which are stored in other shards.
+/// Returns the accepted span link receipts, which are used only for span metrics. A receipt must pass the
+/// same timestamp checks as its consumer span, which is stored in another shard.
 fn accepted_receipts(sections: Vec<&[u8]>, rules: ValidationRules) -> Result<ReceiptWriter, Error> {
     let mut accepted = ReceiptWriter::default();
     for receipt in sections.into_iter().filter(|_| rules.counts_spans).flat_map(ReceiptReader::new) {

@@ -1,5 +1,5 @@
 //! Metadata in the span section of a WAL entry, mainly for span metrics. See
-//! [`SpanMetricsBacklog`](super::ToCount).
+//! [`SpanMetricsBacklog`](super::SpanMetricsBacklog).
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{Epoch, Seq, span_note};
@@ -7,13 +7,13 @@ use tricord_model::{Epoch, Seq, span_note};
 /// Metadata that a WAL entry carries in its span section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EntryMetadata {
-    /// The entry's spans must be counted for span metrics. The hash detects retries. [`receipts`] may follow
-    /// it.
+    /// The entry's spans must be counted for span metrics. The hash detects retries. Span link receipts may
+    /// follow the hash; see [`receipts`].
     CountSpans(u64),
     /// Ends a counting period. The span metrics of all periods up to entry `delivered` have been stored.
     ///
-    /// A restore sets the epoch of every entry to 0, and keeps the original one in `epoch`. It is part of the
-    /// period's identity, which prevents counting a period again that was delivered before the backup.
+    /// A restore sets the epoch of every entry to 0, and keeps the original epoch in `epoch`. The epoch is
+    /// part of a period's identity, so a period that was delivered before the backup is not counted again.
     PeriodEnd { delivered: Seq, epoch: Option<Epoch> },
     /// Hashes of the batches that are included in the entry's totals, for retry detection.
     BatchHashes(Vec<u64>),
@@ -79,9 +79,9 @@ impl EntryMetadata {
     }
 }
 
-/// Returns the encoded [`ReceiptReader`](tricord_model::Receipts) in an entry's span section, which are
-/// usually empty. A receipt records that a message sent by one of this shard's spans was consumed in another
-/// trace.
+/// Returns the encoded span link receipts in an entry's span section, to be read with
+/// [`ReceiptReader`](tricord_model::ReceiptReader). There are usually none. A receipt records that a message
+/// sent by one of this shard's spans was consumed in another trace.
 #[must_use]
 pub fn receipts(section: &[u8]) -> &[u8] {
     let count_body = span_note(section).and_then(|metadata| metadata.strip_prefix(&[TAG_COUNT_SPANS]));

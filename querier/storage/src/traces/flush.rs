@@ -22,7 +22,7 @@ pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Err
         writer.write_spans(&prefix, &spans)?;
         count += spans.len() as u64;
         if let Some(existing) = job.existing_spans.get(&tenant) {
-            writer.write_rollup(&prefix, &spans, existing, find_head_counter(job, &tenant));
+            writer.write_rollup(&prefix, &spans, existing, find_head_rollup_builder(job, &tenant));
         }
     }
     Ok(count)
@@ -88,24 +88,24 @@ impl FlushWriter {
         Ok(())
     }
 
-    /// Writes the roll-up of the spans that are not in earlier generations. If those have no spans, reuses
-    /// the counts from the memtable.
+    /// Writes the roll-up of the spans that are not in earlier generations. If the earlier generations have
+    /// no spans, reuses the roll-up that the memtable built.
     fn write_rollup(
         &mut self,
         prefix: &[u8],
         spans: &[&SpanRecord],
         existing: &ExistingSpans,
-        head_counter: Option<&RollupBuilder>,
+        head_builder: Option<&RollupBuilder>,
     ) {
-        let mut counter = RollupBuilder::default();
-        let counter = match head_counter.filter(|_| !existing.has_spans) {
-            Some(head_counter) => head_counter,
+        let mut builder = RollupBuilder::default();
+        let builder = match head_builder.filter(|_| !existing.has_spans) {
+            Some(head_builder) => head_builder,
             None => {
-                spans.iter().filter(|span| !existing.contains(span)).for_each(|span| counter.add(span));
-                &counter
+                spans.iter().filter(|span| !existing.contains(span)).for_each(|span| builder.add(span));
+                &builder
             }
         };
-        let levels = rollup::encode_levels(counter.rollup(), spans.len() as u64, existing.has_spans);
+        let levels = rollup::encode_levels(builder.rollup(), spans.len() as u64, existing.has_spans);
         for (level, encoded) in levels.into_iter().enumerate() {
             if let Some(encoded) = encoded {
                 self.put_data(rollup::rollup_key(prefix, 0, level), encoded);
@@ -152,11 +152,11 @@ fn compare_spans(a: &SpanRecord, b: &SpanRecord) -> Ordering {
         .then_with(|| a.resource.cmp(&b.resource))
 }
 
-/// Returns the span counts that the memtable kept for a tenant, if the job has exactly one memtable.
-fn find_head_counter<'j>(job: &'j FlushJob, tenant: &Tenant) -> Option<&'j RollupBuilder> {
+/// Returns the roll-up builder that the memtable has for a tenant, if the job has exactly one memtable.
+fn find_head_rollup_builder<'j>(job: &'j FlushJob, tenant: &Tenant) -> Option<&'j RollupBuilder> {
     let [memtable] = &job.memtables[..] else { return None };
-    let mut counts = memtable.tables.traces.counts.iter();
-    counts.find(|(tenant_id, _)| job.names.tenants.get(tenant_id) == Some(tenant))?.1.as_ref()
+    let mut builders = memtable.tables.traces.rollup_builders.iter();
+    builders.find(|(tenant_id, _)| job.names.tenants.get(tenant_id) == Some(tenant))?.1.as_ref()
 }
 
 /// Returns each tenant's spans, sorted and deduplicated as by [`sort_spans`]. Memtables already group them by

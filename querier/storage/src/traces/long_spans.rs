@@ -22,7 +22,7 @@ use crate::window::keys::{self, KeySection};
 /// Maximum number of long traces per shard that a query may follow.
 const MAX_LONG_TRACES: usize = 100_000;
 
-/// Traces with the earliest start and the latest end of their long spans, in nanoseconds.
+/// Maps each trace ID to the earliest start and the latest end of the trace's long spans, in nanoseconds.
 pub type LongTraces = BTreeMap<TraceId, (u64, u64)>;
 
 /// An index entry. The key holds the fields in this order, with big-endian times, and the value is empty.
@@ -89,8 +89,8 @@ impl StoreReader {
     /// nanoseconds. The spans of a returned trace may since have been removed by retention or sampling.
     ///
     /// # Errors
-    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Invalid`] if there are too many, or
-    /// [`Error::Cancelled`].
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Invalid`] if a shard has too many such traces,
+    /// or [`Error::Cancelled`].
     pub fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, Error> {
         let mut all = LongTraces::new();
         for handle in self.handles.iter() {
@@ -116,7 +116,7 @@ impl StoreReader {
                 }
                 self.intact_span_generations(&shard)
             };
-            for generation in self.with_long_spans(handle.id, generations)?.into_iter().rev() {
+            for generation in self.generations_with_long_spans(handle.id, generations)?.into_iter().rev() {
                 if generation.0 <= (range.1 / 1_000_000) as i64 {
                     self.generation_reader(generation, handle.id).scan_long_spans(range.0, &mut add)?;
                 }
@@ -152,7 +152,7 @@ impl StoreReader {
     }
 
     /// Keeps the generations that contain long spans of the tenant.
-    fn with_long_spans(
+    fn generations_with_long_spans(
         &self,
         shard: ShardId,
         generations: Vec<(i64, ManifestEntry)>,

@@ -234,10 +234,11 @@ impl StoreReader {
                 continue;
             }
             // A compacted generation stores the spans of each window separately.
-            let window_ms = self.core.config.window_ms;
+            let window_len_ms = self.core.config.window_ms;
             for window_index in 0..generation.1.window_count {
-                let start_ms = generation.0.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
-                if start_ms <= range.until_ms && start_ms.saturating_add(window_ms) > range.from_ms {
+                let start_ms =
+                    generation.0.saturating_add(window_len_ms.saturating_mul(i64::from(window_index)));
+                if start_ms <= range.until_ms && start_ms.saturating_add(window_len_ms) > range.from_ms {
                     windows.entry(start_ms).or_default().push(SpanSource::Disk(
                         handle,
                         generation,
@@ -251,7 +252,7 @@ impl StoreReader {
         for (window_ms, window) in self.overlapping_windows(&shard.windows, range) {
             let is_on_disk = windows
                 .get(&window_ms)
-                .is_some_and(|sources| sources.iter().any(|sources| sources.shard() == handle.id));
+                .is_some_and(|sources| sources.iter().any(|source| source.shard() == handle.id));
             if !is_on_disk
                 && window_ms >= self.horizon_ms
                 && let Some(rollup) =
@@ -280,9 +281,10 @@ impl StoreReader {
 /// Returns the roll-up of a window whose spans are all in one memtable. The counts of several memtables
 /// cannot be summed, because they may include the same spans.
 fn head_rollup(window: &HeadWindow, tenant: u32, resolution: &RollupResolution) -> Option<SpanRollup> {
-    let mut counts = window.memtables().filter_map(|memtable| memtable.tables.traces.counts.get(&tenant));
-    match (counts.next(), counts.next()) {
-        (Some(Some(counter)), None) => counter.rollup().project(resolution),
+    let mut builders =
+        window.memtables().filter_map(|memtable| memtable.tables.traces.rollup_builders.get(&tenant));
+    match (builders.next(), builders.next()) {
+        (Some(Some(builder)), None) => builder.rollup().project(resolution),
         _ => None,
     }
 }

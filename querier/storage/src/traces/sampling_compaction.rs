@@ -81,19 +81,19 @@ pub(super) fn write_sampled_blocks(
 impl CompactionWriter<'_, '_> {
     /// Builds a roll-up for the sources of a window that have none. It includes the spans that pending
     /// sampling will drop.
-    pub(super) fn count_spans(
+    pub(super) fn build_missing_rollup(
         &self,
         shard_sources: &ShardSources,
         tenant: &Tenant,
         window: usize,
     ) -> Result<SpanRollup, Error> {
-        let (mut counter, mut seen) = (RollupBuilder::default(), HashSet::<u64, RandomState>::default());
+        let (mut builder, mut seen) = (RollupBuilder::default(), HashSet::<u64, RandomState>::default());
         let mut add = |span: &SpanRecord| {
             let identity =
                 (span.trace_id, span.span_id, span.start_ns, &span.span, &span.resource, &span.scope);
             let hash = seen.hasher().hash_one(identity);
             if seen.insert(hash) {
-                counter.add(span);
+                builder.add(span);
             }
         };
         for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
@@ -104,7 +104,7 @@ impl CompactionWriter<'_, '_> {
                 })?;
             }
         }
-        Ok(counter.rollup().clone())
+        Ok(builder.rollup().clone())
     }
 
     /// Returns a reader for each source generation that covers a window, with the window's index in that

@@ -1,7 +1,8 @@
 //! Sampling decisions as recorded in the WAL: which traces are kept, and the weight of each.
 //!
 //! A trace's weight is the number of traces that it represents, including itself. Weight 0 means that the
-//! trace is dropped.
+//! trace is dropped. A decision consists of a threshold and *exceptions*, which are the traces whose weight
+//! is listed explicitly.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +47,7 @@ pub fn sampling_weight(id: &TraceId, probability: f64) -> u32 {
 /// Returns whether a trace is selected with `probability`. This uses a hash of the ID, so it is independent
 /// of samplers that used the ID's own random bits.
 #[must_use]
-pub fn is_chosen(id: &TraceId, probability: f64) -> bool {
+pub fn is_selected_by_hash(id: &TraceId, probability: f64) -> bool {
     const HASH_RANGE: u64 = 1 << 32;
     ((xxh3_64(&id.0) >> 32) as f64) < probability * HASH_RANGE as f64
 }
@@ -147,7 +148,7 @@ impl PendingSampling {
     pub(crate) fn drops_trace(&self, id: &TraceId) -> bool {
         self.0
             .iter()
-            .filter_map(|tombstone| tombstone.sampled.as_ref())
+            .filter_map(|tombstone| tombstone.sampling.as_ref())
             .any(|decision| decision.weight(id) == 0)
     }
 
@@ -157,7 +158,7 @@ impl PendingSampling {
             (tombstone.deletion.start_ms..=tombstone.deletion.end_ms).contains(&start_ms)
         });
         applicable
-            .filter_map(|tombstone| tombstone.sampled.as_ref())
+            .filter_map(|tombstone| tombstone.sampling.as_ref())
             .fold(1, |weight, decision| weight.saturating_mul(decision.weight(id)))
     }
 

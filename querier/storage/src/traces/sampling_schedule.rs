@@ -29,7 +29,7 @@ pub const TRACE_REACH_NS: u64 = 3_600_000_000_000;
 const TRACE_REACH_MS: i64 = (TRACE_REACH_NS / 1_000_000) as i64;
 
 /// A range with more in-memory traces than this must be flushed before it can be sampled.
-const MAX_LATE_TRACES: usize = 10_000;
+const MAX_IN_MEMORY_TRACES: usize = 10_000;
 /// Limit on the encoded size of unapplied sampling decisions in all shards. They use about three times as
 /// much memory.
 const MAX_DECISION_BYTES: usize = 64 << 20;
@@ -82,18 +82,21 @@ impl Store {
             let shard_sources = ShardSources { handle: Arc::clone(&handle), sources, tombstones: Vec::new() };
             let mut tenants = shard_sources.tenants(core.source())?;
             let state = handle.state.read();
-            let until_ms = |tenant: &Tenant| state.tombstones.sampled_until(tenant);
+            let sampled_until = |tenant: &Tenant| state.tombstones.sampled_until(tenant);
             tenants.retain(|tenant| {
-                is_sampling_enabled(tenant) && until_ms(tenant).is_none_or(|until_ms| until_ms < last_ms)
+                is_sampling_enabled(tenant) && sampled_until(tenant).is_none_or(|until_ms| until_ms < last_ms)
             });
             if tenants.is_empty() {
                 empty_ranges.insert((shard, start_ms), fingerprint);
             }
             for tenant in tenants {
                 // The start of the range may already be sampled.
-                let done_ms = until_ms(&tenant).map(|until_ms| until_ms.saturating_add(1));
-                let range = (done_ms.map_or(start_ms, |done_ms| done_ms.max(start_ms)), last_ms);
-                if state.late_traces(&tenant, range).len() <= MAX_LATE_TRACES {
+                let unsampled_from_ms = sampled_until(&tenant).map(|until_ms| until_ms.saturating_add(1));
+                let range = (
+                    unsampled_from_ms.map_or(start_ms, |unsampled_from_ms| unsampled_from_ms.max(start_ms)),
+                    last_ms,
+                );
+                if state.in_memory_traces(&tenant, range).len() <= MAX_IN_MEMORY_TRACES {
                     found.entry(tenant).or_insert(range);
                 }
             }
@@ -133,8 +136,8 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
-    pub fn written_through(&self, shard: ShardId, range: SamplingRange) -> Result<Seq, Error> {
-        Ok(self.core.handle(shard)?.state.read().written_through(range))
+    pub fn last_change_seq(&self, shard: ShardId, range: SamplingRange) -> Result<Seq, Error> {
+        Ok(self.core.handle(shard)?.state.read().last_change_seq(range))
     }
 
     /// Waits until a shard has applied entry `seq`. Returns `false` on timeout.
@@ -154,7 +157,7 @@ impl Store {
     }
 
     /// Validates a sampling decision on the primary, as [`Store::validate`] does for a batch. All earlier
-    /// entries must have been applied. `evaluated_through` is the result of [`Store::written_through`] from
+    /// entries must have been applied. `evaluated_through` is the result of [`Store::last_change_seq`] from
     /// before the traces were evaluated. Traces that are still in memory are kept, because they may have
     /// arrived after the evaluation.
     ///
@@ -171,19 +174,23 @@ impl Store {
         {
             let handle = self.core.handle(shard)?;
             let state = handle.state.read();
-            let late = state.late_traces(tenant, range);
-            if state.written_through(range) != evaluated_through || late.len() > MAX_LATE_TRACES {
+            let unflushed_traces = state.in_memory_traces(tenant, range);
+            if state.last_change_seq(range) != evaluated_through
+                || unflushed_traces.len() > MAX_IN_MEMORY_TRACES
+            {
                 return Err(Error::Cancelled);
             }
+            // The default decision already keeps every trace.
             if decision != SamplingDecision::default() {
-                decision.keep(late);
+                decision.keep(unflushed_traces);
             }
         }
         let payload = deletes::sampling_payload(tenant, range, &decision);
         self.validate_tombstone(shard, payload, TombstoneSet::can_add_sampling)
     }
 
-    /// Returns whether any shard has dropped traces that are still on disk. [`Store::clean`] removes them.
+    /// Returns whether any shard has dropped traces that are still on disk. [`Store::clean_tombstones`]
+    /// removes them.
     #[must_use]
     pub fn has_pending_sampling(&self) -> bool {
         let has_any = |handle: &Arc<ShardHandle>| {
@@ -195,15 +202,15 @@ impl Store {
     /// Returns the start of the middle window of a range, or `None` if the range is a single window.
     #[must_use]
     pub fn middle_window_start(&self, first_ms: i64, last_ms: i64) -> Option<i64> {
-        let window_ms = self.core.config.window_ms.max(1);
-        let windows = last_ms.saturating_sub(first_ms) / window_ms + 1;
-        (windows > 1).then(|| first_ms + windows / 2 * window_ms)
+        let window_len_ms = self.core.config.window_ms.max(1);
+        let windows = last_ms.saturating_sub(first_ms) / window_len_ms + 1;
+        (windows > 1).then(|| first_ms + windows / 2 * window_len_ms)
     }
 }
 
 impl Shard {
     /// Returns the IDs of the in-memory traces in the windows that overlap a range.
-    fn late_traces(&self, tenant: &Tenant, (first_ms, last_ms): SamplingRange) -> BTreeSet<TraceId> {
+    fn in_memory_traces(&self, tenant: &Tenant, (first_ms, last_ms): SamplingRange) -> BTreeSet<TraceId> {
         let Some(tenant_id) = self.registry.find_tenant(tenant) else { return BTreeSet::new() };
         let from_ms = first_ms.saturating_sub(self.window_len_ms() - 1);
         let memtables = self.windows.range(from_ms..=last_ms).flat_map(|(_, window)| window.memtables());
@@ -224,7 +231,7 @@ impl Shard {
         tombstone.is_pin() && sampled_until_ms.is_none_or(|until_ms| until_ms < end_ms)
     }
 
-    fn written_through(&self, (first_ms, last_ms): SamplingRange) -> Seq {
+    fn last_change_seq(&self, (first_ms, last_ms): SamplingRange) -> Seq {
         let entries = self.manifest.range(first_ms..=last_ms).flat_map(|(_, manifest)| manifest);
         let pins = self.pins_around((first_ms, last_ms)).map(|tombstone| tombstone.seq);
         entries.map(|entry| entry.through).chain(pins).max().unwrap_or_default()

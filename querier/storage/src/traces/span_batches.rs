@@ -124,12 +124,12 @@ impl StoreReader {
                     // Already visited as a roll-up.
                     SpanSource::HeadRollup(..) => {}
                     SpanSource::Disk(handle, generation, window_index, sampling) => {
-                        let disk = self.generation_reader(*generation, handle.id);
+                        let disk_reader = self.generation_reader(*generation, handle.id);
                         let reads_error_blocks = predicate.is_errors_only()
-                            && disk.has_block(KeySection::FailedSpans, *window_index)?;
+                            && disk_reader.has_block(KeySection::FailedSpans, *window_index)?;
                         let section =
                             if reads_error_blocks { KeySection::FailedSpans } else { KeySection::Spans };
-                        let (from, to) = disk.block_range(section, *window_index);
+                        let (from, to) = disk_reader.block_range(section, *window_index);
                         let mut visit_block = |block: &[u8]| -> Result<bool, Error> {
                             self.check_cancel()?;
                             if block.is_empty() {
@@ -142,7 +142,7 @@ impl StoreReader {
                             {
                                 return Ok(true);
                             }
-                            self.bytes.fetch_add(block.len() as u64, Ordering::Relaxed);
+                            self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
                             let sampled_block;
                             let (block, is_legacy) = if sampling.is_empty() {
                                 (block, is_legacy)
@@ -170,14 +170,16 @@ impl StoreReader {
                         let candidates = if reads_error_blocks {
                             None
                         } else {
-                            disk.candidate_blocks(predicate, *window_index)?
+                            disk_reader.candidate_blocks(predicate, *window_index)?
                         };
                         match candidates {
-                            None => disk.scan(keys::DATA, &from, &to, &mut |_, block| visit_block(block))?,
+                            None => disk_reader
+                                .scan(keys::DATA, &from, &to, &mut |_, block| visit_block(block))?,
                             Some(numbers) => {
                                 for number in numbers {
-                                    let block = disk.required_block(keys::DATA, KeySection::Spans, number)?;
-                                    if !disk.attribute_corruption(visit_block(&block))? {
+                                    let block =
+                                        disk_reader.required_block(keys::DATA, KeySection::Spans, number)?;
+                                    if !disk_reader.attribute_corruption(visit_block(&block))? {
                                         break;
                                     }
                                 }
@@ -216,12 +218,12 @@ impl<'a> TraceLocator<'a> {
         if self.boundary_traces.contains(&Some(*id)) {
             return Ok(false);
         }
-        let Some(own_source) =
+        let Some(batch_source) =
             self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index))
         else {
             return Ok(false);
         };
-        if let SpanSource::Disk(handle, generation, Some(_), _) = own_source {
+        if let SpanSource::Disk(handle, generation, Some(_), _) = batch_source {
             let scattered_traces = match self.scattered_traces.get() {
                 Some(scattered_traces) => scattered_traces,
                 None => {
@@ -234,16 +236,17 @@ impl<'a> TraceLocator<'a> {
             }
         }
         for source in self.other_sources[usize::from(all_windows)]
-            .get_or_init(|| self.find_other_sources(own_source, all_windows))
+            .get_or_init(|| self.find_other_sources(batch_source, all_windows))
         {
             let has_trace = match source {
                 SpanSource::Head(_, spans) => spans.binary_search_by(|span| span.trace_id.cmp(id)).is_ok(),
                 // This variant is always the only source of its window.
                 SpanSource::HeadRollup(..) => false,
                 SpanSource::Disk(handle, generation, ..) => {
-                    let disk = self.reader.generation_reader(*generation, handle.id);
+                    let disk_reader = self.reader.generation_reader(*generation, handle.id);
                     // A trace that sampling dropped has an empty block list.
-                    disk.get(keys::INDEX, &keys::trace(disk.prefix(), id))?
+                    disk_reader
+                        .get(keys::INDEX, &keys::trace(disk_reader.prefix(), id))?
                         .is_some_and(|blocks| !blocks.is_empty())
                 }
             };
@@ -262,8 +265,9 @@ impl<'a> TraceLocator<'a> {
     /// [`Error::Corrupt`] if stored data is corrupt.
     pub fn has_older_spans(&self, id: &TraceId) -> Result<bool, Error> {
         let reader = self.reader;
-        let own_source = self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index));
-        let Some(SpanSource::Head(handle, _) | SpanSource::Disk(handle, ..)) = own_source else {
+        let batch_source =
+            self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index));
+        let Some(SpanSource::Head(handle, _) | SpanSource::Disk(handle, ..)) = batch_source else {
             return Ok(false);
         };
         let generations = {
@@ -279,9 +283,9 @@ impl<'a> TraceLocator<'a> {
             reader.intact_span_generations(&shard)
         };
         for generation in generations.into_iter().filter(|(window_ms, _)| *window_ms < self.from_ms) {
-            let disk = reader.generation_reader(generation, handle.id);
-            if disk
-                .get(keys::INDEX, &keys::trace(disk.prefix(), id))?
+            let disk_reader = reader.generation_reader(generation, handle.id);
+            if disk_reader
+                .get(keys::INDEX, &keys::trace(disk_reader.prefix(), id))?
                 .is_some_and(|blocks| !blocks.is_empty())
             {
                 return Ok(true);
@@ -291,12 +295,16 @@ impl<'a> TraceLocator<'a> {
     }
 
     /// Returns the other sources of the same shard. A trace never spans shards.
-    fn find_other_sources(&self, own_source: &SpanSource<'_>, all_windows: bool) -> Vec<&'a SpanSource<'a>> {
+    fn find_other_sources(
+        &self,
+        batch_source: &SpanSource<'_>,
+        all_windows: bool,
+    ) -> Vec<&'a SpanSource<'a>> {
         let windows =
             self.windows.iter().filter(|(window_ms, _)| all_windows || **window_ms == self.window_ms);
         let sources = windows.flat_map(|(_, sources)| sources);
         sources
-            .filter(|source| source.shard() == own_source.shard() && !source.is_same_source(own_source))
+            .filter(|source| source.shard() == batch_source.shard() && !source.is_same_source(batch_source))
             .collect()
     }
 }

@@ -105,8 +105,8 @@ impl SpanMetricsBacklog {
         // Keep one extra period end, which marks the start of the first period that is still needed.
         self.period_ends.drain(..delivered_count.saturating_sub(LOOKBACK_PERIODS + 1));
         if delivered_count > LOOKBACK_PERIODS {
-            let begin = self.period_ends.front().copied().unwrap_or_default();
-            let obsolete = self.entries.partition_point(|(seq, _)| *seq <= begin);
+            let oldest_period_end = self.period_ends.front().copied().unwrap_or_default();
+            let obsolete = self.entries.partition_point(|(seq, _)| *seq <= oldest_period_end);
             self.bytes -= self.entries.drain(..obsolete).map(|(_, bytes)| bytes).sum::<u64>();
         }
         if self.entries.is_empty() {
@@ -212,13 +212,14 @@ impl Store {
 }
 
 fn period_end_payload(delivered: Seq, epoch: Option<Epoch>) -> Bytes {
-    let mut others = NonSeriesSections::default();
-    let [spans, ..] = &mut others.events;
+    let mut sections = NonSeriesSections::default();
+    let [spans, ..] = &mut sections.events;
     *spans = EntryMetadata::PeriodEnd { delivered, epoch }.to_span_section().into();
-    PayloadWriter::default().finish(&Tenant::self_monitoring(), &others)
+    PayloadWriter::default().finish(&Tenant::self_monitoring(), &sections)
 }
 
-/// Returns the payload of a backup's entry as it is restored: the end of a period keeps its original `epoch`.
+/// Converts the payload of a backup's entry for a restore. If the entry ends a period, its original `epoch`
+/// is added to the payload. Other payloads are returned unchanged.
 pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
     /// An entry that ends a period is much smaller than this, so larger entries need no decoding.
     const MAX_PERIOD_END_BYTES: usize = 256;
@@ -254,8 +255,8 @@ fn decode_metadata(bytes: &Bytes) -> Result<(Tenant, Bytes, Option<EntryMetadata
     let tenant = payload.tenant.clone();
     let mut samples = Vec::new();
     while payload.next_single_sample()?.is_some() || payload.next(&mut samples)?.is_some() {}
-    let others = payload.finish()?;
-    let [spans, ..] = &others.events;
+    let sections = payload.finish()?;
+    let [spans, ..] = &sections.events;
     let metadata = span_note(spans.as_slice()).map(EntryMetadata::decode).transpose()?;
     Ok((tenant, bytes.slice_ref(spans.as_slice()), metadata))
 }

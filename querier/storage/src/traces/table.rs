@@ -10,8 +10,8 @@ use crate::metrics::registry::FastMap;
 
 /// Memory per span in addition to its encoded message.
 const SPAN_OVERHEAD_BYTES: usize = 256;
-/// Duplicates are not detected in a trace with more spans than this. The tenant's counts are discarded
-/// instead.
+/// The maximum number of spans in a trace that are searched for duplicates. A larger trace discards the
+/// tenant's in-memory roll-up, which might otherwise count a span twice.
 const MAX_DEDUP_SPANS: usize = 1024;
 
 /// The trace data of a memtable.
@@ -19,8 +19,8 @@ const MAX_DEDUP_SPANS: usize = 1024;
 pub(crate) struct SpanTable {
     /// Spans by tenant and trace.
     pub(crate) spans: BTreeMap<u32, FastMap<TraceId, Vec<SpanRecord>>>,
-    /// Deduplicated span counts by tenant, or `None` if a trace was too large to deduplicate.
-    pub(crate) counts: BTreeMap<u32, Option<RollupBuilder>>,
+    /// The roll-up of each tenant's deduplicated spans, or `None` if a trace was too large to deduplicate.
+    pub(crate) rollup_builders: BTreeMap<u32, Option<RollupBuilder>>,
     /// Long spans by tenant. They are also in `spans`.
     pub(super) long_spans: BTreeMap<u32, Vec<LongSpan>>,
     /// Estimated memory usage in bytes.
@@ -35,17 +35,18 @@ impl SpanTable {
             self.long_spans.entry(tenant).or_default().push(long_span);
         }
         let trace = self.spans.entry(tenant).or_default().entry(span.trace_id).or_default();
-        let counts = self.counts.entry(tenant).or_insert_with(|| Some(RollupBuilder::default()));
+        let rollup_builder =
+            self.rollup_builders.entry(tenant).or_insert_with(|| Some(RollupBuilder::default()));
         if trace.len() > MAX_DEDUP_SPANS {
-            *counts = None;
+            *rollup_builder = None;
         }
         // Compare the IDs first, which is cheap and rules out most spans.
         let is_duplicate = |trace: &[SpanRecord]| {
             let id = u64::from_ne_bytes(span.span_id);
             trace.iter().any(|existing| u64::from_ne_bytes(existing.span_id) == id && *existing == span)
         };
-        if let Some(counter) = counts.as_mut().filter(|_| !is_duplicate(trace)) {
-            counter.add(&span);
+        if let Some(builder) = rollup_builder.as_mut().filter(|_| !is_duplicate(trace)) {
+            builder.add(&span);
         }
         trace.push(span);
     }

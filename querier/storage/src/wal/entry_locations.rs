@@ -56,8 +56,8 @@ impl LocationQueue {
 
     /// Iterates over the locations, skipping the first `count`.
     pub(super) fn iter_from(&self, count: usize) -> impl Iterator<Item = &EntryLocation> {
-        let from = self.dropped + count.min(self.len);
-        self.pages.range(from / PAGE_LEN..).flatten().skip(from % PAGE_LEN)
+        let start = self.dropped + count.min(self.len);
+        self.pages.range(start / PAGE_LEN..).flatten().skip(start % PAGE_LEN)
     }
 
     /// Returns the index of the first location for which `predicate` is false, like

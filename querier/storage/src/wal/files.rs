@@ -59,8 +59,8 @@ pub struct OsFileSystem;
 /// Zeros that are written ahead of the appended data. Overwriting them changes neither the file length nor
 /// the block allocation, which halves the fsync time.
 static PREALLOCATION_ZEROS: [u8; 512 << 10] = [0; 512 << 10];
-/// Larger appends do not preallocate. Metadata is a small part of their fsync time, and writing twice would
-/// cost more.
+/// Appends larger than this do not preallocate. Updating file metadata is only a small part of their fsync
+/// time, so writing the zeros would cost more than it saves.
 const MAX_PREALLOCATING_APPEND_BYTES: usize = 96 << 10;
 
 struct OsFile {

@@ -20,7 +20,7 @@ pub(crate) struct EntryLocation {
 /// its number.
 #[derive(Clone, Debug, Default)]
 struct ShardIndex {
-    /// The entry before the first one.
+    /// The position of the entry that precedes the first entry in `locations`.
     base: WalPosition,
     /// Whether `base` has been set, explicitly or by inference from the first entry found.
     has_base: bool,
@@ -50,15 +50,15 @@ impl ShardIndex {
     }
 
     fn truncate_after(&mut self, after: Seq) {
-        let keep = after.0.saturating_sub(self.base.seq.0) as usize;
-        self.locations.truncate(keep);
+        let remaining_len = after.0.saturating_sub(self.base.seq.0) as usize;
+        self.locations.truncate(remaining_len);
         while self.epochs.back().is_some_and(|run| run.seq > after) {
             self.epochs.pop_back();
         }
         if after < self.base.seq {
-            // This happens only during recovery. The truncated entries no longer pinned their segments, so
-            // some may have been trimmed while this record remained. The base was then inferred from an entry
-            // that is truncated too.
+            // This happens only during recovery. Truncated entries do not prevent trimming, so the segment
+            // with the first of them may have been removed while this `Truncate` record remained. In that
+            // case, the base was inferred from a later entry, which is also truncated.
             self.base = WalPosition { seq: after, epoch: Epoch(0) };
         }
     }

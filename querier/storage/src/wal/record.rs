@@ -62,12 +62,12 @@ pub(crate) fn write(out: &mut Vec<u8>, kind: RecordKind, after_sync: bool, entry
     let start = out.len();
     out.extend_from_slice(&((BODY_HEADER_BYTES + payload.len()) as u32).to_le_bytes());
     out.extend_from_slice(&[0; 4]);
-    let number = match kind {
+    let kind_byte = match kind {
         RecordKind::Entry => 1,
         RecordKind::Truncate => 2,
         RecordKind::Reset => 3,
     };
-    out.push(if after_sync { number | AFTER_SYNC_FLAG } else { number });
+    out.push(if after_sync { kind_byte | AFTER_SYNC_FLAG } else { kind_byte });
     out.extend_from_slice(&shard.0.to_le_bytes());
     out.extend_from_slice(&seq.0.to_le_bytes());
     out.extend_from_slice(&epoch.0.to_le_bytes());

@@ -168,11 +168,11 @@ fn scan_intact(mut input: impl Read) -> io::Result<Option<SegmentScan>> {
     loop {
         // Zeroes only the newly added part of the buffer.
         bytes.resize(bytes.len().max(filled + READ_CHUNK_BYTES), 0);
-        let read = input.read(&mut bytes[filled..filled + READ_CHUNK_BYTES])?;
-        if read == 0 {
+        let bytes_read = input.read(&mut bytes[filled..filled + READ_CHUNK_BYTES])?;
+        if bytes_read == 0 {
             return Ok((filled == 0).then_some(scanned));
         }
-        let (end, mut offset) = (filled + read, 0);
+        let (end, mut offset) = (filled + bytes_read, 0);
         while end - offset >= record::HEADER_BYTES {
             let Some(len) = record::declared_len(&bytes[offset..end]) else { return Ok(None) };
             if len > end - offset {
@@ -190,7 +190,7 @@ fn scan_intact(mut input: impl Read) -> io::Result<Option<SegmentScan>> {
     }
 }
 
-/// Limits memory usage, because a segment that is not intact is read into memory entirely.
+/// Limits memory usage, because a segment that `scan_intact` cannot handle is read into memory in full.
 const MAX_PARALLEL_SCANS: usize = 8;
 
 /// Scans segments in parallel. If several are corrupt, returns the error for the first.

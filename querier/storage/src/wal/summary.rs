@@ -72,19 +72,19 @@ pub(super) fn read(files: &dyn WalFileSystem, segment: &SegmentFile) -> Option<S
     }
     let (last, read_at) = (scanned.records.last()?, files.reader(&segment.path).ok()?);
     let found = record::parse(&read_at(last.offset, last.len as usize).ok()?).ok()?.0;
-    let is_last = RecordHeader { after_sync: false, offset: last.offset, ..found } == *last;
-    (is_last && read_at(scanned.len, 1).is_err()).then_some(scanned)
+    let matches_summary = RecordHeader { after_sync: false, offset: last.offset, ..found } == *last;
+    (matches_summary && read_at(scanned.len, 1).is_err()).then_some(scanned)
 }
 
-/// Removes the summaries that belong to no segment in `closed`. Older versions leave them when they remove a
-/// segment.
+/// Removes the summaries that belong to no segment in `closed`. Older releases do not remove a summary
+/// together with its segment.
 pub(super) fn remove_orphans(
     files: &dyn WalFileSystem,
     dir: &Path,
     closed: &[SegmentFile],
 ) -> Result<(), Error> {
     let is_summary = |file: &PathBuf| file.to_string_lossy().ends_with(EXTENSION);
-    let is_kept = |file: &PathBuf| closed.iter().any(|segment| *file == path(dir, segment.number));
+    let has_segment = |file: &PathBuf| closed.iter().any(|segment| *file == path(dir, segment.number));
     let all = files.list(dir)?.into_iter();
-    all.filter(|file| is_summary(file) && !is_kept(file)).try_for_each(|file| files.remove(&file))
+    all.filter(|file| is_summary(file) && !has_segment(file)).try_for_each(|file| files.remove(&file))
 }

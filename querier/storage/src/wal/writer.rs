@@ -56,7 +56,7 @@ pub(super) struct SharedState {
     work_available: Condvar,
     segments: Mutex<Vec<SegmentFile>>,
     queued_bytes: AtomicU64,
-    entries: AtomicU64,
+    records_written: AtomicU64,
     syncs: AtomicU64,
     failure: Mutex<Option<Error>>,
 }
@@ -69,8 +69,8 @@ struct RequestQueue {
 
 /// Maximum batches that wait to be applied. The limit applies backpressure to the writer if applying is slow.
 const APPLY_QUEUE_CAPACITY: usize = 64;
-/// Callbacks run after this many bytes are applied, and at the end of a batch. They are grouped because each
-/// may wake a thread, and a client request waits for all of its entries anyway.
+/// The applier runs the pending callbacks after it has applied this many bytes, and at the end of a batch.
+/// Running them together saves thread wakeups, and a client request waits for all of its entries anyway.
 const NOTIFY_BATCH_BYTES: u64 = 256 << 10;
 /// A group commit takes no more requests once it exceeds this size.
 const MAX_GROUP_COMMIT_BYTES: u64 = 16 << 20;
@@ -145,8 +145,8 @@ impl SharedState {
         self.queued_bytes.load(Ordering::Relaxed)
     }
 
-    pub(super) fn counts(&self) -> (u64, u64) {
-        (self.entries.load(Ordering::Relaxed), self.syncs.load(Ordering::Relaxed))
+    pub(super) fn record_and_sync_counts(&self) -> (u64, u64) {
+        (self.records_written.load(Ordering::Relaxed), self.syncs.load(Ordering::Relaxed))
     }
 
     pub(super) fn bytes(&self) -> u64 {
@@ -240,7 +240,7 @@ pub(super) fn start(
         work_available: Condvar::new(),
         segments: Mutex::new(segments),
         queued_bytes: AtomicU64::new(0),
-        entries: AtomicU64::new(0),
+        records_written: AtomicU64::new(0),
         syncs: AtomicU64::new(0),
         failure: Mutex::new(None),
     });
@@ -349,7 +349,7 @@ impl SegmentWriter {
         }
         // Index the records before closing the segment. Otherwise a trim could remove it, because it would
         // appear unused.
-        self.publish(records);
+        self.index_records(records);
         let is_empty = self.len == MAGIC.len() as u64;
         let rolled = if must_roll && !is_empty { self.roll() } else { self.roll_if_full() };
         if let Err(error) = rolled {
@@ -367,8 +367,8 @@ impl SegmentWriter {
         if let Some(error) = self.shared.failure() {
             return Err(error);
         }
-        let first = records.len();
-        let start = bytes.len();
+        let first_record = records.len();
+        let start_offset = bytes.len();
         let mut encode_record = |kind, entry: &WalEntry| {
             let after_sync = !self.dirty && bytes.is_empty();
             let offset = self.len + bytes.len() as u64;
@@ -389,13 +389,13 @@ impl SegmentWriter {
             }
             WalOperation::Sync | WalOperation::Roll => {}
         }
-        let checked = (first..records.len())
+        let check_result = (first_record..records.len())
             .try_for_each(|index| self.check_sequence(&records[..index], &records[index]));
-        if checked.is_err() {
-            records.truncate(first);
-            bytes.truncate(start);
+        if check_result.is_err() {
+            records.truncate(first_record);
+            bytes.truncate(start_offset);
         }
-        checked
+        check_result
     }
 
     /// Checks that an entry directly follows its shard's last record, which may be earlier in the same batch.
@@ -472,9 +472,9 @@ impl SegmentWriter {
         Ok(())
     }
 
-    fn publish(&mut self, records: Vec<LocatedRecord>) {
+    fn index_records(&mut self, records: Vec<LocatedRecord>) {
         let mut index = self.shared.index.write();
-        self.shared.entries.fetch_add(records.len() as u64, Ordering::Relaxed);
+        self.shared.records_written.fetch_add(records.len() as u64, Ordering::Relaxed);
         for LocatedRecord { kind, shard, position, location } in records {
             self.summary.iter_mut().for_each(|summary| summary.push(kind, shard, position, location.len));
             match kind {

@@ -88,8 +88,8 @@ enum CacheItem {
     Strings(Arc<Vec<String>>),
     Positions(Arc<RoaringBitmap>),
     LogBlockHeaders(Arc<LogBlockHeaders>),
-    Minutes(Arc<BlockMinuteCounts>),
-    CachedSpanContexts(Arc<CachedSpanContexts>),
+    MinuteCounts(Arc<BlockMinuteCounts>),
+    SpanContexts(Arc<CachedSpanContexts>),
     SpanFilters(Arc<SpanFilters>),
     Traces(Arc<Vec<TraceId>>),
 }
@@ -118,11 +118,11 @@ impl Weighter<u128, CacheItem> for ByteWeighter {
                 CacheItem::LogBlockHeaders(headers) => {
                     headers.iter().map(|(_, header)| header.memory_bytes() as u64).sum()
                 }
-                CacheItem::Minutes(all) => all
+                CacheItem::MinuteCounts(blocks) => blocks
                     .iter()
                     .map(|counts| 8 + counts.as_ref().map_or(0, |counts| counts.memory_bytes()) as u64)
                     .sum(),
-                CacheItem::CachedSpanContexts(contexts) => {
+                CacheItem::SpanContexts(contexts) => {
                     let bytes =
                         |[resource, scope]: &[RawMessage; 2]| resource.bytes.len() + scope.bytes.len();
                     contexts.pairs.iter().map(|context| (size_of_val(context) + bytes(context)) as u64).sum()
@@ -151,7 +151,7 @@ pub(crate) enum CacheKeyKind {
     Series = 3,
     Strings = 4,
     Positions = 5,
-    /// Positions of a shard's generations that have matching series.
+    /// The indexes, in a shard's list of generations, of those that have matching series.
     MatchingGenerations = 6,
     LogHeaders = 7,
     /// Traces that are stored in several runs of blocks.
@@ -159,9 +159,9 @@ pub(crate) enum CacheKeyKind {
     LogMinutes = 9,
     SpanContexts = 10,
     SpanFilters = 11,
-    /// Positions of the shards with matching series, among the shards that have generations.
+    /// The indexes, in the list of shards that a query scans, of those that have matching series.
     MatchingShards = 12,
-    /// Positions of a shard's generations that contain long spans.
+    /// The indexes, in a shard's list of generations, of those that contain long spans.
     LongSpans = 13,
 }
 
@@ -224,9 +224,9 @@ impl ReadCache {
     /// Creates a cache with a capacity of `bytes`, where 0 disables caching. Keys are hashed with `seed`.
     pub(crate) fn new(bytes: usize, seed: u64) -> Self {
         let bytes = bytes as u64;
-        let items = (bytes / 8192).max(64) as usize;
+        let estimated_items = (bytes / 8192).max(64) as usize;
         Self {
-            items: Cache::with_weighter(items, bytes, ByteWeighter),
+            items: Cache::with_weighter(estimated_items, bytes, ByteWeighter),
             max_item_bytes: bytes / MAX_ITEM_SIZE_DIVISOR,
             seed,
         }
@@ -270,7 +270,7 @@ impl ReadCache {
     }
 
     /// Gets or loads a timestamp block.
-    pub(crate) fn times<E>(
+    pub(crate) fn timestamps<E>(
         &self,
         key: u128,
         load: impl FnOnce() -> Result<TimestampColumns, E>,
@@ -280,7 +280,7 @@ impl ReadCache {
     }
 
     /// Gets or loads log block headers.
-    pub(crate) fn headers<E>(
+    pub(crate) fn log_headers<E>(
         &self,
         key: u128,
         load: impl FnOnce() -> Result<LogBlockHeaders, E>,
@@ -291,24 +291,23 @@ impl ReadCache {
     }
 
     /// Gets or loads per-minute log record counts.
-    pub(crate) fn minutes<E>(
+    pub(crate) fn minute_counts<E>(
         &self,
         key: u128,
         load: impl FnOnce() -> Result<BlockMinuteCounts, E>,
     ) -> Result<Arc<BlockMinuteCounts>, E> {
-        let extract = |item| if let CacheItem::Minutes(minutes) = item { Some(minutes) } else { None };
-        self.get_or_load(key, load, extract, CacheItem::Minutes)
+        let extract = |item| if let CacheItem::MinuteCounts(minutes) = item { Some(minutes) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::MinuteCounts)
     }
 
     /// Gets or loads span resources and scopes.
-    pub(crate) fn contexts<E>(
+    pub(crate) fn span_contexts<E>(
         &self,
         key: u128,
         load: impl FnOnce() -> Result<CachedSpanContexts, E>,
     ) -> Result<Arc<CachedSpanContexts>, E> {
-        let extract =
-            |item| if let CacheItem::CachedSpanContexts(contexts) = item { Some(contexts) } else { None };
-        self.get_or_load(key, load, extract, CacheItem::CachedSpanContexts)
+        let extract = |item| if let CacheItem::SpanContexts(contexts) = item { Some(contexts) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::SpanContexts)
     }
 
     /// Gets or loads the Bloom filters of span blocks.
@@ -331,7 +330,7 @@ impl ReadCache {
         self.get_or_load(key, load, extract, CacheItem::Traces)
     }
 
-    /// Returns the maximum number of series in a selection that is cached with labels.
+    /// Returns the maximum number of series that a selection may have to be cached with its labels.
     pub(crate) fn max_cached_series(&self) -> u64 {
         // Tests have few series, so they need a low limit to exceed it.
         if cfg!(test) { 3 } else { self.max_item_bytes / SERIES_BYTES }
@@ -361,8 +360,8 @@ impl ReadCache {
             .and_then(|item| if let CacheItem::Positions(positions) = item { Some(positions) } else { None })
     }
 
-    /// Gets or loads a set of positions: of the matching series in a generation, or of the generations or
-    /// shards with matches.
+    /// Gets or loads a set of list positions. Depending on the key, they identify the matching series of a
+    /// generation, or the generations or shards that have matches.
     pub(crate) fn positions<E>(
         &self,
         key: u128,

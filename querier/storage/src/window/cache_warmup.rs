@@ -27,11 +27,12 @@ impl Store {
         let mut bytes_read = 0;
         for generation in self.generations_newest_first() {
             let (from, to) = (keys::generation(generation), keys::prefix_end(&keys::generation(generation)));
-            let mut pairs = 0;
+            let mut keys_read = 0;
             self.core.rocks.scan::<Error>(keys::INDEX, &from, &to, &mut |key, value| {
                 bytes_read += key.len() + value.len();
-                pairs += 1;
-                Ok(bytes_read < max_bytes && (pairs % CANCEL_CHECK_INTERVAL_KEYS != 0 || should_continue()))
+                keys_read += 1;
+                Ok(bytes_read < max_bytes
+                    && (keys_read % CANCEL_CHECK_INTERVAL_KEYS != 0 || should_continue()))
             })?;
             if bytes_read >= max_bytes || !should_continue() {
                 break;

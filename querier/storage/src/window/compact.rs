@@ -49,10 +49,10 @@ pub(crate) struct Compactor {
     writes_dense: AtomicBool,
     /// Compactions since startup.
     compactions: AtomicU64,
-    /// Bytes that they wrote.
+    /// Bytes written by compactions since startup.
     bytes_written: AtomicU64,
     /// Compactions that the current run has not finished.
-    waiting: AtomicU64,
+    pending_compactions: AtomicU64,
     duplicate_samples: AtomicU64,
     deleted_samples: AtomicU64,
 }
@@ -68,7 +68,7 @@ impl Compactor {
             writes_dense: AtomicBool::new(false),
             compactions: AtomicU64::new(0),
             bytes_written: AtomicU64::new(0),
-            waiting: AtomicU64::new(0),
+            pending_compactions: AtomicU64::new(0),
             duplicate_samples: AtomicU64::new(0),
             deleted_samples: AtomicU64::new(0),
         }
@@ -78,12 +78,12 @@ impl Compactor {
     pub(crate) fn add_stats(&self, stats: &mut StoreStats) {
         stats.compacted_windows += self.compactions.load(Ordering::Relaxed);
         stats.compacted_bytes += self.bytes_written.load(Ordering::Relaxed);
-        stats.pending_compactions += self.waiting.load(Ordering::Relaxed);
+        stats.pending_compactions += self.pending_compactions.load(Ordering::Relaxed);
         stats.duplicate_samples += self.duplicate_samples.load(Ordering::Relaxed);
         stats.deleted_samples += self.deleted_samples.load(Ordering::Relaxed);
     }
 
-    /// Makes compactions write dense columns from now on.
+    /// Allows compactions to use the dense column encoding from now on. See docs/internals/format.md.
     pub(crate) fn allow_dense_columns(&self) {
         self.writes_dense.store(true, Ordering::Relaxed);
     }
@@ -98,7 +98,7 @@ impl Compactor {
         self.obsolete.guard()
     }
 
-    /// Runs the compactions that are due. See `Store::merge`.
+    /// Runs the compactions that are due. See `Store::compact`.
     pub(crate) fn compact(
         &self,
         now_ms: i64,
@@ -110,7 +110,7 @@ impl Compactor {
         let plans = plan::plan_compactions(&self.core, &self.corrupt_ranges, now_ms, forced);
         let mut remaining = plans.len() as u64;
         for plan in plans {
-            self.waiting.store(remaining, Ordering::Relaxed);
+            self.pending_compactions.store(remaining, Ordering::Relaxed);
             remaining -= 1;
             match self.run_plan(&plan, throttle) {
                 Ok(Some(bytes)) => {
@@ -130,7 +130,7 @@ impl Compactor {
             }
             self.remove_obsolete()?;
         }
-        self.waiting.store(0, Ordering::Relaxed);
+        self.pending_compactions.store(0, Ordering::Relaxed);
         retire_tombstones(&self.core, now_ms)?;
         if forced {
             // RocksDB deletes its own WAL after every column family is flushed.
@@ -139,14 +139,18 @@ impl Compactor {
         first_corruption.map_or(Ok(report), Err)
     }
 
-    /// Rewrites generations without their deleted data. See `Store::clean`.
+    /// Rewrites generations without their deleted data. See `Store::clean_tombstones`.
     pub(crate) fn purge(&self, now_ms: i64, throttle: ThrottleFn<'_>) -> Result<CleanupReport, Error> {
         let _compaction_guard = self.lock.lock();
-        let last = |handle: &Arc<ShardHandle>| {
+        let last_tombstone_seq = |handle: &Arc<ShardHandle>| {
             handle.state.read().tombstones.iter().last().map(|tombstone| tombstone.seq)
         };
-        let last_tombstones: Vec<(Arc<ShardHandle>, Option<Seq>)> =
-            self.core.handles().into_iter().map(|handle| (Arc::clone(&handle), last(&handle))).collect();
+        let last_tombstones: Vec<(Arc<ShardHandle>, Option<Seq>)> = self
+            .core
+            .handles()
+            .into_iter()
+            .map(|handle| (Arc::clone(&handle), last_tombstone_seq(&handle)))
+            .collect();
         let mut report = CleanupReport::default();
         for plan in purge::plan_purges(&self.core, now_ms)? {
             if let Some(bytes) = self.run_plan(&plan, throttle)? {

@@ -20,7 +20,7 @@ use crate::shard::handle::ShardRegistry;
 pub(crate) struct DiskReadContext<'a> {
     pub(crate) source: &'a dyn GenerationSource,
     /// Records the corruption that a read finds.
-    pub(crate) damages: &'a CorruptionRegistry,
+    pub(crate) corruptions: &'a CorruptionRegistry,
     /// Used to check whether a generation is still live. If `None`, all generations are assumed to be live.
     pub(crate) shards: Option<&'a ShardRegistry>,
     pub(crate) window_len_ms: i64,
@@ -34,16 +34,16 @@ pub(crate) struct IoPolicy {
     /// If set, the reader must not read files and must finish by this time.
     pub(crate) deadline: Option<Instant>,
     has_needed_files: AtomicBool,
-    steps: AtomicU8,
+    check_count: AtomicU8,
 }
 
 impl IoPolicy {
-    /// Returns `true` on every eighth call. Reading the clock costs as much as searching a shard that has no
-    /// matches.
+    /// Returns `true` on every eighth call. The deadline is not checked every time, because reading the clock
+    /// costs as much as searching a shard that has no matches.
     pub(crate) fn should_check_deadline(&self) -> bool {
-        let steps = self.steps.load(Ordering::Relaxed);
-        self.steps.store(steps.wrapping_add(1), Ordering::Relaxed);
-        steps.is_multiple_of(8)
+        let check_count = self.check_count.load(Ordering::Relaxed);
+        self.check_count.store(check_count.wrapping_add(1), Ordering::Relaxed);
+        check_count.is_multiple_of(8)
     }
 
     /// Records that a file is about to be read. Returns [`Error::Cancelled`] if the reader must not block on
@@ -104,7 +104,7 @@ impl<'a> GenerationReader<'a> {
             let until = format_timestamp(self.window_ms.saturating_add(duration_ms));
             return Error::Removed { shard: self.shard, from: format_timestamp(self.window_ms), until };
         }
-        self.context.damages.record_corruption(
+        self.context.corruptions.record_corruption(
             self.shard,
             self.window_ms,
             &self.manifest_entry,
@@ -118,8 +118,8 @@ impl<'a> GenerationReader<'a> {
     fn is_live(&self) -> bool {
         let Some(shards) = self.context.shards else { return true };
         let Some(handle) = shards.find(self.shard) else { return false };
-        // The caller may already hold this lock. Ignore the `deleted` field, which a purge may have updated
-        // in the meantime.
+        // The caller may already hold this lock. Ignore `deletes_applied_through`, which a purge may have
+        // updated in the meantime.
         let state = handle.state.read_recursive();
         let mut manifest = state.manifest.get(&self.window_ms).into_iter().flatten();
         manifest.any(|entry| {

@@ -32,6 +32,7 @@ pub(crate) struct FlushJob {
     /// The start of the window, in milliseconds.
     pub(crate) window_ms: i64,
     pub(crate) memtables: Vec<Arc<MemTable>>,
+    /// The last WAL entry that `memtables` cover.
     through: Seq,
     /// Whether the shard has more committed memtables for the window, which need a separate generation.
     has_more: bool,
@@ -96,11 +97,12 @@ impl Shard {
     fn flush_job(&self, window_ms: i64) -> Option<FlushJob> {
         let window = self.windows.get(&window_ms).filter(|_| self.corruption.is_none())?;
         let committed = self.committed;
-        let first = window.sealed.first()?.through;
-        // A generation must not mix spans from before and after a sampling entry, because the later spans are
-        // all kept.
+        let first_sealed_seq = window.sealed.first()?.through;
+        // A generation must not mix spans from before and after a sampling tombstone, because sampling
+        // applies only to the earlier spans.
         let until_ms = window_ms.saturating_add(self.window_len_ms() - 1);
-        let sampling_seq = self.tombstones.sampled_in(window_ms, until_ms).find(|seq| *seq > first);
+        let sampling_seq =
+            self.tombstones.sampled_in(window_ms, until_ms).find(|seq| *seq > first_sealed_seq);
         let is_flushable = |memtable: &&Arc<MemTable>| {
             memtable.last_modified_seq() <= committed && sampling_seq.is_none_or(|seq| memtable.through < seq)
         };
@@ -143,21 +145,21 @@ pub(crate) struct Flusher {
     ledger: Arc<LedgerWriter>,
     flushed_windows: AtomicU64,
     duplicate_samples: AtomicU64,
-    /// WAL bytes that the last trim kept only for lagging replicas.
-    wal_kept_bytes: AtomicU64,
+    /// WAL bytes that the last trim retained only for lagging replicas.
+    wal_retained_bytes: AtomicU64,
 }
 
 impl Flusher {
     pub(crate) fn new(core: Arc<StoreCore>, ledger: Arc<LedgerWriter>) -> Self {
-        let (flushed_windows, duplicate_samples, wal_kept_bytes) = Default::default();
-        Self { core, ledger, flushed_windows, duplicate_samples, wal_kept_bytes }
+        let (flushed_windows, duplicate_samples, wal_retained_bytes) = Default::default();
+        Self { core, ledger, flushed_windows, duplicate_samples, wal_retained_bytes }
     }
 
     /// Adds the flush counters to `stats`.
     pub(crate) fn add_stats(&self, stats: &mut StoreStats) {
         stats.flushed_windows += self.flushed_windows.load(Ordering::Relaxed);
         stats.duplicate_samples += self.duplicate_samples.load(Ordering::Relaxed);
-        stats.wal_retained_bytes += self.wal_kept_bytes.load(Ordering::Relaxed);
+        stats.wal_retained_bytes += self.wal_retained_bytes.load(Ordering::Relaxed);
     }
 
     /// Flushes the windows that [`policy`] chooses.
@@ -189,12 +191,12 @@ impl Flusher {
             shard.seal(should_seal);
             for (window_ms, window) in &shard.windows {
                 if !window.sealed.is_empty() {
-                    let waiting = window
+                    let uncommitted = window
                         .sealed
                         .iter()
                         .filter(|memtable| memtable.last_modified_seq() > shard.committed)
                         .count();
-                    *windows.entry(*window_ms).or_default() += waiting as u64;
+                    *windows.entry(*window_ms).or_default() += uncommitted as u64;
                 }
             }
         }
@@ -268,13 +270,13 @@ impl Flusher {
             let tenant_class = self.core.classes.number_for_tenant(tenant);
             let mut class = tenant_class;
             if job.existing_generations.iter().any(|(_, entry)| entry.class != class) {
-                let mut shortest = self.shortest_generation_len(job, tenant, class)?;
+                let mut shortest = self.min_generation_window_count(job, tenant, class)?;
                 for candidate in
                     self.core.classes.numbers().filter(|candidate| {
                         self.core.classes.retains_at_least_as_long(*candidate, tenant_class)
                     })
                 {
-                    let windows = self.shortest_generation_len(job, tenant, candidate)?;
+                    let windows = self.min_generation_window_count(job, tenant, candidate)?;
                     if windows < shortest {
                         (class, shortest) = (candidate, windows);
                     }
@@ -286,9 +288,9 @@ impl Flusher {
     }
 
     /// Returns the window count of the shortest generation in a class that covers the job's window and has
-    /// series of the tenant, or `u16::MAX` if there is none. In a longer generation, the series may belong to
-    /// other windows.
-    fn shortest_generation_len(&self, job: &FlushJob, tenant: &Tenant, class: u8) -> Result<u16, Error> {
+    /// series of the tenant, or `u16::MAX` if there is none. The longer a generation is, the more likely it
+    /// is that these series belong to other windows.
+    fn min_generation_window_count(&self, job: &FlushJob, tenant: &Tenant, class: u8) -> Result<u16, Error> {
         let mut shortest = u16::MAX;
         for (start_ms, entry) in job.existing_generations.iter().filter(|(_, entry)| entry.class == class) {
             let prefix = keys::tenant(entry.generation(*start_ms), job.shard, tenant);
@@ -305,17 +307,19 @@ impl Flusher {
         if self.core.locks.is_pinned() {
             return Ok(());
         }
-        let (wal, max_kept) = (self.core.wal()?, self.core.config.max_retained_segments);
+        let (wal, max_retained_segments) = (self.core.wal()?, self.core.config.max_retained_segments);
         let replicated = |shard| self.core.find(shard).and_then(|handle| handle.retain_wal_after());
-        let mut trimmed = wal.preview_trim(max_kept, &|shard| self.core.base_seq(shard), &replicated);
-        if trimmed.removed > 0 {
+        let mut trim_stats =
+            wal.preview_trim(max_retained_segments, &|shard| self.core.base_seq(shard), &replicated);
+        if trim_stats.removed > 0 {
             // The ledger must record the bases before the WAL loses the entries.
             self.ledger.write()?;
-            trimmed = wal.trim(max_kept, &|shard| self.ledger.recorded_base(shard), &replicated)?;
+            trim_stats =
+                wal.trim(max_retained_segments, &|shard| self.ledger.recorded_base(shard), &replicated)?;
         }
-        self.wal_kept_bytes.store(trimmed.kept_bytes, Ordering::Relaxed);
-        if trimmed.removed > 0 {
-            tracing::debug!(removed = trimmed.removed, "removed flushed WAL segments");
+        self.wal_retained_bytes.store(trim_stats.retained_bytes, Ordering::Relaxed);
+        if trim_stats.removed > 0 {
+            tracing::debug!(removed = trim_stats.removed, "removed flushed WAL segments");
         }
         Ok(())
     }
@@ -333,20 +337,20 @@ const LOGS_VERSION_OFFSET: u8 = 3;
 /// Maximum number of windows that one generation covers.
 pub(crate) const MAX_GENERATION_WINDOWS: u64 = 64;
 
-/// Encodes a manifest entry. For each window of a compacted generation, `replaced` has the highest generation
-/// number that it replaces, or 0.
+/// Encodes a manifest entry. `replaced` has one element per window of a compacted generation: the highest
+/// generation number that the entry replaces in that window, or 0 if there is none.
 pub(crate) fn encode_manifest_entry(entry: &ManifestEntry, replaced: &[u32]) -> Vec<u8> {
     let version = match (entry.deletes_applied_through > entry.through, replaced.len()) {
         (false, 0) => FLUSHED_MANIFEST_VERSION,
         (false, 2..) => COMPACTED_MANIFEST_VERSION,
         _ => PURGED_MANIFEST_VERSION,
     };
-    let (version_offset, signals) =
+    let (version_offset, signal_count) =
         if entry.records[Signal::Logs] > 0 { (LOGS_VERSION_OFFSET, 3) } else { (0, 2) };
     let mut bytes = vec![version + version_offset];
     let out = &mut tricord_model::codec::Writer::new(&mut bytes);
     out.u64(entry.through.0);
-    entry.records.iter().take(signals).for_each(|count| out.u64(count));
+    entry.records.iter().take(signal_count).for_each(|count| out.u64(count));
     if version == PURGED_MANIFEST_VERSION {
         out.u64(entry.deletes_applied_through.0);
     }
@@ -363,7 +367,7 @@ pub(crate) fn decode_manifest_entry(
     bytes: &[u8],
 ) -> Result<(ManifestEntry, Vec<u32>), Error> {
     let input = &mut tricord_model::codec::Reader::new(bytes);
-    let (version, signals) = match input.u8()? {
+    let (version, signal_count) = match input.u8()? {
         version @ FLUSHED_MANIFEST_VERSION..=PURGED_MANIFEST_VERSION => (version, 2),
         version
             if (FLUSHED_MANIFEST_VERSION..=PURGED_MANIFEST_VERSION)
@@ -378,8 +382,9 @@ pub(crate) fn decode_manifest_entry(
         }
     };
     let through = Seq(input.u64()?);
-    let records = RecordCounts::read(input, signals)?;
-    let deleted = if version == PURGED_MANIFEST_VERSION { Seq(input.u64()?) } else { through };
+    let records = RecordCounts::read(input, signal_count)?;
+    let deletes_applied_through =
+        if version == PURGED_MANIFEST_VERSION { Seq(input.u64()?) } else { through };
     let mut replaced = Vec::new();
     if version != FLUSHED_MANIFEST_VERSION {
         let windows = input.u64()?;
@@ -398,7 +403,7 @@ pub(crate) fn decode_manifest_entry(
             class,
             number,
             through,
-            deletes_applied_through: deleted,
+            deletes_applied_through,
             records,
             window_count: windows,
             is_compacted,

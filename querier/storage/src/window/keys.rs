@@ -52,7 +52,7 @@ pub(crate) enum KeySection {
     LogHeaders = 10,
     /// Index: log block filters for text search.
     LogFilters = 11,
-    /// Data: timestamps and line lengths of log blocks.
+    /// Data: the timestamp and line length of each row of a log block. Not to be confused with `LogHeaders`.
     LogHeads = 12,
     /// Data: lines and metadata of log blocks.
     LogTexts = 13,
@@ -96,11 +96,11 @@ pub(crate) fn block_number(key: &[u8]) -> Result<u32, Error> {
 }
 
 /// Encodes a timestamp with its sign bit flipped, so that byte order matches numeric order.
-fn encode_sortable(time_ms: i64) -> [u8; 8] {
+fn encode_sortable_time(time_ms: i64) -> [u8; 8] {
     ((time_ms as u64) ^ (1 << 63)).to_be_bytes()
 }
 
-fn decode_sortable(bytes: [u8; 8]) -> i64 {
+fn decode_sortable_time(bytes: [u8; 8]) -> i64 {
     (u64::from_be_bytes(bytes) ^ (1 << 63)) as i64
 }
 
@@ -109,7 +109,7 @@ pub(crate) fn window(class: u8, window_ms: i64) -> Vec<u8> {
     // Reserve space for the usual key suffix.
     let mut key = Vec::with_capacity(48);
     key.push(class);
-    key.extend_from_slice(&encode_sortable(window_ms));
+    key.extend_from_slice(&encode_sortable_time(window_ms));
     key
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn parse_generation(key: &[u8]) -> Option<GenerationId> {
     let (class, rest) = key.split_first()?;
     let (window, rest) = rest.split_first_chunk::<8>()?;
     let (number, _) = rest.split_first_chunk::<4>()?;
-    let (window_ms, number) = (decode_sortable(*window), u32::from_be_bytes(*number));
+    let (window_ms, number) = (decode_sortable_time(*window), u32::from_be_bytes(*number));
     Some(GenerationId { class: *class, window_ms, number })
 }
 

@@ -22,13 +22,15 @@ pub(crate) fn apply_retention(core: &StoreCore, ledger: &LedgerWriter, now_ms: i
 
 /// Drops the windows of a class that end before `cutoff_ms`. The caller holds the flush lock.
 fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i64) -> Result<(), Error> {
-    let window_ms = core.config.window_ms;
+    let window_len_ms = core.config.window_ms;
     let handles = core.handles();
-    // Keep a compacted window that is partly within retention, and all that start with or after it.
-    let mut end_ms = cutoff_ms.saturating_sub(window_ms).saturating_add(1);
+    // Windows that start before `end_ms` are dropped. If a compacted generation has only partly expired, move
+    // `end_ms` back to its start, which keeps it and all later windows.
+    let mut end_ms = cutoff_ms.saturating_sub(window_len_ms).saturating_add(1);
     for handle in &handles {
         for (start_ms, manifest) in handle.state.read().manifest.range(..end_ms) {
-            let duration_ms = |entry: &ManifestEntry| window_ms.saturating_mul(i64::from(entry.window_count));
+            let duration_ms =
+                |entry: &ManifestEntry| window_len_ms.saturating_mul(i64::from(entry.window_count));
             let is_retained = |entry: &ManifestEntry| start_ms.saturating_add(duration_ms(entry)) > cutoff_ms;
             if manifest.iter().any(|entry| entry.class == class && is_retained(entry)) {
                 end_ms = *start_ms;
@@ -48,8 +50,8 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i6
         }
     }
     if core.corruptions.remove_expired(class, cutoff_ms) || dropped > 0 {
-        // A full disk must not prevent freeing space. If the ledger then lists dropped generations, they are
-        // past retention by the time it is read.
+        // Continue on failure, so that a full disk does not prevent freeing space. The stale ledger then
+        // lists dropped generations, which is harmless because they have expired.
         if let Err(error) = ledger.write() {
             tracing::warn!(%error, "cannot write the ledger before dropping expired windows");
         }

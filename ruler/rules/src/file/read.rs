@@ -45,7 +45,7 @@ impl RuleFile {
     /// # Errors
     /// Returns all errors found in the file.
     pub fn parse(text: &str, options: ReadOptions) -> Result<Self, Vec<RuleError>> {
-        let YamlDocument { root, has_more_documents: more } =
+        let YamlDocument { root, has_more_documents } =
             tricord_yaml::parse_first_document(text).map_err(|error| vec![error.into()])?;
         let mut parser = RuleFileParser::new(options);
         let root = root.unwrap_or_else(YamlNode::empty);
@@ -60,7 +60,7 @@ impl RuleFile {
             parser.parse_groups(nodes, &GROUP_FIELDS)
         };
         parser.resolve_ambiguous_rules(&mut groups, has_resources);
-        parser.finish(Self { groups, has_more_documents: more && !has_resources })
+        parser.finish(Self { groups, has_more_documents: has_more_documents && !has_resources })
     }
 }
 
@@ -82,11 +82,11 @@ impl RuleGroup {
     }
 
     fn parse_inner(text: &str, language: Option<QueryLanguage>) -> Result<Self, Vec<RuleError>> {
-        let YamlDocument { root, has_more_documents: more } =
+        let YamlDocument { root, has_more_documents } =
             tricord_yaml::parse_first_document(text).map_err(|error| vec![error.into()])?;
         let mut parser =
             RuleFileParser { default_language: language, ..RuleFileParser::new(ReadOptions::default()) };
-        if more {
+        if has_more_documents {
             parser.reject(
                 SourcePosition::START,
                 "unexpected second YAML document; expected exactly one rule group",
@@ -130,12 +130,14 @@ impl RuleFileParser {
         value
     }
 
-    /// Determines the language of rules that are valid in both PromQL and LogQL from the other rules without
-    /// a `language`: a Loki file never names a metric, and a Prometheus file never contains LogQL. A file
-    /// with both or neither must set `language`, because a wrong guess makes alerts fire forever or never.
-    /// `PrometheusRule` resources have no such field and imply PromQL.
+    /// Chooses the language of rules that are valid in both PromQL and LogQL.
+    ///
+    /// The other rules without a `language` decide: a rule that names a metric implies PromQL, and a LogQL
+    /// rule implies LogQL. If the file has both kinds or neither, each ambiguous rule is an error, because a
+    /// wrong guess would make an alert fire always or never. `PrometheusRule` resources cannot set
+    /// `language`, so they default to PromQL if they have neither kind.
     fn resolve_ambiguous_rules(&mut self, groups: &mut [RuleGroup], has_resources: bool) {
-        // Invalid rules are missing from `groups`.
+        // Invalid rules are missing from `groups`, so the remaining rules could imply the wrong language.
         if !self.errors.is_empty() {
             return;
         }
@@ -159,7 +161,8 @@ impl RuleFileParser {
         let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
         for resource in self.with_reader(|reader| kubernetes::rule_resources(reader, documents)) {
             for mut group in self.parse_groups(resource.groups, &known_fields) {
-                // Kubernetes requires unique group names per resource, but the ruler per file.
+                // Kubernetes requires group names to be unique only within a resource, but the ruler requires
+                // them to be unique within the file.
                 if names.contains(&group.name) {
                     group.name = format!("{}/{}", resource.id, group.name);
                 }
@@ -209,8 +212,8 @@ impl RuleFileParser {
         };
         for (name, (_, position)) in &labels {
             if let Some(message) = label_name_error(name) {
-                let name = Some(group.name.clone());
-                self.errors.push(RuleError { group: name, ..RuleError::new(*position, message) });
+                let group_name = Some(group.name.clone());
+                self.errors.push(RuleError { group: group_name, ..RuleError::new(*position, message) });
             }
         }
         for (index, node) in self.with_reader(|reader| reader.list(&fields, "rules")).iter().enumerate() {
@@ -363,7 +366,7 @@ impl RuleFileParser {
         let mut templates = Vec::new();
         for (name, text) in sources {
             match AlertTemplate::parse(rule_name, text) {
-                Ok(text) => templates.push((name.clone(), text)),
+                Ok(template) => templates.push((name.clone(), template)),
                 Err(error) => {
                     let position = positions.get(name).map_or(fallback_position, |(_, position)| *position);
                     self.reject(position, format!("{field_kind} {name:?}: {error}"));

@@ -241,10 +241,15 @@ pub(super) fn samples(alerts: &AlertMap) -> Vec<VectorElement> {
 pub(super) fn transitions(before: &AlertMap, after: &AlertMap) -> Vec<AlertTransition> {
     let state = |alerts: &AlertMap, labels: &Labels| alerts.get(labels).map(|alert| alert.state);
     let removed = before.keys().filter(|labels| !after.contains_key(*labels));
-    let change = |labels: &Labels| AlertTransition {
+    let transition = |labels: &Labels| AlertTransition {
         labels: labels.clone(),
         from: state(before, labels),
         to: state(after, labels),
     };
-    after.keys().chain(removed).map(change).filter(|change| change.from != change.to).collect()
+    after
+        .keys()
+        .chain(removed)
+        .map(transition)
+        .filter(|transition| transition.from != transition.to)
+        .collect()
 }

@@ -24,9 +24,9 @@ pub struct AlertNotification {
     /// The expanded annotations.
     pub annotations: BTreeMap<String, String>,
     /// When the alert started firing, in milliseconds.
-    pub starts_ms: i64,
+    pub starts_at_ms: i64,
     /// When the alert was resolved. For a firing alert, when Alertmanager expires it unless it is resent.
-    pub ends_ms: i64,
+    pub ends_at_ms: i64,
     /// A link to the rule's expression.
     pub generator_url: String,
 }
@@ -40,10 +40,10 @@ impl GroupState {
     /// Alertmanager would otherwise expire them. When catching up, call this only after the last evaluation.
     pub fn take_due_notifications(&mut self, now_ms: i64) -> Vec<AlertNotification> {
         let delay_ms = self.settings.resend_delay_ms;
-        let ends_ms = now_ms.saturating_add(self.interval_ms().max(delay_ms).saturating_mul(4));
+        let expires_at_ms = now_ms.saturating_add(self.interval_ms().max(delay_ms).saturating_mul(4));
         let mut notifications = Vec::new();
         for (rule, state) in self.group.rules.iter().zip(&mut self.rules) {
-            let unchecked_ms = match state.health {
+            let unchecked_since_ms = match state.health {
                 RuleHealth::Failing(_) => state.last_success_ms,
                 _ => None,
             };
@@ -55,14 +55,14 @@ impl GroupState {
                 alert.last_sent_ms = Some(now_ms);
                 let build_url = || graph_url(&self.settings.external_url, &rule.expression.to_string());
                 let mut annotations = alert.annotations.clone();
-                if let Some(since_ms) = unchecked_ms.filter(|_| alert.state == AlertState::Firing) {
+                if let Some(since_ms) = unchecked_since_ms.filter(|_| alert.state == AlertState::Firing) {
                     annotations.insert(UNCHECKED_SINCE_ANNOTATION.to_owned(), format_timestamp(since_ms));
                 }
                 notifications.push(AlertNotification {
                     labels: labels.clone(),
                     annotations,
-                    starts_ms: alert.fired_ms.unwrap_or(alert.active_since_ms),
-                    ends_ms: alert.resolved_ms.unwrap_or(ends_ms),
+                    starts_at_ms: alert.fired_ms.unwrap_or(alert.active_since_ms),
+                    ends_at_ms: alert.resolved_ms.unwrap_or(expires_at_ms),
                     generator_url: generator_url.get_or_insert_with(build_url).clone(),
                 });
             }

@@ -17,9 +17,10 @@ use crate::schedule::GroupSchedule;
 use crate::settings::EvaluationSettings;
 
 impl RuleGroup {
-    /// Returns selectors for all series that the group writes. As instant queries at an evaluation's
-    /// [`GroupState::query_time_ms`], they return exactly the samples of that evaluation: their range is one
-    /// millisecond, and each group has its own phase unless it is aligned to its interval.
+    /// Returns range selectors for all series that the group writes. Run them as instant queries at an
+    /// evaluation's [`GroupState::query_time_ms`] to get the samples of that evaluation. Their range is one
+    /// millisecond, which excludes the samples of other groups unless those have the same phase, as aligned
+    /// groups do.
     #[must_use]
     pub fn output_queries(&self) -> BTreeSet<String> {
         let selector = |name: &str, alert: Option<&str>| {
@@ -36,12 +37,13 @@ impl RuleGroup {
         self.rules.iter().flat_map(rule_selectors).collect()
     }
 
-    /// Returns how long before the last completed evaluation the state should be rebuilt, in milliseconds, or
-    /// 0 for a group without alerting rules.
+    /// Returns the length of the replay after a recovery in milliseconds, or 0 for a group without alerting
+    /// rules.
     ///
-    /// The caller replays the evaluations from that point, which produces the same samples at the same
-    /// timestamps. The replay restores the state that is not stored: annotations, `keep_firing_for` periods,
-    /// and recently resolved alerts whose notifications may have been lost.
+    /// The caller rebuilds the state as of this long before the last completed evaluation, and repeats the
+    /// evaluations since then, which produces the same samples at the same timestamps. The replay restores
+    /// the state that is not stored: annotations, `keep_firing_for` periods, and recently resolved alerts
+    /// whose notifications may have been lost.
     #[must_use]
     pub fn replay_duration_ms(&self) -> i64 {
         let alerting = self.rules.iter().filter_map(|rule| rule.alerting());

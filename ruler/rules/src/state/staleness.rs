@@ -21,7 +21,7 @@ pub(super) struct StaleSeries {
     /// Series whose decision is deferred to a later rule.
     deferred: Vec<Labels>,
     /// The group's stale candidates that this rule processed.
-    decided: Vec<Labels>,
+    processed: Vec<Labels>,
 }
 
 impl StaleSeries {
@@ -32,7 +32,7 @@ impl StaleSeries {
 
     /// Removes the processed series from the group's stale candidates and adds the deferred series.
     pub(super) fn update_candidates(self, candidates: &mut BTreeSet<Labels>) {
-        for labels in &self.decided {
+        for labels in &self.processed {
             candidates.remove(labels);
         }
         candidates.extend(self.deferred);
@@ -40,18 +40,19 @@ impl StaleSeries {
 }
 
 impl GroupState {
-    /// Decides which series are stale now that a rule has produced `written`. Considers the series of its
-    /// last successful evaluation, and the stale candidates that this rule or no rule may write.
+    /// Decides which series are stale now that a rule has produced `written`. Checks the series of the rule's
+    /// last successful evaluation, and each stale candidate that either this rule may write or no rule may
+    /// write.
     pub(super) fn find_stale_series(&self, rule_index: usize, written: &BTreeSet<Labels>) -> StaleSeries {
         let rules = &self.group.rules;
-        let is_decided_here = |labels: &&Labels| {
+        let should_process = |labels: &&Labels| {
             let mut writers = rules.iter().enumerate().filter(|(_, rule)| rule.may_write(labels)).peekable();
             writers.peek().is_none() || writers.any(|(index, _)| index == rule_index)
         };
-        let decided: Vec<Labels> = self.stale_candidates.iter().filter(is_decided_here).cloned().collect();
+        let processed: Vec<Labels> = self.stale_candidates.iter().filter(should_process).cloned().collect();
         let previous = self.rules.get(rule_index).into_iter().flat_map(|state| &state.series);
         let mut stale = StaleSeries::default();
-        for labels in previous.chain(&decided).collect::<BTreeSet<_>>() {
+        for labels in previous.chain(&processed).collect::<BTreeSet<_>>() {
             let mut others = self.rules.iter().enumerate().filter(|(index, _)| *index != rule_index);
             if written.contains(labels) || others.any(|(_, state)| state.series.contains(labels)) {
                 continue;
@@ -60,7 +61,7 @@ impl GroupState {
             let list = if later_rule_may_write { &mut stale.deferred } else { &mut stale.ended };
             list.push(labels.clone());
         }
-        stale.decided = decided;
+        stale.processed = processed;
         stale
     }
 }

@@ -161,8 +161,8 @@ fn notifications_follow_the_alert_lifecycle() {
     // minute must pass before a resend, so it is resent at every third step.
     let evaluations: Vec<i64> = sent.iter().map(|(step, _)| *step).collect();
     assert_eq!(evaluations, [1, 4, 6, 9, 12, 15, 18, 21, 24, 27, 30, 33, 36]);
-    assert!(sent.iter().all(|(_, notification)| notification.starts_ms == 30_000));
-    let ends: Vec<i64> = sent.iter().map(|(_, notification)| notification.ends_ms).take(3).collect();
+    assert!(sent.iter().all(|(_, notification)| notification.starts_at_ms == 30_000));
+    let ends: Vec<i64> = sent.iter().map(|(_, notification)| notification.ends_at_ms).take(3).collect();
     assert_eq!(ends, [30_000 + 240_000, 120_000 + 240_000, 180_000]);
     assert_eq!(sent[0].1.generator_url, "/graph?g0.expr=up+%3E+0&g0.tab=1");
 }
@@ -175,7 +175,7 @@ fn alerts_of_failing_rule_are_resent_with_unchecked_since() {
     run(&mut state, 0, 90_000, Err("down".to_owned()));
     let resent = state.take_due_notifications(90_000);
     assert_eq!(resent[0].annotations["unchecked_since"], "1970-01-01T00:00:00Z");
-    assert_eq!(resent[0].ends_ms, 90_000 + 240_000);
+    assert_eq!(resent[0].ends_at_ms, 90_000 + 240_000);
 }
 
 /// Reference model: computes an alert's state and activation time at each evaluation from the full history.
@@ -183,7 +183,7 @@ fn alerts_of_failing_rule_are_resent_with_unchecked_since() {
 fn reference_states(
     evaluations: &[(i64, bool)],
     for_ms: i64,
-    keep_ms: i64,
+    keep_firing_for_ms: i64,
 ) -> Vec<Option<(AlertState, i64)>> {
     let mut states = vec![None; evaluations.len()];
     let mut index = 0;
@@ -194,20 +194,21 @@ fn reference_states(
             continue;
         }
         let present = evaluations[index..].iter().take_while(|(_, is_present)| *is_present).count();
-        let fires = (index..index + present).find(|i| evaluations[*i].0 - start_ms >= for_ms);
-        let end = match fires {
+        let firing_index = (index..index + present).find(|i| evaluations[*i].0 - start_ms >= for_ms);
+        let end = match firing_index {
             None => index + present,
-            // The first evaluation at which the series has been absent for `keep_ms`.
-            Some(fires) => (fires..evaluations.len())
+            // The alert ends at the first evaluation at which the series has been absent for
+            // `keep_firing_for_ms`.
+            Some(firing_index) => (firing_index..evaluations.len())
                 .find(|i| {
                     let absent =
                         evaluations[..=*i].iter().rev().take_while(|(_, is_present)| !*is_present).count();
-                    absent > 0 && evaluations[*i].0 - evaluations[*i + 1 - absent].0 >= keep_ms
+                    absent > 0 && evaluations[*i].0 - evaluations[*i + 1 - absent].0 >= keep_firing_for_ms
                 })
                 .unwrap_or(evaluations.len()),
         };
         for (i, state) in states.iter_mut().enumerate().take(end).skip(index) {
-            let is_firing = fires.is_some_and(|fires| i >= fires);
+            let is_firing = firing_index.is_some_and(|firing_index| i >= firing_index);
             *state = Some((if is_firing { AlertState::Firing } else { AlertState::Pending }, start_ms));
         }
         index = end;
@@ -279,7 +280,7 @@ proptest! {
     #[test]
     fn rebuilt_state_behaves_like_the_original(
         evaluations in prop::collection::vec(any::<bool>(), 2..20),
-        change_at in 1..19_usize,
+        rebuild_index in 1..19_usize,
         for_intervals in 0..4_i64,
     ) {
         let text = format!("{{name: g, interval: 1500ms, rules: [{{alert: a, expr: up, for: {}ms}}]}}", for_intervals * 1500);
@@ -288,7 +289,7 @@ proptest! {
         let mut original = GroupState::new(group.clone(), Arc::default());
         let mut rebuilt: Option<GroupState> = None;
         let mut now_ms = schedule.at_or_after(1_000_000_000);
-        for (at, is_present) in evaluations.into_iter().enumerate() {
+        for (index, is_present) in evaluations.into_iter().enumerate() {
             let result = || Ok(if is_present { up(&["1"]) } else { vec![] });
             let outcome = original.evaluate(0, now_ms, result(), &no_query);
             if let Some(rebuilt) = &mut rebuilt {
@@ -296,7 +297,7 @@ proptest! {
                 prop_assert_eq!(format_samples(&other), format_samples(&outcome));
                 rebuilt.commit(other, Ok(()));
             }
-            if at == change_at {
+            if index == rebuild_index {
                 rebuilt = Some(GroupState::rebuild(group.clone(), Arc::default(), &schedule, now_ms, &query_output(&outcome)));
             }
             original.commit(outcome, Ok(()));

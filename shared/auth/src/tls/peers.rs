@@ -26,7 +26,7 @@ use crate::error::{WebConfigError, invalid_config};
 /// The total timeout for connecting to any of a host's addresses. The caller's timeout is slightly longer.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(800);
 
-/// The prefix of a URI SAN that names a role, and the text that precedes the role in its last segment.
+/// The two fixed parts of a URI SAN that names a role: `spiffe://<domain and path>/tricord-<role>`.
 const ROLE_URI: (&str, &str) = ("spiffe://", "/tricord-");
 
 /// The roles that a peer's certificate names.
@@ -98,9 +98,9 @@ impl PeerTls {
         let Some((leaf, intermediates)) = self.chain.split_first() else {
             return invalid_config("tls_server_config: cert is empty");
         };
-        let rejected = |role: &str, error: &dyn std::fmt::Display| {
+        let rejected = |usage: &str, error: &dyn std::fmt::Display| {
             WebConfigError(format!(
-                "tls_server_config: peers would reject cert as a {role} certificate: {error}"
+                "tls_server_config: peers would reject cert as a {usage} certificate: {error}"
             ))
         };
         let (roots, provider) = (Arc::clone(&self.roots), Arc::clone(&self.provider));

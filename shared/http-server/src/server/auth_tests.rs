@@ -188,10 +188,8 @@ async fn reloads_certificates_without_restart() {
     let address = serve(&authenticator).await;
     assert!(old.send_tls_request(address, None).await.unwrap().ends_with("fine"));
     assert!(
-        send_request(address, "GET / HTTP/1.1")
-            .await
-            .contains("a plaintext client must get a hint to use HTTPS"),
-        "who speaks no TLS is told"
+        send_request(address, "GET / HTTP/1.1").await.contains("https://"),
+        "a plaintext client must get a hint to use HTTPS"
     );
     install_certificate(&new, "");
     assert!(old.send_tls_request(address, None).await.is_err());

@@ -21,7 +21,7 @@ pub(super) type RouterProvider = Arc<dyn Fn() -> Router + Send + Sync>;
 
 /// Wraps a router that never changes.
 pub(super) fn fixed_routes(router: Router) -> RouterProvider {
-    // A router without its state rebuilds the layers around a handler for every request.
+    // Without `with_state`, axum rebuilds the layers around a handler for every request.
     let router: Router = router.with_state(());
     Arc::new(move || router.clone())
 }

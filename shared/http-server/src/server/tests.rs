@@ -97,7 +97,7 @@ async fn header_timeout_does_not_close_idle_connections() {
     let mut unused = TcpStream::connect(address).await.unwrap();
     for _ in 0..3 {
         assert!(send_keep_alive_request(&mut reused).await.starts_with("HTTP/1.1 200"));
-        // When this connection is closed, the header timeout has elapsed.
+        // This connection serves as a timer: the server closes it after the header timeout.
         let mut slow = TcpStream::connect(address).await.unwrap();
         slow.write_all(b"GET / HTTP/1.1\r\nHost").await.unwrap();
         // Both a graceful close and a reset are acceptable.
@@ -124,11 +124,11 @@ async fn closes_idle_connections_at_connection_limit() {
         ..ServerLimits::default()
     };
     let (address, ..) = serve(Router::new().route("/", get(async || "fine")), limits).await;
-    let mut silent = Vec::new();
+    let mut idle_connections = Vec::new();
     for _ in 0..limits.max_connections {
-        silent.push(TcpStream::connect(address).await.unwrap());
+        idle_connections.push(TcpStream::connect(address).await.unwrap());
     }
-    silent[0].write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+    idle_connections[0].write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
     assert!(send_request(address, "/").await.ends_with("fine"));
 }
 

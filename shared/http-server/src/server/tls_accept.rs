@@ -91,11 +91,11 @@ async fn close_gracefully(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
 /// server's.
 fn log_failed_handshake(client: io::Result<SocketAddr>, error: &io::Error) {
     static LOG_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(Duration::from_secs(60)));
-    if let Some(others) = LOG_LIMITER.should_log() {
+    if let Some(suppressed) = LOG_LIMITER.should_log() {
         let client = client.map_or_else(|_| "unknown".to_owned(), |address| address.to_string());
         tracing::warn!(
             client,
-            others,
+            suppressed,
             %error,
             "TLS handshake failed"
         );

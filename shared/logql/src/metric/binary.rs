@@ -79,7 +79,7 @@ fn eval_set_operator(expr: &Binary, left: Vec<MetricSeries>, right: Vec<MetricSe
             let partners = partners.get(&signature(&member.labels, matching)).map_or(&[][..], Vec::as_slice);
             member.points.retain(|(time, _)| partners.binary_search(time).is_ok() == keep_matched);
         }
-        candidates.retain(|one| !one.points.is_empty());
+        candidates.retain(|member| !member.points.is_empty());
         candidates
     };
     match expr.op {

@@ -14,21 +14,21 @@ pub(super) enum LabelProjection {
     /// All labels except these.
     Without(Vec<String>),
     /// The names of the stream labels, with empty values.
-    Names,
+    StreamLabelNames,
 }
 
 impl LabelProjection {
     /// Applies the grouping of the range aggregation, and then the grouping that was pushed down from the
     /// enclosing aggregation.
     pub(super) fn new(aggregation: &PushedAggregation) -> Self {
-        let PushedAggregation { range, groups, label_names_only: by_names } = aggregation;
-        if *by_names {
-            return Self::Names;
+        let PushedAggregation { range, outer_grouping, label_names_only } = aggregation;
+        if *label_names_only {
+            return Self::StreamLabelNames;
         }
         if range.op == RangeOp::Absent {
             return Self::Only(Vec::new());
         }
-        let groupings = [range.grouping.as_ref(), groups.as_ref()].into_iter().flatten();
+        let groupings = [range.grouping.as_ref(), outer_grouping.as_ref()].into_iter().flatten();
         let mut projection = groupings.fold(Self::Without(Vec::new()), Self::apply_grouping);
         // The unwrapped label is not part of the series unless a `by` clause lists it.
         if let (Self::Without(dropped), Some(unwrap)) = (&mut projection, &range.unwrap) {
@@ -39,7 +39,7 @@ impl LabelProjection {
 
     fn apply_grouping(self, grouping: &Grouping) -> Self {
         match self {
-            Self::Names => self,
+            Self::StreamLabelNames => self,
             Self::Only(mut names) => {
                 names.retain(|name| grouping.retains_label(name));
                 Self::Only(names)
@@ -62,7 +62,7 @@ impl LabelProjection {
         match self {
             Self::Only(names) => RequiredLabels::Only(names.clone()),
             Self::Without(_) => RequiredLabels::All,
-            Self::Names => RequiredLabels::Only(Vec::new()),
+            Self::StreamLabelNames => RequiredLabels::Only(Vec::new()),
         }
     }
 
@@ -88,7 +88,7 @@ impl LabelProjection {
                     labels.iter().filter(|(name, ..)| !dropped.iter().any(|excluded| excluded == name));
                 retained.for_each(|(name, value, _)| write(name, value));
             }
-            Self::Names => {
+            Self::StreamLabelNames => {
                 let stream_labels = labels.iter().filter(|(.., category)| *category == LabelCategory::Stream);
                 stream_labels.for_each(|(name, ..)| write(name, ""));
             }

@@ -150,12 +150,12 @@ fn decode_buckets(kind: StateKind, input: &mut Reader<'_>) -> Result<Vec<StepBuc
     let mut buckets: Vec<StepBucket> = Vec::with_capacity(count);
     for _ in 0..count {
         let previous = buckets.last().map(StepBucket::steps);
-        let overflow = CodecError::Invalid("a step is out of range");
+        let overflow = CodecError::Invalid("bucket step index overflows 32 bits");
         let from = previous.map_or(0, |(from, _)| from).checked_add(input.u32()?).ok_or(overflow.clone())?;
         let to = from.checked_add(input.u32()?).ok_or(overflow)?;
         // Windows only move forward, so neither the first nor the last step may decrease.
         if previous.is_some_and(|previous| (from, to) <= previous || to < previous.1) {
-            return Err(CodecError::Invalid("steps are out of order"));
+            return Err(CodecError::Invalid("buckets are not in step order"));
         }
         buckets.push(StepBucket { from, to, state: BucketState::decode(kind, input)? });
     }

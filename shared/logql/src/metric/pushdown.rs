@@ -15,8 +15,13 @@ pub fn pushed_aggregations(expr: &MetricExpr) -> Vec<PushedAggregation> {
 fn collect(expr: &MetricExpr, parent: Option<&VectorAggregation>, aggregations: &mut Vec<PushedAggregation>) {
     match expr {
         MetricExpr::Range(range) => {
-            let groups = parent.filter(|agg| can_push_grouping(range, agg.op)).map(effective_grouping);
-            aggregations.push(PushedAggregation { range: range.clone(), groups, label_names_only: false });
+            let outer_grouping =
+                parent.filter(|agg| can_push_grouping(range, agg.op)).map(effective_grouping);
+            aggregations.push(PushedAggregation {
+                range: range.clone(),
+                outer_grouping,
+                label_names_only: false,
+            });
         }
         MetricExpr::Vector(agg) => collect(&agg.expr, Some(agg), aggregations),
         MetricExpr::Binary(binary) => {

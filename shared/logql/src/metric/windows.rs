@@ -60,28 +60,30 @@ fn absent_series(range: &RangeAggregation, steps: StepGrid, partial: &PartialSer
 /// Returns the value at each step whose window contains lines.
 fn window_points(buckets: &[StepBucket], steps: StepGrid, finalizer: &RangeFinalizer) -> Vec<(i64, f64)> {
     let mut points = Vec::new();
-    let mut windows = SlidingWindow::new(buckets);
-    let (mut first, mut next, mut step) = (0, 0, 0);
-    while first < buckets.len() {
+    let mut sliding_window = SlidingWindow::new(buckets);
+    let (mut window_start, mut window_end, mut step) = (0, 0, 0);
+    while window_start < buckets.len() {
         // Skip steps without lines.
-        if first == next {
-            step = step.max(buckets[first].from);
+        if window_start == window_end {
+            step = step.max(buckets[window_start].from);
         }
         if step as usize >= steps.points {
             break;
         }
-        while buckets.get(next).is_some_and(|bucket| bucket.from <= step) {
-            next += 1;
+        while buckets.get(window_end).is_some_and(|bucket| bucket.from <= step) {
+            window_end += 1;
         }
-        while first < next && buckets[first].to < step {
-            first += 1;
+        while window_start < window_end && buckets[window_start].to < step {
+            window_start += 1;
         }
-        if first < next {
-            let value = match &buckets[first].state {
-                BucketState::Values(_) => finalizer.quantile(&buckets[first..next]),
-                BucketState::Samples(_) => finalizer.counter_rate(&buckets[first..next]),
-                state if first + 1 == next => finalizer.finalize(state),
-                _ => windows.merge_range(first, next).map_or(f64::NAN, |state| finalizer.finalize(&state)),
+        if window_start < window_end {
+            let value = match &buckets[window_start].state {
+                BucketState::Values(_) => finalizer.quantile(&buckets[window_start..window_end]),
+                BucketState::Samples(_) => finalizer.counter_rate(&buckets[window_start..window_end]),
+                state if window_start + 1 == window_end => finalizer.finalize(state),
+                _ => sliding_window
+                    .merge_range(window_start, window_end)
+                    .map_or(f64::NAN, |state| finalizer.finalize(&state)),
             };
             points.push((steps.time(step as usize), value));
             step += 1;
@@ -110,12 +112,13 @@ impl<'b> SlidingWindow<'b> {
         Self { buckets, pivot: 0, front: Vec::new(), back: None, end: 0 }
     }
 
-    /// Returns the merged state of the buckets `first..next`. Neither index may decrease between calls.
-    fn merge_range(&mut self, first: usize, next: usize) -> Option<BucketState> {
-        if first >= self.pivot {
-            (self.pivot, self.end, self.back) = (next, next, None);
+    /// Returns the merged state of the buckets `window_start..window_end`. Neither index may decrease between
+    /// calls.
+    fn merge_range(&mut self, window_start: usize, window_end: usize) -> Option<BucketState> {
+        if window_start >= self.pivot {
+            (self.pivot, self.end, self.back) = (window_end, window_end, None);
             self.front.clear();
-            for bucket in self.buckets[first..next].iter().rev() {
+            for bucket in self.buckets[window_start..window_end].iter().rev() {
                 let mut state = bucket.state.clone();
                 if let Some(later) = self.front.last() {
                     state.merge(later);
@@ -123,14 +126,14 @@ impl<'b> SlidingWindow<'b> {
                 self.front.push(state);
             }
         }
-        for bucket in &self.buckets[self.end..next] {
+        for bucket in &self.buckets[self.end..window_end] {
             match &mut self.back {
                 Some(state) => state.merge(&bucket.state),
                 None => self.back = Some(bucket.state.clone()),
             }
         }
-        self.end = next;
-        let mut state = self.front.get(self.pivot - 1 - first)?.clone();
+        self.end = window_end;
+        let mut state = self.front.get(self.pivot - 1 - window_start)?.clone();
         if let Some(back) = &self.back {
             state.merge(back);
         }
@@ -175,8 +178,8 @@ impl RangeFinalizer {
     fn counter_rate(&self, buckets: &[StepBucket]) -> f64 {
         let mut samples: Vec<LineSample> = Vec::new();
         for bucket in buckets {
-            if let BucketState::Samples(bucket_values) = &bucket.state {
-                samples.extend_from_slice(bucket_values);
+            if let BucketState::Samples(bucket_samples) = &bucket.state {
+                samples.extend_from_slice(bucket_samples);
             }
         }
         samples.sort_by(LineSample::compare);

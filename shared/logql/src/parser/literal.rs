@@ -258,8 +258,8 @@ pub(super) fn scan_quoted_string(text: &str, quote: char) -> Result<(String, usi
     Err("literal not terminated".to_owned())
 }
 
-/// Appends the value of an escape sequence to `out`, and returns the number of characters after the
-/// backslash.
+/// Decodes the escape sequence in `text`, which starts after the backslash, and appends its value to `out`.
+/// Returns the number of characters consumed.
 fn decode_escape(text: &str, quote: char, out: &mut Vec<u8>) -> Result<usize, String> {
     let invalid = || "invalid char escape".to_owned();
     let first = text.chars().next().ok_or_else(invalid)?;

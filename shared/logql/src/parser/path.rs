@@ -47,14 +47,14 @@ fn next_token(text: &str) -> Result<(PathToken<'_>, &str), String> {
     })
 }
 
-fn unexpected_token(token: &PathToken<'_>, field: &str, expected: &str) -> String {
+fn unexpected_token(token: &PathToken<'_>, field_token_name: &str, expected: &str) -> String {
     let token = match token {
         PathToken::Dot => "DOT",
         PathToken::Open => "LSB",
         PathToken::Close => "RSB",
         PathToken::Quoted(_) => "STRING",
         PathToken::Index(_) => "INDEX",
-        PathToken::Field(_) => field,
+        PathToken::Field(_) => field_token_name,
         PathToken::End => "$end",
     };
     let expecting = if expected.is_empty() { "" } else { ", expecting " };

@@ -21,7 +21,7 @@ pub(super) fn check_regex_count(regex_count: usize) -> ParseResult<()> {
     if regex_count <= MAX_REGEXES {
         return Ok(());
     }
-    Err(ParseError::without_position(format!("more than {MAX_REGEXES} regular expressions")))
+    Err(ParseError::without_position(format!("query exceeds the limit of {MAX_REGEXES} regular expressions")))
 }
 
 fn check_metric(metric: &MetricExpr, regex_count: &mut usize) -> ParseResult<()> {
@@ -87,6 +87,8 @@ fn check_log(log: &LogExpr, regex_count: &mut usize) -> ParseResult<()> {
     Ok(())
 }
 
+/// Validates a line filter. The outer error is the regex count limit. The inner error is an invalid operand,
+/// which the caller reports together with the stage.
 fn check_line_filter(filter: &LineFilter, regex_count: &mut usize) -> ParseResult<Result<(), String>> {
     for needle in &filter.any {
         let result = match (needle, filter.op) {

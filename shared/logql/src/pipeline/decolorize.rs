@@ -30,10 +30,10 @@ pub(super) fn strip_escape_sequences(line: &str, out: &mut String) -> bool {
 
 /// Returns the input after the escape sequence at the start of `text`, or `None` if the sequence is invalid.
 fn skip_sequence(text: &str) -> Option<&str> {
-    if let Some(title) = text.strip_prefix("\u{1b}]") {
+    if let Some(os_command) = text.strip_prefix("\u{1b}]") {
         // An operating system command, such as a title or a link. It ends with `BEL` or `ESC \`.
-        let end = title.find(['\u{7}', ESCAPE])?;
-        let after = &title[end..];
+        let end = os_command.find(['\u{7}', ESCAPE])?;
+        let after = &os_command[end..];
         return after.strip_prefix('\u{7}').or_else(|| after.strip_prefix("\u{1b}\\"));
     }
     if let Some(command) = text.strip_prefix("\u{1b}[").or_else(|| text.strip_prefix(CSI)) {

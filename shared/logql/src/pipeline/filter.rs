@@ -37,6 +37,7 @@ impl NumericComparison {
 pub(super) enum CompiledLabelFilter {
     Text(Matcher),
     Numeric(String, NumericComparison),
+    /// The label name, whether the operator is `=` rather than `!=`, and the address range.
     Ip(String, bool, IpRange),
     And(Box<CompiledLabelFilter>, Box<CompiledLabelFilter>),
     Or(Box<CompiledLabelFilter>, Box<CompiledLabelFilter>),

@@ -14,8 +14,8 @@ const MALFORMED: &str = "Malformed JSON error";
 const NAMES_TOO_LONG: &str =
     "flattened field names are too long; extract single fields with | json name=\"path\"";
 
-/// Flattening repeats an outer key in every nested name. The names of a line may take this many bytes, plus
-/// [`NAME_BYTES_PER_LINE_BYTE`] for each byte of the line.
+/// Limits the total size of the label names extracted from one line, because flattening repeats an outer key
+/// in every nested name. The limit is this base plus [`NAME_BYTES_PER_LINE_BYTE`] for each byte of the line.
 const BASE_NAME_BYTES: usize = 64 << 10;
 const NAME_BYTES_PER_LINE_BYTE: usize = 16;
 

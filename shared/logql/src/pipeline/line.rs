@@ -22,8 +22,7 @@ pub struct CompiledLineFilter {
 /// Substrings that let storage evaluate a line filter without reconstructing the complete line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FilterLiterals {
-    /// Every line that matches the filter's expression contains at least one of these strings. They are never
-    /// empty.
+    /// Non-empty strings. Every line that matches the filter's expression contains at least one of them.
     pub alternatives: Vec<String>,
     /// Whether matching is case-insensitive, in which case all strings are ASCII. `ſ` may match `s`, and the
     /// Kelvin sign may match `k`.
@@ -89,7 +88,7 @@ impl CompiledLineFilter {
             || self.matchers.iter().any(|matcher| match matcher {
                 LineMatcher::Regex(regex) => regex.is_match(line),
                 LineMatcher::Pattern(pattern) => pattern.matches(line),
-                LineMatcher::Ip(addresses) => addresses.occurs_in(line),
+                LineMatcher::Ip(ip_range) => ip_range.occurs_in(line),
             });
         found == self.is_positive
     }

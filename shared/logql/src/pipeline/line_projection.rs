@@ -22,7 +22,7 @@ pub struct LineProjector {
     parser: ProjectionParser,
     /// The label that is used only for its numeric value, with the parser step and required names that
     /// extract it.
-    amount: Option<(NumericLabel, PipelineStep, Option<RequiredNames>)>,
+    numeric_label: Option<(NumericLabel, PipelineStep, Option<RequiredNames>)>,
 }
 
 #[derive(Clone, Debug)]
@@ -45,29 +45,31 @@ pub struct ProjectedLine {
     pub numeric_words: Vec<usize>,
     /// Indexes of the words that must not contain a space for the projection to be valid.
     pub unspaced_words: Vec<usize>,
-    /// The text of the label that is used only for its numeric value, if it was found.
-    pub amount: Option<NumericLabelTemplate>,
+    /// The value template of the query's [`NumericLabel`], if the query has one and its template could be
+    /// determined.
+    pub numeric_label_template: Option<NumericLabelTemplate>,
 }
 
 impl LineProjector {
     pub(super) fn new(
         parser: ProjectionParser,
-        amount: Option<(NumericLabel, PipelineStep, Option<RequiredNames>)>,
+        numeric_label: Option<(NumericLabel, PipelineStep, Option<RequiredNames>)>,
     ) -> Self {
-        Self { parser, amount }
+        Self { parser, numeric_label }
     }
 
-    /// Returns how the query uses the label that it needs only as a number, if there is such a label.
+    /// Returns the label that the query uses only as a number, if there is one.
     #[must_use]
-    pub fn amount(&self) -> Option<&NumericLabel> {
-        self.amount.as_ref().map(|(amount, ..)| amount)
+    pub fn numeric_label(&self) -> Option<&NumericLabel> {
+        self.numeric_label.as_ref().map(|(numeric_label, ..)| numeric_label)
     }
 
     /// Projects a line template. Returns `None` if its lines must be parsed in full.
     #[must_use]
     pub fn project(&self, line: &str) -> Option<ProjectedLine> {
-        // Build a sample line to parse. A digit is valid wherever a word is.
-        let sample = line.replace(PLACEHOLDER, "1");
+        // Substitute `1` for every placeholder to get a line that can be parsed. A digit is valid wherever a
+        // word is.
+        let sample_line = line.replace(PLACEHOLDER, "1");
         let mut projected = match &self.parser {
             ProjectionParser::Json(required) => {
                 let is_required_key = |key: &str| {
@@ -80,10 +82,10 @@ impl LineProjector {
                     };
                     required.names().iter().any(starts_with_key)
                 };
-                project_json(line, &sample, is_required_key)
+                project_json(line, &sample_line, is_required_key)
             }
             ProjectionParser::JsonPaths(paths) => {
-                project_json(line, &sample, |key| paths.has_top_level_key(key))
+                project_json(line, &sample_line, |key| paths.has_top_level_key(key))
             }
             ProjectionParser::Logfmt(logfmt, required) => {
                 let is_required = |key: &str| {
@@ -94,12 +96,12 @@ impl LineProjector {
                         None => logfmt.extracts_key(key),
                     }
                 };
-                project_logfmt(line, &sample, is_required)
+                project_logfmt(line, &sample_line, is_required)
             }
         }?;
-        let amount = self.amount.as_ref();
-        projected.amount = amount.and_then(|(amount, parser, required)| {
-            amount.find_template(parser, required.as_ref(), &projected)
+        let numeric_label = self.numeric_label.as_ref();
+        projected.numeric_label_template = numeric_label.and_then(|(numeric_label, parser, required)| {
+            numeric_label.find_template(parser, required.as_ref(), &projected)
         });
         Some(projected)
     }
@@ -118,7 +120,7 @@ impl<'l> ProjectionBuilder<'l> {
             word_indexes: Vec::new(),
             numeric_words: Vec::new(),
             unspaced_words: Vec::new(),
-            amount: None,
+            numeric_label_template: None,
         };
         Self { line, projected }
     }
@@ -131,11 +133,11 @@ impl<'l> ProjectionBuilder<'l> {
     }
 }
 
-fn project_json(line: &str, sample: &str, is_required: impl Fn(&str) -> bool) -> Option<ProjectedLine> {
+fn project_json(line: &str, sample_line: &str, is_required: impl Fn(&str) -> bool) -> Option<ProjectedLine> {
     // Validate the entire line, because removing a malformed field would hide a parse error.
     let mut labels = LineLabels::default();
-    JsonParser::default().parse(sample, &mut LabelSink::new(&mut labels, None)).ok()?;
-    let bytes = sample.as_bytes();
+    JsonParser::default().parse(sample_line, &mut LabelSink::new(&mut labels, None)).ok()?;
+    let bytes = sample_line.as_bytes();
     let (mut builder, mut offset) = (ProjectionBuilder::new(line), 1);
     if bytes.first() != Some(&b'{') {
         return None;
@@ -147,13 +149,13 @@ fn project_json(line: &str, sample: &str, is_required: impl Fn(&str) -> bool) ->
         if bytes.get(offset) != Some(&b'"') {
             break;
         }
-        let (key, is_escaped, end) = scan_string(sample, offset + 1).ok()?;
+        let (key, is_escaped, end) = scan_string(sample_line, offset + 1).ok()?;
         if is_escaped || line[offset..end].contains(PLACEHOLDER) {
             return None;
         }
         offset = skip_whitespace(bytes, end);
         offset = skip_whitespace(bytes, offset + 1);
-        offset = scan_value(sample, offset).ok()?.1;
+        offset = scan_value(sample_line, offset).ok()?.1;
         if is_required(key) {
             if builder.projected.text.len() > 1 {
                 builder.projected.text.push(',');
@@ -191,11 +193,15 @@ fn unquoted_placeholders(line: &str) -> Vec<usize> {
     indexes
 }
 
-fn project_logfmt(line: &str, sample: &str, is_required: impl Fn(&str) -> bool) -> Option<ProjectedLine> {
-    let (mut builder, mut pairs) = (ProjectionBuilder::new(line), LogfmtPairs::new(sample));
+fn project_logfmt(
+    line: &str,
+    sample_line: &str,
+    is_required: impl Fn(&str) -> bool,
+) -> Option<ProjectedLine> {
+    let (mut builder, mut pairs) = (ProjectionBuilder::new(line), LogfmtPairs::new(sample_line));
     while let Some(pair) = pairs.next() {
         let (key, _) = pair.ok()?;
-        let start = key.as_ptr() as usize - sample.as_ptr() as usize;
+        let start = key.as_ptr() as usize - sample_line.as_ptr() as usize;
         if line[start..start + key.len()].contains(PLACEHOLDER) {
             return None;
         }
@@ -216,18 +222,19 @@ mod tests {
     use super::*;
     use crate::ast::Expr;
 
-    fn projector(stages: &str, needs: &[&str]) -> Option<LineProjector> {
+    fn projector(stages: &str, required_labels: &[&str]) -> Option<LineProjector> {
         let query = format!("count_over_time({{a=\"b\"}} {stages} [1m])");
         let Ok(Expr::Metric(crate::ast::MetricExpr::Range(range))) = crate::parse(&query) else {
             panic!("{query}")
         };
-        let needs = RequiredLabels::Only(needs.iter().map(|name| (*name).to_owned()).collect());
-        Pipeline::for_range_aggregation(&range, &needs, 0).unwrap().line_projector()
+        let required_labels =
+            RequiredLabels::Only(required_labels.iter().map(|name| (*name).to_owned()).collect());
+        Pipeline::for_range_aggregation(&range, &required_labels, 0).unwrap().line_projector()
     }
 
     #[track_caller]
-    fn check(stages: &str, needs: &[&str], line: &str, expected: Option<&str>) {
-        let projected = projector(stages, needs).unwrap().project(&line.replace('%', "\u{1}"));
+    fn check(stages: &str, required_labels: &[&str], line: &str, expected: Option<&str>) {
+        let projected = projector(stages, required_labels).unwrap().project(&line.replace('%', "\u{1}"));
         let text = projected.as_ref().map(|projected| projected.text.replace('\u{1}', "%"));
         assert_eq!(text.as_deref(), expected, "{line}");
         if let Some(projected) = projected {

@@ -96,8 +96,8 @@ impl SearchNeedle {
 /// Returns the needles of a query, possibly none. A matching line satisfies all of them.
 #[must_use]
 pub fn needles(log: &LogExpr) -> Vec<SearchNeedle> {
-    let (lines, labels) = collect_needles(log);
-    lines.into_iter().chain(labels).collect()
+    let (line_needles, label_needles) = collect_needles(log);
+    line_needles.into_iter().chain(label_needles).collect()
 }
 
 /// Returns only the needles derived from label filters.
@@ -107,12 +107,12 @@ pub(super) fn label_filter_needles(log: &LogExpr) -> Vec<SearchNeedle> {
 
 /// Returns the needles from line filters and the needles from label filters.
 fn collect_needles(log: &LogExpr) -> (Vec<SearchNeedle>, Vec<SearchNeedle>) {
-    let (mut lines, mut labels) = (Vec::new(), Vec::new());
+    let (mut line_needles, mut label_needles) = (Vec::new(), Vec::new());
     let mut collector = NeedleCollector::default();
     for stage in hoist_line_filters(&log.stages) {
         match stage {
-            Stage::Line(filter) => lines.extend(collector.needles_for_line_filter(filter)),
-            Stage::Label(filter) => labels.extend(collector.needles_for_label_filter(filter)),
+            Stage::Line(filter) => line_needles.extend(collector.needles_for_line_filter(filter)),
+            Stage::Label(filter) => label_needles.extend(collector.needles_for_label_filter(filter)),
             Stage::Parser(parser) => collector.visit_parser(parser),
             Stage::LineFormat(_) => collector.line = LineOrigin::Formatted,
             Stage::LabelFormat(formats) => {
@@ -122,8 +122,8 @@ fn collect_needles(log: &LogExpr) -> (Vec<SearchNeedle>, Vec<SearchNeedle>) {
             Stage::Drop(_) | Stage::Keep(_) => {}
         }
     }
-    labels.iter_mut().for_each(|needle| needle.may_be_label = true);
-    (lines, labels)
+    label_needles.iter_mut().for_each(|needle| needle.may_be_label = true);
+    (line_needles, label_needles)
 }
 
 /// How the current line relates to the stored line.
@@ -141,7 +141,8 @@ enum LineOrigin {
 #[derive(Debug, Default)]
 struct NeedleCollector {
     line: LineOrigin,
-    /// Escape prefixes that the stored line may contain instead of a literal that a later stage sees.
+    /// Prefixes of the escape sequences that the preceding stages decode or remove. If the stored line
+    /// contains one, a later stage may see a literal that the stored line does not contain.
     escapes: Vec<&'static str>,
     /// Labels set by a template. Their values need not appear in the stored line.
     computed_labels: HashSet<String>,
@@ -179,7 +180,8 @@ impl NeedleCollector {
         let label = &format.label;
         self.contains_labels.remove(label);
         match &format.value {
-            // If the source label is missing, the target keeps its value, so it never stops being computed.
+            // A computed target stays marked as computed, because it keeps its value if the source label is
+            // missing.
             LabelValue::Rename(from) => {
                 if self.computed_labels.contains(from) {
                     self.computed_labels.insert(label.clone());
@@ -201,8 +203,8 @@ impl NeedleCollector {
         if self.escapes.is_empty() {
             return SearchNeedle::new(alternatives, ignore_case);
         }
-        // These characters have short escapes such as `\"`, so only the longest run without them is searched
-        // for.
+        // The stored line may have these characters in escaped form, such as `\"`, so search only for the
+        // longest run without them.
         let is_escaped = |c: char| matches!(c, '"' | '\\' | '/' | '\'') || c.is_control();
         let longest = |text: &String| text.split(is_escaped).max_by_key(|run| run.len()).map(str::to_owned);
         let mut any: Vec<String> = alternatives.iter().map(longest).collect::<Option<_>>()?;

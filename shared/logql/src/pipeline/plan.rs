@@ -16,12 +16,12 @@ pub(super) struct PipelinePlan<'q> {
 pub(super) fn plan_pipeline<'q>(
     log: &'q LogExpr,
     unwrap: Option<&'q Unwrap>,
-    needs: &RequiredLabels,
+    required_labels: &RequiredLabels,
     needs_line: bool,
 ) -> PipelinePlan<'q> {
     let mut stages = hoist_line_filters(&log.stages);
     remove_unused_line_formats(&mut stages, needs_line);
-    let required_names = collect_required_names(&stages, unwrap, needs).map(RequiredNames::new);
+    let required_names = collect_required_names(&stages, unwrap, required_labels).map(RequiredNames::new);
     move_error_filters_last(&mut stages);
     if required_names.as_ref().is_some_and(RequiredNames::is_empty) {
         // No parsed label is used, so remove the parsers. `unpack` stays because it also replaces the line.
@@ -91,14 +91,12 @@ pub(super) fn is_error_filter(stage: &Stage) -> bool {
 fn collect_required_names(
     stages: &[&Stage],
     unwrap: Option<&Unwrap>,
-    needs: &RequiredLabels,
+    required_labels: &RequiredLabels,
 ) -> Option<Vec<String>> {
-    let RequiredLabels::Only(names) = needs else { return None };
+    let RequiredLabels::Only(names) = required_labels else { return None };
     let mut names = names.clone();
-    let add_filter_labels = |add_filter_labels: &[LabelFilter], names: &mut Vec<String>| {
-        add_filter_labels
-            .iter()
-            .for_each(|filter| for_each_label(filter, &mut |label| names.push(label.to_owned())));
+    let add_filter_labels = |filters: &[LabelFilter], names: &mut Vec<String>| {
+        filters.iter().for_each(|filter| for_each_label(filter, &mut |label| names.push(label.to_owned())));
     };
     for stage in stages {
         match stage {
@@ -112,8 +110,8 @@ fn collect_required_names(
                     }
                 }
             }
-            Stage::Drop(picks) | Stage::Keep(picks) => {
-                names.extend(picks.iter().filter_map(|pick| match pick {
+            Stage::Drop(selectors) | Stage::Keep(selectors) => {
+                names.extend(selectors.iter().filter_map(|selector| match selector {
                     LabelSelector::Matching(matcher) => Some(matcher.name.clone()),
                     LabelSelector::Name(_) => None,
                 }));

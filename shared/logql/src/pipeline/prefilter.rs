@@ -73,19 +73,16 @@ impl Prefilter {
     pub(super) fn may_match(
         &mut self,
         steps: &mut [PipelineStep],
-        record: &PipelineInput<'_>,
+        input: &PipelineInput<'_>,
         labels: &mut LineLabels,
     ) -> bool {
         let is_satisfied = |check: &NeedleCheck| {
             check.is_in_stream
-                || check.finder.occurs_in(record.line)
-                || record.metadata.iter().any(|(_, value)| check.finder.occurs_in(value))
+                || check.finder.occurs_in(input.line)
+                || input.metadata.iter().any(|(_, value)| check.finder.occurs_in(value))
         };
         self.needle_checks.iter().all(is_satisfied)
-            && self
-                .label_prefilter
-                .as_mut()
-                .is_none_or(|prefilter| prefilter.may_match(steps, record, labels))
+            && self.label_prefilter.as_mut().is_none_or(|prefilter| prefilter.may_match(steps, input, labels))
     }
 }
 
@@ -118,7 +115,7 @@ impl LabelPrefilter {
     fn may_match(
         &mut self,
         steps: &mut [PipelineStep],
-        record: &PipelineInput<'_>,
+        input: &PipelineInput<'_>,
         labels: &mut LineLabels,
     ) -> bool {
         self.lines_seen = (self.lines_seen + 1) % RESAMPLE_INTERVAL_LINES;
@@ -129,15 +126,15 @@ impl LabelPrefilter {
         if self.lines_seen > SAMPLE_LINES && self.samples_passed > SAMPLE_LINES / 2 {
             return true;
         }
-        labels.start_line(record.metadata);
+        labels.start_line(input.metadata);
         let mut state = LineState {
             labels,
             required_names: Some(&self.required_names),
-            original: record.line,
+            original: input.line,
             rewritten: &mut String::new(),
             is_rewritten: false,
             scratch: &mut String::new(),
-            time_ns: record.time_ns,
+            time_ns: input.time_ns,
             now_ns: 0,
         };
         let passes = steps[..self.step_count].iter_mut().all(|step| step.run(&mut state));

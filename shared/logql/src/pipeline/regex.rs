@@ -20,9 +20,9 @@ pub(super) fn compile_filter(pattern: &str) -> Result<Regex, String> {
     compile(pattern).or_else(|error| compile(&strip_group_names(pattern)).map_err(|_| error))
 }
 
-/// Rewrites `(?i)` followed by a literal or an alternation of literals, the most common search, so that it
-/// compares lowercase strings. In that form `ſ` does not match `s`, unlike in other expressions. Returns
-/// `None` if no rewrite is needed.
+/// Rewrites `(?i)` followed by a literal or an alternation of literals so that `s` does not match `ſ`. Loki
+/// evaluates this common form by comparing lowercase strings, and uses Unicode case folding only for other
+/// expressions. Returns `None` if no rewrite is needed.
 fn rewrite_case_insensitive_literals(pattern: &str) -> Option<String> {
     let literals = pattern.strip_prefix("(?i)")?;
     let is_literal_char =

@@ -94,7 +94,7 @@ impl PipelineStep {
             Self::Label(filter) => return filter.matches(state.labels),
             Self::LineFormat(_) | Self::Decolorize | Self::Unpack(_) => self.rewrite(state),
             Self::LabelFormat(formats) => {
-                formats.iter().for_each(|(label, format)| set_label(state, label, format))
+                formats.iter().for_each(|(label, source)| set_label(state, label, source))
             }
             Self::Drop(selectors) => selectors.iter().for_each(|selector| drop_label(state.labels, selector)),
             Self::Keep(selectors) => state.labels.retain(|name, value| {
@@ -200,8 +200,8 @@ fn render(template: &Template, state: &mut LineState<'_>) -> bool {
     result.is_ok()
 }
 
-fn set_label(state: &mut LineState<'_>, label: &str, format: &LabelSource) {
-    match format {
+fn set_label(state: &mut LineState<'_>, label: &str, source: &LabelSource) {
+    match source {
         LabelSource::Rename(from) => state.labels.rename(from, label),
         LabelSource::Template(template) => {
             if render(template, state) {

@@ -34,8 +34,8 @@ fn run_one(pipeline: &mut Pipeline, line: &str) -> Option<String> {
 }
 
 #[track_caller]
-fn check(stages: Vec<Stage>, needs: &RequiredLabels, line: &str, expected: Option<&str>) {
-    let mut pipeline = Pipeline::new(&log(stages), None, needs, 0).unwrap();
+fn check(stages: Vec<Stage>, required_labels: &RequiredLabels, line: &str, expected: Option<&str>) {
+    let mut pipeline = Pipeline::new(&log(stages), None, required_labels, 0).unwrap();
     pipeline.set_stream(&Labels::from_pairs([("app", "shop")]));
     // Run twice to check that buffers are reused correctly.
     for _ in 0..2 {
@@ -64,14 +64,14 @@ fn line_filters_see_output_of_last_rewrite() {
 
 #[test]
 fn skipped_parsing_reports_no_errors() {
-    let failed = "x __error__=JSONParserErr __error_details__=Value looks like object, but can't find closing '}' symbol";
-    check(vec![json()], &RequiredLabels::All, "x", Some(&format!("{failed} app=shop id=7")));
+    let line_with_error = "x __error__=JSONParserErr __error_details__=Value looks like object, but can't find closing '}' symbol";
+    check(vec![json()], &RequiredLabels::All, "x", Some(&format!("{line_with_error} app=shop id=7")));
     check(vec![json()], &RequiredLabels::Only(Vec::new()), "x", Some("x app=shop id=7"));
     check(
         vec![json()],
         &RequiredLabels::Only(vec!["a".into()]),
         "x",
-        Some(&format!("{failed} app=shop id=7")),
+        Some(&format!("{line_with_error} app=shop id=7")),
     );
     check(
         vec![json()],
@@ -129,8 +129,7 @@ fn unwrap_converts_label_values() {
     ];
     for (unwrap, expected) in cases {
         let mut pipeline = Pipeline::new(&log(vec![json()]), Some(&unwrap), &RequiredLabels::All, 0).unwrap();
-        let record =
-            PipelineInput { time_ns: 0, line: r#"{"a":"1.5s","b":"2KB"}"#, metadata: &[("id", "7")] };
-        assert_eq!(pipeline.run(&record).and_then(|output| output.value), expected, "{unwrap:?}");
+        let input = PipelineInput { time_ns: 0, line: r#"{"a":"1.5s","b":"2KB"}"#, metadata: &[("id", "7")] };
+        assert_eq!(pipeline.run(&input).and_then(|output| output.value), expected, "{unwrap:?}");
     }
 }

@@ -8,28 +8,28 @@ use super::quoted;
 use super::text::{format_bytes, format_go_duration};
 use crate::ast::{LabelFilter, LabelFormat, LabelSelector, LabelValue};
 
-pub(super) fn matcher(f: &mut Formatter<'_>, matcher: &Matcher) -> fmt::Result {
+pub(super) fn write_matcher(f: &mut Formatter<'_>, matcher: &Matcher) -> fmt::Result {
     write!(f, "{}{}{}", matcher.name, matcher.op.as_str(), quoted(&matcher.value))
 }
 
-pub(super) fn format(f: &mut Formatter<'_>, format: &LabelFormat) -> fmt::Result {
+pub(super) fn write_label_format(f: &mut Formatter<'_>, format: &LabelFormat) -> fmt::Result {
     match &format.value {
         LabelValue::Rename(from) => write!(f, "{}={from}", format.label),
         LabelValue::Template(template) => write!(f, "{}={}", format.label, quoted(template)),
     }
 }
 
-pub(super) fn pick(f: &mut Formatter<'_>, pick: &LabelSelector) -> fmt::Result {
-    match pick {
+pub(super) fn write_selector(f: &mut Formatter<'_>, selector: &LabelSelector) -> fmt::Result {
+    match selector {
         LabelSelector::Name(name) => f.write_str(name),
-        LabelSelector::Matching(label_matcher) => matcher(f, label_matcher),
+        LabelSelector::Matching(label_matcher) => write_matcher(f, label_matcher),
     }
 }
 
 impl Display for LabelFilter {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Text(label_matcher) => matcher(f, label_matcher),
+            Self::Text(label_matcher) => write_matcher(f, label_matcher),
             Self::Number(label, op, value) => write!(f, "{label}{}{value}", op.as_str()),
             Self::Duration(label, op, ns) => write!(f, "{label}{}{}", op.as_str(), format_go_duration(*ns)),
             Self::Bytes(label, op, size) => write!(f, "{label}{}{}", op.as_str(), format_bytes(*size)),

@@ -41,8 +41,8 @@ fn push_log_lines(log: &LogExpr, depth: usize, out: &mut Vec<String>) {
     out.extend(log.stages.iter().map(|stage| indented(depth + 1, &stage.to_string())));
 }
 
-/// A multi-line binary expression is parenthesized only if it is itself an operand of a binary operator
-/// (`is_operand`).
+/// Appends the lines of a metric expression. A multi-line binary expression is parenthesized only if it is
+/// itself an operand of a binary operator (`is_operand`).
 fn push_metric_lines(metric: &MetricExpr, depth: usize, is_operand: bool, out: &mut Vec<String>) {
     if push_if_fits(&metric.to_string(), depth, out) {
         return;

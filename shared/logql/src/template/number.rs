@@ -78,7 +78,7 @@ fn to_float(value: &Value<'_>) -> f64 {
         Value::Bool(value) => f64::from(u8::from(*value)),
         Value::Float(value) => *value,
         Value::Text(text) => match &text[..] {
-            // `literal::float` rejects a signed NaN.
+            // `literal::parse_float` rejects a signed NaN.
             [b'+' | b'-', rest @ ..] if rest.eq_ignore_ascii_case(b"nan") => f64::NAN,
             text => literal::parse_float(&to_str_lossy(text)).unwrap_or_default(),
         },
@@ -103,7 +103,8 @@ fn reduce_floats(args: &FunctionArgs<'_>, choose: fn(f64, f64) -> f64) -> Value<
     Value::Float(chosen.unwrap_or_default())
 }
 
-/// Rounds up if the remaining fraction is at least the optional third argument, which defaults to 0.5.
+/// Rounds the first argument to the number of decimal places in the second. Rounds up if the discarded
+/// fraction is at least the optional third argument, which defaults to 0.5.
 fn round<'a>(_: &Env<'a>, args: FunctionArgs<'a>) -> Result<Value<'a>, String> {
     let threshold = args.0.get(2).map_or(0.5, to_float);
     let power = 10f64.powi(i32::try_from(args.int(1)).unwrap_or(i32::MAX));

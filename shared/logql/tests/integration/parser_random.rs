@@ -123,15 +123,15 @@ fn label_filter() -> impl Strategy<Value = LabelFilter> {
 }
 
 fn line_filter() -> impl Strategy<Value = LineFilter> {
-    let plain = prop::sample::select(vec![LineOp::Contains, LineOp::NotContains]);
+    let substring_op = prop::sample::select(vec![LineOp::Contains, LineOp::NotContains]);
     let needle = prop_oneof![any::<String>().prop_map(LineNeedle::Text), ip().prop_map(LineNeedle::Ip)];
-    let other =
+    let pattern_op =
         prop::sample::select(vec![LineOp::Matches, LineOp::NotMatches, LineOp::Pattern, LineOp::NotPattern]);
     let text =
         prop::sample::select(vec!["<_> a", "", "b"]).prop_map(|text| LineNeedle::Text(text.to_owned()));
     prop_oneof![
-        (plain, vec(needle, 1..3)).prop_map(|(op, any)| LineFilter { op, any }),
-        (other, vec(text, 1..3)).prop_map(|(op, any)| LineFilter { op, any }),
+        (substring_op, vec(needle, 1..3)).prop_map(|(op, any)| LineFilter { op, any }),
+        (pattern_op, vec(text, 1..3)).prop_map(|(op, any)| LineFilter { op, any }),
     ]
 }
 
@@ -216,13 +216,14 @@ fn binary(
     right: MetricExpr,
     matching: Option<VectorMatching>,
     return_bool: bool,
-    op: usize,
+    op_index: usize,
 ) -> MetricExpr {
     let arithmetic = [BinaryOp::Add, BinaryOp::Sub, BinaryOp::Pow, BinaryOp::Compare(Comparison::Less)];
     let sets = [BinaryOp::Or, BinaryOp::And, BinaryOp::Unless];
     // Set operators require series on both sides.
     let has_series = |expr: &MetricExpr| !matches!(expr, MetricExpr::Number(_) | MetricExpr::Binary(_));
-    let op = if has_series(&left) && has_series(&right) { sets[op % 3] } else { arithmetic[op % 4] };
+    let op =
+        if has_series(&left) && has_series(&right) { sets[op_index % 3] } else { arithmetic[op_index % 4] };
     MetricExpr::Binary(Box::new(Binary { op, left, right, return_bool, matching }))
 }
 

@@ -10,8 +10,8 @@ use tricord_logql::{parse, parse_selector, pretty};
 const PARSER_ERROR_PREFIXES: [&str; 3] =
     ["parse error", "only label matchers are supported", "multi variant queries are disabled"];
 
-/// This query has a duplicate capture group name in a regular expression, which Tricord rejects even though
-/// the names are unused.
+/// Cases that Loki accepts and Tricord rejects. The query in this case has a duplicate capture group name,
+/// which Tricord rejects even if the names are unused.
 const REJECTED_ONLY_BY_TRICORD: [&str; 1] = ["a-regex-dialect-029"];
 
 struct RecordedCase {
@@ -78,13 +78,13 @@ fn accepts_and_rejects_queries_as_recorded() {
             .ok()
             .and_then(|body| body["error"].as_str().map(str::to_owned))
             .unwrap_or_else(|| recorded.to_owned());
-        let expected = PARSER_ERROR_PREFIXES.iter().any(|prefix| recorded.starts_with(prefix));
+        let is_parser_error = PARSER_ERROR_PREFIXES.iter().any(|prefix| recorded.starts_with(prefix));
         let found = parse_error(&case);
-        if (expected || REJECTED_ONLY_BY_TRICORD.contains(&&*case.id)) != found.is_some() {
+        if (is_parser_error || REJECTED_ONLY_BY_TRICORD.contains(&&*case.id)) != found.is_some() {
             writeln!(differences, "{} {}\n  recorded: {recorded}\n  found: {found:?}", case.id, case.query)
                 .unwrap();
         }
-        if let Some(found) = found.filter(|_| expected) {
+        if let Some(found) = found.filter(|_| is_parser_error) {
             rejected += 1;
             if found == recorded {
                 equal += 1;

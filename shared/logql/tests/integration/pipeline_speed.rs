@@ -47,11 +47,11 @@ fn measure_pipeline_throughput() {
             RequiredLabels::All,
         ),
     ];
-    for (query, is_json, needs) in queries {
+    for (query, is_json, required_labels) in queries {
         let lines: Vec<String> = (0..LINE_COUNT).map(|index| line(index, is_json)).collect();
         let bytes: usize = lines.iter().map(String::len).sum();
         let Ok(Expr::Log(log)) = parse(query) else { panic!("{query}") };
-        let mut pipeline = Pipeline::new(&log, None, &needs, 0).unwrap();
+        let mut pipeline = Pipeline::new(&log, None, &required_labels, 0).unwrap();
         pipeline.set_stream(&Labels::from_pairs([("a", "b"), ("app", "shop"), ("pod", "shop-7")]));
         let (mut best_seconds, mut passed) = (f64::MAX, 0);
         for _ in 0..5 {
@@ -63,7 +63,10 @@ fn measure_pipeline_throughput() {
             passed = runs.filter(|passes| *passes).count();
             best_seconds = best_seconds.min(start.elapsed().as_secs_f64());
         }
-        println!("{:6.0} MB/s, {passed:6} pass: {query} {needs:?}", bytes as f64 / best_seconds / 1e6);
+        println!(
+            "{:6.0} MB/s, {passed:6} pass: {query} {required_labels:?}",
+            bytes as f64 / best_seconds / 1e6
+        );
         assert!(passed < LINE_COUNT || !query.contains("not there"));
     }
 }

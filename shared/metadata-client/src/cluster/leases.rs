@@ -1,7 +1,7 @@
 //! Acquires leases on the rule group buckets that this process evaluates, and renews them in the background.
 //!
 //! A lease is measured from the time its request was sent, so it expires in this process before the metadata
-//! service grants the bucket to another process. A leader election is shorter than a lease.
+//! service grants the bucket to another process. A lease is long enough to outlast a leader election.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -104,7 +104,7 @@ impl LeaseRenewer {
         buckets: &watch::Sender<Arc<RuleBuckets>>,
         mut stop_receiver: oneshot::Receiver<GracefulStop>,
     ) {
-        // The cluster may not exist until the first shard map arrives.
+        // Wait for the first shard map, because the cluster may not have been created yet.
         let mut maps = self.cluster.subscribe();
         tokio::select! {
             _ = &mut stop_receiver => return,
@@ -116,7 +116,7 @@ impl LeaseRenewer {
         let is_graceful = loop {
             rule_changes.borrow_and_update();
             let result = tokio::select! {
-                end = &mut stop_receiver => break end.is_ok(),
+                stop_signal = &mut stop_receiver => break stop_signal.is_ok(),
                 result = self.request_leases(&held, false) => result,
             };
             let delay = match &result {
@@ -148,7 +148,7 @@ impl LeaseRenewer {
                 let _ = timeout(delay.saturating_sub(MIN_RENEW_INTERVAL), rule_changes.changed()).await;
             };
             tokio::select! {
-                end = &mut stop_receiver => break end.is_ok(),
+                stop_signal = &mut stop_receiver => break stop_signal.is_ok(),
                 () = next_renewal => {}
             }
         };

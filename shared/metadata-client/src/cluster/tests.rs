@@ -165,7 +165,7 @@ impl Metadata for FakeMember {
 /// A data node that fails every call with its name as the error message.
 struct FakeDataNode(String);
 
-macro_rules! silent {
+macro_rules! impl_failing_data_node {
     ($($method:ident($request:ty) -> $response:ty;)*) => {
         #[async_trait::async_trait]
         impl DataNode for FakeDataNode {
@@ -175,7 +175,7 @@ macro_rules! silent {
         }
     };
 }
-silent! {
+impl_failing_data_node! {
     write(dn::WriteRequest) -> dn::WriteResponse;
     delete(dn::DeleteRequest) -> dn::WriteResponse;
     replicate(dn::ReplicateRequest) -> dn::ReplicateResponse;

@@ -258,10 +258,10 @@ fn read_labels<'a>(flags: u8, input: &mut Reader<'a>) -> Result<LabelsView<'a>, 
 }
 
 fn read_idempotency_keys(input: &mut Reader<'_>) -> Result<IdempotencyKeys, CodecError> {
-    let over_ms = input.u64()?;
+    let interval_ms = input.u64()?;
     let count = input.count(8)?;
     let hashes = input.raw(count * 8)?.as_chunks::<8>().0.iter().map(|hash| u64::from_le_bytes(*hash));
-    Ok(IdempotencyKeys { hashes: hashes.collect(), interval_ms: over_ms })
+    Ok(IdempotencyKeys { hashes: hashes.collect(), interval_ms })
 }
 
 fn read_metadata(input: &mut Reader<'_>) -> Result<(String, MetricMetadata), CodecError> {

@@ -132,8 +132,8 @@ impl BatchWriter {
         self.bytes.push(flags);
     }
 
-    fn write_series_data(&mut self, write_series_data: &SeriesData<'_>, is_plain: bool) {
-        let SeriesData { samples, exemplars, .. } = *write_series_data;
+    fn write_series_data(&mut self, data: &SeriesData<'_>, is_plain: bool) {
+        let SeriesData { samples, exemplars, .. } = *data;
         let out = &mut Writer::new(&mut self.bytes);
         if is_plain {
             out.u64(samples.len() as u64);
@@ -151,28 +151,28 @@ impl BatchWriter {
     }
 
     /// Appends the metadata of a metric family.
-    pub fn push_metadata(&mut self, family: &str, push_metadata: &MetricMetadata) {
+    pub fn push_metadata(&mut self, family: &str, metadata: &MetricMetadata) {
         self.start_item(METADATA);
         let out = &mut Writer::new(&mut self.bytes);
         out.str(family);
-        out.u8(push_metadata.kind as u8);
-        out.str(&push_metadata.unit);
-        out.str(&push_metadata.help);
+        out.u8(metadata.kind as u8);
+        out.str(&metadata.unit);
+        out.str(&metadata.help);
     }
 
     /// Appends spans.
-    pub fn push_spans<S: Borrow<SpanRecord>>(&mut self, push_spans: &[S]) {
+    pub fn push_spans<S: Borrow<SpanRecord>>(&mut self, spans: &[S]) {
         self.start_item(SPANS);
-        let (encoder, out) = (SpansEncoder::new(push_spans), &mut Writer::new(&mut self.bytes));
+        let (encoder, out) = (SpansEncoder::new(spans), &mut Writer::new(&mut self.bytes));
         out.u64(encoder.encoded_len() as u64);
         encoder.write(out);
     }
 
-    /// Appends span link receipts. They are encoded as the note of an empty span section, which older data
-    /// nodes ignore.
-    pub fn push_receipts(&mut self, push_receipts: &ReceiptWriter) {
+    /// Appends span link receipts. They are attached to an empty span section as a note (see
+    /// [`encode_spans_with_note`]), which older data nodes ignore.
+    pub fn push_receipts(&mut self, receipts: &ReceiptWriter) {
         self.start_item(SPANS);
-        Writer::new(&mut self.bytes).bytes(&encode_spans_with_note(&[], push_receipts.bytes()));
+        Writer::new(&mut self.bytes).bytes(&encode_spans_with_note(&[], receipts.bytes()));
     }
 
     /// Appends an encoded log chunk.
@@ -182,12 +182,12 @@ impl BatchWriter {
     }
 
     /// Appends the keys that deduplicate the batch's increments.
-    pub fn push_idempotency_keys(&mut self, push_idempotency_keys: &IdempotencyKeys) {
+    pub fn push_idempotency_keys(&mut self, keys: &IdempotencyKeys) {
         self.start_item(IDEMPOTENCY_KEYS);
         let out = &mut Writer::new(&mut self.bytes);
-        out.u64(push_idempotency_keys.interval_ms);
-        out.u64(push_idempotency_keys.hashes.len() as u64);
-        push_idempotency_keys.hashes.iter().for_each(|hash| out.raw(&hash.to_le_bytes()));
+        out.u64(keys.interval_ms);
+        out.u64(keys.hashes.len() as u64);
+        keys.hashes.iter().for_each(|hash| out.raw(&hash.to_le_bytes()));
     }
 
     /// Appends the end tag and returns the encoded batch.

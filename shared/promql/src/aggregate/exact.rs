@@ -325,11 +325,11 @@ mod tests {
         #[test]
         fn sum_is_independent_of_order_and_sharding(
             values in prop::collection::vec(any_float(), 1..40),
-            seed in prop::collection::vec(0usize..5, 40),
+            shard_indexes in prop::collection::vec(0usize..5, 40),
         ) {
             let unsharded = sum(&values);
             let mut shards = vec![ExactSum::default(); 5];
-            for (value, shard) in values.iter().zip(&seed).rev() {
+            for (value, shard) in values.iter().zip(&shard_indexes).rev() {
                 shards[*shard].add(*value);
             }
             let mut merged = ExactSum::default();

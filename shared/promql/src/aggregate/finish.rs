@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::select::{select_series, sort_instant};
 use super::state::SumState;
-use super::{GroupState, PartialSpec, StateError, StepStates};
+use super::{GroupState, PartialSpec, StateMismatchError, StepStates};
 use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{AggregateOp, Pos};
 use crate::value::{ABSENT, EvalGrid, SeriesColumn, quantile};
@@ -15,14 +15,14 @@ use crate::value::{ABSENT, EvalGrid, SeriesColumn, quantile};
 /// Annotations use the positions in `spec`.
 ///
 /// # Errors
-/// [`StateError`] if a state belongs to a different aggregation or grid.
+/// [`StateMismatchError`] if a state belongs to a different aggregation or grid.
 pub fn finish(
     spec: &PartialSpec,
     groups: Vec<GroupState>,
     grid: EvalGrid,
-) -> Result<(Vec<SeriesColumn>, AnnotationCollector), StateError> {
+) -> Result<(Vec<SeriesColumn>, AnnotationCollector), StateMismatchError> {
     if !groups.iter().all(|group| group.steps.is_compatible(spec.op, grid.steps())) {
-        return Err(StateError);
+        return Err(StateMismatchError);
     }
     let mut annotations = AnnotationCollector::default();
     annotations.enter_node(spec.pos);

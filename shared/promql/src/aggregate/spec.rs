@@ -17,7 +17,8 @@ pub enum AggregateParam {
 }
 
 impl AggregateParam {
-    /// Returns the value at each step, or NaN at every step if the parameter has no matching numbers.
+    /// Returns the parameter's value at each step. All values are NaN if the parameter is not numeric or has
+    /// a different number of steps.
     pub(crate) fn values(&self, steps: usize) -> Vec<f64> {
         match self {
             Self::Constant(value) => vec![*value; steps],
@@ -57,14 +58,20 @@ impl PartialSpec {
         Some(Self::with_param(aggregate, Pos::default(), param))
     }
 
-    /// Returns the spec for the first phase of an aggregation. The operand has `nodes` nodes, numbered by
-    /// [`Expr::number_nodes`](crate::ast::Expr::number_nodes), and no enclosing parentheses. The aggregation
-    /// gets the next number, and its parameter the number after that.
+    /// Returns the spec for a partial aggregation on a data node, where positions are node numbers instead of
+    /// byte ranges. The operand has no enclosing parentheses, and its `operand_node_count` nodes are numbered
+    /// by [`Expr::number_nodes`](crate::ast::Expr::number_nodes). The aggregation gets the next number, and
+    /// its parameter the number after that.
     #[must_use]
-    pub fn with_node_numbers(op: AggregateOp, grouping: Grouping, param: AggregateParam, nodes: u32) -> Self {
+    pub fn with_node_numbers(
+        op: AggregateOp,
+        grouping: Grouping,
+        param: AggregateParam,
+        operand_node_count: u32,
+    ) -> Self {
         let node_pos = |number: u32| Pos { start: number, end: number };
-        let (pos, param_pos) = (node_pos(nodes), node_pos(nodes + 1));
-        Self { op, grouping, param, pos, expr_pos: node_pos(nodes.saturating_sub(1)), param_pos }
+        let (pos, param_pos) = (node_pos(operand_node_count), node_pos(operand_node_count + 1));
+        Self { op, grouping, param, pos, expr_pos: node_pos(operand_node_count.saturating_sub(1)), param_pos }
     }
 
     pub(crate) fn with_param(aggregate: &Aggregate, pos: Pos, param: AggregateParam) -> Self {

@@ -27,7 +27,7 @@ pub struct GroupState {
 /// The error for states that belong to different aggregations or grids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("partial results of different aggregations cannot be merged")]
-pub struct StateError;
+pub struct StateMismatchError;
 
 /// The aggregation state at every step. The variant depends on the operator.
 #[derive(Clone, Debug)]
@@ -189,7 +189,7 @@ impl StepStates {
         }
     }
 
-    fn merge(&mut self, op: AggregateOp, other: Self) -> Result<(), StateError> {
+    fn merge(&mut self, op: AggregateOp, other: Self) -> Result<(), StateMismatchError> {
         match (self, other) {
             (Self::Sum(target), Self::Sum(source)) if target.floats.len() == source.floats.len() => {
                 target.floats.merge(&source.floats);
@@ -211,7 +211,7 @@ impl StepStates {
             }
             // The final selection runs later, over the candidates from all nodes.
             (Self::Series(target), Self::Series(source)) => target.extend(source),
-            _ => return Err(StateError),
+            _ => return Err(StateMismatchError),
         }
         Ok(())
     }
@@ -248,8 +248,8 @@ impl GroupState {
     /// Merges a state of the same group that was computed from other series.
     ///
     /// # Errors
-    /// [`StateError`] if the states belong to different aggregations or grids.
-    pub fn merge(&mut self, op: AggregateOp, other: Self) -> Result<(), StateError> {
+    /// [`StateMismatchError`] if the states belong to different aggregations or grids.
+    pub fn merge(&mut self, op: AggregateOp, other: Self) -> Result<(), StateMismatchError> {
         self.drop_name |= other.drop_name;
         if let Some(name) = &other.histogram_name {
             self.record_histogram_name(name);
@@ -260,11 +260,11 @@ impl GroupState {
     /// Merges the groups of several partial results and returns them sorted by labels.
     ///
     /// # Errors
-    /// [`StateError`] if the states belong to different aggregations or grids.
+    /// [`StateMismatchError`] if the states belong to different aggregations or grids.
     pub fn merge_all(
         op: AggregateOp,
         parts: impl IntoIterator<Item = Vec<Self>>,
-    ) -> Result<Vec<Self>, StateError> {
+    ) -> Result<Vec<Self>, StateMismatchError> {
         let mut merged = MergedGroups::from_distinct(op, vec![]);
         parts.into_iter().try_for_each(|part| merged.add(part))?;
         Ok(merged.finish())
@@ -347,8 +347,8 @@ impl MergedGroups {
     /// Merges the groups of another partial result.
     ///
     /// # Errors
-    /// [`StateError`] if the states belong to different aggregations or grids.
-    pub fn add(&mut self, part: Vec<GroupState>) -> Result<(), StateError> {
+    /// [`StateMismatchError`] if the states belong to different aggregations or grids.
+    pub fn add(&mut self, part: Vec<GroupState>) -> Result<(), StateMismatchError> {
         for state in part {
             match self.groups.get_mut(&state.labels) {
                 Some(group) => group.merge(self.op, state)?,

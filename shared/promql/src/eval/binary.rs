@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tricord_model::{CounterResetHint, FloatHistogram};
 
-use super::metadata_labels::drop_name;
+use super::metric_schema::drop_name;
 use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{Binary, BinaryOp, Pos};
@@ -72,8 +72,7 @@ pub(super) fn apply_operator(
     annotations: &mut AnnotationCollector,
 ) -> Option<(StepValue, bool)> {
     use BinaryOp as B;
-    let histogram_result =
-        |histogram_result: FloatHistogram| Some((StepValue::Histogram(Arc::new(histogram_result)), true));
+    let histogram_result = |value: FloatHistogram| Some((StepValue::Histogram(Arc::new(value)), true));
     let compacted = |mut value: FloatHistogram| {
         histogram::compact(&mut value);
         histogram_result(value)

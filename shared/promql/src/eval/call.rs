@@ -1,7 +1,7 @@
 //! Dispatches function calls, and implements the functions that are too small for a module of their own.
 
 use super::duration::{go_max, go_min, step_seconds};
-use super::metadata_labels::drop_name;
+use super::metric_schema::drop_name;
 use super::relabel::labels_for_absent;
 use super::selector::SampleField;
 use super::{EvalError, Evaluator, Result, merge_same_labels};
@@ -220,10 +220,11 @@ impl Evaluator<'_> {
         }
         for column in &mut columns {
             if !is_selector {
-                let present: Vec<usize> = column.histograms.iter().map(|(step, _)| *step as usize).collect();
+                let histogram_steps: Vec<usize> =
+                    column.histograms.iter().map(|(step, _)| *step as usize).collect();
                 column.histograms.clear();
                 for (step, value) in column.floats.iter_mut().enumerate() {
-                    if !is_absent(*value) || present.binary_search(&step).is_ok() {
+                    if !is_absent(*value) || histogram_steps.binary_search(&step).is_ok() {
                         *value = grid.time(step) as f64 / 1000.0;
                     }
                 }

@@ -3,7 +3,7 @@
 use super::histogram_usage::HistogramUsage;
 use super::limits::value_sample_count;
 use super::sample_stats::{self, SampleCounter};
-use super::{EvalError, EvalOptions, EvalStats, Result, Sources, invariant};
+use super::{EvalError, EvalOptions, EvalStats, RemotePartResults, Result, invariant};
 use crate::annotations::AnnotationCollector;
 use crate::ast::{Expr, ExprKind, Remote, UnaryOp, ValueType};
 use crate::storage::Storage;
@@ -12,7 +12,7 @@ use crate::value::{EvalGrid, QueryValue, SeriesColumn};
 /// The state of one evaluation. Each kind of node is evaluated in its own module.
 pub(super) struct Evaluator<'a> {
     pub(super) storage: &'a dyn Storage,
-    pub(super) sources: &'a dyn Sources,
+    pub(super) remote_results: &'a dyn RemotePartResults,
     pub(super) options: &'a EvalOptions,
     pub(super) annotations: AnnotationCollector,
     pub(super) stats: EvalStats,
@@ -24,21 +24,20 @@ pub(super) struct Evaluator<'a> {
     pub(super) histogram_usage: HistogramUsage,
     /// Whether storage may return series in any order, because an aggregation folds them immediately.
     pub(super) any_order: bool,
-    /// Whether the next `count_values` is the root of the query, so that its groups can be returned
-    /// unchanged.
+    /// Whether the next `count_values` is the root of the query, so that its result can stay sparse.
     pub(super) is_root_count_values: bool,
 }
 
 impl<'a> Evaluator<'a> {
     pub(super) fn new(
         storage: &'a dyn Storage,
-        sources: &'a dyn Sources,
+        remote_results: &'a dyn RemotePartResults,
         options: &'a EvalOptions,
         grid: EvalGrid,
     ) -> Result<Self> {
         let mut evaluator = Self {
             storage,
-            sources,
+            remote_results,
             options,
             annotations: AnnotationCollector::default(),
             stats: EvalStats::default(),
@@ -113,26 +112,26 @@ impl<'a> Evaluator<'a> {
             }
             ExprKind::Subquery(subquery) => self.eval_subquery_matrix(subquery, grid),
             ExprKind::Remote(remote) => {
-                self.sample_counter.record_remote(self.sources.step_samples(remote.id));
+                self.sample_counter.record_remote(self.remote_results.step_samples(remote.id));
                 self.eval_remote(remote, grid)
             }
         }
     }
 
     fn eval_remote(&mut self, remote: &Remote, grid: EvalGrid) -> Result<QueryValue> {
-        let missing =
+        let missing_result_error =
             || EvalError::Internal(format!("part {} of the query plan has no valid result", remote.id));
         let steps = grid.steps();
         if remote.value_type == ValueType::Scalar {
-            let values = self.sources.scalar(remote.id).ok_or_else(missing)?;
+            let values = self.remote_results.scalar(remote.id).ok_or_else(missing_result_error)?;
             return if values.len() == steps {
                 Ok(QueryValue::Scalar(values.to_vec()))
             } else {
-                Err(missing())
+                Err(missing_result_error())
             };
         }
-        let columns = self.sources.columns(remote.id).ok_or_else(missing)?;
-        if let Some(annotations) = self.sources.annotations(remote.id) {
+        let columns = self.remote_results.columns(remote.id).ok_or_else(missing_result_error)?;
+        if let Some(annotations) = self.remote_results.annotations(remote.id) {
             self.annotations.merge_remote(annotations, &remote.places);
         }
         if remote.fixed && steps == 1 {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use tricord_model::Labels;
 
-use super::metadata_labels::drop_name;
+use super::metric_schema::drop_name;
 use super::{Evaluator, Result, merge_same_labels, string_arg};
 use crate::annotations::MonotonicityDetail;
 use crate::ast::{Call, Pos};
@@ -49,7 +49,7 @@ impl Evaluator<'_> {
     pub(super) fn eval_histogram_function(&mut self, call: &Call, grid: EvalGrid) -> Result<QueryValue> {
         let args = &call.args;
         let tasks: Vec<HistogramTask>;
-        let vector_arg = match call.func {
+        let vector_arg_index = match call.func {
             Function::HistogramQuantile => {
                 let q = self.eval_scalar(&args[0], grid)?;
                 tasks = vec![HistogramTask { pos: args[0].pos, kind: TaskKind::Quantile(q), label: None }];
@@ -79,8 +79,8 @@ impl Evaluator<'_> {
                 2
             }
         };
-        let columns = self.eval_columns(&args[vector_arg], grid)?;
-        let histograms = self.collect_histograms(columns, args[vector_arg].pos, grid.steps());
+        let columns = self.eval_columns(&args[vector_arg_index], grid)?;
+        let histograms = self.collect_histograms(columns, args[vector_arg_index].pos, grid.steps());
         let mut out = Vec::new();
         for task in &tasks {
             if let TaskKind::Quantile(values) = &task.kind {
@@ -90,7 +90,7 @@ impl Evaluator<'_> {
             }
             self.check_cancelled()?;
             self.eval_native_histograms(task, args[0].pos, &histograms, grid.steps(), &mut out);
-            self.eval_classic_histograms(task, args[vector_arg].pos, &histograms, grid, &mut out);
+            self.eval_classic_histograms(task, args[vector_arg_index].pos, &histograms, grid, &mut out);
         }
         out.retain(|column| !column.is_empty());
         let out = if self.options.delayed_name_removal { out } else { merge_same_labels(out)? };

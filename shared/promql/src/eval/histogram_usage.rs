@@ -34,8 +34,9 @@ impl HistogramUsage {
     }
 }
 
-/// Returns whether the subtree below `path`, which starts at the root, needs only histogram counts and sums.
-/// Use it to set [`super::EvalOptions::histogram_stats`] for a part that is evaluated remotely.
+/// Returns whether the subexpression at the end of `path` needs only histogram counts and sums. `path` is a
+/// chain of nodes that starts at the root of the query. Use the result to set
+/// [`super::EvalOptions::histogram_stats`] for a part that is evaluated remotely.
 #[must_use]
 pub fn reads_stats_only<'e>(path: impl IntoIterator<Item = &'e Expr>) -> bool {
     path.into_iter().fold(HistogramUsage::default(), HistogramUsage::with_node).is_stats_only()

@@ -84,14 +84,14 @@ impl Evaluator<'_> {
             let mut last: Option<(Vec<usize>, Option<usize>)> = None;
             for step in 0..grid.steps() {
                 let Some(value) = StepValue::from_column(column, step, &mut cursor) else { continue };
-                let mut sources = Vec::with_capacity(by_name.len());
+                let mut info_indexes = Vec::with_capacity(by_name.len());
                 for group in by_name.values() {
-                    sources.extend(find_newest(&info, group, step)?);
+                    info_indexes.extend(find_newest(&info, group, step)?);
                 }
-                if last.as_ref().is_none_or(|(previous, _)| *previous != sources) {
-                    let labels = enrich_labels(&column.labels, &sources, &info, &matchers, is_info)?;
+                if last.as_ref().is_none_or(|(previous, _)| *previous != info_indexes) {
+                    let labels = enrich_labels(&column.labels, &info_indexes, &info, &matchers, is_info)?;
                     let output_index = labels.map(|labels| output.column_index(&labels, false));
-                    last = Some((sources, output_index));
+                    last = Some((info_indexes, output_index));
                 }
                 if let Some((_, Some(output_index))) = last {
                     output.insert(output_index, step, value)?;
@@ -187,7 +187,7 @@ fn find_newest(info: &[SeriesColumn], group: &[usize], step: usize) -> Result<Op
 /// matchers exclude the series.
 fn enrich_labels(
     base: &Labels,
-    sources: &[usize],
+    info_indexes: &[usize],
     info: &[SeriesColumn],
     matchers: &InfoMatchers,
     is_info: bool,
@@ -196,8 +196,9 @@ fn enrich_labels(
         return Ok(Some(base.clone()));
     }
     let mut added = Labels::empty().to_builder();
-    for source in sources {
-        for (name, value) in info[*source].labels.iter().filter(|(name, _)| matchers.includes_label(name)) {
+    for info_index in info_indexes {
+        for (name, value) in info[*info_index].labels.iter().filter(|(name, _)| matchers.includes_label(name))
+        {
             if added.get(name).is_some_and(|existing| existing != value) {
                 return Err(EvalError::Execution(format!("conflicting label: {name}")));
             }
@@ -206,7 +207,7 @@ fn enrich_labels(
             }
         }
     }
-    if sources.is_empty() && !matchers.all_match_empty() {
+    if info_indexes.is_empty() && !matchers.all_match_empty() {
         return Ok(None);
     }
     let mut builder = base.to_builder();

@@ -7,9 +7,10 @@ use super::{EvalError, Evaluator, Result};
 use crate::histogram::sample_weight;
 use crate::value::{QueryValue, SeriesColumn, is_absent};
 
-/// The cells allowed per sample of the limit. A cell is half the size of a sample, and columns may be sparse.
+/// The cell limit is the sample limit times this factor. A cell is half the size of a sample, and columns may
+/// be sparse.
 const CELLS_PER_SAMPLE: u64 = 4;
-/// The lowest cell limit, which equals 32 MiB.
+/// The minimum cell limit. This many cells use 32 MiB.
 const MIN_CELL_LIMIT: u64 = 4 << 20;
 
 impl Evaluator<'_> {

@@ -7,7 +7,7 @@ use tricord_model::{Labels, METRIC_NAME};
 use tricord_series::FloatOperator;
 
 use super::binary::{StepValue, apply_operator, changes_metric_schema};
-use super::metadata_labels::is_metric_schema_label;
+use super::metric_schema::is_metric_schema_label;
 use super::{DUPLICATE_LABELSET, EvalError, Evaluator, Result};
 use crate::ast::{Binary, BinaryOp, Cardinality, Pos, VectorMatching};
 use crate::kernels::math::float_operator;
@@ -146,7 +146,7 @@ impl Evaluator<'_> {
         let (many, one) = if swapped { (&rhs, &lhs) } else { (&lhs, &rhs) };
         let (many_present, one_present) = (steps_with_values(many, steps), steps_with_values(one, steps));
         let has_fill = matching.fill_left.is_some() || matching.fill_right.is_some();
-        let active: Vec<bool> = (0..steps)
+        let is_step_active: Vec<bool> = (0..steps)
             .map(|step| {
                 if has_fill {
                     many_present[step] || one_present[step]
@@ -163,8 +163,8 @@ impl Evaluator<'_> {
             output: OutputColumns::new(steps),
             output_by_pair: FastMap::default(),
         };
-        // Report the error that Prometheus would: the one at the earliest step, and within a step an error on
-        // the "one" side first.
+        // Report the same error as Prometheus: the error at the earliest step. Within a step, an error on the
+        // "one" side takes precedence.
         let mut first_error: Option<(usize, bool, EvalError)> = None;
         for group in &groups {
             self.check_cancelled()?;
@@ -179,15 +179,16 @@ impl Evaluator<'_> {
             {
                 continue;
             }
-            for (step, _) in active.iter().enumerate().filter(|(_, active)| **active) {
+            for (step, _) in is_step_active.iter().enumerate().filter(|(_, is_step_active)| **is_step_active)
+            {
                 if first_error.as_ref().is_some_and(|(first, _, _)| step > *first) {
                     break;
                 }
                 if let Err(error) = self.join_step(&mut join, (many, many_indexes), (one, one_indexes), step)
                 {
-                    let ambiguous_one =
+                    let is_one_side_error =
                         one_indexes.iter().filter(|index| has_value(&one[**index], step)).count() > 1;
-                    let priority = (step, !ambiguous_one);
+                    let priority = (step, !is_one_side_error);
                     if first_error
                         .as_ref()
                         .is_none_or(|(step, is_many_side, _)| priority < (*step, *is_many_side))
@@ -213,32 +214,33 @@ impl Evaluator<'_> {
     ) -> Result<()> {
         let matching = join.matching;
         let mut present = one_indexes.iter().filter(|index| has_value(&one[**index], step));
-        let single = present.next().copied();
-        if let (Some(first), Some(second)) = (single, present.next()) {
+        let one_index = present.next().copied();
+        if let (Some(first), Some(second)) = (one_index, present.next()) {
             return Err(duplicate_match_error(&one[first], &one[*second], matching));
         }
         // As in Prometheus, `group_right` does not swap the fill values: `fill_left` always fills the "many"
         // side.
         let (fill_many, fill_one) = (matching.fill_left, matching.fill_right);
-        let matched = &mut SeriesIndexes::new();
+        let matched_outputs = &mut SeriesIndexes::new();
         for index in many_indexes.iter().filter(|index| has_value(&many[**index], step)) {
-            let left = operand_at(many, *index, step);
+            let many_operand = operand_at(many, *index, step);
             let fill_labels;
-            let right = match (single, fill_one) {
+            let one_operand = match (one_index, fill_one) {
                 (Some(index), _) => operand_at(one, index, step),
                 (None, Some(fill)) => {
-                    fill_labels = match_labels(left.labels, matching);
+                    fill_labels = match_labels(many_operand.labels, matching);
                     JoinOperand { index: FILL_INDEX, labels: &fill_labels, value: StepValue::Float(fill) }
                 }
                 (None, None) => continue,
             };
-            self.join_pair(join, &left, &right, step, matched)?;
+            self.join_pair(join, &many_operand, &one_operand, step, matched_outputs)?;
         }
-        if let (Some(fill), Some(index), true) = (fill_many, single, matched.is_empty()) {
-            let right = operand_at(one, index, step);
-            let labels = match_labels(right.labels, matching);
-            let left = JoinOperand { index: FILL_INDEX, labels: &labels, value: StepValue::Float(fill) };
-            self.join_pair(join, &left, &right, step, matched)?;
+        if let (Some(fill), Some(index), true) = (fill_many, one_index, matched_outputs.is_empty()) {
+            let one_operand = operand_at(one, index, step);
+            let labels = match_labels(one_operand.labels, matching);
+            let many_operand =
+                JoinOperand { index: FILL_INDEX, labels: &labels, value: StepValue::Float(fill) };
+            self.join_pair(join, &many_operand, &one_operand, step, matched_outputs)?;
         }
         Ok(())
     }
@@ -249,7 +251,7 @@ impl Evaluator<'_> {
         many: &JoinOperand<'_>,
         one: &JoinOperand<'_>,
         step: usize,
-        matched: &mut SeriesIndexes,
+        matched_outputs: &mut SeriesIndexes,
     ) -> Result<()> {
         let binary = join.binary;
         let (lhs, rhs) = if join.swapped { (&one.value, &many.value) } else { (&many.value, &one.value) };
@@ -258,16 +260,16 @@ impl Evaluator<'_> {
         };
         let output_index = join.resolve_output_index(many, one, self.options.delayed_name_removal);
         let one_to_one = join.matching.card == Cardinality::OneToOne;
-        if one_to_one && !matched.is_empty() {
+        if one_to_one && !matched_outputs.is_empty() {
             let text =
                 "multiple matches for labels: many-to-one matching must be explicit (group_left/group_right)";
             return Err(EvalError::Execution(text.to_owned()));
         }
-        if !one_to_one && matched.contains(&output_index) {
+        if !one_to_one && matched_outputs.contains(&output_index) {
             let text = "multiple matches for labels: grouping labels must ensure unique matches";
             return Err(EvalError::Execution(text.to_owned()));
         }
-        matched.push(output_index);
+        matched_outputs.push(output_index);
         match (binary.return_bool, keep) {
             (true, keep) => {
                 join.output.insert(output_index, step, StepValue::Float(f64::from(u8::from(keep))))
@@ -298,7 +300,7 @@ impl VectorJoin<'_> {
         &mut self,
         (many, many_indexes): (&[SeriesColumn], &[usize]),
         (one, one_indexes): (&[SeriesColumn], &[usize]),
-        delayed: bool,
+        delayed_name_removal: bool,
     ) -> Result<bool> {
         let [one_index] = *one_indexes else { return Ok(one_indexes.is_empty()) };
         let Some(operator) = float_operator(self.binary.op, self.binary.return_bool) else {
@@ -315,13 +317,17 @@ impl VectorJoin<'_> {
         for many_index in
             many_indexes.iter().copied().filter(|many_index| have_common_step(&many[*many_index], one))
         {
-            let left = JoinOperand {
+            let many_operand = JoinOperand {
                 index: many_index,
                 labels: &many[many_index].labels,
                 value: StepValue::Float(0.0),
             };
-            let right = JoinOperand { index: one_index, labels: &one.labels, value: StepValue::Float(0.0) };
-            targets.push((self.resolve_output_index(&left, &right, delayed), many_index));
+            let one_operand =
+                JoinOperand { index: one_index, labels: &one.labels, value: StepValue::Float(0.0) };
+            targets.push((
+                self.resolve_output_index(&many_operand, &one_operand, delayed_name_removal),
+                many_index,
+            ));
         }
         targets.sort_unstable();
         if targets.windows(2).any(|pair| pair[0].0 == pair[1].0) {
@@ -353,20 +359,21 @@ impl VectorJoin<'_> {
         &mut self,
         many: &JoinOperand<'_>,
         one: &JoinOperand<'_>,
-        delayed: bool,
+        delayed_name_removal: bool,
     ) -> usize {
         let key = (many.index, one.index);
         if let Some(index) = self.output_by_pair.get(&key) {
             return *index;
         }
-        let labels = self.result_labels(many.labels, one.labels, delayed);
+        let labels = self.result_labels(many.labels, one.labels, delayed_name_removal);
         let index = self.output.column_index(&labels, self.binary.return_bool);
         self.output_by_pair.insert(key, index);
         index
     }
 
-    fn result_labels(&self, many: &Labels, one: &Labels, delayed: bool) -> Labels {
-        let drops_schema = changes_metric_schema(self.binary.op) || (self.binary.return_bool && !delayed);
+    fn result_labels(&self, many: &Labels, one: &Labels, delayed_name_removal: bool) -> Labels {
+        let drops_schema =
+            changes_metric_schema(self.binary.op) || (self.binary.return_bool && !delayed_name_removal);
         let is_listed = |name: &str| self.matching.labels.iter().any(|label| label == name);
         let one_to_one = self.matching.card == Cardinality::OneToOne;
         let labels = many.filtered(|name| {

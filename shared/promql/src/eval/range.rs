@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tricord_model::{FloatHistogram, Labels, Sample, SampleValue, SeriesPoints};
 
-use super::metadata_labels::drop_metric_schema;
+use super::metric_schema::drop_metric_schema;
 use super::sample_stats::OuterSteps;
 use super::selector::{TimeModifiers, remove_stale_markers};
 use super::{EvalError, Evaluator, Result, require_unique_labels};

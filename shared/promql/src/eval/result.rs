@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use tricord_model::Labels;
 
-use super::metadata_labels::drop_metric_schema;
+use super::metric_schema::drop_metric_schema;
 use super::{EvalError, EvalOptions, EvalStats, Result};
 use crate::ast::{AggregateOp, Expr, ExprKind};
 use crate::functions::Function;
@@ -95,10 +95,13 @@ pub fn remove_delayed_names(
 
 /// Finalizes the result of a subexpression: drops empty series and sorts by labels. Duplicates are rejected
 /// unless name removal is delayed.
-pub(super) fn finish_part(columns: Vec<SeriesColumn>, delayed: bool) -> Result<Vec<SeriesColumn>> {
+pub(super) fn finish_part(
+    columns: Vec<SeriesColumn>,
+    delayed_name_removal: bool,
+) -> Result<Vec<SeriesColumn>> {
     let mut columns: Vec<SeriesColumn> = columns.into_iter().filter(|column| !column.is_empty()).collect();
     columns.sort_by(|a, b| a.labels.cmp(&b.labels));
-    if !delayed {
+    if !delayed_name_removal {
         require_unique_labels(&columns)?;
     }
     Ok(columns)
@@ -123,10 +126,15 @@ pub fn finish_columns(
     Ok((value, EvalStats { peak_samples, ..EvalStats::default() }))
 }
 
-pub(super) fn finish(value: QueryValue, expr: &Expr, grid: EvalGrid, delayed: bool) -> Result<QueryValue> {
+pub(super) fn finish(
+    value: QueryValue,
+    expr: &Expr,
+    grid: EvalGrid,
+    delayed_name_removal: bool,
+) -> Result<QueryValue> {
     match value {
         QueryValue::Vector(columns) => {
-            let columns = if delayed { remove_delayed_names(columns)? } else { columns };
+            let columns = if delayed_name_removal { remove_delayed_names(columns)? } else { columns };
             let mut columns: Vec<SeriesColumn> =
                 columns.into_iter().filter(|column| !column.is_empty()).collect();
             require_unique_labels(&columns)?;

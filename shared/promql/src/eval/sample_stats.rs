@@ -13,7 +13,8 @@ use crate::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 /// Sample counts for each step of a grid.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StepSamples {
-    /// The samples that each step uses, which equals the count for an instant query at that time.
+    /// The number of samples that each step uses. An instant query at the step's time would report the same
+    /// number.
     pub queryable: Vec<u64>,
     /// The samples that each step newly reads from storage.
     pub read: Vec<u64>,

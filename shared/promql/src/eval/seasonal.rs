@@ -6,7 +6,7 @@
 //! single read.
 
 use super::duration::resolve_duration_ms;
-use super::metadata_labels::drop_metric_schema;
+use super::metric_schema::drop_metric_schema;
 use super::range::{RangeSeries, RangeSpec, WindowBounds, check_mode};
 use super::{EvalError, EvalOptions, Evaluator, Result, require_unique_labels};
 use crate::ast::{Call, Duration, Expr, ExprKind, MatrixSelector, Subquery};
@@ -88,13 +88,13 @@ impl Evaluator<'_> {
     /// Reads the input series for every period of the call.
     fn read_periods(&mut self, call: &Call, range_arg: &Expr, grid: EvalGrid) -> Result<PeriodReads> {
         let mut periods = PeriodReads::default();
-        let seasons = SeasonalPeriods::from_call(call).map_err(|(_, text)| EvalError::BadData(text))?;
-        let ranges: Vec<Expr> = match (seasons, &range_arg.kind) {
-            (Some(seasons), ExprKind::MatrixSelector(matrix)) => {
-                return self.read_selector_periods(call.func, matrix, seasons, grid);
+        let period_spec = SeasonalPeriods::from_call(call).map_err(|(_, text)| EvalError::BadData(text))?;
+        let ranges: Vec<Expr> = match (period_spec, &range_arg.kind) {
+            (Some(period_spec), ExprKind::MatrixSelector(matrix)) => {
+                return self.read_selector_periods(call.func, matrix, period_spec, grid);
             }
-            (Some(seasons), ExprKind::Subquery(subquery)) => {
-                let subqueries = seasons.subqueries(subquery, self.options)?;
+            (Some(period_spec), ExprKind::Subquery(subquery)) => {
+                let subqueries = period_spec.subqueries(subquery, self.options)?;
                 let range =
                     |subquery| Expr { pos: range_arg.pos, kind: ExprKind::Subquery(Box::new(subquery)) };
                 subqueries.into_iter().map(range).collect()
@@ -113,25 +113,25 @@ impl Evaluator<'_> {
         &mut self,
         function: Function,
         matrix: &MatrixSelector,
-        seasons: SeasonalPeriods,
+        period_spec: SeasonalPeriods,
         grid: EvalGrid,
     ) -> Result<PeriodReads> {
         let range_ms = resolve_duration_ms(&matrix.range, false, self.options)?;
         let base_spec = self.range_spec(matrix)?;
         check_mode(function, base_spec.mode)?;
         let mut periods = PeriodReads::default();
-        let mut spans: Vec<(i64, i64)> = Vec::new();
-        for shift_ms in seasons.offsets_ms(range_ms)? {
+        let mut read_ranges: Vec<(i64, i64)> = Vec::new();
+        for shift_ms in period_spec.offsets_ms(range_ms)? {
             let spec = base_spec.shift_back(shift_ms);
             let (after, _) = spec.bounds(grid, 0);
             let (_, until) = spec.bounds(grid, grid.steps().saturating_sub(1));
-            match spans.last_mut() {
-                Some((span_start, _)) if until >= *span_start => *span_start = after,
-                _ => spans.push((after, until)),
+            match read_ranges.last_mut() {
+                Some((read_start, _)) if until >= *read_start => *read_start = after,
+                _ => read_ranges.push((after, until)),
             }
-            periods.ranges.push((spec, spans.len() - 1));
+            periods.ranges.push((spec, read_ranges.len() - 1));
         }
-        for (after, until) in spans {
+        for (after, until) in read_ranges {
             let series = self.select(&matrix.selector.matchers, after, until)?;
             let series = series.into_iter().map(|(labels, points)| RangeSeries::new(labels, points));
             self.add_read(&mut periods, series.collect())?;

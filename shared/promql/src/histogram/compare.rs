@@ -102,7 +102,7 @@ fn has_custom_bucket_decreased(current: &FloatHistogram, previous: &FloatHistogr
 /// spans.
 pub(crate) fn equals(a: &FloatHistogram, b: &FloatHistogram) -> bool {
     let bits = |values: &[(i32, f64)]| values.iter().map(|(i, v)| (*i, v.to_bits())).collect::<Vec<_>>();
-    let side = |h: &FloatHistogram| {
+    let bucket_bits = |h: &FloatHistogram| {
         let positive = expand_spans(&h.positive_spans, &h.positive_buckets);
         let negative = expand_spans(&h.negative_spans, &h.negative_buckets);
         (bits(&positive), bits(&negative))
@@ -113,7 +113,7 @@ pub(crate) fn equals(a: &FloatHistogram, b: &FloatHistogram) -> bool {
         && a.zero_threshold == b.zero_threshold
         && a.zero_count.to_bits() == b.zero_count.to_bits()
         && (!a.uses_custom_buckets() || a.custom_values == b.custom_values)
-        && side(a) == side(b)
+        && bucket_bits(a) == bucket_bits(b)
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ pub fn stored_reset_hint(previous: Option<&FloatHistogram>, current: &FloatHisto
         || current.schema != previous.schema
         || current.zero_threshold != previous.zero_threshold
         || current.custom_values != previous.custom_values
-        || bucket_count_decreased(current, previous);
+        || detect_reset_ignoring_hint(current, previous);
     if starts_new_run { CounterResetHint::Unknown } else { CounterResetHint::NotReset }
 }
 
@@ -47,7 +47,7 @@ pub fn set_reset_hints(points: &mut SeriesPoints) {
 }
 
 /// Returns whether the counts indicate a reset, ignoring the hint of `current`.
-fn bucket_count_decreased(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
+fn detect_reset_ignoring_hint(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
     let has_hint = current.counter_reset_hint != CounterResetHint::Unknown;
     if has_hint {
         let unknown = FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..current.clone() };

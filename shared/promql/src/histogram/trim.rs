@@ -84,6 +84,7 @@ fn trim_bucket(
     count
 }
 
+/// Returns the remaining count and the midpoint of a bucket that contains `bound`.
 fn split_bucket(bucket: &Bucket, bound: f64, keep: KeepSide, positive: bool, custom: bool) -> (f64, f64) {
     if bucket.lower == f64::NEG_INFINITY || bucket.upper == f64::INFINITY {
         return split_infinite_bucket(bucket, bound, keep);
@@ -129,6 +130,7 @@ fn split_infinite_bucket(bucket: &Bucket, bound: f64, keep: KeepSide) -> (f64, f
     }
 }
 
+/// Returns the remaining count and the midpoint of the zero bucket.
 fn trim_zero_bucket(
     bucket: &Bucket,
     bound: f64,

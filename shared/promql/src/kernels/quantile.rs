@@ -22,6 +22,7 @@ pub(crate) struct MonotonicityFix {
 /// errors in float sums.
 const SMALL_DELTA_TOLERANCE: f64 = 1e-12;
 
+/// Sorts the buckets by upper bound, and returns whether there is a `+Inf` bucket.
 fn sort_buckets(buckets: &mut [ClassicBucket]) -> bool {
     buckets.sort_by(|a, b| a.upper.partial_cmp(&b.upper).unwrap_or(std::cmp::Ordering::Equal));
     buckets.last().is_some_and(|bucket| bucket.upper == f64::INFINITY)

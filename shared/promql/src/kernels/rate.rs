@@ -143,8 +143,9 @@ fn extrapolated_histogram_rate(
 #[derive(Clone, Copy, Default)]
 pub(super) struct ExtrapolationSpan {
     pub(super) sampled_s: f64,
-    /// The extrapolation before the first sample. `to_end_s` is the extrapolation after the last sample.
+    /// The extrapolation before the first sample.
     pub(super) to_start_s: f64,
+    /// The extrapolation after the last sample.
     pub(super) to_end_s: f64,
 }
 

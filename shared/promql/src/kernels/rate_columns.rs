@@ -38,9 +38,9 @@ impl RateKind {
 pub(crate) struct RateColumns {
     kind: RateKind,
     layouts: LayoutCache,
-    /// The first value in each window of the current series. `difference` is the last value minus the first,
-    /// corrected for resets.
+    /// The first value in each window of the current series.
     first: Vec<f64>,
+    /// The last value minus the first value in each window, corrected for resets.
     difference: Vec<f64>,
     /// The index of the first sample after each counter reset.
     resets: Vec<u32>,
@@ -117,7 +117,7 @@ impl RateKind {
                 self.clamp_extrapolation_at_zero(layout, from, first, difference, out);
             }
         }
-        layout.empty.iter().for_each(|i| out[*i as usize] = ABSENT);
+        layout.absent_steps.iter().for_each(|i| out[*i as usize] = ABSENT);
         out
     }
 

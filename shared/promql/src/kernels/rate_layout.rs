@@ -53,8 +53,8 @@ pub(super) struct WindowLayout {
     /// samples.
     first: Vec<u32>,
     last: Vec<u32>,
-    /// The steps whose windows have fewer than two samples.
-    pub(super) empty: Vec<u32>,
+    /// The steps that have no result, because their windows have fewer than two samples.
+    pub(super) absent_steps: Vec<u32>,
     /// The fields of each window's [`ExtrapolationSpan`]. All are 0 if the window has fewer than two samples.
     pub(super) sampled_s: Vec<f64>,
     pub(super) to_start_s: Vec<f64>,
@@ -68,7 +68,7 @@ impl WindowLayout {
     /// Recomputes the layout for `t_ms`, reusing its buffers.
     fn fill(&mut self, t_ms: &[i64], windows: &[(i64, i64)], kind: RateKind) {
         t_ms.clone_into(&mut self.t_ms);
-        self.empty.clear();
+        self.absent_steps.clear();
         let steps = windows.len();
         let (first, last) = (zeroed_slice(&mut self.first, steps), zeroed_slice(&mut self.last, steps));
         let (sampled_s, to_start_s) =
@@ -80,7 +80,7 @@ impl WindowLayout {
             cursor.advance(t_ms, *after, *until);
             let WindowCursor { from, to, .. } = cursor;
             if to - from < 2 {
-                self.empty.push(step as u32);
+                self.absent_steps.push(step as u32);
                 continue;
             }
             let span = ExtrapolationSpan::new(&t_ms[from..to], *after, *until);

@@ -225,7 +225,7 @@ impl TypeChecker<'_> {
             }
             return Ok(());
         }
-        // The parser appends a matcher for the metric name before the braces. Skip that matcher.
+        // The last matcher is the one that the parser generated from the metric name, so skip it.
         let explicit_matchers = &selector.matchers[..selector.matchers.len().saturating_sub(1)];
         match explicit_matchers.iter().find(|m| m.name == tricord_model::METRIC_NAME) {
             Some(duplicate) => {

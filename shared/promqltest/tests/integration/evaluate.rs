@@ -6,8 +6,8 @@ use std::sync::atomic::AtomicBool;
 
 use tricord_promql::ast::{Expr, ExprKind, Remote};
 use tricord_promql::eval::{
-    DUPLICATE_LABELSET, ErrorKind, EvalError, EvalOptions, EvalResult, NoSources, Sources, evaluate,
-    subquery_grid,
+    DUPLICATE_LABELSET, ErrorKind, EvalError, EvalOptions, EvalResult, NoRemoteParts, RemotePartResults,
+    evaluate, subquery_grid,
 };
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
@@ -46,7 +46,7 @@ fn run_with(
     let expr = parse(query, &ParserOptions::default()).unwrap();
     let mut options = EvalOptions::new(grid);
     configure(&mut options);
-    evaluate(&expr, grid, &storage(), &NoSources, &options)
+    evaluate(&expr, grid, &storage(), &NoRemoteParts, &options)
 }
 
 fn run(query: &str, grid: EvalGrid) -> Result<EvalResult, EvalError> {
@@ -156,7 +156,7 @@ fn reports_sample_limit_cancellation_and_bad_data() {
 /// The result of one remotely evaluated subexpression.
 struct RemoteResult(Vec<SeriesColumn>);
 
-impl Sources for RemoteResult {
+impl RemotePartResults for RemoteResult {
     fn columns(&self, id: usize) -> Option<&[SeriesColumn]> {
         (id == 7).then_some(&self.0)
     }
@@ -187,7 +187,7 @@ fn remote_results_match_local_evaluation() {
         "sum(a_total) + on () group_right gauge",
     ] {
         let mut expr = parse(query, &ParserOptions::default()).unwrap();
-        let local = evaluate(&expr, RANGE_GRID, &storage, &NoSources, &options).unwrap();
+        let local = evaluate(&expr, RANGE_GRID, &storage, &NoRemoteParts, &options).unwrap();
         let mut grid = RANGE_GRID;
         expr.walk(&mut |node| {
             if let ExprKind::Subquery(subquery) = &node.kind {
@@ -196,13 +196,13 @@ fn remote_results_match_local_evaluation() {
         });
         let aggregation = extract_aggregation(&mut expr).unwrap();
         let QueryValue::Vector(columns) =
-            evaluate(&aggregation, grid, &storage, &NoSources, &options).unwrap().value
+            evaluate(&aggregation, grid, &storage, &NoRemoteParts, &options).unwrap().value
         else {
             panic!("{query}");
         };
         let with_remote = evaluate(&expr, RANGE_GRID, &storage, &RemoteResult(columns), &options).unwrap();
         assert_eq!(format!("{:?}", with_remote.value), format!("{:?}", local.value), "{query}");
-        let error = evaluate(&expr, RANGE_GRID, &storage, &NoSources, &options).unwrap_err();
+        let error = evaluate(&expr, RANGE_GRID, &storage, &NoRemoteParts, &options).unwrap_err();
         assert_eq!(error.kind(), ErrorKind::Internal);
     }
 }
@@ -223,7 +223,7 @@ fn count_values_returns_sparse_matrix() {
             &expr,
             grid,
             &storage,
-            &NoSources,
+            &NoRemoteParts,
             &EvalOptions { max_samples: 100_000, ..EvalOptions::new(grid) },
         )
     };
@@ -261,7 +261,7 @@ fn count_values_charges_long_labels_to_sample_limit() {
         let grid = EvalGrid { start_ms: 0, end_ms: (steps - 1) * MINUTE_MS, step_ms: MINUTE_MS };
         let expr = parse("count_values(\"v\", m)", &ParserOptions::default()).unwrap();
         let options = EvalOptions { max_samples: 2_000_000, ..EvalOptions::new(grid) };
-        evaluate(&expr, grid, &storage, &NoSources, &options)
+        evaluate(&expr, grid, &storage, &NoRemoteParts, &options)
     };
     assert!(matches!(run(100).unwrap().value, QueryValue::Matrix(series) if series.len() == 100));
     assert!(matches!(run(20_000), Err(EvalError::TooManySamples(_))));

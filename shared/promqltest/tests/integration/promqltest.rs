@@ -44,8 +44,8 @@ fn run_scripts(files: Vec<(String, String)>) -> (Vec<(String, Vec<EvalOutcome>)>
             run_script(&text, &mut LocalTarget::default()).unwrap_or_else(|error| panic!("{name}: {error}"));
         for outcome in &outcomes {
             if let Err(error) = &outcome.result {
-                let EvalOutcome { line, query, features: classes, .. } = outcome;
-                writeln!(report, "{name}:{line} {query} {classes:?}\n    {error}").unwrap();
+                let EvalOutcome { line, query, features, .. } = outcome;
+                writeln!(report, "{name}:{line} {query} {features:?}\n    {error}").unwrap();
             }
         }
         writeln!(report, "{name}: {}", format_summary(&outcomes)).unwrap();

@@ -3,7 +3,7 @@
 use tricord_model::codec::{Reader, Writer};
 use tricord_promql::aggregate::{GroupState, finish};
 use tricord_promql::ast::{Expr, ExprKind};
-use tricord_promql::eval::{EvalOptions, NoSources, PartialSpec, evaluate, evaluate_partial};
+use tricord_promql::eval::{EvalOptions, NoRemoteParts, PartialSpec, evaluate, evaluate_partial};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
 use tricord_promqltest::{LoadCommand, MemoryStorage, ScriptCommand, parse_script};
@@ -61,7 +61,7 @@ impl ShardedData {
     ) -> Option<Vec<GroupState>> {
         let mut shard_states = Vec::new();
         for shard in self.shards.iter().rev() {
-            let (states, _, _) = evaluate_partial(spec, expr, grid, shard, &NoSources, options).ok()?;
+            let (states, _, _) = evaluate_partial(spec, expr, grid, shard, &NoRemoteParts, options).ok()?;
             let mut bytes = Vec::new();
             states.iter().for_each(|state| state.encode(&mut Writer::new(&mut bytes)));
             let mut input = Reader::new(&bytes);
@@ -82,7 +82,9 @@ fn compare(data: &ShardedData, query: &str, grid: EvalGrid) -> bool {
     for delayed in [false, true] {
         let options =
             EvalOptions { delayed_name_removal: delayed, start_timestamps: true, ..EvalOptions::new(grid) };
-        let Ok(evaluated) = evaluate(&expr, grid, &data.unsharded, &NoSources, &options) else { continue };
+        let Ok(evaluated) = evaluate(&expr, grid, &data.unsharded, &NoRemoteParts, &options) else {
+            continue;
+        };
         let QueryValue::Vector(unsharded) = evaluated.value else {
             panic!("{query} did not return a vector")
         };

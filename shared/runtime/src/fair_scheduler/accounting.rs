@@ -15,7 +15,7 @@ const THROTTLE_THRESHOLD_CPU_S: f64 = 0.25 * HALF_LIFE_S / std::f64::consts::LN_
 /// CPU time of one task beyond this duration is multiplied by [`LONG_WORK_WEIGHT`] when tenants are compared.
 /// A throttled tenant uses little CPU, so without the weight the throttling would soon shift to a tenant that
 /// runs many short queries.
-pub(super) const LONG_WORK: Duration = Duration::from_millis(50);
+pub(super) const LONG_WORK_THRESHOLD: Duration = Duration::from_millis(50);
 const LONG_WORK_WEIGHT: f64 = 20.0;
 /// Inactive tenants are evicted when this many are tracked.
 const MAX_TRACKED_TENANTS: usize = 10_000;
@@ -24,7 +24,7 @@ const MAX_TRACKED_TENANTS: usize = 10_000;
 #[derive(Debug)]
 pub(super) struct CpuUsage {
     pub(super) cpu_s: f64,
-    /// `cpu_s` with long work weighted.
+    /// Like `cpu_s`, but CPU time beyond [`LONG_WORK_THRESHOLD`] is multiplied by [`LONG_WORK_WEIGHT`].
     weighted_s: f64,
     updated_at: Instant,
     /// Thread permits for this tenant's work while it is throttled. They are per tenant, so that the backlog
@@ -53,8 +53,8 @@ impl CpuAccounting {
         Self { tenants: HashMap::new(), low_priority_threads }
     }
 
-    /// Charges `cpu` to a tenant. `long` is the part of `cpu` that exceeded [`LONG_WORK`].
-    pub(super) fn add(&mut self, tenant: &Arc<str>, cpu: Duration, long: Duration, now: Instant) {
+    /// Charges `cpu` to a tenant. `long_cpu` is the part of `cpu` that exceeded [`LONG_WORK_THRESHOLD`].
+    pub(super) fn add(&mut self, tenant: &Arc<str>, cpu: Duration, long_cpu: Duration, now: Instant) {
         if self.tenants.len() >= MAX_TRACKED_TENANTS && !self.tenants.contains_key(tenant) {
             self.tenants.retain(|_, usage| usage.is_active(now));
         }
@@ -66,11 +66,13 @@ impl CpuAccounting {
         });
         let (decay, cpu_s) = (usage.decay(now), cpu.as_secs_f64());
         usage.cpu_s = usage.cpu_s * decay + cpu_s;
-        usage.weighted_s = usage.weighted_s * decay + cpu_s + long.as_secs_f64() * (LONG_WORK_WEIGHT - 1.0);
+        usage.weighted_s =
+            usage.weighted_s * decay + cpu_s + long_cpu.as_secs_f64() * (LONG_WORK_WEIGHT - 1.0);
         usage.updated_at = now;
     }
 
-    /// Returns the tenant's usage if other tenants are active and it exceeds theirs combined.
+    /// Returns the tenant's usage if the tenant is throttled: its usage reaches [`THROTTLE_THRESHOLD_CPU_S`],
+    /// other tenants are active, and its weighted usage exceeds theirs combined.
     pub(super) fn throttled_usage(&self, tenant: &str, now: Instant) -> Option<&CpuUsage> {
         if self.tenants.len() < 2 {
             return None;

@@ -23,8 +23,9 @@ pub(super) struct PriorityGate {
     write_threshold: usize,
     paused_threads: Mutex<usize>,
     resume: Condvar,
-    /// How long throttled work may pause for writes. Writes mostly wait for disks and may never stop, so
-    /// throttled work pauses for them only as long as it has run. An occasional write gets all CPUs.
+    /// How long throttled work may pause for writes. Writes mostly wait for disks and may arrive
+    /// continuously, so throttled work pauses for them only as long as it has run. The saved credit still
+    /// lets an occasional write use all CPUs.
     pause_credit: Mutex<Duration>,
 }
 

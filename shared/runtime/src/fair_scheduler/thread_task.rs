@@ -6,11 +6,12 @@ use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::accounting::LONG_WORK;
+use super::accounting::LONG_WORK_THRESHOLD;
 use super::context::TenantContext;
 use super::gate::{MIN_TIME_SLICE, PriorityGate};
 
-/// How often throttled work yields the CPU. Otherwise a thread that wakes up on it waits for milliseconds.
+/// How often throttled work yields the CPU. Otherwise another thread that wakes up on the same CPU would wait
+/// for milliseconds.
 pub(super) const YIELD_INTERVAL: Duration = Duration::from_micros(100);
 
 thread_local! {
@@ -59,8 +60,8 @@ impl ThreadTask {
     fn charge(&mut self) -> bool {
         let (cpu, now) = (thread_cpu_time(), Instant::now());
         let mut accounting = self.tenant.scheduler.0.accounting.lock();
-        let long = cpu.saturating_sub(self.charged_cpu.max(self.start_cpu + LONG_WORK));
-        accounting.add(&self.tenant.name, cpu.saturating_sub(self.charged_cpu), long, now);
+        let long_cpu = cpu.saturating_sub(self.charged_cpu.max(self.start_cpu + LONG_WORK_THRESHOLD));
+        accounting.add(&self.tenant.name, cpu.saturating_sub(self.charged_cpu), long_cpu, now);
         (self.charged_cpu, self.charged_at) = (cpu, now);
         accounting.is_throttled(&self.tenant.name, now)
     }

@@ -105,16 +105,16 @@ impl LineBuffer {
 /// The `tracing` layer that collects log lines.
 pub(crate) struct LineLayer(LineBuffer);
 
-/// The log filter, extended to request spans. They identify the tenant, and the log filter may exclude them.
+/// The log filter, extended to always enable request spans, because they identify the tenant of a line.
 type LogFilter<S> = combinator::Or<EnvFilter, FilterFn, S>;
 
 impl LineLayer {
-    /// Creates the layer with `log`, the same filter as for stderr.
-    pub(crate) fn filtered<S>(buffer: LineBuffer, log: EnvFilter) -> Filtered<Self, LogFilter<S>, S>
+    /// Creates the layer. `log_filter` is the same filter as for stderr.
+    pub(crate) fn filtered<S>(buffer: LineBuffer, log_filter: EnvFilter) -> Filtered<Self, LogFilter<S>, S>
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
     {
-        Self(buffer).with_filter(log.or(filter_fn(is_request as fn(&Metadata<'_>) -> bool)))
+        Self(buffer).with_filter(log_filter.or(filter_fn(is_request as fn(&Metadata<'_>) -> bool)))
     }
 }
 
@@ -129,9 +129,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
             Some(trace_context) if trace_context.muted => return,
             trace_context => trace_context.is_some(),
         };
-        // Connections and background tasks log every message at these levels without naming a tenant. Such a
-        // message may have carried self-monitoring lines, so collecting the event could cause a feedback
-        // loop.
+        // At debug and trace level, connections and background tasks log every network message without naming
+        // a tenant. That message may itself have carried self-monitoring lines, so collecting the event could
+        // cause a feedback loop.
         if *event.metadata().level() > Level::INFO && !is_in_request {
             return;
         }
@@ -180,7 +180,7 @@ impl EventFields {
         match field.name() {
             "message" => self.message = value,
             "log.target" => self.target = Some(value),
-            // Skips the source location in a library.
+            // Skips the source location fields of events from the `log` crate.
             name if name.starts_with("log.") => {}
             name => {
                 self.is_self_monitoring_tenant |= name == "tenant" && value == TENANT;

@@ -20,7 +20,8 @@ pub enum ParameterType {
     Raw,
     /// `string`
     Text,
-    /// A `string` that is a regular expression. As the first argument, a constant is compiled by the parser.
+    /// A `string` that is a regular expression. If it is a function's first argument and a constant, it is
+    /// compiled when the template is parsed.
     Regex,
     /// `int`
     Int,

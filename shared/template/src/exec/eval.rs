@@ -85,7 +85,8 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
         }
     }
 
-    /// Evaluates an operand. It accepts `arguments` only if it ends in a method.
+    /// Evaluates an operand. Fails if there are `arguments`, unless the operand is a field chain that ends in
+    /// a method.
     fn eval_operand(
         &mut self,
         dot: &Value<'a>,

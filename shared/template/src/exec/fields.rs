@@ -29,8 +29,9 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
         Ok(self.eval_field(dot, receiver, is_interface, last, location, arguments)?.0)
     }
 
-    /// Returns the value of one name, and whether its declared type is `interface {}`. `is_interface` is that
-    /// flag for `receiver`: Go's errors name the declared type.
+    /// Resolves one name on `receiver`. Returns the value and whether its declared type is `interface {}`.
+    /// `is_interface` is the same flag for `receiver`; it is needed because Go's errors name the declared
+    /// type.
     fn eval_field(
         &mut self,
         dot: &Value<'a>,

@@ -272,8 +272,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn arbitrary_templates_do_not_panic(pieces in prop::collection::vec(template_fragment(), 0..12)) {
-        let (outcome, text) = expand(&pieces.concat());
+    fn arbitrary_templates_do_not_panic(fragments in prop::collection::vec(template_fragment(), 0..12)) {
+        let (outcome, text) = expand(&fragments.concat());
         prop_assert!(outcome == "expands" || !text.is_empty());
     }
 }

@@ -7,7 +7,7 @@ use jiff::civil::DateTime;
 
 use super::GoTime;
 
-/// An element of a Go time layout. For numeric elements, `true` means a fixed width of two or three digits.
+/// An element of a Go time layout. For numeric elements, `true` means zero-padded to two digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LayoutElement {
     Year,

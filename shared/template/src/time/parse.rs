@@ -30,8 +30,8 @@ enum Meridiem {
     Pm,
 }
 
-/// Parses `text`, in `zone` unless it names another. Returns `None` if it does not match `layout` or is not a
-/// valid date.
+/// Parses `text` with a Go layout. The time is in `zone` unless `text` specifies a zone or an offset. Returns
+/// `None` if `text` does not match `layout` or is not a valid date.
 pub fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<GoTime> {
     let mut fields = TimeFields::default();
     let mut text = text;
@@ -39,10 +39,10 @@ pub fn parse(layout: &str, text: &str, zone: &TimeZone) -> Option<GoTime> {
     loop {
         let (literal, element, after) = layout::next_element(layout);
         skip_literal(&mut text, literal)?;
-        let Some(part) = element else { break };
-        parse_element(&mut fields, part, &mut text)?;
+        let Some(layout_element) = element else { break };
+        parse_element(&mut fields, layout_element, &mut text)?;
         // Seconds may have a fraction even if the layout has none.
-        if matches!(part, LayoutElement::Second(_))
+        if matches!(layout_element, LayoutElement::Second(_))
             && !matches!(layout::next_element(after).1, Some(LayoutElement::Fraction { .. }))
         {
             parse_fraction(&mut fields, &mut text);

@@ -37,7 +37,9 @@ pub struct SpanAggregator {
     /// The attribute whose values are aggregated.
     measured: Option<SpanFilter>,
     kind: StateKind,
+    /// Whether spans are counted per power-of-two bucket of `measured`, for histograms and quantiles.
     is_bucketed: bool,
+    /// For `compare()`, the filter and the optional time range that define the selection.
     comparison: Option<(SpanFilter, Option<(i64, i64)>)>,
     grid: StepGrid,
     max_exemplars: usize,
@@ -76,8 +78,7 @@ impl StepCache {
 /// Maximum number of values in a series key: five `by` attributes and the bucket.
 const MAX_KEY_CODES: usize = 6;
 
-/// The first key element of a `add_to_comparison()` series: whether its spans belong to the baseline or the
-/// selection.
+/// The first key element of a `compare()` series: whether its spans belong to the baseline or the selection.
 pub(super) const BASELINE: i64 = 0;
 pub(super) const SELECTION: i64 = 1;
 
@@ -222,10 +223,10 @@ impl SpanAggregator {
         tree: Option<&TraceTree>,
         span: usize,
     ) -> Vec<Value<'static>> {
-        let group = |(expr, default): &(SpanFilter, Value<'static>)| {
+        let group = |(expr, missing_value): &(SpanFilter, Value<'static>)| {
             let values = expr.evaluate(spans, tree, span);
             let value = if values.is_list { None } else { values.items.into_iter().next() };
-            value.map_or_else(|| default.clone(), Value::into_owned)
+            value.map_or_else(|| missing_value.clone(), Value::into_owned)
         };
         self.group_by.iter().map(group).collect()
     }
@@ -282,7 +283,7 @@ impl SpanAggregator {
         // hash map.
         let mut slots_by_code =
             vec![None; if groups.len() == 1 && !self.is_bucketed { groups[0].1.len() } else { 0 }];
-        let mut last = ([u32::MAX; MAX_KEY_CODES], 0);
+        let mut last_series = ([u32::MAX; MAX_KEY_CODES], 0);
         let mut step_cache = StepCache::default();
         for row in rows.iter() {
             let time_ns = i64::try_from(starts[row]).unwrap_or(i64::MAX);
@@ -299,7 +300,7 @@ impl SpanAggregator {
                 }
                 value = number.number();
             }
-            if last.0 != codes {
+            if last_series.0 != codes {
                 let cached_slot = match slots_by_code.get(codes[0] as usize) {
                     Some(cached_slot) => *cached_slot,
                     None => slots.get(&codes).copied(),
@@ -321,11 +322,11 @@ impl SpanAggregator {
                         slot
                     }
                 };
-                last = (codes, slot);
+                last_series = (codes, slot);
             }
             let weight =
                 weights.as_ref().map_or(1, |weights| weights[row]).saturating_mul(u64::from(self.multiplier));
-            self.states[last.1 as usize].add(step, value.unwrap_or(0.0), weight);
+            self.states[last_series.1 as usize].add(step, value.unwrap_or(0.0), weight);
             if self.max_exemplars > 0 {
                 let slice = ExemplarSampler::slice_index(&self.grid, self.max_exemplars, time_ns);
                 let hash = row_trace_hash(columns, row);
@@ -333,7 +334,7 @@ impl SpanAggregator {
                     let key = self
                         .slots_by_key
                         .iter()
-                        .find(|(_, slot)| **slot == last.1)
+                        .find(|(_, slot)| **slot == last_series.1)
                         .map(|(key, _)| key.clone());
                     let (labels, key) = (exemplar_labels(columns, row)?, key.unwrap_or_default());
                     self.exemplar_sampler.offer(slice, hash, time_ns, || Exemplar {
@@ -366,7 +367,7 @@ impl SpanAggregator {
         Ok(Some((column.codes, column.values.iter().map(value).collect())))
     }
 
-    /// Counts each attribute value of the span for `add_to_comparison()`.
+    /// Counts each attribute value of the span for `compare()`.
     fn add_to_comparison(
         &mut self,
         spans: &dyn SpanSource,
@@ -382,7 +383,7 @@ impl SpanAggregator {
         };
         let is_selected = is_match && range.is_none_or(|(from, to)| (from..=to).contains(&time_ns));
         let side = Value::Int(if is_selected { SELECTION } else { BASELINE });
-        let fields = [
+        let intrinsics = [
             Intrinsic::Name,
             Intrinsic::Kind,
             Intrinsic::Status,
@@ -392,7 +393,7 @@ impl SpanAggregator {
             Intrinsic::RootName,
             Intrinsic::RootService,
         ];
-        let mut attributes: Vec<Attribute> = fields.map(Attribute::Intrinsic).into();
+        let mut attributes: Vec<Attribute> = intrinsics.map(Attribute::Intrinsic).into();
         for scope in [Scope::Span, Scope::Resource, Scope::Instrumentation] {
             attributes.extend(
                 spans

@@ -74,8 +74,8 @@ pub fn finish(
                 _ => (1.0, 1.0),
             };
             let is_mean = matches!(function, MetricFunction::AvgOverTime(_));
-            for (key, column) in partial.series {
-                let points: Vec<f64> = match column {
+            for (key, state) in partial.series {
+                let points: Vec<f64> = match state {
                     SeriesState::Counts(counts) => {
                         counts.into_iter().map(|count| count as f64 / count_divisor).collect()
                     }
@@ -154,8 +154,8 @@ type Log2Buckets = BTreeMap<i64, Vec<u64>>;
 /// Collects the buckets of each group.
 fn group_buckets(partial: PartialSeries) -> BTreeMap<Vec<Value<'static>>, Log2Buckets> {
     let mut series: BTreeMap<Vec<Value<'static>>, Log2Buckets> = BTreeMap::new();
-    for (mut key, column) in partial.series {
-        if let (Some(Value::Int(power)), SeriesState::Counts(counts)) = (key.pop(), column) {
+    for (mut key, state) in partial.series {
+        if let (Some(Value::Int(power)), SeriesState::Counts(counts)) = (key.pop(), state) {
             series.entry(key).or_default().insert(power, counts);
         }
     }
@@ -184,9 +184,9 @@ fn estimate_quantile(quantile: f64, counts: &Log2Buckets, step: usize) -> f64 {
 fn finish_compare(compare: &Compare, points: usize, partial: PartialSeries) -> Vec<TimeSeries> {
     type ValueCounts = Vec<(Value<'static>, Vec<u64>)>;
     let mut attributes: BTreeMap<(i64, String), ValueCounts> = BTreeMap::new();
-    for (key, column) in partial.series {
+    for (key, state) in partial.series {
         if let (Ok([Value::Int(side), Value::Text(name), value]), SeriesState::Counts(counts)) =
-            (<[Value<'static>; 3]>::try_from(key), column)
+            (<[Value<'static>; 3]>::try_from(key), state)
         {
             attributes.entry((side, name.into_owned())).or_default().push((value, counts));
         }

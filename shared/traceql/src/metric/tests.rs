@@ -61,10 +61,10 @@ fn run_query(text: &str, spans: &[(u64, u64, &'static str)]) -> Vec<(String, Vec
     let metric = parse_metric(text);
     let (left, right) = spans.split_at(spans.len() / 2);
     let mut merged = PartialSeries::default();
-    for part in [right, left] {
+    for shard_spans in [right, left] {
         let mut aggregator = SpanAggregator::new(&metric, GRID, 4);
         assert!(aggregator.is_span_local());
-        (0..part.len()).for_each(|span| aggregator.add_span(&TestSpans(part.to_vec()), span));
+        (0..shard_spans.len()).for_each(|span| aggregator.add_span(&TestSpans(shard_spans.to_vec()), span));
         let mut bytes = Vec::new();
         let partial = aggregator.finish();
         partial.encode(&mut Writer::new(&mut bytes));

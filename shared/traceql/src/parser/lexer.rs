@@ -28,7 +28,8 @@ pub(super) enum TokenKind<'a> {
     End,
 }
 
-/// All punctuation and operators. Each symbol precedes its prefixes, so the first match is the longest.
+/// All punctuation and operators. A longer symbol is listed before any symbol that it starts with, so the
+/// first match is the longest.
 const SYMBOLS: [&str; 39] = [
     "&>>", "&<<", "!>>", "!<<", "&&", "||", "&>", "&<", "&~", "!>", "!<", "!~", "!=", "=~", "<=", ">=", ">>",
     "<<", "=", "<", ">", "~", "!", "+", "-", "*", "/", "%", "^", "(", ")", "{", "}", "|", ",", "[", "]", ";",

@@ -7,7 +7,7 @@ use crate::value::Value;
 
 /// Maximum number of `by` attributes in a metrics query. Each one multiplies the number of series.
 const MAX_GROUP_BY_ATTRIBUTES: usize = 5;
-/// Default number of values that `parse_compare_args()` returns per attribute.
+/// Default number of values that `compare()` returns per attribute.
 const DEFAULT_COMPARE_VALUES: usize = 10;
 /// Maximum number of values that `compare()` returns per attribute.
 const MAX_COMPARE_VALUES: usize = 1000;

@@ -81,12 +81,13 @@ impl GroupPlan {
     /// Returns the rule indexes in evaluation order, and whether range queries can compute many evaluations
     /// at a time.
     fn evaluation_order(&self) -> (Vec<usize>, bool) {
-        let mut evaluated = (*self.group).clone();
-        evaluated.rules =
+        let mut selected_group = (*self.group).clone();
+        selected_group.rules =
             self.rules.iter().filter_map(|index| self.group.rules.get(*index).cloned()).collect();
-        let order = RuleDependencies::from_group(&evaluated);
-        let order = order.batches().iter().flatten().filter_map(|index| self.rules.get(*index).copied());
-        (order.collect(), supports_range_evaluation(&evaluated))
+        let dependencies = RuleDependencies::from_group(&selected_group);
+        let order =
+            dependencies.batches().iter().flatten().filter_map(|index| self.rules.get(*index).copied());
+        (order.collect(), supports_range_evaluation(&selected_group))
     }
 }
 
@@ -100,7 +101,7 @@ struct RuleFailure {
 }
 
 struct GroupBackfiller<'a> {
-    remote: &'a BackfillClient<'a>,
+    client: &'a BackfillClient<'a>,
     state: GroupState,
     step_ms: i64,
     failures: Vec<RuleFailure>,
@@ -111,14 +112,14 @@ struct GroupBackfiller<'a> {
 /// Backfills a group and returns one message per rule that failed. Skips samples older than `retention_ms`.
 pub(super) async fn backfill_group(
     plan: &GroupPlan,
-    remote: &BackfillClient<'_>,
+    client: &BackfillClient<'_>,
     retention_ms: Option<i64>,
 ) -> Result<Vec<String>> {
     let (order, use_range_queries) = plan.evaluation_order();
     let schedule = plan.schedule;
     let mut backfiller = GroupBackfiller {
-        remote,
-        state: initial_state(plan, remote).await?,
+        client,
+        state: initial_state(plan, client).await?,
         step_ms: schedule.interval_ms(),
         failures: Vec::new(),
         batch_size: INITIAL_BATCH_SIZE,
@@ -141,9 +142,9 @@ pub(super) async fn backfill_group(
         backfiller.batch_size = times_ms.len().saturating_mul(4).min(MAX_BATCH_SIZE);
         for index in &order {
             backfiller.backfill_rule(*index, &times_ms).await?;
-            remote.progress.add_work(times_ms.len() as u64 * plan.evaluation_cost(*index, use_range_queries));
+            client.progress.add_work(times_ms.len() as u64 * plan.evaluation_cost(*index, use_range_queries));
         }
-        remote.progress.add_evaluations(times_ms.len());
+        client.progress.add_evaluations(times_ms.len());
         next_ms = schedule.after(times_ms.last().copied().unwrap_or(next_ms));
     }
     Ok(backfiller.failures.iter().map(|failure| failure.describe(&plan.group)).collect())
@@ -151,16 +152,16 @@ pub(super) async fn backfill_group(
 
 /// Rebuilds the group's state from the series that the preceding evaluation wrote, so that series which
 /// disappear in the first evaluation get a staleness marker.
-async fn initial_state(plan: &GroupPlan, remote: &BackfillClient<'_>) -> Result<GroupState> {
+async fn initial_state(plan: &GroupPlan, client: &BackfillClient<'_>) -> Result<GroupState> {
     let (group, settings) = (Arc::clone(&plan.group), Arc::clone(&plan.settings));
-    let before_ms = plan.first_ms.saturating_sub(plan.schedule.interval_ms());
-    let time_ms = GroupState::new(Arc::clone(&group), Arc::clone(&settings)).query_time_ms(before_ms);
+    let previous_eval_ms = plan.first_ms.saturating_sub(plan.schedule.interval_ms());
+    let time_ms = GroupState::new(Arc::clone(&group), Arc::clone(&settings)).query_time_ms(previous_eval_ms);
     let mut output = Vec::new();
     for selector in group.output_queries() {
-        let samples = remote.query_samples(&selector, time_ms).await;
+        let samples = client.query_samples(&selector, time_ms).await;
         output.push(samples.map_err(Error::from)?);
     }
-    Ok(GroupState::rebuild(group, settings, &plan.schedule, before_ms, &output))
+    Ok(GroupState::rebuild(group, settings, &plan.schedule, previous_eval_ms, &output))
 }
 
 impl GroupBackfiller<'_> {
@@ -177,10 +178,10 @@ impl GroupBackfiller<'_> {
             samples.extend(outcome.timestamped_samples());
             self.state.commit(outcome, Ok(()));
             if samples.len() >= WRITE_BATCH_SAMPLES {
-                self.remote.write(&std::mem::take(&mut samples)).await?;
+                self.client.write(&std::mem::take(&mut samples)).await?;
             }
         }
-        self.remote.write(&samples).await
+        self.client.write(&samples).await
     }
 
     async fn query_rule(&mut self, index: usize, eval_times_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
@@ -205,7 +206,7 @@ impl GroupBackfiller<'_> {
                 continue;
             };
             match self
-                .remote
+                .client
                 .query_promql_range(text, EvalGrid { start_ms, end_ms, step_ms: self.step_ms })
                 .await
             {
@@ -234,10 +235,10 @@ impl GroupBackfiller<'_> {
         times_ms: &[i64],
     ) -> Result<Vec<EvaluationResult>> {
         self.batch_size = self.batch_size.min(MAX_INSTANT_BATCH_SIZE);
-        let (remote, step_ms) = (self.remote, self.step_ms);
+        let (client, step_ms) = (self.client, self.step_ms);
         let query = async |time_ms: i64| match language {
-            QueryLanguage::TraceQl => remote.query_traceql(text, time_ms, step_ms).await,
-            QueryLanguage::LogQl | QueryLanguage::PromQl => remote.query_logql(text, time_ms).await,
+            QueryLanguage::TraceQl => client.query_traceql(text, time_ms, step_ms).await,
+            QueryLanguage::LogQl | QueryLanguage::PromQl => client.query_logql(text, time_ms).await,
         };
         let mut results = Vec::with_capacity(times_ms.len());
         for batch in times_ms.chunks(MAX_CONCURRENT_QUERIES) {

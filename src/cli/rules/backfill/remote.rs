@@ -169,8 +169,8 @@ impl BackfillClient<'_> {
         let (started, mut has_reported) = (Instant::now(), false);
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
-            let received = async { receive(send().await?).await };
-            let (decision, message, retry_after) = match tokio::time::timeout(REQUEST_TIMEOUT, received).await
+            let attempt = async { receive(send().await?).await };
+            let (decision, message, retry_after) = match tokio::time::timeout(REQUEST_TIMEOUT, attempt).await
             {
                 Err(_) => (
                     RetryDecision::SplitRange,
@@ -178,9 +178,9 @@ impl BackfillClient<'_> {
                     None,
                 ),
                 Ok(Err(error)) => (RetryDecision::RetryLater, format!("{error:#}"), None),
-                Ok(Ok(received)) => match (received.retry_decision(), received) {
+                Ok(Ok(response)) => match (response.retry_decision(), response) {
                     (RetryDecision::Success, HttpResponse { body: Some(body), .. }) => return Ok(body),
-                    (decision, received) => (decision, received.error_message(), received.retry_after),
+                    (decision, response) => (decision, response.error_message(), response.retry_after),
                 },
             };
             match decision {
@@ -206,15 +206,15 @@ impl BackfillClient<'_> {
 
 /// Sends an empty write to detect a missing permission or an incorrect URL before any results are computed.
 pub(super) async fn check_write_access(writer: &ApiClient) -> Result<()> {
-    let received = receive(writer.remote_write(remote_write::encode_request(&[])?).await?).await?;
-    match received.status {
+    let response = receive(writer.remote_write(remote_write::encode_request(&[])?).await?).await?;
+    match response.status {
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            bail!("write access denied: {}", received.error_message())
+            bail!("write access denied: {}", response.error_message())
         }
         StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {
             bail!(
                 "the server does not accept writes: {}; set --write-url to an ingester",
-                received.error_message()
+                response.error_message()
             )
         }
         _ => Ok(()),
@@ -293,8 +293,8 @@ mod tests {
             (404, false, Some(""), RetryDecision::Abort),
         ] {
             let (status, body) = (StatusCode::from_u16(status).unwrap(), body.map(|body| body.into()));
-            let received = HttpResponse { status, retry_after: None, is_partial, body };
-            assert_eq!(received.retry_decision(), expected, "{status} {}", received.error_message());
+            let response = HttpResponse { status, retry_after: None, is_partial, body };
+            assert_eq!(response.retry_decision(), expected, "{status} {}", response.error_message());
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tricord_model::{Labels, Matcher, Sample, SampleValue, SeriesPoints, is_stale};
 use tricord_promql::ast::Expr;
-use tricord_promql::eval::{EvalOptions, NoSources, evaluate};
+use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError, set_reset_hints};
 use tricord_promql::value::EvalGrid;
@@ -52,7 +52,7 @@ impl TestEngine {
         let grid = EvalGrid::instant(time_ms);
         let options = EvalOptions { default_subquery_step_ms: self.interval_ms, ..EvalOptions::new(grid) };
         let evaluated =
-            evaluate(expr, grid, self, &NoSources, &options).map_err(|error| error.to_string())?;
+            evaluate(expr, grid, self, &NoRemoteParts, &options).map_err(|error| error.to_string())?;
         samples_at_step(&evaluated.value, 0)
     }
 

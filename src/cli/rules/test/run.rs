@@ -121,10 +121,10 @@ impl TestRun<'_> {
                 let result = engine.evaluate(expr, state.query_time_ms(eval_time_ms));
                 let outcome =
                     state.evaluate(index, eval_time_ms, result, &|query| engine.query(query, eval_time_ms));
-                let stored = outcome
+                let append_result = outcome
                     .timestamped_samples()
                     .try_for_each(|(labels, sample)| engine.append(&labels, sample));
-                state.commit(outcome, stored);
+                state.commit(outcome, append_result);
                 if let Some((_, rule_state)) = state.rules().nth(index)
                     && let RuleHealth::Failing(reason) = rule_state.health()
                 {

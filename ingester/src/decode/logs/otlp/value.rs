@@ -66,7 +66,7 @@ pub(super) fn push_attribute<'a>(bytes: &'a [u8], fields: &mut RecordFields<'a>)
 fn push_flattened<'a>(
     name: FieldText<'a>,
     value: &'a [u8],
-    depth: u32,
+    max_depth: u32,
     fields: &mut RecordFields<'a>,
 ) -> Result<(), WireError> {
     let value = decode_any_value(value)?;
@@ -75,7 +75,7 @@ fn push_flattened<'a>(
         fields.push(name, value);
         return Ok(());
     };
-    let remaining_depth = depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH))?;
+    let remaining_depth = max_depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH))?;
     let mut message = protobuf::ProtoFields(members);
     while let Some((number, field)) = message.try_next()? {
         if number == 1 {
@@ -122,8 +122,8 @@ fn value_to_text<'a>(
 }
 
 /// Appends a value as JSON, with map keys sorted.
-fn write_json(value: AnyValueRef<'_>, depth: u32, out: &mut String) -> Result<(), WireError> {
-    let remaining_depth = || depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH));
+fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Result<(), WireError> {
+    let remaining_depth = || max_depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH));
     match value {
         AnyValueRef::Text(text) => push_quoted(text, out),
         AnyValueRef::Bool(value) => out.push_str(if value { "true" } else { "false" }),

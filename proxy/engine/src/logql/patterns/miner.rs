@@ -78,9 +78,9 @@ impl LineCluster {
             (TokenKind::Variable, TokenKind::Variable) => TokenDifference::Variable,
             _ => TokenDifference::Constant,
         };
-        let added = self.tokens.iter().zip(line).map(compare);
+        let line_differences = self.tokens.iter().zip(line).map(compare);
         let merged: Vec<TokenDifference> =
-            added.zip(&self.differences).map(|(new, old)| new.max(*old)).collect();
+            line_differences.zip(&self.differences).map(|(new, old)| new.max(*old)).collect();
         let (mut equal, mut changed, mut follows_change) = (0, 0, false);
         for (token, difference) in self.tokens.iter().zip(&merged) {
             match (token.kind, *difference) {

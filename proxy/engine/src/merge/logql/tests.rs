@@ -16,7 +16,7 @@ fn labels(stream: &[(&str, &str)], metadata: &[(&str, &str)], parsed: &[(&str, &
 }
 
 fn line(time_ns: i64, stream: u64, labels: u32, text: &str) -> LogLine {
-    LogLine { time_ns, stream, ordinal: 0, labels, text: text.to_owned() }
+    LogLine { time_ns, stream, ordinal: 0, labels_index: labels, text: text.to_owned() }
 }
 
 fn line_texts(lines: &LogLines) -> Vec<&str> {
@@ -55,7 +55,8 @@ fn sorts_lines_across_shards_and_preserves_labels() {
     };
     let merged = merge_lines(partials(true).to_vec(), 10, true).unwrap();
     assert_eq!(line_texts(&merged), ["first", "lesser stream", "arrived first", "arrived next", "last"]);
-    let stream_label = |index: usize| merged.labels[merged.lines[index].labels as usize].stream[0].1.as_str();
+    let stream_label =
+        |index: usize| merged.labels[merged.lines[index].labels_index as usize].stream[0].1.as_str();
     assert_eq!([0, 1, 2, 4].map(stream_label), ["1", "3", "1", "2"]);
     let merged = merge_lines(partials(false).to_vec(), 3, false).unwrap();
     assert_eq!(line_texts(&merged), ["last", "arrived next", "arrived first"]);
@@ -85,7 +86,7 @@ proptest! {
     ) {
         let partials: Vec<Partial> = shards.iter().enumerate().map(|(shard, shard_lines)| {
             let mut shard_lines: Vec<LogLine> = shard_lines.iter().enumerate().map(|(index, (time, stream))| {
-                // A stream id includes the shard, so ids differ between shards.
+                // A stream ID includes the shard, so IDs differ between shards.
                 line(*time, stream * 4 + shard as u64, 0, &format!("{shard}/{index}"))
             }).collect();
             shard_lines.sort_by_key(|line| (line.time_ns, line.stream));

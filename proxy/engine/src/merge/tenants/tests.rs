@@ -28,7 +28,7 @@ fn renames_stored_tenant_label() {
 fn adds_tenant_to_nonempty_name_lists() {
     let names = |names: &[&str], labeling| {
         let body = PartialBody::Names(names.iter().map(|name| (*name).to_owned()).collect());
-        let PartialBody::Names(names) = labeled(body, labeling) else { panic!("names") };
+        let PartialBody::Names(names) = labeled(body, labeling) else { panic!("expected a list of names") };
         names
     };
     assert_eq!(names(&[], TenantLabeling::LabelNames), Vec::<String>::new());
@@ -49,7 +49,7 @@ fn tenant_label_becomes_a_stream_label() {
     let lines = LogLines { labels: vec![labels], lines: vec![LogLine { ordinal: 3, ..LogLine::default() }] };
     let PartialBody::LogLines(lines) = labeled(PartialBody::LogLines(lines), TenantLabeling::LabelSets)
     else {
-        panic!("lines")
+        panic!("expected log lines")
     };
     assert_eq!(lines.labels[0].stream, pairs(&[(TENANT_LABEL, "shop"), ("app", "a")]));
     assert_eq!(lines.labels[0].parsed, pairs(&[("b", "c")]));
@@ -76,7 +76,7 @@ fn merges_trace_found_in_two_tenants() {
     join_traces(&mut partials, 3);
     let [PartialBody::Traces(first), PartialBody::Traces(second)] = partials.map(|partial| partial.body)
     else {
-        panic!("traces")
+        panic!("expected two lists of traces")
     };
     assert_eq!((first.len(), second.len()), (2, 1));
     let joined = &first[0];

@@ -53,14 +53,14 @@ impl From<LogTotals> for StreamEstimate {
 
 impl LogRead {
     fn new(log: &LogExpr, range: LogRange, pipeline: &Pipeline) -> Self {
-        let reads = pipeline.required_columns();
+        let columns = pipeline.required_columns();
         Self {
             start_ns: range.start_ns,
             end_ns: range.end_ns,
             estimated: None,
             needles: needles(log),
-            text: reads.text == TextUsage::Full,
-            metadata: reads.metadata,
+            text: columns.text == TextUsage::Full,
+            metadata: columns.metadata,
             matchers: log.matchers.clone(),
         }
     }
@@ -99,9 +99,12 @@ pub fn explain_metric_query(
     steps: StepGrid,
     now_ns: i64,
 ) -> Result<PlanStep<LogRead>, ParseError> {
-    let mut parts = pushed_aggregations(expr).into_iter().enumerate();
+    let mut aggregations = pushed_aggregations(expr).into_iter().enumerate();
     let mut next_subplan = || {
-        parts.next().map(|(id, next_subplan)| explain_subplan(id, &next_subplan, steps, now_ns)).transpose()
+        aggregations
+            .next()
+            .map(|(id, aggregation)| explain_subplan(id, &aggregation, steps, now_ns))
+            .transpose()
     };
     let root = explain_expr(expr, &mut next_subplan)?;
     Ok(root.unwrap_or_else(|| new_step(ExecutionSite::Proxy, format!("constant {expr}"), None, vec![])))
@@ -145,17 +148,18 @@ fn format_aggregation(vector: &VectorAggregation) -> String {
 
 fn explain_subplan(
     id: usize,
-    part: &PushedAggregation,
+    aggregation: &PushedAggregation,
     steps: StepGrid,
     now_ns: i64,
 ) -> Result<PlanStep<LogRead>, ParseError> {
-    let aggregator = RangeAggregator::new(part, steps);
-    let pipeline = Pipeline::for_range_aggregation(&part.range, &aggregator.required_labels(), now_ns)?;
+    let aggregator = RangeAggregator::new(aggregation, steps);
+    let pipeline =
+        Pipeline::for_range_aggregation(&aggregation.range, &aggregator.required_labels(), now_ns)?;
     let (after_ns, until_ns) = aggregator.time_range();
     let range = LogRange { start_ns: after_ns.saturating_add(1), end_ns: until_ns.saturating_add(1) };
-    let read = LogRead::new(&part.range.log, range, &pipeline).into_step();
-    let range = &part.range;
-    let description = match (&part.groups, range.op) {
+    let read = LogRead::new(&aggregation.range.log, range, &pipeline).into_step();
+    let range = &aggregation.range;
+    let description = match (&aggregation.outer_grouping, range.op) {
         (None, _) => range.to_string(),
         (Some(groups), RangeOp::Max) => format!("max {groups} of {range}"),
         (Some(groups), RangeOp::Min) => format!("min {groups} of {range}"),
@@ -174,12 +178,8 @@ mod tests {
 
     fn format_tree(step: &PlanStep<LogRead>, depth: usize, out: &mut Vec<String>) {
         let read = step.read.as_ref().map(|read| {
-            let needle_text = read
-                .needles
-                .iter()
-                .map(|needle_text| needle_text.any.join("|"))
-                .collect::<Vec<_>>()
-                .join(" ");
+            let needle_text =
+                read.needles.iter().map(|needle| needle.any.join("|")).collect::<Vec<_>>().join(" ");
             let text = if read.text { "text" } else { "no text" };
             format!(" {}..{} ({needle_text}) {text} {:?}", read.start_ns, read.end_ns, read.metadata)
         });

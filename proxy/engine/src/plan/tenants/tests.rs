@@ -59,8 +59,14 @@ fn rewritten_log_query(query: &str) -> Option<String> {
 }
 
 fn rewritten_metric_query(query: &str, groups: Option<(bool, Vec<String>)>) -> String {
-    let query =
-        LogSeriesQuery { query: query.into(), start_ns: 0, end_ns: 1, step_ns: 1, groups, by_names: false };
+    let query = LogSeriesQuery {
+        query: query.into(),
+        start_ns: 0,
+        end_ns: 1,
+        step_ns: 1,
+        groups,
+        label_names_only: false,
+    };
     match rewrite_fragment(&tenant(), 0, FragmentBody::LogSeries(query)).unwrap().unwrap().body {
         FragmentBody::LogSeries(query) => query.query,
         body => panic!("{body:?}"),
@@ -69,13 +75,16 @@ fn rewritten_metric_query(query: &str, groups: Option<(bool, Vec<String>)>) -> S
 
 #[test]
 fn pipeline_sets_tenant_label_only_if_it_may_be_used() {
-    let label = "label_format original___tenant_id__=__tenant_id__,__tenant_id__=\"shop\"";
+    let tenant_stage = "label_format original___tenant_id__=__tenant_id__,__tenant_id__=\"shop\"";
     let normalize = |query: &str| tricord_logql::parse_checked(query).unwrap().to_string();
     for (query, expected) in [
-        ("{a=\"b\"}", format!("{{a=\"b\"}} | {label}")),
-        ("{a=\"b\"} |= \"x\" | c=\"d\" | json", format!("{{a=\"b\"}} |= \"x\" | c=\"d\" | {label} | json")),
-        ("{a=\"b\"} | __tenant_id__=\"x\"", format!("{{a=\"b\"}} | {label} | __tenant_id__=\"x\"")),
-        ("{__tenant_id__=\"shop\", a=\"b\"}", format!("{{a=\"b\"}} | {label}")),
+        ("{a=\"b\"}", format!("{{a=\"b\"}} | {tenant_stage}")),
+        (
+            "{a=\"b\"} |= \"x\" | c=\"d\" | json",
+            format!("{{a=\"b\"}} |= \"x\" | c=\"d\" | {tenant_stage} | json"),
+        ),
+        ("{a=\"b\"} | __tenant_id__=\"x\"", format!("{{a=\"b\"}} | {tenant_stage} | __tenant_id__=\"x\"")),
+        ("{__tenant_id__=\"shop\", a=\"b\"}", format!("{{a=\"b\"}} | {tenant_stage}")),
     ] {
         assert_eq!(rewritten_log_query(query), Some(normalize(&expected)), "{query}");
     }
@@ -84,17 +93,17 @@ fn pipeline_sets_tenant_label_only_if_it_may_be_used() {
     let count = normalize("count_over_time({a=\"b\"} | json [5m])");
     let by = |name: &str| Some((false, vec![name.to_owned()]));
     assert_eq!(rewritten_metric_query(&count, by("c")), count);
-    let with_label = normalize(&format!("count_over_time({{a=\"b\"}} | {label} | json [5m])"));
+    let with_label = normalize(&format!("count_over_time({{a=\"b\"}} | {tenant_stage} | json [5m])"));
     assert_eq!(rewritten_metric_query(&count, by(TENANT_LABEL)), with_label);
     assert_eq!(rewritten_metric_query(&count, None), with_label);
 }
 
 #[test]
 fn converts_cursor_for_each_tenant() {
-    let from = LogCursor { time_ns: 5, stream: 7, preceding_lines: (1 << TENANT_INDEX_SHIFT) | 3 };
-    let before: Vec<u64> =
-        (0..3).map(|tenant_index| cursor_for_tenant(tenant_index, from).preceding_lines).collect();
-    assert_eq!(before, [(1 << TENANT_INDEX_SHIFT) - 1, 3, 0]);
+    let cursor = LogCursor { time_ns: 5, stream: 7, preceding_lines: (1 << TENANT_INDEX_SHIFT) | 3 };
+    let preceding_lines: Vec<u64> =
+        (0..3).map(|tenant_index| cursor_for_tenant(tenant_index, cursor).preceding_lines).collect();
+    assert_eq!(preceding_lines, [(1 << TENANT_INDEX_SHIFT) - 1, 3, 0]);
 }
 
 #[test]
@@ -105,14 +114,14 @@ fn rewrites_stream_queries_on_the_tenant_label() {
     assert_eq!(fragment.body, FragmentBody::LogStreams(streams(StreamDetail::Names)));
     assert_eq!(fragment.labeling, TenantLabeling::LabelValue);
     let sums = |names: &[&str]| StreamDetail::Sums(names.iter().map(|name| (*name).to_owned()).collect());
-    for (names, expected, label) in [
+    for (names, expected, labeling) in [
         (&["a", TENANT_LABEL][..], &["a"][..], TenantLabeling::LabelSets),
         (&["a", STORED_TENANT_LABEL], &["a", TENANT_LABEL], TenantLabeling::Groups),
     ] {
         let fragment = rewrite_log_streams(&tenant(), streams(sums(names))).unwrap();
         assert_eq!(
             (fragment.body, fragment.labeling),
-            (FragmentBody::LogStreams(streams(sums(expected))), label)
+            (FragmentBody::LogStreams(streams(sums(expected))), labeling)
         );
     }
 }

@@ -113,12 +113,12 @@ impl FieldDetector {
     pub(super) fn add_lines(&mut self, lines: &LogLines) {
         let mut streams: HashMap<u32, Labels> = HashMap::new();
         for line in &lines.lines {
-            let Some(labels) = lines.labels.get(line.labels as usize) else { continue };
+            let Some(labels) = lines.labels.get(line.labels_index as usize) else { continue };
             for (name, value) in &labels.metadata {
                 self.field_mut(name).add_value(value);
             }
             if labels.parsed.is_empty() {
-                let stream = streams.entry(line.labels).or_insert_with(|| {
+                let stream = streams.entry(line.labels_index).or_insert_with(|| {
                     Labels::from_pairs(
                         labels.stream.iter().map(|(name, value)| (name.as_str(), value.as_str())),
                     )

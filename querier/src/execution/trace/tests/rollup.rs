@@ -140,7 +140,7 @@ impl TestShard {
             (accumulator.series, accumulator.spans)
         };
         let (with_rollups, full_scan) = (run(&reader), run(&FullScanReader(&reader)));
-        assert_eq!(with_rollups.0, full_scan.0, "{query} by {step_s} s");
+        assert_eq!(with_rollups.0, full_scan.0, "{query} with a step of {step_s} s");
         assert_ne!(full_scan.0, PartialSeries::default(), "{query} finds nothing");
         (with_rollups.1, full_scan.1)
     }
@@ -186,7 +186,7 @@ fn rollups_match_full_scan() {
     assert!(shard.check_common_queries(), "after reopening the store");
 
     // Compact, then write more spans into the compacted windows.
-    let compact = |shard: &TestShard| shard.store().merge(i64::MAX / 2, true, &|_| true).unwrap().windows;
+    let compact = |shard: &TestShard| shard.store().compact(i64::MAX / 2, true, &|_| true).unwrap().windows;
     assert!(compact(&shard) > 0);
     assert!(shard.check_common_queries(), "after compaction");
     shard.write(&[&late[..], &spans[2000..2100]].concat());
@@ -214,7 +214,7 @@ fn error_queries_read_only_failed_spans() {
         }
         if !is_compacted {
             shard.store().flush().unwrap();
-            assert!(shard.store().merge(i64::MAX / 2, true, &|_| true).unwrap().windows > 0);
+            assert!(shard.store().compact(i64::MAX / 2, true, &|_| true).unwrap().windows > 0);
         }
     }
 }

@@ -26,8 +26,9 @@ fn check(values: &[String], times: Option<&[i64]>) -> u8 {
         assert!(
             code.is_none() || values_by_code.insert(code, *value).is_none_or(|previous| previous == *value)
         );
-        let ColumnContent { alphabet: other, strings: texts } = columns.content(0).unwrap();
-        let is_in_content = |byte: &u8| other.contains(byte) || texts.iter().any(|text| text.contains(byte));
+        let ColumnContent { alphabet, strings } = columns.content(0).unwrap();
+        let is_in_content =
+            |byte: &u8| alphabet.contains(byte) || strings.iter().any(|text| text.contains(byte));
         assert!(out.iter().all(is_in_content), "{value}");
     }
     assert!(columns.append_value(0, values.len() as u32, 0, &mut Vec::new()).is_err());
@@ -102,8 +103,8 @@ proptest! {
         let mut parts = parts.into_iter();
         if let Ok(mut columns) = ColumnReader::read(std::array::from_fn(|_| LazyFrame::from_decompressed(parts.next().unwrap_or_default()))) {
             for column in 0..columns.columns.len() as u32 {
-                let _ = (0..9).try_for_each(|at| columns.append_value(column, at, 7, &mut Vec::new()));
-                let _ = (0..9).try_for_each(|at| columns.value_code(column, at).map(drop));
+                let _ = (0..9).try_for_each(|position| columns.append_value(column, position, 7, &mut Vec::new()));
+                let _ = (0..9).try_for_each(|position| columns.value_code(column, position).map(drop));
                 let _ = columns.content(column);
             }
         }

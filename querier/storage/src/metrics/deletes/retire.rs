@@ -9,9 +9,9 @@ use crate::store_core::StoreCore;
 use crate::window::keys;
 
 impl Shard {
-    /// Returns whether a tombstone may still hide data. All older data is on disk after the WAL base has
-    /// passed the tombstone. From then on, it is needed until it has been applied to every generation in its
-    /// time range.
+    /// Returns whether a tombstone may still hide data. It is needed until the WAL base has passed its entry,
+    /// which means that all older data is on disk. It is then still needed until it has been applied to every
+    /// generation in its time range.
     ///
     /// The `lost` generations also count, because restoring a file can bring them back.
     fn needs_tombstone(
@@ -43,11 +43,12 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
     let _flush_guard = core.locks.flush();
     let _rows_guard = core.state_rows.lock();
     let is_within_retention = |tombstone: &Tombstone| {
-        let keep_ms = core.classes.retention_ms(core.classes.number_for_tenant(&tombstone.tenant));
-        keep_ms.is_none_or(|keep_ms| tombstone.deletion.end_ms >= now_ms.saturating_sub(keep_ms))
+        let retention_ms = core.classes.retention_ms(core.classes.number_for_tenant(&tombstone.tenant));
+        retention_ms
+            .is_none_or(|retention_ms| tombstone.deletion.end_ms >= now_ms.saturating_sub(retention_ms))
     };
     for handle in core.handles() {
-        let (mut retired, mut emptied) = (Vec::new(), Vec::new());
+        let (mut retired, mut sampling_markers) = (Vec::new(), Vec::new());
         {
             let lost = core.corruptions.lost_generations(handle.id);
             let shard = handle.state.read();
@@ -62,23 +63,23 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
                 let has_older = first_ms.is_some_and(|first_ms| first_ms <= tombstone.deletion.end_ms);
                 match has_older && shard.tombstones.is_last_sampling(tombstone) {
                     false => retired.push(tombstone.seq),
-                    true if tombstone.hides_traces() => emptied.push(tombstone.to_sampling_marker()),
+                    true if tombstone.hides_traces() => sampling_markers.push(tombstone.to_sampling_marker()),
                     true => {}
                 }
             }
         }
-        if retired.is_empty() && emptied.is_empty() {
+        if retired.is_empty() && sampling_markers.is_empty() {
             continue;
         }
         let mut batch = core.rocks.batch();
         for seq in &retired {
             batch.delete(keys::STATE, &keys::tombstone_row(handle.id, *seq));
         }
-        emptied.iter().for_each(|tombstone| put_tombstone(&mut batch, handle.id, tombstone));
+        sampling_markers.iter().for_each(|tombstone| put_tombstone(&mut batch, handle.id, tombstone));
         core.rocks.write(batch, true)?;
         let mut shard = handle.state.write();
         retired.into_iter().for_each(|seq| shard.tombstones.remove(seq));
-        emptied.into_iter().for_each(|tombstone| shard.tombstones.insert(Arc::new(tombstone)));
+        sampling_markers.into_iter().for_each(|tombstone| shard.tombstones.insert(Arc::new(tombstone)));
     }
     Ok(())
 }

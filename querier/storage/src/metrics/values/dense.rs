@@ -24,7 +24,7 @@ const ZSTD_FRAME_OVERHEAD_BYTES: usize = 10;
 
 /// A series that later series can use as their base.
 struct BaseSeries {
-    times: u32,
+    times_number: u32,
     integers: Vec<i64>,
 }
 
@@ -47,24 +47,24 @@ impl DenseBuilder {
 
     /// Adds the values as a dense column if that is smaller than `plain` after zstd compression. Returns the
     /// column header for the block body, or `None` if the column was not added.
-    pub(super) fn push(&mut self, times: u32, values: &[f64], plain: &[u8]) -> Option<Vec<u8>> {
+    pub(super) fn push(&mut self, times_number: u32, values: &[f64], plain: &[u8]) -> Option<Vec<u8>> {
         if values.len() < MIN_SAMPLES || plain.len() < values.len() / 8 + ZSTD_FRAME_OVERHEAD_BYTES {
             return None;
         }
-        let (values, stales) = floats::extract_stale_markers(values);
+        let (values, stale_indexes) = floats::extract_stale_markers(values);
         let (scale, integers) = floats::to_scaled_integers(&values)?;
         let standalone = radix::encode(&integers)?;
         // A base makes reads slower, so it must save at least half a bit per sample.
         let with_base = self
-            .encode_against_base(times, &integers)
+            .encode_against_base(times_number, &integers)
             .filter(|(_, relative)| relative.len() + values.len() / 16 < standalone.len());
         let (base_distance, encoded) = with_base.unwrap_or((0, standalone));
         let mut header = vec![scale, base_distance];
         let out = &mut Writer::new(&mut header);
         out.u64(values.len() as u64);
         out.u64(encoded.digits.len() as u64);
-        floats::write_stale_indexes(&stales, out);
-        out.raw(&encoded.head);
+        floats::write_stale_indexes(&stale_indexes, out);
+        out.raw(&encoded.header);
         if header.len() + encoded.digits.len() + ZSTD_FRAME_OVERHEAD_BYTES
             > self.trial_compressor.get_or_insert_default().compress(plain).ok()?.len()
         {
@@ -72,13 +72,13 @@ impl DenseBuilder {
         }
         self.samples_with_base += if base_distance > 0 { values.len() } else { 0 };
         self.digits.extend(encoded.digits);
-        self.candidates.push(BaseSeries { times, integers });
+        self.candidates.push(BaseSeries { times_number, integers });
         Some(header)
     }
 
     /// Encodes the differences from the most promising base. Also returns how many dense series back that
     /// base is.
-    fn encode_against_base(&self, times: u32, integers: &[i64]) -> Option<(u8, EncodedColumn)> {
+    fn encode_against_base(&self, times_number: u32, integers: &[i64]) -> Option<(u8, EncodedColumn)> {
         let spread =
             |base_at: &dyn Fn(usize) -> i64| {
                 let indexes = (1..integers.len()).step_by(integers.len().div_ceil(MAX_SAMPLED_STEPS));
@@ -87,8 +87,8 @@ impl DenseBuilder {
                 }))
             };
         let candidates = (1..).zip(self.candidates.iter().rev().take(MAX_BASE_CANDIDATES));
-        let candidates =
-            candidates.filter(|(_, base)| base.times == times && base.integers.len() == integers.len());
+        let candidates = candidates
+            .filter(|(_, base)| base.times_number == times_number && base.integers.len() == integers.len());
         let spreads = candidates
             .map(|(base_distance, base)| (spread(&|index| base.integers[index]), base_distance, base));
         let (min_spread, base_distance, base) = spreads.min_by_key(|(spread, ..)| *spread)?;
@@ -128,7 +128,7 @@ struct DenseColumn {
     power: f64,
     base: Option<usize>,
     count: usize,
-    stales: Vec<usize>,
+    stale_indexes: Vec<usize>,
     header: Range<usize>,
     digits: Range<usize>,
     /// For a column with a base, the cached result of adding the base. Bases form chains, which would
@@ -158,7 +158,7 @@ impl DenseColumns {
         let base = number.checked_sub(input.u8()?.into()).ok_or_else(malformed)?;
         let (count, from) = (input.u32()? as usize, self.digits_end());
         let digits = from..from + input.u32()? as usize;
-        let stales = floats::read_stale_indexes(input, count)?;
+        let stale_indexes = floats::read_stale_indexes(input, count)?;
         let header = self.bytes.len()..self.bytes.len() + input.rest().len();
         self.bytes.extend_from_slice(input.rest());
         let base = (base < number).then_some(base);
@@ -166,7 +166,7 @@ impl DenseColumns {
             power,
             base,
             count,
-            stales,
+            stale_indexes,
             header,
             digits,
             resolved: OnceLock::new(),
@@ -226,7 +226,7 @@ impl DenseColumns {
             appended.iter_mut().for_each(|value| *value /= power);
         }
         column
-            .stales
+            .stale_indexes
             .iter()
             .filter(|index| range.contains(index))
             .for_each(|index| appended[index - range.start] = STALE_NAN);

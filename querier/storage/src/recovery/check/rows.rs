@@ -10,7 +10,7 @@ use crate::Error;
 use crate::metrics::deletes;
 use crate::shard::payload::decode_metadata;
 use crate::shard::state::StateRowsHealth;
-use crate::shard::state::{StoredShard, list_stored_shards, parse_series_id, read_delta, row_reader};
+use crate::shard::state::{StoredShard, decode_delta_row, list_stored_shards, parse_series_id, row_reader};
 use crate::window::keys::{self, StateRowKind};
 
 /// Decodes the key and value of a row.
@@ -95,7 +95,7 @@ impl StoreChecker<'_> {
             parse_series_id(key).map(drop)
         })?;
         scan_rows(StateRowKind::Delta, &|key, row| {
-            read_delta(row).and_then(|_| parse_series_id(key)).map(drop)
+            decode_delta_row(row).and_then(|_| parse_series_id(key)).map(drop)
         })?;
         scan_rows(StateRowKind::Tombstone, &|_, row| {
             deletes::decode(row_reader(row)?.rest(), Seq(0)).map(drop)

@@ -90,7 +90,7 @@ impl StoreChecker<'_> {
     }
 
     /// Opens every SST file with a point read, which covers the parts of a file that a scan skips. Returns
-    /// whether the generations can be read. They cannot while a level 0 file is broken, because only a
+    /// whether the generations can be read. A corrupt level 0 file makes them unreadable, because only a
     /// startup removes it from RocksDB's file list.
     fn check_files(&mut self, rocks: &RocksDb) -> Result<bool, Error> {
         let mut can_read = true;
@@ -143,11 +143,11 @@ impl StoreChecker<'_> {
         });
     }
 
-    fn check_generation(&mut self, rocks: &RocksDb, check_generation: ShardGeneration) -> Result<(), Error> {
+    fn check_generation(&mut self, rocks: &RocksDb, generation: ShardGeneration) -> Result<(), Error> {
         let mut stats = self.report.looked;
-        let actual = read_generation(rocks, self.window_ms, check_generation, &mut stats)?;
+        let actual = read_generation(rocks, self.window_ms, generation, &mut stats)?;
         self.report.looked = stats;
-        check_record_counts(actual, &check_generation.entry)
+        check_record_counts(actual, &generation.entry)
     }
 }
 
@@ -206,7 +206,7 @@ pub(crate) struct StoredTenant<'a> {
     shard: ShardId,
     tenant: &'a Tenant,
     cache: &'a ReadCache,
-    bytes: &'a AtomicU64,
+    bytes_read: &'a AtomicU64,
 }
 
 impl<'a> StoredTenant<'a> {
@@ -221,7 +221,7 @@ impl<'a> StoredTenant<'a> {
             (self.window_ms, self.entry),
             self.shard,
             self.tenant,
-            self.bytes,
+            self.bytes_read,
         )
     }
 
@@ -246,18 +246,27 @@ fn read_generation(
     let corruptions = CorruptionRegistry::quiet();
     let context = DiskReadContext {
         source: rocks,
-        damages: &corruptions,
+        corruptions: &corruptions,
         shards: None,
         window_len_ms,
         io_policy: None,
     };
     let mut records = RecordCounts::default();
     for tenant in &list_tenants(rocks, generation)? {
-        let (cache, bytes) = (&ReadCache::new(0, 0), &AtomicU64::new(0));
-        let stored_tenant =
-            StoredTenant { window_ms, entry, window_len_ms, rocks, context, shard, tenant, cache, bytes };
-        for (signal, stored) in SIGNALS {
-            records[signal] += stored.check(&stored_tenant, stats)?;
+        let (cache, bytes_read) = (&ReadCache::new(0, 0), &AtomicU64::new(0));
+        let stored_tenant = StoredTenant {
+            window_ms,
+            entry,
+            window_len_ms,
+            rocks,
+            context,
+            shard,
+            tenant,
+            cache,
+            bytes_read,
+        };
+        for (signal, storage) in SIGNALS {
+            records[signal] += storage.check(&stored_tenant, stats)?;
         }
     }
     Ok(records)

@@ -339,7 +339,7 @@ fn read_headers(content: &[u8], ids: &[u8], context_count: usize) -> Result<Trac
         traces.push((TraceId(id), first..rows));
     }
     let unit = 1000u64.checked_pow(u32::from(input.u8()?)).ok_or_else(malformed_block)?;
-    let min = input.u64()? / unit;
+    let min_start = input.u64()? / unit;
     let mut column = || -> Result<Vec<u64>, Error> {
         let (width, mut end) = (input.u8()?, 0);
         let planes = BytePlanes::locate(&mut end, input.rest(), rows, width)?;
@@ -362,7 +362,7 @@ fn read_headers(content: &[u8], ids: &[u8], context_count: usize) -> Result<Trac
                     .ok_or_else(malformed_block)?,
             ),
         };
-        let base = parent_row.map_or(min, |parent_row| headers[parent_row].start_ns);
+        let base = parent_row.map_or(min_start, |parent_row| headers[parent_row].start_ns);
         let start_ns = base.wrapping_add(zigzag_decode(starts[row]) as u64);
         let end_ns = start_ns.wrapping_add(zigzag_decode(durations[row]) as u64);
         let parent = parent_row.map(|parent_row| headers[parent_row].id);

@@ -34,7 +34,7 @@ use tricord_model::logs::frame;
 use tricord_model::{SpanContexts, SpanRecord, TraceId};
 
 use super::filter::BloomFilterBuilder;
-use super::messages::SpanColumns;
+use super::span_columns::SpanColumns;
 use super::{BoundaryFlags, SAMPLED_VERSION, VERSION, ZSTD_LEVEL};
 use crate::Error;
 use crate::block::integers::zigzag_encode;
@@ -89,8 +89,8 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     block.extend_from_slice(&max_end_ns.to_le_bytes());
     block.push(u8::from(boundary.continues_previous) | u8::from(boundary.continues_in_next) << 1);
     let rows: Vec<&SpanRecord> = order.iter().map(|index| spans[*index as usize]).collect();
-    let (mut texts, mut filter) = (Vec::new(), BloomFilterBuilder::default());
-    columns.write(&order, &mut filter, &mut texts);
+    let (mut encoded_columns, mut filter) = (Vec::new(), BloomFilterBuilder::default());
+    columns.write(&order, &mut filter, &mut encoded_columns);
     let (contexts, context_indexes) = encode_contexts(&rows, &mut filter);
     // Older versions stored the Bloom filter here.
     Writer::new(&mut block).bytes(&[]);
@@ -102,7 +102,7 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     encode_headers(&rows, (&parents, &parent_ids), &context_indexes, min_start_ns).write(&mut block);
     write_ids(&rows, (&parents, &parent_ids), &mut block);
     frame::write(ZSTD_LEVEL, &contexts, &mut block);
-    block.extend_from_slice(&texts);
+    block.extend_from_slice(&encoded_columns);
     Ok(EncodedBlock { block, filter: filter.finish(), error_indexes: columns.error_indexes() })
 }
 

@@ -67,7 +67,7 @@ fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8
         strings.insert(&group.key.name, 0);
     });
     strings.values_mut().zip(0..).for_each(|(index, position)| *index = position);
-    let (mut content, mut distances, mut spans) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut content, mut cell_deltas, mut span_counts) = (Vec::new(), Vec::new(), Vec::new());
     let out = &mut Writer::new(&mut content);
     out.u64(rollup.cell_s);
     out.u8(u8::from(rollup.has_names));
@@ -87,14 +87,14 @@ fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8
         out.u64(group.cells.len() as u64);
         let mut previous_s = first_s;
         for (end_s, count) in &group.cells {
-            Writer::new(&mut distances).u64((end_s - previous_s) / rollup.cell_s);
-            Writer::new(&mut spans).u64(count - 1);
+            Writer::new(&mut cell_deltas).u64((end_s - previous_s) / rollup.cell_s);
+            Writer::new(&mut span_counts).u64(count - 1);
             previous_s = *end_s;
         }
     }
-    let mut split_offsets = vec![content.len(), content.len() + distances.len()];
-    content.extend_from_slice(&distances);
-    content.extend_from_slice(&spans);
+    let mut split_offsets = vec![content.len(), content.len() + cell_deltas.len()];
+    content.extend_from_slice(&cell_deltas);
+    content.extend_from_slice(&span_counts);
     if content.len() < MIN_SPLIT_BYTES {
         split_offsets.clear();
     }
@@ -188,8 +188,8 @@ fn decode_frame(content: &[u8]) -> Result<SpanRollup, Error> {
     for group in &mut groups {
         let mut previous_s = first_s;
         for (end_s, _) in &mut group.cells {
-            let distance_s = input.u64()?.checked_mul(cell_s).ok_or_else(malformed_rollup)?;
-            previous_s = previous_s.checked_add(distance_s).ok_or_else(malformed_rollup)?;
+            let delta_s = input.u64()?.checked_mul(cell_s).ok_or_else(malformed_rollup)?;
+            previous_s = previous_s.checked_add(delta_s).ok_or_else(malformed_rollup)?;
             *end_s = previous_s;
         }
     }

@@ -85,7 +85,7 @@ impl RollupMerger {
     }
 
     /// Adds the counts for the sources that have no roll-up.
-    pub(crate) fn complete(&mut self, rollup: SpanRollup) {
+    pub(crate) fn add_missing_counts(&mut self, rollup: SpanRollup) {
         self.levels[FINEST_LEVEL].rollups.push(rollup);
         self.levels[FINEST_LEVEL].is_incomplete = false;
     }
@@ -144,7 +144,7 @@ impl GenerationReader<'_> {
         resolution: &RollupResolution,
     ) -> Result<Option<SpanRollup>, Error> {
         let mut has_any_level = false;
-        // Smallest level first.
+        // Try the levels with the smallest encoding first.
         for level in if resolution.needs_names { &[1, 0][..] } else { &[2, 0, 1] } {
             let level = *level;
             let stored =

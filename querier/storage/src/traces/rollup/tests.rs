@@ -33,9 +33,9 @@ fn span(service: &str, name: &str, kind: u64, status: u64, start_ns: u64, durati
 }
 
 fn build_rollup(spans: &[SpanRecord]) -> SpanRollup {
-    let mut counter = RollupBuilder::default();
-    spans.iter().for_each(|span| counter.add(span));
-    sorted(counter.rollup().clone())
+    let mut builder = RollupBuilder::default();
+    spans.iter().for_each(|span| builder.add(span));
+    sorted(builder.rollup().clone())
 }
 
 #[test]

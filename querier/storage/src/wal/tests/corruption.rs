@@ -59,7 +59,7 @@ fn does_not_roll_segment_torn_by_full_disk() {
     files.disk.lock().max_file_bytes = Some(3_000);
     wal.append_and_wait(vec![large(1)]).unwrap();
     let is_torn = wal.append_and_wait(vec![large(2)]).is_err();
-    while files.disk.lock().files.values().next().unwrap().synced < 2_000 {
+    while files.disk.lock().files.values().next().unwrap().synced_len < 2_000 {
         std::thread::yield_now();
     }
     drop(wal);

@@ -69,7 +69,7 @@ fn queued_writes_share_an_fsync() {
     let receivers: Vec<_> = (1..=500).map(|seq| wal.append(vec![entry(0, seq)])).collect();
     drop(disk_guard);
     receivers.into_iter().for_each(|receiver| receiver.blocking_recv().unwrap().unwrap());
-    let (entries, syncs) = wal.counts();
+    let (entries, syncs) = wal.record_and_sync_counts();
     assert_eq!(entries, 500);
     assert!(syncs < 50, "{syncs} syncs");
 }
@@ -112,9 +112,9 @@ fn replays_truncation_after_its_first_entries_are_trimmed() {
     assert!(wal.trim(0, &flushed, &|_| None).unwrap().removed > 0);
     drop(wal);
     let (wal, replayed) = open(&files, 300).unwrap();
-    let kept: Vec<_> = replayed.iter().filter(|entry| entry.shard == ShardId(0)).collect();
-    assert_eq!(kept.len(), 1);
-    assert_eq!((kept[0].seq, kept[0].epoch), (Seq(1), Epoch(2)));
+    let surviving: Vec<_> = replayed.iter().filter(|entry| entry.shard == ShardId(0)).collect();
+    assert_eq!(surviving.len(), 1);
+    assert_eq!((surviving[0].seq, surviving[0].epoch), (Seq(1), Epoch(2)));
     assert_eq!(wal.position(ShardId(0)), WalPosition { seq: Seq(1), epoch: Epoch(2) });
 }
 

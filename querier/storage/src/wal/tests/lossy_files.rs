@@ -31,25 +31,26 @@ pub(super) struct SimulatedDisk {
 #[derive(Default)]
 pub(super) struct FileContents {
     pub(super) bytes: Vec<u8>,
-    pub(super) synced: usize,
+    pub(super) synced_len: usize,
     /// Offsets that a failed fsync left in the page cache only. They read as zeros after a power loss.
     unwritten: BTreeSet<usize>,
 }
 
 impl FileContents {
     pub(super) fn durable(bytes: Vec<u8>) -> Self {
-        Self { synced: bytes.len(), bytes, unwritten: BTreeSet::new() }
+        Self { synced_len: bytes.len(), bytes, unwritten: BTreeSet::new() }
     }
 }
 
 impl LossyFileSystem {
-    /// Returns the state after a power loss, in which each file keeps the first `keep` of its unsynced bytes.
-    pub(crate) fn simulate_power_loss(&self, keep: usize) -> Self {
+    /// Returns the state after a power loss, in which each file keeps its synced data and up to
+    /// `unsynced_bytes` more bytes.
+    pub(crate) fn simulate_power_loss(&self, unsynced_bytes: usize) -> Self {
         let mut disk = self.disk.lock();
         disk.is_powered_off = true;
         let durable_paths = disk.durable_paths.clone();
         let surviving_file = |(path, contents): (&PathBuf, &FileContents)| {
-            let len = (contents.synced + keep).min(contents.bytes.len());
+            let len = (contents.synced_len + unsynced_bytes).min(contents.bytes.len());
             let mut bytes = contents.bytes[..len].to_vec();
             contents.unwritten.range(..len).for_each(|offset| bytes[*offset] = 0);
             (path.clone(), FileContents::durable(bytes))
@@ -100,7 +101,7 @@ impl WalFile for LossyFile {
         }
         let fails = disk.fails_sync;
         let contents = disk.files.get_mut(&self.1).ok_or_else(|| missing_file_error(&self.1))?;
-        let dirty = std::mem::replace(&mut contents.synced, contents.bytes.len())..contents.bytes.len();
+        let dirty = std::mem::replace(&mut contents.synced_len, contents.bytes.len())..contents.bytes.len();
         if fails {
             contents.unwritten.extend(dirty);
             return Err(Error::Io("fsync failed".to_owned()));
@@ -116,7 +117,7 @@ impl WalFile for LossyFile {
         let contents = disk.files.get_mut(&self.1).ok_or_else(|| missing_file_error(&self.1))?;
         self.2 = len as usize;
         contents.bytes.truncate(self.2);
-        contents.synced = contents.synced.min(self.2);
+        contents.synced_len = contents.synced_len.min(self.2);
         contents.unwritten.retain(|offset| *offset < self.2);
         Ok(())
     }

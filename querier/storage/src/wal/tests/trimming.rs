@@ -16,8 +16,8 @@ fn entries_are_readable_until_trimmed() {
     assert!(wal.trim(0, &|_| Some(Seq(25)), &|_| None).unwrap().removed > 0);
     assert_eq!(wal.entries(ShardId(0), Seq(1), 200).unwrap(), None);
     assert_eq!(wal.entries(ShardId(0), Seq(25), 1).unwrap(), Some(vec![entry(0, 26)]));
-    let base = wal.shared.index.read().last_entries_through(u64::MAX);
-    assert_eq!(base, [(ShardId(0), Seq(40))]);
+    let last_entries = wal.shared.index.read().last_entries_through(u64::MAX);
+    assert_eq!(last_entries, [(ShardId(0), Seq(40))]);
     drop(wal);
     let (wal, replayed) = open(&files, 300).unwrap();
     assert!(replayed.first().unwrap().seq <= Seq(26));
@@ -31,11 +31,11 @@ fn keeps_limited_segments_for_lagging_replicas() {
     let all_flushed = |_| Some(Seq(80));
     let replicated = |seq| move |_| Some(Seq(seq));
     let closed = || wal.shared.closed_segments().len();
-    let before = closed();
-    assert!(before > 8, "{before} segments");
-    let kept = wal.trim(100, &all_flushed, &replicated(0)).unwrap();
-    assert_eq!(kept.removed, 0);
-    assert!(kept.kept_bytes > 300 * before as u64 && kept.kept_bytes < wal.bytes());
+    let initial_segments = closed();
+    assert!(initial_segments > 8, "{initial_segments} segments");
+    let stats = wal.trim(100, &all_flushed, &replicated(0)).unwrap();
+    assert_eq!(stats.removed, 0);
+    assert!(stats.retained_bytes > 300 * initial_segments as u64 && stats.retained_bytes < wal.bytes());
     assert!(wal.trim(100, &all_flushed, &replicated(20)).unwrap().removed > 0);
     assert!(wal.entries(ShardId(0), Seq(20), 1).unwrap().is_some());
     let remaining = closed();
@@ -45,7 +45,7 @@ fn keeps_limited_segments_for_lagging_replicas() {
         "a replica that lags too far needs a snapshot"
     );
     assert_eq!(wal.entries(ShardId(0), Seq(20), 1).unwrap(), None);
-    assert_eq!(wal.trim(3, &all_flushed, &|_| None).unwrap(), TrimStats { removed: 3, kept_bytes: 0 });
+    assert_eq!(wal.trim(3, &all_flushed, &|_| None).unwrap(), TrimStats { removed: 3, retained_bytes: 0 });
 }
 
 #[test]

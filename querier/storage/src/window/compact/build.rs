@@ -91,8 +91,8 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
             for tenant in shard_sources.tenants(self.core.source())? {
                 self.index.roll_if_full()?;
                 self.data.roll_if_full()?;
-                for (signal, stored) in SIGNALS {
-                    match stored.compact(shard_sources, &tenant, &mut self)? {
+                for (signal, signal_storage) in SIGNALS {
+                    match signal_storage.compact(shard_sources, &tenant, &mut self)? {
                         Some(count) => entry.records[signal] += count,
                         None => entry.records[signal] = source_records[signal],
                     }
@@ -125,8 +125,8 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
         replaced
     }
 
-    /// Reports the bytes written since the last call to `throttle_fn`, which may sleep or cancel the
-    /// compaction.
+    /// Calls `throttle_fn` with the bytes written since the previous call. The callback may sleep or cancel
+    /// the compaction.
     pub(crate) fn throttle(
         index: &mut RollingSstWriter<'_>,
         data: &mut RollingSstWriter<'_>,

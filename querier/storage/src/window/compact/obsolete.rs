@@ -39,12 +39,12 @@ impl ObsoleteGenerations {
         self.waiting.lock().push_back(ObsoleteBatch { guard, generations });
     }
 
-    /// Removes the oldest batch if it has no readers. Order matters: a reader can read any batch replaced
-    /// after it started.
+    /// Removes and returns the oldest batch if it has no readers. Batches must be removed in order, because a
+    /// reader may use any generation that was replaced after it started.
     pub(super) fn pop(&self) -> Option<Vec<(GenerationId, Arc<ShardHandle>)>> {
         let mut waiting = self.waiting.lock();
-        let is_free = waiting.front().is_some_and(|batch| Arc::strong_count(&batch.guard) == 1);
-        if is_free { waiting.pop_front().map(|batch| batch.generations) } else { None }
+        let has_no_readers = waiting.front().is_some_and(|batch| Arc::strong_count(&batch.guard) == 1);
+        if has_no_readers { waiting.pop_front().map(|batch| batch.generations) } else { None }
     }
 }
 

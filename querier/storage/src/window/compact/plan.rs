@@ -16,16 +16,18 @@ use crate::window::source::GenerationSource;
 
 /// Maximum source generations per shard. The next compaction handles the rest.
 const MAX_SOURCES: usize = 256;
-/// A compacted window is compacted again if it has this many late generations.
+/// A compacted window is compacted again if it has this many late generations, which hold data that arrived
+/// after the compaction.
 const MIN_LATE_GENERATIONS: usize = 8;
-/// It is also compacted again if its late generations have at least its record count divided by this value.
+/// A compacted window is also compacted again if its late generations have at least `1 / LATE_DATA_DIVISOR`
+/// times as many records as the compacted generation.
 const LATE_DATA_DIVISOR: u64 = 8;
 
 /// The window start and manifest entry of each source generation, in WAL order.
 pub(super) type SourceGenerations = Vec<(i64, ManifestEntry)>;
 
-/// Class, start time and window count of each compaction that found corruption. It is not retried until a
-/// restart.
+/// The retention class, start time and window count of each compaction that found corruption. These
+/// compactions are not retried until a restart.
 pub(super) type CorruptRanges = Mutex<HashSet<(u8, i64, u16)>>;
 
 /// The input of a compaction from one shard.
@@ -86,8 +88,9 @@ impl CompactionPlan {
     }
 }
 
-/// Returns the compactions that are due, longest first, then oldest first. If `forced`, returns every
-/// possible compaction, but a range that has not ended is compacted only at the shortest length.
+/// Returns the compactions that are due, longest first, then oldest first. If `forced`, also returns those
+/// that are not worthwhile, and includes ranges that have not ended, but only for the shortest compaction
+/// length.
 pub(super) fn plan_compactions(
     core: &StoreCore,
     corrupt: &CorruptRanges,
@@ -99,13 +102,13 @@ pub(super) fn plan_compactions(
     let mut planned_ranges: Vec<(u8, i64, i64)> = Vec::new();
     let mut lengths = core.config.compaction_windows.clone();
     lengths.sort_unstable_by(|a, b| b.cmp(a));
-    for (nth, windows) in lengths.iter().copied().enumerate() {
+    for (length_index, windows) in lengths.iter().copied().enumerate() {
         let range_len_ms = core.config.window_ms.saturating_mul(i64::from(windows));
-        let is_shortest = nth + 1 == lengths.len();
+        let is_shortest = length_index + 1 == lengths.len();
         for ((class, start_ms), shards) in group_by_range(core, windows, range_len_ms) {
             // Retention drops whole generations, so their length must be small relative to the retention
             // period.
-            if core.classes.retention_ms(class).is_some_and(|keep_ms| range_len_ms > keep_ms / 4) {
+            if core.classes.retention_ms(class).is_some_and(|retention_ms| range_len_ms > retention_ms / 4) {
                 continue;
             }
             let end_ms = start_ms.saturating_add(range_len_ms);
@@ -114,8 +117,11 @@ pub(super) fn plan_compactions(
             let is_corrupt = corrupt.lock().contains(&(class, start_ms, windows));
             let is_disjoint =
                 |planned: &(u8, i64, i64)| planned.0 != class || end_ms <= planned.1 || start_ms >= planned.2;
-            let is_free = !is_corrupt && planned_ranges.iter().all(is_disjoint);
-            if is_eligible && is_free && (is_worthwhile(&shards, windows) || (forced && !shards.is_empty())) {
+            let is_available = !is_corrupt && planned_ranges.iter().all(is_disjoint);
+            if is_eligible
+                && is_available
+                && (is_worthwhile(&shards, windows) || (forced && !shards.is_empty()))
+            {
                 planned_ranges.push((class, start_ms, end_ms));
                 plans.push(CompactionPlan { class, start_ms, windows, shards, now_ms });
             }
@@ -124,8 +130,8 @@ pub(super) fn plan_compactions(
     plans
 }
 
-/// Groups generations by retention class and range of `windows` windows. A shard is included if it has
-/// several generations in the range and none that is longer.
+/// Groups generations by retention class and by time range, where each range is `windows` windows long. A
+/// shard is included in a group if it has several generations in the range and all of them can be compacted.
 fn group_by_range(
     core: &StoreCore,
     windows: u16,
@@ -143,16 +149,16 @@ fn group_by_range(
                 let start_ms = window_ms.div_euclid(range_len_ms) * range_len_ms;
                 for entry in manifest {
                     let group = shard_groups.entry((entry.class, start_ms));
-                    let (sources, fits) = group.or_insert_with(|| (Vec::new(), true));
-                    // Until the WAL base has passed a generation, a replay needs each window's own manifest
-                    // entry.
-                    *fits &= entry.window_count <= windows && entry.through <= shard.base.seq;
+                    let (sources, is_compactable) = group.or_insert_with(|| (Vec::new(), true));
+                    // WAL replay starts at the shard's base. If a generation has data from later entries,
+                    // replay needs its per-window manifest entry, so it cannot be compacted yet.
+                    *is_compactable &= entry.window_count <= windows && entry.through <= shard.base.seq;
                     sources.push((*window_ms, *entry));
                 }
             }
             shard.tombstones.up_to(shard.base.seq)
         };
-        for (group_key, (mut sources, fits)) in shard_groups {
+        for (group_key, (mut sources, is_compactable)) in shard_groups {
             // A compaction would fail on corrupt data, and its output would appear to include lost data.
             let (_, start_ms) = group_key;
             let is_intact = !core.corruptions.has_corruption_in(
@@ -160,7 +166,7 @@ fn group_by_range(
                 start_ms,
                 start_ms.saturating_add(range_len_ms),
             );
-            if fits && is_intact && sources.len() > 1 {
+            if is_compactable && is_intact && sources.len() > 1 {
                 sources.truncate(MAX_SOURCES);
                 let shard_sources =
                     ShardSources { handle: Arc::clone(&handle), sources, tombstones: tombstones.clone() };
@@ -175,14 +181,14 @@ fn group_by_range(
 fn is_worthwhile(shards: &[ShardSources], windows: u16) -> bool {
     let (mut compacted_records, mut late_records, mut max_late_generations) = (0, 0, 0);
     for shard_sources in shards {
-        let (long, short): (Vec<_>, Vec<_>) =
+        let (compacted, late): (Vec<_>, Vec<_>) =
             shard_sources.sources.iter().partition(|(_, entry)| entry.window_count == windows);
-        if long.is_empty() {
+        if compacted.is_empty() {
             return true;
         }
-        compacted_records += long.iter().map(|(_, entry)| entry.records.total()).sum::<u64>();
-        late_records += short.iter().map(|(_, entry)| entry.records.total()).sum::<u64>();
-        max_late_generations = max_late_generations.max(short.len());
+        compacted_records += compacted.iter().map(|(_, entry)| entry.records.total()).sum::<u64>();
+        late_records += late.iter().map(|(_, entry)| entry.records.total()).sum::<u64>();
+        max_late_generations = max_late_generations.max(late.len());
     }
     max_late_generations >= MIN_LATE_GENERATIONS
         || (max_late_generations > 0 && late_records * LATE_DATA_DIVISOR >= compacted_records)

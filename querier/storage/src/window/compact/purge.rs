@@ -64,26 +64,27 @@ fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i6
             let end_ms = generation_end_ms(core, *window_ms, entry);
             let ranges = ranges.entry(entry.class).or_default();
             match ranges.last_mut() {
-                Some((_, last_ms, sources)) if *window_ms < *last_ms => {
-                    *last_ms = end_ms.max(*last_ms);
+                Some((_, range_end_ms, sources)) if *window_ms < *range_end_ms => {
+                    *range_end_ms = end_ms.max(*range_end_ms);
                     sources.push((*window_ms, *entry));
                 }
                 _ => ranges.push((*window_ms, end_ms, vec![(*window_ms, *entry)])),
             }
         }
     }
-    let window_ms = core.config.window_ms.max(1);
+    let window_len_ms = core.config.window_ms.max(1);
     let to_candidate = |class: u8, (start_ms, end_ms, sources): (i64, i64, SourceGenerations)| {
-        let windows = u16::try_from((end_ms - start_ms) / window_ms).ok()?;
-        // Until the WAL base has passed a generation, a replay needs each window's own manifest entry.
-        let is_settled = sources.iter().all(|(_, entry)| entry.through <= base);
+        let windows = u16::try_from((end_ms - start_ms) / window_len_ms).ok()?;
+        // WAL replay starts at the shard's base. If a generation has data from later entries, replay needs
+        // its per-window manifest entry, so it cannot be rewritten yet.
+        let is_covered_by_base = sources.iter().all(|(_, entry)| entry.through <= base);
         let is_affected = |source: &(i64, ManifestEntry)| {
             applicable_tombstones(core, &tombstones, source).next().is_some()
                 || has_rules && source.1.records[Signal::Logs] > 0
         };
         // A rewrite would fail on corrupt data, and its output would appear to include lost data.
         let is_intact = !core.corruptions.has_corruption_in(handle.id, start_ms, end_ms);
-        let is_eligible = is_settled
+        let is_eligible = is_covered_by_base
             && is_intact
             && u64::from(windows) <= MAX_GENERATION_WINDOWS
             && sources.iter().any(is_affected);
@@ -113,7 +114,7 @@ fn applicable_tombstones<'a>(
 
 /// Returns whether a tombstone matches a series, a stream or traces in any source generation.
 fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bool, Error> {
-    let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
+    let (cache, bytes_read) = (ReadCache::new(0, 0), AtomicU64::new(0));
     for source in &shard_sources.sources {
         for tombstone in applicable_tombstones(core, &shard_sources.tombstones, source) {
             let reader = GenerationReader::new(
@@ -122,9 +123,9 @@ fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bo
                 *source,
                 shard_sources.handle.id,
                 &tombstone.tenant,
-                &bytes,
+                &bytes_read,
             );
-            if tombstone.sampled.is_some() {
+            if tombstone.sampling.is_some() {
                 if tombstone.hides_traces() && reader.has_traces()? {
                     return Ok(true);
                 }

@@ -57,8 +57,8 @@ impl FlushWriter {
     /// Adds a shard's data for this writer's retention class, and returns its manifest entry.
     pub(super) fn write(&mut self, job: &FlushJob) -> Result<ManifestEntry, Error> {
         let mut entry = ManifestEntry::from_flush(self.generation, job.through);
-        for (signal, stored) in SIGNALS {
-            entry.records[signal] = stored.flush(job, self)?;
+        for (signal, signal_storage) in SIGNALS {
+            entry.records[signal] = signal_storage.flush(job, self)?;
         }
         let (key, value) = super::manifest_entry_pair(self.generation, job.shard, &entry);
         self.put_data(key, value);

@@ -51,8 +51,8 @@ fn run_query(query: &str, steps: StepGrid) -> String {
     let series = match value() {
         Ok(MetricValue::Series(series)) => series,
         Ok(MetricValue::Scalar(number)) => return number.to_string(),
-        Err(EvalError::Data(_)) => return "wrong data".to_owned(),
-        Err(EvalError::Matching(_)) => return "no match".to_owned(),
+        Err(EvalError::Data(_)) => return "data error".to_owned(),
+        Err(EvalError::Matching(_)) => return "matching error".to_owned(),
     };
     let format_series = |series: MetricSeries| {
         let labels: Vec<String> =
@@ -120,12 +120,12 @@ fn matches_vectors_at_each_step() {
     let (a, ab, b) = (&by("a"), &by("a, b"), &by("b"));
     check(&format!("{a} + on (a) {a}"), &["{a=x} 4@10 2@20", "{a=y} 2@10 2@30", "{a=z} 4@20"]);
     // The match is only ambiguous at 10 seconds, but that fails the entire query.
-    check(&format!("{ab} / on (a) {a}"), &["no match"]);
+    check(&format!("{ab} / on (a) {a}"), &["matching error"]);
     check(
         &format!("{ab} / ignoring (b) group_left {a}"),
         &["{a=x,b=1} 0.5@10 1@20", "{a=x,b=2} 0.5@10", "{a=y,b=1} 1@10", "{a=y,b=2} 1@30", "{a=z,b=1} 1@20"],
     );
-    check(&format!("{a} - on (a) group_left {ab}"), &["no match"]);
+    check(&format!("{a} - on (a) group_left {ab}"), &["matching error"]);
     check(&format!("{b} > bool on () group_left vector(1)"), &["{b=1} 1@10 1@20", "{b=2} 0@10 0@30"]);
     check(&format!("{a} > on (a) {a}"), &[]);
     check(&format!("2 > {a}"), &["{a=x} 1@20", "{a=y} 1@10 1@30"]);
@@ -168,7 +168,7 @@ fn rate_counter_handles_resets() {
 
 #[test]
 fn unhandled_pipeline_error_fails_query() {
-    check("count_over_time($ | a > 1 [10s])", &["wrong data"]);
+    check("count_over_time($ | a > 1 [10s])", &["data error"]);
     check("sum(count_over_time($ | a > 1 | __error__ = \"\" [10s]))", &[]);
     check(
         "sum by (__error__) (count_over_time($ | a > 1 [30s]))",

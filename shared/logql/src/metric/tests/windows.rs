@@ -68,7 +68,11 @@ fn eval_points(expr: &MetricExpr, steps: StepGrid, partial: PartialSeries) -> Ve
         panic!("expected series, got a scalar")
     };
     assert!(series.len() <= 1);
-    series.into_iter().flat_map(|only| only.points).map(|(time, value)| (time, value.to_bits())).collect()
+    series
+        .into_iter()
+        .flat_map(|single_series| single_series.points)
+        .map(|(time, value)| (time, value.to_bits()))
+        .collect()
 }
 
 /// Computes `op` over the lines of one window, directly from its definition.
@@ -208,19 +212,19 @@ fn long_range_does_not_multiply_buckets() {
 #[test]
 fn pushes_down_grouping_only_when_result_is_unchanged() {
     let by = |label: &str| Some(Grouping { without: false, labels: vec![label.to_owned()] });
-    let groups = |outer: VectorOp, inner: RangeOp| {
+    let pushed_grouping = |outer: VectorOp, inner: RangeOp| {
         let expr = Box::new(MetricExpr::Range(range_aggregation(inner, 1, 0)));
         let agg = VectorAggregation { op: outer, param: None, expr, grouping: by("x") };
-        pushed_aggregations(&MetricExpr::Vector(agg)).remove(0).groups
+        pushed_aggregations(&MetricExpr::Vector(agg)).remove(0).outer_grouping
     };
-    assert_eq!(groups(VectorOp::Sum, RangeOp::Rate), by("x"));
-    assert_eq!(groups(VectorOp::Max, RangeOp::Max), by("x"));
+    assert_eq!(pushed_grouping(VectorOp::Sum, RangeOp::Rate), by("x"));
+    assert_eq!(pushed_grouping(VectorOp::Max, RangeOp::Max), by("x"));
     // An average of per-series averages is not the average of the lines, and a maximum of sums needs the
     // individual series.
-    assert_eq!(groups(VectorOp::Avg, RangeOp::Avg), None);
-    assert_eq!(groups(VectorOp::Max, RangeOp::Sum), None);
-    assert_eq!(groups(VectorOp::Count, RangeOp::Count), None);
-    assert_eq!(groups(VectorOp::Sum, RangeOp::Max), None);
+    assert_eq!(pushed_grouping(VectorOp::Avg, RangeOp::Avg), None);
+    assert_eq!(pushed_grouping(VectorOp::Max, RangeOp::Sum), None);
+    assert_eq!(pushed_grouping(VectorOp::Count, RangeOp::Count), None);
+    assert_eq!(pushed_grouping(VectorOp::Sum, RangeOp::Max), None);
 }
 
 #[test]

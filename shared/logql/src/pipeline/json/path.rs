@@ -61,8 +61,8 @@ impl JsonPathParser {
             Some(_) => return Err(""),
         }
         self.found.fill(false);
-        let all: FieldIndexes = (0..self.fields.len()).collect();
-        let result = match self.scan_documents(line, &all, labels) {
+        let all_fields: FieldIndexes = (0..self.fields.len()).collect();
+        let result = match self.scan_documents(line, &all_fields, labels) {
             StopReason::Done => Ok(()),
             StopReason::Malformed(error) => Err(error),
         };
@@ -76,12 +76,12 @@ impl JsonPathParser {
 
     /// Scans concatenated JSON documents, because fields after the end of the first document must also be
     /// found.
-    fn scan_documents(&mut self, line: &str, all: &[usize], labels: &mut LineLabels) -> StopReason {
+    fn scan_documents(&mut self, line: &str, all_fields: &[usize], labels: &mut LineLabels) -> StopReason {
         let mut offset = 0;
         while let Some(byte) = line.as_bytes().get(offset) {
             let next = match byte {
-                b'{' => self.scan_object(line, offset + 1, all, 0, labels),
-                b'[' => self.scan_array(line, offset + 1, all, 0, labels),
+                b'{' => self.scan_object(line, offset + 1, all_fields, 0, labels),
+                b'[' => self.scan_array(line, offset + 1, all_fields, 0, labels),
                 b'"' => scan_string(line, offset + 1).map(|(_, _, end)| end).map_err(|_| StopReason::Done),
                 _ => Ok(offset + 1),
             };
@@ -177,12 +177,12 @@ impl JsonPathParser {
         labels: &mut LineLabels,
     ) -> Result<usize, StopReason> {
         let ends_here = |field: &&usize| self.fields[**field].path.len() == depth;
-        let complete: FieldIndexes =
+        let fields_ending_here: FieldIndexes =
             fields.iter().filter(ends_here).filter(|field| !self.found[**field]).copied().collect();
-        if !complete.is_empty() {
+        if !fields_ending_here.is_empty() {
             let (field_value, _) = scan_value(line, offset).map_err(StopReason::Malformed)?;
             let label_value = field_value.to_label_value(&mut self.buffer);
-            for field in complete {
+            for field in fields_ending_here {
                 self.found[field] = true;
                 labels.insert_parsed(&self.fields[field].label, label_value);
             }

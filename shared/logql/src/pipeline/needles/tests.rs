@@ -82,11 +82,11 @@ fn or_requires_needles_on_both_sides() {
 
 #[test]
 fn grafana_trace_to_logs_query_yields_id_needle() {
-    let test = label_template("has_id", "{{ contains \"4bf9\" __line__  }}");
+    let has_id_stage = label_template("has_id", "{{ contains \"4bf9\" __line__  }}");
     let filter = || LabelFilter::Or(Box::new(equals("has_id", "true")), Box::new(equals("trace_id", "4bf9")));
-    check(vec![test.clone(), Stage::Label(filter())], &["4bf9|4bf9"]);
-    check(vec![Stage::LineFormat("x".into()), test.clone(), Stage::Label(filter())], &[]);
-    check(vec![test, Stage::Label(equals("has_id", "false"))], &[]);
+    check(vec![has_id_stage.clone(), Stage::Label(filter())], &["4bf9|4bf9"]);
+    check(vec![Stage::LineFormat("x".into()), has_id_stage.clone(), Stage::Label(filter())], &[]);
+    check(vec![has_id_stage, Stage::Label(equals("has_id", "false"))], &[]);
     let logfmt = Stage::Parser(Parser::Logfmt { strict: false, keep_empty: false, fields: Vec::new() });
     check(
         vec![logfmt, json(), Stage::Drop(Vec::new()), Stage::Label(equals("traceID", "4bf9"))],

@@ -84,8 +84,9 @@ fn approx_equal(a: &Value, b: &Value) -> bool {
     }
 }
 
-/// Returns the entries before the last timestamp within the limit, and the number of entries at that
-/// timestamp. It is unspecified which of those tied entries are returned.
+/// Splits the entries at the timestamp where the limit cut off the result. Returns the entries that precede
+/// it in query direction, and the number of entries at that timestamp, because it is unspecified which of
+/// those are returned.
 fn split_at_boundary(response: &Value, forward: bool) -> (Vec<String>, usize) {
     let streams = response["result"].as_array().unwrap().iter();
     let entries: Vec<(i64, String)> = streams

@@ -50,7 +50,7 @@ impl TestEntry {
     }
 
     /// Returns the entry as pipeline input.
-    pub(crate) fn record<'a>(&'a self, metadata: &'a [(&'a str, &'a str)]) -> PipelineInput<'a> {
+    pub(crate) fn to_pipeline_input<'a>(&'a self, metadata: &'a [(&'a str, &'a str)]) -> PipelineInput<'a> {
         PipelineInput { time_ns: self.time_ns, line: &self.line, metadata }
     }
 }

@@ -107,43 +107,43 @@ pub(crate) fn evaluate(
     steps: StepGrid,
     shards: usize,
 ) -> Result<metric::MetricValue, QueryFailure> {
-    let mut parts = Vec::new();
-    for part in metric::pushed_aggregations(expr) {
+    let mut partials = Vec::new();
+    for aggregation in metric::pushed_aggregations(expr) {
         // Queries are sent to shards as LogQL text, so the printed form must round-trip.
-        let text = Expr::Metric(MetricExpr::Range(part.range.clone())).to_string();
-        assert_eq!(parse(&text), Ok(Expr::Metric(MetricExpr::Range(part.range.clone()))), "{text}");
+        let text = Expr::Metric(MetricExpr::Range(aggregation.range.clone())).to_string();
+        assert_eq!(parse(&text), Ok(Expr::Metric(MetricExpr::Range(aggregation.range.clone()))), "{text}");
         let mut merged = PartialSeries::default();
         // Merge in reverse order to check that the result does not depend on the order.
         for shard in (0..shards).rev() {
             let shard_streams = streams.iter().skip(shard).step_by(shards);
-            let folded = fold_streams(shard_streams, &part, steps)?;
+            let partial = aggregate_streams(shard_streams, &aggregation, steps)?;
             let mut bytes = Vec::new();
-            folded.encode(&mut Writer::new(&mut bytes));
+            partial.encode(&mut Writer::new(&mut bytes));
             merged.merge(PartialSeries::decode(&mut Reader::new(&bytes)).unwrap());
         }
-        parts.push(merged);
+        partials.push(merged);
     }
-    Ok(metric::evaluate(expr, steps, parts)?)
+    Ok(metric::evaluate(expr, steps, partials)?)
 }
 
-fn fold_streams<'s>(
+fn aggregate_streams<'s>(
     streams: impl Iterator<Item = &'s TestStream>,
-    part: &PushedAggregation,
+    aggregation: &PushedAggregation,
     steps: StepGrid,
 ) -> Result<PartialSeries, QueryFailure> {
-    let mut aggregator = RangeAggregator::new(part, steps);
+    let mut aggregator = RangeAggregator::new(aggregation, steps);
     let (after, until) = aggregator.time_range();
     let mut pipeline =
-        Pipeline::for_range_aggregation(&part.range, &aggregator.required_labels(), steps.end_ns)
+        Pipeline::for_range_aggregation(&aggregation.range, &aggregator.required_labels(), steps.end_ns)
             .map_err(|error| QueryFailure(bad_request(error)))?;
-    for stream in streams.filter(|stream| stream.matches(&part.range.log.matchers)) {
+    for stream in streams.filter(|stream| stream.matches(&aggregation.range.log.matchers)) {
         pipeline.set_stream(&stream.labels);
         for (order, entry) in (0..).zip(&stream.entries) {
             if entry.time_ns <= after || entry.time_ns > until {
                 continue;
             }
             let metadata = entry.metadata_refs();
-            if let Some(output) = pipeline.run(&entry.record(&metadata)) {
+            if let Some(output) = pipeline.run(&entry.to_pipeline_input(&metadata)) {
                 aggregator.push(output.labels, entry.time_ns, order, output.line.len(), output.value)?;
             }
         }
@@ -191,7 +191,7 @@ fn execute_log_query(
                 continue;
             }
             let metadata = entry.metadata_refs();
-            let Some(output) = pipeline.run(&entry.record(&metadata)) else { continue };
+            let Some(output) = pipeline.run(&entry.to_pipeline_input(&metadata)) else { continue };
             let (labels, entry_labels) = split_labels(output.labels, by_category);
             let mut value = vec![json!(entry.time_ns - BASE_NS), json!(output.line)];
             value.extend(entry_labels);

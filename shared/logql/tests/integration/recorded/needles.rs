@@ -1,5 +1,5 @@
-//! Checks that skipping blocks by needle is safe: every line that a recorded query matches satisfies the
-//! query's needles.
+//! Checks that it is safe to skip blocks that do not contain a query's needles (the strings that a matching
+//! line must contain): every line that a recorded query matches must satisfy all of its needles.
 
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::metric;
@@ -12,7 +12,7 @@ fn log_expressions(query: &str) -> Vec<LogExpr> {
     match parse(query) {
         Ok(Expr::Log(log)) => vec![log],
         Ok(Expr::Metric(expr)) => {
-            metric::pushed_aggregations(&expr).into_iter().map(|part| part.range.log).collect()
+            metric::pushed_aggregations(&expr).into_iter().map(|aggregation| aggregation.range.log).collect()
         }
         Err(_) => Vec::new(),
     }
@@ -27,7 +27,7 @@ fn check(log: &LogExpr, streams: &[TestStream]) -> usize {
         pipeline.set_stream(&stream.labels);
         for entry in &stream.entries {
             let metadata = entry.metadata_refs();
-            if pipeline.run(&entry.record(&metadata)).is_none() {
+            if pipeline.run(&entry.to_pipeline_input(&metadata)).is_none() {
                 continue;
             }
             for needle in &needles {

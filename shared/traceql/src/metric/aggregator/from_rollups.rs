@@ -43,8 +43,9 @@ impl SpanAggregator {
             return None;
         }
         let mut referenced = BTreeSet::new();
-        let is_span_local = self.local_filter.as_ref()?.node.collect_rollup_attributes(&mut referenced)
-            && self.group_by.iter().all(|(expr, _)| expr.node.collect_rollup_attributes(&mut referenced));
+        let needs_only_attributes =
+            self.local_filter.as_ref()?.node.collect_rollup_attributes(&mut referenced)
+                && self.group_by.iter().all(|(expr, _)| expr.node.collect_rollup_attributes(&mut referenced));
         let (name, service) = (Attribute::Intrinsic(Intrinsic::Name), service_name());
         let rollup_fields = [Intrinsic::Kind, Intrinsic::Status].map(Attribute::Intrinsic);
         let is_in_rollups = |attribute: &&Attribute| {
@@ -54,7 +55,7 @@ impl SpanAggregator {
         // The service name is the only string attribute in rollups, so a required string must refer to it.
         let service =
             self.local_filter.as_ref()?.required_strings().first().map(|(_, text)| (*text).to_owned());
-        (is_span_local && referenced.iter().all(is_in_rollups)).then(|| RollupRequirements {
+        (needs_only_attributes && referenced.iter().all(is_in_rollups)).then(|| RollupRequirements {
             unit_ns,
             needs_names: referenced.contains(&name),
             service,

@@ -37,8 +37,8 @@ fn replaces_differing_words_with_wildcards() {
 fn is_selected(pattern: &str, line: &str) -> bool {
     let query = format!("{{a=\"b\"}} |> `{pattern}`");
     let Expr::Log(log) = tricord_logql::parse(&query).unwrap() else { panic!("{query}") };
-    let tests = Pipeline::new(&log, None, &RequiredLabels::All, 0).unwrap().take_line_filters();
-    tests.iter().all(|test| test.matches(line))
+    let filters = Pipeline::new(&log, None, &RequiredLabels::All, 0).unwrap().take_line_filters();
+    filters.iter().all(|filter| filter.matches(line))
 }
 
 /// Returns the patterns for two copies of each line, after checking that each pattern selects the lines it

@@ -17,11 +17,11 @@ pub fn drop_metric_schema(labels: &Labels) -> Labels {
     labels.filtered(|name| !is_metric_schema_label(name))
 }
 
-/// Drops the column's metric schema labels. If `delayed` is set, only marks them for removal at the end of
-/// the query.
-pub(crate) fn drop_name(column: &mut SeriesColumn, delayed: bool) {
+/// Drops the column's metric schema labels. If `delayed_name_removal` is set, only marks them for removal at
+/// the end of the query.
+pub(crate) fn drop_name(column: &mut SeriesColumn, delayed_name_removal: bool) {
     column.drop_name = true;
-    if !delayed {
+    if !delayed_name_removal {
         column.labels = drop_metric_schema(&column.labels);
     }
 }

@@ -10,8 +10,8 @@ use super::MetadataMember;
 use crate::raft::{MemberIdentity, RaftGroup};
 
 impl MetadataMember {
-    /// Whether this member creates clusters automatically and its cluster has never assigned a shard to a
-    /// data node.
+    /// Returns true if this member creates clusters automatically and its cluster has never assigned a shard
+    /// to a data node.
     pub(super) fn is_cluster_unused(&self) -> bool {
         let state = self.state();
         !self.config.create_among.is_empty()
@@ -19,8 +19,8 @@ impl MetadataMember {
             && state.shards.iter().all(|config| config.epoch.0 == 0)
     }
 
-    /// The error for a caller from another cluster. It is retryable, so that data nodes keep running and
-    /// `tricord cluster recover` can read their shard map.
+    /// Returns the error for a caller from another cluster. It is retryable, so that data nodes keep running
+    /// and `tricord cluster recover` can read their shard map.
     pub(super) fn unused_cluster_error(&self, caller_cluster_id: &str) -> Error {
         let message = format!(
             "the caller belongs to cluster {caller_cluster_id}, but this metadata member belongs to the new, empty cluster \

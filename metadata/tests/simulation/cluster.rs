@@ -55,10 +55,10 @@ pub(crate) struct RunStats {
     pub(crate) resyncs: u64,
     /// Corrupt joiners that requested a new epoch in order to resync.
     pub(crate) epoch_requests: u64,
-    /// Joiners that requested a new epoch because a snapshot would have replaced the data of an earlier
-    /// process.
+    /// Joiners that requested a new epoch because a snapshot would have replaced data from before their
+    /// restart.
     pub(crate) rejected_snapshots: u64,
-    /// Shards that were not created because the map predates the dropping of a shard.
+    /// Shards that were not created because the shard map was older than the node's last shard drop.
     pub(crate) stale_map_skips: u64,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
 }
