@@ -58,13 +58,14 @@ async fn slow_query_log_includes_dashboard_and_panel() -> Result<()> {
     let http = tricord_testkit::http_client_builder().build()?;
     let url = tricord.client().url("/api/v1/query");
     let request = http.get(url).query(&[("query", "count_over_time(vector(4711)[400h:1s])")]);
-    let response = request.header("X-Dashboard-Uid", "board-1").header("X-Panel-Id", "7").send().await?;
+    let response =
+        request.header("X-Dashboard-Uid", "board-1").header("X-Panel-Id", "panel-7").send().await?;
     ensure!(response.status() == 200, "{}", response.status());
     let logged = || async {
         let log = tricord.log();
         let line =
             log.lines().find(|line| line.contains("vector(4711)")).context("the query is not in the log")?;
-        ensure!(line.contains("board-1") && line.contains('7'), "{line}");
+        ensure!(line.contains("board-1") && line.contains("panel-7"), "{line}");
         Ok(())
     };
     eventually(Duration::from_secs(20), logged).await

@@ -58,7 +58,7 @@ pub(super) async fn clean_tombstones(State(proxy): State<Proxy>) -> Result<Statu
 
 /// `POST|PUT /admin/tsdb/snapshot`: not supported.
 pub(super) async fn snapshot(State(proxy): State<Proxy>) -> ErrorReply {
-    let message = "TSDB snapshots are not supported: stop the node and copy its data directory";
+    let message = "TSDB snapshots are not supported; use `tricord cluster backup`";
     proxy.check_admin().err().unwrap_or_else(|| Error::NotFound(message.to_owned())).into()
 }
 
