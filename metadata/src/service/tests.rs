@@ -165,7 +165,7 @@ impl Fixture {
     fn client(&self) -> ClusterHandle {
         let addresses: Vec<String> = MEMBERS.iter().map(|member| (*member).to_owned()).collect();
         let dialer = Arc::new(TestDialer { network: self.network.clone(), from: "client".to_owned() });
-        ClusterHandle::with_dialer(&addresses, dial).unwrap()
+        ClusterHandle::with_dialer(&addresses, dialer).unwrap()
     }
 
     async fn leader(&self, cluster: &ClusterHandle) -> String {
