@@ -96,7 +96,7 @@ mod tests {
             ("rules:\n  - { name: a, keep: 0.1 }\n  - { name: b }", "rule \"b\": missing field `keep`"),
             ("rules:\n  - { name: a, match: '{', keep: 0.1 }", "rule \"a\": match: "),
             ("rules:\n  - { name: a, match: , keep: 0.1 }", "rule \"a\": match is empty"),
-            ("rules:\n  - { name: a, keep: 2 }", "rule \"a\": keep is 2"),
+            ("rules:\n  - { name: a, keep: 2 }", "rule \"a\": keep must be a fraction from 0 to 1, got 2"),
             ("rules:\n  - { keep: 0.5 }", "rule 1: missing field `name`"),
             ("rules:\n  - keep: 0.5", "at line 2 column 5"),
             ("rules: []\nmore: 1", "unknown field `more`"),
