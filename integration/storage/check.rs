@@ -1,5 +1,5 @@
 //! Tests of corruption in a stopped node's data directory. `tricord check` must report it without modifying
-//! any file, and a restart must fence the affected time range.
+//! any file, and after a restart, queries over the affected time range must warn or fail.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -9,8 +9,8 @@
 //!   before it responds, so every lease from a previous leader started before the current term.
 //! - A bucket is leased only after all other rulers' leases on it have expired. If this leader has no record
 //!   of the bucket's last lease, it waits one full lease duration from the start of its term. It does not
-//!   wait if the owner has held a lease since the bucket was assigned to it, because then no other lease can
-//!   exist.
+//!   wait if the owner reports a lease that was granted under the bucket's current assignment, because then
+//!   no other lease can exist.
 //! - A ruler is removed from the replicated list of rulers only after all its leases have expired, so an
 //!   empty list means that there are no leases.
 //!

@@ -24,7 +24,8 @@ struct AccessConfig {
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct TokenConfig {
-    /// SHA-256 hashes of the token's secrets. Several can be valid, so that clients can rotate one at a time.
+    /// SHA-256 hashes of the token's secrets. Several secrets can be valid at once, so that clients can
+    /// switch to a new secret gradually.
     sha256: Vec<String>,
     tenants: BTreeSet<String>,
     rights: BTreeSet<Permission>,

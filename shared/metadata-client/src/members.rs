@@ -164,7 +164,8 @@ impl MemberClient {
             let follows_hint = self.record_failure(&address, &error) && hints_followed < self.addresses.len();
             hints_followed += usize::from(follows_hint);
             let delay = if follows_hint { Duration::ZERO } else { backoff.next_delay() };
-            // Prefer the previous error to a leader hint, because it explains why the leader is unreachable.
+            // If this error is only a leader hint, report the previous error instead, which explains why the
+            // leader is unreachable.
             let error = previous_error.take().filter(|_| leader_hint(&error).is_some()).unwrap_or(error);
             if Instant::now() + delay >= deadline {
                 return Err(error);

@@ -54,8 +54,8 @@ impl<'a> SpanLinkReceipt<'a> {
             match number {
                 3 => trace_state = field.bytes(),
                 6 => kind = field.number(),
-                // The kind nearly always precedes the attributes and links, so other kinds of spans exit
-                // early.
+                // Return early if this is not a consumer span. The kind is nearly always encoded before the
+                // attributes (field 9) and the links.
                 9 | LINKS_FIELD if kind != SPAN_KIND_CONSUMER && kind != 0 => return Vec::new(),
                 LINKS_FIELD if producers.len() < MAX_LINKS => {
                     let (trace, producer_span_id) = (bytes(field.bytes(), 1), bytes(field.bytes(), 2));

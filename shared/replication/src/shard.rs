@@ -92,9 +92,9 @@ pub enum ReplicaAction {
     Propose(ReplicaConfig),
     /// A peer has a newer epoch. Fetch the shard map.
     Refresh,
-    /// Notify this node, which is the primary of this epoch, so that it calls
-    /// [`ShardStateMachine::on_leases_released`]. If the notification is lost, the node waits for the grace
-    /// period.
+    /// Notify the given node, which is the primary of the given epoch, that older leases are released. That
+    /// node then calls [`ShardStateMachine::on_leases_released`]. If the notification is lost, the node waits
+    /// for the grace period.
     Release(NodeId, Epoch),
     /// This replica is no longer the primary. Report to pending writers that the outcome of their writes is
     /// unknown.
@@ -186,15 +186,16 @@ pub struct ShardStateMachine {
     pub(crate) committed: Seq,
     pub(crate) role: RoleState,
     /// When this replica last acked another primary's heartbeat, which renews that primary's lease. After a
-    /// restart, this is the start time, because it may have done so just before.
+    /// restart, this is the process start time, because the replica may have acked a heartbeat just before
+    /// the restart.
     pub(crate) last_heartbeat_ack_ms: Option<u64>,
-    /// Expiry times, on the local clock, of the read leases that this process granted as a primary. They
-    /// outlive a tenure, because a replica that soon becomes primary again must still wait for the leases of
-    /// removed followers.
+    /// Expiry times, on the local clock, of the read leases that this process granted as a primary. They are
+    /// kept after this replica steps down. If it soon becomes primary again, it must still wait for the
+    /// leases of removed followers to expire.
     pub(crate) granted_until_ms: BTreeMap<NodeId, u64>,
     /// Set from when a primary steps down until it receives the new configuration.
     pub(crate) stepped_down: Option<SteppedDownPrimary>,
-    /// The epoch that this joining replica wants the primary to replace.
+    /// The epoch in which this joining replica requested a new epoch from the primary, so that it can resync.
     pub(crate) epoch_to_replace: Epoch,
     /// The highest epoch for which the previous primary has released older leases.
     pub(crate) released_epoch: Epoch,

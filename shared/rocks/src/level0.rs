@@ -1,8 +1,9 @@
 //! Finds corrupt level 0 (L0) files while the database is closed.
 //!
 //! L0 holds flushed memtables and the ingested files that overlap them. Its files may overlap each other, so
-//! every iterator over a column family seeks in all of them. A file that cannot be opened, or cannot be read
-//! at its next key, therefore also fails reads of smaller keys. RocksDB never drops such a file, but
+//! every iterator over a column family seeks in all of them. A seek fails if any L0 file cannot be opened, or
+//! if that file's first key at or after the seek target is unreadable. One corrupt file can therefore fail
+//! reads of keys below its own key range. RocksDB never drops such a file, but
 //! [`crate::remove_from_manifest`] can.
 
 use std::collections::BTreeSet;
@@ -17,8 +18,8 @@ use crate::{CorruptSst, Error, RocksDb, RocksOptions, remove_from_manifest};
 /// `dropped`.
 ///
 /// The smallest files, up to a total of `max_scan_bytes`, are scanned completely and returned if any part is
-/// corrupt. Flushed memtables are small and span a wide key range, whereas corruption inside a large file
-/// affects few other keys.
+/// corrupt. Small files come first because they are usually flushed memtables, which span a wide key range.
+/// Corruption inside a large file affects few other keys.
 ///
 /// The reads use a temporary database of hard links in `scratch_dir`. The original database is not modified.
 ///

@@ -11,7 +11,8 @@ use crate::fields::MapEntry;
 use crate::tree::{has_syntax_error, strip_byte_order_marks};
 use crate::{Error, FieldReader, NodeKind, YamlNode};
 
-/// Deserializes a file with one document. A file without a document is null, an empty map or an empty list.
+/// Deserializes a file with one document. A file without a document is read as null, an empty map or an empty
+/// list, depending on `T`.
 ///
 /// # Errors
 /// [`Error`] for invalid syntax, a duplicate key, a second document, or a value that does not fit `T`.

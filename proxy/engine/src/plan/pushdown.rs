@@ -147,8 +147,8 @@ fn call_locality(call: &Call) -> Locality {
     let all_local =
         localities.iter().all(|arg_locality| matches!(arg_locality, Locality::Anywhere | Locality::Shard));
     match classify_function(call.func) {
-        // The `has_series` guards send `hour()` and similar functions without an argument to the proxy,
-        // because they return one element in total, not one per shard.
+        // A call such as `hour()` has no series argument and must return one element in total, not one per
+        // shard. The `has_series` guards make it run in the proxy.
         FunctionClass::NoSeries if call.func.signature().returns == ValueType::Scalar && all_local => {
             Locality::Anywhere
         }
@@ -206,9 +206,9 @@ pub fn can_push_down_aggregate(aggregate: &Aggregate) -> bool {
 }
 
 /// Returns whether the data nodes can compute a [`Locality::Shard`] expression separately for each tenant of
-/// a multi-tenant query. Like shards, tenants have no series in common. But the data nodes do not have the
-/// tenant label, so all selectors must have the same tenant matchers, and each must have another matcher that
-/// does not match the empty string.
+/// a multi-tenant query. Like shards, tenants have no series in common. The tenant label is not stored on the
+/// data nodes, so all selectors must have the same tenant matchers. Each selector must also remain valid
+/// without those matchers: it needs a matcher on another label that does not match the empty string.
 #[must_use]
 pub fn can_run_per_tenant(expr: &Expr) -> bool {
     let selectors = expr.selectors();

@@ -182,7 +182,8 @@ async fn restore_takes_new_epoch_if_a_replica_is_joining() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         must_write(&cluster, 0, 1).await;
-        // The restore takes one epoch, and the restarted replica takes another.
+        // If a replica is joining, the epoch advances twice: once for the restore, and once when the restored
+        // replica restarts.
         let epoch = cluster.map().shard(ShardId(0)).unwrap().epoch;
         assert!(epoch >= Epoch(min_epoch), "epoch {epoch} with {joining:?} joining");
         node.stop().await.unwrap();

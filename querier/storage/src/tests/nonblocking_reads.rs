@@ -40,10 +40,10 @@ fn reads_memory_and_caches_but_not_files() {
     assert!(are_all_canceled(&node.reader().with_cache_only(in_a_minute())));
     // Warm the cache shard by shard, as the batches of a fragment do.
     for shard in 0..3 {
-        for has_needed_files in [true, false] {
+        for expects_file_read in [true, false] {
             let reader = node.store().reader(&[ShardId(shard)], &Tenant::default(), i64::MIN);
             assert!(query_results(&reader).iter().all(Result::is_ok));
-            assert_eq!(reader.has_attempted_file_read(), has_needed_files);
+            assert_eq!(reader.has_attempted_file_read(), expects_file_read);
         }
     }
     assert_eq!(query_results(&node.reader().with_cache_only(in_a_minute())).map(Result::unwrap), expected);
