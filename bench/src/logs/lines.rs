@@ -233,9 +233,9 @@ impl SimulatedService {
         if template.level == "error" && self.rng.one_in(ERRORS_PER_STACK_TRACE) {
             let noun = template.prefix.rsplit(' ').next().unwrap_or_default();
             let _ = write!(text, "\njava.lang.IllegalStateException: no {noun} left");
-            let path = self.rng.below(20);
+            let top_class = self.rng.below(20);
             for frame in 0..STACK_TRACE_FRAMES {
-                let (class, line) = ((path + frame) % 50, 10 + (path * 31 + frame * 17) % 400);
+                let (class, line) = ((top_class + frame) % 50, 10 + (top_class * 31 + frame * 17) % 400);
                 let _ = write!(text, "\n\tat com.shop.{name}.Step{class}.run(Step{class}.java:{line})");
             }
         }

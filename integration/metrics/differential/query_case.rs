@@ -255,6 +255,7 @@ pub(super) fn may_return_histograms(expr: &Expr) -> bool {
     }
 }
 
+/// Whether the name matchers accept `n0`, the native histogram metric in the generated data.
 fn selects_histograms(matchers: &[tricord_model::Matcher]) -> bool {
     matchers.iter().filter(|m| m.name == "__name__").all(|m| m.matches("n0"))
 }

@@ -16,8 +16,8 @@ use crate::backend::QueryBackend;
 use crate::config::{Config, ServiceAnnotations};
 use crate::incidents::{ServiceGraph, ServiceId};
 
-/// Timeout of a lookup. It keeps running after the caller's deadline, so that later notifications can use the
-/// result.
+/// Timeout of a lookup. A lookup keeps running after the caller's deadline, so that later notifications can
+/// use the result.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const GRAPH_TTL: Duration = Duration::from_secs(5);
 const PODS_TTL: Duration = Duration::from_secs(60);

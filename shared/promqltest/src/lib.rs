@@ -78,8 +78,8 @@ pub fn run_script(text: &str, target: &mut dyn TestTarget) -> Result<Vec<EvalOut
     Ok(outcomes)
 }
 
-/// Runs one `eval` command. An instant query also runs pinned with `@` at other evaluation times, and as a
-/// range query around its evaluation time.
+/// Runs one `eval` command. An instant query is also run in two other ways: at other evaluation times, with
+/// `@` modifiers that fix it to the original time, and as a range query around its evaluation time.
 ///
 /// # Errors
 /// Returns a description of the first mismatch and the query variant that produced it.

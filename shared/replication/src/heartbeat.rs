@@ -1,8 +1,8 @@
 //! Numbers the heartbeats between two nodes, so that each lease is measured on its holder's clock.
 //!
 //! The sender measures its lease from the time at which it sent a heartbeat, and uses the lease only after
-//! the ack arrives. The receiver measures its read lease from the time at which it sent its *ack*: the next
-//! heartbeat identifies that ack and states how much of the sender's lease remained when it arrived. A
+//! the ack arrives. The receiver measures its read lease from the time at which it sent its *ack*. The next
+//! heartbeat identifies that ack and states how much of the sender's lease remained when the ack arrived. A
 //! delayed message can therefore never extend a lease.
 
 use std::collections::VecDeque;

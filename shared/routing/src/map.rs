@@ -56,9 +56,9 @@ impl NodeRole {
     }
 }
 
-/// The highest format level that this version supports. The level covers the metadata group's state and the
-/// data that data nodes exchange. A cluster uses the highest level that all of these processes support, so
-/// they can be upgraded in any order. Versions that report no level have level 1.
+/// The highest format level that this Tricord version supports. The level covers the metadata group's state
+/// and the data that data nodes exchange. A cluster uses the highest level that all metadata members and data
+/// nodes support, so they can be upgraded in any order. A process that reports no level has level 1.
 ///
 /// | Level | Adds |
 /// |---|---|

@@ -14,8 +14,7 @@ pub fn step_count(start: i64, end: i64, step: i64) -> usize {
 
 /// Evenly spaced evaluation timestamps, in nanoseconds since the Unix epoch.
 ///
-/// The bucket of a point is the left-open interval of one step that ends at the point. Timestamp arithmetic
-/// saturates.
+/// The bucket of the point at time `t` is the interval `(t - step_ns, t]`. Timestamp arithmetic saturates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StepGrid {

@@ -3,8 +3,8 @@
 //!
 //! The rules in [`super::pushdown`] determine what may be pushed down. This module extracts the largest
 //! subtrees that they allow and replaces them with [`ExprKind::Remote`] leaves. Selectors that stay in the
-//! remainder read raw samples through the proxy. Examples are range selectors in a call with a non-constant
-//! parameter, `info`, and a bare range selector.
+//! remainder read raw samples through the proxy. This happens, for example, for a bare range selector, for
+//! `info()`, and for a range selector in a call that has a non-constant parameter.
 
 use tricord_fragment::{AggregateSpec, PromqlFragment};
 use tricord_model::{Labels, LabelsBuilder, MatchOp};

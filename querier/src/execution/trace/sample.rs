@@ -21,7 +21,8 @@ use super::view::span;
 /// Maximum number of trace IDs that one sampling entry lists explicitly. The entry's default threshold
 /// decides all other traces.
 const MAX_EXPLICIT_TRACES: usize = 1 << 20;
-/// Byte limit passed to trace assembly. Sampling always projects large traces, so they do not reach it.
+/// Byte limit passed to [`assemble_trace`]. It has no effect here: the limit applies only to complete spans,
+/// and sampling reduces a large trace to the attributes that the rules reference.
 const MAX_TRACE_BYTES: u64 = 64 << 20;
 
 /// The traces and bytes that a sampling rule matched and kept.

@@ -26,7 +26,8 @@ pub(crate) use ranges::DeletedRanges;
 
 /// The first payload byte of a delete entry.
 const DELETE_ENTRY_TAG: u8 = 2;
-/// The deletion version that denotes trace sampling. [`DeletionSpec`] defines the other versions.
+/// The version byte, after the tenant, that marks a delete entry as a trace sampling decision. Any other
+/// value starts an encoded [`DeletionSpec`].
 const SAMPLING_VERSION: u8 = 3;
 /// Maximum number of tombstones per shard. Every query checks all tombstones of its tenant.
 pub(crate) const MAX_TOMBSTONES: usize = 1000;

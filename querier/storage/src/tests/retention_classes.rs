@@ -10,8 +10,8 @@ fn tenant(name: &str) -> Tenant {
     Tenant::new(name).unwrap()
 }
 
-/// Builds retention settings with a default of 100 windows, further classes (name and windows), and each
-/// tenant's class.
+/// Builds a policy whose default retention is 100 windows. `classes` lists additional classes as `(name,
+/// retention in windows)`, and `tenants` lists `(tenant, class)` pairs.
 fn retention(classes: &[(&str, i64)], tenants: &[(&str, &str)]) -> RetentionPolicy {
     let settings = RetentionSettings {
         classes: classes
