@@ -62,7 +62,7 @@ pub enum ExprKind {
 /// A reference to the result of a remotely evaluated subtree.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Remote {
-    /// The key of the result in [`RemotePartResults`](crate::eval::Sources).
+    /// The key of the result in [`RemotePartResults`](crate::eval::RemotePartResults).
     pub id: usize,
     /// The type of the replaced subtree: vector or scalar.
     pub value_type: ValueType,

@@ -313,11 +313,11 @@ mod tests {
     fn skips_lines_caused_by_self_monitoring() {
         let (lines, _) = collect("trace", 10, || {
             info_span!(target: TARGET, "write", tenant = TENANT).in_scope(|| {
-                error!("in work for the own tenant");
+                error!("inside a request of the self-monitoring tenant");
                 info_span!("within").in_scope(|| error!("deeper"));
             });
             warn!(tenant = %TENANT, "about the own tenant");
-            debug!("a connection tells of each message");
+            debug!("per-message connection event");
             let quiet = without_self_logging(async { error!("own lines were not written") });
             tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(quiet);
             info_span!(target: TARGET, "query", tenant = "shop").in_scope(|| debug!("planned"));
