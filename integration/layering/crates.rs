@@ -51,6 +51,11 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "metadata-client",
         ],
     ),
+    (
+        "correlation",
+        "proxy",
+        &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "proxy-engine"],
+    ),
     ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
     ("alertmanager", "ruler", &["file-io", "model", "relabel", "discovery", "runtime", "yaml"]),
 ];

@@ -4,6 +4,7 @@
 
 mod analysis;
 mod context;
+mod correlation;
 mod explain;
 mod fallback;
 mod form;
@@ -60,6 +61,7 @@ fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .route("/api/v1/logs/export", get(loki::export).post(loki::export))
         .route("/api/v1/traces/{id}/analysis", get(analysis::analyze_trace))
         .route("/api/v1/traces/pin", post(pin::pin_traces).put(pin::pin_traces))
+        .merge(correlation::routes())
         .merge(prometheus::routes("/prometheus/api/v1", rules.as_ref()))
         .nest("/tempo", tempo::routes())
         .nest("/jaeger", jaeger::routes())

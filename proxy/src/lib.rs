@@ -5,11 +5,9 @@
 //! handlers share one [`Proxy`].
 //!
 //! Large results are rendered while they are sent, so the complete response text is never in memory.
-//! [`render`] writes Prometheus' JSON format and `explain` output, and [`analysis`] computes the critical
-//! path and other properties of a trace. The crate also serves Prometheus remote read and the cluster status
-//! page.
+//! [`render`] writes Prometheus' JSON format and `explain` output. The crate also serves Prometheus remote
+//! read, the cluster status page and the APIs of `tricord_correlation`.
 
-pub mod analysis;
 pub mod api;
 mod config;
 mod http_status;

@@ -1,12 +1,10 @@
-//! Groups stored spans as OTLP does, and decodes their messages.
+//! Groups stored spans as OTLP does.
 
 use std::collections::HashMap;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use prost::Message;
 use tricord_model::SpanRecord;
-use tricord_proxy_engine::Error;
 
 /// Spans that share a resource. All messages keep the encoding in which they were received.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -63,10 +61,12 @@ pub(crate) fn group_spans(records: &[SpanRecord]) -> Vec<ResourceGroup> {
 #[cfg(test)]
 pub(crate) fn resource_spans(
     records: &[SpanRecord],
-) -> Result<Vec<opentelemetry_proto::tonic::trace::v1::ResourceSpans>, Error> {
+) -> Result<Vec<opentelemetry_proto::tonic::trace::v1::ResourceSpans>, tricord_proxy_engine::Error> {
     use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
+    use tricord_proxy_engine::Error;
+    use tricord_proxy_engine::traceql::decode;
 
     let scope_spans = |group: ScopeGroup| {
         let scope = Some(decode::<InstrumentationScope>(&group.scope)?);
@@ -79,14 +79,6 @@ pub(crate) fn resource_spans(
         Ok(ResourceSpans { resource, scope_spans, schema_url: group.schema_url })
     };
     group_spans(records).into_iter().map(resource_spans).collect()
-}
-
-/// Decodes a stored message.
-///
-/// # Errors
-/// [`Error::Internal`] if `bytes` is not a valid OTLP message.
-pub(crate) fn decode<M: Message + Default>(bytes: &Bytes) -> Result<M, Error> {
-    M::decode(bytes.clone()).map_err(|error| Error::Internal(format!("malformed stored span: {error}")))
 }
 
 #[cfg(test)]

@@ -2,13 +2,15 @@
 
 use axum::extract::{Path, State};
 use serde::Serialize;
+use tricord_correlation::trace_analysis::{
+    BYTES_PER_SPAN, ListLimit, ServiceCalls, TraceAnalysis, TraceAnalyzer,
+};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 
 use super::context::RequestContext;
 use super::reply::{ErrorReply, JsonReply};
 use super::traces::parse_trace_id;
-use crate::analysis::{BYTES_PER_SPAN, ListLimit, ServiceCalls, TraceAnalysis, TraceAnalyzer};
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 

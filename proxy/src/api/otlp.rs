@@ -13,10 +13,11 @@ use serde_json::Value;
 use tricord_model::protobuf::messages;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
+use tricord_proxy_engine::traceql::decode;
 
 use super::traces::MISSING_SERVICE_NAME;
 use crate::response_body::BodyWriter;
-use crate::stored_spans::{ResourceGroup, ScopeGroup, decode};
+use crate::stored_spans::{ResourceGroup, ScopeGroup};
 
 /// The envelope around a trace in a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

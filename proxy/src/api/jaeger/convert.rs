@@ -14,10 +14,10 @@ use serde_json::{Map, Value, json};
 use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
+use tricord_proxy_engine::traceql::decode;
 
 use super::service_name::to_jaeger_service;
 use crate::response_body::{BodyWriter, bytes_writer, chain};
-use crate::stored_spans::decode;
 
 /// A trace in Jaeger's model. Spans are decoded and rendered one at a time while the response is sent.
 pub(super) struct JaegerTrace {

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tricord_fragment::trace::SearchQuery;
 use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::decode;
 use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
 
 use super::conditions::{
@@ -22,7 +23,6 @@ use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::api::traces::parse_trace_id;
 use crate::state::Proxy;
-use crate::stored_spans::decode;
 
 /// Number of newest traces from which service dependencies are counted.
 const DEPENDENCY_TRACES: u32 = 500;

@@ -4,9 +4,9 @@ use opentelemetry_proto::tonic::trace::v1::Span;
 use serde::Serialize;
 use tricord_model::SpanRecord;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::decode;
 
 use super::spans::{string_attribute, truncate_string};
-use crate::stored_spans::decode;
 
 /// The error details that a span recorded. Absent details are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -12,10 +12,9 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use tricord_model::SpanRecord;
 use tricord_model::protobuf::{self, ProtoFields};
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::traceql::decode;
 use tricord_traceql::spans::{SERVICE_NAME, SpanHeader};
 use tricord_traceql::value::{Kind, Status};
-
-use crate::stored_spans::decode;
 
 /// Longer strings are truncated in reports. Users can fetch the trace for the full value.
 const MAX_STRING_BYTES: usize = 1000;
@@ -75,16 +74,15 @@ fn host_name(resource: &Resource) -> &str {
     names.find(|name| !matches!(*name, "" | "localhost")).unwrap_or_default()
 }
 
-/// Returns the name of the called system from an encoded span's attributes, or an empty string if there is
-/// none.
-fn peer_name(span: &[u8]) -> &str {
+/// Returns the key and value of the attribute that names the system that an encoded span calls.
+pub(super) fn peer_attribute(span: &[u8]) -> Option<(&'static str, &str)> {
     let names = protobuf::messages(span, 9).filter_map(|attribute| {
         let key = protobuf::text(attribute, 1);
         let priority = PEER_ATTRIBUTES.iter().position(|known| *known == key)?;
         let name = protobuf::text(protobuf::bytes(attribute, 2), 1);
         (!name.is_empty()).then_some((priority, name))
     });
-    names.min_by_key(|(priority, _)| *priority).map_or("", |(_, name)| name)
+    names.min_by_key(|(priority, _)| *priority).map(|(priority, name)| (PEER_ATTRIBUTES[priority], name))
 }
 
 /// A stored span, or the placeholder for a lost span.
@@ -278,7 +276,9 @@ impl DecodedSpans {
         let start_ns = to_offset_ns(record.start_ns);
         let kind = Kind::of_number(fields.kind);
         let peer = match kind {
-            Kind::Client | Kind::Producer => self.strings.intern(peer_name(&record.span)),
+            Kind::Client | Kind::Producer => {
+                self.strings.intern(peer_attribute(&record.span).map_or("", |(_, name)| name))
+            }
             _ => StringId::default(),
         };
         let span = AnalyzedSpan {

@@ -18,6 +18,7 @@ mod error_message;
 mod errors;
 mod gaps;
 mod parent_relation;
+mod profile;
 mod report;
 mod self_time;
 mod spans;
@@ -36,6 +37,7 @@ use spans::{AnalyzedSpan, DecodedSpans, StringInterner, TraceLink};
 use tree::SpanTree;
 
 pub use calls::ServiceCalls;
+pub(crate) use profile::{CalledPeer, SpanProfile, TraceProfile};
 pub use report::TraceAnalysis;
 pub use summary::ListLimit;
 

@@ -26,13 +26,22 @@ pub(super) struct ErrorAnalysis {
 
 /// The closest failure at or below a span. The derived order breaks ties in favor of the earliest failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct NearestFailure {
+pub(super) struct NearestFailure {
     /// Number of tree levels between the span and the failure.
     levels: u32,
     failed_at_ns: i64,
 }
 
 pub(super) fn analyze_errors(analyzer: &TraceAnalyzer<'_>) -> ErrorAnalysis {
+    let (nearest, origins) = find_origins(analyzer);
+    ErrorAnalysis {
+        chain: build_error_chain(analyzer, &nearest),
+        origins: group_by_operation(analyzer, origins),
+    }
+}
+
+/// Returns the nearest failure of every span, and the failed spans that no descendant's failure explains.
+pub(super) fn find_origins(analyzer: &TraceAnalyzer<'_>) -> (Vec<Option<NearestFailure>>, Vec<u32>) {
     let (mut nearest, mut origins) = (vec![None; analyzer.spans.len()], Vec::new());
     for index in analyzer.tree.order.iter().rev().copied() {
         let below = find_cause(analyzer, &nearest, index).map(|(nearest, _)| nearest);
@@ -45,10 +54,7 @@ pub(super) fn analyze_errors(analyzer: &TraceAnalyzer<'_>) -> ErrorAnalysis {
             false => below.map(|below| NearestFailure { levels: below.levels + 1, ..below }),
         };
     }
-    ErrorAnalysis {
-        chain: build_error_chain(analyzer, &nearest),
-        origins: group_by_operation(analyzer, origins),
-    }
+    (nearest, origins)
 }
 
 /// Returns the child that most likely caused `span` to fail: a failed child, or else the child with the

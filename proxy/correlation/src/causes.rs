@@ -1,0 +1,147 @@
+//! Root cause analysis: compares a window with a baseline, and ranks the services whose behavior changed.
+//!
+//! 1. [`sample`] loads a bounded number of traces of the affected service from both periods, with their log
+//!    lines. The services that those requests reach are the candidates.
+//! 2. Each detector turns one kind of change into [`finding::Finding`]s: [`latency`], [`behavior`],
+//!    [`errors`], [`error_logs`] and [`resource_usage`]. A finding's score is its statistical surprise
+//!    divided by its detector's threshold, so a score of 1 is just significant.
+//! 3. [`ranking`] orders the services by their strongest finding. Scores are not summed, because a fault
+//!    usually appears in only one signal.
+//!
+//! Nothing is trained or configured. No step depends on how the data is sharded, so a cluster returns the
+//! same result as a single process.
+
+mod behavior;
+mod error_logs;
+mod errors;
+mod finding;
+mod latency;
+mod phrases;
+mod ranking;
+mod resource_usage;
+mod sample;
+
+use serde::Serialize;
+use tricord_proxy_engine::Error;
+
+use crate::period::Period;
+use crate::resource::ServiceId;
+use crate::session::CorrelationSession;
+use sample::{SampleComparison, SampleOptions, TraceSample};
+
+pub use finding::{Evidence, EvidenceKind, QueryLanguage};
+pub use ranking::Cause;
+
+const MINUTE_MS: i64 = 60_000;
+/// The length of the default baseline.
+const DEFAULT_BASELINE_MS: i64 = 60 * MINUTE_MS;
+/// The time between the default baseline and the window, because an incident may start before the window.
+const DEFAULT_BASELINE_GAP_MS: i64 = 30 * MINUTE_MS;
+/// If the default baseline has fewer traces, the baseline directly precedes the window instead.
+const MIN_DEFAULT_BASELINE_TRACES: usize = 30;
+/// Newer traces are not sampled. Their spans and log lines may still be in transit, and would seem to have
+/// vanished.
+const EXPORT_DELAY_MS: i64 = 15_000;
+const WINDOW_SAMPLE: SampleOptions = SampleOptions { slices: 6, failed_only: false };
+const BASELINE_SAMPLE: SampleOptions = SampleOptions { slices: 12, failed_only: false };
+
+/// The symptom to explain.
+#[derive(Clone, Debug)]
+pub struct CausesRequest {
+    /// The service in which the problem is observed.
+    pub service: ServiceId,
+    /// The period with the problem.
+    pub window: Period,
+    /// A period without the problem. By default, it is an hour before the window.
+    pub baseline: Option<Period>,
+    /// The time of the request, in Unix milliseconds.
+    pub now_ms: i64,
+}
+
+/// Whether any cause has significant evidence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// The report has at least one cause.
+    Found,
+    /// Nothing changed significantly, or there is too little data.
+    Inconclusive,
+}
+
+/// A period, and the number of its traces that were analyzed.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct SampledPeriod {
+    #[serde(flatten)]
+    period: Period,
+    traces: usize,
+}
+
+/// The result of a root cause analysis.
+#[derive(Debug, Serialize)]
+pub struct CausesReport {
+    verdict: Verdict,
+    /// Up to three causes, the most likely first.
+    causes: Vec<Cause>,
+    window: SampledPeriod,
+    baseline: SampledPeriod,
+}
+
+/// Ranks the likely causes of a problem in a service.
+///
+/// # Errors
+/// Fails if the baseline overlaps the window, if a query exceeds a limit or times out, or if a shard is
+/// missing and partial results are not allowed.
+pub async fn find_causes(
+    session: &CorrelationSession<'_>,
+    request: &CausesRequest,
+) -> Result<CausesReport, Error> {
+    let CausesRequest { service, window, baseline, now_ms } = request;
+    if baseline.is_some_and(|baseline| baseline.start_ms < window.end_ms && window.start_ms < baseline.end_ms)
+    {
+        return Err(Error::BadData("the baseline must not overlap the window".to_owned()));
+    }
+    let exported_ms = window.end_ms.min(now_ms - EXPORT_DELAY_MS);
+    let sampled_window = Period::new("window", window.start_ms, exported_ms).unwrap_or(*window);
+    let samples = SampleComparison {
+        window: TraceSample::load(session, service, sampled_window, WINDOW_SAMPLE).await?,
+        baseline: match baseline {
+            Some(baseline) => TraceSample::load(session, service, *baseline, BASELINE_SAMPLE).await?,
+            None => load_default_baseline(session, service, *window).await?,
+        },
+    };
+    let [window, baseline] = [&samples.window, &samples.baseline]
+        .map(|sample| SampledPeriod { period: sample.period, traces: sample.traces });
+
+    let mut causes = Vec::new();
+    if window.traces == 0 || baseline.traces == 0 {
+        let period = if window.traces == 0 { "window" } else { "baseline" };
+        session
+            .warn(format!("the {period} has no traces of service {service}, so there is nothing to compare"));
+    } else {
+        let mut findings = errors::detect(session, service, &samples).await?;
+        findings.extend(error_logs::detect(session, &samples).await?);
+        findings.extend(resource_usage::detect(session, &samples).await?);
+        causes = tricord_runtime::blocking_when(true, move || {
+            findings.extend(latency::detect(&samples));
+            findings.extend(behavior::detect(&samples));
+            ranking::rank(findings, &samples)
+        })
+        .await;
+    }
+    let verdict = if causes.is_empty() { Verdict::Inconclusive } else { Verdict::Found };
+    Ok(CausesReport { verdict, causes, window, baseline })
+}
+
+async fn load_default_baseline(
+    session: &CorrelationSession<'_>,
+    service: &ServiceId,
+    window: Period,
+) -> Result<TraceSample, Error> {
+    let ending_at = |end_ms: i64| Period::new("baseline", end_ms - DEFAULT_BASELINE_MS, end_ms);
+    let earlier = ending_at(window.start_ms - DEFAULT_BASELINE_GAP_MS)?;
+    let sample = TraceSample::load(session, service, earlier, BASELINE_SAMPLE).await?;
+    if sample.traces >= MIN_DEFAULT_BASELINE_TRACES {
+        return Ok(sample);
+    }
+    TraceSample::load(session, service, ending_at(window.start_ms)?, BASELINE_SAMPLE).await
+}

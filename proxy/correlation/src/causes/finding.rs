@@ -1,0 +1,154 @@
+//! The result of a detector, and the queries that prove it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use serde::Serialize;
+use tricord_model::TraceId;
+use tricord_promql::format::quote;
+
+use super::sample::{Observation, OperationKey, TraceSample};
+use crate::period::Period;
+use crate::resource::{ResourceId, ServiceId};
+use crate::significance::{Proportion, binomial_surprise};
+
+/// What a piece of evidence shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum EvidenceKind {
+    /// Spans fail, and no failure further downstream explains it.
+    Errors,
+    /// Spans take longer without waiting for a child.
+    SelfTime,
+    /// Calls spend longer between the client span and the server span.
+    CallGap,
+    /// Calls to a system that sends no spans take longer.
+    ExternalCall,
+    /// Calls no longer reach a service.
+    Silence,
+    /// An operation has a child span that it did not have before.
+    NewSpan,
+    /// An operation lacks a child span that it always had.
+    MissingSpan,
+    /// An operation logs a line that it did not log before.
+    NewLog,
+    /// An operation no longer logs a line that it always logged.
+    MissingLog,
+    /// A larger share of the service's log lines are errors.
+    ErrorLogs,
+    /// CPU usage, memory usage or restarts rose.
+    ResourceUsage,
+    /// The affected requests ran on a version that the baseline does not have.
+    NewVersion,
+}
+
+/// The language of an evidence query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum QueryLanguage {
+    /// PromQL
+    Promql,
+    /// LogQL
+    Logql,
+    /// TraceQL
+    Traceql,
+}
+
+/// An observation about a cause, with a query that returns the underlying data.
+#[derive(Clone, Debug, Serialize)]
+pub struct Evidence {
+    pub(super) kind: EvidenceKind,
+    /// The observation as a sentence.
+    pub(super) description: String,
+    pub(super) language: QueryLanguage,
+    pub(super) query: String,
+    #[serde(flatten)]
+    pub(super) period: Period,
+}
+
+/// A change that a detector attributes to a service.
+#[derive(Clone, Debug)]
+pub(super) struct Finding {
+    /// The suspected service, or a system such as a database that sends no spans.
+    pub(super) service: ServiceId,
+    /// The strength of the finding. It is significant from 1.
+    pub(super) score: f64,
+    pub(super) evidence: Evidence,
+    /// The service's process in each affected request, where it is known.
+    pub(super) resources: Vec<Arc<ResourceId>>,
+    /// The affected traces, and when in each trace the affected span ended.
+    pub(super) traces: Vec<(TraceId, i64)>,
+}
+
+impl Finding {
+    /// Creates a finding that is not based on sampled traces.
+    pub(super) fn new(service: ServiceId, score: f64, evidence: Evidence) -> Self {
+        Self { service, score, evidence, resources: Vec::new(), traces: Vec::new() }
+    }
+
+    /// Adds the observations in which the change was seen.
+    pub(super) fn with_affected<'a>(mut self, affected: impl IntoIterator<Item = &'a Observation>) -> Self {
+        for observation in affected {
+            let mut resources = observation.callee.iter().chain([&observation.resource]);
+            self.resources.extend(resources.find(|resource| resource.service == self.service).cloned());
+            self.traces.push((observation.trace, observation.end_ns));
+        }
+        self
+    }
+}
+
+impl OperationKey {
+    /// Returns the TraceQL condition, without braces, that selects the operation's spans.
+    pub(super) fn span_condition(&self) -> String {
+        let peer =
+            self.peer.as_ref().map(|peer| format!(" && span.{} = {}", peer.attribute, quote(&peer.name)));
+        format!(
+            "{} && name = {}{}",
+            self.service.span_condition(),
+            quote(&self.name),
+            peer.unwrap_or_default()
+        )
+    }
+
+    /// Returns the service that is responsible if a span of this operation is slow or fails and has no
+    /// children. For a call, that is the service that it reached in the baseline, or else its peer.
+    pub(super) fn responsible_service(&self, baseline: &TraceSample) -> ServiceId {
+        let observations = baseline.operations.get(self).into_iter().flatten();
+        let mut callees: BTreeSet<&ServiceId> =
+            observations.filter_map(|observation| Some(&observation.callee.as_ref()?.service)).collect();
+        match (callees.pop_first(), &self.peer) {
+            (Some(callee), _) if callees.is_empty() => callee.clone(),
+            (_, Some(peer)) => {
+                ServiceId { name: peer.name.to_string(), namespace: String::new(), ..self.service.clone() }
+            }
+            _ => self.service.clone(),
+        }
+    }
+}
+
+/// Formats a duration with about three significant digits.
+pub(super) fn format_latency(duration_ns: i64) -> String {
+    let ms = duration_ns as f64 / 1e6;
+    match ms {
+        ..10.0 => format!("{ms:.1} ms"),
+        ..1000.0 => format!("{ms:.0} ms"),
+        _ => format!("{:.2} s", ms / 1000.0),
+    }
+}
+
+/// Formats a proportion as `3 of 40`.
+pub(super) fn format_proportion(proportion: Proportion) -> String {
+    format!("{:.0} of {:.0}", proportion.hits, proportion.total)
+}
+
+/// Scores a rise in the share of errors, from exact counts. Error rates fluctuate, so a doubling is considered
+/// normal. Counts are scaled down to the size of a trace sample, so that a busy service does not outrank
+/// every sampled finding.
+pub(super) fn rate_increase_score(window: Proportion, baseline: Proportion) -> f64 {
+    const NORMAL_FACTOR: f64 = 2.0;
+    const MAX_HITS: f64 = 50.0;
+    const SIGNIFICANT_SURPRISE: f64 = 6.0;
+    let scale = (MAX_HITS / window.hits).min(1.0);
+    let scaled = Proportion { hits: window.hits * scale, total: window.total * scale };
+    binomial_surprise(scaled, baseline.smoothed_share() * NORMAL_FACTOR) / SIGNIFICANT_SURPRISE
+}

@@ -1,0 +1,129 @@
+//! The identity of a service and of its processes, and the selectors that find their data in each signal.
+
+use std::fmt;
+
+use serde::Serialize;
+use tricord_model::{escape_regexp, protobuf};
+use tricord_promql::format::quote;
+
+/// Resource attributes that name the environment: the current one, then its deprecated predecessor.
+const ENVIRONMENT_ATTRIBUTES: [&str; 2] = ["deployment.environment.name", "deployment.environment"];
+
+/// Identifies a service. Services with equal names in different namespaces or environments are unrelated.
+/// An empty field means that the telemetry or the request does not specify it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+pub struct ServiceId {
+    /// `deployment.environment.name`
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub environment: String,
+    /// `service.namespace`
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// `service.name`
+    #[serde(rename = "service")]
+    pub name: String,
+}
+
+impl fmt::Display for ServiceId {
+    /// Formats the service as `name` or `namespace/name`, like the `job` label of its metrics.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.namespace.is_empty() {
+            write!(f, "{}/", self.namespace)?;
+        }
+        f.write_str(&self.name)
+    }
+}
+
+impl ServiceId {
+    /// Returns whether `other` has this name, and this namespace and environment if they are specified.
+    pub(crate) fn matches(&self, other: &Self) -> bool {
+        let is_compatible = |expected: &str, actual: &str| expected.is_empty() || expected == actual;
+        self.name == other.name
+            && is_compatible(&self.namespace, &other.namespace)
+            && is_compatible(&self.environment, &other.environment)
+    }
+
+    /// Returns the TraceQL condition, without braces, that selects the spans that [`Self::matches`] accepts.
+    pub(crate) fn span_condition(&self) -> String {
+        let equals = |attribute: &str, value: &str| format!("resource.{attribute} = {}", quote(value));
+        let mut conditions = vec![equals("service.name", &self.name)];
+        if !self.namespace.is_empty() {
+            conditions.push(equals("service.namespace", &self.namespace));
+        }
+        if !self.environment.is_empty() {
+            let alternatives = ENVIRONMENT_ATTRIBUTES.map(|attribute| equals(attribute, &self.environment));
+            conditions.push(format!("({})", alternatives.join(" || ")));
+        }
+        conditions.join(" && ")
+    }
+
+    /// Returns the LogQL selector of the service's streams.
+    pub(crate) fn log_selector(&self) -> String {
+        format!("{{service_name={}{}}}", quote(&self.name), self.log_scope_matchers())
+    }
+
+    /// Returns the LogQL matchers, each preceded by a comma, that exclude other namespaces and environments.
+    /// They accept streams without these labels, because log shippers often do not set them.
+    pub(crate) fn log_scope_matchers(&self) -> String {
+        let scopes = [
+            ("service_namespace", &self.namespace),
+            ("deployment_environment_name", &self.environment),
+            ("deployment_environment", &self.environment),
+        ];
+        let specified = scopes.into_iter().filter(|(_, value)| !value.is_empty());
+        let matchers = specified.map(|(label, value)| format!(", {label}=~{}", any_of([value.as_str(), ""])));
+        matchers.collect::<Vec<_>>().concat()
+    }
+}
+
+/// Returns a quoted regular expression that matches exactly the given values.
+pub(crate) fn any_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
+    let escaped: Vec<String> = values.into_iter().map(|value| escape_regexp(value.as_ref())).collect();
+    quote(&escaped.join("|"))
+}
+
+/// A process of a service. Fields that its resource does not have are empty.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct ResourceId {
+    pub(crate) service: ServiceId,
+    /// `service.instance.id`, or else the pod or the host.
+    pub(crate) instance: String,
+    pub(crate) pod: String,
+    pub(crate) node: String,
+    /// `service.version`, or else the image tag.
+    pub(crate) version: String,
+}
+
+impl ResourceId {
+    /// Reads the identity from an encoded OTLP resource.
+    pub(crate) fn from_otlp(resource: &[u8]) -> Self {
+        let first = |keys: &[&str]| {
+            let mut values = keys.iter().filter_map(|key| protobuf::attribute_text(resource, 1, key));
+            values.find(|value| !value.is_empty()).unwrap_or_default().into_owned()
+        };
+        Self {
+            service: ServiceId {
+                environment: first(&ENVIRONMENT_ATTRIBUTES),
+                namespace: first(&["service.namespace"]),
+                name: first(&["service.name"]),
+            },
+            instance: first(&["service.instance.id", "k8s.pod.name", "host.name"]),
+            pod: first(&["k8s.pod.name"]),
+            node: first(&["k8s.node.name", "host.name"]),
+            version: first(&["service.version", "container.image.tag"]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn selectors_parse_for_names_with_special_characters() {
+        let text = "a\"} | \\.*\n\u{1}é".to_owned();
+        let service = ServiceId { environment: text.clone(), namespace: text.clone(), name: text };
+        tricord_traceql::parse(&format!("{{ {} }}", service.span_condition())).unwrap();
+        tricord_logql::parse(&service.log_selector()).unwrap();
+    }
+}

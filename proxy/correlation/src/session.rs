@@ -1,0 +1,213 @@
+//! Runs the queries of one correlation request and collects their warnings.
+
+use std::collections::BTreeSet;
+
+use futures::{StreamExt, TryStreamExt, stream};
+use parking_lot::Mutex;
+use tricord_fragment::log::LogLines;
+use tricord_fragment::trace::{TraceSummary, TraceqlSearch};
+use tricord_logql::ast::Expr as LogqlExpr;
+use tricord_logql::metric::{MetricSeries, MetricValue};
+use tricord_model::{SpanRecord, TraceId};
+use tricord_promql::parser::ParserOptions;
+use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
+use tricord_proxy_engine::logql::LogQueryExecutor;
+use tricord_proxy_engine::plan::logql::{LogRange, build_lines_query};
+use tricord_proxy_engine::promql::{QueryRequest, execute};
+use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::traceql::TraceQueryExecutor;
+use tricord_proxy_engine::{Engine, Error, QueryContext};
+use tricord_series::StepGrid;
+use tricord_traceql::ast::Body;
+use tricord_traceql::metric::TimeSeries;
+
+use crate::period::Period;
+
+/// The number of traces that one request loads concurrently.
+const TRACE_LOAD_CONCURRENCY: usize = 8;
+
+/// The queries of one request. They share its deadline, and each waits for its own admission permit. A
+/// session never holds a permit while it waits for another, so it also works for a tenant that may run only
+/// one query at a time.
+pub struct CorrelationSession<'a> {
+    engine: &'a Engine,
+    context: QueryContext,
+    outcome: Mutex<SessionOutcome>,
+    /// The reserved size in bytes, and the reservation.
+    memory: Mutex<(u64, QueryResources)>,
+}
+
+/// The ways in which a session's result is incomplete. The caller must report them.
+#[derive(Debug, Default)]
+pub struct SessionOutcome {
+    /// The shards that any query could not read completely.
+    pub missing: BTreeSet<MissingShard>,
+    /// Other warnings.
+    pub warnings: BTreeSet<String>,
+}
+
+impl<'a> CorrelationSession<'a> {
+    /// Creates a session whose queries run with `context`.
+    #[must_use]
+    pub fn new(engine: &'a Engine, context: QueryContext) -> Self {
+        Self { engine, context, outcome: Mutex::default(), memory: Mutex::default() }
+    }
+
+    /// Releases the session's memory and returns its warnings.
+    #[must_use]
+    pub fn finish(self) -> SessionOutcome {
+        self.outcome.into_inner()
+    }
+
+    pub(crate) fn warn(&self, warning: String) {
+        self.outcome.lock().warnings.insert(warning);
+    }
+
+    /// Returns whether any query so far was missing a shard.
+    pub(crate) fn is_partial(&self) -> bool {
+        !self.outcome.lock().missing.is_empty()
+    }
+
+    /// Turns an exceeded query limit into a warning that `what` was skipped. Other errors are returned.
+    pub(crate) fn skip_over_limit<T>(
+        &self,
+        what: &str,
+        result: Result<T, Error>,
+    ) -> Result<Option<T>, Error> {
+        match result {
+            Err(Error::Execution(reason)) => {
+                self.warn(format!("skipped {what}: {reason}"));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
+    /// Charges `bytes` to the query memory budget until the session ends.
+    pub(crate) fn reserve(&self, bytes: u64) -> Result<(), Error> {
+        let (total, reservation) = &mut *self.memory.lock();
+        *total += bytes;
+        reservation.resize(*total, self.engine.memory())
+    }
+
+    fn record_missing(&self, missing: Vec<MissingShard>) {
+        self.outcome.lock().missing.extend(missing);
+    }
+
+    /// Returns the newest `limit` traces that match a TraceQL query and overlap `period`.
+    pub(crate) async fn search_traces(
+        &self,
+        query: &str,
+        period: Period,
+        limit: u32,
+    ) -> Result<Vec<TraceSummary>, Error> {
+        let (start_ns, end_ns) = (period.start_ns().unsigned_abs(), period.end_ns().unsigned_abs());
+        let search = TraceqlSearch { query: query.to_owned(), start_ns, end_ns, limit, spans_per_set: 1 };
+        let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let traces = executor.search_traceql(search).await?;
+        self.record_missing(traces.missing);
+        Ok(traces.items)
+    }
+
+    /// Loads traces and returns the result of `convert` for each, in the order of `ids`. Only a few traces
+    /// are in memory at a time.
+    pub(crate) async fn load_traces<T>(
+        &self,
+        ids: Vec<TraceId>,
+        convert: impl Fn(TraceId, &[SpanRecord]) -> Result<T, Error>,
+    ) -> Result<Vec<T>, Error> {
+        let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let load = async |id: TraceId| {
+            let (trace, _memory) = executor.load_trace_with_memory(id).await?;
+            self.outcome.lock().warnings.extend(trace.warning());
+            convert(id, &trace.spans)
+        };
+        let loads: Vec<_> = ids.into_iter().map(&load).collect();
+        let converted = stream::iter(loads).buffered(TRACE_LOAD_CONCURRENCY).try_collect().await?;
+        self.record_missing(executor.missing_shards(Vec::new()));
+        Ok(converted)
+    }
+
+    /// Evaluates a TraceQL metric query once, over the spans that start in `period`. Each series has one point.
+    pub(crate) async fn evaluate_traceql(
+        &self,
+        query: &str,
+        period: Period,
+    ) -> Result<Vec<TimeSeries>, Error> {
+        let query = tricord_traceql::parse(query).map_err(|error| Error::BadData(error.to_string()))?;
+        let is_weighted = query.is_weighed();
+        let Body::Series(series) = query.body else {
+            return Err(Error::Internal("expected a TraceQL metric query".to_owned()));
+        };
+        let grid = StepGrid::with_points(period.end_ns(), period.end_ns() - period.start_ns(), 1);
+        let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let result = executor.evaluate_metrics(&series, grid, Some(0), is_weighted).await?;
+        self.record_missing(result.missing);
+        self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
+        Ok(result.items)
+    }
+
+    /// Returns the oldest `limit` lines of a LogQL query in `period`.
+    pub(crate) async fn query_lines(
+        &self,
+        query: &str,
+        period: Period,
+        limit: u32,
+    ) -> Result<LogLines, Error> {
+        let LogqlExpr::Log(log) = tricord_logql::parse(query)? else {
+            return Err(Error::Internal("expected a log query".to_owned()));
+        };
+        let range = LogRange { start_ns: period.start_ns(), end_ns: period.end_ns() };
+        let executor = LogQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let lines = executor.query_lines(build_lines_query(&log, range, limit, true)).await?;
+        self.record_missing(executor.finish().0);
+        Ok(lines)
+    }
+
+    /// Counts the lines of a LogQL query in `period`, grouped by the comma-separated `labels`. Each series has
+    /// one point.
+    pub(crate) async fn count_lines(
+        &self,
+        query: &str,
+        labels: &str,
+        period: Period,
+    ) -> Result<Vec<MetricSeries>, Error> {
+        let query = format!("sum by ({labels}) (count_over_time({query} [{}ms]))", period.duration_ms());
+        let LogqlExpr::Metric(expr) = tricord_logql::parse(&query)? else {
+            return Err(Error::Internal("expected a LogQL metric query".to_owned()));
+        };
+        let executor = LogQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let value = executor.evaluate(expr, StepGrid::instant(period.end_ns())).await?;
+        self.record_missing(executor.finish().0);
+        Ok(match value {
+            MetricValue::Series(series) => series,
+            MetricValue::Scalar(_) => Vec::new(),
+        })
+    }
+
+    /// Evaluates a PromQL query that returns an instant vector. A selector looks back one step.
+    pub(crate) async fn evaluate_promql(
+        &self,
+        query: &str,
+        grid: EvalGrid,
+    ) -> Result<Vec<SeriesColumn>, Error> {
+        let expr = tricord_promql::parser::parse(query, &ParserOptions::default())
+            .map_err(|error| Error::Internal(format!("invalid generated query {query}: {error}")))?;
+        let request = QueryRequest {
+            context: self.context.clone(),
+            expr,
+            text: query.into(),
+            grid,
+            lookback_ms: Some(grid.step_ms),
+            count_steps: false,
+            limit: 0,
+        };
+        let result = execute(self.engine, &request).await?;
+        self.record_missing(result.missing);
+        Ok(match result.value {
+            QueryValue::Vector(series) => series,
+            _ => Vec::new(),
+        })
+    }
+}

@@ -1,0 +1,90 @@
+//! Statistical tests. Each returns a **surprise**: the negative decimal logarithm of the probability of a
+//! result at least this extreme if nothing had changed. A surprise of 3 means a chance of one in a thousand.
+
+use std::f64::consts::LN_10;
+
+/// A number of hits among a number of trials.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Proportion {
+    pub(crate) hits: f64,
+    pub(crate) total: f64,
+}
+
+impl Proportion {
+    pub(crate) fn new(hits: usize, total: usize) -> Self {
+        Self { hits: hits as f64, total: total as f64 }
+    }
+
+    /// Returns the share of hits, or 0 if there are no trials.
+    pub(crate) fn share(self) -> f64 {
+        if self.total > 0.0 { self.hits / self.total } else { 0.0 }
+    }
+
+    /// Returns the share after adding one hit, so that a short baseline without hits does not make a hit
+    /// impossible.
+    pub(crate) fn smoothed_share(self) -> f64 {
+        (self.hits + 1.0) / (self.total + 1.0)
+    }
+}
+
+/// Returns the surprise of at least `observed.hits` hits if each trial hits with `probability`. This is the
+/// Chernoff bound, so it slightly understates the surprise.
+pub(crate) fn binomial_surprise(observed: Proportion, probability: f64) -> f64 {
+    let share = observed.share().min(1.0);
+    if share <= probability {
+        return 0.0;
+    }
+    let misses = if share < 1.0 { (1.0 - share) * ((1.0 - share) / (1.0 - probability)).ln() } else { 0.0 };
+    observed.total * (share * (share / probability).ln() + misses) / LN_10
+}
+
+/// Returns the surprise of `observed` having a higher share than `baseline`, by Fisher's exact test. The
+/// cost grows with the number of hits, so this is meant for samples.
+pub(crate) fn fisher_surprise(observed: Proportion, baseline: Proportion) -> f64 {
+    if observed.share() <= baseline.share() || baseline.total == 0.0 {
+        return 0.0;
+    }
+    let all_hits = observed.hits + baseline.hits;
+    let ln_probability = |hits: f64| {
+        ln_choose(observed.total, hits) + ln_choose(baseline.total, all_hits - hits)
+            - ln_choose(observed.total + baseline.total, all_hits)
+    };
+    // Sum relative to the first and largest term, because the probabilities themselves can underflow.
+    let ln_first = ln_probability(observed.hits);
+    let outcomes = observed.hits as u64..=all_hits.min(observed.total) as u64;
+    let relative_sum: f64 = outcomes.map(|hits| (ln_probability(hits as f64) - ln_first).exp()).sum();
+    -(ln_first + relative_sum.ln()) / LN_10
+}
+
+/// Returns the natural logarithm of the binomial coefficient.
+fn ln_choose(n: f64, k: f64) -> f64 {
+    (0..k.min(n - k) as u64).map(|index| ((n - index as f64) / (index + 1) as f64).ln()).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn check(surprise: f64, probability: f64) {
+        assert!(
+            (surprise + probability.log10()).abs() < 1e-9,
+            "{surprise} is not the surprise of {probability}"
+        );
+    }
+
+    #[test]
+    fn fisher_test_matches_counted_outcomes() {
+        // Of the 70 ways to choose 4 of 8 trials, 1 has all four hits and 16 have three.
+        check(fisher_surprise(Proportion::new(4, 4), Proportion::new(0, 4)), 1.0 / 70.0);
+        check(fisher_surprise(Proportion::new(3, 4), Proportion::new(1, 4)), 17.0 / 70.0);
+        check(fisher_surprise(Proportion::new(1, 4), Proportion::new(3, 4)), 1.0);
+        assert!(fisher_surprise(Proportion::new(3000, 3000), Proportion::new(0, 6000)).is_finite());
+    }
+
+    #[test]
+    fn binomial_bound_is_exact_if_every_trial_hits() {
+        check(binomial_surprise(Proportion::new(3, 3), 0.1), 0.001);
+        check(binomial_surprise(Proportion::new(1, 10), 0.1), 1.0);
+        check(binomial_surprise(Proportion::new(0, 0), 0.1), 1.0);
+    }
+}

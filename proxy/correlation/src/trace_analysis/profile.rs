@@ -1,0 +1,122 @@
+//! A flat view of the spans of a trace, for comparing many traces with each other.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+
+use foldhash::fast::RandomState;
+use tricord_traceql::value::Kind;
+
+use super::errors::find_origins;
+use super::spans::peer_attribute;
+use super::{SelfTimeOwner, TraceAnalyzer};
+use crate::resource::ResourceId;
+
+/// A system that a span calls, according to the span's attributes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct CalledPeer {
+    /// The attribute that names the system.
+    pub(crate) attribute: &'static str,
+    pub(crate) name: Arc<str>,
+}
+
+/// A stored span. Other spans are identified by their index in [`TraceProfile::spans`].
+#[derive(Debug)]
+pub(crate) struct SpanProfile {
+    pub(crate) id: [u8; 8],
+    pub(crate) resource: Arc<ResourceId>,
+    pub(crate) name: Arc<str>,
+    /// The closest ancestor that is not lost.
+    pub(crate) parent: Option<usize>,
+    /// Whether this is a client or producer span.
+    pub(crate) is_call: bool,
+    pub(crate) peer: Option<CalledPeer>,
+    /// The server span of this client span.
+    pub(crate) callee: Option<usize>,
+    /// The span's self time. For a span with a callee, this is the time that the call was in transit.
+    pub(crate) self_ns: i64,
+    pub(crate) duration_ns: i64,
+    /// The end of the span, relative to the start of the trace.
+    pub(crate) end_ns: i64,
+    /// Whether the span failed, and no failure of a descendant explains it.
+    pub(crate) is_error_origin: bool,
+}
+
+/// The stored spans of a trace. Parents precede their children.
+#[derive(Debug)]
+pub(crate) struct TraceProfile {
+    pub(crate) spans: Vec<SpanProfile>,
+    /// Whether the trace refers to a span that never arrived.
+    pub(crate) has_lost_spans: bool,
+}
+
+impl TraceProfile {
+    pub(crate) fn new(analyzer: &TraceAnalyzer<'_>) -> Self {
+        let mut is_origin = vec![false; analyzer.spans.len()];
+        find_origins(analyzer).1.into_iter().for_each(|index| is_origin[index as usize] = true);
+        let self_times_ns = self_times_without_sibling_calls(analyzer);
+        let mut resources: HashMap<&[u8], Arc<ResourceId>, RandomState> = HashMap::default();
+        // The profile index of each span. A lost span has the index of its closest stored ancestor.
+        let mut positions: Vec<Option<usize>> = vec![None; analyzer.spans.len()];
+        let mut spans: Vec<SpanProfile> = Vec::with_capacity(analyzer.records.len());
+        for &index in &analyzer.tree.order {
+            let tree_parent = analyzer.tree.parent(index);
+            let parent = tree_parent.and_then(|parent| positions[parent as usize]);
+            let span = &analyzer.spans[index as usize];
+            let Some(record) = analyzer.records.get(index as usize) else {
+                positions[index as usize] = parent;
+                continue;
+            };
+            let position = spans.len();
+            positions[index as usize] = Some(position);
+            let is_callee = tree_parent.is_some_and(|parent| {
+                analyzer.self_time_owner(parent) == SelfTimeOwner::Gap
+                    && span.is_called_by(&analyzer.spans[parent as usize])
+            });
+            if let Some(caller) = parent.filter(|_| is_callee) {
+                spans[caller].callee.get_or_insert(position);
+            }
+            let resource = resources
+                .entry(&record.resource)
+                .or_insert_with(|| Arc::new(ResourceId::from_otlp(&record.resource)));
+            let peer = span.is_call().then(|| peer_attribute(&record.span)).flatten();
+            spans.push(SpanProfile {
+                id: span.id,
+                resource: resource.clone(),
+                name: analyzer.strings.get(span.name),
+                parent,
+                is_call: span.is_call(),
+                peer: peer
+                    .map(|(attribute, _)| CalledPeer { attribute, name: analyzer.strings.get(span.peer) }),
+                callee: None,
+                self_ns: self_times_ns[index as usize],
+                duration_ns: span.duration_ns(),
+                end_ns: span.end_ns - analyzer.start_ns,
+                is_error_origin: is_origin[index as usize],
+            });
+        }
+        Self { spans, has_lost_spans: analyzer.spans.len() > analyzer.records.len() }
+    }
+}
+
+/// Returns the self times, except that the longest client span among a span's siblings also counts as its
+/// child if it lies within the span. Asynchronous frameworks often record a handler and the call that it
+/// waits for as siblings, which would otherwise blame the handler for a slow callee.
+fn self_times_without_sibling_calls(analyzer: &TraceAnalyzer<'_>) -> Vec<i64> {
+    let mut self_times_ns = analyzer.self_times_ns.clone();
+    for &parent in &analyzer.tree.order {
+        let siblings = || {
+            let children = analyzer.tree.children(parent).iter();
+            children.map(|index| (*index as usize, &analyzer.spans[*index as usize]))
+        };
+        let calls = siblings().map(|(_, span)| span).filter(|span| span.kind == Kind::Client);
+        let Some(call) = calls.max_by_key(|span| span.duration_ns()) else { continue };
+        for (index, span) in siblings().filter(|(_, span)| !span.is_call() && span.start_ns <= call.start_ns)
+        {
+            let overlap_ns = span.end_ns.min(call.end_ns) - call.start_ns;
+            if overlap_ns > call.duration_ns() / 2 {
+                self_times_ns[index] = (self_times_ns[index] - overlap_ns).max(0);
+            }
+        }
+    }
+    self_times_ns
+}

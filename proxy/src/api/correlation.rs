@@ -1,0 +1,13 @@
+//! The routes of the correlation APIs. Responses use the Prometheus envelope.
+
+mod causes;
+mod request;
+
+use axum::Router;
+use axum::routing::get;
+
+use crate::state::Proxy;
+
+pub(super) fn routes() -> Router<Proxy> {
+    Router::new().route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
+}

@@ -1,0 +1,50 @@
+//! The parameters and the session handling that all correlation routes share.
+
+use serde::Serialize;
+use tricord_correlation::{CorrelationSession, Period, ServiceId};
+use tricord_proxy_engine::Error;
+
+use crate::api::context::RequestContext;
+use crate::api::reply::JsonReply;
+use crate::state::Proxy;
+
+/// Reads the required `service` parameter, and the optional `namespace` and `environment`.
+pub(super) fn parse_service(context: &RequestContext) -> Result<ServiceId, Error> {
+    let [name, namespace, environment] =
+        ["service", "namespace", "environment"].map(|name| context.params.get(name).to_owned());
+    if name.is_empty() {
+        return Err(Error::invalid_parameter("service", "a service name is required"));
+    }
+    Ok(ServiceId { environment, namespace, name })
+}
+
+/// Reads `baseline_start` and `baseline_end`, of which either both or none must be set.
+pub(super) fn parse_baseline(context: &RequestContext) -> Result<Option<Period>, Error> {
+    match (context.params.time("baseline_start")?, context.params.time("baseline_end")?) {
+        (None, None) => Ok(None),
+        (Some(start_ms), Some(end_ms)) => Period::new("baseline", start_ms, end_ms).map(Some),
+        _ => Err(Error::BadData("set both baseline_start and baseline_end, or neither".to_owned())),
+    }
+}
+
+/// Starts a session for a request. Correlation never joins the data of several tenants.
+pub(super) fn start_session<'a>(
+    proxy: &'a Proxy,
+    context: &RequestContext,
+) -> Result<CorrelationSession<'a>, Error> {
+    context.tenants.single()?;
+    let query_context = proxy.query_context(context).with_partial_results(!context.denies_partial());
+    Ok(CorrelationSession::new(proxy.engine(), query_context))
+}
+
+/// Renders a result with the warnings of the session that computed it.
+pub(super) fn reply(
+    result: &impl Serialize,
+    session: CorrelationSession<'_>,
+    context: &RequestContext,
+) -> Result<JsonReply, Error> {
+    let body = serde_json::to_vec(result).map_err(|error| Error::Internal(error.to_string()))?;
+    let outcome = session.finish();
+    let reply = outcome.warnings.into_iter().map(Some).fold(JsonReply::new(body), JsonReply::with_warning);
+    reply.with_missing_shards(outcome.missing.into_iter().collect(), context.denies_partial())
+}
