@@ -85,6 +85,7 @@ pub(crate) fn resource_spans(
 mod tests {
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::Span;
+    use prost::Message;
     use tricord_fragment::{Partial, PartialBody};
     use tricord_model::TraceId;
     use tricord_proxy_engine::merge::trace::merge_spans;
