@@ -7,7 +7,8 @@ use tricord_model::{escape_regexp, protobuf};
 use tricord_promql::format::quote;
 
 /// Resource attributes that name the environment: the current one, then its deprecated predecessor.
-const ENVIRONMENT_ATTRIBUTES: [&str; 2] = ["deployment.environment.name", "deployment.environment"];
+pub(crate) const ENVIRONMENT_ATTRIBUTES: [&str; 2] =
+    ["deployment.environment.name", "deployment.environment"];
 
 /// Identifies a service. Services with equal names in different namespaces or environments are unrelated.
 /// An empty field means that the telemetry or the request does not specify it.

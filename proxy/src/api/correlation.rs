@@ -1,6 +1,7 @@
 //! The routes of the correlation APIs. Responses use the Prometheus envelope.
 
 mod causes;
+mod impact;
 mod request;
 
 use axum::Router;
@@ -9,5 +10,7 @@ use axum::routing::get;
 use crate::state::Proxy;
 
 pub(super) fn routes() -> Router<Proxy> {
-    Router::new().route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
+    Router::new()
+        .route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
+        .route("/api/v1/impact", get(impact::find_impact).post(impact::find_impact))
 }

@@ -8,6 +8,8 @@ use crate::api::context::RequestContext;
 use crate::api::reply::JsonReply;
 use crate::state::Proxy;
 
+const DEFAULT_WINDOW_MS: i64 = 5 * 60_000;
+
 /// Reads the required `service` parameter, and the optional `namespace` and `environment`.
 pub(super) fn parse_service(context: &RequestContext) -> Result<ServiceId, Error> {
     let [name, namespace, environment] =
@@ -16,6 +18,13 @@ pub(super) fn parse_service(context: &RequestContext) -> Result<ServiceId, Error
         return Err(Error::invalid_parameter("service", "a service name is required"));
     }
     Ok(ServiceId { environment, namespace, name })
+}
+
+/// Reads the period of length `window` that ends at `time`.
+pub(super) fn parse_window(context: &RequestContext) -> Result<Period, Error> {
+    let end_ms = context.params.time("time")?.unwrap_or(context.now_ms);
+    let window_ms = context.params.duration("window")?.unwrap_or(DEFAULT_WINDOW_MS);
+    Period::new("window", end_ms.saturating_sub(window_ms), end_ms)
 }
 
 /// Reads `baseline_start` and `baseline_end`, of which either both or none must be set.
