@@ -9,6 +9,7 @@ mod client;
 mod cluster;
 mod flags;
 mod generate;
+mod investigate;
 mod local_cluster;
 mod logs;
 mod os;
@@ -41,6 +42,7 @@ Examples:
   tricord local-cluster --data-nodes 3      run a multi-process cluster on this machine
   tricord query 'up'                        query a running server
   tricord logs --follow                     tail the logs that the server receives
+  tricord investigate checkout              find the likely causes of a problem in a service
 
 Start a cluster manually, one command per line:
   tricord metadata --data-dir m1 --rpc-listen 127.0.0.1:17301 --http-listen 127.0.0.1:17300
@@ -81,6 +83,7 @@ pub(crate) enum CliCommand {
     Tenant(tenant::TenantArguments),
     Query(query::QueryArguments),
     Logs(logs::LogsArguments),
+    Investigate(investigate::InvestigateArguments),
     Check(check::CheckArguments),
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
@@ -161,6 +164,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Logs(arguments) => {
             init_command_logging()?;
             logs::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
+        }
+        CliCommand::Investigate(arguments) => {
+            init_command_logging()?;
+            investigate::run(&arguments, overrides).await?;
         }
         CliCommand::Config { page: true } => table::print(&settings::reference_doc())?,
         CliCommand::Config { page: false } => {

@@ -59,6 +59,22 @@ impl ClientOptions {
         self.tenant.as_deref()
     }
 
+    /// Returns the flags that connect another command in the same shell to `server`. They contain no password.
+    pub(crate) fn to_flags(&self, server: &ApiClient) -> Vec<String> {
+        let is_url_implied = match std::env::var("TRICORD_URL") {
+            Ok(url) => self.url == Some(url),
+            Err(_) => server.base_url == DEFAULT_URL,
+        };
+        let options = [
+            ("--url", (!is_url_implied).then(|| strip_credentials(&server.base_url))),
+            ("--tenant", self.tenant.clone()),
+            ("--token-file", self.token_file.as_ref().map(|path| path.display().to_string())),
+            ("--ca-file", self.ca_file.as_ref().map(|path| path.display().to_string())),
+        ];
+        let flags = options.into_iter().filter_map(|(flag, value)| Some([flag.to_owned(), value?]));
+        flags.flatten().chain(self.insecure.then(|| "--insecure".to_owned())).collect()
+    }
+
     fn build_api_client(&self, base: String) -> Result<ApiClient> {
         Ok(ApiClient {
             http: self.build_http_client(&base)?,
