@@ -6,6 +6,7 @@ mod all_signals_fixture;
 mod api;
 mod backup;
 mod cluster;
+mod correlation;
 mod faults;
 mod layering;
 mod logs;

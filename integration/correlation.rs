@@ -1,0 +1,3 @@
+//! Tests of the APIs and commands that correlate metrics, logs and traces.
+
+mod impact;
