@@ -1,3 +1,4 @@
 //! Tests of the APIs and commands that correlate metrics, logs and traces.
 
+mod causes;
 mod impact;
