@@ -2,7 +2,7 @@
 //! span or a response from a callee. Each operation is compared only with itself, so a different mix of
 //! requests changes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_promql::format::quote;
 
@@ -41,8 +41,40 @@ fn count_events<'a>(events: impl Iterator<Item = &'a Vec<EventId>>) -> BTreeMap<
     counts
 }
 
+/// Returns whether any version served more than twice as large a share of the window as of the baseline.
+fn has_new_version(window: &[&Observation], baseline: &[&Observation]) -> bool {
+    let share = |all: &[&Observation], version: &str| {
+        Proportion::new(all.iter().filter(|one| one.resource.version == version).count(), all.len()).share()
+    };
+    let versions: BTreeSet<&str> = window.iter().map(|one| one.resource.version.as_str()).collect();
+    versions.into_iter().any(|version| share(window, version) > 2.0 * share(baseline, version))
+}
+
+/// Returns whether a change can indicate a fault. A new version may reword its log lines and restructure its
+/// spans, so after a deployment only failures count.
+fn is_suspicious(
+    samples: &SampleComparison,
+    event: EventId,
+    has_appeared: bool,
+    is_redeployed: bool,
+) -> bool {
+    let sample = if has_appeared { &samples.window } else { &samples.baseline };
+    match sample.events.get(&event) {
+        Some(SpanEvent::ErrorOrigin) => has_appeared,
+        Some(SpanEvent::Callee(_)) => !has_appeared,
+        Some(SpanEvent::Phrase { is_error: true, .. }) => has_appeared,
+        Some(SpanEvent::Phrase { .. } | SpanEvent::Child(_)) => !is_redeployed,
+        None => false,
+    }
+}
+
 /// Returns the most surprising event that appeared, and the most surprising event that vanished.
-fn find_changes(window: &[&Observation], baseline: &[&Observation]) -> [Option<EventChange>; 2] {
+fn find_changes(
+    samples: &SampleComparison,
+    window: &[&Observation],
+    baseline: &[&Observation],
+) -> [Option<EventChange>; 2] {
+    let is_redeployed = has_new_version(window, baseline);
     let [any_now, any_before] =
         [window, baseline].map(|all| count_events(all.iter().map(|one| &one.any_events)));
     let [common_now, common_before] =
@@ -50,7 +82,8 @@ fn find_changes(window: &[&Observation], baseline: &[&Observation]) -> [Option<E
     let test = |event: EventId, has_appeared: bool, now: usize, before: usize| {
         let (window, baseline) =
             (Proportion::new(now, window.len()), Proportion::new(before, baseline.len()));
-        (now > 1 && baseline.share() <= MAX_BASELINE_SHARE).then(|| EventChange {
+        let is_suspicious = || is_suspicious(samples, event, has_appeared, is_redeployed);
+        (now > 1 && baseline.share() <= MAX_BASELINE_SHARE && is_suspicious()).then(|| EventChange {
             event,
             has_appeared,
             window,
@@ -74,7 +107,7 @@ pub(super) fn detect(samples: &SampleComparison) -> Vec<Finding> {
         let Some(baseline) = samples.baseline.operations.get(key) else { continue };
         let [window, baseline] = [window, baseline]
             .map(|all| all.iter().filter(|observation| observation.is_complete).collect::<Vec<_>>());
-        for change in find_changes(&window, &baseline).into_iter().flatten() {
+        for change in find_changes(samples, &window, &baseline).into_iter().flatten() {
             let affected = window.iter().copied().filter(|observation| change.affects(observation));
             findings.extend(explain(samples, key, change).map(|finding| finding.with_affected(affected)));
         }
@@ -88,10 +121,10 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
     use QueryLanguage::{Logql, Traceql};
 
     let sample = if change.has_appeared { &samples.window } else { &samples.baseline };
-    let (operation, mut service) = (key.span_condition(), key.service.clone());
-    let (kind, action, language, query) = match (sample.events.get(&change.event)?, change.has_appeared) {
-        (SpanEvent::Phrase { words: [first, second], line }, has_appeared) => {
-            let query = format!("{} |= {} |= {}", service.log_selector(), quote(first), quote(second));
+    let (event, operation) = (sample.events.get(&change.event)?, key.span_condition());
+    let (kind, action, language, query) = match (event, change.has_appeared) {
+        (SpanEvent::Phrase { words: [first, second], line, .. }, has_appeared) => {
+            let query = format!("{} |= {} |= {}", key.service.log_selector(), quote(first), quote(second));
             match has_appeared {
                 true => (NewLog, format!("logs a new line like {line:?}"), Logql, query),
                 false => (MissingLog, format!("omits its usual line like {line:?}"), Logql, query),
@@ -104,25 +137,24 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
                 false => (MissingSpan, format!("omits its usual child span {name:?}"), Traceql, query),
             }
         }
-        (SpanEvent::Callee(callee), false) => {
-            service = callee.clone();
+        (SpanEvent::Callee(callee), _) => {
             let query = format!("{{ {operation} }} > {{ {} }}", callee.span_condition());
             (Silence, format!("does not reach {callee}"), Traceql, query)
         }
-        (SpanEvent::ErrorOrigin, true) => {
-            service = key.responsible_service(&samples.baseline);
+        (SpanEvent::ErrorOrigin, _) => {
             (Errors, "fails".to_owned(), Traceql, format!("{{ {operation} && status = error }}"))
         }
-        // A call that starts to be traced, or an error that stops, is not a problem.
-        (SpanEvent::Callee(_), true) | (SpanEvent::ErrorOrigin, false) => return None,
     };
     let description = format!(
-        "in {} requests ({} in the baseline), {:?} of {} {action}",
+        "in {} requests ({} in the baseline), {key} {action}",
         format_proportion(change.window),
-        format_proportion(change.baseline),
-        key.name,
-        key.service
+        format_proportion(change.baseline)
     );
     let evidence = Evidence { kind, description, language, query, period: sample.period };
-    Some(Finding::new(service, change.surprise / SIGNIFICANT_SURPRISE, evidence))
+    let score = change.surprise / SIGNIFICANT_SURPRISE;
+    Some(match event {
+        SpanEvent::Callee(callee) => Finding::new(callee.clone(), score, evidence),
+        SpanEvent::ErrorOrigin => Finding::for_operation(key, &samples.baseline, score, evidence),
+        SpanEvent::Phrase { .. } | SpanEvent::Child(_) => Finding::new(key.service.clone(), score, evidence),
+    })
 }

@@ -9,13 +9,12 @@ use tricord_proxy_engine::Error;
 use super::finding::{
     Evidence, EvidenceKind, Finding, QueryLanguage, format_proportion, rate_increase_score,
 };
-use super::sample::SampleComparison;
+use super::sample::{ERROR_LEVELS, SampleComparison};
 use crate::period::Period;
 use crate::resource::{ServiceId, any_of};
 use crate::session::CorrelationSession;
 use crate::significance::Proportion;
 
-const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
 /// The highest score. Callers log their callees' failures too, and without traces nothing shows which came
 /// first, so this evidence ranks below clear evidence from traces.
 const MAX_SCORE: f64 = 1.5;

@@ -83,10 +83,8 @@ pub(super) async fn detect(
         let evidence = Evidence {
             kind: EvidenceKind::Errors,
             description: format!(
-                "{:?} of {} fails first in {} failed requests; {:.2}% of the spans of {service} fail because of \
+                "{key} fails first in {} failed requests; {:.2}% of the spans of {service} fail because of \
                  it, compared with {:.2}% in the baseline",
-                key.name,
-                key.service,
                 format_proportion(Proportion::new(
                     origins.len().min(window.sample.traces),
                     window.sample.traces
@@ -98,9 +96,10 @@ pub(super) async fn detect(
             query: format!("{{ {} && status = error }}", key.span_condition()),
             period: samples.window.period,
         };
-        let suspect = key.responsible_service(&samples.baseline);
-        findings
-            .push(Finding::new(suspect, rate_increase_score(now, before), evidence).with_affected(origins));
+        findings.push(
+            Finding::for_operation(key, &samples.baseline, rate_increase_score(now, before), evidence)
+                .with_affected(origins),
+        );
     }
     Ok(findings)
 }

@@ -1,6 +1,7 @@
 //! The result of a detector, and the queries that prove it.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -69,8 +70,10 @@ pub struct Evidence {
 /// A change that a detector attributes to a service.
 #[derive(Clone, Debug)]
 pub(super) struct Finding {
-    /// The suspected service, or a system such as a database that sends no spans.
+    /// The suspected service.
     pub(super) service: ServiceId,
+    /// The system without spans, such as a database, if the service's calls to it are affected.
+    pub(super) peer: Option<Arc<str>>,
     /// The strength of the finding. It is significant from 1.
     pub(super) score: f64,
     pub(super) evidence: Evidence,
@@ -83,7 +86,27 @@ pub(super) struct Finding {
 impl Finding {
     /// Creates a finding that is not based on sampled traces.
     pub(super) fn new(service: ServiceId, score: f64, evidence: Evidence) -> Self {
-        Self { service, score, evidence, resources: Vec::new(), traces: Vec::new() }
+        Self { service, peer: None, score, evidence, resources: Vec::new(), traces: Vec::new() }
+    }
+
+    /// Creates a finding about spans that are slow or fail without a child that explains it. If they are calls
+    /// that reached one service in the baseline, that service is the suspect.
+    pub(super) fn for_operation(
+        key: &OperationKey,
+        baseline: &TraceSample,
+        score: f64,
+        evidence: Evidence,
+    ) -> Self {
+        let observations = baseline.operations.get(key).into_iter().flatten();
+        let mut callees: BTreeSet<&ServiceId> =
+            observations.filter_map(|observation| Some(&observation.callee.as_ref()?.service)).collect();
+        match callees.pop_first().filter(|_| callees.is_empty()) {
+            Some(callee) => Self::new(callee.clone(), score, evidence),
+            None => Self {
+                peer: key.peer.as_ref().map(|peer| peer.name.clone()),
+                ..Self::new(key.service.clone(), score, evidence)
+            },
+        }
     }
 
     /// Adds the observations in which the change was seen.
@@ -109,19 +132,13 @@ impl OperationKey {
             peer.unwrap_or_default()
         )
     }
+}
 
-    /// Returns the service that is responsible if a span of this operation is slow or fails and has no
-    /// children. For a call, that is the service that it reached in the baseline, or else its peer.
-    pub(super) fn responsible_service(&self, baseline: &TraceSample) -> ServiceId {
-        let observations = baseline.operations.get(self).into_iter().flatten();
-        let mut callees: BTreeSet<&ServiceId> =
-            observations.filter_map(|observation| Some(&observation.callee.as_ref()?.service)).collect();
-        match (callees.pop_first(), &self.peer) {
-            (Some(callee), _) if callees.is_empty() => callee.clone(),
-            (_, Some(peer)) => {
-                ServiceId { name: peer.name.to_string(), namespace: String::new(), ..self.service.clone() }
-            }
-            _ => self.service.clone(),
+impl fmt::Display for OperationKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.peer {
+            Some(peer) => write!(f, "{:?} from {} to {}", self.name, self.service, peer.name),
+            None => write!(f, "{:?} of {}", self.name, self.service),
         }
     }
 }

@@ -101,11 +101,9 @@ fn detect_slow_operation(
 ) -> Option<Finding> {
     let baseline = without_callee(&samples.baseline, key);
     let slowdown = find_slowdown(without_callee(&samples.window, key), &baseline, min_increase_ns)?;
-    let service = key.responsible_service(&samples.baseline);
-    let (caller, name, amount) = (&key.service, &key.name, slowdown.describe());
-    let (kind, description) = match service == key.service {
-        true => (EvidenceKind::SelfTime, format!("{service} spends {amount}, in {name:?} itself")),
-        false => (EvidenceKind::ExternalCall, format!("{name:?} from {caller} to {service} takes {amount}")),
+    let (kind, description) = match key.call_site {
+        None => (EvidenceKind::SelfTime, format!("{key} has a self time of {}", slowdown.describe())),
+        Some(_) => (EvidenceKind::ExternalCall, format!("{key} takes {}", slowdown.describe())),
     };
     let query = format!("{{ {} && {} }}", key.span_condition(), slowdown.condition());
     let evidence = Evidence {
@@ -115,7 +113,10 @@ fn detect_slow_operation(
         query,
         period: samples.window.period,
     };
-    Some(Finding::new(service, slowdown.score, evidence).with_affected(slowdown.affected))
+    Some(
+        Finding::for_operation(key, &samples.baseline, slowdown.score, evidence)
+            .with_affected(slowdown.affected),
+    )
 }
 
 /// The observations of client spans, by caller and then by callee.

@@ -27,6 +27,9 @@ const CORROBORATION_FACTOR: f64 = 1.5;
 pub struct Cause {
     #[serde(flatten)]
     service: ServiceId,
+    /// The system without spans, such as a database, if the service's calls to it are the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    peer: Option<String>,
     /// The instance, node and version on which most affected requests ran. Each is omitted if there is none.
     #[serde(skip_serializing_if = "Option::is_none")]
     instance: Option<String>,
@@ -132,6 +135,7 @@ fn build_cause(findings: &[(Finding, f64)], samples: &SampleComparison) -> Optio
     }
     Some(Cause {
         service: strongest.service.clone(),
+        peer: strongest.peer.as_deref().map(str::to_owned),
         instance: dominant_value(strongest, |resource| &resource.instance),
         node: dominant_value(strongest, |resource| &resource.node),
         version,

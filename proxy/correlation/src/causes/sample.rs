@@ -7,6 +7,7 @@ use std::sync::Arc;
 use foldhash::fast::{FixedState, RandomState};
 use tricord_fragment::log::{LineLabels, LogLines};
 use tricord_model::TraceId;
+use tricord_model::logs::DETECTED_LEVEL;
 use tricord_proxy_engine::Error;
 
 use super::phrases::phrases;
@@ -24,6 +25,8 @@ const BYTES_PER_SPAN: u64 = 200;
 const BYTES_PER_LINE: u64 = 600;
 /// Log lines are queried this long before and after their traces, to allow for clock skew.
 const LOG_MARGIN_MS: i64 = 2_000;
+/// The values of `detected_level` that indicate an error.
+pub(super) const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
 /// Example lines are truncated to this many characters.
 const MAX_EXAMPLE_CHARS: usize = 200;
 
@@ -54,8 +57,9 @@ pub(super) enum SpanEvent {
     Child(Arc<str>),
     /// The span's call reached this service.
     Callee(ServiceId),
-    /// The span logged a line with these consecutive words. `line` is an example.
-    Phrase { words: [String; 2], line: Arc<str> },
+    /// The span logged a line with these consecutive words. `line` is an example, and `is_error` is
+    /// whether its level is one of [`ERROR_LEVELS`].
+    Phrase { words: [String; 2], line: Arc<str>, is_error: bool },
 }
 
 /// Identifies a [`SpanEvent`] in both samples.
@@ -162,18 +166,16 @@ impl TraceSample {
                 }
             }
         }
-        let find_span = |labels: &LineLabels| {
-            let get = |name: &str| {
-                let mut pairs = labels.metadata.iter().chain(&labels.stream);
-                pairs.find(|(label, _)| label == name).map_or("", |(_, value)| value.as_str()).to_owned()
-            };
-            let service = get("service_name");
-            let find = |span_id: String| spans.get(&(get("trace_id"), service.as_str(), span_id)).copied();
+        let find_span = |labels| {
+            let get = |name: &str| label_value(labels, name).to_owned();
+            let service = label_value(labels, "service_name");
+            let find = |span_id: String| spans.get(&(get("trace_id"), service, span_id)).copied();
             find(get("span_id")).or_else(|| find(String::new()))
         };
         let targets: Vec<Option<(usize, usize)>> = lines.labels.iter().map(find_span).collect();
         for line in &lines.lines {
             let Some(&Some((trace, span))) = targets.get(line.labels as usize) else { continue };
+            let level = label_value(&lines.labels[line.labels as usize], DETECTED_LEVEL);
             let mut example: Option<Arc<str>> = None;
             for words in phrases(&line.text) {
                 let id = event_id(words);
@@ -181,7 +183,11 @@ impl TraceSample {
                 self.events.entry(id).or_insert_with(|| {
                     let truncate = || line.text.chars().take(MAX_EXAMPLE_CHARS).collect::<String>().into();
                     let line = example.get_or_insert_with(truncate).clone();
-                    SpanEvent::Phrase { words: words.map(str::to_owned), line }
+                    SpanEvent::Phrase {
+                        words: words.map(str::to_owned),
+                        line,
+                        is_error: ERROR_LEVELS.contains(&level),
+                    }
                 });
             }
         }
@@ -246,6 +252,11 @@ impl TraceSample {
             resource.clone()
         })
     }
+}
+
+fn label_value<'a>(labels: &'a LineLabels, name: &str) -> &'a str {
+    let mut pairs = labels.metadata.iter().chain(&labels.stream);
+    pairs.find(|(label, _)| label == name).map_or("", |(_, value)| value)
 }
 
 fn operation_key(spans: &[SpanProfile], span: &SpanProfile) -> OperationKey {
