@@ -1,4 +1,5 @@
 //! Tests of the APIs and commands that correlate metrics, logs and traces.
 
 mod causes;
+mod compare;
 mod impact;

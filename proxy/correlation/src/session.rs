@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use tricord_fragment::log::LogLines;
-use tricord_fragment::trace::{TraceSummary, TraceqlSearch};
+use tricord_fragment::trace::{TraceSummary, TraceqlSearch, TraceqlSeries};
 use tricord_logql::ast::Expr as LogqlExpr;
 use tricord_logql::metric::{MetricSeries, MetricValue};
 use tricord_model::{SpanRecord, TraceId};
@@ -20,7 +20,7 @@ use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::{Engine, Error, QueryContext};
 use tricord_series::StepGrid;
 use tricord_traceql::ast::Body;
-use tricord_traceql::metric::TimeSeries;
+use tricord_traceql::metric::{PartialSeries, TimeSeries};
 
 use crate::period::Period;
 
@@ -148,6 +148,21 @@ impl<'a> CorrelationSession<'a> {
         Ok(result.items)
     }
 
+    /// Returns the merged states of one TraceQL metrics function, over the spans that start in `period`.
+    pub(crate) async fn gather_span_states(
+        &self,
+        query: String,
+        period: Period,
+    ) -> Result<PartialSeries, Error> {
+        tricord_traceql::parse(&query).map_err(|error| Error::BadData(error.to_string()))?;
+        let (first_ns, step_ns) = (period.end_ns(), period.end_ns() - period.start_ns());
+        let query = TraceqlSeries { query, first_ns, step_ns, points: 1, exemplars: 0 };
+        let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let (states, missing) = executor.gather_states(0, query).await?;
+        self.record_missing(missing);
+        Ok(states)
+    }
+
     /// Returns the oldest `limit` lines of a LogQL query in `period`.
     pub(crate) async fn query_lines(
         &self,
@@ -174,7 +189,16 @@ impl<'a> CorrelationSession<'a> {
         period: Period,
     ) -> Result<Vec<MetricSeries>, Error> {
         let query = format!("sum by ({labels}) (count_over_time({query} [{}ms]))", period.duration_ms());
-        let LogqlExpr::Metric(expr) = tricord_logql::parse(&query)? else {
+        self.evaluate_logql(&query, period).await
+    }
+
+    /// Evaluates a LogQL metric query at the end of `period`.
+    pub(crate) async fn evaluate_logql(
+        &self,
+        query: &str,
+        period: Period,
+    ) -> Result<Vec<MetricSeries>, Error> {
+        let LogqlExpr::Metric(expr) = tricord_logql::parse(query)? else {
             return Err(Error::Internal("expected a LogQL metric query".to_owned()));
         };
         let executor = LogQueryExecutor::start(self.engine, self.context.clone()).await?;

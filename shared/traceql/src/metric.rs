@@ -57,6 +57,19 @@ impl PartialSeries {
         counts.copied().fold(0, u64::saturating_add)
     }
 
+    /// Returns the attribute name, value and span count of each state of a `compare()` query. Unlike
+    /// [`finish`], it keeps every value, and does not distinguish the selection from the baseline.
+    pub fn into_value_counts(self) -> impl Iterator<Item = (String, Value<'static>, u64)> {
+        self.series.into_iter().filter_map(|(key, state)| {
+            match (<[Value<'static>; 3]>::try_from(key), state) {
+                (Ok([_, Value::Text(name), value]), SeriesState::Counts(counts)) => {
+                    Some((name.into_owned(), value, counts.into_iter().fold(0, u64::saturating_add)))
+                }
+                _ => None,
+            }
+        })
+    }
+
     /// Returns the approximate memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {

@@ -266,17 +266,8 @@ impl<'a> TraceQueryExecutor<'a> {
             let exemplar_query = has_separate_exemplars.then(|| query.clone());
             let query =
                 TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };
-            let scattered = self
-                .session
-                .run(ShardSelection::All, ReplicaSelection::Even, FragmentBody::TraceqlSeries(query))
-                .await?;
-            if scattered.calls.iter().any(|call| call.stats.weighted_spans > 0) {
-                self.is_estimated.store(true, Ordering::Relaxed);
-            }
-            self.recorder.lock().add(subplan, scattered.calls);
-            self.session.hold(scattered.resources);
-            missing.extend(self.session.context.check_missing(scattered.missing)?);
-            let mut states = merge::trace::merge_series(scattered.partials)?;
+            let (mut states, missing_shards) = self.gather_states(subplan, query).await?;
+            missing.extend(missing_shards);
             if let Some(query) = exemplar_query {
                 self.add_sampled_exemplars(query, &mut states).await;
             }
@@ -287,6 +278,27 @@ impl<'a> TraceQueryExecutor<'a> {
         missing.sort_unstable();
         missing.dedup();
         Ok(PartialList { items, missing })
+    }
+
+    /// Runs one metrics function on the data nodes, and returns its merged states and the missing shards.
+    /// `subplan` is the function's index in the query plan.
+    ///
+    /// # Errors
+    /// Fails if the query exceeds a limit, or if a shard is missing and partial results are not allowed.
+    pub async fn gather_states(
+        &self,
+        subplan: usize,
+        query: TraceqlSeries,
+    ) -> Result<(PartialSeries, Vec<MissingShard>), Error> {
+        let body = FragmentBody::TraceqlSeries(query);
+        let scattered = self.session.run(ShardSelection::All, ReplicaSelection::Even, body).await?;
+        if scattered.calls.iter().any(|call| call.stats.weighted_spans > 0) {
+            self.is_estimated.store(true, Ordering::Relaxed);
+        }
+        self.recorder.lock().add(subplan, scattered.calls);
+        self.session.hold(scattered.resources);
+        let missing = self.session.context.check_missing(scattered.missing)?;
+        Ok((merge::trace::merge_series(scattered.partials)?, missing))
     }
 
     /// Adds exemplars to `counts` by running `query` on just enough shards to cover
