@@ -3,3 +3,4 @@
 mod causes;
 mod compare;
 mod impact;
+mod source_links;

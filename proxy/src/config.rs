@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tricord_correlation::source_links::{SourceLinkOverride, check_overrides};
 use tricord_fragment::QueryLimits;
 use tricord_http_server::CorsPolicy;
 use tricord_model::{ByteSize, HumanDuration, RetentionPolicy, RetentionSettings};
@@ -61,6 +62,11 @@ pub struct Config {
     /// wildcard. As in Prometheus, all origins are allowed by default. Cross-origin requests cannot send
     /// cookies.
     pub cors_origins: Vec<String>,
+    /// Per-service overrides for the links from stack traces to source code, such as [{service: cart,
+    /// build_path_prefix: /opt/cart, replacement: services/cart}]. By default, links are built from the
+    /// resource attribute `vcs.repository.url.full`.
+    #[schemars(extend("x-value" = "[{service: NAME, repository: URL, url_template: TEXT, build_path_prefix: DIR, replacement: DIR},…]"))]
+    pub source_links: Vec<SourceLinkOverride>,
 }
 
 impl Default for Config {
@@ -85,6 +91,7 @@ impl Default for Config {
             start_timestamps: false,
             enable_admin_api: false,
             cors_origins: vec!["*".to_owned()],
+            source_links: Vec::new(),
         }
     }
 }
@@ -96,6 +103,7 @@ impl Config {
     /// [`Error::BadData`] with a message that names the invalid setting.
     pub fn check(&self) -> Result<(), Error> {
         self.cors().validate().map_err(Error::BadData)?;
+        check_overrides(&self.source_links)?;
         self.engine_settings().map(|_| ())
     }
 

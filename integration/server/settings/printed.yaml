@@ -146,6 +146,9 @@ proxy:
   start_timestamps: true
   enable_admin_api: true
   cors_origins: []
+  source_links:
+  - service: shop
+    build_path_prefix: /opt/shop
 rules:
   evaluation_interval: 30s
   query_offset: 5s

@@ -11,6 +11,7 @@ mod period;
 mod resource;
 mod session;
 mod significance;
+pub mod source_links;
 pub mod trace_analysis;
 
 pub use period::Period;

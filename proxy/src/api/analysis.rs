@@ -71,12 +71,13 @@ pub(super) async fn analyze_trace(
         let mut analysis_memory = QueryResources::default();
         analysis_memory.resize(spans.len() as u64 * BYTES_PER_SPAN, proxy.engine().memory())?;
         let is_large = spans.len() > MAX_INLINE_SPANS;
+        let overrides = proxy.config().source_links.clone();
         let work = move || {
             // Hold the memory reservations until the work finishes, even if the client disconnects first.
             let _memory = (trace_memory, analysis_memory);
             let (analyzer, limit) = (TraceAnalyzer::new(&spans)?, ListLimit::new(limit));
             let body = match view {
-                AnalysisView::Full => to_json(&TraceAnalysis::new(&analyzer, &limit)?),
+                AnalysisView::Full => to_json(&TraceAnalysis::new(&analyzer, &limit, &overrides)?),
                 AnalysisView::Calls => to_json(&ServiceCalls::new(&analyzer, &limit)),
             };
             Ok::<_, Error>((body?, limit.has_truncated()))

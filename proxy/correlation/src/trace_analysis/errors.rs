@@ -12,6 +12,7 @@ use super::error_message::SpanErrorMessage;
 use super::parent_relation::ParentRelation;
 use super::spans::StringId;
 use super::summary::{ListLimit, SpanSummary};
+use crate::source_links::{SourceLink, SourceLinkOverride, link_span};
 
 /// The failed spans of a trace, by index.
 #[derive(Debug, Default)]
@@ -113,6 +114,8 @@ struct FailedSpan {
     span: SpanSummary,
     #[serde(flatten)]
     message: SpanErrorMessage,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    source_links: Vec<SourceLink>,
 }
 
 /// An operation with failed spans: their count and the first to fail.
@@ -127,16 +130,18 @@ impl FailureReport {
     ///
     /// # Errors
     /// [`Error::Internal`] if a stored span is not valid OTLP.
-    pub(super) fn new(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Result<Self, Error> {
+    pub(super) fn new(
+        analyzer: &TraceAnalyzer<'_>,
+        limit: &ListLimit,
+        overrides: &[SourceLinkOverride],
+    ) -> Result<Self, Error> {
         let ErrorAnalysis { mut chain, origins } = analyze_errors(analyzer);
         let failure = |index: u32| {
-            let message = analyzer
-                .records
-                .get(index as usize)
-                .map(SpanErrorMessage::from_record)
-                .transpose()?
-                .unwrap_or_default();
-            Ok(FailedSpan { span: analyzer.summarize_span(index), message })
+            let record = analyzer.records.get(index as usize);
+            let source_links =
+                record.map(|record| link_span(&record.resource, &record.span, overrides)).unwrap_or_default();
+            let message = record.map(SpanErrorMessage::from_record).transpose()?.unwrap_or_default();
+            Ok(FailedSpan { span: analyzer.summarize_span(index), message, source_links })
         };
         // Truncate from the top, because the root cause is at the end of the chain.
         chain.reverse();

@@ -10,6 +10,7 @@ use super::errors::FailureReport;
 use super::gaps::{GapSummary, summarize_gaps};
 use super::self_time::SelfTimeReport;
 use super::summary::{ListLimit, SpanSummary, TraceOverview};
+use crate::source_links::SourceLinkOverride;
 
 /// Report on where a trace spent its time and what failed. A list that exceeds the limit loses its least
 /// important entries.
@@ -35,12 +36,16 @@ impl TraceAnalysis {
     ///
     /// # Errors
     /// [`Error::Internal`] if a stored span is not valid OTLP.
-    pub fn new(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Result<Self, Error> {
+    pub fn new(
+        analyzer: &TraceAnalyzer<'_>,
+        limit: &ListLimit,
+        overrides: &[SourceLinkOverride],
+    ) -> Result<Self, Error> {
         let other_roots = analyzer.tree.roots.iter().skip(1).copied().collect();
         Ok(Self {
             overview: analyzer.overview(),
             critical_path: CriticalPath::new(analyzer, limit),
-            failures: FailureReport::new(analyzer, limit)?,
+            failures: FailureReport::new(analyzer, limit, overrides)?,
             own_time: SelfTimeReport::new(analyzer, limit),
             call_gaps: summarize_gaps(analyzer, limit),
             lost_spans: LostSpanSummary::collect(analyzer, limit),

@@ -89,7 +89,7 @@ fn to_json(report: &impl serde::Serialize) -> Value {
 fn analyze(lines: &[&str]) -> Value {
     let records = parse_spans(lines);
     let analyzer = TraceAnalyzer::new(&records).unwrap();
-    to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100)).unwrap())
+    to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100), &[]).unwrap())
 }
 
 /// Returns the letter from which a span ID was generated.
@@ -406,7 +406,7 @@ fn analyzes_huge_traces_of_any_shape() {
         let analyzer = TraceAnalyzer::new(&records).unwrap();
         assert_eq!(analyzer.spans.len(), all + lost);
         assert_eq!(critical_path::find_critical_path(&analyzer).len(), steps);
-        let text = to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100)).unwrap()).to_string();
+        let text = to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100), &[]).unwrap()).to_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
     }
 }
@@ -444,7 +444,7 @@ proptest! {
         prop_assert!(steps.iter().all(|step| step.self_ns >= 0));
         let is_within_duration = |(self_ns, span): (&i64, &spans::AnalyzedSpan)| *self_ns >= 0 && *self_ns <= span.duration_ns();
         prop_assert!(analyzer.self_times_ns.iter().zip(&analyzer.spans).all(is_within_duration));
-        prop_assert!(TraceAnalysis::new(&analyzer, &ListLimit::new(5)).is_ok());
+        prop_assert!(TraceAnalysis::new(&analyzer, &ListLimit::new(5), &[]).is_ok());
         prop_assert!(!to_json(&ServiceCalls::new(&analyzer, &ListLimit::new(5))).is_null());
     }
 }
