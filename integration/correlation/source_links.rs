@@ -56,5 +56,11 @@ async fn errors_link_to_the_deployed_source() -> Result<()> {
     ensure!(chain[1]["source_links"][0] == expected, "{analysis}");
     let url = "https://gitlab.example/all/-/blob/v2/cart/cart.py#L5";
     ensure!(analysis["failures"][0]["first"]["source_links"][0]["url"] == url, "{analysis}");
+
+    // The override belongs to the default tenant.
+    let other = client.with_tenant("other");
+    other.post("/v1/traces", &[("content-type", "application/json")], body.to_string()).await?.success()?;
+    let analysis = other.get(&path, &[]).await?.success()?.text();
+    ensure!(analysis.contains("github.com") && !analysis.contains("gitlab.example"), "{analysis}");
     Ok(())
 }

@@ -65,7 +65,7 @@ pub struct Config {
     /// Per-service overrides for the links from stack traces to source code, such as [{service: cart,
     /// build_path_prefix: /opt/cart, replacement: services/cart}]. By default, links are built from the
     /// resource attribute `vcs.repository.url.full`.
-    #[schemars(extend("x-value" = "[{service: NAME, repository: URL, url_template: TEXT, build_path_prefix: DIR, replacement: DIR},…]"))]
+    #[schemars(extend("x-value" = "[{service: NAME, tenant: NAME, repository: URL, url_template: TEXT, build_path_prefix: DIR, replacement: DIR},…]"))]
     pub source_links: Vec<SourceLinkOverride>,
 }
 

@@ -15,7 +15,7 @@ use std::borrow::Cow;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tricord_model::protobuf;
+use tricord_model::{Tenant, protobuf};
 use tricord_proxy_engine::Error;
 
 use frame::StackFrame;
@@ -37,6 +37,9 @@ const MAX_LINKS: usize = 10;
 pub struct SourceLinkOverride {
     /// The name of the service.
     pub service: String,
+    /// The tenant that the service belongs to. If it is empty, this is the default tenant.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub tenant: String,
     /// The URL of the service's repository. Replaces the resource attribute `vcs.repository.url.full`.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub repository: String,
@@ -51,6 +54,14 @@ pub struct SourceLinkOverride {
     pub replacement: String,
 }
 
+impl SourceLinkOverride {
+    /// Returns the name of the only tenant that may see this override.
+    #[must_use]
+    pub fn tenant_name(&self) -> &str {
+        if self.tenant.is_empty() { Tenant::DEFAULT } else { &self.tenant }
+    }
+}
+
 /// Validates the `source_links` setting.
 ///
 /// # Errors
@@ -59,9 +70,11 @@ pub fn check_overrides(overrides: &[SourceLinkOverride]) -> Result<(), Error> {
     for (index, entry) in overrides.iter().enumerate() {
         let service = &entry.service;
         let problem = if service.is_empty()
-            || overrides[..index].iter().any(|other| other.service == *service)
+            || overrides[..index]
+                .iter()
+                .any(|other| other.service == *service && other.tenant_name() == entry.tenant_name())
         {
-            "each entry needs a unique service name"
+            "each entry needs a service name that is unique in its tenant"
         } else if !entry.repository.is_empty() && repository::web_url(&entry.repository).is_none() {
             "repository must be an HTTP(S) or SSH URL, such as https://github.com/acme/shop"
         } else if entry.repository.starts_with("http") && entry.repository.contains('@') {

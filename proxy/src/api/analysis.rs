@@ -71,7 +71,10 @@ pub(super) async fn analyze_trace(
         let mut analysis_memory = QueryResources::default();
         analysis_memory.resize(spans.len() as u64 * BYTES_PER_SPAN, proxy.engine().memory())?;
         let is_large = spans.len() > MAX_INLINE_SPANS;
-        let overrides = proxy.config().source_links.clone();
+        let mut overrides = proxy.config().source_links.clone();
+        overrides.retain(|entry| {
+            context.tenants.single().is_ok_and(|tenant| tenant.as_str() == entry.tenant_name())
+        });
         let work = move || {
             // Hold the memory reservations until the work finishes, even if the client disconnects first.
             let _memory = (trace_memory, analysis_memory);

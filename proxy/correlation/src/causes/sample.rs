@@ -174,8 +174,8 @@ impl TraceSample {
         };
         let targets: Vec<Option<(usize, usize)>> = lines.labels.iter().map(find_span).collect();
         for line in &lines.lines {
-            let Some(&Some((trace, span))) = targets.get(line.labels as usize) else { continue };
-            let level = label_value(&lines.labels[line.labels as usize], DETECTED_LEVEL);
+            let Some(&Some((trace, span))) = targets.get(line.labels_index as usize) else { continue };
+            let level = label_value(&lines.labels[line.labels_index as usize], DETECTED_LEVEL);
             let mut example: Option<Arc<str>> = None;
             for words in phrases(&line.text) {
                 let id = event_id(words);

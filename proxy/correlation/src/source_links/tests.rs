@@ -57,7 +57,7 @@ fn output_of_real_runtimes_links_to_the_lines_that_failed() {
         ("python.txt", "cart.py", "", "parse"),
         ("rust.txt", "cart.rs", "", "cart::parse"),
     ] {
-        let (links, source) = (link_stack_trace(&read(output)), read(program));
+        let (links, source) = (link_stack_trace(&read(output)), read(&output.replace('.', "-program.")));
         assert_eq!(links.len(), source.matches(" frame ").count(), "{links:?}");
         assert_eq!(links[0].function, function);
         for (index, link) in links.iter().enumerate() {
@@ -156,6 +156,7 @@ fn remotes_become_web_urls_without_credentials() {
 #[test]
 fn overrides_replace_the_defaults_and_are_validated() {
     let valid = SourceLinkOverride {
+        tenant: String::new(),
         service: "cart".to_owned(),
         repository: "git@git.example:all.git".to_owned(),
         url_template: "{repository}/{path}?at={revision}#{line}".to_owned(),
