@@ -1,9 +1,11 @@
-//! Targets for queries in all languages, and for the parameters and request bodies that carry them.
+//! Targets for queries in all languages, for the parameters and request bodies that carry them, and for
+//! the stack traces that are parsed at query time.
 
 use axum::body::Body;
 use axum::extract::FromRequest;
 use axum::http::Request;
 use futures::executor::block_on;
+use tricord_correlation::source_links::fuzz_stack_trace;
 use tricord_logql::ast::Expr;
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_promql::format::pretty;
@@ -21,12 +23,20 @@ pub(crate) const TARGETS: &[FuzzTarget] = &[
     FuzzTarget::new("logql", logql_seeds, |input| with_text(input, fuzz_logql)),
     FuzzTarget::new("traceql", traceql_seeds, |input| with_text(input, fuzz_traceql)),
     FuzzTarget::new("parameters", || text_seeds(&PARAMETERS), fuzz_query_string),
+    FuzzTarget::new("stack-trace", || text_seeds(&STACK_TRACES), |input| with_text(input, fuzz_stack_trace)),
     FuzzTarget::new("form", || text_seeds(&[FORM]), fuzz_form),
     FuzzTarget::new("remote-read", remote_read_seeds, |input| {
         // Also compress the input, because most mutations of compressed data fail in the Snappy decoder.
         let _ = is_read_request(input);
         let _ = is_read_request(&snap::raw::Encoder::new().compress_vec(input).unwrap());
     }),
+];
+
+const STACK_TRACES: [&str; 4] = [
+    include_str!("../../proxy/correlation/fixtures/stack_traces/java.txt"),
+    include_str!("../../proxy/correlation/fixtures/stack_traces/node.txt"),
+    include_str!("../../proxy/correlation/fixtures/stack_traces/python.txt"),
+    include_str!("../../proxy/correlation/fixtures/stack_traces/rust.txt"),
 ];
 
 const PROMQL: [&str; 9] = [

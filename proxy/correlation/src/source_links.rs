@@ -152,6 +152,18 @@ fn link_attributes(
     StackFrame::new(&function, &path, &line).and_then(link).into_iter().collect()
 }
 
+/// Fuzzing entry point. Parses a stack trace and maps its paths, with the default settings.
+#[doc(hidden)]
+pub fn fuzz_stack_trace(text: &str) {
+    for frame in stack_trace::parse(text) {
+        build_path::to_repository_path(
+            &frame.path,
+            Some("https://example.com/shop"),
+            &SourceLinkOverride::default(),
+        );
+    }
+}
+
 /// Returns the value of the first of `keys` that is set, or an empty string.
 fn first_attribute<'a>(message: &'a [u8], field: u32, keys: &[&str]) -> Cow<'a, str> {
     keys.iter().find_map(|key| protobuf::attribute_text(message, field, key)).unwrap_or_default()
