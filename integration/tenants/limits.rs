@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
 use crate::faults::run_tricord;
 
@@ -187,4 +187,18 @@ async fn imports_mimir_overrides_and_enforces_query_limits() -> Result<()> {
         Ok(())
     };
     eventually(TIMEOUT, is_limited).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tenant_can_read_more_raw_samples_than_the_default_limit() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--proxy-max-samples=20"]).start().await?;
+    let shop = server.client().with_tenant("shop");
+    shop.import(&(0..50).map(|n| format!("some{{n=\"{n}\"}} 1\n")).collect::<String>()).await?;
+    let read_raw_samples = async || shop.api("/api/v1/query", &[("query", "some[5m]")]).await;
+    ensure!(read_raw_samples().await.is_err(), "the default limit was not enforced");
+
+    run_tricord(&["tenant", "limits", "shop", "--max-query-samples", "100", "--metadata", server.rpc()])
+        .await?;
+    eventually(TIMEOUT, read_raw_samples).await?;
+    Ok(())
 }

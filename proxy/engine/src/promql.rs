@@ -353,8 +353,8 @@ async fn fetch_raw(
         output.raw_calls.append(&mut response.calls);
         fetched.insert(pending, merge::lists::merge_raw_samples(response.partials)?);
     }
-    if output.stats.samples > engine.settings().limits.max_samples {
-        return Err(too_many_samples(engine.settings().limits.max_samples));
+    if output.stats.samples > request.context.limits.max_samples {
+        return Err(too_many_samples(request.context.limits.max_samples));
     }
     Ok(())
 }
