@@ -163,7 +163,7 @@ async fn baseline_filter_and_time_range_scope_the_comparison() -> Result<()> {
     let (earlier, middle) = ((fixture.start_s - 60).to_string(), format!("{}.1", fixture.start_s + 1));
     for (signal, selection, baseline) in [
         ("traces", "{ status = error }", r#"{ span.region = "region-0" }"#),
-        ("logs", r#"{app="shop"} | json | level="error""#, r#"{app="shop"} | region="region-0""#),
+        ("logs", r#"{app="shop"} |= "failed" | json"#, r#"{app="shop"} | region="region-0""#),
     ] {
         let mut parameters =
             vec![("signal", signal), ("selection", selection), ("baseline", baseline), ("limit", "1")];

@@ -1,6 +1,6 @@
 //! Root cause analysis: compares a window with a baseline, and ranks the services whose behavior changed.
 //!
-//! 1. [`sample`] loads a bounded number of traces of the affected service from both periods, with their log
+//! 1. [`loader`] loads a bounded number of traces of the affected service from both periods, with their log
 //!    lines. The services that those requests reach are the candidates.
 //! 2. Each detector turns one kind of change into [`finding::Finding`]s: [`latency`], [`behavior`],
 //!    [`errors`], [`error_logs`] and [`resource_usage`]. A finding's score is its statistical surprise
@@ -16,6 +16,7 @@ mod error_logs;
 mod errors;
 mod finding;
 mod latency;
+mod loader;
 mod phrases;
 mod ranking;
 mod resource_usage;
@@ -27,7 +28,8 @@ use tricord_proxy_engine::Error;
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
-use sample::{SampleComparison, SampleOptions, TraceSample};
+use loader::{SampleOptions, load_sample};
+use sample::{SampleComparison, TraceSample};
 
 pub use finding::{Evidence, EvidenceKind, QueryLanguage};
 pub use ranking::Cause;
@@ -42,8 +44,10 @@ const MIN_DEFAULT_BASELINE_TRACES: usize = 30;
 /// Newer traces are not sampled. Their spans and log lines may still be in transit, and would seem to have
 /// vanished.
 const EXPORT_DELAY_MS: i64 = 15_000;
-const WINDOW_SAMPLE: SampleOptions = SampleOptions { slices: 6, failed_only: false };
-const BASELINE_SAMPLE: SampleOptions = SampleOptions { slices: 12, failed_only: false };
+/// The most namespaces and environments whose errors are counted if the request does not select one.
+const MAX_SCOPES: usize = 5;
+const WINDOW_SAMPLE: SampleOptions = SampleOptions { slices: 10, failed_only: false };
+const BASELINE_SAMPLE: SampleOptions = SampleOptions { slices: 20, failed_only: false };
 
 /// The symptom to explain.
 #[derive(Clone, Debug)]
@@ -101,11 +105,17 @@ pub async fn find_causes(
         return Err(Error::BadData("the baseline must not overlap the window".to_owned()));
     }
     let exported_ms = window.end_ms.min(now_ms - EXPORT_DELAY_MS);
-    let sampled_window = Period::new("window", window.start_ms, exported_ms).unwrap_or(*window);
+    if exported_ms <= window.start_ms {
+        let delay_s = EXPORT_DELAY_MS / 1000;
+        return Err(Error::BadData(format!(
+            "the window must start more than {delay_s} seconds ago, because newer data may be incomplete"
+        )));
+    }
+    let sampled_window = Period { end_ms: exported_ms, ..*window };
     let samples = SampleComparison {
-        window: TraceSample::load(session, service, sampled_window, WINDOW_SAMPLE).await?,
+        window: load_sample(session, service, sampled_window, WINDOW_SAMPLE).await?,
         baseline: match baseline {
-            Some(baseline) => TraceSample::load(session, service, *baseline, BASELINE_SAMPLE).await?,
+            Some(baseline) => load_sample(session, service, *baseline, BASELINE_SAMPLE).await?,
             None => load_default_baseline(session, service, *window).await?,
         },
     };
@@ -118,7 +128,11 @@ pub async fn find_causes(
         session
             .warn(format!("the {period} has no traces of service {service}, so there is nothing to compare"));
     } else {
-        let mut findings = errors::detect(session, service, &samples).await?;
+        let mut findings = Vec::new();
+        let matching = samples.window.services().into_iter().filter(|other| service.matches(other));
+        for service in matching.take(MAX_SCOPES) {
+            findings.extend(errors::detect(session, service, &samples).await?);
+        }
         findings.extend(error_logs::detect(session, &samples).await?);
         findings.extend(resource_usage::detect(session, &samples).await?);
         causes = tricord_runtime::blocking_when(true, move || {
@@ -139,9 +153,10 @@ async fn load_default_baseline(
 ) -> Result<TraceSample, Error> {
     let ending_at = |end_ms: i64| Period::new("baseline", end_ms - DEFAULT_BASELINE_MS, end_ms);
     let earlier = ending_at(window.start_ms - DEFAULT_BASELINE_GAP_MS)?;
-    let sample = TraceSample::load(session, service, earlier, BASELINE_SAMPLE).await?;
+    let sample = load_sample(session, service, earlier, BASELINE_SAMPLE).await?;
     if sample.traces >= MIN_DEFAULT_BASELINE_TRACES {
         return Ok(sample);
     }
-    TraceSample::load(session, service, ending_at(window.start_ms)?, BASELINE_SAMPLE).await
+    let adjacent = load_sample(session, service, ending_at(window.start_ms)?, BASELINE_SAMPLE).await?;
+    Ok(if adjacent.traces >= sample.traces { adjacent } else { sample })
 }

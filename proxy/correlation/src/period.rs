@@ -3,7 +3,7 @@
 use serde::{Serialize, Serializer};
 use tricord_proxy_engine::Error;
 
-const NANOS_PER_MS: i64 = 1_000_000;
+pub(crate) const NANOS_PER_MS: i64 = 1_000_000;
 /// The latest time whose nanosecond timestamp fits an `i64`.
 const MAX_TIME_MS: i64 = i64::MAX / NANOS_PER_MS;
 

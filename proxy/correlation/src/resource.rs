@@ -90,6 +90,8 @@ pub(crate) struct ResourceId {
     /// `service.instance.id`, or else the pod or the host.
     pub(crate) instance: String,
     pub(crate) pod: String,
+    /// The Kubernetes namespace of the pod.
+    pub(crate) pod_namespace: String,
     pub(crate) node: String,
     /// `service.version`, or else the image tag.
     pub(crate) version: String,
@@ -110,6 +112,7 @@ impl ResourceId {
             },
             instance: first(&["service.instance.id", "k8s.pod.name", "host.name"]),
             pod: first(&["k8s.pod.name"]),
+            pod_namespace: first(&["k8s.namespace.name"]),
             node: first(&["k8s.node.name", "host.name"]),
             version: first(&["service.version", "container.image.tag"]),
         }

@@ -23,6 +23,7 @@ use tricord_traceql::ast::Body;
 use tricord_traceql::metric::{PartialSeries, TimeSeries};
 
 use crate::period::Period;
+use crate::trace_analysis::MAX_INLINE_SPANS;
 
 /// The number of traces that one request loads concurrently.
 const TRACE_LOAD_CONCURRENCY: usize = 8;
@@ -91,6 +92,13 @@ impl<'a> CorrelationSession<'a> {
         reservation.resize(*total, self.engine.memory())
     }
 
+    /// Charges `bytes` to the query memory budget until the result is dropped.
+    pub(crate) fn reserve_temporarily(&self, bytes: u64) -> Result<QueryResources, Error> {
+        let mut reservation = QueryResources::default();
+        reservation.resize(bytes, self.engine.memory())?;
+        Ok(reservation)
+    }
+
     fn record_missing(&self, missing: Vec<MissingShard>) {
         self.outcome.lock().missing.extend(missing);
     }
@@ -112,16 +120,20 @@ impl<'a> CorrelationSession<'a> {
 
     /// Loads traces and returns the result of `convert` for each, in the order of `ids`. Only a few traces
     /// are in memory at a time.
-    pub(crate) async fn load_traces<T>(
+    pub(crate) async fn load_traces<T: Send + 'static>(
         &self,
         ids: Vec<TraceId>,
-        convert: impl Fn(TraceId, &[SpanRecord]) -> Result<T, Error>,
+        convert: fn(TraceId, &[SpanRecord]) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
         let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
         let load = async |id: TraceId| {
-            let (trace, _memory) = executor.load_trace_with_memory(id).await?;
+            let (trace, memory) = executor.load_trace_with_memory(id).await?;
             self.outcome.lock().warnings.extend(trace.warning());
-            convert(id, &trace.spans)
+            tricord_runtime::blocking_when(trace.spans.len() > MAX_INLINE_SPANS, move || {
+                let _memory = memory;
+                convert(id, &trace.spans)
+            })
+            .await
         };
         let loads: Vec<_> = ids.into_iter().map(&load).collect();
         let converted = stream::iter(loads).buffered(TRACE_LOAD_CONCURRENCY).try_collect().await?;
@@ -163,21 +175,23 @@ impl<'a> CorrelationSession<'a> {
         Ok(states)
     }
 
-    /// Returns the oldest `limit` lines of a LogQL query in `period`.
+    /// Returns the oldest `limit` lines of a LogQL query in `period`, and their memory reservation.
     pub(crate) async fn query_lines(
         &self,
         query: &str,
         period: Period,
         limit: u32,
-    ) -> Result<LogLines, Error> {
+    ) -> Result<(LogLines, QueryResources), Error> {
         let LogqlExpr::Log(log) = tricord_logql::parse(query)? else {
             return Err(Error::Internal("expected a log query".to_owned()));
         };
         let range = LogRange { start_ns: period.start_ns(), end_ns: period.end_ns() };
         let executor = LogQueryExecutor::start(self.engine, self.context.clone()).await?;
         let lines = executor.query_lines(build_lines_query(&log, range, limit, true)).await?;
-        self.record_missing(executor.finish().0);
-        Ok(lines)
+        let (missing, mut memory) = executor.finish();
+        self.record_missing(missing);
+        memory.release_permit();
+        Ok((lines, memory))
     }
 
     /// Counts the lines of a LogQL query in `period`, grouped by the comma-separated `labels`. Each series has

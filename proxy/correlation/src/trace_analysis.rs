@@ -43,6 +43,8 @@ pub use summary::ListLimit;
 
 /// Approximate memory that the analysis needs per span, in addition to the stored span.
 pub const BYTES_PER_SPAN: u64 = 512;
+/// Traces up to this size are analyzed inline, because that is faster than handing them to the blocking pool.
+pub const MAX_INLINE_SPANS: usize = 500;
 
 /// A trace prepared for analysis: the span tree with clock skew corrected.
 #[derive(Debug)]

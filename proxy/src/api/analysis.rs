@@ -3,7 +3,7 @@
 use axum::extract::{Path, State};
 use serde::Serialize;
 use tricord_correlation::trace_analysis::{
-    BYTES_PER_SPAN, ListLimit, ServiceCalls, TraceAnalysis, TraceAnalyzer,
+    BYTES_PER_SPAN, ListLimit, MAX_INLINE_SPANS, ServiceCalls, TraceAnalysis, TraceAnalyzer,
 };
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
@@ -18,8 +18,6 @@ use crate::state::Proxy;
 const DEFAULT_LIMIT: usize = 100;
 /// Maximum value of the `limit` parameter.
 const MAX_LIMIT: u64 = 1000;
-/// Traces up to this size are analyzed inline, because that is faster than handing them to the blocking pool.
-const MAX_INLINE_SPANS: usize = 500;
 
 /// The report that the `view` parameter selects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

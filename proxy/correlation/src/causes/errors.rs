@@ -1,20 +1,22 @@
 //! Finds where the affected service's errors originate. Errors may be too rare for the general sample, so the
 //! data nodes count them exactly, and a separate sample of failed traces divides them among their origins.
 
+use std::collections::BTreeSet;
+
+use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
 
 use super::finding::{
     Evidence, EvidenceKind, Finding, QueryLanguage, format_proportion, rate_increase_score,
 };
-use super::sample::{
-    Observation, OperationKey, SampleComparison, SampleOptions, SpanEvent, TraceSample, event_id,
-};
+use super::loader::{SampleOptions, load_sample};
+use super::sample::{Observation, OperationKey, SampleComparison, SpanEvent, TraceSample, event_id};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use crate::significance::Proportion;
 
-const FAILED_SAMPLE: SampleOptions = SampleOptions { slices: 2, failed_only: true };
+const FAILED_SAMPLE: SampleOptions = SampleOptions { slices: 4, failed_only: true };
 
 /// The failures of a service in one period.
 struct ServiceFailures {
@@ -38,11 +40,11 @@ impl ServiceFailures {
                 spans.hits += count;
             }
         }
-        let options = SampleOptions {
-            slices: if spans.hits > 0.0 { FAILED_SAMPLE.slices } else { 0 },
-            ..FAILED_SAMPLE
+        let sample = match spans.hits > 0.0 {
+            true => load_sample(session, service, period, FAILED_SAMPLE).await?,
+            false => TraceSample::new(period),
         };
-        Ok(Self { spans, sample: TraceSample::load(session, service, period, options).await? })
+        Ok(Self { spans, sample })
     }
 
     /// Returns the observations in which an error originated in the operation.
@@ -55,10 +57,10 @@ impl ServiceFailures {
             .collect()
     }
 
-    /// Estimates the share of the service's spans that failed because of the operation.
-    fn attributed_to(&self, key: &OperationKey) -> Proportion {
-        let share = Proportion::new(self.origins(key).len(), self.sample.traces).share().min(1.0);
-        Proportion { hits: self.spans.hits * share, ..self.spans }
+    /// Returns the sampled traces in which an error originated in the operation, among all sampled traces.
+    fn origin_traces(&self, key: &OperationKey) -> Proportion {
+        let traces: BTreeSet<TraceId> = self.origins(key).into_iter().map(|one| one.trace).collect();
+        Proportion::new(traces.len(), self.sample.traces)
     }
 }
 
@@ -74,23 +76,23 @@ pub(super) async fn detect(
     let baseline = ServiceFailures::load(session, service, samples.baseline.period).await?;
     let mut findings = Vec::new();
     for key in window.sample.operations.keys() {
-        let origins = window.origins(key);
-        // A single failed trace can have any number of failed spans, and is never a finding.
-        if origins.len() < 2 {
+        let (traces, baseline_traces) = (window.origin_traces(key), baseline.origin_traces(key));
+        if traces.hits == 0.0 {
             continue;
         }
-        let (now, before) = (window.attributed_to(key), baseline.attributed_to(key));
+        // The evidence is only as strong as the sample, however many spans failed.
+        let share = window.spans.share() * traces.share();
+        let now = Proportion { hits: traces.hits, total: traces.hits / share };
+        let before =
+            Proportion { hits: baseline.spans.hits * baseline_traces.smoothed_share(), ..baseline.spans };
         let evidence = Evidence {
             kind: EvidenceKind::Errors,
             description: format!(
                 "{key} fails first in {} failed requests; {:.2}% of the spans of {service} fail because of \
                  it, compared with {:.2}% in the baseline",
-                format_proportion(Proportion::new(
-                    origins.len().min(window.sample.traces),
-                    window.sample.traces
-                )),
+                format_proportion(traces),
                 now.share() * 100.0,
-                before.share() * 100.0
+                baseline.spans.share() * baseline_traces.share() * 100.0
             ),
             language: QueryLanguage::Traceql,
             query: format!("{{ {} && status = error }}", key.span_condition()),
@@ -98,7 +100,7 @@ pub(super) async fn detect(
         };
         findings.push(
             Finding::for_operation(key, &samples.baseline, rate_increase_score(now, before), evidence)
-                .with_affected(origins),
+                .with_affected(window.origins(key)),
         );
     }
     Ok(findings)

@@ -13,6 +13,8 @@ use crate::period::Period;
 use crate::resource::{ResourceId, ServiceId};
 use crate::significance::{Proportion, binomial_surprise};
 
+const MAX_SINGLE_SLICE_SCORE: f64 = 0.9;
+
 /// What a piece of evidence shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -109,12 +111,19 @@ impl Finding {
         }
     }
 
-    /// Adds the observations in which the change was seen.
+    /// Adds the observations in which the change was seen. If they all come from one time slice, the finding is
+    /// not significant: under heavy traffic a slice's traces are nearly simultaneous, so a single pause affects
+    /// all of them.
     pub(super) fn with_affected<'a>(mut self, affected: impl IntoIterator<Item = &'a Observation>) -> Self {
+        let mut slices = BTreeSet::new();
         for observation in affected {
+            slices.insert(observation.slice.start_ms);
             let mut resources = observation.callee.iter().chain([&observation.resource]);
             self.resources.extend(resources.find(|resource| resource.service == self.service).cloned());
             self.traces.push((observation.trace, observation.end_ns));
+        }
+        if slices.len() < 2 {
+            self.score = self.score.min(MAX_SINGLE_SLICE_SCORE);
         }
         self
     }

@@ -1,7 +1,7 @@
 //! Finds operations and calls whose self time rose. Self time excludes waiting for children, so a slow service
 //! does not make its callers suspects.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::{Evidence, EvidenceKind, Finding, QueryLanguage, format_latency, format_proportion};
 use super::sample::{Observation, OperationKey, SampleComparison, TraceSample};
@@ -56,8 +56,7 @@ fn find_slowdown<'a>(
     window.sort_by_key(|observation| std::cmp::Reverse(observation.self_ns));
     let total = window.len();
     let slow = window.iter().take_while(|observation| observation.self_ns >= min_slow_ns);
-    // A single slow request is never a finding.
-    let candidates = slow.enumerate().skip(1).map(|(index, observation)| {
+    let candidates = slow.enumerate().map(|(index, observation)| {
         let threshold_ns = observation.self_ns;
         let exceeding = baseline_ns.len() - baseline_ns.partition_point(|self_ns| *self_ns < threshold_ns);
         // Beyond the baseline's maximum, assume a heavy tail: twice the duration is half as likely.
@@ -130,6 +129,11 @@ fn call_graph(sample: &TraceSample) -> CallGraph<'_> {
                 graph.entry(&key.service).or_default().entry(&callee.service).or_default().push(observation);
             }
         }
+    }
+    // Count a trace once per pair of processes, even if it makes several kinds of calls.
+    for calls in graph.values_mut().flat_map(BTreeMap::values_mut) {
+        let mut seen = BTreeSet::new();
+        calls.retain(|call| seen.insert((call.trace, &call.resource, &call.callee)));
     }
     graph
 }

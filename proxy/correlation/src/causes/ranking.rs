@@ -11,7 +11,8 @@ use super::sample::SampleComparison;
 use crate::resource::{ResourceId, ServiceId};
 
 const MAX_CAUSES: usize = 3;
-/// The most findings that are compared with each other. Weaker findings cannot reach the top anyway.
+/// The most findings that are compared with each other, per service and kind and in total.
+const MAX_SIMILAR_FINDINGS: usize = 3;
 const MAX_FINDINGS: usize = 200;
 /// The score from which a finding is listed as supporting evidence of a cause.
 const MIN_SUPPORTING_SCORE: f64 = 0.3;
@@ -48,6 +49,12 @@ pub struct Cause {
 pub(super) fn rank(mut findings: Vec<Finding>, samples: &SampleComparison) -> Vec<Cause> {
     findings.retain(|finding| finding.score >= MIN_SUPPORTING_SCORE);
     findings.sort_by(|a, b| b.score.total_cmp(&a.score));
+    let mut counts: BTreeMap<(ServiceId, EvidenceKind), usize> = BTreeMap::new();
+    findings.retain(|finding| {
+        let count = counts.entry((finding.service.clone(), finding.evidence.kind)).or_default();
+        *count += 1;
+        *count <= MAX_SIMILAR_FINDINGS
+    });
     findings.truncate(MAX_FINDINGS);
     let ceilings = score_ceilings(&findings);
     let mut services: BTreeMap<ServiceId, Vec<(Finding, f64)>> = BTreeMap::new();
@@ -88,7 +95,7 @@ fn score_ceilings(findings: &[Finding]) -> Vec<f64> {
             other.service != finding.service
                 && preceded as f64 >= DOMINANT_SHARE * finding.traces.len() as f64
         });
-        explaining.map(|(other, _)| other.score * EXPLAINED_FACTOR).reduce(f64::max).unwrap_or(f64::INFINITY)
+        explaining.map(|(other, _)| other.score * EXPLAINED_FACTOR).fold(f64::INFINITY, f64::min)
     };
     findings.iter().map(ceiling).collect()
 }

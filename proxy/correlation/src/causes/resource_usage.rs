@@ -15,11 +15,14 @@ use crate::resource::{ResourceId, any_of};
 use crate::session::CorrelationSession;
 
 /// Matches the usage metrics of OpenTelemetry, cAdvisor, kube-state-metrics and the Prometheus client libraries.
-const METRIC_NAMES: &str = ".*(cpu_.*(usage|utilization|time|seconds)|memory_.*(usage|used|utilization|working_set|rss)\
+const METRIC_NAMES: &str = ".*(cpu_.*(usage|utilization|seconds_total)|memory_.*(usage|used|utilization|working_set|rss)\
                             |resident_memory|restart).*";
-/// The number of points that are read per series and period, and their minimum interval.
-const MAX_POINTS: i64 = 30;
-const MIN_STEP_MS: i64 = 60_000;
+/// Excludes the cumulative series of histograms and summaries.
+const EXCLUDED_METRIC_NAMES: &str = ".*_(bucket|count|sum)";
+/// The interval between points. It is equal in both periods, because longer intervals smooth out peaks.
+const STEP_MS: i64 = 60_000;
+/// Only this many points at the end of a period are read.
+const MAX_POINTS: i64 = 120;
 /// A value is high if it exceeds the baseline's maximum by this factor.
 const HIGH_FACTOR: f64 = 2.0;
 /// The number of high points from which a rise is significant on its own. A shorter spike only supports other
@@ -29,9 +32,9 @@ const SIGNIFICANT_POINTS: f64 = 3.0;
 const MAX_SCORE: f64 = 1.2;
 
 /// Returns the values of a gauge, or the rates of a counter.
-fn usage_values(series: &SeriesColumn, step_ms: i64) -> Vec<f64> {
+fn usage_values(series: &SeriesColumn) -> Vec<f64> {
     let values = match is_counter(&series.labels) {
-        true => series.floats.windows(2).map(|pair| (pair[1] - pair[0]) * 1000.0 / step_ms as f64).collect(),
+        true => series.floats.windows(2).map(|pair| (pair[1] - pair[0]) * 1000.0 / STEP_MS as f64).collect(),
         false => series.floats.clone(),
     };
     // This also removes absent points, which are NaN, and counter resets.
@@ -47,18 +50,19 @@ async fn load_usage(
     selector: &str,
     period: Period,
 ) -> Result<Vec<(Labels, Vec<f64>)>, Error> {
-    let step_ms = (period.duration_ms() / MAX_POINTS).max(MIN_STEP_MS).min(period.duration_ms());
-    let steps = period.duration_ms() / step_ms;
-    let grid = EvalGrid { start_ms: period.end_ms - (steps - 1) * step_ms, end_ms: period.end_ms, step_ms };
+    let steps = (period.duration_ms() / STEP_MS).clamp(1, MAX_POINTS);
+    let grid =
+        EvalGrid { start_ms: period.end_ms - (steps - 1) * STEP_MS, end_ms: period.end_ms, step_ms: STEP_MS };
     let series =
         session.skip_over_limit("resource metrics", session.evaluate_promql(selector, grid).await)?;
-    Ok(series.iter().flatten().map(|series| (series.labels.clone(), usage_values(series, step_ms))).collect())
+    Ok(series.iter().flatten().map(|series| (series.labels.clone(), usage_values(series))).collect())
 }
 
 /// The sampled processes, by the label values that identify their series.
 struct ProcessIndex<'a> {
     by_job_and_instance: BTreeMap<(String, &'a str), &'a Arc<ResourceId>>,
-    by_pod: BTreeMap<&'a str, &'a Arc<ResourceId>>,
+    /// The key is the pod's namespace, which may be empty, and its name.
+    by_pod: BTreeMap<(String, String), &'a Arc<ResourceId>>,
 }
 
 impl<'a> ProcessIndex<'a> {
@@ -69,7 +73,9 @@ impl<'a> ProcessIndex<'a> {
             by_job_and_instance: instances
                 .map(|one| ((one.service.to_string(), &*one.instance), one))
                 .collect(),
-            by_pod: pods.map(|resource| (resource.pod.as_str(), resource)).collect(),
+            by_pod: pods
+                .map(|resource| ((resource.pod_namespace.clone(), resource.pod.clone()), resource))
+                .collect(),
         }
     }
 
@@ -79,15 +85,20 @@ impl<'a> ProcessIndex<'a> {
             self.by_job_and_instance.keys().map(|(job, instance)| (job.as_str(), *instance)).unzip();
         let otlp =
             (!jobs.is_empty()).then(|| format!("job=~{}, instance=~{}", any_of(jobs), any_of(instances)));
-        let scraped = (!self.by_pod.is_empty()).then(|| format!("pod=~{}", any_of(self.by_pod.keys())));
-        let selector = |matchers: String| format!("{{{METRIC_NAME}=~{}, {matchers}}}", quote(METRIC_NAMES));
+        let scraped = (!self.by_pod.is_empty())
+            .then(|| format!("pod=~{}", any_of(self.by_pod.keys().map(|(_, pod)| pod))));
+        let (names, excluded) = (quote(METRIC_NAMES), quote(EXCLUDED_METRIC_NAMES));
+        let selector =
+            |matchers| format!("{{{METRIC_NAME}=~{names}, {METRIC_NAME}!~{excluded}, {matchers}}}");
         otlp.into_iter().chain(scraped).map(selector).collect()
     }
 
     fn find(&self, labels: &Labels) -> Option<&'a Arc<ResourceId>> {
         let get = |name: &str| labels.get(name).unwrap_or_default();
         let process = self.by_job_and_instance.get(&(get("job").to_owned(), get("instance"))).copied();
-        process.or_else(|| self.by_pod.get(get("pod")).copied())
+        let find_pod =
+            |namespace: &str| self.by_pod.get(&(namespace.to_owned(), get("pod").to_owned())).copied();
+        process.or_else(|| find_pod(get("namespace"))).or_else(|| find_pod(""))
     }
 }
 

@@ -203,7 +203,7 @@ async fn sample(
     let mut counts = AttributeCounts::default();
     let slices: Vec<Period> = period.slices(SAMPLE_SLICES).collect();
     for slice in slices {
-        let result = session.query_lines(query, slice, SAMPLE_LINES_PER_SLICE).await?;
+        let (result, _memory) = session.query_lines(query, slice, SAMPLE_LINES_PER_SLICE).await?;
         for labels in result.lines.iter().filter_map(|line| result.labels.get(line.labels_index as usize)) {
             for (name, value) in labels.stream.iter().chain(&labels.metadata).chain(&labels.parsed) {
                 counts.add(name.clone(), Value::Text(value.clone().into()), 1);

@@ -1,14 +1,15 @@
 //! A flat view of the spans of a trace, for comparing many traces with each other.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use foldhash::fast::RandomState;
 use tricord_traceql::value::Kind;
 
+use super::TraceAnalyzer;
 use super::errors::find_origins;
 use super::spans::peer_attribute;
-use super::{SelfTimeOwner, TraceAnalyzer};
 use crate::resource::ResourceId;
 
 /// A system that a span calls, according to the span's attributes.
@@ -45,7 +46,10 @@ pub(crate) struct SpanProfile {
 #[derive(Debug)]
 pub(crate) struct TraceProfile {
     pub(crate) spans: Vec<SpanProfile>,
-    /// Whether the trace refers to a span that never arrived.
+    /// The start and end of the trace before clock skew correction, in Unix nanoseconds.
+    pub(crate) time_ns: Range<i64>,
+    /// Whether a span never arrived. A missing root does not count, because many proxies start traces without
+    /// sending spans.
     pub(crate) has_lost_spans: bool,
 }
 
@@ -69,8 +73,8 @@ impl TraceProfile {
             let position = spans.len();
             positions[index as usize] = Some(position);
             let is_callee = tree_parent.is_some_and(|parent| {
-                analyzer.self_time_owner(parent) == SelfTimeOwner::Gap
-                    && span.is_called_by(&analyzer.spans[parent as usize])
+                let caller = &analyzer.spans[parent as usize];
+                caller.kind == Kind::Client && span.is_called_by(caller)
             });
             if let Some(caller) = parent.filter(|_| is_callee) {
                 spans[caller].callee.get_or_insert(position);
@@ -94,7 +98,15 @@ impl TraceProfile {
                 is_error_origin: is_origin[index as usize],
             });
         }
-        Self { spans, has_lost_spans: analyzer.spans.len() > analyzer.records.len() }
+        let to_signed = |time_ns: u64| i64::try_from(time_ns).unwrap_or(i64::MAX);
+        let end_ns =
+            analyzer.records.iter().map(|record| record.end_ns).max().unwrap_or(0).max(analyzer.base_time_ns);
+        let mut lost = analyzer.records.len() as u32..analyzer.spans.len() as u32;
+        Self {
+            spans,
+            time_ns: to_signed(analyzer.base_time_ns)..to_signed(end_ns),
+            has_lost_spans: lost.any(|index| analyzer.tree.parent(index).is_some()),
+        }
     }
 }
 
