@@ -99,6 +99,12 @@ impl<'a> CorrelationSession<'a> {
         Ok(reservation)
     }
 
+    /// Returns the context of the next query. Once a shard is missing, queries no longer wait for it.
+    fn next_context(&self) -> QueryContext {
+        let context = self.context.clone();
+        if self.is_partial() { context.without_shard_wait() } else { context }
+    }
+
     fn record_missing(&self, missing: Vec<MissingShard>) {
         self.outcome.lock().missing.extend(missing);
     }
@@ -112,7 +118,7 @@ impl<'a> CorrelationSession<'a> {
     ) -> Result<Vec<TraceSummary>, Error> {
         let (start_ns, end_ns) = (period.start_ns().unsigned_abs(), period.end_ns().unsigned_abs());
         let search = TraceqlSearch { query: query.to_owned(), start_ns, end_ns, limit, spans_per_set: 1 };
-        let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let traces = executor.search_traceql(search).await?;
         self.record_missing(traces.missing);
         Ok(traces.items)
@@ -125,7 +131,7 @@ impl<'a> CorrelationSession<'a> {
         ids: Vec<TraceId>,
         convert: fn(TraceId, &[SpanRecord]) -> Result<T, Error>,
     ) -> Result<Vec<T>, Error> {
-        let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let load = async |id: TraceId| {
             let (trace, memory) = executor.load_trace_with_memory(id).await?;
             self.outcome.lock().warnings.extend(trace.warning());
@@ -153,7 +159,7 @@ impl<'a> CorrelationSession<'a> {
             return Err(Error::Internal("expected a TraceQL metric query".to_owned()));
         };
         let grid = StepGrid::with_points(period.end_ns(), period.end_ns() - period.start_ns(), 1);
-        let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let result = executor.evaluate_metrics(&series, grid, Some(0), is_weighted).await?;
         self.record_missing(result.missing);
         self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
@@ -169,7 +175,7 @@ impl<'a> CorrelationSession<'a> {
         tricord_traceql::parse(&query).map_err(|error| Error::BadData(error.to_string()))?;
         let (first_ns, step_ns) = (period.end_ns(), period.end_ns() - period.start_ns());
         let query = TraceqlSeries { query, first_ns, step_ns, points: 1, exemplars: 0 };
-        let executor = TraceQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let (states, missing) = executor.gather_states(0, query).await?;
         self.record_missing(missing);
         Ok(states)
@@ -186,7 +192,7 @@ impl<'a> CorrelationSession<'a> {
             return Err(Error::Internal("expected a log query".to_owned()));
         };
         let range = LogRange { start_ns: period.start_ns(), end_ns: period.end_ns() };
-        let executor = LogQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let executor = LogQueryExecutor::start(self.engine, self.next_context()).await?;
         let lines = executor.query_lines(build_lines_query(&log, range, limit, true)).await?;
         let (missing, mut memory) = executor.finish();
         self.record_missing(missing);
@@ -215,7 +221,7 @@ impl<'a> CorrelationSession<'a> {
         let LogqlExpr::Metric(expr) = tricord_logql::parse(query)? else {
             return Err(Error::Internal("expected a LogQL metric query".to_owned()));
         };
-        let executor = LogQueryExecutor::start(self.engine, self.context.clone()).await?;
+        let executor = LogQueryExecutor::start(self.engine, self.next_context()).await?;
         let value = executor.evaluate(expr, StepGrid::instant(period.end_ns())).await?;
         self.record_missing(executor.finish().0);
         Ok(match value {
@@ -233,7 +239,7 @@ impl<'a> CorrelationSession<'a> {
         let expr = tricord_promql::parser::parse(query, &ParserOptions::default())
             .map_err(|error| Error::Internal(format!("invalid generated query {query}: {error}")))?;
         let request = QueryRequest {
-            context: self.context.clone(),
+            context: self.next_context(),
             expr,
             text: query.into(),
             grid,

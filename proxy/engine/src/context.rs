@@ -18,6 +18,7 @@ pub struct QueryContext {
     pub(crate) deadline: Instant,
     pub(crate) limits: QueryLimits,
     pub(crate) max_concurrent: usize,
+    pub(crate) awaits_missing_shards: bool,
     allows_partial: bool,
 }
 
@@ -25,7 +26,15 @@ impl QueryContext {
     pub(crate) fn new(tenants: TenantSet, now_ms: i64, limits: TenantQueryLimits) -> Self {
         let TenantQueryLimits { limits, timeout, max_concurrent } = limits;
         let deadline = Instant::now() + timeout;
-        Self { tenants, now_ms, deadline, limits, max_concurrent, allows_partial: false }
+        Self {
+            tenants,
+            now_ms,
+            deadline,
+            limits,
+            max_concurrent,
+            awaits_missing_shards: true,
+            allows_partial: false,
+        }
     }
 
     /// Shortens the timeout to `timeout` from now. A longer timeout has no effect.
@@ -42,6 +51,14 @@ impl QueryContext {
     #[must_use]
     pub fn with_partial_results(mut self, allowed: bool) -> Self {
         self.allows_partial = allowed;
+        self
+    }
+
+    /// Reports missing shards without waiting for them. A client that runs many queries for one request uses
+    /// this after the first of them has waited in vain.
+    #[must_use]
+    pub fn without_shard_wait(mut self) -> Self {
+        self.awaits_missing_shards = false;
         self
     }
 

@@ -62,6 +62,8 @@ pub struct ScatterJob {
     pub replica_selection: ReplicaSelection,
     /// The deadline of the query.
     pub deadline: Instant,
+    /// Whether to wait for a shard without a live replica before reporting it as missing.
+    pub awaits_missing_shards: bool,
 }
 
 /// The cost of one call to a data node.
@@ -229,7 +231,9 @@ impl ScatterExecutor {
                 }
                 Some(Err(failure)) => self.handle_failure(failure, &mut state)?,
                 None => {
-                    match state.next_round(&map, self.config.retry_timeout, job.deadline, Instant::now()) {
+                    let timeout =
+                        if job.awaits_missing_shards { self.config.retry_timeout } else { Duration::ZERO };
+                    match state.next_round(&map, timeout, job.deadline, Instant::now()) {
                         Some(wait) => _ = self.cluster.wait_for_newer_map(map.version, wait).await,
                         None => break,
                     }

@@ -116,6 +116,7 @@ impl TenantFanout<'_> {
             tenant: tenant.clone(),
             shards,
             fragment,
+            awaits_missing_shards: context.awaits_missing_shards,
             replica_selection: self.selection,
             deadline: context.deadline,
         }
