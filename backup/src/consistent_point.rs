@@ -50,8 +50,9 @@ pub(crate) async fn find_positions(cluster: &ClusterHandle) -> BTreeMap<u32, u64
 }
 
 fn is_consistent(before: &ClusterProgress, point: &ClusterProgress, after: &ClusterProgress) -> bool {
-    // If a shard's latest period end was already committed in `before`, it precedes every position in
-    // `point`.
+    // A shard's `span_period_seq` is the position of the WAL entry that ended its latest span metrics period.
+    // If that entry was already committed in `before`, it was appended before any position in `point` was
+    // read.
     after.iter().all(|(shard, after)| {
         let has_period_end = |progress: &ClusterProgress| {
             progress.get(shard).is_some_and(|progress| progress.committed_seq >= after.span_period_seq)

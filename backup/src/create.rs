@@ -276,7 +276,7 @@ impl BackupJob<'_> {
         Err(CopyError::Remote(last_error))
     }
 
-    /// Copies a shard from one node, or only the WAL entries in `tail`.
+    /// Copies a shard from one node. If `tail` is set, copies only that range of WAL entries.
     async fn copy_from(
         &self,
         map: &ShardMap,

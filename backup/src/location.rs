@@ -308,13 +308,13 @@ fn none_if_not_found<T>(result: object_store::Result<T>) -> object_store::Result
     }
 }
 
-/// Reads an object, and stops as soon as it has more than `max_bytes`.
+/// Reads an object. Stops early once more than `max_bytes` have been read.
 async fn download(store: &Arc<dyn ObjectStore>, key: &Key, max_bytes: u64) -> object_store::Result<Vec<u8>> {
     let content = store.get(key).await?.into_stream();
     collect(content, max_bytes).await
 }
 
-/// Concatenates a stream, and stops as soon as it has more than `max_bytes`.
+/// Concatenates a stream. Stops early once more than `max_bytes` have been read.
 async fn collect<E>(mut content: BoxStream<'static, Result<Bytes, E>>, max_bytes: u64) -> Result<Vec<u8>, E> {
     let mut buffer = Vec::new();
     while buffer.len() as u64 <= max_bytes {

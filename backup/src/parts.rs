@@ -70,7 +70,8 @@ impl PartWriter {
         }
         let length = data.len() as u64;
         let compressed = Bytes::from(spawn_blocking(move || zstd::bulk::compress(&data, ZSTD_LEVEL)).await??);
-        // Numbers are unique within the backup, because a shard's transfer may restart from another node.
+        // All shards share one counter, so that a transfer that restarts from another node never reuses a
+        // file name.
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         let name = format!("{}/{}", self.backup_name, part_name(shard, number));
         let file = PartFile {
@@ -199,7 +200,7 @@ pub(crate) async fn verify_part(
 }
 
 /// Streams a shard to a data node, with `header` in the first chunk. The final chunk is sent only after all
-/// files have passed verification. Otherwise the returned task yields the error.
+/// files have passed verification. If a file fails verification, the returned task yields the error.
 pub(crate) fn stream_shard(
     location: BackupLocation,
     copy: ShardBackup,

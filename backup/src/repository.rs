@@ -1,10 +1,11 @@
 //! Manages the backups in a location, one directory each. Concurrent processes share a location without
 //! locks.
 //!
-//! A backup reuses files of earlier backups, which must not be deleted while it runs. A process therefore
-//! writes an in-progress marker to its directory before it lists the location, and renews the marker until
-//! its manifest is written. Cleanup first deletes manifests, then checks for markers of other processes, and
-//! deletes no other file if it finds one. A backup writes only to its own directory, whose name is unique.
+//! A backup reuses files of earlier backups, and those files must not be deleted while the backup runs. A
+//! process therefore writes an in-progress marker to its directory before it lists the location, and renews
+//! the marker until its manifest is written. Cleanup first deletes manifests, then checks for markers of
+//! other processes. If it finds such a marker, it deletes nothing more. A backup writes only to its own
+//! directory, whose name is unique.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, SystemTime};

@@ -18,7 +18,8 @@ use tricord_runtime::Backoff;
 const RETRY_TIMEOUT: Duration = Duration::from_secs(300);
 const MIN_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(15);
-/// Timeout of the first attempt, without the time to transfer the data. It doubles whenever it expires.
+/// Timeout of the first attempt, excluding the time to transfer the data. The timeout doubles after each
+/// attempt that times out.
 const MIN_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(15);
 /// The transfer rate that the timeout of the first attempt assumes.
 const MIN_BYTES_PER_S: u64 = 128 << 10;
@@ -86,8 +87,9 @@ impl RequestRetrier {
 /// Whether a retry can succeed: after network errors, server errors and throttling, but not after errors in
 /// the request or its credentials.
 fn is_transient(error: &object_store::Error) -> bool {
-    // The client exposes the HTTP status and S3's error code only in its message. S3 sends `RequestTimeout`
-    // with status 400, and the other two codes also with status 200.
+    // The client exposes the HTTP status and S3's error code only in its error message. The status alone is
+    // not enough: S3 sends `RequestTimeout` with status 400, and can send `InternalError` and `SlowDown` with
+    // status 200.
     const MARKERS: [&str; 9] = [
         "status code: 408",
         "status code: 429",

@@ -43,8 +43,8 @@ const COLUMNS: [StepColumn; 6] = [
     ("query of one host ns/sample", |step| step.one_host_ns),
 ];
 
-/// Returns a base load, the base load with ten times the time range, and loads with ten times more series
-/// each, up to `max_series`.
+/// Returns the loads in this order: a base load, the base load with ten times the time range, and then loads
+/// whose series count grows tenfold at each step, up to `max_series`.
 fn series_growth_loads(max_series: usize) -> Vec<LoadScenario> {
     let load = |series: usize| LoadScenario {
         series: series / SERIES_PER_HOST * SERIES_PER_HOST,

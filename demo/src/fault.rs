@@ -98,7 +98,8 @@ pub(crate) struct Fault {
 }
 
 impl Fault {
-    /// Chooses the targets and the severity. The services of the decoys are never the faulty service.
+    /// Chooses the targets and the severity. The faulty service is never one of the two decoys, `ads` and
+    /// `harmless_deployment`.
     pub(crate) fn new(seed: u64, kind: FaultKind, harmless_deployment: &Service) -> Self {
         let mut random = Random::new(seed, "fault", &[kind as i64]);
         let is_eligible = |service: &Service| match kind {

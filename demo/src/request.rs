@@ -18,7 +18,8 @@ use crate::topology::{ADS, ENDPOINTS, Operation, Pod, REGIONS, Step};
 const REQUEST_INTERVAL_MS: f64 = 1_500.0;
 const CALL_TIMEOUT_MS: f64 = 1_000.0;
 const MAX_ATTEMPTS: usize = 4;
-/// The shares of requests that a healthy pod fails, and rejects with a retryable error.
+/// The share of requests that fail on a healthy pod. `NORMAL_REJECTION_RATE` is the share that such a pod
+/// rejects with a retryable error.
 const NORMAL_ERROR_RATE: f64 = 0.002;
 const NORMAL_REJECTION_RATE: f64 = 0.005;
 

@@ -22,7 +22,8 @@ use crate::targets;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Mutated inputs per target of cost 1.
+/// Number of mutated inputs for a target whose `cost` is 1. Other targets get this number divided by their
+/// cost.
 const MUTATIONS: u64 = 300;
 const MAX_CPU_SECONDS: f64 = 1.0;
 const MAX_MEMORY_GROWTH_KIB: u64 = 128 << 10;

@@ -27,8 +27,8 @@ type ShardSeriesCounts = HashMap<ShardId, (u64, Instant)>;
 impl SeriesUsage {
     /// Returns each shard's quota for a request, or an empty map if `max_series` is 0 (unlimited).
     ///
-    /// If the tenant's remaining quota covers the whole request, every shard gets all of it. Otherwise it is
-    /// divided in proportion to `series_per_shard`.
+    /// If the tenant's remaining quota covers the whole request, every shard gets the entire remaining quota.
+    /// Otherwise the remaining quota is divided among the shards in proportion to `series_per_shard`.
     pub(crate) fn quotas(
         &self,
         tenant: &Tenant,

@@ -110,8 +110,8 @@ async fn restores_backup_taken_under_load() -> Result<()> {
     let (location, flags) = (dir.path().join("backup"), server_flags(dir.path())?);
     let batches = backup_under_load(&location, flags.clone()).await?;
 
-    // Data from rules and self-monitoring must not prevent a restore, even after a restart has flushed it
-    // from the WAL.
+    // Data from rules and self-monitoring must not prevent a restore, even after a restart has flushed that
+    // data from the WAL.
     let mut single =
         SingleProcess::builder(BINARY).flags(flags.clone()).flags(["--shards=8"]).start().await?;
     let client = single.client();

@@ -175,7 +175,7 @@ async fn cluster_returns_the_same_bytes_as_a_single_process() -> Result<()> {
     let metadata = cluster.metadata_addresses();
     run_tricord(&["tenant", "limits", "serial", "--max-concurrent-queries", "1", "--metadata", &metadata])
         .await?;
-    // A new proxy has the limit as soon as it is ready.
+    // Restart the proxy, because a newly started proxy knows the tenant's limit as soon as it is ready.
     cluster.kill("proxy-1").await?;
     cluster.restart("proxy-1").await?;
 

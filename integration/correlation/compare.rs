@@ -10,7 +10,8 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const SECOND_NS: u64 = 1_000_000_000;
 const REQUESTS: u64 = 1_500;
 const FAILURES: u64 = 200;
-/// The planted value. Its quotes test that the returned queries escape it.
+/// The product that most failed requests have. It contains quotes to test that the returned queries escape
+/// them.
 const PRODUCT: &str = "lamp \"XL\"";
 
 /// One of `REQUESTS` requests, of which the first `FAILURES` fail.
@@ -30,7 +31,8 @@ impl Request {
         let product = if n < 140 { PRODUCT.to_owned() } else { format!("product-{}", n % 400) };
         let pod = if self.is_failed() && n % 10 < 6 { 0 } else { 1 + n % 7 };
         let pod = if n % 100 == 99 { 0 } else { pod };
-        // The cohort has the same counts as pod 0, but on other requests.
+        // The `beta` cohort has as many failed and successful requests as pod 0, but they are different
+        // requests.
         let is_in_cohort = (10..132).contains(&n) || (300..313).contains(&n);
         vec![
             ("product", product),

@@ -9,13 +9,13 @@ use crate::traces::apis::now_ns;
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// The parent's position in the trace (from 1, or 0 for the root), the service, the span name and the value
-/// of `tier`. A span named `decline` fails.
+/// A span's parent (its 1-based position in the trace, or 0 if the span is the root), service, name and
+/// `tier` attribute. A span named `decline` fails.
 type SpanSpec = (u64, &'static str, &'static str, &'static str);
 
 /// The number of copies, the environment and the spans of each kind of request.
 const REQUESTS: [(u64, &str, &[SpanSpec]); 8] = [
-    // Calls the service twice, and has the attribute on two spans below the root.
+    // Calls `pay`, the analyzed service, twice. Two spans below the root have the `tier` attribute.
     (
         4,
         "prod",
@@ -37,7 +37,7 @@ const REQUESTS: [(u64, &str, &[SpanSpec]); 8] = [
         ],
     ),
     (2, "prod", &[(0, "web", "buy", ""), (1, "cart", "order", "gold")]),
-    // `search` is in a trace with the service, but does not call it.
+    // `search` is in the same trace as `pay`, but does not call `pay`.
     (3, "prod", &[(0, "app", "\"quote\"", ""), (1, "search", "find", ""), (1, "pay", "price", "")]),
     (5, "prod", &[(0, "web", "browse", "free"), (1, "search", "find", "")]),
     (1, "prod", &[(0, "pay", "settle", "")]),
@@ -64,7 +64,7 @@ async fn start_with_requests() -> Result<SingleProcess> {
                 "name": name, "attributes": attributes, "status": { "code": code },
                 "startTimeUnixNano": start_ns.to_string(), "endTimeUnixNano": (start_ns + 1000).to_string(),
             });
-            // `pay` uses both spellings of the environment.
+            // The spans of `pay` use both the current and the deprecated name of the environment attribute.
             let key = if id == 1 { "deployment.environment" } else { "deployment.environment.name" };
             let resource = [attribute("service.name", service), attribute(key, environment)];
             groups

@@ -21,7 +21,8 @@ const MIN_BATCH_LINES: u64 = 48;
 const MAX_BATCH_LINES: u64 = 4_800;
 /// Timestamp increment between lines. Every fourth line repeats the timestamp of the previous line.
 const STEP_NS: i64 = 1_000;
-/// Lines that one verification query covers. It is below [`QUERY_LIMIT`], so that duplicates are visible.
+/// Number of lines that one verification query covers. It is below [`QUERY_LIMIT`], so that duplicates are
+/// visible.
 const LINES_PER_QUERY: u64 = 4_000;
 const QUERY_LIMIT: &str = "5000";
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);

@@ -21,7 +21,7 @@ pub(crate) const ORACLE_SERIES: usize = 24;
 const MIN_BATCH_SERIALS: u64 = 3;
 /// Maximum number of serials per request, for a writer that lags its target rate.
 const MAX_BATCH_SERIALS: u64 = 250;
-/// Serials that one verification query covers.
+/// Number of serials that one verification query covers.
 const SERIALS_PER_QUERY: u64 = 20_000;
 
 pub(crate) fn now_ms() -> i64 {

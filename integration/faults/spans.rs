@@ -34,7 +34,7 @@ const MAX_BATCH_SPANS: u64 = 4_800;
 const STEP_NS: u64 = 50_000;
 /// The root span of every eighth trace starts this much earlier, which puts it in another window.
 const EARLY_ROOT_OFFSET_NS: u64 = 40 * 60 * 1_000_000_000;
-/// Traces that one verification search covers.
+/// Number of traces that one verification search covers.
 const TRACES_PER_SEARCH: u64 = 240;
 /// Result limit of a verification search. It exceeds [`TRACES_PER_SEARCH`], so that unexpected traces are
 /// visible.

@@ -48,7 +48,8 @@ async fn equal_records_are_stored_and_retries_are_not() -> Result<()> {
         json!({"streams": [{"stream": {"app": "loki"}, "values": [[time_ns, "tick"], [time_ns, "tick"]]}]});
     for _attempt in 0..2 {
         send_bulk(&client, &vec![document("bulk", "tick"); 12]).await?;
-        // A batch boundary between two equal lines: both requests have the same content for one stream.
+        // Split two equal lines across two requests, so that both requests have the same content for the
+        // stream `split`.
         send_bulk(&client, &[document("other", "before"), document("split", "tick")]).await?;
         send_bulk(&client, &[document("split", "tick"), document("other", "after")]).await?;
         client.post("/v1/logs", &[JSON], otlp.to_string()).await?.success()?;

@@ -82,8 +82,9 @@ async fn stores_its_own_logs() -> Result<()> {
             system_tenant.get("/loki/api/v1/query_range", &[("query", query)]).await?.success()?.json()?;
         Ok(response["data"]["result"].as_array().context("no streams")?.clone())
     };
-    // Queries of the tenant `tricord` are logged to the terminal, but not stored. Run such a query first: if
-    // its line were stored, it would be visible by the time the second query's line is.
+    // Queries of the tenant `tricord` are logged to the terminal, but their log lines are not stored. Run
+    // such a query first. If its line were stored, that line would be visible no later than the line of the
+    // second query.
     system_tenant.query(&slow_query(4711), None).await?;
     client.query(&slow_query(4712), None).await?;
     let find_line = || async {

@@ -174,7 +174,7 @@ fn help_describes_commands_and_settings() {
     {
         assert!(help.contains(expected), "no {expected} in\n{help}");
     }
-    // A metadata member serves neither API, so the help must name the roles that use these ports.
+    // A metadata member serves neither the query APIs nor OTLP, so its help must name the roles that do.
     let metadata = text(&run_tricord(&["metadata", "--help"], &[]).stdout);
     let metadata = metadata.split_whitespace().collect::<Vec<_>>().join(" ");
     for expected in ["APIs on proxies", "OTLP over gRPC on ingesters"] {

@@ -182,7 +182,8 @@ fn distribute_buckets<'a>(
     };
     let mut assignments: Vec<(String, BTreeSet<u32>)> =
         rulers.map(|id| (id.clone(), current_buckets(id))).collect();
-    // The rulers with the most buckets keep the remainder.
+    // If the buckets do not divide evenly, the rulers that currently have the most buckets get one extra
+    // each.
     assignments.sort_by_key(|(_, buckets)| std::cmp::Reverse(buckets.len()));
     let (count, total) = (assignments.len().max(1), RULE_BUCKETS as usize);
     let quota = |index: usize| total / count + usize::from(index < total % count);

@@ -328,8 +328,8 @@ impl ReplicaManager {
         self.min_map_version.raise(version.max(self.cluster.map().version))
     }
 
-    /// Returns the minimum shard map version, which heartbeats report. From this version, an old metadata
-    /// group detects that it was replaced by a newer group.
+    /// Returns the minimum shard map version, which heartbeats report. An old metadata group uses this
+    /// version to detect that a newer group has replaced it.
     pub(crate) fn followed_version(&self) -> u64 {
         self.min_map_version.version()
     }

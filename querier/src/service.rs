@@ -99,7 +99,8 @@ impl DataNode for QuerierService {
         loop {
             let (store, draining) = (self.replicas.store.clone(), self.draining.clone());
             let response = blocking(move || flush_store(&store, request, &draining)).await?;
-            // A follower learns the commit position with a delay, and flushes only committed entries.
+            // Retry while deletes are pending, because a follower flushes only committed entries and learns
+            // the commit position with a delay.
             if response.deletes_left == 0 || started.elapsed() > CLEANUP_TIMEOUT {
                 return Ok(response);
             }

@@ -72,8 +72,8 @@ enum AppendOutcome {
 
 impl AppendOutcome {
     /// Returns an outcome that waits for the shard's last entry. Used when an earlier request already
-    /// appended the same change. That entry may still be replicating, and the retry must not be acknowledged
-    /// before it.
+    /// appended the same change. The earlier request's entry may still be replicating, and the retry must not
+    /// be acknowledged before that entry is.
     fn wait_for_last_entry(handle: &Arc<ReplicaHandle>, counts: WriteCounts) -> Self {
         let tenure = handle.acknowledged.borrow().tenure;
         let seq = handle.inspect_machine(|machine| machine.last_position().seq);

@@ -131,8 +131,9 @@ impl AlertEnricher {
         deadline: Instant,
         now_ms: i64,
     ) {
-        // Hints describe the time when an alert started firing, so each service is looked up once per alert.
-        // The cause may be identified later, and is then looked up at the current time.
+        // Hints describe the time when an alert started firing, so each service is looked up only once per
+        // alert. The service that caused the incident may be identified later, so its hints are looked up at
+        // the current time.
         let mut lookup_times: BTreeMap<&ServiceId, i64> = BTreeMap::new();
         for alert in alerts.iter().filter(|alert| alert.is_firing) {
             let cached_hints = assignments.hints(&alert.rule_labels);

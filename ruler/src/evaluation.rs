@@ -298,7 +298,8 @@ impl GroupEvaluator {
             return state.evaluate(index, eval_ms, result, &|_| Err("only alerts have templates".to_owned()));
         }
         let (evaluator, fallback_state, runtime) = (self.clone(), Arc::clone(&state), Handle::current());
-        // Avoid the shared blocking pool, because the template queries that this thread waits for need it.
+        // Avoid the shared blocking pool: this thread waits for template queries, which themselves need that
+        // pool.
         let task = tokio::task::spawn_blocking(move || {
             let template_query =
                 |text: &str| runtime.block_on(evaluator.run_template_query(state.group(), text, eval_ms));

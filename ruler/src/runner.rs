@@ -290,7 +290,8 @@ impl GroupRunner {
         let ActiveGroup { state, assignments, settings, .. } = group;
         let (state, sender) = (Arc::make_mut(state), &self.evaluator.context.sender);
         if sender.alertmanagers().active_alertmanagers.is_empty() {
-            // Mark the alerts as sent, as if they had been lost in transit, and skip the enrichment lookups.
+            // There is no Alertmanager to send to, so mark the alerts as sent and skip the enrichment
+            // lookups. The effect is the same as if they had been lost in transit.
             state.take_due_notifications(now_ms);
             return;
         }
@@ -379,7 +380,8 @@ impl ActiveGroup {
     /// Skips the evaluations that are older than `rules.catch_up`, but never the latest one.
     fn skip_expired(&mut self, evaluator: &GroupEvaluator, now_ms: i64) {
         let oldest_ms = self.schedule.at_or_before(now_ms.saturating_sub(evaluator.context.catch_up_ms));
-        // Do not skip while stored evaluations that have also expired remain to be replayed.
+        // If the replay of stored evaluations is still in progress, do not skip until it reaches
+        // `stored_until_ms` or `oldest_ms`, whichever is earlier.
         if self.last_eval_ms >= self.stored_until_ms.min(oldest_ms) {
             self.skip_until(evaluator, oldest_ms, now_ms);
         }

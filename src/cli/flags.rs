@@ -107,8 +107,8 @@ fn config_file_flag() -> Arg {
 /// Returns the flag of a setting, and hidden flags for its deprecated names.
 fn flags_with_aliases(setting: &SettingSpec) -> impl Iterator<Item = Arg> {
     let deprecated = settings::deprecated_names(&setting.path).map(move |name| {
-        // The last flag wins, under any of its names. The value is optional so that `--help` works after this
-        // flag too.
+        // If a setting is given under several names, the last flag wins. The value is optional so that
+        // `--help` also works directly after a deprecated flag.
         Arg::new(name.to_owned())
             .long(settings::flag_name(name))
             .overrides_with(setting.path.clone())

@@ -202,8 +202,8 @@ async fn print_and_follow(
     mut follower: LogFollower<'_>,
     newest: Vec<LogLine>,
 ) -> Result<()> {
-    // Read the follower's time range again through the follower, so that its deduplicator records the
-    // existing lines.
+    // `newest` overlaps the time range that the follower polls. Fetch the overlapping lines again through the
+    // follower, so that its deduplicator records them and they are not printed twice.
     let mut history = newest;
     history.retain(|line| line.time_ns < follower.start_ns());
     history.extend(follower.fetch_existing().await?);

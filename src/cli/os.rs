@@ -9,9 +9,9 @@ use tricord_runtime::Shutdown;
 
 use crate::cli::stderr;
 
-/// Disables transparent huge pages for this process. The allocator requests them, so a short-lived buffer
-/// makes the kernel clear 2 MiB. With them, creating a series took three times as long and a process used
-/// three times the memory.
+/// Disables transparent huge pages for this process. The allocator requests huge pages, so even a short-lived
+/// buffer makes the kernel clear 2 MiB. With huge pages enabled, creating a series took three times as long
+/// and a process used three times the memory.
 pub(super) fn disable_huge_pages() {
     // A kernel without this switch has no transparent huge pages.
     let _ = rustix::thread::disable_transparent_huge_pages(true);

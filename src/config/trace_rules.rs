@@ -24,7 +24,7 @@ struct RawTraceRule {
     name: String,
     #[serde(default)]
     tenants: Vec<String>,
-    /// The key is optional, but must not be empty if present.
+    /// The TraceQL query that selects traces. The `match` key is optional, but its value must not be empty.
     #[serde(default, rename = "match", deserialize_with = "deserialize_null_as_empty")]
     matching: Option<String>,
     keep: f64,

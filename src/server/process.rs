@@ -164,7 +164,8 @@ async fn first_failure(tasks: &mut JoinSet<Result<()>>) -> Option<anyhow::Error>
 }
 
 async fn drain(tasks: &mut JoinSet<Result<()>>, stage: &str) {
-    /// Longer than the time after which the servers close their connections.
+    /// Timeout for the tasks of one shutdown stage to stop. It is longer than the time that the servers wait
+    /// before they close their connections.
     const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
     let join_all = async {
         while let Some(result) = tasks.join_next().await {

@@ -6,7 +6,8 @@ use crate::comparison::peer::ServerVendor;
 
 /// Maximum number of lines in a result.
 const LINE_LIMIT: &str = "100";
-/// Stream selectors: all streams, then one service each that logs JSON, logfmt and plain text.
+/// Stream selectors. The first matches all streams. Each of the others matches one service, which logs JSON,
+/// logfmt or plain text.
 const ALL_STREAMS: &str = r#"{cluster="eu"}"#;
 const JSON_STREAMS: &str = r#"{service="catalog"}"#;
 const LOGFMT_STREAMS: &str = r#"{service="cart"}"#;

@@ -162,8 +162,8 @@ async fn wait_until_quiescent(server: &MetricsServer) -> Result<f64> {
     }
 }
 
-/// Returns the CPU nanoseconds per sample of a warm sum of rates over all samples of `selector`, which
-/// matches `series` series.
+/// Runs `sum(rate(…))` with warm caches over all samples of `selector`, and returns the server's CPU
+/// nanoseconds per sample. `series` is the number of series that `selector` matches.
 async fn query_ns_per_sample(
     server: &MetricsServer,
     (selector, series): (&str, usize),

@@ -52,8 +52,8 @@ pub(crate) const UNKNOWN_SERVICE: &str = "unknown_service";
 pub(crate) const LEVEL_FIELD: &str = tricord_model::logs::DETECTED_LEVEL;
 /// Size of a record in a batch, excluding its line and fields.
 const RECORD_OVERHEAD_BYTES: usize = 32;
-/// Labels and metadata are charged at their size divided by this value. Thousands of records may share them,
-/// in which case they are compared and hashed for each record but stored only once.
+/// Labels and metadata are charged to the decode budget at their size divided by this value. Thousands of
+/// records may share them, in which case they are compared and hashed for each record but stored only once.
 const FIELD_COST_DIVISOR: usize = 8;
 /// Interval, in bytes of records, at which the charged estimate is compared with the sink's actual memory
 /// use.

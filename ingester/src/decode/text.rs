@@ -67,7 +67,8 @@ pub fn decode(
     }
     let TextParser { mut families, mut decoded, .. } = parser;
     if !bytes.contains(&separator) && looks_like_joined_lines(bytes, &decoded) {
-        // Discard the metadata, because a comment would include the text of the following lines.
+        // Discard the metadata, because a `# HELP` comment would include the text of all the lines that were
+        // joined to it.
         families.clear();
         decoded.rejected.samples = decoded.rejected.samples.max(1);
         decoded.rejected.add_reason(SINGLE_LINE_HINT);
@@ -77,8 +78,8 @@ pub fn decode(
     Ok(decoded)
 }
 
-/// Returns whether input without newlines was probably several lines: it is only a comment, or an invalid
-/// sample with too many words.
+/// Returns whether input without newlines is probably several lines joined together. That is assumed if the
+/// input is a single comment, or an invalid sample with more than three words.
 fn looks_like_joined_lines(bytes: &[u8], decoded: &DecodedRequest) -> bool {
     let line = bytes.trim_ascii();
     let is_comment = line.starts_with(b"#") && !line.starts_with(b"# EOF");

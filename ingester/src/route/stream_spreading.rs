@@ -28,11 +28,11 @@ const MAX_SHARDS_LOG2: u8 = 5;
 const RATE_INTERVAL: Duration = Duration::from_secs(1);
 /// A stream's shard count is halved after it has been higher than necessary for this long.
 const SCALE_DOWN_DELAY: Duration = Duration::from_secs(600);
-/// Number of shard count changes to keep. After scaling up, a stream changes at most once per ten minutes, so
-/// the history covers at least twenty minutes.
+/// Number of shard count changes to keep. Once a stream has finished scaling up, its shard count changes at
+/// most once every ten minutes, so the history covers at least twenty minutes.
 const MAX_CHANGES: usize = 8;
-/// Data nodes reject timestamps more than ten minutes in the future, so such timestamps must not postpone a
-/// change.
+/// Timestamps further in the future than this do not postpone a shard count change, because data nodes reject
+/// timestamps that are more than ten minutes ahead.
 const MAX_AHEAD_NS: i64 = 11 * 60 * 1_000_000_000;
 
 /// Returns the time slice that contains a timestamp.

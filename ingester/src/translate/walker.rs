@@ -18,7 +18,8 @@ use crate::decode::wire_labels::push_label;
 use crate::decode::{DecodeBudget, SeriesSink};
 use crate::error::Error;
 
-/// Minimum encoded size of a data point for which memory is reserved when prost decodes it.
+/// When prost decodes a data point, memory is reserved for the result only if the encoded point is at least
+/// this large.
 const LARGE_POINT_BYTES: usize = 4 << 10;
 
 /// Translates an encoded `ExportMetricsServiceRequest` and writes the series to `sink`.

@@ -153,7 +153,8 @@ async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> 
     let original_id = cluster_id().await?;
     cluster.terminate().await?;
 
-    // The members start first, so nothing indicates that a cluster exists.
+    // The metadata members start with empty disks before any data node, so nothing indicates that a cluster
+    // exists.
     for name in MEMBERS {
         rename_data_dir(&cluster, name, "", ".old")?;
         cluster.respawn(name, &[], &["--create-cluster"])?;

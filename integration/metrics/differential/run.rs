@@ -23,7 +23,7 @@ use super::shrink::{simpler_exprs, smaller_data_sets};
 const MAX_SHRINK_QUERIES: usize = 600;
 const MAX_SHRINK_DATA_SETS: usize = 60;
 
-/// Further differences are reported without shrinking.
+/// Maximum number of differences to shrink. Further differences are reported without shrinking.
 const MAX_SHRUNK_DIFFERENCES: usize = 25;
 
 /// The result of a differential run.
@@ -104,8 +104,8 @@ pub(super) async fn run(
     Ok(report)
 }
 
-/// Returns a random query. With a probability of 1/12 each, it may contain type errors or is mutated.
-/// Otherwise it is valid.
+/// Returns a random query. One query in 12 may contain type errors, and another one in 12 is mutated. The
+/// rest are valid.
 fn random_query(rng: &mut StdRng) -> String {
     let kind = rng.random_range(0..12);
     let type_error_probability = if kind == 0 { 0.15 } else { 0.0 };

@@ -117,8 +117,8 @@ fn imbalanced_pairs<L: Copy + Ord + std::ops::Add<Output = L>>(
     })
 }
 
-/// Moves one shard between two nodes whose counts differ by at least two. Picks the shard that minimizes
-/// their remaining load difference.
+/// Moves one shard between two nodes whose primary or replica counts differ by at least two. Picks the shard
+/// that leaves the smallest load difference between the nodes.
 fn balance_counts(
     strategy: &impl MoveStrategy,
     nodes: &[NodeId],
@@ -153,8 +153,8 @@ fn balance_load(strategy: &impl MoveStrategy, nodes: &[NodeId]) -> Option<Vec<Pl
         let forward_moves = strategy.shards_on(high).into_iter();
         let forward_moves =
             forward_moves.filter_map(|(weight, shard)| Some((weight, strategy.plan_move(shard, high, low)?)));
-        // Pair each shard with the return move that leaves the smallest gap. An ideal swap moves half of the
-        // gap.
+        // Pair each shard with the move in the opposite direction that leaves the smallest load gap. An ideal
+        // swap transfers half of the gap.
         let pairs = forward_moves.filter_map(|(weight, change)| {
             let split =
                 return_moves.partition_point(|(lighter, _)| weight.saturating_sub(gap / 2) > *lighter);

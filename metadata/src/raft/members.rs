@@ -87,7 +87,7 @@ impl RaftGroup {
     async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Error> {
         let started = Instant::now();
         loop {
-            // Ignore earlier responses, because the member may have failed since.
+            // Ignore responses from before this call, because the member may have failed since then.
             let is_unresponsive = |voter: &u64| {
                 let contact = self.last_contact.lock().get(voter).copied();
                 *voter != self.identity.member && contact.is_none_or(|(contact, _)| contact < started)

@@ -97,7 +97,7 @@ const MIN_DISK_LOSS_INTERVAL_MS: u64 = 3_000;
 /// No node joins while this many nodes have a disk.
 const MAX_NODES: usize = 6;
 
-/// The faults that are enabled for one seed, and the times of the rate-limited ones.
+/// The faults that are enabled for one seed, and the times of the last clock jump and the last disk loss.
 pub(crate) struct FaultSchedule {
     enabled: Vec<FaultKind>,
     last_jump_ms: u64,

@@ -14,8 +14,8 @@ pub(crate) enum ProtocolMutation {
     ShrinkBelowMinInsync,
     /// A new primary neither waits for older leases to expire nor reconciles its followers' WALs.
     ServeBeforeReconciling,
-    /// The primary does not track the leases that it grants, so it does not wait for those of removed
-    /// followers.
+    /// The primary does not track the leases that it grants, so it does not wait for the leases of removed
+    /// followers to expire.
     AckBeforeRemovedLeaseExpires,
     /// A snapshot is missing an entry in the middle.
     AdmitJoinerWithGap,
@@ -26,7 +26,8 @@ pub(crate) enum ProtocolMutation {
     /// A restarted primary continues in its old epoch and treats its uncommitted tail as written by the new
     /// process.
     LoseStoredEpoch,
-    /// Every replica that learns of a new primary notifies it that older leases have expired.
+    /// Every replica that learns of a new primary notifies that primary that older leases have expired, even
+    /// if they have not.
     ReleaseActiveLeases,
     /// A follower announces that it no longer serves queries, but keeps serving them.
     ServeReadsAfterLeaving,

@@ -160,8 +160,8 @@ impl SimNetwork {
             let later = now_ms + rng.random_range(1..max_delay_ms.max(2));
             self.enqueue(later, from, to, message.clone());
         }
-        // Delay proposals more often, because races arise when much happens before the metadata service
-        // receives them.
+        // Delay proposals more often, because races arise if the cluster changes while a proposal is in
+        // flight.
         let multiplier = if matches!(message, SimMessage::Propose { .. }) { 5.0 } else { 1.0 };
         let is_delayed = delay_probability > 0.0 && rng.random_bool(delay_probability * multiplier);
         let max_ms = if is_delayed { max_delay_ms.max(2) } else { 14 };

@@ -132,7 +132,8 @@ async fn resolve_service(counter: &SpanCounter<'_>, requested: &ServiceId) -> Re
     match services.as_slice() {
         [] => counter.session.warn(format!("the window has no spans of service {requested}")),
         [service] => return Ok(service.clone()),
-        // An empty parameter matches everything, so this is the only way to select such a service.
+        // An empty namespace or environment in the request matches any value. Prefer the exact match, because
+        // a service that lacks these fields could not be selected otherwise.
         _ if services.contains(requested) => counter.session.warn(format!(
             "ignored other services with this name; set namespace and environment to select one of {}",
             format_scopes(&services)
@@ -157,7 +158,8 @@ fn format_scopes(services: &[ServiceId]) -> String {
     scopes.collect::<Vec<_>>().join(", ")
 }
 
-/// Returns the `limit` largest counts in descending order, and warns if there are more. Ties are in key order.
+/// Returns the `limit` largest counts in descending order, and warns if there are more. Ties are in key
+/// order.
 fn largest_counts<K>(
     session: &CorrelationSession<'_>,
     what: &str,
@@ -202,7 +204,8 @@ async fn count_callers(
         return Ok(Vec::new());
     }
     let affected = largest_counts(counter.session, "callers", affected, MAX_ROWS);
-    // Includes successful spans, because the span that fails may be below the one that receives the call.
+    // Find the direct callers from all spans of the callee, including successful spans. The span that fails
+    // may be a descendant of the span that receives the call.
     let parents =
         counter.count_by_service(&format!("{{ {} }} < {{ true }}", service_condition(callee))).await?;
     let names = any_condition(affected.iter().map(|(service, _)| name_condition(service)));

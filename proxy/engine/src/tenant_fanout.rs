@@ -61,7 +61,8 @@ impl TenantFanout<'_> {
         }
         let mut results = try_join_all(runs).await?;
         if is_backward {
-            // The order of the tenants breaks ties between lines.
+            // Lines with equal timestamps are ordered by tenant, so a backward query needs the tenants in
+            // reverse.
             results.reverse();
         }
         let mut combined = ScatterResult::default();

@@ -10,7 +10,8 @@ use super::reply::error_response;
 /// Responds to an unknown path. The body is JSON because Grafana reports any other format as a parse error.
 pub async fn not_found(OriginalUri(uri): OriginalUri) -> Response {
     let path = uri.path();
-    // A write request has either reached the wrong process or uses another product's path.
+    // If the path looks like a write endpoint, the client has either reached a process without an ingester or
+    // used another product's write path.
     let hint = match path.trim_end_matches('/').rsplit('/').next() {
         Some("write" | "push" | "receive") => {
             "; to send remote write requests, use /api/v1/write on an ingester or on a process with all \
@@ -39,7 +40,8 @@ pub(super) async fn method_not_allowed(method: Method, OriginalUri(uri): Origina
 }
 
 /// Returns a suffix for a 404 message if the path ends like an OTLP path, otherwise an empty string. OTLP
-/// exporters append their path to the configured endpoint, which may be that of another protocol.
+/// exporters append a path such as `/v1/traces` to the configured URL, and a user may have configured the URL
+/// of another protocol by mistake.
 pub(super) fn otlp_hint(path: &str) -> &'static str {
     if ["/v1/metrics", "/v1/traces", "/v1/logs"].iter().any(|suffix| path.ends_with(*suffix)) {
         "; to send OTLP, use /v1/metrics, /v1/traces and /v1/logs on an ingester, without a prefix"

@@ -13,8 +13,8 @@ use super::number::{write_float, write_timestamp};
 use super::timestamps::FormattedTimestamps;
 use super::value::write_labels;
 
-/// Maximum size of a part, which is the output of one [`ResultWriter::write_part`] call. The last value in a
-/// part may exceed it.
+/// Maximum size of a part, which is the output of one [`ResultWriter::write_part`] call. The last value
+/// written may take a part over this limit.
 const MAX_PART_BYTES: usize = 16 << 10;
 
 /// Whether a vector is written as one value per series or as a series of values.

@@ -177,7 +177,8 @@ impl FragmentExecutor {
             partial.stats.micros = started.elapsed().as_micros() as u64;
             fair_scheduler::yield_if_throttled();
             let response = EncodedResponse::new(partial, max_bytes, encoding)?;
-            // A batched run on threads that have just woken takes about 1.5 times as long as an inline run.
+            // Scale the time to estimate an inline run: a batched run on threads that have just woken takes
+            // about 1.5 times as long.
             if let Some((fingerprint, elapsed)) = fingerprint.zip(task.compute_time()) {
                 fast_path.end_run(fingerprint, elapsed * 2 / 3);
             }

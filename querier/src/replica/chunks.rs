@@ -18,8 +18,8 @@ use tricord_storage::{self as storage, SnapshotChunks};
 pub(super) const READ_AHEAD_CHUNKS: usize = 4;
 /// Timeout for receiving the next chunk.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(60);
-/// Timeout for the receiver to accept a chunk. Until it expires, the snapshot prevents its data from being
-/// deleted.
+/// Timeout for the receiver to accept a chunk. A stalled transfer prevents the deletion of the snapshot's
+/// data until this timeout expires.
 const STALL_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl ReplicaManager {

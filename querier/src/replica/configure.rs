@@ -31,14 +31,14 @@ pub(crate) fn to_replica_config(config: &ShardConfig) -> ReplicaConfig {
 }
 
 impl ReplicaManager {
-    /// Creates the replica for a shard that is in the store. An earlier process may have served it in its
-    /// stored epoch.
+    /// Creates the replica for a shard that is in the store. Assumes that this node may already have served
+    /// the shard in the stored epoch before it restarted.
     pub(super) fn host_shard(self: &Arc<Self>, shard: ShardId) -> Arc<ReplicaHandle> {
         self.host_shard_with_epoch(shard, self.store.stored_epoch(shard))
     }
 
-    /// Like [`ReplicaManager::host_shard`], for a shard that has not responded in any epoch after
-    /// `boot_epoch`.
+    /// Like [`ReplicaManager::host_shard`], but `boot_epoch` gives the latest epoch in which this node may
+    /// already have served the shard.
     fn host_shard_with_epoch(self: &Arc<Self>, shard: ShardId, boot_epoch: Epoch) -> Arc<ReplicaHandle> {
         let mut shards = self.shards.write();
         if let Some(handle) = shards.get(&shard) {

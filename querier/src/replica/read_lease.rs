@@ -26,7 +26,8 @@ impl ReadLease {
     }
 
     /// Caches the state machine's lease after a change. The caller must hold the state lock. An unchanged
-    /// state machine permits reads during one contiguous interval, so checking both ends is enough.
+    /// state machine permits reads during one contiguous interval, so it is enough to check the start and the
+    /// end of the cache TTL.
     pub(super) fn renew(&self, machine: &ShardStateMachine, now_ms: u64) {
         if machine.may_read(now_ms) && machine.may_read(now_ms + CACHE_TTL_MS) {
             self.epoch.store(machine.stored_epoch().0, SeqCst);
@@ -36,8 +37,8 @@ impl ReadLease {
 
     /// Returns whether the replica may serve a query in `epoch` at `now_ms`, which must not be in the future.
     pub(super) fn is_valid(&self, epoch: Epoch, now_ms: u64) -> bool {
-        // Epochs only increase, so an expiry time read between two matching epoch reads belongs to that
-        // epoch.
+        // Read the epoch before and after the expiry time. Epochs only increase, so if both reads match
+        // `epoch`, the expiry time belongs to that epoch.
         let has_epoch = || self.epoch.load(SeqCst) == epoch.0;
         has_epoch() && now_ms <= self.until_ms.load(SeqCst) && has_epoch()
     }

@@ -38,8 +38,8 @@ impl ReplicaManager {
 
     /// Adds the fields that `tricord cluster restore` checks. Blocks during the WAL replay.
     pub(crate) fn add_restore_status(&self, status: &mut pb::NodeStatusResponse) {
-        // A writer that passed the check before the restoring state began holds `append_lock` until it has
-        // appended.
+        // Take `append_lock` to wait for writers that passed `check_not_restoring` before the restoring state
+        // began. Such a writer holds the lock until it has appended.
         let is_idle = |handle: &Arc<ReplicaHandle>| {
             let is_primary = handle.inspect_machine(|machine| machine.view().primary == Some(self.node));
             let _append_guard = is_primary.then(|| handle.append_lock.lock());
@@ -54,9 +54,9 @@ impl ReplicaManager {
         }
     }
 
-    /// Returns the epoch in which the shard was restored, which is sent with entries to other replicas.
-    /// Returns 0 if the shard was never restored, or if the restore was interrupted before this replica was
-    /// replaced.
+    /// Returns the epoch in which the shard was restored. The primary sends this epoch to other replicas
+    /// along with WAL entries. Returns 0 if the shard was never restored, or if the restore was interrupted
+    /// before this replica was replaced.
     pub(super) fn restored_epoch(&self, handle: &ReplicaHandle) -> Epoch {
         let epoch = self.cluster.map().restore.epochs.get(&handle.id).copied();
         epoch.filter(|epoch| !handle.predates_restore(*epoch)).unwrap_or_default()

@@ -154,8 +154,8 @@ impl ReplicaManager {
         let installed = self.store.install(handle.id, position, &mut counted);
         handle.snapshot_received_bytes.store(0, Ordering::Relaxed);
         if installed.is_err() {
-            // The old data is gone. Recreate the shard as empty, and keep the epoch in which it has already
-            // responded.
+            // The old data is gone. Recreate the shard as empty, and store its epoch again, because this
+            // replica has already responded in that epoch.
             self.store.create_shard(handle.id)?;
             self.store.store_epoch(handle.id, handle.inspect_machine(|machine| machine.stored_epoch()))?;
         }

@@ -171,8 +171,8 @@ impl ServiceGraph {
         for callee in &callees {
             self.record_pair(&endpoint, callee, bounds);
         }
-        // Use only `peer.service`. With addresses, a server whose spans arrive late would appear as a
-        // separate service.
+        // Name the server only by `peer.service`, not by its network address. Otherwise a server whose spans
+        // arrive late would appear as a separate service, named after its address.
         if self.current.callers.len() < MAX_UNPAIRED_SPANS {
             let peer = span
                 .peer(PeerAttribute::Service)

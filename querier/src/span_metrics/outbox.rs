@@ -118,8 +118,8 @@ struct LabelSetLimit {
 }
 
 /// Groups the counts of `parts` by label set. Label sets beyond the limit are grouped by service only. Also
-/// returns the number of spans or calls in those label sets, as given by `count`. If `idle_part` is set, it
-/// supplies zero counts for recently active label sets that have no new spans.
+/// returns the number of spans or calls in the label sets beyond the limit, as given by `count`. If
+/// `idle_part` is set, it supplies zero counts for recently active label sets that have no new spans.
 fn group_by_label_set<'a, T>(
     parts: impl Iterator<Item = (usize, &'a HashMap<LabelKey, T>)>,
     active: &'a mut HashMap<LabelKey, u64>,

@@ -45,7 +45,8 @@ impl WriteJob {
         let store = &self.replicas.store;
         let _wake = WalWakeGuard(store);
         let validate = || {
-            // No other entry can be appended in between, because `append_lock` is held.
+            // Wait until all earlier entries are applied. No other entry can be appended between this wait
+            // and the append of the decision, because `append_lock` is held.
             match store.wait_applied(
                 handle.id,
                 handle.inspect_machine(|machine| machine.last_position().seq),

@@ -19,7 +19,7 @@ const BACKFILL_QUIET_PERIOD_MS: i64 = 15_000;
 
 impl Store {
     /// Runs one round of maintenance: applies retention, spills large memtables, flushes windows that have
-    /// ended or must free memory, trims the WAL and finds idle series. Call this every few seconds.
+    /// ended or whose memory is needed, trims the WAL and finds idle series. Call this every few seconds.
     ///
     /// # Errors
     /// [`Error`] if the disk is full or fails. The next call retries.
@@ -64,9 +64,9 @@ impl Store {
     }
 }
 
-/// Finds flushed series without recent writes, for the primary to evict. A series is also idle if the shard's
-/// data has advanced by the idle period, so that series do not accumulate during a backfill. Under memory
-/// pressure, the period without writes is shorter.
+/// Finds idle series for the primary to evict. A flushed series is idle if it has not been written for two
+/// window lengths, or for a shorter time under memory pressure. It is also idle if the shard has data at
+/// least two windows newer than the series' last window, so that series do not accumulate during a backfill.
 fn find_idle_series(core: &StoreCore, now_ms: i64) {
     let idle_ms = 2 * core.config.window_ms;
     let is_memory_low = core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_WATERMARK_PERCENT;

@@ -101,7 +101,8 @@ impl Recovery {
         if !self.core.state_rows.health.is_corrupt() {
             return Ok(());
         }
-        // The ledger keeps shards without rows fenced, records their epochs, and omits void shards.
+        // Write the ledger first. It records the epochs of the shards whose rows the rewrite omits, and keeps
+        // those shards fenced. It does not list void (removed) shards.
         self.ledger.write()?;
         repair::rewrite_rows(&self.core)?;
         self.is_repair_failure_logged.store(false, Ordering::Relaxed);

@@ -134,8 +134,8 @@ impl Store {
         };
         // A new row would make a fenced shard appear intact at the next start.
         let row_result = if is_fenced { Ok(()) } else { self.core.state_rows.write_meta(&handle) };
-        // Rows can be lost, and a replica that lost its epoch could respond under an older one. Record it in
-        // the ledger too.
+        // Record the epoch in the ledger too. State rows can be lost, and a replica that lost its epoch could
+        // respond under an older epoch.
         let result = row_result.and_then(|()| self.ledger.write_change());
         if result.is_err() {
             // Roll back, so that a retry does not treat the epoch as stored.

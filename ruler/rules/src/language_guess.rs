@@ -28,8 +28,8 @@ impl QueryLanguage {
     }
 }
 
-/// Returns whether a query can only be TraceQL. An invalid query counts if it starts with braces that contain
-/// syntax that is invalid in a label selector.
+/// Returns whether a query can only be TraceQL. A query that is invalid in every language counts as TraceQL
+/// if it starts with braces and uses syntax inside braces that a label selector does not allow.
 fn is_traceql(query: &str) -> bool {
     let parses_as_other_language = || {
         tricord_promql::parser::parse(query, &ParserOptions::default()).is_ok()

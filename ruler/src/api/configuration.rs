@@ -198,7 +198,8 @@ async fn post_group(
     if let Some(previous) = api.all_groups().await?.groups.get(&key) {
         group.inherit_languages(previous);
     }
-    // A group that also contains PromQL or TraceQL was parsed without a default language.
+    // If the group also contains PromQL or TraceQL, `parse_group` could not use LogQL as the default
+    // language, so switch the ambiguous rules to LogQL here.
     if api.flavor == ApiFlavor::Loki {
         group.prefer_logql();
     }

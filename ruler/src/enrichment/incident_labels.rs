@@ -195,8 +195,8 @@ impl AlertEnricher {
         let Some(oldest_ms) = oldest_ms.filter(|_| self.incidents_enabled && !names.is_empty()) else {
             return Ok(assignments);
         };
-        // Assignments are rewritten every `REWRITE_INTERVAL_MS`, so two intervals are enough. After a longer
-        // outage, Alertmanager has expired the alerts anyway.
+        // Assignments are rewritten every `REWRITE_INTERVAL_MS`, so it is enough to look back two intervals.
+        // After a longer outage, Alertmanager has expired the alerts anyway.
         let range_ms = now_ms
             .saturating_sub(oldest_ms.min(last_eval_ms))
             .min(2 * REWRITE_INTERVAL_MS)

@@ -88,8 +88,8 @@ fn each_cause_gets_its_own_incident() {
 
 #[test]
 fn tolerated_dependency_errors_are_not_a_cause() {
-    // 2% of the calls to the cache fail. The cache is not the cause if the shop's callers see no errors, or
-    // far more errors than that.
+    // 2% of the calls to the cache fail. The cache is not the cause if the calls to the shop never fail, or
+    // if far more than 2% of them fail.
     let cache = "shop cache 1000 20";
     assert_eq!(incidents_for(&graph(&["web shop 1000 0", cache]), &["shop"]), ["shop -"]);
     assert_eq!(incidents_for(&graph(&["web shop 1000 700", cache]), &["shop"]), ["shop cause"]);

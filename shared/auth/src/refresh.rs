@@ -42,9 +42,9 @@ struct LastRefresh {
 }
 
 impl RefreshCoalescer {
-    /// Runs `refresh`, unless a successful refresh started at or after `since` or `is_cached` returns `true`.
-    /// One refresh serves all waiting callers. Returns `false` if the refresh fails or a recent failure
-    /// prevents it.
+    /// Runs `refresh`, unless `is_cached` returns `true` or a refresh that started at or after `since` has
+    /// succeeded. One refresh serves all waiting callers. Returns `false` if the refresh fails, or is skipped
+    /// because of a recent failure.
     pub(crate) async fn ensure_fresh(
         &self,
         since: Instant,

@@ -25,7 +25,8 @@ pub struct Fragment {
     /// Retention horizon in milliseconds: older samples and spans have expired. `i64::MIN` if nothing
     /// expires.
     pub horizon_ms: i64,
-    /// Log records that expire before the retention horizon reaches them.
+    /// Selects the log records that a log retention rule has expired, even if they are newer than
+    /// `horizon_ms`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(rename = "past_logs")]
     pub expired_logs: Vec<ExpiredLogs>,

@@ -20,8 +20,8 @@ pub struct CorsPolicy<'a> {
 }
 
 impl CorsPolicy<'_> {
-    /// The layer's `Vary` header, for responses that bypass the layer. Caches need it, because a cross-origin
-    /// request would get a different response.
+    /// The `Vary` header that the CORS layer sets, for use in responses that bypass that layer. HTTP caches
+    /// need the header, because a cross-origin request would get a different response.
     pub const VARY: HeaderValue =
         HeaderValue::from_static("origin, access-control-request-method, access-control-request-headers");
 

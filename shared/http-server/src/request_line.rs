@@ -18,7 +18,8 @@ use httparse::{EMPTY_HEADER, Header, Status};
 use percent_encoding::percent_encode_byte;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// Longer incomplete heads are passed through, which bounds the filter's buffer.
+/// An incomplete request head (the request line and headers) that exceeds this size is passed through
+/// unchanged, which bounds the filter's buffer.
 const MAX_HEAD_BYTES: usize = 128 << 10;
 /// hyper's default limit.
 const MAX_HEADERS: usize = 100;
@@ -211,8 +212,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for RequestLineFilter<S> {
 }
 
 impl<S: AsyncWrite + Unpin> RequestLineFilter<S> {
-    /// Writes the rest of the rejection. Returns whether there is one, in which case hyper's output is
-    /// discarded.
+    /// Writes the unwritten part of the `rejection` response. Returns `true` if the request was rejected, in
+    /// which case hyper's own output is discarded.
     fn poll_reject(&mut self, context: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let Some(rejection) = &mut self.rejection else { return Poll::Ready(Ok(false)) };
         while !rejection.is_empty() {

@@ -17,8 +17,8 @@ use crate::dialer::Dialer;
 
 /// Timeout for the status request to one node.
 const NODE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The metadata service confirms the shard map every second. It is considered lost if no node has received a
-/// confirmation for this long.
+/// The metadata service is considered lost if it has not confirmed the shard map to any node for this long.
+/// It normally confirms the map every second.
 const METADATA_LOSS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The merged reports of all reachable data nodes.

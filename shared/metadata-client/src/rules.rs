@@ -143,8 +143,8 @@ impl RuleBuckets {
         self.0.iter().map(|(bucket, lease)| (*bucket, *lease)).filter(move |(_, lease)| now < lease.until)
     }
 
-    /// Lists the buckets for a lease request. Expired leases are included, because they prove that the leases
-    /// of earlier owners have expired too.
+    /// Lists the buckets for a lease request. Expired leases are included, because any lease that this
+    /// process was granted proves that the leases of the bucket's earlier owners have expired.
     #[must_use]
     pub fn to_proto(&self) -> Vec<pb::RuleBucket> {
         let convert =

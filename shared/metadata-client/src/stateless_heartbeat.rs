@@ -11,7 +11,7 @@ use tricord_wire::proto::metadata as pb;
 use crate::members::MemberClient;
 use crate::{HeartbeatReport, NodeAddress};
 
-/// The leader removes a process after it has missed several heartbeats.
+/// Interval between heartbeats. The leader removes a process that misses several heartbeats.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Total timeout for one heartbeat, including retries.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -43,8 +43,8 @@ pub struct Batch {
     pub spans: Vec<SpanRecord>,
 }
 
-/// Identifies the parts of a batch of increments, so that each part is counted once even if it is resent in a
-/// different batch.
+/// Deduplication keys for a batch of increments. Such a batch consists of parts, such as the span metrics of
+/// one period. The keys ensure that each part is counted once, even if it is resent in a different batch.
 ///
 /// In such a batch, a sample's timestamp field holds the index of its part in `hashes`. The data node skips
 /// the parts that it has already seen and assigns the actual timestamp.

@@ -226,8 +226,8 @@ impl Ord for Labels {
     fn cmp(&self, other: &Self) -> Ordering {
         let (left, right) = (&*self.0, &*other.0);
         let common_len = common_prefix_len(left.text.as_bytes(), right.text.as_bytes());
-        // Strings that end at the same offset within the common prefix are equal, so the next string decides
-        // the order.
+        // Skip the leading names and values that end at the same offset in both sets and lie within the
+        // common prefix, because they are equal. The next name or value decides the order.
         let ends = left.ends.iter().zip(&right.ends);
         let equal_strings = ends.take_while(|(a, b)| a == b && **a as usize <= common_len).count();
         if equal_strings == left.ends.len().min(right.ends.len()) {

@@ -70,8 +70,8 @@ impl LimitOverrides {
         *self == Self::default()
     }
 
-    /// Returns whether only the limits of format level 1 are overridden. Releases at that level drop all
-    /// other overrides.
+    /// Returns whether all overridden limits exist at format level 1, the oldest level of cluster
+    /// compatibility. Releases at that level drop the overrides of all other limits.
     #[must_use]
     pub fn fits_format_level_1(&self) -> bool {
         let Self { rate, burst, max_labels, max_label_name_bytes, max_label_value_bytes, .. } = *self;

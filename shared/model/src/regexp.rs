@@ -22,8 +22,8 @@ pub use budget::with_regex_budget;
 /// Maximum size of one compiled expression. Larger expressions are rejected.
 const SIZE_LIMIT_BYTES: usize = 4 << 20;
 
-/// Dashboards and rules repeat the same patterns, and compiling a pattern takes longer than running a small
-/// query.
+/// Cache of compiled expressions by translated pattern. Dashboards and rules repeat the same patterns, and
+/// compiling a pattern takes longer than running a small query.
 static REGEX_CACHE: LazyLock<Cache<String, Regex, RegexWeighter>> =
     LazyLock::new(|| Cache::with_weighter(1024, 16 << 20, RegexWeighter));
 
@@ -82,8 +82,8 @@ pub fn escape_regexp(text: &str) -> String {
     escaped
 }
 
-/// Compiles within the current budget. A cache hit costs the same as a miss, so that every node accepts the
-/// same queries.
+/// Compiles a translated pattern and charges it to the current memory budget. A cache hit is charged the same
+/// as a miss, so that every node accepts the same queries.
 fn compile(translated: &str) -> Result<Regex, MatcherError> {
     budget::check_compilation(translated)?;
     let cache_bytes = budget::search_cache_limit(translated);
@@ -92,8 +92,9 @@ fn compile(translated: &str) -> Result<Regex, MatcherError> {
     Ok(regex)
 }
 
-/// `cache_bytes` replaces the default capacity of the lazy DFA's cache. Such expressions are not shared
-/// between requests.
+/// Compiles a translated pattern, or returns it from [`REGEX_CACHE`]. If `cache_bytes` is set, it replaces
+/// the default capacity of the lazy DFA's search cache, and the expression bypasses [`REGEX_CACHE`], so it is
+/// not shared between requests.
 fn compile_cached(translated: &str, cache_bytes: Option<usize>) -> Result<Regex, MatcherError> {
     let mut config = Regex::config().nfa_size_limit(Some(SIZE_LIMIT_BYTES));
     if let Some(bytes) = cache_bytes {

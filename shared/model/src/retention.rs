@@ -82,7 +82,8 @@ const MAX_CLASSES: usize = 16;
 const MAX_NAME_BYTES: usize = 32;
 /// Every log query evaluates its tenant's rules, so their number is limited.
 const MAX_LOG_RULES: usize = 256;
-/// Newer records are mostly still in memory, where every query would have to filter out the expired ones.
+/// Minimum period of a log retention rule. Records younger than this are mostly still in memory, where every
+/// query would have to filter out the expired records.
 const MIN_LOG_PERIOD: HumanDuration = HumanDuration::from_secs(3_600);
 
 impl RetentionPolicy {

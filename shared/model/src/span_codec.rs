@@ -11,7 +11,9 @@ use crate::codec::{CodecError, Reader, Writer};
 
 /// The prefix of encoded spans: a version and two legacy counts that are always zero.
 pub(crate) const SPANS_HEADER: [u8; 3] = [1, 0, 0];
-/// Replaces the resource to mark a scope as a note. It is not valid protobuf, so no client can send it.
+/// Written in place of a resource to indicate that the scope field holds a note (see
+/// [`encode_spans_with_note`](crate::encode_spans_with_note)). The marker is not valid protobuf, so no client
+/// can send it.
 pub(crate) const NOTE_MARKER: &[u8] = &[0];
 
 /// Encodes spans, writing each distinct pair of resource and scope once.

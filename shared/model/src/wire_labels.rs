@@ -43,8 +43,9 @@ fn pair_at(text: &str, offset: usize) -> Option<(&str, &str)> {
     let [VALUE_TAG, value_len] = *bytes.get(name_end..)?.first_chunk::<2>()? else { return None };
     let value_end = name_end + 2 + usize::from(value_len);
     let is_complete = usize::from(label_len) == value_end - offset - 2;
-    // A length byte of 128 or more would start a multibyte varint. In valid UTF-8 it starts a multibyte
-    // character, so the slice would begin inside that character and `get` returns `None`.
+    // A length byte of 128 or more would start a multibyte varint, which this layout does not allow. No
+    // explicit check is needed: in valid UTF-8, such a byte starts a multibyte character, so the slice would
+    // begin inside that character and `get` returns `None`.
     if is_complete {
         Some((text.get(offset + 4..name_end)?, text.get(name_end + 2..value_end)?))
     } else {

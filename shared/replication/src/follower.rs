@@ -160,8 +160,8 @@ impl ShardStateMachine {
         if message.epoch < self.stored_epoch || from == self.node || !self.accept_primary(from) {
             return self.respond_with(AckResult::Stale);
         }
-        // The sender also has every committed entry. Skip them, because they may be trimmed here, in which
-        // case their epochs are unknown.
+        // The sender has every committed entry too, so compare only later entries. Committed entries may have
+        // been trimmed from the local WAL, in which case their epochs are unknown.
         let common_end = message.epoch_start.max(self.committed);
         if self.log.last().seq > common_end
             && self.log.epoch_at(common_end.next()).is_none_or(|epoch| epoch < message.epoch)

@@ -11,7 +11,8 @@ use tricord_model::{Epoch, NodeId};
 use crate::primary::PrimaryState;
 use crate::shard::{ReplicaAction, ReplicaConfig, RoleState, ShardStateMachine};
 
-/// A follower's removal count resets after this many settle periods without a removal.
+/// A follower's removal count resets after this many settle periods without a removal. The settle period is
+/// how long a follower must keep up before it rejoins the in-sync set.
 const FLAP_TTL_SETTLE_PERIODS: u64 = 300;
 /// The settle period of a flapping follower doubles at most this many times.
 const MAX_BACKOFF_EXPONENT: u32 = 4;
@@ -40,8 +41,8 @@ impl FlapTracker {
     }
 }
 
-/// The state of a primary that learned of its successor from that replica, before the new configuration
-/// arrived from the metadata service.
+/// The state of a former primary that stepped down on a message from its successor, and has not yet received
+/// the new configuration from the metadata service.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SteppedDownPrimary {
     /// The epoch in which it was the primary.
@@ -68,8 +69,8 @@ pub(crate) struct PriorLeases {
     /// When the release arrived. From then on, the primary only has to consider the leases of the replicas in
     /// `unconfirmed`.
     released_ms: Option<u64>,
-    /// Replicas that have not confirmed this tenure, and may still serve queries under an old lease. While
-    /// they are in sync, they necessarily confirm it before any write is acknowledged.
+    /// Replicas that have not confirmed this tenure by storing one of its epochs, and may still serve queries
+    /// under an old lease. No write can be acknowledged without the confirmation of every in-sync replica.
     unconfirmed: BTreeSet<NodeId>,
 }
 
@@ -77,8 +78,9 @@ impl PriorLeases {
     /// Creates the state for a tenure that begins with `view`. `previous` is the last configuration that this
     /// replica knew.
     pub(crate) fn new(previous: &ReplicaConfig, view: &ReplicaConfig) -> Self {
-        // The primary may have missed the epoch in which it was appointed; no other replica was primary then.
-        // Any lease holder was in sync in that epoch, so it was in sync or joining in the epoch before.
+        // This primary may never have seen the configuration of the epoch in which it was appointed. No other
+        // replica was primary in that missed epoch. Any lease holder was in sync in the missed epoch, so
+        // `previous` lists it as in sync or joining.
         let missed_one_epoch = previous.epoch > Epoch(0) && previous.epoch.0 + 2 == view.epoch.0;
         let earliest = if missed_one_epoch { Epoch(view.epoch.0 - 1) } else { view.epoch };
         let was_not_primary = |id: &&NodeId| previous.primary != Some(**id);
@@ -207,12 +209,13 @@ impl ShardStateMachine {
         self.view.in_sync.len() > 1 && others.all(reports_slow)
     }
 
-    /// Called before adopting the configuration `next`. If it names a different primary, notifies that
+    /// Called before adopting the configuration `next`. If `next` names a different primary, notifies that
     /// primary that it need not wait for older leases, provided that this is safe.
     ///
-    /// It is safe if this replica stops serving now, had already waited for its predecessors' leases, and
-    /// every read lease that it granted has expired or belongs to a replica that stays in sync. Such a
-    /// replica must follow the new primary before any write is acknowledged.
+    /// The notification is safe if this replica stops serving now and has already waited for its
+    /// predecessors' leases. In addition, every read lease that this replica granted must have expired or
+    /// belong to a follower that stays in sync. Such a follower must accept the new primary before any write
+    /// is acknowledged.
     pub(crate) fn release_leases(&mut self, now_ms: u64, next: &ReplicaConfig) {
         let stepped_down = self.stepped_down.take();
         let (epoch, served) = match (&self.role, stepped_down) {

@@ -23,9 +23,9 @@ pub struct HeartbeatAck {
 }
 
 impl ShardStateMachine {
-    /// Returns this shard's part of a heartbeat to `to` that confirms the ack of heartbeat `last_acked`: the
-    /// epoch, the last committed entry and a read lease in milliseconds. The lease starts at the time at
-    /// which `to` sent that ack.
+    /// Returns this shard's fields for a heartbeat to the node `to`: the epoch, the last committed entry and
+    /// the duration of a read lease in milliseconds. The heartbeat confirms that node's ack of heartbeat
+    /// `last_acked`, and the lease starts when the node sent that ack.
     pub fn prepare_heartbeat(
         &mut self,
         now_ms: u64,
@@ -74,8 +74,8 @@ impl ShardStateMachine {
             peer.leaving = leaving;
             peer.reports_slow = reports_slow;
             if needs_reconciliation && peer.ticket.is_none() && !peer.needs_probe {
-                // The replica reconciled before it restarted. Without a new write, it would get no message to
-                // reconcile with again.
+                // The replica had reconciled its log, but has since restarted and must reconcile again. That
+                // requires an append message, so send a probe instead of waiting for the next write.
                 peer.needs_probe = true;
                 peer.probe_since_ms = now_ms;
             }

@@ -282,9 +282,9 @@ impl ShardStateMachine {
             if joining {
                 self.actions.push(ReplicaAction::Snapshot(peer));
             } else {
-                // An in-sync replica that is missing trimmed entries has lost data and must rejoin. In case
-                // it cannot be removed, probe it again from the end of the log, because it may recover the
-                // data.
+                // An in-sync replica that is missing trimmed entries has lost data and must rejoin. Also
+                // probe it again from the end of the log: if it cannot be removed from the in-sync set, the
+                // probe detects when it has recovered the data.
                 progress.failed = true;
                 progress.needs_probe = true;
                 progress.next = last.next();

@@ -123,7 +123,8 @@ impl ShardStateMachine {
     /// admission. Reverts this for a replica that starts to lag before it is proposed.
     fn require_caught_up_joiners(&mut self, now_ms: u64) {
         let (timing, last, committed) = (self.timing, self.log.last().seq, self.committed);
-        // Without a spare replica, a flapping replica is better than none.
+        // The rejoin backoff applies only if the in-sync set is larger than `min_insync`. Otherwise, a
+        // flapping replica is better than no spare replica.
         let has_spare_replica = self.view.in_sync.len() > self.min_insync;
         let RoleState::Primary(primary) = &mut self.role else { return };
         let is_healthy = |id: &&NodeId| {
@@ -135,9 +136,10 @@ impl ShardStateMachine {
         // A slow replica is admitted if writes would otherwise stop.
         let has_enough_healthy = self.view.in_sync.iter().filter(is_healthy).count() + 1 >= self.min_insync;
         let serving = primary.is_serving(now_ms);
-        // A primary that cannot reconcile does not know the commit position, only that its log contains every
-        // acknowledged entry. It may replace a dead replica only after waiting long enough that the replica,
-        // if it is in fact alive as a primary, has stopped serving queries.
+        // A primary that cannot reconcile its followers does not know the commit position, only that its own
+        // log contains every acknowledged entry. It may replace an unreachable replica only after a delay:
+        // that replica may still be running as an earlier primary, and must have stopped serving queries
+        // first.
         let has_waited_out_old_primary =
             now_ms >= primary.tenure_start_ms + timing.confirm_ms + timing.confirm_ms / 4;
         for (id, peer) in primary.peers.iter_mut().filter(|(id, _)| self.view.joining.contains(id)) {

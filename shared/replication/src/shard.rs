@@ -302,7 +302,8 @@ impl ShardStateMachine {
         if matches!(self.role, RoleState::Primary(_)) && self.view.epoch.0 == previous.epoch.0 + 1 {
             self.continue_tenure(now_ms, &previous);
         } else {
-            // Another replica may have been primary in an epoch that this one has not seen.
+            // Start a new tenure, even if this replica was already the primary: another replica may have been
+            // primary in an epoch that this replica has not seen.
             let is_first_epoch = self.view.epoch <= FIRST_EPOCH;
             let last_ack_ms = self.last_heartbeat_ack_ms.filter(|_| !(is_first_epoch && is_sole_replica));
             let serve_after_ms = last_ack_ms.map_or(0, |ack_ms| ack_ms + self.timing.grace_ms);

@@ -220,7 +220,8 @@ fn successor_skips_grace_period_after_release() {
     }
     after.machine.on_leases_released(10_150, Epoch(2));
     assert_eq!((before.role(10_150), after.role(10_150)), (ReplicaRole::Primary, ReplicaRole::Primary));
-    // The successor may miss the released epoch, because no other replica was primary in it.
+    // The release applies even if the successor never sees the configuration of the released epoch, because
+    // no other replica was primary in that epoch.
     let mut missed = successor();
     missed.machine.on_leases_released(10_050, Epoch(2));
     missed.configure(10_100, view(3, 2, &[1, 2, 3], &[]));
@@ -549,7 +550,7 @@ fn primary_proposes_requested_epoch_before_admitting_joiner() {
     assert!(is_admitted, "the joiner is admitted in the next epoch");
 }
 
-/// The replica that requests the epoch may be the replacement for the failed one.
+/// The joining replica that requests a new epoch may be needed to replace the failed replica.
 #[test]
 fn joiner_gets_new_epoch_despite_unremovable_failed_replica() {
     let mut primary = TestReplica::new(1);
@@ -593,8 +594,9 @@ fn canceled_resignation_voids_earlier_read_leases() {
     assert!(heartbeat(10_400, 10_300), "a lease based on an ack after the cancellation is valid");
 }
 
-/// A release does not cover the leases of in-sync replicas, because they must follow the new primary before
-/// any write is acknowledged. If one is removed before it does, the new primary must wait for its lease.
+/// A release does not revoke the read leases of in-sync replicas, because those replicas must accept the new
+/// primary before any write is acknowledged. If a replica is removed before it accepts the new primary, the
+/// primary must wait for that replica's lease to expire.
 #[test]
 fn successor_waits_for_replica_removed_before_confirming() {
     let successor = || {
@@ -620,7 +622,8 @@ fn successor_waits_for_replica_removed_before_confirming() {
         replica.configure(10_150, view(3, 2, &[1, 2], &[3]));
         let expected_ms = if has_confirmed { 10_200 } else { 12_600 };
         let at_ms = acknowledges_at(&mut replica, 1).expect("the write should eventually be acknowledged");
-        // The primary still waits for the leases that it granted itself.
+        // The new primary still waits for the read leases that it granted itself, so `expected_ms` is only a
+        // lower bound if node 3 has confirmed.
         assert!(
             if has_confirmed { at_ms >= expected_ms } else { at_ms == expected_ms },
             "{at_ms} {has_confirmed}"

@@ -75,9 +75,10 @@ impl RocksDb {
         Ok(files)
     }
 
-    /// Finds the corrupt files below L0 whose errors do not name them, as happens with a corrupt properties
-    /// block. Reads the first key of each file and returns the files for which that fails. The result may
-    /// include intact files that overlap a corrupt one, because they are unreadable at that key too.
+    /// Finds corrupt files in L1 and deeper levels when RocksDB's error does not name the file, as happens
+    /// with a corrupt properties block. Reads the first key of each file and returns the files for which the
+    /// read fails. The result may include intact files that overlap a corrupt file, because they are
+    /// unreadable at that key too.
     fn probe_unreadable_files(&self, family: &str, files: &[CorruptSst]) -> Result<Vec<String>, Error> {
         let fails = |key: &[u8]| -> Result<bool, Error> {
             let cursor = self.cursor(family, key, &[key, &[0]].concat())?;

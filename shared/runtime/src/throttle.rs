@@ -11,7 +11,7 @@ const BURST: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct ByteThrottle {
     bytes_per_s: u64,
-    /// The time at which the rate has covered all bytes reserved so far.
+    /// The time at which all bytes reserved so far will have been processed at the configured rate.
     next_free_at: Mutex<Option<Instant>>,
 }
 

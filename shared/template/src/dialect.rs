@@ -46,8 +46,8 @@ pub trait Dialect: Debug + Sized + 'static {
     /// Compiles the argument for a [`ParameterType::Regex`] parameter.
     fn compile_regex(pattern: &str) -> Result<Regex, String>;
 
-    /// Returns an entry of [`Value::Labels`], or the empty string. Only dialects that use that value
-    /// implement this.
+    /// Returns the value of a label in [`Value::Labels`], or the empty string if the label is missing. Only
+    /// dialects that use [`Value::Labels`] implement this method.
     fn label<'a>(_env: &FunctionEnv<'a, Self>, _name: &str) -> &'a str {
         ""
     }

@@ -172,7 +172,8 @@ impl<'t> TemplateLexer<'t> {
                     self.paren_depth += 1;
                 }
                 ')' => {
-                    // Go 1.19 emits an unmatched parenthesis, so the parser reports it first.
+                    // Go 1.19, which Loki's dialect follows, emits a token for an unmatched `)` before the
+                    // lexer error. The parser's error for that token therefore takes precedence.
                     if self.paren_depth > 0 || self.style.is_loki() {
                         self.push(TokenKind::CloseParen, 1);
                     }

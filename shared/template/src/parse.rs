@@ -275,8 +275,8 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
                 return Ok(ParsedAction::Terminator(ListTerminator::End));
             }
             "else" => {
-                // In `else if` and `else with`, `parse_control_block` consumes the second keyword, because it
-                // depends on the enclosing block.
+                // In `else if` and `else with`, leave the second keyword for `parse_control_block` to
+                // consume, because the enclosing block determines which keyword is allowed.
                 let next = self.peek_non_space();
                 if next.kind != TokenKind::Keyword || !matches!(next.text, "if" | "with") {
                     self.expect(TokenKind::RightDelimiter, "else")?;

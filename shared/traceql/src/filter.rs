@@ -52,7 +52,8 @@ impl SpanFilter {
     pub fn new(expr: &Expr) -> Self {
         let mut operands = Vec::new();
         collect_conjuncts(expr, &mut operands);
-        // Event and link conditions must match the same event or link only if the filter has no `||`.
+        // If the filter has no `||`, all event conditions must match the same event, and all link conditions
+        // the same link. With `||`, they may match different events or links.
         let node = match contains_or(expr) {
             true => compile(expr),
             false => conjunction(operands.into_iter().map(compile).collect()),

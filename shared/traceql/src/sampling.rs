@@ -38,7 +38,8 @@ pub struct SamplingRule {
     pipeline: Option<SpansetPipeline>,
     /// The fraction of matching traces to keep.
     pub keep: SamplingThreshold,
-    /// For a pin, the inclusive time range in which a span of the trace must start, in Unix nanoseconds.
+    /// Set only for a pin (see [`SamplingRules::with_pins`]): the inclusive time range in which a span of the
+    /// trace must start, in Unix nanoseconds.
     pin_range: Option<(u64, u64)>,
 }
 
@@ -192,8 +193,8 @@ impl SamplingRules {
         self.rules.iter().find(|rule| rule.matches(spans, tree))
     }
 
-    /// Returns the fraction to keep of the traces that match no rule's filter: that of the first rule without
-    /// a filter, or all traces if there is no such rule.
+    /// Returns the sampling threshold for traces that match no rule's filter. The first rule without a filter
+    /// sets it. If there is no such rule, all of these traces are kept.
     #[must_use]
     pub fn default_threshold(&self) -> SamplingThreshold {
         self.configured_rules()
@@ -207,9 +208,9 @@ impl SamplingRules {
         self.rules.iter().filter_map(|rule| rule.stages.as_deref()).flat_map(stage_attributes).collect()
     }
 
-    /// Returns the lowest head sampling rate for a root service that still delivers every trace that the
-    /// rules would keep. The content of a trace is unknown when it starts, so this is the highest rate of any
-    /// rule that may match.
+    /// Returns the lowest head sampling rate at which the root service `service` still sends every trace that
+    /// the rules would keep. The content of a trace is unknown when the trace starts, so this is the highest
+    /// rate of any rule that may match.
     #[must_use]
     pub fn head_sampling_rate(&self, service: &str) -> f64 {
         let mut rate: f64 = 0.0;

@@ -170,8 +170,8 @@ impl From<Status> for Error {
         let transport_kind = match status.code() {
             Code::Unknown => ErrorKind::Unavailable,
             Code::ResourceExhausted | Code::OutOfRange => ErrorKind::Limit,
-            // The transport reports an expired deadline as `Cancelled`. A caller that really cancels a call
-            // never sees its status.
+            // The transport reports an expired deadline as `Cancelled`. The code cannot mean a real
+            // cancellation here, because a caller that cancels a call never receives its status.
             Code::Cancelled => ErrorKind::Timeout,
             // The peer is a different service or an older release, so another address may work.
             _ if explicit_kind.is_none() && is_foreign_service(&status) => ErrorKind::Unavailable,

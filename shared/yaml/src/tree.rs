@@ -13,7 +13,7 @@ const MAX_INPUT_BYTES: usize = 16 << 20;
 const MAX_DEPTH: usize = 64;
 /// The maximum number of nodes, including the copies that anchors and aliases create.
 const MAX_NODES: usize = 1 << 20;
-/// A scalar counts as one additional node toward [`MAX_NODES`] for each multiple of this length.
+/// Bytes of scalar text that count as one additional node toward [`MAX_NODES`].
 const SCALAR_BYTES_PER_NODE: usize = 32;
 const NULL_SPELLINGS: [&str; 5] = ["", "~", "null", "Null", "NULL"];
 
@@ -141,7 +141,8 @@ fn parse_into(text: &str, roots: &mut Vec<YamlNode>) -> Result<(), YamlError> {
         return Err(YamlError { position: SourcePosition::START, message });
     }
     let text = strip_byte_order_marks(text);
-    // YAML allows a tab between a colon and a plain value, but the parser does not. Positions stay the same.
+    // YAML allows a tab between a colon and a plain value, but the parser does not. Retry with a space in
+    // place of the tab, which keeps all source positions unchanged.
     if text.contains(":\t") && has_syntax_error(&text) {
         return parse_into(&text.replace(":\t", ": "), roots);
     }

@@ -99,7 +99,8 @@ async fn create_if_absent(
         (Some(Ok(response)), _) => Ok(InitOutcome::Created(response.cluster_id)),
         (_, Some(existing)) => Ok(InitOutcome::Exists(Box::new(existing))),
         (Some(Err(error)), None) if error.kind == ErrorKind::Conflict => {
-            // If the existing cluster has no leader, the conflict is the more useful error.
+            // The status request fails if the existing cluster has no leader. In that case, return the
+            // conflict error, which is more useful than the status error.
             let existing = cluster.status(request_timeout.min(CONFLICT_TIMEOUT)).await;
             existing.map(|existing| InitOutcome::Exists(Box::new(existing))).map_err(|_| error)
         }

@@ -75,7 +75,8 @@ fn shell_quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// Formats the service of an object, followed by those of its qualifiers that are set.
+/// Formats the `service` field of a JSON object, followed by its namespace, environment, instance, node and
+/// version, if they are set.
 fn format_service(object: &Value) -> String {
     let qualifiers: Vec<String> = ["namespace", "environment", "instance", "node", "version"]
         .into_iter()

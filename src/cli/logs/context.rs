@@ -20,7 +20,8 @@ pub(super) struct ContextWindow {
 }
 
 /// Returns `line` with `count` lines before and after it. `later_matches` are the query's matches after
-/// `line`; they determine which of several equal lines it is.
+/// `line`. If the stream has several identical lines at that timestamp, they determine which copy `line`
+/// refers to.
 pub(super) async fn fetch_window(
     server: &ApiClient,
     line: &LogLine,

@@ -12,8 +12,8 @@ use crate::config::file::read_rule_file;
 use crate::config::{FileContent, WatchedFile, glob};
 use crate::server::process::ProcessContext;
 
-/// Joins the patterns into the single path that a watched file has. Patterns contain no commas, because list
-/// settings are comma-separated.
+/// Separator for joining all patterns into one string, because a `WatchedFile` has only one path. Patterns
+/// contain no commas, because list settings are comma-separated.
 const PATTERN_SEPARATOR: char = ',';
 
 /// The contents of all rule files, by tenant and path.

@@ -13,8 +13,8 @@ use crate::server::{ServerKind, fetch_metric};
 
 /// Uncompressed size of a sample: a timestamp and a value.
 const RAW_SAMPLE_BYTES: f64 = 16.0;
-/// The median of this many runs excludes an outlier, such as a fragment that was sent twice or an unrelated
-/// RPC.
+/// Number of runs per query. Taking their median excludes an outlier, such as a run in which a fragment was
+/// sent twice or an unrelated RPC was counted.
 const QUERY_RUNS: usize = 3;
 
 /// The samples read and bytes transferred by one query.

@@ -77,8 +77,9 @@ fn metadata_name(name: &str) -> String {
     fields.get(name).to_owned()
 }
 
-/// Returns the metadata names that an entry of `ignore_fields` can refer to. They differ if a key has leading
-/// or repeated punctuation: `a._b` is `a_b` as a single key, but `a__b` as a nested key.
+/// Returns the metadata names that an entry of `ignore_fields` can refer to. The names differ if a key has
+/// leading or repeated punctuation. For example, `a._b` becomes `a_b` if it is a single key, but `a__b` if it
+/// is the key `_b` nested in `a`.
 fn ignored_names(entry: &str) -> [String; 3] {
     let (path, wildcard) = entry.strip_suffix('*').map_or((entry, ""), |path| (path, "*"));
     let (mut single, mut nested) = (String::new(), String::new());

@@ -70,9 +70,9 @@ pub struct SyslogDecoder {
 }
 
 impl SyslogDecoder {
-    /// Returns a decoder for rewriting the messages of a batch that the data nodes rejected because of their
-    /// timestamps. It skips messages with a timestamp in `accepted_ms`, which are already stored, and gives
-    /// all others the arrival time.
+    /// Returns a decoder for writing a batch again after the data nodes rejected some of its messages because
+    /// of their timestamps. Messages with a timestamp in `accepted_ms` are already stored and are skipped.
+    /// All other messages get the arrival time as their timestamp.
     pub(crate) fn for_rejected(accepted_ms: RangeInclusive<i64>) -> Self {
         Self { accepted_ms: Some(accepted_ms), ..Self::default() }
     }

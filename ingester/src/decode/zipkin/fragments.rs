@@ -59,8 +59,8 @@ pub(super) fn merge(
 
     for mut record in unmatched {
         let mut span = Span::decode(record.span.clone())?;
-        // Prefer a time from the request to the arrival time, so that a retry gets the same start time and
-        // the trace's duration does not grow.
+        // Use the arrival time only if the request supplies no usable time, so that a retry gets the same
+        // start time and the trace's duration does not grow.
         let first_event_ns = span.events.iter().map(|event| event.time_unix_nano).filter(|ns| *ns > 0).min();
         let start_ns = first_event_ns.or(trace_ends.get(&record.trace_id).copied()).unwrap_or(arrival_ns);
         span.start_time_unix_nano = start_ns;

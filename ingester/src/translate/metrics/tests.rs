@@ -387,7 +387,7 @@ fn resources_without_a_service_get_a_derived_instance() {
     let node = attribute("k8s.node.name", "n1");
     let info = "target_info{instance=n1,k8s_node_name=n1} 60000=1";
     check(&node, &gauge(""), &["up{instance=n1} 60000=1", info]);
-    // A series that has either label keeps its identity.
+    // A series that has its own `job` or `instance` label does not get the derived instance.
     check(&node, &gauge(&attribute("job", "own")), &["up{job=own} 60000=1", info]);
     check(&node, &gauge(&attribute("instance", "own")), &["up{instance=own} 60000=1", info]);
     let service = [node.clone(), attribute("service.name", "shop")].join(",");

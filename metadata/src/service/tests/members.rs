@@ -40,8 +40,8 @@ async fn empty_member_detects_existing_cluster() {
     let mut fixture = Fixture::bootstrapped().await;
     fixture.lose_disk("m1:1").await;
     let empty = fixture.network.members.lock()["m1:1"].clone();
-    // If it is the only listed member, it detects the cluster from incoming calls. Otherwise it queries the
-    // other members.
+    // If the empty member is the only member in the request, it detects the cluster from incoming calls.
+    // Otherwise it queries the other members.
     for members in [&MEMBERS[..1], &MEMBERS[..]] {
         let error = empty.init(init_request(members)).await.unwrap_err();
         assert!(error.kind == ErrorKind::Conflict && error.message.contains("already exists"), "{error}");

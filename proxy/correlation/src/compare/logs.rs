@@ -1,7 +1,8 @@
 //! The LogQL queries of a comparison.
 //!
-//! One query counts the lines by their whole label set. Labels with many values would give it a series per
-//! line, so a sample identifies them first, and they are counted separately or not at all.
+//! The main query counts the lines by their whole label set. A label with many values would make it return
+//! one series per line. Such labels are therefore identified first, from a sample of lines, and are counted
+//! separately or not at all.
 
 mod filters;
 
@@ -23,12 +24,15 @@ use filters::SelectionFilters;
 
 const SAMPLE_SLICES: i64 = 4;
 const SAMPLE_LINES_PER_SLICE: u32 = 250;
-/// A label with more values in a sample is counted separately.
+/// A label with more than this many values in the sampled lines is dropped from the main query. It may be
+/// counted separately.
 const MAX_SAMPLE_VALUES: usize = 100;
 const MAX_SEPARATE_LABELS: usize = 10;
-/// A metric query fails on a line that has these labels, while a log query returns the line.
+/// Labels that are dropped before counting. A metric query fails on a line that has them, while a log query
+/// returns the line.
 const ERROR_LABELS: &str = "__error__, __error_details__";
-/// IDs that several lines share, so that they do not look unique.
+/// ID labels that the main query always drops. Several lines share each ID, so the values would not look
+/// unique in a sample.
 const ID_LABELS: [&str; 2] = ["span_id", "trace_id"];
 
 /// The parsed selection and scope of a log comparison.
@@ -54,7 +58,7 @@ impl LogSource {
             None if has_baseline_period || stages.iter().any(is_filter) => {
                 LogExpr { matchers: matchers.clone(), stages: Vec::new() }
             }
-            // The selection is all of its streams, so only other streams can be the baseline.
+            // The selection includes every line of its streams, so the baseline must come from other streams.
             None => LogExpr { matchers: widen_selector(&matchers)?, stages: Vec::new() },
         };
         matchers.retain(|matcher| !scope.matchers.contains(matcher));
@@ -187,7 +191,8 @@ fn is_queryable(label: &str) -> bool {
         && tricord_logql::parse(&format!("{{a=\"b\"}} | {label}=\"c\" | drop {label}")).is_ok()
 }
 
-/// Returns a selector for all streams that have the first label that `matchers` require.
+/// Returns a selector for all streams that have a certain label, with any value. That label is the first one
+/// that `matchers` require to be non-empty.
 fn widen_selector(matchers: &[Matcher]) -> Result<Vec<Matcher>, Error> {
     let required = matchers.iter().filter(|matcher| !matcher.matches_empty()).take(1);
     let widened = required.map(|matcher| Matcher::new(&matcher.name, MatchOp::Regex, ".+"));

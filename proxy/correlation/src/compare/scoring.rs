@@ -12,9 +12,10 @@ use crate::significance::{Proportion, binomial_surprise};
 
 const MIN_HITS: u64 = 5;
 const MIN_SELECTION_SHARE: f64 = 0.05;
-/// A comparison of independent spans or lines has a chance of at most 1% to report a value by accident.
+/// Significance threshold. If the spans or lines are independent, the probability that a comparison reports a
+/// value by chance is at most 1%.
 const MIN_SURPRISE: f64 = 2.0;
-/// A numeric attribute with more distinct values is also compared by range.
+/// A numeric attribute with more than this many distinct values is also compared by range.
 const MAX_UNBUCKETED_VALUES: usize = 16;
 /// The numbers that are bucketed. The bounds of their buckets are printed exactly.
 const BUCKETED_NUMBERS: Range<f64> = 1e-9..1e15;
@@ -120,7 +121,8 @@ pub(super) fn rank(
         };
         let [exact, buckets] =
             alternatives.map(|values| values.into_iter().filter_map(evaluate).collect::<Vec<_>>());
-        // Values and buckets describe the same difference, so keep the better description.
+        // Exact values and buckets describe the same difference, so keep only the list with the higher top
+        // score.
         candidates.extend(if best_score(&buckets) > best_score(&exact) { buckets } else { exact });
     }
     // The sort is stable, so ties stay ordered by attribute and value.
@@ -132,8 +134,8 @@ fn best_score(candidates: &[Candidate]) -> f64 {
     candidates.iter().map(|candidate| candidate.score).fold(0.0, f64::max)
 }
 
-/// Returns the surprise of `selected` having a higher share than `others`, by the G-test. Unlike Fisher's test,
-/// its cost does not depend on the counts.
+/// Returns the surprise of `selected` having a higher share than `others`, by the G-test. Unlike Fisher's
+/// test, its cost does not depend on the counts.
 fn difference_surprise(selected: Proportion, others: Proportion) -> f64 {
     let pooled_share = (selected.hits + others.hits) / (selected.total + others.total);
     let misses = Proportion { hits: others.total - others.hits, total: others.total };

@@ -50,7 +50,8 @@ impl Source {
         }
     }
 
-    /// Returns whether a difference in an attribute only restates the selection's query.
+    /// Returns whether the selection filters on `attribute`, in which case it trivially differs from the
+    /// baseline.
     pub(super) fn is_filtered_on(&self, attribute: &str, selected_values: &ValueCounts) -> bool {
         match self {
             Self::Spans(source) => source.is_filtered_on(attribute),

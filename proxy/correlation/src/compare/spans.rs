@@ -14,7 +14,8 @@ use super::source::Population;
 use crate::period::Period;
 use crate::session::CorrelationSession;
 
-/// Sampling weights would turn one stored span into many hits, and overstate the significance.
+/// Query hint that disables sampling weights, which would count one stored span many times and overstate the
+/// significance.
 const UNWEIGHTED: &str = "with(extrapolate=false)";
 
 /// The parsed selection and scope of a span comparison.
@@ -38,7 +39,7 @@ impl SpanSource {
         }
         let filter = pop_filter(&mut stages);
         let pipeline: String = stages.iter().map(|stage| stage.to_string() + " | ").collect();
-        // `stage_attributes` omits the attributes of the whole trace.
+        // `stage_attributes` omits trace-level attributes, so search the query text for them.
         let printed = format!("{pipeline}{}", filter.as_ref().map(Expr::to_string).unwrap_or_default());
         let root_attributes = [Intrinsic::RootName, Intrinsic::RootService].map(Intrinsic::name);
         filtered

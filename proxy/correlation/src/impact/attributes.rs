@@ -1,8 +1,9 @@
 //! Groups the affected requests by the values of an attribute.
 //!
-//! A request has a value if any span of its trace has it, because the service that knows a customer's tier is
-//! rarely the root. Grouping spans would count a request once for each span with the attribute, so it only
-//! finds the values. The requests are then counted separately for each value.
+//! A request has a value if any span of its trace has that value, because the service that knows a customer's
+//! tier is rarely the root. A query that groups spans by the attribute would count a request once for each
+//! span with the attribute, so that query is used only to find the values. The requests are then counted
+//! separately for each value.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -93,8 +94,8 @@ pub(super) async fn count_values(
     Ok(AttributeImpact { attribute, values })
 }
 
-/// Returns the TraceQL literal of a group value. Arrays, which are grouped as missing, and floats that are
-/// not finite have none.
+/// Returns the TraceQL literal of a group value. Returns `None` for non-finite floats and for the missing
+/// value, under which arrays are also grouped.
 fn to_literal(value: &Value<'_>) -> Option<String> {
     match value {
         Value::Text(text) if text == MISSING_VALUE => None,

@@ -121,7 +121,8 @@ fn service_attributes() -> String {
     )
 }
 
-/// Converts group values that start with those of [`service_attributes`].
+/// Builds a service ID from a group's values. The first values must be those of [`service_attributes`], in
+/// that order.
 fn parse_service(values: &[Value<'_>]) -> ServiceId {
     let [name, namespace, environment, deprecated] = [0_usize, 1, 2, 3].map(|index| {
         values.get(index).map(value_text).filter(|text| text != MISSING_VALUE).unwrap_or_default()

@@ -39,7 +39,8 @@ pub(super) fn parse(text: &str) -> Vec<StackFrame> {
         frames.truncate(MAX_FRAMES);
         previous = line;
     }
-    // Recursion and closures repeat a line, and Rust repeats the location of a panic with its function.
+    // Merge consecutive frames with the same location. Recursion and closures produce such frames, and Rust
+    // prints the location of a panic twice, the second time with its function.
     frames.dedup_by(|next, kept| {
         let is_repeated = next.line == kept.line && next.path == kept.path;
         if is_repeated && kept.function.is_empty() {

@@ -53,8 +53,8 @@ pub(super) fn correct_skew(spans: &mut [AnalyzedSpan], tree: &SpanTree, offsets:
             Some(parent) if span.clock_service == parent.clock_service => parent.shifted_ns,
             Some(parent) if span.is_lost => {
                 let shift_ns = known_offset(span).unwrap_or(0);
-                // Unless the parent is a client span, the placement is only a guess and reveals nothing about
-                // the clock.
+                // Unless the parent is a client span, the lost span's position in the tree is only a guess
+                // and reveals nothing about its clock.
                 let is_callee = parent.kind == Kind::Client;
                 shift_ns + if is_callee { skew_correction_ns(&parent, &span.shifted_by(shift_ns)) } else { 0 }
             }

@@ -59,7 +59,7 @@ pub(super) fn find_origins(analyzer: &TraceAnalyzer<'_>) -> (Vec<Option<NearestF
 }
 
 /// Returns the child that most likely caused `span` to fail: a failed child, or else the child with the
-/// closest failed descendant. Only children that `span` waited for until their end are candidates.
+/// closest failed descendant. A child is a candidate only if `span` waited for it to finish.
 fn find_cause(
     analyzer: &TraceAnalyzer<'_>,
     nearest: &[Option<NearestFailure>],

@@ -110,9 +110,10 @@ impl TraceProfile {
     }
 }
 
-/// Returns the self times, except that the longest client span among a span's siblings also counts as its
-/// child if it lies within the span. Asynchronous frameworks often record a handler and the call that it
-/// waits for as siblings, which would otherwise blame the handler for a slow callee.
+/// Returns the self times, adjusted for calls that were recorded as siblings. If a span covers the start and
+/// more than half of the longest client span among its siblings, the overlap is subtracted from its self
+/// time. Asynchronous frameworks often record a handler and the call that it waits for as siblings. Without
+/// the adjustment, the handler would be blamed for a slow callee.
 fn self_times_without_sibling_calls(analyzer: &TraceAnalyzer<'_>) -> Vec<i64> {
     let mut self_times_ns = analyzer.self_times_ns.clone();
     for &parent in &analyzer.tree.order {

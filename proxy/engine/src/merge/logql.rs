@@ -133,8 +133,8 @@ pub fn merge_totals(partials: Vec<Partial>) -> Result<LogTotals, Error> {
     Ok(merged)
 }
 
-/// Converts one series per set of label names into one summed series per name. Skips names that fail
-/// `is_wanted`.
+/// Returns one series per label name: the sum of the input series that have that label. The input has one
+/// series per set of label names. Skips names that fail `is_wanted`.
 #[must_use]
 pub fn sum_by_label_name(series: Vec<MetricSeries>, is_wanted: impl Fn(&str) -> bool) -> Vec<MetricSeries> {
     let mut sums: BTreeMap<String, BTreeMap<i64, f64>> = BTreeMap::new();

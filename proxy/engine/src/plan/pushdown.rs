@@ -114,8 +114,9 @@ pub fn has_mergeable_state(op: AggregateOp) -> bool {
     }
 }
 
-/// Returns whether matching series are guaranteed to be on the same shard. That requires comparing all stored
-/// labels except the name, because a label that `on` or `ignoring` excludes may have determined the shard.
+/// Returns whether matching series are guaranteed to be on the same shard. This holds only if the matching
+/// compares all stored labels except the name, because a label that `on` or `ignoring` excludes may have
+/// determined the shard.
 fn matches_within_one_shard(matching: &VectorMatching) -> bool {
     let is_plain = matches!(matching.card, Cardinality::OneToOne | Cardinality::ManyToMany);
     let has_fill = matching.fill_left.is_some() || matching.fill_right.is_some();

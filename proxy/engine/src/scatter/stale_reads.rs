@@ -1,5 +1,5 @@
-//! Reads from shards with too few live replicas to hold a lease. Such a replica cannot know whether the shard
-//! has accepted writes without it, so the result names the shard as possibly stale.
+//! Reads from shards that have too few live replicas to hold a lease. A replica without a lease cannot know
+//! whether other replicas have accepted newer writes, so the result reports the shard as possibly stale.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -15,9 +15,9 @@ use super::retry::RetryState;
 use super::{ScatterExecutor, ScatterJob, ScatterResult, split_into_requests};
 use crate::error::Error;
 
-/// Returns whether the shard map shows that waiting for a normal read is futile: fewer replicas are alive
-/// than a write needs, the unreachable replicas could be accepting writes without them, and every live
-/// replica has responded with `NotServing`.
+/// Returns whether waiting for a normal read is futile, according to the shard map. All of these must hold:
+/// fewer replicas are alive than a write needs, the unreachable replicas could be accepting writes without
+/// the live replicas, and every live replica has responded with `NotServing`.
 pub(super) fn needs_stale_read(
     map: &ShardMap,
     shard: ShardId,

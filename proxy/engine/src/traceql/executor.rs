@@ -236,8 +236,8 @@ impl<'a> TraceQueryExecutor<'a> {
 
     /// Evaluates a metric query. With `is_weighted`, spans are extrapolated to account for sampling.
     ///
-    /// If `exemplars` is set, that many exemplars are chosen from all matching spans. Otherwise, the default
-    /// number may be chosen from a sample of the spans.
+    /// If `exemplars` is set, that many exemplars are chosen from all matching spans. Otherwise, up to
+    /// [`DEFAULT_EXEMPLARS`] are chosen, possibly from only a sample of the matching spans.
     pub async fn evaluate_metrics(
         &self,
         series: &Series,

@@ -131,8 +131,8 @@ impl TailSession {
         }
     }
 
-    /// Returns the newest `limit` lines, oldest first. The flag has the same meaning as in `fetch_new` and is
-    /// always `false`.
+    /// Returns the newest `limit` lines, oldest first. The second value is the "page was full" flag of
+    /// `fetch_new`, and is always `false` here.
     async fn fetch_initial(&mut self, limit: u32) -> Result<(LogLines, bool), Error> {
         let until_ns = self.until_ns();
         let range = LogRange { start_ns: self.from_ns.min(until_ns), end_ns: until_ns };
@@ -158,8 +158,8 @@ impl TailSession {
         let last_ns = lines.lines.last().map(|line| line.time_ns);
         let is_full = lines.lines.len() >= self.page_line_limit as usize;
         let from_ns = match last_ns {
-            // Even the largest page holds only one timestamp. Skip its remaining lines, or the tail would
-            // never advance.
+            // The page is at its maximum size and all its lines share one timestamp. Skip the remaining lines
+            // with that timestamp, or the tail would never advance.
             Some(last_ns)
                 if is_full
                     && last_ns == self.from_ns

@@ -11,7 +11,8 @@ use tricord_traceql::{parse, parse_attribute};
 pub(super) fn parse_complete_conditions(text: &str) -> Option<Query> {
     let (conditions, rest) = split_conditions(text.trim_start().strip_prefix('{')?);
     let rest = rest.trim_start();
-    // After a spanset operator, the user is editing a filter for other spans.
+    // Give up if a spanset operator follows the first filter, because the user is then editing a later
+    // filter, which selects other spans.
     if !rest.is_empty() && (!rest.starts_with('|') || rest.starts_with("||")) {
         return None;
     }

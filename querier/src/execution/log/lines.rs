@@ -10,7 +10,7 @@ use tricord_model::{Labels, LogRow};
 use tricord_storage as storage;
 use tricord_storage::logs::{LogsVisitor, RecordInfo, shard_from_order};
 
-/// The sort key of a line: timestamp, stream and shard, arrival order.
+/// The sort key of a line: (timestamp, stream ID, arrival order). The stream ID includes the shard.
 type LinePosition = (i64, u64, u64);
 /// The bits of a stream ID that hold the stream's hash. The low 16 bits hold the shard. Lines with equal
 /// timestamps therefore sort the same wherever they are merged, even if a high-volume stream is spread over
@@ -223,7 +223,8 @@ impl LogsVisitor for LineCollector {
         let Some(output) = self.pipeline.run(&record) else { return Ok(()) };
         if let (Some(cursor_group_matches), Some(cursor)) = (&mut self.cursor_group_matches, self.cursor) {
             *cursor_group_matches += 1;
-            // Skip the lines that an earlier page returned. Going forward, they precede the cursor.
+            // Skip the lines that an earlier page returned. In arrival order, they are before the cursor in a
+            // forward query and after it in a backward query.
             if (*cursor_group_matches <= cursor.preceding_lines) == self.forward {
                 return Ok(());
             }

@@ -139,7 +139,8 @@ impl LogsVisitor for SeriesAggregator {
         });
         let cacheable_series = match push_result.transpose() {
             Err(error) => return self.fail(invalid(error.to_string())),
-            // The line's timestamp is in no step's range. Other lines of its class may be, so cache nothing.
+            // The line's timestamp is outside the range of every step. Other lines of its class may be inside
+            // a range, so do not cache this result.
             Ok(Some(None)) => None,
             Ok(series) => Some(series.flatten()),
         };

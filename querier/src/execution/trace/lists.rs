@@ -174,7 +174,8 @@ pub(super) fn tags(
         for row in rows.iter() {
             add_event_and_link_names(block.remainder(row)?, names);
         }
-        // A span that is stored verbatim has its attributes in the remainder instead of the columns.
+        // A span that is stored verbatim has its attributes in its remainder (the encoded fields that are not
+        // in columns).
         let verbatim_rows = block.verbatim_rows()?.into_iter().filter(|row| rows.contains(*row));
         for row in verbatim_rows {
             add_names("span", block.remainder(row)?, span::ATTRIBUTES, names);
@@ -306,7 +307,8 @@ pub(super) fn traceql_values(
                 rows.intersect_with(&columns.roots());
             }
             let Some(column) = columns.column(&attribute)? else {
-                // Events and links have no columns. They are stored in the remainder of each span.
+                // Events and links have no columns. They are stored in each span's remainder (the encoded
+                // fields that are not in columns).
                 let mut rows_with_remainder = Vec::new();
                 for row in rows.iter() {
                     if !columns.0.remainder(row)?.is_empty() {

@@ -48,8 +48,8 @@ pub(super) fn end_or_unbounded(end_ns: u64) -> u64 {
     if end_ns == 0 { u64::MAX } else { end_ns }
 }
 
-/// Returns the range of span start times to read when assembling a trace that a scan of `range` found.
-/// `extent` is the time range of the trace's long spans, if it has any.
+/// Returns the range of span start times to read when assembling a trace that was found by scanning `range`.
+/// `extent` is the time range of the trace's long spans (those longer than `TRACE_REACH_NS`), if it has any.
 pub(super) fn assembly_range(range: (u64, u64), extent: Option<(u64, u64)>) -> (u64, u64) {
     let (start_ns, end_ns) = extent.unwrap_or(range);
     (start_ns.min(range.0).saturating_sub(TRACE_REACH_NS), end_ns.max(range.1).saturating_add(TRACE_REACH_NS))
@@ -288,7 +288,8 @@ pub(super) fn find_traces(
                 false if assembled.insert(id) => evaluate(&id, span_range)?,
                 false => continue,
             };
-            // A short root can precede the rest of its trace by hours, for example across a message queue.
+            // If the root span is missing, search older data. A short root span can precede the rest of its
+            // trace by hours, for example across a message queue.
             if !evaluation.has_root && !is_complete(&id, LookupRange::Older)? {
                 evaluation = evaluate(&id, (0, span_range.1))?;
             }

@@ -61,7 +61,8 @@ pub(super) trait SpanReader {
         visit: BatchVisitor<'_>,
     ) -> Result<(), storage::Error>;
 
-    /// Returns the traces with a long span that crosses the start or the end of the range.
+    /// Returns the traces that have a span which is longer than `TRACE_REACH_NS` and crosses the start or the
+    /// end of the range.
     fn long_traces(&self, range: (u64, u64)) -> Result<LongTraces, storage::Error>;
 
     /// Visits the resource and scope of the spans that start in `range`. A context may be visited more than

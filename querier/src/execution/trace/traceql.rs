@@ -251,7 +251,8 @@ pub(super) fn evaluate_metric(
         }
         Ok(ControlFlow::Continue(()))
     })?;
-    // The span that satisfies the filter of a long trace may start outside the scanned range.
+    // Evaluate the traces with long spans that the scan did not assemble. In such a trace, the span that
+    // satisfies the filter may start outside the scanned range.
     aggregator.set_multiplier(1);
     for (id, extent) in long_traces.into_iter().filter(|(id, _)| !assembled.contains(&(0, *id))) {
         check_cancelled(cancelled)?;

@@ -35,8 +35,8 @@ const INTEGER_CODECS: [(DeltaLayout, u8); 4] = [
 /// Flag for integer codecs: each integer is stored as its offset from the first integer, divided by a common
 /// factor.
 const FACTOR_FLAG: u8 = 0x40;
-/// Flag for any codec: the indexes of stale markers follow the column, which repeats the previous value at
-/// those indexes.
+/// Flag for any codec: the column is followed by the indexes of its stale markers. In the column itself, each
+/// marker is replaced with the previous value.
 const STALE_FLAG: u8 = 0x80;
 
 /// The maximum number of decimal places for scaled integers.

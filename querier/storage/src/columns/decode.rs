@@ -315,7 +315,7 @@ impl ColumnSections<'_> {
 }
 
 /// Decodes dictionary indexes. A stored 0 selects the next unused entry, and any other number `n` selects the
-/// `n`th entry before that one.
+/// entry `n` positions before the next unused entry.
 fn decode_dictionary_indexes(planes: BytePlanes, section: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
     let (mut seen, mut is_valid, mut entries) = (0usize, distinct <= 1 << u16::BITS, Vec::new());
     entries.reserve_exact(planes.count());

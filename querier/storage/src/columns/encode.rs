@@ -200,7 +200,8 @@ fn build_dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> 
             entries.push(*value);
             entries.len() as u64 - 1
         });
-        // IDs tend to repeat soon, so most distances are small.
+        // Store the distance back from the next unused entry, or 0 for a new entry. Values tend to repeat
+        // soon after their first use, so most distances are small.
         indexes.push(if entries.len() > entry_count { 0 } else { entry_count as u64 - entry_id });
         if entries.len() > MIN_DICTIONARY_SAMPLE + index / 2 {
             return None;

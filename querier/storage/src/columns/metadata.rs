@@ -231,7 +231,8 @@ impl<'a> MetadataReader<'a> {
         if names.is_empty() {
             return Ok(Some(0));
         }
-        // Start above 0, so that different value counts give different codes.
+        // The value codes are shifted in below this prefix. It must be nonzero, so that rows with different
+        // numbers of values get different codes.
         let mut code = self.row_index.shape(row) as u64 + 1;
         if code > u64::from(u16::MAX) {
             return Ok(None);

@@ -65,9 +65,9 @@ impl PatternCache {
     }
 }
 
-/// Returns whether a template is too general to be the pattern of `line`, one of its rows. Templates are
-/// chosen for compression, so one template may cover distinct log statements. Such a template has no letters,
-/// or has wildcards in place of two adjacent constant words.
+/// Returns whether a template is too general to be the pattern of `line`, which is one of its lines.
+/// Templates are chosen for compression, so one template may cover distinct log statements. A template is too
+/// general if it has no letters, or has wildcards in place of two adjacent constant words.
 fn is_too_general(template: &str, line: &str) -> bool {
     let expected = line_pattern(line);
     let differs: Vec<bool> =

@@ -1,8 +1,8 @@
 //! Evaluates line filters against templates, so that most lines do not have to be reconstructed.
 //!
-//! All lines of a template share its constant text and differ only in their tokens. A search literal
-//! therefore occurs in all of the lines, in none, or depending on the tokens. Only the last case requires
-//! reading tokens or reconstructing the line.
+//! All lines of a template share its constant text and differ only in their tokens. There are therefore three
+//! cases: a search literal occurs in all of the lines, it occurs in none, or the result depends on each
+//! line's tokens. Only the last case requires reading tokens or reconstructing the line.
 //!
 //! A literal is matched against a template with the Shift-And algorithm: the state has one bit for each
 //! prefix of the literal that can end at the current position. A placeholder matches any sequence of the

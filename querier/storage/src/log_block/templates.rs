@@ -149,8 +149,8 @@ fn skeleton(line: &str, tokens: &[LineToken<'_>]) -> String {
     replace_tokens(line, tokens.iter().map(|token| (token.text.len(), None)))
 }
 
-/// Rebuilds a line with different tokens. Each item has the length of the original token and its replacement,
-/// or `None` for a placeholder.
+/// Rebuilds a line with different tokens. Each item of `tokens` is a pair: the original token's length in
+/// bytes, and the replacement text or `None` for a placeholder.
 fn replace_tokens<'a>(line: &str, tokens: impl Iterator<Item = (usize, Option<&'a str>)>) -> String {
     let (bytes, mut text, mut from) = (line.as_bytes(), String::with_capacity(line.len()), 0);
     for (len, token) in tokens {

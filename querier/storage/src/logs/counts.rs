@@ -33,9 +33,9 @@ impl StreamTotals {
         covers(min_ns, max_ns) || (self.presence_only && (covers(min_ns, min_ns) || covers(max_ns, max_ns)))
     }
 
-    /// Adds `records` of a stream's `total_records`, and estimates their bytes by assuming that all records
-    /// have the same size. `preceding` is the number of earlier records. It makes the estimates for adjacent
-    /// ranges sum exactly to `bytes`.
+    /// Adds `records` to a stream's counts. Their size is estimated as a proportional share of `bytes`, the
+    /// size of all `total_records` records. `preceding` is the number of records before the added range. It
+    /// adjusts the rounding, so that the estimates for adjacent ranges sum exactly to `bytes`.
     fn add(&mut self, labels: &Labels, preceding: u64, records: u64, (total_records, bytes): (u64, u64)) {
         if records > 0 {
             let bytes_up_to = |records: u64| bytes * records / total_records.max(1);

@@ -1,7 +1,7 @@
 //! Deletes of log records. A delete removes the records in a time range that match a LogQL query.
 //!
-//! Records in memory are removed immediately. On disk, as for samples, a tombstone hides the records written
-//! before the delete until compaction or cleanup removes them.
+//! Records in memory are removed immediately. Records that are already on disk are hidden by a tombstone, as
+//! samples are, until compaction or cleanup removes them.
 
 use std::sync::Arc;
 

@@ -12,12 +12,12 @@ use crate::shard::ManifestEntry;
 use crate::window::keys::{self, GenerationId, KeySection};
 use crate::{Error, StoreReader};
 
-/// Maps the block numbers of one generation and shard to the index of a source list and the index within that
-/// list.
+/// For one generation of a shard, maps each block number to the block's position in the lists of sources:
+/// `(list index, index within that list)`.
 type BlockPositions = BTreeMap<u32, (usize, usize)>;
 
 impl StoreReader {
-    /// Removes the blocks that cannot contain the query's required strings from each list of sources.
+    /// Removes from each list of sources the blocks that cannot contain the query's required strings.
     pub(super) fn prune_blocks<'s, 'r: 's>(
         &self,
         query: &LogsQuery,

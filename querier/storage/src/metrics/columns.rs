@@ -23,8 +23,8 @@ const EMPTY_COLUMN_BYTES: usize = size_of::<(u32, SampleEncoder)>() + 8;
 /// The minimum size of a spill. Smaller amounts are not worth a file, and without a file, queries on a small
 /// head need no system calls.
 const MIN_SPILL_BYTES: usize = 512 << 10;
-/// Average chunk memory per growing column that justifies a spill. It is two chunks, because a column
-/// allocates one right after each spill.
+/// Average chunk memory per growing column that justifies a spill. This is the size of two chunks, because
+/// every column allocates a chunk right after each spill.
 const MIN_SPILL_BYTES_PER_COLUMN: usize = 64;
 /// A spill requires new data of at least the file size divided by this value, which limits how often a byte
 /// is copied.
@@ -104,7 +104,8 @@ impl MemtableColumns {
         let threshold = MIN_SPILL_BYTES
             .max(self.by_id.len() * MIN_SPILL_BYTES_PER_COLUMN)
             .max(in_file / SPILL_GROWTH_DIVISOR);
-        // Packed columns do not grow, so they would never reach the threshold later.
+        // Spill packed columns regardless of the threshold if a scratch file already exists. They do not
+        // grow, so they would never reach the threshold later.
         let is_final_spill = packed > 0 && self.has_file();
         let fits = u32::try_from(in_file + growing + packed + self.len() * CHECKSUM_BYTES).is_ok();
         (growing + packed >= threshold || is_final_spill) && fits

@@ -75,8 +75,8 @@ impl DeltaTotals {
         if self.applied.as_ref().is_some_and(|applied| applied.end_ms >= end_ms) {
             return None;
         }
-        // Each entry has a later total than the previous one, so an equal timestamp identifies the validated
-        // state.
+        // Each entry's total has a later timestamp than the previous entry's. If the timestamps are equal,
+        // the pending state was therefore computed for this entry and can be reused.
         self.applied = match self.pending.take_if(|pending| pending.end_ms <= end_ms) {
             Some(validated) if validated.end_ms == end_ms => Some(validated),
             _ => state_after_entry(self.applied.take(), totals, increments),
@@ -194,8 +194,8 @@ impl DeltaState {
         Sample { t_ms: self.end_ms, start_ms: self.start_ms, value: self.total.clone() }
     }
 
-    /// Returns a sample with the current total, including late increments. Stored samples are immutable, so
-    /// it is one millisecond after the latest sample.
+    /// Returns a sample with the current total, including late increments. Stored samples cannot be
+    /// overwritten, so the new sample's timestamp is one millisecond after the latest sample.
     pub(crate) fn reemit_total(&mut self) -> Sample {
         self.end_ms = self.end_ms.saturating_add(1);
         self.sample()

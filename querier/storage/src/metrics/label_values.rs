@@ -17,7 +17,8 @@ use crate::signal::Signal;
 use crate::window::cache::CacheKeyKind;
 use crate::window::disk::GenerationReader;
 
-/// After scanning this many label values per selected series, reading the series themselves is cheaper.
+/// Limit on the label values to scan per selected series. Beyond it, reading the labels of the selected
+/// series is cheaper.
 const MAX_SCANNED_VALUES_PER_SERIES: u64 = 4;
 
 /// One generation of one shard.

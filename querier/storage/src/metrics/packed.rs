@@ -33,7 +33,8 @@ struct PackedPages {
 }
 
 impl PackedPages {
-    /// Packs the columns into pages, and stores the offset of each in the accompanying reference.
+    /// Packs the columns into pages, and writes each column's offset to the `&mut u32` that is paired with
+    /// it.
     fn from_columns<'a>(columns: impl Iterator<Item = (EncodedSamples<'a>, &'a mut u32)>) -> Self {
         let (mut pages, mut bytes) = (Vec::<Vec<u8>>::new(), Vec::new());
         for (floats, offset) in columns {

@@ -26,8 +26,9 @@ use crate::window::cache::{CacheKeyKind, CachedSeries};
 /// If a query covers at least this many generations of a shard, the set of generations with matching series
 /// is cached.
 const CACHE_MIN_GENERATIONS: usize = 4;
-/// If a query covers at least this many shards, the set of shards with matching series is cached. The
-/// threshold excludes the batches of shards in which a fragment runs, which are smaller and vary over time.
+/// If a query covers at least this many shards, the set of shards with matching series is cached. A fragment
+/// that runs in batches reads fewer shards per batch. Those batches vary over time, so they are not worth
+/// caching.
 const CACHE_MIN_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
 
 /// The generations that a query must read in one shard.
@@ -229,8 +230,9 @@ impl StoreReader {
         self.assemble_series(collector, range)
     }
 
-    /// Returns the cache key for the subset of these generations, or of their shards, that has matching
-    /// series. The subset is usually small, so one cache lookup replaces a lookup per generation.
+    /// Returns the key of the cache entry that lists which of `generations` have matching series, or which of
+    /// their shards do, depending on `kind`. Usually few match, so one cache lookup replaces a lookup per
+    /// generation.
     fn match_cache_key<'g>(
         &self,
         kind: CacheKeyKind,

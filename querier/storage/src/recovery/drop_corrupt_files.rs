@@ -1,7 +1,8 @@
 //! Drops missing and corrupt SST files, which block later writes to their key range.
 //!
-//! Files are dropped when a shard is removed, but a file holds the data of several shards. Before it is
-//! dropped, the other shards' generations in it are therefore fenced and the ledger is written.
+//! Files are dropped when a shard is removed, but a file holds the data of several shards. Before a file is
+//! dropped, the generations that other shards have in that file are therefore fenced, and the ledger is
+//! written.
 //!
 //! A corrupt file that another shard still uses is dropped only if it blocks reads of the removed shard's
 //! keys. In that case, the readable data of the other shards is rewritten first.
@@ -147,8 +148,8 @@ fn fence_and_drop(
     ledger.write()?;
     remove_lost_manifest_entries(core)?;
     drop_files(core, &files)?;
-    // RocksDB keeps level 0 files until the next startup. Record them only after deleting the data that they
-    // shadowed, because startup does not check for that data.
+    // RocksDB keeps level 0 files until the next startup unlists them. Record these files only after deleting
+    // the older data that they shadowed, because startup does not check whether that data reappears.
     let l0_files: BTreeSet<String> =
         files.into_iter().filter(|file| file.level == 0).map(|file| file.name).collect();
     if l0_files.is_empty() { Ok(()) } else { LostFiles::record_already_fenced(&core.config, l0_files) }

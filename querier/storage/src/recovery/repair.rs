@@ -98,7 +98,8 @@ fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
     }
     let mut shards: BTreeSet<ShardId> = match core.read_manifest(&generation_prefixes) {
         Ok(manifest) => manifest.live.into_keys().collect(),
-        // No generation is known, so the unreadable entries cannot belong to a live one.
+        // The node knows of no generations, so the unreadable manifest entries cannot belong to a live
+        // generation.
         Err(error) if error.is_corruption() && generation_prefixes.is_empty() => BTreeSet::new(),
         Err(error) => return Err(error),
     };

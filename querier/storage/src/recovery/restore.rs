@@ -105,11 +105,12 @@ pub(crate) fn restore(
     Ok(shards_to_erase.into_iter().collect())
 }
 
-/// Loads a shard without its generations. Fences it if its rows are unreadable, or if they are older than the
-/// ledger and the WAL does not cover the gap.
+/// Loads a shard without its generations. Fences the shard if its state rows are unreadable, or if they are
+/// older than the ledger and the WAL does not cover the gap.
 ///
-/// Also returns whether only the meta row was read, so that the replay must load the other rows. They are
-/// deferred only if their corruption could not make startup fail.
+/// Also returns `true` if only the meta row was read, in which case the replay must load the other rows.
+/// Loading is deferred only if the ledger lists the shard, because corrupt rows of an unlisted shard must
+/// fail startup.
 fn load_shard(
     core: &StoreCore,
     stored: StoredShard,

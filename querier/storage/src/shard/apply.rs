@@ -13,8 +13,8 @@ use crate::signal::{EVENT_SIGNALS, Signal, SignalTables};
 use crate::traces::EntryMetadata;
 use crate::{Error, WalEntry, WalPosition};
 
-/// A window is packed once the next window has this many samples per series of the earlier window. By then,
-/// late samples for the earlier window are rare.
+/// A window is packed once the next window's sample count reaches this multiple of the earlier window's
+/// series count. By then, late samples for the earlier window are rare.
 const SAMPLES_BEFORE_PACKING: u64 = 4;
 
 /// Lookup hints from the previous series of an entry. Clients usually send series in the same order, so

@@ -11,8 +11,8 @@ pub(crate) struct IdleThresholds {
     /// A series is also idle if its newest window starts before this time and it was last written before
     /// `quiet_before_ms`.
     pub(crate) last_window_before_ms: i64,
-    /// The time before which a series with only old samples must have been last written. It keeps a series
-    /// from being evicted while it is being backfilled.
+    /// A series with only old samples is idle only if it was last written before this time. This keeps a
+    /// series from being evicted while it is being backfilled.
     pub(crate) quiet_before_ms: i64,
 }
 
@@ -26,8 +26,8 @@ impl Default for IdleThresholds {
 impl IdleThresholds {
     pub(crate) fn is_idle(self, series: &HeadSeries) -> bool {
         let is_timed_out = series.last_write_ms() < self.last_write_before_ms;
-        // If the eviction entry of a series was truncated from the WAL, only the wall-clock timeout selects
-        // it again.
+        // A series can be marked as evicted although its eviction entry was truncated from the WAL. Only
+        // `is_timed_out` makes such a series idle again.
         let has_only_old_data = series.last_released_ms() < self.last_window_before_ms
             && series.last_write_ms() < self.quiet_before_ms
             && !series.has_flag(SeriesFlag::Evicted);

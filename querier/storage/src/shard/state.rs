@@ -119,8 +119,8 @@ pub(crate) fn parse_series_id(key: &[u8]) -> Result<u32, Error> {
     id.ok_or_else(|| Error::corrupt("malformed state row key"))
 }
 
-/// Lists the shards that have state rows, plus the `known` shards, whose rows count as missing if they have
-/// none. Records any corruption that the scan finds in `health`.
+/// Lists the shards that have state rows, plus the `known` shards. A known shard without rows is listed with
+/// its rows reported as missing. If the scan finds corruption, it is recorded in `health`.
 pub(crate) fn list_stored_shards(
     rocks: &RocksDb,
     known: impl Iterator<Item = ShardId>,
@@ -314,8 +314,8 @@ impl StateRows {
         let _rows_guard = self.lock();
         let mut handles = handles.iter();
         while self.write_batch(wal, &mut handles)? >= TARGET_BATCH_BYTES {
-            // Otherwise, startup would read these rows from RocksDB's own WAL, which is ten times slower than
-            // an SST file.
+            // Flush after each full batch. Otherwise, startup would read these rows from RocksDB's own WAL,
+            // which is ten times slower than reading an SST file.
             self.rocks.flush(keys::STATE)?;
         }
         Ok(())

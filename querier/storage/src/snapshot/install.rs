@@ -87,8 +87,8 @@ impl Store {
             self.recovery.remove_shard(shard)?;
             return result;
         }
-        // The cluster may rely on this replica as soon as this returns. State rows can be lost, so record it
-        // in the ledger too.
+        // The cluster may rely on this replica as soon as the install returns. State rows can be lost, so
+        // record the shard in the ledger too.
         self.ledger.write_change()
     }
 }

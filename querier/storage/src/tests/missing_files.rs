@@ -49,7 +49,8 @@ fn missing_block_of_live_generation_is_corruption() {
     let core = &node.store().core;
     let (cache, bytes, tenant) = (ReadCache::new(0, 0), AtomicU64::new(0), Tenant::default());
     let entry = core.find(ShardId(0)).unwrap().state.read().manifest[&T0][0];
-    // The generation is still the same if deletes were marked as applied to it after the read began.
+    // Simulate a read that began before deletes were marked as applied in the manifest entry. The outdated
+    // entry must still identify the live generation.
     let older = crate::shard::ManifestEntry { deletes_applied_through: Seq(0), ..entry };
     let reader = GenerationReader::new(core.read_context(), &cache, (T0, older), ShardId(0), &tenant, &bytes);
     assert!(reader.value_block(7).err().is_some_and(|error| error.is_corruption()));

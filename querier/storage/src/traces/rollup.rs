@@ -76,7 +76,8 @@ pub struct RollupResolution {
 }
 
 impl RollupResolution {
-    /// Returns whether a roll-up with this cell length and name setting has enough detail.
+    /// Returns whether a roll-up with cells of `cell_s` seconds, and with span names if `has_names`, has
+    /// enough detail.
     fn is_satisfied_by(&self, (cell_s, has_names): (u64, bool)) -> bool {
         let cell_ns = cell_s.saturating_mul(NANOS_PER_SECOND);
         cell_ns > 0 && self.unit_ns.is_multiple_of(cell_ns) && (has_names || !self.needs_names)
@@ -84,7 +85,8 @@ impl RollupResolution {
 }
 
 impl SpanRollup {
-    /// Returns whether a roll-up with this cell length and name setting can be derived from this one.
+    /// Returns whether this roll-up can be reduced to cells of `cell_s` seconds, with span names if
+    /// `has_names`.
     fn can_reduce_to(&self, (cell_s, has_names): (u64, bool)) -> bool {
         self.cell_s > 0 && cell_s.is_multiple_of(self.cell_s) && (self.has_names || !has_names)
     }

@@ -35,9 +35,9 @@ const MAX_IN_MEMORY_TRACES: usize = 10_000;
 const MAX_DECISION_BYTES: usize = 64 << 20;
 
 impl Store {
-    /// Returns each tenant's earliest unsampled range in a shard that ends before `before_ms`. Skips corrupt
-    /// ranges and tenants without sampling. A range is as long as the longest compacted window, so that each
-    /// window is rewritten only once.
+    /// Returns, for each tenant in a shard, the earliest unsampled range that ends before `before_ms`. Skips
+    /// corrupt ranges and tenants without sampling. A range is as long as the longest compacted window, so
+    /// that each window is rewritten only once.
     ///
     /// # Errors
     /// [`Error::UnknownShard`], or [`Error::Corrupt`] if stored data is corrupt.

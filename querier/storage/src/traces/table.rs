@@ -10,8 +10,8 @@ use crate::metrics::registry::FastMap;
 
 /// Memory per span in addition to its encoded message.
 const SPAN_OVERHEAD_BYTES: usize = 256;
-/// The maximum number of spans in a trace that are searched for duplicates. A larger trace discards the
-/// tenant's in-memory roll-up, which might otherwise count a span twice.
+/// The maximum number of spans in a trace that are searched for duplicates. If a trace has more, the tenant's
+/// in-memory roll-up is discarded, because it might count a span twice.
 const MAX_DEDUP_SPANS: usize = 1024;
 
 /// The trace data of a memtable.

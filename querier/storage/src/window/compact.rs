@@ -207,8 +207,8 @@ impl Compactor {
         })
     }
 
-    /// Returns whether no generation was added to the plan's first window since planning. The output would
-    /// wrongly sort after such a generation.
+    /// Returns whether the plan's first window has gained no generation since planning. Otherwise the
+    /// compaction's output would sort after the added generation, although its data is older.
     fn is_first_window_unchanged(&self, plan: &CompactionPlan) -> bool {
         plan.shards.iter().all(|shard_sources| {
             let state = shard_sources.handle.state.read();

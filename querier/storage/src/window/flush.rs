@@ -39,7 +39,8 @@ pub(crate) struct FlushJob {
     pub(crate) names: MemtableNames,
     /// The shard's generations that already cover the window.
     pub(crate) existing_generations: Vec<(i64, ManifestEntry)>,
-    /// The spans that those generations have for the job's traces. A tenant without an entry gets no roll-up.
+    /// The spans of the job's traces that are already stored in `existing_generations`. No span roll-up is
+    /// written for a tenant that is missing from this map.
     pub(crate) existing_spans: BTreeMap<Tenant, ExistingSpans>,
     /// The length of a window, in milliseconds.
     pub(crate) window_len_ms: i64,
@@ -208,7 +209,8 @@ impl Flusher {
             report.uncommitted += uncommitted;
             while self.flush_window(window_ms, &mut report)? {}
         }
-        // The ledger must list the new generations before the shards' bases advance past their WAL entries.
+        // The ledger, which records the data that must exist on disk, must list the new generations before a
+        // shard's base (the start of WAL replay) advances past the flushed entries.
         self.ledger.write_if_stale()?;
         self.core.state_rows.write_rows(self.core.wal()?, &handles)?;
         Ok(report)
@@ -254,7 +256,8 @@ impl Flusher {
                 handle.update_memory_usage();
             }
         }
-        // Mark it again, because the ledger may have been written in the meantime without the new entries.
+        // Mark the ledger stale again, because it may have been written in the meantime without the new
+        // manifest entries.
         self.ledger.mark_stale();
         report.windows += 1;
         self.duplicate_samples.fetch_add(memtable_samples - written_samples, Ordering::Relaxed);
@@ -287,9 +290,9 @@ impl Flusher {
         Ok(())
     }
 
-    /// Returns the window count of the shortest generation in a class that covers the job's window and has
-    /// series of the tenant, or `u16::MAX` if there is none. The longer a generation is, the more likely it
-    /// is that these series belong to other windows.
+    /// Among the generations of `class` that cover the job's window and have series of the tenant, finds the
+    /// shortest and returns its window count, or `u16::MAX` if there is none. The shortest is used because
+    /// the series in a longer generation are more likely to belong to other windows.
     fn min_generation_window_count(&self, job: &FlushJob, tenant: &Tenant, class: u8) -> Result<u16, Error> {
         let mut shortest = u16::MAX;
         for (start_ms, entry) in job.existing_generations.iter().filter(|(_, entry)| entry.class == class) {
@@ -312,7 +315,7 @@ impl Flusher {
         let mut trim_stats =
             wal.preview_trim(max_retained_segments, &|shard| self.core.base_seq(shard), &replicated);
         if trim_stats.removed > 0 {
-            // The ledger must record the bases before the WAL loses the entries.
+            // The ledger must record each shard's base before the WAL entries up to that base are removed.
             self.ledger.write()?;
             trim_stats =
                 wal.trim(max_retained_segments, &|shard| self.ledger.recorded_base(shard), &replicated)?;

@@ -149,7 +149,8 @@ pub(crate) fn parse_manifest_entry(key: &[u8]) -> Option<ShardId> {
     Some(ShardId(u32::from_be_bytes(shard.try_into().ok()?)))
 }
 
-/// Returns the first key after a generation's manifest entries, which is also the prefix of its content.
+/// Returns the first key after a generation's manifest entries. This key is also the prefix of all other keys
+/// in the generation.
 pub(crate) fn manifest_end(generation_id: GenerationId) -> Vec<u8> {
     let mut key = generation(generation_id);
     key.push(KIND_CONTENT);

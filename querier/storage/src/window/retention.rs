@@ -25,7 +25,7 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i6
     let window_len_ms = core.config.window_ms;
     let handles = core.handles();
     // Windows that start before `end_ms` are dropped. If a compacted generation has only partly expired, move
-    // `end_ms` back to its start, which keeps it and all later windows.
+    // `end_ms` back to the start of that generation, so that the generation and all later windows are kept.
     let mut end_ms = cutoff_ms.saturating_sub(window_len_ms).saturating_add(1);
     for handle in &handles {
         for (start_ms, manifest) in handle.state.read().manifest.range(..end_ms) {
@@ -59,7 +59,8 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i6
     if dropped > 0 {
         core.classes.record_dropped(class, dropped);
         let (from, to) = (keys::window(class, i64::MIN), keys::window(class, end_ms));
-        // Delete the manifest entries first, because startup removes an index that has no manifest entries.
+        // Delete the manifest entries first. A crash in between then leaves an index without manifest
+        // entries, which startup removes.
         core.rocks.delete_range(keys::DATA, &from, &to)?;
         core.rocks.delete_range(keys::INDEX, &from, &to)?;
     }

@@ -18,9 +18,9 @@ use crate::settings::EvaluationSettings;
 
 impl RuleGroup {
     /// Returns range selectors for all series that the group writes. Run them as instant queries at an
-    /// evaluation's [`GroupState::query_time_ms`] to get the samples of that evaluation. Their range is one
-    /// millisecond, which excludes the samples of other groups unless those have the same phase, as aligned
-    /// groups do.
+    /// evaluation's [`GroupState::query_time_ms`] to get the samples of that evaluation. Each selector has a
+    /// range of one millisecond, so it excludes the samples of other groups unless those groups are evaluated
+    /// at the same timestamps, as with `align_to_interval`.
     #[must_use]
     pub fn output_queries(&self) -> BTreeSet<String> {
         let selector = |name: &str, alert: Option<&str>| {
@@ -37,13 +37,13 @@ impl RuleGroup {
         self.rules.iter().flat_map(rule_selectors).collect()
     }
 
-    /// Returns the length of the replay after a recovery in milliseconds, or 0 for a group without alerting
-    /// rules.
+    /// Returns the time span of the evaluations to replay after a recovery, in milliseconds, or 0 for a group
+    /// without alerting rules.
     ///
-    /// The caller rebuilds the state as of this long before the last completed evaluation, and repeats the
-    /// evaluations since then, which produces the same samples at the same timestamps. The replay restores
-    /// the state that is not stored: annotations, `keep_firing_for` periods, and recently resolved alerts
-    /// whose notifications may have been lost.
+    /// The caller goes back by this duration from the last completed evaluation, rebuilds the state at that
+    /// time, and repeats the evaluations since then. They produce the same samples at the same timestamps.
+    /// The replay restores the state that is not stored: annotations, `keep_firing_for` periods, and recently
+    /// resolved alerts whose notifications may have been lost.
     #[must_use]
     pub fn replay_duration_ms(&self) -> i64 {
         let alerting = self.rules.iter().filter_map(|rule| rule.alerting());

@@ -1,8 +1,8 @@
 //! Decides which series get a stale marker after an evaluation.
 //!
-//! The first value written for a timestamp wins, so a rule must not mark a series stale that another rule of
-//! the group writes in the same evaluation. If a later rule may write the series, that rule makes the
-//! decision.
+//! The first value written for a timestamp wins, so a rule must not mark a series stale if another rule of
+//! the group writes that series in the same evaluation. If a later rule may write the series, the decision is
+//! left to the later rule.
 
 use std::collections::BTreeSet;
 
@@ -41,8 +41,8 @@ impl StaleSeries {
 
 impl GroupState {
     /// Decides which series are stale now that a rule has produced `written`. Checks the series of the rule's
-    /// last successful evaluation, and each stale candidate that either this rule may write or no rule may
-    /// write.
+    /// last successful evaluation, the stale candidates that this rule may write, and the stale candidates
+    /// that no rule may write.
     pub(super) fn find_stale_series(&self, rule_index: usize, written: &BTreeSet<Labels>) -> StaleSeries {
         let rules = &self.group.rules;
         let should_process = |labels: &&Labels| {

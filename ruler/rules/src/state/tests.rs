@@ -94,7 +94,7 @@ fn series_continued_by_another_rule_is_not_marked_stale() {
     assert_eq!(run(&mut state, 0, 1, Ok(vec![])), Vec::<String>::new());
     let (first, second) = (r#"{__name__="a", instance="1"}"#, r#"{__name__="a", instance="2"}"#);
     assert_eq!(run(&mut state, 1, 1, Ok(up(&["1"]))), [format!("{first} 1"), format!("{second} ends")]);
-    // The third rule cannot write this series, because the series does not have its label.
+    // The third rule cannot write this series, because the series does not have that rule's label `l="v"`.
     assert_eq!(run(&mut state, 1, 2, Ok(vec![])), [format!("{first} ends")]);
 }
 

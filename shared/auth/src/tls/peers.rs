@@ -174,8 +174,8 @@ impl PeerTls {
     }
 }
 
-/// Returns whether the handshake failed because the peer does not use TLS, rather than because it was
-/// rejected.
+/// Returns whether the handshake failed because the peer does not use TLS, as opposed to a TLS error such as
+/// a rejected certificate.
 fn is_plaintext_peer(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
     tls.is_none_or(|error| matches!(error, rustls::Error::InvalidMessage(_)))

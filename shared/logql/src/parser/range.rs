@@ -87,7 +87,8 @@ impl Parser<'_> {
         stages_may_follow: bool,
     ) -> ParseResult<RangeArgument> {
         let TokenKind::Range(range_ns) = *self.peek() else {
-            // Loki lists the alternatives only directly after `| unwrap x`, where there are just two.
+            // Loki's error message lists the expected tokens only directly after `| unwrap x`, where just two
+            // tokens are possible.
             let is_bare = unwrap.as_ref().is_some_and(|unwrap| unwrap.filters.is_empty());
             return Err(self.unexpected_token(if is_bare { "RANGE or |" } else { "" }));
         };

@@ -262,8 +262,8 @@ impl LineLabels {
 /// The names of the labels that parsers must extract.
 #[derive(Clone, Debug)]
 pub(super) struct RequiredNames {
-    /// Sorted names. A name that ends in `EXTRACTED_SUFFIX` is also listed without it, because parsers see it
-    /// that way.
+    /// Sorted names. A name that ends in `EXTRACTED_SUFFIX` is also listed without the suffix, because
+    /// parsers look up a name before the suffix is added.
     names: Vec<String>,
     /// Whether a parser may stop once it has found all names, which hides errors in the rest of the line.
     can_stop_early: bool,

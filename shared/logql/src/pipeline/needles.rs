@@ -180,8 +180,8 @@ impl NeedleCollector {
         let label = &format.label;
         self.contains_labels.remove(label);
         match &format.value {
-            // A computed target stays marked as computed, because it keeps its value if the source label is
-            // missing.
+            // If the target label is already in `computed_labels`, it stays there, because a rename leaves
+            // the target unchanged when the source label is missing.
             LabelValue::Rename(from) => {
                 if self.computed_labels.contains(from) {
                     self.computed_labels.insert(label.clone());
@@ -212,7 +212,8 @@ impl NeedleCollector {
         SearchNeedle::new(any, ignore_case)
     }
 
-    /// Returns the needles for a current line that contains one of `alternatives`.
+    /// Returns the needles that the stored line must satisfy if the line, as the preceding stages have
+    /// rewritten it, contains one of `alternatives`.
     fn needles_for_line(&self, alternatives: Vec<String>, ignore_case: bool) -> Vec<SearchNeedle> {
         match self.line {
             LineOrigin::Stored if !self.escapes.contains(&ANSI_ESCAPES[0]) => {

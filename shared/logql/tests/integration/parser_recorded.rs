@@ -10,8 +10,8 @@ use tricord_logql::{parse, parse_selector, pretty};
 const PARSER_ERROR_PREFIXES: [&str; 3] =
     ["parse error", "only label matchers are supported", "multi variant queries are disabled"];
 
-/// Cases that Loki accepts and Tricord rejects. The query in this case has a duplicate capture group name,
-/// which Tricord rejects even if the names are unused.
+/// Cases that Loki accepts and Tricord rejects. The only such query has a duplicate capture group name, which
+/// Tricord rejects even if the names are unused.
 const REJECTED_ONLY_BY_TRICORD: [&str; 1] = ["a-regex-dialect-029"];
 
 struct RecordedCase {

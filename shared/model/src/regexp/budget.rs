@@ -21,8 +21,8 @@ const SYNTAX_BYTES_PER_BYTE: usize = 128;
 const UNICODE_CLASS_BYTES: usize = 32 << 10;
 /// Number of expressions per request whose search caches may grow to the default size, 2 MiB per direction.
 const MAX_FULL_SIZE_CACHES: usize = 16;
-/// Search cache of every further expression, in addition to [`SYNTAX_BYTES_PER_BYTE`] per byte of its
-/// pattern.
+/// Base capacity of the search cache of each expression after the first [`MAX_FULL_SIZE_CACHES`]. The
+/// capacity grows by [`SYNTAX_BYTES_PER_BYTE`] for each byte of the pattern.
 const SMALL_CACHE_BYTES: usize = 32 << 10;
 
 thread_local! {
@@ -104,10 +104,11 @@ pub(super) fn search_cache_limit(translated: &str) -> Option<usize> {
     is_limited.then(|| SMALL_CACHE_BYTES + translated.len() * SYNTAX_BYTES_PER_BYTE)
 }
 
-/// Charges a compiled expression, the state that its first search allocates, and its limited search caches.
+/// Charges the budget for a compiled expression and for the memory that its first search allocates. If
+/// `cache_bytes` limits the expression's two search caches, they are charged too.
 pub(super) fn charge(regex: &Regex, cache_bytes: Option<usize>) -> Result<(), MatcherError> {
-    // A search takes up to 32 bytes per capture group and state. A state takes about 48 bytes in the two
-    // automata.
+    // A search uses up to 32 bytes per capture group for each automaton state. Each state accounts for about
+    // 48 bytes of `memory_usage` (forward and reverse automaton together), which gives the factor 2/3.
     let search_bytes = regex.memory_usage().saturating_mul(regex.captures_len()) / 3 * 2;
     with_current(|budget| {
         budget.used_bytes += regex.memory_usage() + search_bytes + 2 * cache_bytes.unwrap_or(0);

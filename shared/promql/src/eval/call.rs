@@ -167,7 +167,8 @@ impl Evaluator<'_> {
             None => vec![1.0; grid.steps()],
         };
         self.map_floats(&call.args[0], grid, |step, value| {
-            // Use the inverse, which is exact for values such as 0.1 that have no exact float representation.
+            // Compute with the inverse of `nearest`. A value such as 0.1 has no exact float representation,
+            // but its inverse, 10, does.
             let inverse = 1.0 / nearest[step];
             (value * inverse + 0.5).floor() / inverse
         })

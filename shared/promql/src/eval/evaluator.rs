@@ -135,7 +135,8 @@ impl<'a> Evaluator<'a> {
             self.annotations.merge_remote(annotations, &remote.places);
         }
         if remote.fixed && steps == 1 {
-            // The parent is also evaluated only once, but the part may have been computed for every step.
+            // The parent of this step-invariant part is evaluated at a single step, but the part may have
+            // been computed for every step. Keep only the first step.
             return Ok(QueryValue::Vector(columns.iter().map(invariant::first_step).collect()));
         }
         if columns.iter().any(|column| column.floats.len() != steps) {

@@ -28,8 +28,8 @@ struct ClassicHistogram {
 struct HistogramInput {
     columns: Vec<SeriesColumn>,
     classic: Vec<ClassicHistogram>,
-    /// The index of each column with native histograms, and of the classic histogram with the same labels, if
-    /// any.
+    /// For each column with native histograms: its index in `columns`, and the index in `classic` of the
+    /// classic histogram with the same labels, if there is one.
     native: Vec<(usize, Option<usize>)>,
 }
 

@@ -490,8 +490,8 @@ fn retain_steps(mut column: SeriesColumn, keep: impl Fn(usize) -> bool) -> Serie
     column
 }
 
-/// Merges the results of `or` into one series per label set. The side with the earliest value determines
-/// whether the metric name is dropped.
+/// Merges the results of `or` into one series per label set. If both operands have the same label set, the
+/// series whose first value is at the earlier step determines whether the metric name is dropped.
 fn merge_or_operands(mut columns: Vec<SeriesColumn>) -> Result<Vec<SeriesColumn>> {
     let first_step = |column: &SeriesColumn| {
         let float = column.floats.iter().position(|value| !is_absent(*value)).unwrap_or(usize::MAX);

@@ -41,7 +41,8 @@ pub(crate) fn detect_reset(current: &FloatHistogram, previous: &FloatHistogram) 
         .any(|positive| has_bucket_decreased(&side(current, positive), &side(previous, positive)))
 }
 
-/// Converts buckets to the resolution of `layout` and drops the buckets that its zero bucket covers.
+/// Converts buckets to the resolution of `layout`, and drops the buckets that the zero bucket of `layout`
+/// covers.
 fn convert_to_layout(buckets: Vec<(i32, f64)>, schema: i32, layout: &FloatHistogram) -> Vec<(i32, f64)> {
     let mut out: Vec<(i32, f64)> = Vec::with_capacity(buckets.len());
     for (index, count) in buckets {

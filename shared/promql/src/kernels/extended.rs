@@ -61,8 +61,8 @@ pub(crate) fn interpolate_histograms(
     Some(value)
 }
 
-/// Returns the indexes of the first and last sample to use, or `None` if the samples are all outside the
-/// range on one side.
+/// Returns the indexes of the first and last sample to use, or `None` if all samples are before the range or
+/// all are after it.
 fn boundary_samples(context: &KernelContext<'_>, t_ms: &[i64]) -> Option<(usize, usize)> {
     let mut last = t_ms.len() - 1;
     let first = t_ms[..last].partition_point(|t| *t <= context.start_ms).saturating_sub(1);

@@ -200,7 +200,8 @@ fn to_duration(expr: DurationExpr) -> Duration {
     match expr {
         DurationExpr::Number(number) => {
             let nearest = (number.value * 1000.0).round();
-            // A duration written in exact milliseconds must not lose one to floating-point error.
+            // A duration that is a whole number of milliseconds must not lose a millisecond to floating-point
+            // error.
             let is_exact_ms = nearest / 1000.0 == number.value;
             let ms = if is_exact_ms { nearest } else { (number.value * 1000.0).trunc() } as i64;
             Duration::Constant(if ms == 0 && number.value != 0.0 { number.value.signum() as i64 } else { ms })

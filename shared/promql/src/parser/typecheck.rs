@@ -188,8 +188,8 @@ impl TypeChecker<'_> {
         if call.func == Function::LabelReplace
             && let Some(ExprKind::String(pattern)) = call.args.get(4).map(|arg| &arg.without_parens().kind)
         {
-            // Charges the query's regex budget. An invalid pattern fails only in evaluation, as in
-            // Prometheus.
+            // Compile the pattern only to charge it to the query's regex budget. As in Prometheus, an invalid
+            // pattern is not reported until evaluation.
             let _ = tricord_model::compile_anchored(pattern);
         }
         if is_seasonal(call.func) {

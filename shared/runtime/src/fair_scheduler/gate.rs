@@ -10,7 +10,8 @@ pub(super) const MIN_TIME_SLICE: Duration = Duration::from_micros(500);
 /// Maximum ratio of pause to run time. Throttled work always keeps a tenth of a thread.
 const PAUSE_FACTOR: u32 = 9;
 const MAX_PAUSE: Duration = Duration::from_millis(100);
-/// Paused threads poll for the end of writes, which keeps wakeups off the write path.
+/// Interval at which paused threads check whether writes have finished. They poll so that the write path does
+/// not have to wake them.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 const MAX_PAUSE_CREDIT: Duration = Duration::from_millis(50);
 
@@ -23,9 +24,9 @@ pub(super) struct PriorityGate {
     write_threshold: usize,
     paused_threads: Mutex<usize>,
     resume: Condvar,
-    /// How long throttled work may pause for writes. Writes mostly wait for disks and may arrive
-    /// continuously, so throttled work pauses for them only as long as it has run. The saved credit still
-    /// lets an occasional write use all CPUs.
+    /// How long throttled work may pause for writes. Throttled work earns this credit by running and spends
+    /// it by pausing. The pauses need a limit because writes mostly wait for disks and may arrive
+    /// continuously. Credit that was saved earlier still lets an occasional write use all CPUs.
     pause_credit: Mutex<Duration>,
 }
 
@@ -71,12 +72,14 @@ impl PriorityGate {
         *credit
     }
 
-    /// Pauses a throttled thread that has run for `run_time` while other work has priority.
+    /// Pauses a throttled thread for as long as other work has priority, up to a limit that is proportional
+    /// to `run_time`, the thread's CPU time since its last pause.
     pub(super) fn pause_for_others(&self, run_time: Duration) {
         self.pause_while(run_time.saturating_mul(PAUSE_FACTOR).min(MAX_PAUSE), || self.is_contended(0));
     }
 
-    /// Pauses a throttled thread while only writes have priority, as far as the pause credit allows.
+    /// Pauses a throttled thread for as long as writes are the only work that has priority, or until the
+    /// pause credit is used up.
     pub(super) fn pause_for_writes(&self, run_time: Duration) {
         let (limit, start) = (self.add_credit(run_time), Instant::now());
         if limit >= MIN_TIME_SLICE {

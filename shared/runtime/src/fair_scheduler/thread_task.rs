@@ -30,7 +30,8 @@ struct ThreadTask {
     is_low_priority: bool,
     /// Whether the task pauses for others. If not, it counts as a priority thread in the gate.
     is_throttled: bool,
-    /// Limits reads of the CPU clock, which cost more than reads of the monotonic clock.
+    /// Time of the last check for a pause. Used to limit how often the CPU clock is read, because it is more
+    /// expensive to read than the monotonic clock.
     checked_at: Instant,
 }
 
@@ -147,7 +148,8 @@ pub fn sort_by<T>(items: &mut [T], compare: impl Fn(&T, &T) -> std::cmp::Orderin
     });
 }
 
-/// Runs work that never blocks or pauses, and charges its elapsed time, which needs no system call.
+/// Runs work that never blocks or pauses. Charges `tenant` the elapsed time instead of the CPU time, because
+/// measuring the elapsed time needs no system call.
 pub(crate) fn run_short<R>(tenant: Option<&TenantContext>, work: impl FnOnce() -> R) -> R {
     struct PriorityGuard<'a>(&'a PriorityGate);
 

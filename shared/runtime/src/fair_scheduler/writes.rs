@@ -11,7 +11,8 @@ use super::FairScheduler;
 use super::thread_task::YIELD_INTERVAL;
 
 thread_local! {
-    /// Set while this thread computes a throttled tenant's write.
+    /// When this thread last yielded the CPU, or began the write. `None` unless the thread is computing a
+    /// throttled tenant's write.
     static LAST_YIELD: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
@@ -26,7 +27,8 @@ impl Drop for WriteGuard<'_> {
 }
 
 impl FairScheduler {
-    /// Counts a write of any tenant. Throttled work pauses while writes would have to wait for a CPU.
+    /// Counts a write of any tenant as in flight until the guard is dropped. Throttled work pauses while the
+    /// writes in flight would otherwise have to wait for a CPU.
     #[must_use]
     pub fn begin_write(&self) -> WriteGuard<'_> {
         self.0.gate.begin_write();

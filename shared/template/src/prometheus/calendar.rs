@@ -28,7 +28,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     }),
 ];
 
-/// Duration units in the required order, from largest to smallest.
+/// Duration units with their lengths in nanoseconds, from largest to smallest. A duration must list its units
+/// in this order.
 const UNITS: [(&str, u64); 7] = [
     ("y", 365 * 86_400_000_000_000),
     ("w", 7 * 86_400_000_000_000),

@@ -46,7 +46,8 @@ fn float_list(floats: &[f64]) -> Value<'static> {
 /// Formats a histogram as Prometheus does, such as `{count:2, sum:3, (1,2]:2}`.
 fn format_histogram(histogram: &FloatHistogram) -> String {
     let format_float = |value| float::format(value, 'g', None);
-    // Omits the zero bucket, so that the adjacent buckets keep their boundaries.
+    // List the buckets without the zero bucket, so that its neighbors keep their own boundaries. The zero
+    // bucket is inserted afterwards.
     let without_zero_bucket = FloatHistogram { zero_threshold: 0.0, zero_count: 0.0, ..histogram.clone() };
     let mut buckets = all_buckets(&without_zero_bucket);
     let zero = Bucket {

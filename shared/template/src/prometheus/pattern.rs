@@ -11,8 +11,8 @@ use crate::pattern::replace_all;
 use crate::text::to_str_lossy;
 use crate::value::Value;
 
-/// For a compiled expression up to this size, a match is charged only the length of the text. Larger
-/// expressions cost more per byte.
+/// If a compiled expression uses at most this much memory, matching it costs one byte of the work budget per
+/// byte of text. Larger expressions cost more per byte.
 const SMALL_REGEX_BYTES: usize = 128 << 10;
 
 pub(super) static FUNCTIONS: &[Function] = &[

@@ -47,7 +47,8 @@ impl ExemplarSampler {
     /// Returns whether `offer` would keep this span.
     pub(super) fn would_keep(&self, slice: u64, hash: u64, time_ns: i64) -> bool {
         self.slices.get(&slice).is_none_or(|kept_exemplars| match kept_exemplars.get(&hash) {
-            // The earliest span represents its trace, because memtables and blocks order spans differently.
+            // Of several spans in one trace, keep the span that starts first. The choice must not depend on
+            // the order in which spans are offered, because that order differs between memtables and blocks.
             Some(same_trace) => time_ns < same_trace.time_ns,
             None => {
                 kept_exemplars.len() < EXEMPLARS_PER_SLICE || kept_exemplars.keys().next_back() > Some(&hash)

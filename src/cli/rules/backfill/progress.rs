@@ -20,7 +20,8 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 #[derive(Debug)]
 pub(super) struct BackfillProgress {
     evaluations: (AtomicU64, u64),
-    /// The basis of the time estimate, because evaluations of different rules differ greatly in cost.
+    /// Evaluations weighted by their relative cost. The remaining time is estimated from this, because
+    /// evaluations of different rules differ greatly in cost.
     work: (AtomicU64, u64),
     samples: AtomicU64,
     started: Instant,

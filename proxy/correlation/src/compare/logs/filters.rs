@@ -1,4 +1,4 @@
-//! Recognizes the labels whose difference only restates the query of a log selection.
+//! Recognizes the labels that a log selection filters on. Such labels trivially differ from the baseline.
 
 use std::collections::BTreeSet;
 

@@ -15,8 +15,8 @@ const DELIMITERS: &str = "\"',:;=|()[]{}";
 const MAX_TOKENS: usize = 400;
 /// Maximum length of the line prefix that a pattern covers, so that the pattern fits in a query.
 const MAX_PATTERN_BYTES: usize = 8 << 10;
-/// Maximum number of clusters that a line is compared with. Further clusters are combined only if their
-/// patterns are equal.
+/// Maximum number of clusters that a line is compared with. Clusters beyond this limit are combined only if
+/// their patterns are equal.
 const MAX_CANDIDATES: usize = 100;
 
 /// A pattern with its line counts.

@@ -23,7 +23,8 @@ pub struct LogRead {
     /// The totals of the selected streams in the range.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub estimated: Option<StreamEstimate>,
-    /// The strings to search for. A block is read only if it may contain at least one string of each entry.
+    /// The strings to search for. Each needle lists alternatives, and a block is read only if it may contain
+    /// at least one alternative of every needle.
     pub needles: Vec<SearchNeedle>,
     /// Whether the line text is read.
     pub text: bool,

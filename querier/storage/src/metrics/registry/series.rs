@@ -94,8 +94,8 @@ impl HeadSeries {
         self.state = self.state.checked_sub(MEMTABLE_COUNT_UNIT).unwrap_or(self.state);
     }
 
-    /// Returns the start of the newest window that released the series after a flush or delete, or `i64::MAX`
-    /// if none has.
+    /// Returns the newest window start that was passed to [`HeadSeries::release`] after a flush or delete, or
+    /// `i64::MAX` if the series has never been released.
     pub(crate) fn last_released_ms(&self) -> i64 {
         self.last_released.as_ms()
     }

@@ -76,8 +76,8 @@ impl DenseBuilder {
         Some(header)
     }
 
-    /// Encodes the differences from the most promising base. Also returns how many dense series back that
-    /// base is.
+    /// Encodes the differences from the most promising base. Also returns the distance back to that base,
+    /// counted in dense series.
     fn encode_against_base(&self, times_number: u32, integers: &[i64]) -> Option<(u8, EncodedColumn)> {
         let spread =
             |base_at: &dyn Fn(usize) -> i64| {

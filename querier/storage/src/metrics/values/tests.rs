@@ -74,8 +74,8 @@ fn reads_any_range_of_long_series() {
     assert!(assert_ranges_round_trip(ValueBlockBuilder::dense(), &all) < sliced);
 }
 
-/// Returns the cumulative buckets of a classic histogram. Per sample, each bucket grows by up to 40 more than
-/// the previous bucket.
+/// Returns the cumulative buckets of a classic histogram. In each sample, a bucket's increase exceeds the
+/// previous bucket's increase by up to 40.
 fn buckets(samples: i64) -> Vec<SeriesPoints> {
     let mut cumulative = vec![0.0; samples as usize];
     let bucket = |seed: u64| {

@@ -1,8 +1,9 @@
 //! Per-block Bloom filter on attributes, so that a search for a value such as an order ID opens few blocks.
 //!
 //! The filter contains the key-value pairs of span and resource attributes. With 20 bits and 10 probes per
-//! entry, the false positive rate is about 1 in 10,000. An empty filter matches everything. It is written if
-//! a block has a span that is stored verbatim, because the attributes of that span are not in any column.
+//! entry, the false positive rate is about 1 in 10,000. An empty filter matches everything. A block gets an
+//! empty filter if any of its spans is stored verbatim, because the attributes of that span are not in any
+//! column.
 
 use std::collections::HashSet;
 use std::sync::Arc;

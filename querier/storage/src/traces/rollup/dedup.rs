@@ -82,8 +82,8 @@ impl ExistingSpans {
             if rollup.groups.is_empty() {
                 continue;
             }
-            // Retention classes expire at different times, so a span counted only in another class could lose
-            // its count.
+            // Write no roll-up if an earlier generation has a different retention class. That generation
+            // could expire first, and a span that only its roll-up counts would then no longer be counted.
             if job.classes.get(tenant) != Some(&generation.1.class) {
                 return None;
             }

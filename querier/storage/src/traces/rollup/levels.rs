@@ -8,11 +8,12 @@ use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
 
 struct RollupLevel {
-    /// Candidate cell lengths in seconds and name settings, finest first. The first that fits the size limit
-    /// is stored.
+    /// Candidate resolutions as `(cell length in seconds, has span names)`, finest first. The first
+    /// resolution that fits the size limit is stored.
     resolutions: &'static [(u64, bool)],
-    /// Size limit, above which reading the spans is about as fast. It is higher for the level that always has
-    /// names, because queries usually read only one service from it.
+    /// Size limit of the level. Above this limit, reading the spans is about as fast as reading the roll-up.
+    /// The level that always has span names has a higher limit, because queries usually read only one service
+    /// from it.
     max_bytes_per_8_spans: u64,
 }
 
@@ -29,8 +30,8 @@ pub(crate) const FINEST_LEVEL: usize = 0;
 /// The encoded form of each level, or `None` for a level that is not stored.
 pub(crate) type EncodedLevels = [Option<Vec<u8>>; LEVELS.len()];
 
-/// Encodes each level within its size limit for `span_count` spans. `force` ignores the limits. It is needed
-/// for late data, because one generation without a roll-up makes queries read all spans of the window.
+/// Encodes each level within its size limit for `span_count` spans. `force` ignores the limits. Late data
+/// needs `force`, because one generation without a roll-up makes queries read all spans of the window.
 pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -> EncodedLevels {
     LEVELS.map(|level| {
         let max_bytes = span_count * level.max_bytes_per_8_spans / 8;

@@ -57,8 +57,9 @@ pub(super) fn used_generations(core: &StoreCore) -> HashSet<GenerationId> {
     used
 }
 
-/// Deletes the shards' data in the given generations, as whole files if a generation is not in `used`.
-/// Manifest entries are deleted first, because startup removes an index that has no manifest entry.
+/// Deletes the shards' data in the given generations. A generation that is not in `used` is deleted as whole
+/// files. Manifest entries are deleted before the index, so that a crash in between leaves an index without a
+/// manifest entry, which startup removes.
 pub(crate) fn delete_shard_generations(
     core: &StoreCore,
     shards_by_generation: &BTreeMap<GenerationId, Vec<ShardId>>,

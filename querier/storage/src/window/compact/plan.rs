@@ -34,7 +34,8 @@ pub(super) type CorruptRanges = Mutex<HashSet<(u8, i64, u16)>>;
 pub(crate) struct ShardSources {
     pub(crate) handle: Arc<ShardHandle>,
     pub(crate) sources: SourceGenerations,
-    /// Tombstones up to the shard's WAL base. The compaction omits the data that they hide.
+    /// The tombstones up to the shard's base, the position after which WAL replay starts. The compaction
+    /// omits the data that they hide.
     pub(crate) tombstones: Vec<Arc<Tombstone>>,
 }
 
@@ -88,9 +89,10 @@ impl CompactionPlan {
     }
 }
 
-/// Returns the compactions that are due, longest first, then oldest first. If `forced`, also returns those
-/// that are not worthwhile, and includes ranges that have not ended, but only for the shortest compaction
-/// length.
+/// Returns the compactions that are due, longest first, then oldest first.
+///
+/// If `forced` is set, compactions that cost more than they save are included, and compactions of the
+/// shortest length may cover a time range that has not ended yet.
 pub(super) fn plan_compactions(
     core: &StoreCore,
     corrupt: &CorruptRanges,

@@ -161,7 +161,7 @@ fn rate_counter_handles_resets() {
         .unwrap()
         .parse()
         .unwrap();
-    // 4, 6, reset to -1, 1, reset to 0, 3.
+    // The counter values are 4, 6, -1, 1, 0 and 3. The drops to -1 and to 0 are counter resets.
     let increase = 2.0 + -1.0 + 2.0 + 0.0 + 3.0;
     assert!((rate / (increase / 20.0) - 1.0).abs() < 1e-5, "{rate}");
 }

@@ -85,8 +85,8 @@ fn approx_equal(a: &Value, b: &Value) -> bool {
 }
 
 /// Splits the entries at the timestamp where the limit cut off the result. Returns the entries that precede
-/// it in query direction, and the number of entries at that timestamp, because it is unspecified which of
-/// those are returned.
+/// that timestamp in query direction, and the number of entries at that timestamp. The latter are only
+/// counted, because it is unspecified which of them a response includes.
 fn split_at_boundary(response: &Value, forward: bool) -> (Vec<String>, usize) {
     let streams = response["result"].as_array().unwrap().iter();
     let entries: Vec<(i64, String)> = streams
