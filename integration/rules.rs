@@ -85,13 +85,17 @@ async fn records_series_and_reloads_rule_files() -> Result<()> {
     })
     .await?;
     // A rule sees the output of the previous rule in the same evaluation.
-    let twice = recent_samples(&client, "now:twice").await?;
-    ensure!(!twice.is_empty(), "no results");
+    let twice = eventually(TIMEOUT, || async {
+        let status = fetch_rule(&client, "now:twice").await?;
+        ensure!(status["health"] == "ok" && status["query"] == "now:seconds * 2", "{status}");
+        let samples = recent_samples(&client, "now:twice").await?;
+        ensure!(!samples.is_empty(), "no results");
+        Ok(samples)
+    })
+    .await?;
     for (time_ms, value) in twice {
         ensure!((value - time_ms as f64 / 500.0).abs() < 1e-6, "{value} at {time_ms}");
     }
-    let status = fetch_rule(&client, "now:twice").await?;
-    ensure!(status["health"] == "ok" && status["query"] == "now:seconds * 2", "{status}");
 
     // An invalid file keeps the previous rules active. A valid file then adds a rule.
     let reload = "tricord_rule_files_last_reload_successful";
