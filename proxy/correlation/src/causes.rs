@@ -120,7 +120,7 @@ pub async fn find_causes(
         },
     };
     let [window, baseline] = [&samples.window, &samples.baseline]
-        .map(|sample| SampledPeriod { period: sample.period, traces: sample.traces });
+        .map(|sample| SampledPeriod { period: sample.period, traces: sample.trace_count() });
 
     let mut causes = Vec::new();
     if window.traces == 0 || baseline.traces == 0 {
@@ -154,9 +154,9 @@ async fn load_default_baseline(
     let ending_at = |end_ms: i64| Period::new("baseline", end_ms - DEFAULT_BASELINE_MS, end_ms);
     let earlier = ending_at(window.start_ms - DEFAULT_BASELINE_GAP_MS)?;
     let sample = load_sample(session, service, earlier, BASELINE_SAMPLE).await?;
-    if sample.traces >= MIN_DEFAULT_BASELINE_TRACES {
+    if sample.trace_count() >= MIN_DEFAULT_BASELINE_TRACES {
         return Ok(sample);
     }
     let adjacent = load_sample(session, service, ending_at(window.start_ms)?, BASELINE_SAMPLE).await?;
-    Ok(if adjacent.traces >= sample.traces { adjacent } else { sample })
+    Ok(if adjacent.trace_count() >= sample.trace_count() { adjacent } else { sample })
 }

@@ -8,7 +8,6 @@ use tricord_promql::ast::Expr;
 use tricord_promql::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn};
 use tricord_traceql::ast::Body;
 use tricord_traceql::metric as trace_metric;
-use tricord_traceql::value::Value;
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -23,14 +22,6 @@ const NANOS_PER_MS: i64 = 1_000_000;
 /// Returns the context of a query at the current time that allows no partial results.
 pub(crate) fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, Error> {
     Ok(engine.context(TenantSet::from_slice(tenants)?, tricord_runtime::now_ms()))
-}
-
-/// Formats a value as a label value, without quotes around strings.
-fn format_label_value(value: &Value<'_>) -> String {
-    match value {
-        Value::Text(text) => text.clone().into_owned(),
-        value => value.to_string(),
-    }
 }
 
 /// Evaluates a PromQL expression. `text` is its source text, for error messages.
@@ -121,7 +112,7 @@ pub async fn evaluate_traceql(
     let executor = TraceQueryExecutor::start(engine, create_context(engine, tenants)?).await?;
     let to_column = |time_series: trace_metric::TimeSeries| {
         let values: Vec<String> =
-            time_series.labels.iter().map(|(_, value)| format_label_value(value)).collect();
+            time_series.labels.iter().map(|(_, value)| value.to_unquoted_string()).collect();
         let names = time_series.labels.iter().map(|(name, _)| name.as_str());
         let pairs = names.zip(values.iter().map(String::as_str));
         let floats = time_series.points.iter().map(|value| if value.is_nan() { ABSENT } else { *value });

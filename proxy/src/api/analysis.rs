@@ -1,7 +1,6 @@
 //! `GET /api/v1/traces/{id}/analysis`: summarizes a trace so that users do not have to inspect every span.
 
 use axum::extract::{Path, State};
-use serde::Serialize;
 use tricord_correlation::trace_analysis::{
     BYTES_PER_SPAN, ListLimit, MAX_INLINE_SPANS, ServiceCalls, TraceAnalysis, TraceAnalyzer,
 };
@@ -9,7 +8,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 
 use super::context::RequestContext;
-use super::reply::{ErrorReply, JsonReply};
+use super::reply::{ErrorReply, JsonReply, to_json};
 use super::traces::parse_trace_id;
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
@@ -91,8 +90,4 @@ pub(super) async fn analyze_trace(
         reply.with_missing_shards(missing, context.denies_partial())
     };
     Ok(proxy.observe("trace", query).await?)
-}
-
-fn to_json(report: &impl Serialize) -> Result<Vec<u8>, Error> {
-    serde_json::to_vec(report).map_err(|error| Error::Internal(error.to_string()))
 }

@@ -43,6 +43,11 @@ impl Default for JsonReply {
     }
 }
 
+/// Renders the `data` field of a reply.
+pub(super) fn to_json(report: &impl serde::Serialize) -> Result<Vec<u8>, Error> {
+    serde_json::to_vec(report).map_err(|error| Error::Internal(error.to_string()))
+}
+
 impl JsonReply {
     /// Creates a reply from rendered JSON.
     pub(crate) fn new(data: Vec<u8>) -> Self {

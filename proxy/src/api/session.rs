@@ -36,13 +36,17 @@ impl Proxy {
         self.engine().context(context.tenants.clone(), context.now_ms).with_partial_results(true)
     }
 
+    /// Returns the context for an executor, which applies `partial_response` to each of its queries.
+    pub(super) fn executor_context(&self, context: &RequestContext) -> QueryContext {
+        self.query_context(context).with_partial_results(!context.denies_partial())
+    }
+
     /// Waits for a permit to query logs.
     pub(super) async fn start_log_query(
         &self,
         context: &RequestContext,
     ) -> Result<LogQueryExecutor<'_>, Error> {
-        let context = self.query_context(context).with_partial_results(!context.denies_partial());
-        LogQueryExecutor::start(self.engine(), context).await
+        LogQueryExecutor::start(self.engine(), self.executor_context(context)).await
     }
 
     /// Waits for a permit to query spans.
@@ -50,8 +54,7 @@ impl Proxy {
         &self,
         context: &RequestContext,
     ) -> Result<TraceQueryExecutor<'_>, Error> {
-        let context = self.query_context(context).with_partial_results(!context.denies_partial());
-        TraceQueryExecutor::start(self.engine(), context).await
+        TraceQueryExecutor::start(self.engine(), self.executor_context(context)).await
     }
 
     /// Runs a handler, and records its duration and outcome under `kind`.

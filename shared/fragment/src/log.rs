@@ -144,6 +144,16 @@ pub struct LineLabels {
     pub parsed: Vec<(String, String)>,
 }
 
+impl LineLabels {
+    /// Returns the value of a label. Structured metadata takes precedence over stream labels, and both over
+    /// parsed labels.
+    #[must_use]
+    pub fn get(&self, name: &str) -> Option<&str> {
+        let mut pairs = self.metadata.iter().chain(&self.stream).chain(&self.parsed);
+        pairs.find(|(label, _)| label == name).map(|(_, value)| value.as_str())
+    }
+}
+
 /// A log line in a query result.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogLine {

@@ -139,6 +139,15 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// Formats the value without the quotes and escapes of a string literal.
+    #[must_use]
+    pub fn to_unquoted_string(&self) -> String {
+        match self {
+            Self::Text(text) => text.to_string(),
+            value => value.to_string(),
+        }
+    }
+
     /// Returns a numeric value as a float. Durations are in nanoseconds.
     #[must_use]
     pub fn number(&self) -> Option<f64> {

@@ -57,10 +57,10 @@ impl ServiceFailures {
             .collect()
     }
 
-    /// Returns the sampled traces in which an error originated in the operation, among all sampled traces.
-    fn origin_traces(&self, key: &OperationKey) -> Proportion {
-        let traces: BTreeSet<TraceId> = self.origins(key).into_iter().map(|one| one.trace).collect();
-        Proportion::new(traces.len(), self.sample.traces)
+    /// Returns the distinct traces of `origins` among all sampled traces.
+    fn trace_share(&self, origins: &[&Observation]) -> Proportion {
+        let traces: BTreeSet<TraceId> = origins.iter().map(|one| one.trace).collect();
+        Proportion::new(traces.len(), self.sample.trace_count())
     }
 }
 
@@ -70,16 +70,18 @@ pub(super) async fn detect(
     samples: &SampleComparison,
 ) -> Result<Vec<Finding>, Error> {
     let window = ServiceFailures::load(session, service, samples.window.period).await?;
-    if window.sample.traces == 0 {
+    if window.sample.trace_count() == 0 {
         return Ok(Vec::new());
     }
     let baseline = ServiceFailures::load(session, service, samples.baseline.period).await?;
     let mut findings = Vec::new();
     for key in window.sample.operations.keys() {
-        let (traces, baseline_traces) = (window.origin_traces(key), baseline.origin_traces(key));
-        if traces.hits == 0.0 {
+        let origins = window.origins(key);
+        if origins.is_empty() {
             continue;
         }
+        let (traces, baseline_traces) =
+            (window.trace_share(&origins), baseline.trace_share(&baseline.origins(key)));
         // The evidence is only as strong as the sample, however many spans failed.
         let share = window.spans.share() * traces.share();
         let now = Proportion { hits: traces.hits, total: traces.hits / share };
@@ -100,7 +102,7 @@ pub(super) async fn detect(
         };
         findings.push(
             Finding::for_operation(key, &samples.baseline, rate_increase_score(now, before), evidence)
-                .with_affected(window.origins(key)),
+                .with_affected(origins),
         );
     }
     Ok(findings)

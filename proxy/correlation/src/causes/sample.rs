@@ -77,7 +77,6 @@ pub(super) struct Observation {
 #[derive(Debug)]
 pub(super) struct TraceSample {
     pub(super) period: Period,
-    pub(super) traces: usize,
     /// For each trace, the duration of its first span in the service.
     pub(super) request_durations_ns: Vec<i64>,
     pub(super) operations: BTreeMap<OperationKey, Vec<Observation>>,
@@ -105,12 +104,15 @@ impl TraceSample {
     pub(super) fn new(period: Period) -> Self {
         Self {
             period,
-            traces: 0,
             request_durations_ns: Vec::new(),
             operations: BTreeMap::new(),
             events: HashMap::default(),
             resources: BTreeSet::new(),
         }
+    }
+
+    pub(super) fn trace_count(&self) -> usize {
+        self.request_durations_ns.len()
     }
 
     /// Returns the services that the sampled requests reached.
@@ -130,20 +132,18 @@ impl TraceSample {
                 }
             }
         }
-        let find_span = |labels| {
-            let trace_id = TraceId(FromHex::from_hex(label_value(labels, "trace_id")).ok()?);
-            let find =
-                |span_id| spans.get(&(trace_id, label_value(labels, "service_name"), span_id)).copied();
-            find(FromHex::from_hex(label_value(labels, "span_id")).ok()).or_else(|| find(None))
+        let find_span = |labels: &LineLabels| {
+            let trace_id = TraceId(FromHex::from_hex(labels.get("trace_id")?).ok()?);
+            let service = labels.get("service_name").unwrap_or_default();
+            let find = |span_id| spans.get(&(trace_id, service, span_id)).copied();
+            find(labels.get("span_id").and_then(|id| FromHex::from_hex(id).ok())).or_else(|| find(None))
         };
         let targets: Vec<Option<(usize, usize)>> = lines.labels.iter().map(find_span).collect();
         for line in &lines.lines {
             let Some(&Some((trace, span))) = targets.get(line.labels_index as usize) else { continue };
             let labels = &lines.labels[line.labels_index as usize];
-            let (service, is_error) = (
-                label_value(labels, "service_name"),
-                ERROR_LEVELS.contains(&label_value(labels, DETECTED_LEVEL)),
-            );
+            let service = labels.get("service_name").unwrap_or_default();
+            let is_error = labels.get(DETECTED_LEVEL).is_some_and(|level| ERROR_LEVELS.contains(&level));
             let mut example: Option<Arc<str>> = None;
             for words in phrases(&line.text) {
                 let id = event_id((service, is_error, words));
@@ -172,7 +172,6 @@ impl TraceSample {
             has_all_lines,
         } = trace;
         let Some(request) = spans.iter().find(|span| service.matches(&span.resource.service)) else { return };
-        self.traces += 1;
         self.request_durations_ns.push(request.duration_ns);
 
         let mut is_reached = vec![false; spans.len()];
@@ -222,11 +221,6 @@ impl TraceSample {
             resource.clone()
         })
     }
-}
-
-fn label_value<'a>(labels: &'a LineLabels, name: &str) -> &'a str {
-    let mut pairs = labels.metadata.iter().chain(&labels.stream);
-    pairs.find(|(label, _)| label == name).map_or("", |(_, value)| value)
 }
 
 fn operation_key(spans: &[SpanProfile], span: &SpanProfile) -> OperationKey {

@@ -36,8 +36,7 @@ pub(super) fn bucket_bounds(exponent: i32) -> (f64, f64) {
 impl fmt::Display for ValueSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Exact(Value::Text(text)) => f.write_str(text),
-            Self::Exact(value) => write!(f, "{value}"),
+            Self::Exact(value) => f.write_str(&value.to_unquoted_string()),
             Self::Bucket(exponent) => {
                 let (lower, upper) = bucket_bounds(*exponent);
                 write!(f, "[{lower}, {upper})")

@@ -14,7 +14,7 @@ use tricord_proxy_engine::Error;
 use tricord_traceql::ast::{Attribute, Scope};
 use tricord_traceql::value::Value;
 
-use super::queries::{MISSING_VALUE, ROOT_SPAN, SpanCounter, roots_with, value_text};
+use super::queries::{MISSING_VALUE, ROOT_SPAN, SpanCounter, roots_with};
 use super::{AffectedShare, largest_counts};
 
 const MAX_ATTRIBUTES: usize = 5;
@@ -71,7 +71,7 @@ pub(super) async fn count_values(
         .into_iter()
         .filter_map(|(values, count)| {
             let value = values.first()?;
-            Some(((value_text(value), to_literal(value)?), count))
+            Some(((value.to_unquoted_string(), to_literal(value)?), count))
         })
         .collect();
     let candidates =

@@ -107,7 +107,7 @@ impl SpanCounter<'_> {
     ) -> Result<BTreeMap<(ServiceId, String), u64>, Error> {
         let mut counts = BTreeMap::new();
         for (values, count) in self.count_by(search, &format!("{}, name", service_attributes())).await? {
-            let name = values.last().map(value_text).unwrap_or_default();
+            let name = values.last().map(Value::to_unquoted_string).unwrap_or_default();
             *counts.entry((parse_service(&values), name)).or_insert(0) += count;
         }
         Ok(counts)
@@ -125,15 +125,11 @@ fn service_attributes() -> String {
 /// that order.
 fn parse_service(values: &[Value<'_>]) -> ServiceId {
     let [name, namespace, environment, deprecated] = [0_usize, 1, 2, 3].map(|index| {
-        values.get(index).map(value_text).filter(|text| text != MISSING_VALUE).unwrap_or_default()
+        values
+            .get(index)
+            .map(Value::to_unquoted_string)
+            .filter(|text| text != MISSING_VALUE)
+            .unwrap_or_default()
     });
     ServiceId { environment: if environment.is_empty() { deprecated } else { environment }, namespace, name }
-}
-
-/// Formats a value without the quotes of a string literal.
-pub(super) fn value_text(value: &Value<'_>) -> String {
-    match value {
-        Value::Text(text) => text.to_string(),
-        other => other.to_string(),
-    }
 }

@@ -96,8 +96,5 @@ async fn mine_newest_lines(
 }
 
 fn find_level(labels: &LineLabels) -> &str {
-    let all_labels = || labels.metadata.iter().chain(&labels.stream).chain(&labels.parsed);
-    let label_value =
-        |name: &&str| all_labels().find(|(label, _)| label == name).map(|(_, value)| value.as_str());
-    LEVEL_LABELS.iter().find_map(label_value).unwrap_or_default()
+    LEVEL_LABELS.iter().find_map(|name| labels.get(name)).unwrap_or_default()
 }

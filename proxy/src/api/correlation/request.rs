@@ -5,7 +5,7 @@ use tricord_correlation::{CorrelationSession, Period, ServiceId};
 use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
-use crate::api::reply::JsonReply;
+use crate::api::reply::{JsonReply, to_json};
 use crate::state::Proxy;
 
 const DEFAULT_WINDOW_MS: i64 = 5 * 60_000;
@@ -42,8 +42,7 @@ pub(super) fn start_session<'a>(
     context: &RequestContext,
 ) -> Result<CorrelationSession<'a>, Error> {
     context.tenants.single()?;
-    let query_context = proxy.query_context(context).with_partial_results(!context.denies_partial());
-    Ok(CorrelationSession::new(proxy.engine(), query_context))
+    Ok(CorrelationSession::new(proxy.engine(), proxy.executor_context(context)))
 }
 
 /// Renders a result with the warnings of the session that computed it.
@@ -52,7 +51,7 @@ pub(super) fn reply(
     session: CorrelationSession<'_>,
     context: &RequestContext,
 ) -> Result<JsonReply, Error> {
-    let body = serde_json::to_vec(result).map_err(|error| Error::Internal(error.to_string()))?;
+    let body = to_json(result)?;
     let outcome = session.finish();
     let reply = outcome.warnings.into_iter().map(Some).fold(JsonReply::new(body), JsonReply::with_warning);
     reply.with_missing_shards(outcome.missing.into_iter().collect(), context.denies_partial())
