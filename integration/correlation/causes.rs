@@ -168,6 +168,26 @@ async fn culprits_are_in_the_top_three_and_healthy_runs_are_inconclusive() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_first_cause_names_the_kind_of_suspect() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    for (fault, kind) in [
+        (FaultKind::BadDeployment, "change"),
+        (FaultKind::BadNode, "node"),
+        (FaultKind::StarvedPod, "instance"),
+        (FaultKind::SlowDatabase, "call"),
+        (FaultKind::RetryStorm, "service"),
+    ] {
+        let (client, incident) = (server.client().with_tenant(kind), Incident::new(1, Some(fault)));
+        incident.write(&client).await?;
+        let body = incident.request(&client, &[]).await?.success()?.json()?;
+        let (report, culprit) = (&body["data"], incident.scenario.culprit().context("no culprit")?);
+        ensure!(rank(report, &culprit) == Some(1) && report["causes"][0]["kind"] == kind, "{kind}: {report}");
+        ensure!(report["causes"][0]["change"].is_object() == (kind == "change"), "{report}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cluster_returns_the_same_bytes_as_a_single_process() -> Result<()> {
     let single = SingleProcess::start(BINARY).await?;
     let topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };

@@ -6,17 +6,20 @@
 //!    [`errors`], [`error_logs`] and [`resource_usage`]. A finding's score is its statistical surprise
 //!    divided by its detector's threshold, so a score of 1 is just significant.
 //! 3. [`ranking`] orders the services by their strongest finding. Scores are not summed, because a fault
-//!    usually appears in only one signal.
+//!    usually appears in only one signal. [`cause`] narrows each suspect to an instance, a call or a change,
+//!    and [`node`] combines the services that are affected on the same node.
 //!
 //! Nothing is trained or configured. No step depends on how the data is sharded, so a cluster returns the
 //! same result as a single process.
 
 mod behavior;
+mod cause;
 mod error_logs;
 mod errors;
 mod finding;
 mod latency;
 mod loader;
+mod node;
 mod phrases;
 mod ranking;
 mod resource_usage;
@@ -25,14 +28,15 @@ mod sample;
 use serde::Serialize;
 use tricord_proxy_engine::Error;
 
+use crate::changes::{Change, list_changes};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use loader::{SampleOptions, load_sample};
 use sample::{SampleComparison, TraceSample};
 
-pub use finding::{Evidence, EvidenceKind, QueryLanguage};
-pub use ranking::Cause;
+pub use cause::{Cause, CauseKind};
+pub use finding::{Evidence, EvidenceKind};
 
 const MINUTE_MS: i64 = 60_000;
 /// The length of the default baseline.
@@ -44,6 +48,8 @@ const MIN_DEFAULT_BASELINE_TRACES: usize = 30;
 /// Newer traces are not sampled. Their spans and log lines may still be in transit, and would seem to have
 /// vanished.
 const EXPORT_DELAY_MS: i64 = 15_000;
+/// The longest time between a change and the window for which the change is a suspect.
+const MAX_CHANGE_AGE_MS: i64 = 60 * MINUTE_MS;
 /// The most namespaces and environments whose errors are counted if the request does not select one.
 const MAX_SCOPES: usize = 5;
 const WINDOW_SAMPLE: SampleOptions = SampleOptions { slices: 10, failed_only: false };
@@ -85,7 +91,7 @@ pub struct SampledPeriod {
 pub struct CausesReport {
     verdict: Verdict,
     /// Up to three causes, the most likely first.
-    causes: Vec<Cause>,
+    pub causes: Vec<Cause>,
     window: SampledPeriod,
     baseline: SampledPeriod,
 }
@@ -112,13 +118,15 @@ pub async fn find_causes(
         )));
     }
     let sampled_window = Period { end_ms: exported_ms, ..*window };
-    let samples = SampleComparison {
-        window: load_sample(session, service, sampled_window, WINDOW_SAMPLE).await?,
-        baseline: match baseline {
-            Some(baseline) => load_sample(session, service, *baseline, BASELINE_SAMPLE).await?,
-            None => load_default_baseline(session, service, *window).await?,
-        },
+    let load_baseline = async {
+        match baseline {
+            Some(baseline) => load_sample(session, service, *baseline, BASELINE_SAMPLE).await,
+            None => load_default_baseline(session, service, *window).await,
+        }
     };
+    let (window, baseline) =
+        futures::try_join!(load_sample(session, service, sampled_window, WINDOW_SAMPLE), load_baseline)?;
+    let samples = SampleComparison { window, baseline };
     let [window, baseline] = [&samples.window, &samples.baseline]
         .map(|sample| SampledPeriod { period: sample.period, traces: sample.trace_count() });
 
@@ -128,22 +136,36 @@ pub async fn find_causes(
         session
             .warn(format!("the {period} has no traces of service {service}, so there is nothing to compare"));
     } else {
-        let mut findings = Vec::new();
         let matching = samples.window.services().into_iter().filter(|other| service.matches(other));
-        for service in matching.take(MAX_SCOPES) {
-            findings.extend(errors::detect(session, service, &samples).await?);
-        }
-        findings.extend(error_logs::detect(session, &samples).await?);
-        findings.extend(resource_usage::detect(session, &samples).await?);
+        let error_checks: Vec<_> =
+            matching.take(MAX_SCOPES).map(|service| errors::detect(session, service, &samples)).collect();
+        let (errors, error_logs, usage, changes) = futures::try_join!(
+            futures::future::try_join_all(error_checks),
+            error_logs::detect(session, &samples),
+            resource_usage::detect(session, &samples),
+            list_recent_changes(session, &samples),
+        )?;
+        let mut findings: Vec<_> = errors.into_iter().flatten().chain(error_logs).chain(usage).collect();
         causes = tricord_runtime::blocking_when(true, move || {
             findings.extend(latency::detect(&samples));
             findings.extend(behavior::detect(&samples));
-            ranking::rank(findings, &samples)
+            ranking::rank(findings, &samples, &changes)
         })
         .await;
     }
     let verdict = if causes.is_empty() { Verdict::Inconclusive } else { Verdict::Found };
     Ok(CausesReport { verdict, causes, window, baseline })
+}
+
+/// Returns the changes since the baseline, newest first. An earlier change cannot explain a difference from it.
+async fn list_recent_changes(
+    session: &CorrelationSession<'_>,
+    samples: &SampleComparison,
+) -> Result<Vec<Change>, Error> {
+    let (window, baseline) = (samples.window.period, samples.baseline.period);
+    let start_ms = baseline.end_ms.clamp(window.start_ms - MAX_CHANGE_AGE_MS, window.start_ms).max(0);
+    let changes = list_changes(session, Period { start_ms, ..window }).await;
+    Ok(session.skip_over_limit("changes", changes)?.unwrap_or_default())
 }
 
 async fn load_default_baseline(

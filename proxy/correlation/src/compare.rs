@@ -17,7 +17,7 @@ mod spans;
 use serde::Serialize;
 use tricord_proxy_engine::Error;
 
-use crate::causes::QueryLanguage;
+use crate::QueryLanguage;
 use crate::period::Period;
 use crate::session::CorrelationSession;
 use counts::AttributeCounts;

@@ -7,6 +7,7 @@
 pub mod causes;
 pub mod compare;
 pub mod impact;
+mod language;
 mod period;
 mod resource;
 mod session;
@@ -14,6 +15,7 @@ mod significance;
 pub mod source_links;
 pub mod trace_analysis;
 
+pub use language::QueryLanguage;
 pub use period::Period;
 pub use resource::ServiceId;
 pub use session::{CorrelationSession, SessionOutcome};

@@ -22,7 +22,11 @@ pub(super) fn render(causes: &Value, impact: &Value, client_flags: &[String]) ->
 
 fn render_cause(rank: usize, cause: &Value, client_flags: &[String]) -> String {
     let score = cause["score"].as_f64().unwrap_or(0.0);
-    let mut out = format!("\n{rank}. {}, score {score:.1}\n", format_service(cause));
+    let suspect = match cause["kind"].as_str() {
+        Some("node") => format!("node {}", text(&cause["node"])),
+        _ => format_service(cause),
+    };
+    let mut out = format!("\n{rank}. {suspect}, score {score:.1}\n");
     out.push_str(&format!("   {}\n", text(&cause["summary"])));
     for evidence in items(&cause["evidence"]) {
         if evidence["description"] != cause["summary"] {

@@ -6,8 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_promql::format::quote;
 
-use super::finding::{Evidence, EvidenceKind, Finding, QueryLanguage, format_proportion};
+use super::finding::{Evidence, EvidenceKind, Finding, format_proportion};
 use super::sample::{EventId, Observation, OperationKey, SampleComparison, SpanEvent};
+use crate::QueryLanguage;
 use crate::significance::{Proportion, fisher_surprise};
 
 /// The surprise at which a change is significant.

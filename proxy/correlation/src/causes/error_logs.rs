@@ -6,10 +6,9 @@ use std::collections::BTreeMap;
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_proxy_engine::Error;
 
-use super::finding::{
-    Evidence, EvidenceKind, Finding, QueryLanguage, format_proportion, rate_increase_score,
-};
+use super::finding::{Evidence, EvidenceKind, Finding, format_proportion, rate_increase_score};
 use super::sample::{ERROR_LEVELS, SampleComparison};
+use crate::QueryLanguage;
 use crate::period::Period;
 use crate::resource::{ServiceId, any_of};
 use crate::session::CorrelationSession;

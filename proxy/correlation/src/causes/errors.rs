@@ -6,11 +6,10 @@ use std::collections::BTreeSet;
 use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
 
-use super::finding::{
-    Evidence, EvidenceKind, Finding, QueryLanguage, format_proportion, rate_increase_score,
-};
+use super::finding::{Evidence, EvidenceKind, Finding, format_proportion, rate_increase_score};
 use super::loader::{SampleOptions, load_sample};
 use super::sample::{Observation, OperationKey, SampleComparison, SpanEvent, TraceSample, event_id};
+use crate::QueryLanguage;
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;

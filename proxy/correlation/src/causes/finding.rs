@@ -9,6 +9,7 @@ use tricord_model::TraceId;
 use tricord_promql::format::quote;
 
 use super::sample::{Observation, OperationKey, TraceSample};
+use crate::QueryLanguage;
 use crate::period::Period;
 use crate::resource::{ResourceId, ServiceId};
 use crate::significance::{Proportion, binomial_surprise};
@@ -43,18 +44,8 @@ pub enum EvidenceKind {
     ResourceUsage,
     /// The affected requests ran on a version that the baseline does not have.
     NewVersion,
-}
-
-/// The language of an evidence query.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum QueryLanguage {
-    /// PromQL
-    Promql,
-    /// LogQL
-    Logql,
-    /// TraceQL
-    Traceql,
+    /// A deployment or another change of the service precedes the problem.
+    Change,
 }
 
 /// An observation about a cause, with a query that returns the underlying data.

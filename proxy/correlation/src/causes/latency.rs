@@ -3,8 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::finding::{Evidence, EvidenceKind, Finding, QueryLanguage, format_latency, format_proportion};
+use super::finding::{Evidence, EvidenceKind, Finding, format_latency, format_proportion};
 use super::sample::{Observation, OperationKey, SampleComparison, TraceSample};
+use crate::QueryLanguage;
 use crate::resource::ServiceId;
 use crate::significance::{Proportion, binomial_surprise};
 

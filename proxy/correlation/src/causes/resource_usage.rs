@@ -8,8 +8,9 @@ use tricord_promql::format::quote;
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
 
-use super::finding::{Evidence, EvidenceKind, Finding, QueryLanguage};
+use super::finding::{Evidence, EvidenceKind, Finding};
 use super::sample::SampleComparison;
+use crate::QueryLanguage;
 use crate::period::Period;
 use crate::resource::{ResourceId, any_of};
 use crate::session::CorrelationSession;
@@ -28,6 +29,9 @@ const HIGH_FACTOR: f64 = 2.0;
 /// The number of high points from which a rise is significant on its own. A shorter spike only supports other
 /// findings.
 const SIGNIFICANT_POINTS: f64 = 3.0;
+/// Memory usage that rises at every point of the window, to this multiple of the baseline's maximum, is a leak.
+const LEAK_FACTOR: f64 = 1.5;
+const MIN_LEAK_POINTS: usize = 4;
 /// The highest score. High usage does not prove that requests are affected.
 const MAX_SCORE: f64 = 1.2;
 
@@ -136,7 +140,11 @@ fn detect_rise(
     baseline_max: f64,
     window: Period,
 ) -> Option<Finding> {
-    let high: Vec<f64> = values.iter().copied().filter(|value| *value > baseline_max * HIGH_FACTOR).collect();
+    let is_growing_memory = labels.get(METRIC_NAME)?.contains("memory")
+        && values.len() >= MIN_LEAK_POINTS
+        && values.is_sorted_by(|earlier, later| earlier < later);
+    let threshold = baseline_max * if is_growing_memory { LEAK_FACTOR } else { HIGH_FACTOR };
+    let high: Vec<f64> = values.iter().copied().filter(|value| *value > threshold).collect();
     let peak = high.iter().copied().reduce(f64::max)?;
     let matchers: Vec<String> =
         labels.iter().map(|(name, value)| format!("{}={}", quote(name), quote(value))).collect();
@@ -149,14 +157,17 @@ fn detect_rise(
         true => format!("{:.1} times its maximum in the baseline", peak / baseline_max),
         false => format!("{peak:.3}, and was 0 in the baseline"),
     };
+    let (verb, score) = match is_growing_memory {
+        true => ("grows steadily to", MAX_SCORE),
+        false => ("reaches", (high.len() as f64 / SIGNIFICANT_POINTS).min(MAX_SCORE)),
+    };
     let evidence = Evidence {
         kind: EvidenceKind::ResourceUsage,
-        description: format!("{subject} of {} ({}) reaches {rise}", process.service, process.instance),
+        description: format!("{subject} of {} ({}) {verb} {rise}", process.service, process.instance),
         language: QueryLanguage::Promql,
         query,
         period: window,
     };
-    let score = (high.len() as f64 / SIGNIFICANT_POINTS).min(MAX_SCORE);
     Some(Finding {
         resources: vec![process.clone()],
         ..Finding::new(process.service.clone(), score, evidence)

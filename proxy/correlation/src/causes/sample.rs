@@ -120,6 +120,11 @@ impl TraceSample {
         self.resources.iter().map(|resource| &resource.service).collect()
     }
 
+    /// Returns the sampled processes of a service.
+    pub(super) fn processes<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = &'a ResourceId> {
+        self.resources.iter().map(|resource| &**resource).filter(move |resource| resource.service == *service)
+    }
+
     /// Adds the phrases of each line to the events of its span. A line without a known span ID belongs to the
     /// first span of its service.
     pub(super) fn attach_lines(&mut self, lines: &LogLines, traces: &mut [SampledTrace]) {

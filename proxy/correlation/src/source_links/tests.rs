@@ -52,6 +52,8 @@ fn output_of_real_runtimes_links_to_the_lines_that_failed() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/stack_traces");
     let read = |name: &str| std::fs::read_to_string(directory.join(name)).unwrap();
     for (output, program, root, function) in [
+        ("dotnet.txt", "Cart.cs", "", "Shop.Cart.Parse"),
+        ("go.txt", "cart.go", "", "main.parse"),
         ("java.txt", "shop/Cart.java", "src/main/java/", "shop.Cart.parse"),
         ("node.txt", "cart.js", "", "parse"),
         ("python.txt", "cart.py", "", "parse"),
@@ -69,7 +71,7 @@ fn output_of_real_runtimes_links_to_the_lines_that_failed() {
 }
 
 #[test]
-fn parses_go_and_dotnet() {
+fn skips_the_runtime_frames_of_go_and_dotnet() {
     check(
         "goroutine 1 [running]:\npanic({0x1, 0x2})\n\t/usr/local/go/src/runtime/panic.go:770 +0x132\n\
          main.(*Cart).add(...)\n\t/app/cart.go:42\nnet/http.serve(0x1)\n\tnet/http/server.go:9 +0x1d\n\
