@@ -9,6 +9,7 @@
 //! | [`logql`] | log lines, metric queries, stream labels, volumes and patterns |
 //! | [`traceql`] | trace lookups, searches, metric queries and tags |
 //! | [`lookup`] | series, labels, metadata, exemplars and cardinality of metrics |
+//! | [`catalog`] | the resources that produced data, and selectors for their data |
 //! | [`series_reader`] | raw samples, one selector at a time |
 //! | [`rules`], [`alert_evidence`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
@@ -22,6 +23,7 @@
 
 pub mod admission;
 pub mod alert_evidence;
+pub mod catalog;
 mod context;
 pub mod delete;
 mod engine;
