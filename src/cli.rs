@@ -10,11 +10,13 @@ mod cluster;
 mod flags;
 mod generate;
 mod investigate;
+mod json_response;
 mod local_cluster;
 mod logs;
 mod os;
 mod query;
 mod rules;
+mod services;
 mod stderr;
 mod table;
 mod tenant;
@@ -42,6 +44,7 @@ Examples:
   tricord local-cluster --data-nodes 3      run a multi-process cluster on this machine
   tricord query 'up'                        query a running server
   tricord logs --follow                     tail the logs that the server receives
+  tricord services                          list the services that send data
   tricord investigate checkout              find the likely causes of a problem in a service
 
 Start a cluster manually, one command per line:
@@ -83,6 +86,7 @@ pub(crate) enum CliCommand {
     Tenant(tenant::TenantArguments),
     Query(query::QueryArguments),
     Logs(logs::LogsArguments),
+    Services(services::ServicesArguments),
     Investigate(investigate::InvestigateArguments),
     Check(check::CheckArguments),
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
@@ -164,6 +168,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Logs(arguments) => {
             init_command_logging()?;
             logs::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
+        }
+        CliCommand::Services(arguments) => {
+            init_command_logging()?;
+            services::run(&arguments, overrides).await?;
         }
         CliCommand::Investigate(arguments) => {
             init_command_logging()?;

@@ -2,13 +2,12 @@
 
 mod report;
 
-use std::collections::BTreeSet;
-
-use anyhow::{Result, bail};
+use anyhow::Result;
 use clap::Args;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::cli::client::{ClientOptions, HttpResponse};
+use crate::cli::client::ClientOptions;
+use crate::cli::json_response::{log_annotations, parse_response};
 use crate::cli::table;
 use crate::config::CliOverrides;
 
@@ -83,25 +82,7 @@ pub(crate) async fn run(arguments: &InvestigateArguments, overrides: &CliOverrid
         report::render(&causes["data"], &impact["data"], &arguments.client.to_flags(&server))
     };
     table::print(&text)?;
-    let annotations = [&causes["warnings"], &causes["infos"], &impact["warnings"], &impact["infos"]];
-    // Both responses report the same missing shards.
-    let distinct: BTreeSet<String> =
-        annotations.into_iter().flat_map(report::items).map(report::text).collect();
-    for annotation in distinct {
-        tracing::warn!("{annotation}");
-    }
+    log_annotations(&[&causes, &impact]);
     causes_response.ensure_complete(arguments.allow_partial)?;
     impact_response.ensure_complete(arguments.allow_partial)
-}
-
-/// Returns the body of a successful response, or the server's error.
-fn parse_response(response: &HttpResponse) -> Result<Value> {
-    let HttpResponse { url, status, body, .. } = response;
-    let Ok(json) = serde_json::from_str::<Value>(body) else {
-        bail!("{url} responded with {status} and a body that is not JSON");
-    };
-    if json["status"] != "success" {
-        bail!("{}", report::escape_control_chars(json["error"].as_str().unwrap_or(status.as_str())));
-    }
-    Ok(json)
 }

@@ -9,6 +9,7 @@ pub mod compare;
 pub mod impact;
 mod period;
 mod resource;
+pub mod services;
 mod session;
 mod significance;
 pub mod source_links;

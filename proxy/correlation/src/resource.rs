@@ -5,6 +5,7 @@ use std::fmt;
 use serde::Serialize;
 use tricord_model::{escape_regexp, protobuf};
 use tricord_promql::format::quote;
+use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_attributes};
 
 /// Resource attributes that name the environment: the current one, then its deprecated predecessor.
 pub(crate) const ENVIRONMENT_ATTRIBUTES: [&str; 2] =
@@ -23,6 +24,16 @@ pub struct ServiceId {
     /// `service.name`
     #[serde(rename = "service")]
     pub name: String,
+}
+
+impl From<&ResourceIdentity> for ServiceId {
+    fn from(resource: &ResourceIdentity) -> Self {
+        Self {
+            environment: resource.environment.clone(),
+            namespace: resource.namespace.clone(),
+            name: resource.service.clone(),
+        }
+    }
 }
 
 impl fmt::Display for ServiceId {
@@ -100,21 +111,15 @@ pub(crate) struct ResourceId {
 impl ResourceId {
     /// Reads the identity from an encoded OTLP resource.
     pub(crate) fn from_otlp(resource: &[u8]) -> Self {
-        let first = |keys: &[&str]| {
-            let mut values = keys.iter().filter_map(|key| protobuf::attribute_text(resource, 1, key));
-            values.find(|value| !value.is_empty()).unwrap_or_default().into_owned()
-        };
+        let identity = resolve_attributes(|key| protobuf::attribute_text(resource, 1, key));
+        let ResourceIdentity { environment, namespace, service, .. } = identity;
         Self {
-            service: ServiceId {
-                environment: first(&ENVIRONMENT_ATTRIBUTES),
-                namespace: first(&["service.namespace"]),
-                name: first(&["service.name"]),
-            },
-            instance: first(&["service.instance.id", "k8s.pod.name", "host.name"]),
-            pod: first(&["k8s.pod.name"]),
-            pod_namespace: first(&["k8s.namespace.name"]),
-            node: first(&["k8s.node.name", "host.name"]),
-            version: first(&["service.version", "container.image.tag"]),
+            service: ServiceId { environment, namespace, name: service },
+            instance: identity.instance,
+            pod: identity.pod,
+            pod_namespace: identity.pod_namespace,
+            node: identity.node,
+            version: identity.version,
         }
     }
 }

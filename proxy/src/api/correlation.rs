@@ -1,5 +1,6 @@
 //! The routes of the correlation APIs. Responses use the Prometheus envelope.
 
+mod catalog;
 mod causes;
 mod compare;
 mod impact;
@@ -12,6 +13,9 @@ use crate::state::Proxy;
 
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
+        .route("/api/v1/resources", get(catalog::list_resources).post(catalog::list_resources))
+        .route("/api/v1/services", get(catalog::list_services).post(catalog::list_services))
+        .route("/api/v1/service_map", get(catalog::build_service_map).post(catalog::build_service_map))
         .route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
         .route("/api/v1/impact", get(impact::find_impact).post(impact::find_impact))
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))

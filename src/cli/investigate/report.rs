@@ -1,8 +1,8 @@
 //! Renders the responses of the causes and impact APIs as text.
 
 use serde_json::Value;
-use tricord_model::format_timestamp;
 
+use crate::cli::json_response::{format_time, items, text};
 use crate::cli::table;
 
 /// Renders the `data` fields of both responses. `client_flags` direct the evidence commands to the server.
@@ -85,26 +85,6 @@ fn format_service(object: &Value) -> String {
         .collect();
     let name = text(&object["service"]);
     if qualifiers.is_empty() { name } else { format!("{name} ({})", qualifiers.join(", ")) }
-}
-
-fn format_time(seconds: &Value) -> String {
-    format_timestamp((seconds.as_f64().unwrap_or(0.0) * 1000.0).round() as i64)
-}
-
-/// Returns the elements of a JSON array, which may be absent.
-pub(super) fn items(array: &Value) -> &[Value] {
-    array.as_array().map_or(&[][..], Vec::as_slice)
-}
-
-/// Returns a JSON string as one line that is safe to print.
-pub(super) fn text(value: &Value) -> String {
-    escape_control_chars(value.as_str().unwrap_or_default())
-}
-
-/// Replaces control characters with `\uXXXX`, which keeps the meaning of a string literal in a query.
-pub(super) fn escape_control_chars(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
-    text.chars().map(escape).collect()
 }
 
 #[cfg(test)]

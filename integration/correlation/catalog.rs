@@ -1,0 +1,203 @@
+//! The resource, service and service map APIs and `tricord services`, on data in every spelling.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
+
+use crate::faults::oracle::now_ms;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const GRAPH_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Series without a value and a timestamp. `shop/cart` runs in the Kubernetes namespaces `prod` and `test`.
+const SERIES: [&str; 5] = [
+    r#"target_info{job="shop/cart",instance="cart-prod",deployment_environment_name="prod"}"#,
+    r#"orders_total{job="shop/cart",instance="cart-prod"}"#,
+    r#"container_cpu_usage_seconds_total{job="kubelet",instance="n1:10250",namespace="prod",pod="cart-prod",node="n1"}"#,
+    r#"up{job="test/cart"}"#,
+    r#"up{job="backup",instance="10.0.0.9:80"}"#,
+];
+
+/// Returns a time in the past, in whole seconds.
+fn data_time_s() -> i64 {
+    now_ms() / 1000 - 120
+}
+
+fn attribute(key: &str, value: &str) -> Value {
+    json!({ "key": key, "value": { "stringValue": value } })
+}
+
+fn resource_spans(service: &str, environment: &str, spans: &[Value]) -> Value {
+    let attributes = [
+        attribute("service.name", service),
+        attribute("service.namespace", "shop"),
+        attribute("service.version", "1.0"),
+        attribute("service.instance.id", &format!("{service}-{environment}")),
+        attribute("deployment.environment.name", environment),
+        attribute("k8s.namespace.name", environment),
+        attribute("k8s.pod.name", &format!("{service}-{environment}")),
+    ];
+    json!({ "resource": { "attributes": attributes }, "scopeSpans": [{ "spans": spans }] })
+}
+
+/// Returns ten requests from `web` to `cart` and its database in `prod`, of which two fail, and three
+/// requests of `cart` in `test`. Each span takes 100 ms.
+fn traces(time_s: i64) -> Value {
+    let span = |trace: u64, id: u64, is_root: bool, kind: u8, attributes: &[Value]| {
+        let parent = if is_root { String::new() } else { format!("{:016x}", id - 1) };
+        let code = if trace <= 2 && id == 3 { 2 } else { 0 };
+        let (start_ns, end_ns) = (format!("{time_s}000000000"), format!("{time_s}100000000"));
+        json!({
+            "traceId": format!("{trace:032x}"), "spanId": format!("{id:016x}"), "parentSpanId": parent,
+            "name": "order", "kind": kind, "attributes": attributes, "status": { "code": code },
+            "startTimeUnixNano": start_ns, "endTimeUnixNano": end_ns,
+        })
+    };
+    let (server, client, database) = (2, 3, [attribute("db.system", "redis")]);
+    let mut groups = Vec::new();
+    for trace in 1..=10 {
+        let web = [span(trace, 1, true, server, &[]), span(trace, 2, false, client, &[])];
+        let cart = [span(trace, 3, false, server, &[]), span(trace, 4, false, client, &database)];
+        groups.extend([resource_spans("web", "prod", &web), resource_spans("cart", "prod", &cart)]);
+    }
+    groups
+        .extend((11..=13).map(|trace| resource_spans("cart", "test", &[span(trace, 1, true, server, &[])])));
+    json!({ "resourceSpans": groups })
+}
+
+async fn write_shop(client: &TestClient, time_s: i64) -> Result<()> {
+    let series = SERIES.map(|series| format!("{series} 1 {time_s}000\n")).concat();
+    // A new cluster rejects writes until its shards have primaries.
+    eventually(START_TIMEOUT, || client.import(&series)).await?;
+    let stream = json!({ "container": "app", "namespace": "prod", "pod": "cart-prod" });
+    let logs =
+        json!({ "streams": [{ "stream": stream, "values": [[format!("{time_s}000000000"), "ready"]] }] });
+    for (path, body) in [("/loki/api/v1/push", logs), ("/v1/traces", traces(time_s))] {
+        let headers = [("content-type", "application/json")];
+        let write = || async { client.post(path, &headers, body.to_string()).await?.success() };
+        eventually(START_TIMEOUT, write).await.context(path)?;
+    }
+    Ok(())
+}
+
+/// Checks the values at the JSON `pointers` of each row.
+fn check_rows(rows: &Value, pointers: &[&str], expected: Value) -> Result<()> {
+    let project =
+        |row: &Value| json!(pointers.iter().map(|pointer| row.pointer(pointer)).collect::<Vec<_>>());
+    let actual = Value::Array(rows.as_array().context("no rows")?.iter().map(project).collect());
+    ensure!(actual == expected, "expected {expected}, got {actual}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_and_resources_join_every_spelling() -> Result<()> {
+    let (server, time_s) = (SingleProcess::start(BINARY).await?, data_time_s());
+    let client = server.client();
+    write_shop(&client, time_s).await?;
+
+    let services = &client.api("/api/v1/services", &[]).await?["services"];
+    let expected = json!([
+        [null, "backup", ["metrics"], 1, [], null, null],
+        ["prod", "cart", ["metrics", "logs", "traces"], 1, ["1.0"], 10, 2],
+        ["prod", "web", ["traces"], 1, ["1.0"], 10, 0],
+        ["test", "cart", ["metrics", "traces"], 1, ["1.0"], 3, 0],
+    ]);
+    let fields = ["/environment", "/service", "/signals", "/instances", "/versions", "/requests", "/errors"];
+    check_rows(services, &fields, expected)?;
+    ensure!(services[1]["error_ratio"] == 0.2 && services[1]["first_seen"] == time_s, "{services}");
+    // `cart` is measured from its spans, and `web` in the form that roll-ups serve.
+    ensure!(services[1]["latency_seconds"] == services[2]["latency_seconds"], "{services}");
+    let p95 = services[1]["latency_seconds"]["p95"].as_f64().context("no latency")?;
+    ensure!((0.05..0.2).contains(&p95), "{services}");
+
+    let resources = client.api("/api/v1/resources", &[("service", "cart"), ("environment", "prod")]).await?;
+    let expected = json!([["cart-prod", "cart-prod", "n1", ["metrics", "logs", "traces"]]]);
+    check_rows(&resources["resources"], &["/instance", "/pod", "/node", "/signals"], expected)?;
+
+    let limited = client.get("/api/v1/services", &[("limit", "1")]).await?.success()?.json()?;
+    ensure!(limited["warnings"].to_string().contains("only 1 of 4 services"), "{limited}");
+    let other = server.client().with_tenant("other").api("/api/v1/services", &[]).await?;
+    ensure!(other["services"] == json!([]), "{other}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn service_map_counts_the_first_calls_and_separates_environments() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    write_shop(&client, data_time_s()).await?;
+    eventually(GRAPH_TIMEOUT, || async {
+        let map = client.api("/api/v1/service_map", &[("environment", "prod")]).await?;
+        let edges = json!([
+            ["user", "web", "prod", "virtual_node", 10, 0],
+            ["cart", "redis", "prod", "database", 10, 0],
+            ["web", "cart", "prod", null, 10, 2],
+        ]);
+        let fields = [
+            "/client/service",
+            "/server/service",
+            "/server/environment",
+            "/connection_type",
+            "/requests",
+            "/errors",
+        ];
+        check_rows(&map["edges"], &fields, edges)?;
+        let nodes =
+            json!([["redis", "database"], ["user", "virtual"], ["cart", "service"], ["web", "service"]]);
+        check_rows(&map["services"], &["/service", "/kind"], nodes)
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_returns_the_same_bytes_as_a_single_process() -> Result<()> {
+    let single = SingleProcess::start(BINARY).await?;
+    let topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };
+    let (cluster, time_s) = (LocalCluster::start(BINARY, &topology).await?, data_time_s());
+    let (client, proxy) = (single.client(), cluster.proxy()?);
+    write_shop(&client, time_s).await?;
+    write_shop(&cluster.ingester()?, time_s).await?;
+    // The window ends before the span metrics, whose timestamps differ between the servers.
+    let (start, end) = ((time_s - 60).to_string(), (time_s + 30).to_string());
+    let parameters = [("start", start.as_str()), ("end", end.as_str()), ("partial_response", "deny")];
+    for path in ["/api/v1/resources", "/api/v1/services", "/api/v1/service_map"] {
+        let expected = client.get(path, &parameters).await?.success()?.text();
+        ensure!(expected.contains("cart"), "{path}: {expected}");
+        assert_eq!(proxy.get(path, &parameters).await?.success()?.text(), expected, "{path}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_parameters_get_clear_errors() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    for (parameters, expected) in [
+        ("start=200&end=100", "the window must start before it ends"),
+        ("start=100&window=5m", "set start or window"),
+        ("limit=-1", "must be non-negative"),
+    ] {
+        let response = server.client().get(&format!("/api/v1/resources?{parameters}"), &[]).await?;
+        ensure!(response.status == 400 && response.text().contains(expected), "{}", response.text());
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn services_command_prints_a_table_or_json() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    write_shop(&server.client(), data_time_s()).await?;
+    let run = async |flags: &[&str]| -> Result<String> {
+        let mut command = tokio::process::Command::new(BINARY);
+        let output = command.args(["services", "--url", server.http()]).args(flags).output().await?;
+        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
+    };
+    let table = run(&["cart", "--environment", "prod"]).await?;
+    let row: Vec<&str> = table.lines().nth(1).context("no row")?.split_whitespace().take(8).collect();
+    ensure!(row == ["cart", "shop", "prod", "metrics,logs,traces", "1", "1.0", "0.00", "20.0%"], "{table}");
+    let body: Value = serde_json::from_str(&run(&["--json"]).await?)?;
+    ensure!(body["data"]["services"][0]["service"] == "backup", "{body}");
+    Ok(())
+}

@@ -1,0 +1,208 @@
+//! Views of the resource catalog: the list of resources, the list of services and the service map.
+
+mod edges;
+mod map;
+mod traffic;
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use serde::Serialize;
+use tricord_model::Signal;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
+
+use crate::period::{Period, serialize_seconds};
+use crate::resource::ServiceId;
+use crate::session::CorrelationSession;
+pub use edges::{ServiceEdge, list_edges};
+pub use map::{ServiceMap, build_service_map};
+use traffic::ServiceTraffic;
+
+/// Selects a part of the catalog.
+#[derive(Clone, Debug)]
+pub struct CatalogRequest {
+    /// The services to list. Every empty field, including the name, matches any value.
+    pub filter: ServiceId,
+    /// The period in which the resources produced data.
+    pub window: Period,
+    /// The maximum number of resources, services or edges in the result.
+    pub limit: usize,
+}
+
+impl CatalogRequest {
+    fn accepts(&self, environment: &str, namespace: &str, name: &str) -> bool {
+        let is_match = |expected: &str, actual: &str| expected.is_empty() || expected == actual;
+        is_match(&self.filter.environment, environment)
+            && is_match(&self.filter.namespace, namespace)
+            && is_match(&self.filter.name, name)
+    }
+
+    fn accepts_service(&self, service: &ServiceId) -> bool {
+        self.accepts(&service.environment, &service.namespace, &service.name)
+    }
+
+    /// Applies the limit, with a warning if it removes any of the `what`.
+    fn truncate<T>(&self, session: &CorrelationSession<'_>, what: &str, items: &mut Vec<T>) {
+        if items.len() > self.limit {
+            let (limit, count) = (self.limit, items.len());
+            session.warn(format!("only {limit} of {count} {what} are listed; add a filter or raise limit"));
+            items.truncate(limit);
+        }
+    }
+}
+
+/// The signals of some catalog entries, and the times of their first and last data.
+#[derive(Debug, Serialize)]
+struct SignalActivity {
+    signals: BTreeSet<Signal>,
+    #[serde(rename = "first_seen", serialize_with = "serialize_seconds")]
+    first_seen_ms: i64,
+    #[serde(rename = "last_seen", serialize_with = "serialize_seconds")]
+    last_seen_ms: i64,
+}
+
+impl SignalActivity {
+    fn new(entries: &[&CatalogEntry]) -> Self {
+        Self {
+            signals: entries.iter().map(|entry| entry.signal).collect(),
+            first_seen_ms: entries.iter().map(|entry| entry.first_seen_ms).min().unwrap_or(0),
+            last_seen_ms: entries.iter().map(|entry| entry.last_seen_ms).max().unwrap_or(0),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct ResourceSummary {
+    #[serde(flatten)]
+    resource: ResourceIdentity,
+    #[serde(flatten)]
+    activity: SignalActivity,
+}
+
+/// Resources, sorted by environment, namespace, service and instance.
+#[derive(Debug, Serialize)]
+pub struct ResourceList {
+    window: Period,
+    resources: Vec<ResourceSummary>,
+}
+
+#[derive(Debug, Serialize)]
+struct ServiceDetails {
+    #[serde(flatten)]
+    activity: SignalActivity,
+    /// The number of pods, plus the number of instances outside of pods.
+    instances: usize,
+    /// In the order of their first data.
+    versions: Vec<String>,
+    /// Absent if the service has no spans.
+    #[serde(flatten)]
+    traffic: Option<ServiceTraffic>,
+}
+
+impl ServiceDetails {
+    fn new(entries: &[&CatalogEntry], traffic: Option<ServiceTraffic>) -> Self {
+        let resources = || entries.iter().map(|entry| &entry.resource);
+        let in_pods = || resources().filter(|resource| !resource.pod.is_empty());
+        let pods: HashSet<_> = in_pods().map(|resource| &resource.pod).collect();
+        let mut outside_pods: HashSet<_> = resources().map(|resource| &resource.instance).collect();
+        for resource in in_pods() {
+            outside_pods.remove(&resource.instance);
+        }
+        outside_pods.retain(|instance| !instance.is_empty());
+
+        let mut versions: Vec<(i64, &String)> =
+            entries.iter().map(|entry| (entry.first_seen_ms, &entry.resource.version)).collect();
+        versions.sort_unstable();
+        let mut seen = HashSet::new();
+        versions.retain(|(_, version)| !version.is_empty() && seen.insert(*version));
+        Self {
+            activity: SignalActivity::new(entries),
+            instances: pods.len() + outside_pods.len(),
+            versions: versions.into_iter().map(|(_, version)| version.clone()).collect(),
+            traffic,
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+struct ServiceSummary {
+    #[serde(flatten)]
+    service: ServiceId,
+    #[serde(flatten)]
+    details: ServiceDetails,
+}
+
+/// Services, sorted by environment, namespace and name.
+#[derive(Debug, Serialize)]
+pub struct ServiceList {
+    window: Period,
+    services: Vec<ServiceSummary>,
+}
+
+/// Lists the processes, pods and nodes that produced data.
+///
+/// # Errors
+/// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not
+/// allowed.
+pub async fn list_resources(
+    session: &CorrelationSession<'_>,
+    request: &CatalogRequest,
+) -> Result<ResourceList, Error> {
+    let entries = session.list_resources(request.window).await?;
+    let mut groups: BTreeMap<&ResourceIdentity, Vec<&CatalogEntry>> = BTreeMap::new();
+    for entry in original_entries(&entries) {
+        let resource = &entry.resource;
+        let is_accepted = request.accepts(&resource.environment, &resource.namespace, &resource.service);
+        if is_accepted
+            && [&resource.service, &resource.instance, &resource.node].iter().any(|id| !id.is_empty())
+        {
+            groups.entry(resource).or_default().push(entry);
+        }
+    }
+    let mut groups = Vec::from_iter(groups);
+    request.truncate(session, "resources", &mut groups);
+    let resources = groups.into_iter().map(|(resource, entries)| ResourceSummary {
+        resource: resource.clone(),
+        activity: SignalActivity::new(&entries),
+    });
+    Ok(ResourceList { window: request.window, resources: resources.collect() })
+}
+
+/// Lists the services that produced data, with their request rates, error ratios and latencies.
+///
+/// # Errors
+/// Same as [`list_resources`].
+pub async fn list_services(
+    session: &CorrelationSession<'_>,
+    request: &CatalogRequest,
+) -> Result<ServiceList, Error> {
+    let entries = session.list_resources(request.window).await?;
+    let mut groups = Vec::from_iter(group_by_service(&entries));
+    groups.retain(|(service, _)| request.accepts_service(service));
+    request.truncate(session, "services", &mut groups);
+    let listed: BTreeSet<ServiceId> = groups.iter().map(|(service, _)| service.clone()).collect();
+    let mut traffic = traffic::measure(session, request.window, &entries, &listed).await?;
+    let services = groups.into_iter().map(|(service, entries)| {
+        let details = ServiceDetails::new(&entries, traffic.remove(&service));
+        ServiceSummary { service, details }
+    });
+    Ok(ServiceList { window: request.window, services: services.collect() })
+}
+
+/// Returns the entries without the span metrics of services that have spans. Span metrics duplicate the
+/// spans, but with arrival times, and they continue for minutes after a service has stopped.
+fn original_entries(entries: &[CatalogEntry]) -> impl Iterator<Item = &CatalogEntry> {
+    let spans = entries.iter().filter(|entry| entry.signal == Signal::Traces);
+    let with_spans: HashSet<&String> = spans.map(|entry| &entry.resource.service).collect();
+    entries
+        .iter()
+        .filter(move |entry| !(entry.is_span_metrics() && with_spans.contains(&entry.resource.service)))
+}
+
+fn group_by_service(entries: &[CatalogEntry]) -> BTreeMap<ServiceId, Vec<&CatalogEntry>> {
+    let mut groups: BTreeMap<ServiceId, Vec<&CatalogEntry>> = BTreeMap::new();
+    for entry in original_entries(entries).filter(|entry| !entry.resource.service.is_empty()) {
+        groups.entry(ServiceId::from(&entry.resource)).or_default().push(entry);
+    }
+    groups
+}

@@ -1,0 +1,209 @@
+//! Calls between services, from the service graph metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::try_join;
+use tricord_model::{Labels, Signal};
+use tricord_promql::value::{EvalGrid, SeriesColumn};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
+
+use crate::period::Period;
+use crate::resource::ServiceId;
+use crate::session::CorrelationSession;
+
+pub(super) const DATABASE: &str = "database";
+pub(super) const MESSAGING_SYSTEM: &str = "messaging_system";
+const VIRTUAL_NODE: &str = "virtual_node";
+const EDGE_LABELS: &str = "client, client_service_namespace, client_deployment_environment_name, server, \
+                           server_service_namespace, server_deployment_environment_name, connection_type";
+/// The maximum age of the sample that gives a counter's value at the start of the period.
+const LOOKBACK_MS: i64 = 5 * 60_000;
+
+/// The calls from one service to another service, a database or a peer that sends no spans.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ServiceEdge {
+    /// The caller or producer.
+    pub client: ServiceId,
+    /// The callee or consumer.
+    pub server: ServiceId,
+    /// Empty for a direct call, or else `database`, `messaging_system` or `virtual_node`.
+    pub connection_type: String,
+    /// The number of calls that were counted in the period, by the arrival time of their spans.
+    pub requests: f64,
+    /// The number of those calls that failed.
+    pub errors: f64,
+}
+
+/// Returns the edges that had calls in `period`, sorted by client, server and connection type.
+///
+/// # Errors
+/// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not
+/// allowed.
+pub async fn list_edges(session: &CorrelationSession<'_>, period: Period) -> Result<Vec<ServiceEdge>, Error> {
+    let (entries, counters) =
+        try_join(session.list_resources(period), query_counters(session, period)).await?;
+    Ok(resolve_edges(&entries, &counters))
+}
+
+/// The increase of the service graph counters in a period.
+pub(super) struct EdgeCounters {
+    requests: Vec<(Labels, f64)>,
+    errors: Vec<(Labels, f64)>,
+}
+
+pub(super) async fn query_counters(
+    session: &CorrelationSession<'_>,
+    period: Period,
+) -> Result<EdgeCounters, Error> {
+    // `anchored` subtracts the last sample before the period, and does not extrapolate. It therefore counts
+    // the first increment of a counter whose initial zero is before the period.
+    let [requests, errors] = ["request_total", "request_failed_total"].map(|suffix| {
+        let range = format!("traces_service_graph_{suffix}[{}ms] anchored", period.duration_ms());
+        format!("sum by ({EDGE_LABELS}) (increase({range})) > 0")
+    });
+    let grid = EvalGrid { step_ms: LOOKBACK_MS, ..EvalGrid::instant(period.end_ms) };
+    let (requests, errors) =
+        try_join(session.evaluate_promql(&requests, grid), session.evaluate_promql(&errors, grid)).await?;
+    if requests.iter().any(|series| series.labels.get("server").is_none()) {
+        session.warn(
+            "some calls are missing from the service graph; raise querier.span_metrics.max_label_sets"
+                .to_owned(),
+        );
+    }
+    let to_values = |columns: Vec<SeriesColumn>| -> Vec<(Labels, f64)> {
+        let values = columns.into_iter().filter_map(|series| Some((series.labels, *series.floats.first()?)));
+        values.filter(|(_, value)| value.is_finite()).collect()
+    };
+    Ok(EdgeCounters { requests: to_values(requests), errors: to_values(errors) })
+}
+
+pub(super) fn resolve_edges(entries: &[CatalogEntry], counters: &EdgeCounters) -> Vec<ServiceEdge> {
+    let resolver = EndpointResolver::new(entries);
+    let mut totals: BTreeMap<(ServiceId, ServiceId, &str), [f64; 2]> = BTreeMap::new();
+    for (index, series) in [&counters.requests, &counters.errors].into_iter().enumerate() {
+        for (labels, value) in series {
+            let connection_type = labels.get("connection_type").unwrap_or_default();
+            if let Some((client, server)) = resolver.resolve_edge(labels, connection_type) {
+                totals.entry((client, server, connection_type)).or_default()[index] += value;
+            }
+        }
+    }
+    let edges =
+        totals.into_iter().map(|((client, server, connection_type), [requests, errors])| ServiceEdge {
+            client,
+            server,
+            connection_type: connection_type.to_owned(),
+            requests: requests.max(errors),
+            errors,
+        });
+    edges.collect()
+}
+
+/// Finds the service at one end of an edge.
+#[derive(Default)]
+struct EndpointResolver<'a> {
+    /// The services with spans, by the identity that their spans declare.
+    by_declared_id: BTreeMap<ServiceId, BTreeSet<ServiceId>>,
+    with_spans: BTreeMap<&'a str, BTreeSet<ServiceId>>,
+    without_spans: BTreeMap<&'a str, BTreeSet<ServiceId>>,
+}
+
+fn only<'a>(mut services: impl Iterator<Item = &'a ServiceId>) -> Option<ServiceId> {
+    services.next().filter(|_| services.next().is_none()).cloned()
+}
+
+impl<'a> EndpointResolver<'a> {
+    fn new(entries: &'a [CatalogEntry]) -> Self {
+        let mut resolver = Self::default();
+        for entry in entries.iter().filter(|entry| !entry.resource.service.is_empty()) {
+            let (name, service) = (entry.resource.service.as_str(), ServiceId::from(&entry.resource));
+            if entry.signal == Signal::Traces {
+                let declared = ServiceId::from(&resolve_labels(entry.signal, &entry.labels));
+                resolver.by_declared_id.entry(declared).or_default().insert(service.clone());
+                resolver.with_spans.entry(name).or_default().insert(service);
+            } else if !entry.is_span_metrics() {
+                resolver.without_spans.entry(name).or_default().insert(service);
+            }
+        }
+        resolver
+    }
+
+    /// Returns the client and the server. Overflow series have no server, and result in `None`.
+    fn resolve_edge(&self, labels: &Labels, connection_type: &str) -> Option<(ServiceId, ServiceId)> {
+        let (client, server) = (read_endpoint(labels, "client")?, read_endpoint(labels, "server")?);
+        if connection_type != DATABASE && connection_type != VIRTUAL_NODE {
+            return Some((self.resolve(&client).unwrap_or(client), self.resolve(&server).unwrap_or(server)));
+        }
+        // One end sends no spans. It is in the environment of the other end.
+        let is_client_peer =
+            connection_type == VIRTUAL_NODE && !self.with_spans.contains_key(client.name.as_str());
+        let (service, peer) = if is_client_peer { (server, client) } else { (client, server) };
+        let service = self.resolve(&service).unwrap_or(service);
+        let peer = self.resolve_peer(peer, &service.environment);
+        Some(if is_client_peer { (peer, service) } else { (service, peer) })
+    }
+
+    /// Returns the only service that has the name and the specified fields of `endpoint`.
+    fn resolve(&self, endpoint: &ServiceId) -> Option<ServiceId> {
+        if let Some(services) = self.by_declared_id.get(endpoint) {
+            return only(services.iter());
+        }
+        let name = endpoint.name.as_str();
+        let services = self.with_spans.get(name).or_else(|| self.without_spans.get(name))?;
+        only(services.iter().filter(|service| endpoint.matches(service)))
+    }
+
+    fn resolve_peer(&self, mut peer: ServiceId, environment: &str) -> ServiceId {
+        if peer.environment.is_empty() {
+            environment.clone_into(&mut peer.environment);
+        }
+        self.resolve(&peer).unwrap_or(peer)
+    }
+}
+
+fn read_endpoint(labels: &Labels, side: &str) -> Option<ServiceId> {
+    let scope = |name: &str| labels.get(&format!("{side}_{name}")).unwrap_or_default().to_owned();
+    Some(ServiceId {
+        name: labels.get(side)?.to_owned(),
+        namespace: scope("service_namespace"),
+        environment: scope("deployment_environment_name"),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(name: &str, environment: &str) -> CatalogEntry {
+        let labels =
+            Labels::from_pairs([("service.name", name), ("deployment.environment.name", environment)]);
+        let resource = resolve_labels(Signal::Traces, &labels);
+        CatalogEntry { resource, signal: Signal::Traces, labels, first_seen_ms: 0, last_seen_ms: 0 }
+    }
+
+    fn check(labels: &[(&str, &str)], expected: &[&str]) {
+        let entries = [entry("web", "prod"), entry("cart", "prod"), entry("cart", "test")];
+        let requests = vec![(Labels::from_pairs(labels.iter().copied()), 1.0)];
+        let edges = resolve_edges(&entries, &EdgeCounters { requests, errors: Vec::new() });
+        let ends = edges.iter().flat_map(|edge| [&edge.client, &edge.server]);
+        let actual: Vec<String> = ends.map(|end| format!("{end}@{}", end.environment)).collect();
+        assert_eq!(actual, expected, "{labels:?}");
+    }
+
+    #[test]
+    fn ends_without_scope_labels_resolve_only_if_unambiguous() {
+        let (web, cart) = (("client", "web"), ("server", "cart"));
+        check(&[web, cart], &["web@prod", "cart@"]);
+        check(&[web, cart, ("server_deployment_environment_name", "test")], &["web@prod", "cart@test"]);
+        check(&[web, ("otel_metric_overflow", "true")], &[]);
+    }
+
+    #[test]
+    fn peers_without_spans_are_in_the_environment_of_the_other_end() {
+        let (database, virtual_node) = (("connection_type", DATABASE), ("connection_type", VIRTUAL_NODE));
+        check(&[("client", "web"), ("server", "redis"), database], &["web@prod", "redis@prod"]);
+        check(&[("client", "user"), ("server", "web"), virtual_node], &["user@prod", "web@prod"]);
+        check(&[("client", "web"), ("server", "cart"), virtual_node], &["web@prod", "cart@prod"]);
+    }
+}

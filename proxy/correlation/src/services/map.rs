@@ -1,0 +1,124 @@
+//! The service map: services, databases and other peers, and the calls between them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::try_join;
+use serde::Serialize;
+use tricord_proxy_engine::Error;
+
+use super::edges::{DATABASE, MESSAGING_SYSTEM, ServiceEdge, query_counters, resolve_edges};
+use super::traffic::{self, RequestStats};
+use super::{CatalogRequest, ServiceDetails, group_by_service};
+use crate::period::Period;
+use crate::resource::ServiceId;
+use crate::session::CorrelationSession;
+
+/// If several kinds apply to a node, the first one is used.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum NodeKind {
+    Database,
+    Service,
+    /// An edge has no namespace or environment, and several services have the name.
+    Ambiguous,
+    Queue,
+    Virtual,
+}
+
+#[derive(Debug, Serialize)]
+struct MapNode {
+    #[serde(flatten)]
+    service: ServiceId,
+    kind: NodeKind,
+    /// Absent if the node is not in the catalog.
+    #[serde(flatten)]
+    details: Option<ServiceDetails>,
+}
+
+#[derive(Debug, Serialize)]
+struct MapEdge {
+    client: ServiceId,
+    server: ServiceId,
+    #[serde(skip_serializing_if = "String::is_empty")]
+    connection_type: String,
+    #[serde(flatten)]
+    stats: RequestStats,
+}
+
+/// A graph of calls. Both ends of every edge are in `services`.
+#[derive(Debug, Serialize)]
+pub struct ServiceMap {
+    window: Period,
+    services: Vec<MapNode>,
+    edges: Vec<MapEdge>,
+}
+
+/// Returns the services that the request selects, their edges, and the other ends of those edges.
+///
+/// # Errors
+/// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not
+/// allowed.
+pub async fn build_service_map(
+    session: &CorrelationSession<'_>,
+    request: &CatalogRequest,
+) -> Result<ServiceMap, Error> {
+    let window = request.window;
+    let (entries, counters) =
+        try_join(session.list_resources(window), query_counters(session, window)).await?;
+    let mut edges = resolve_edges(&entries, &counters);
+    edges.retain(|edge| request.accepts_service(&edge.client) || request.accepts_service(&edge.server));
+    request.truncate(session, "edges", &mut edges);
+
+    let groups = group_by_service(&entries);
+    let mut selected: Vec<&ServiceId> = groups.keys().filter(|id| request.accepts_service(id)).collect();
+    request.truncate(session, "services", &mut selected);
+    let kinds = classify_nodes(&groups.keys().collect(), selected, &edges);
+    let listed: BTreeSet<ServiceId> = kinds.keys().cloned().collect();
+    let mut traffic = traffic::measure(session, window, &entries, &listed).await?;
+    let services = kinds.into_iter().map(|(service, kind)| {
+        let details =
+            groups.get(&service).map(|entries| ServiceDetails::new(entries, traffic.remove(&service)));
+        MapNode { service, kind, details }
+    });
+    let edges = edges.into_iter().map(|edge| MapEdge {
+        stats: RequestStats::new(edge.requests, edge.errors, window),
+        client: edge.client,
+        server: edge.server,
+        connection_type: edge.connection_type,
+    });
+    Ok(ServiceMap { window, services: services.collect(), edges: edges.collect() })
+}
+
+/// Returns the kind of each `selected` service and of both ends of each edge.
+fn classify_nodes(
+    catalog: &BTreeSet<&ServiceId>,
+    selected: Vec<&ServiceId>,
+    edges: &[ServiceEdge],
+) -> BTreeMap<ServiceId, NodeKind> {
+    let mut by_name: BTreeMap<&str, Vec<&ServiceId>> = BTreeMap::new();
+    for &service in catalog {
+        by_name.entry(service.name.as_str()).or_default().push(service);
+    }
+    let is_ambiguous = |node: &ServiceId| {
+        let namesakes = by_name.get(node.name.as_str());
+        namesakes.is_some_and(|services| services.iter().any(|service| node.matches(service)))
+    };
+    let mut kinds: BTreeMap<ServiceId, NodeKind> =
+        selected.into_iter().map(|service| (service.clone(), NodeKind::Service)).collect();
+    for edge in edges {
+        for (node, is_server) in [(&edge.client, false), (&edge.server, true)] {
+            let kind = match edge.connection_type.as_str() {
+                DATABASE if is_server => NodeKind::Database,
+                _ if catalog.contains(node) => NodeKind::Service,
+                _ if is_ambiguous(node) => NodeKind::Ambiguous,
+                // Both ends of a direct call send spans, although the spans may be older than the window.
+                "" => NodeKind::Service,
+                MESSAGING_SYSTEM => NodeKind::Queue,
+                _ => NodeKind::Virtual,
+            };
+            let first = kinds.entry(node.clone()).or_insert(kind);
+            *first = kind.min(*first);
+        }
+    }
+    kinds
+}

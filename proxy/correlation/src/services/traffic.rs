@@ -1,0 +1,219 @@
+//! Request rate, error ratio and latency of services, from TraceQL metrics over the spans' own times.
+//!
+//! Roll-ups know only the name of a service. They serve every name that has one service. The spans of the
+//! other names are read, and grouped by the attributes that determine their service.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::future::{try_join, try_join3};
+use serde::Serialize;
+use tricord_model::{Labels, Signal};
+use tricord_promql::format::quote;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::CatalogEntry;
+use tricord_traceql::metric::TimeSeries;
+
+use crate::period::Period;
+use crate::resource::{ENVIRONMENT_ATTRIBUTES, ServiceId, any_of};
+use crate::session::CorrelationSession;
+
+/// Selects the spans through which requests enter a service, in a form that roll-ups can serve.
+const REQUEST_SPAN: &str = "(kind = server || kind = consumer || nestedSetParent < 0)";
+const NAME_ATTRIBUTES: [&str; 1] = ["service.name"];
+const SCOPE_ATTRIBUTES: [&str; 5] = [
+    "service.name",
+    "service.namespace",
+    ENVIRONMENT_ATTRIBUTES[0],
+    ENVIRONMENT_ATTRIBUTES[1],
+    "k8s.namespace.name",
+];
+/// The group value of spans that do not have the attribute.
+const MISSING_VALUE: &str = "nil";
+
+/// A number of requests and how many of them failed.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(super) struct RequestStats {
+    requests: u64,
+    errors: u64,
+    /// Requests per second, over the whole window.
+    request_rate: f64,
+    error_ratio: f64,
+}
+
+impl RequestStats {
+    pub(super) fn new(requests: f64, errors: f64, window: Period) -> Self {
+        // The counts come from separate queries, and spans may have arrived between them.
+        let (requests, errors) = (requests.max(errors).round(), errors.round());
+        Self {
+            requests: requests as u64,
+            errors: errors as u64,
+            request_rate: requests * 1000.0 / window.duration_ms() as f64,
+            error_ratio: errors / requests.max(1.0),
+        }
+    }
+}
+
+/// The requests that a service received.
+#[derive(Debug, Serialize)]
+pub(super) struct ServiceTraffic {
+    #[serde(flatten)]
+    stats: RequestStats,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    latency_seconds: Option<LatencyQuantiles>,
+}
+
+#[derive(Debug, Serialize)]
+struct LatencyQuantiles {
+    p50: f64,
+    p95: f64,
+    p99: f64,
+}
+
+#[derive(Default)]
+struct RequestCounts {
+    requests: f64,
+    errors: f64,
+    /// The upper bound in seconds and the count of each power-of-two duration bucket. Bounds may repeat.
+    buckets: Vec<(f64, f64)>,
+}
+
+impl RequestCounts {
+    fn into_traffic(mut self, window: Period) -> ServiceTraffic {
+        self.buckets.sort_by(|left, right| left.0.total_cmp(&right.0));
+        let merged = self.buckets.chunk_by(|left, right| left.0 == right.0);
+        let buckets: Vec<(f64, f64)> =
+            merged.map(|equal| (equal[0].0, equal.iter().map(|(_, count)| count).sum())).collect();
+        let quantiles = [0.5, 0.95, 0.99].map(|quantile| estimate_quantile(&buckets, quantile));
+        let latency_seconds = match quantiles {
+            [Some(p50), Some(p95), Some(p99)] => Some(LatencyQuantiles { p50, p95, p99 }),
+            _ => None,
+        };
+        ServiceTraffic { stats: RequestStats::new(self.requests, self.errors, window), latency_seconds }
+    }
+}
+
+/// Interpolates like `quantile_over_time`, whose results could not be merged for a service with several
+/// groups.
+fn estimate_quantile(buckets: &[(f64, f64)], quantile: f64) -> Option<f64> {
+    let total: f64 = buckets.iter().map(|(_, count)| count).sum();
+    let mut rank = (quantile * total).ceil().max(1.0);
+    for (bound, count) in buckets {
+        if rank <= *count {
+            return Some(bound * (rank / count - 1.0).exp2());
+        }
+        rank -= count;
+    }
+    None
+}
+
+/// Services by the values of the attributes that their spans are grouped by.
+type ServicesByGroup = BTreeMap<Labels, ServiceId>;
+
+fn restrict(labels: &Labels, attributes: &[&str]) -> Labels {
+    labels.filtered(|name| attributes.contains(&name))
+}
+
+/// Returns the traffic of the `listed` services that have spans. `entries` must be the whole catalog.
+pub(super) async fn measure(
+    session: &CorrelationSession<'_>,
+    window: Period,
+    entries: &[CatalogEntry],
+    listed: &BTreeSet<ServiceId>,
+) -> Result<BTreeMap<ServiceId, ServiceTraffic>, Error> {
+    let mut groups_by_name: BTreeMap<&str, ServicesByGroup> = BTreeMap::new();
+    for entry in entries.iter().filter(|entry| entry.signal == Signal::Traces) {
+        let groups = groups_by_name.entry(entry.resource.service.as_str()).or_default();
+        groups.entry(restrict(&entry.labels, &SCOPE_ATTRIBUTES)).or_insert_with(|| (&entry.resource).into());
+    }
+    let (mut by_name, mut by_scope) = (ServicesByGroup::new(), ServicesByGroup::new());
+    for groups in groups_by_name.into_values() {
+        let is_ambiguous = groups.values().min() != groups.values().max();
+        for (group, service) in groups.into_iter().filter(|(_, service)| listed.contains(service)) {
+            if is_ambiguous {
+                by_scope.insert(group, service);
+            } else {
+                by_name.insert(restrict(&group, &NAME_ATTRIBUTES), service);
+            }
+        }
+    }
+    let (from_rollups, from_spans) = try_join(
+        count_requests(session, window, &by_name, &NAME_ATTRIBUTES),
+        count_requests(session, window, &by_scope, &SCOPE_ATTRIBUTES),
+    )
+    .await?;
+    let counts = from_rollups.into_iter().chain(from_spans);
+    Ok(counts.map(|(service, counts)| (service, counts.into_traffic(window))).collect())
+}
+
+async fn count_requests(
+    session: &CorrelationSession<'_>,
+    window: Period,
+    services: &ServicesByGroup,
+    attributes: &[&str],
+) -> Result<BTreeMap<ServiceId, RequestCounts>, Error> {
+    let names: BTreeSet<&str> = services.values().map(|service| service.name.as_str()).collect();
+    let name_condition = match Vec::from_iter(names).as_slice() {
+        [] => return Ok(BTreeMap::new()),
+        [name] => format!("resource.service.name = {} && ", quote(name)),
+        _ if attributes.len() == 1 => String::new(),
+        names => format!("resource.service.name =~ {} && ", any_of(names)),
+    };
+    let grouping = attributes.iter().map(|name| format!("resource.{name}")).collect::<Vec<_>>().join(", ");
+    let query = |status: &str, function: &str| {
+        format!("{{ {name_condition}{REQUEST_SPAN}{status} }} | {function} by ({grouping})")
+    };
+    let queries = [
+        query("", "count_over_time()"),
+        query(" && status = error", "count_over_time()"),
+        query("", "histogram_over_time(duration)"),
+    ];
+    let result = try_join3(
+        session.evaluate_traceql(&queries[0], window),
+        session.evaluate_traceql(&queries[1], window),
+        session.evaluate_traceql(&queries[2], window),
+    )
+    .await;
+    let Some((requests, errors, durations)) = session.skip_over_limit("request rates", result)? else {
+        return Ok(BTreeMap::new());
+    };
+    let mut counts: BTreeMap<ServiceId, RequestCounts> =
+        services.values().map(|service| (service.clone(), RequestCounts::default())).collect();
+    let mut add = |results: &[TimeSeries], update: fn(&mut RequestCounts, &TimeSeries, f64)| {
+        for series in results {
+            let service = services.get(&group_labels(series, attributes));
+            if let Some(counts) = service.and_then(|service| counts.get_mut(service)) {
+                update(counts, series, series.points.iter().sum());
+            }
+        }
+    };
+    add(&requests, |counts, _, count| counts.requests += count);
+    add(&errors, |counts, _, count| counts.errors += count);
+    add(&durations, |counts, series, count| {
+        let bound = series.labels.last().and_then(|(_, bound)| bound.number());
+        counts.buckets.extend(bound.map(|bound| (bound, count)));
+    });
+    Ok(counts)
+}
+
+/// Returns the attributes of a series as the catalog spells them.
+fn group_labels(series: &TimeSeries, attributes: &[&str]) -> Labels {
+    let values: Vec<String> = series.labels.iter().map(|(_, value)| value.to_unquoted_string()).collect();
+    let pairs = attributes.iter().copied().zip(values.iter().map(String::as_str));
+    Labels::from_pairs(pairs.filter(|(_, value)| *value != MISSING_VALUE))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn quantiles_merge_the_buckets_of_several_groups() {
+        let buckets = vec![(4.0, 2.0), (1.0, 25.0), (2.0, 48.0), (1.0, 25.0)];
+        let counts = RequestCounts { requests: 100.0, errors: 5.0, buckets };
+        let traffic = counts.into_traffic(Period::new("window", 0, 50_000).unwrap());
+        let latency = traffic.latency_seconds.unwrap();
+        assert_eq!((traffic.stats.request_rate, traffic.stats.error_ratio), (2.0, 0.05));
+        assert!(latency.p50 == 1.0 && (1.0..2.0).contains(&latency.p95) && (2.0..4.0).contains(&latency.p99));
+        assert_eq!(estimate_quantile(&[], 0.5), None);
+    }
+}

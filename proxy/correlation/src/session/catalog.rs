@@ -1,0 +1,19 @@
+//! Catalog lookups of a correlation session.
+
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{self, CatalogEntry, CatalogQuery, ENTRY_BYTES};
+
+use super::CorrelationSession;
+use crate::period::Period;
+
+impl CorrelationSession<'_> {
+    /// Returns the catalog entries of `period`. Their memory stays reserved until the session ends.
+    pub(crate) async fn list_resources(&self, period: Period) -> Result<Vec<CatalogEntry>, Error> {
+        let query = CatalogQuery { start_ms: period.start_ms, end_ms: period.end_ms };
+        let result = catalog::list_resources(self.engine, &self.next_context(), query).await?;
+        self.record_missing(result.missing);
+        drop(result.resources);
+        self.reserve(result.value.len() as u64 * ENTRY_BYTES)?;
+        Ok(result.value)
+    }
+}
