@@ -10,6 +10,7 @@ pub mod impact;
 mod language;
 mod period;
 mod resource;
+pub mod services;
 mod session;
 mod significance;
 pub mod source_links;
