@@ -5,6 +5,7 @@ use tricord_model::{ExpiredLogs, Matcher, with_regex_budget};
 use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::EvalGrid;
 
+use crate::catalog::CatalogQuery;
 use crate::error::Error;
 use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
@@ -123,6 +124,8 @@ pub enum FragmentBody {
     /// A log stream lookup. The query's [`StreamDetail`](crate::log::StreamDetail) determines the result
     /// type.
     LogStreams(LogStreamsQuery),
+    /// The records of the resource catalog. Returns `Catalog`.
+    Catalog(CatalogQuery),
 }
 
 /// Selects series by label matchers and a time range.

@@ -8,6 +8,7 @@
 //! Field and variant names are therefore part of the wire format, and a new field needs a default value so
 //! that different releases can run side by side.
 
+pub mod catalog;
 mod error;
 mod fragment;
 mod limits;

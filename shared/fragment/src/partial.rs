@@ -15,6 +15,7 @@ use tricord_promql::eval::AnnotationCollector;
 use tricord_promql::value::SeriesColumn;
 use tricord_traceql::metric::PartialSeries as SpanSeries;
 
+use crate::catalog::PartialRecord;
 use crate::error::Error;
 use crate::limits::{CostEstimate, FragmentStats};
 use crate::log::{LogLines, LogStreamSummary, LogTotals};
@@ -81,6 +82,8 @@ pub enum PartialBody {
     LogTotals(LogTotals),
     /// Aggregation states of a TraceQL metric query.
     SpanSeries(SpanSeries),
+    /// Records of the resource catalog, sorted by signal and labels.
+    Catalog(Vec<PartialRecord>),
 }
 
 /// Cardinality statistics for the `status/tsdb` endpoint. The lists of several shards are merged by summing
@@ -255,6 +258,7 @@ impl PartialBody {
                 out.u8(16);
                 states.encode(out);
             }
+            Self::Catalog(records) => bulk::write_list(17, records, out, |record, out| record.encode(out)),
         }
         Ok(())
     }
@@ -279,6 +283,7 @@ impl PartialBody {
             14 => Self::LogStreams(bulk::read_list(input, LogStreamSummary::decode)?),
             15 => Self::LogTotals(from_msgpack(input.bytes()?)?),
             16 => Self::SpanSeries(SpanSeries::decode(input)?),
+            17 => Self::Catalog(bulk::read_list(input, PartialRecord::decode)?),
             _ => return Err(encoding_error(&"unknown result type")),
         };
         if input.is_empty() { Ok(body) } else { Err(encoding_error(&"trailing bytes after the result")) }

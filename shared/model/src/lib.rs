@@ -24,6 +24,7 @@ pub mod logs;
 mod matcher;
 pub mod protobuf;
 mod regexp;
+mod resource;
 mod retention;
 mod sample;
 mod sample_codec;
@@ -49,6 +50,7 @@ pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
 pub use matcher::{MatchOp, Matcher};
 pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
+pub use resource::{Signal, identity_names, is_identity_name};
 pub use retention::{ExpiredLogs, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings};
 pub use sample::{
     Exemplar, MetricKind, MetricMetadata, STALE_NAN, Sample, SampleValue, SeriesPoints, is_stale,
