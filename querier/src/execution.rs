@@ -8,9 +8,10 @@
 //! partials. `response_stream` encodes the result.
 //!
 //! The core evaluates a fragment over one storage reader, with no async code and no clock. `dispatch` selects
-//! the module for the fragment's signal: `metric`, `log` or `trace`. `limit` applies result limits across
-//! batches.
+//! the module for the fragment's signal: `metric`, `log` or `trace`, or `catalog` for all signals. `limit`
+//! applies result limits across batches.
 
+mod catalog;
 mod dispatch;
 mod fast_path;
 mod handler;

@@ -9,7 +9,7 @@ use tricord_wire::Error;
 
 use super::limit::LimitCutoff;
 use super::metric::{self, FragmentBudget, PreparedFragment, labels};
-use super::{invalid, log, trace};
+use super::{catalog, invalid, log, trace};
 
 /// Evaluates a fragment over a reader.
 ///
@@ -55,5 +55,6 @@ pub(crate) fn evaluate(
         FragmentBody::LogLines(query) => log::evaluate_lines(reader, fragment, query, cutoff),
         FragmentBody::LogSeries(query) => log::evaluate_series(reader, fragment, query),
         FragmentBody::LogStreams(query) => log::evaluate_streams(reader, fragment, query),
+        FragmentBody::Catalog(query) => catalog::evaluate(reader, *query),
     }
 }

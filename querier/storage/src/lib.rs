@@ -11,6 +11,7 @@
 //! `docs/internals/storage.md` describes the design, and `docs/internals/format.md` every key and block.
 
 pub mod block;
+mod catalog;
 pub mod columns;
 mod config;
 mod durable;

@@ -17,6 +17,7 @@ mod minute_counts;
 mod prune;
 mod reader;
 pub(crate) mod retention;
+mod stream_times;
 mod table;
 mod visit;
 
@@ -30,6 +31,7 @@ use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
 pub(crate) use dedup::{DedupWindow, TenantDedupWindow};
 pub(crate) use deletes::LogDeleteFilter;
+pub(crate) use entry::ns_to_ms;
 pub use reader::{
     LogsQuery, LogsVisitor, RecordInfo, RecordRun, RequiredStrings, StreamCounts, shard_from_order,
 };

@@ -11,6 +11,7 @@ use std::ops::{Index, IndexMut};
 use tricord_model::codec::{CodecError, Reader};
 use tricord_model::{BatchView, Tenant};
 
+use crate::catalog::CatalogBuilder;
 use crate::logs::{self, LogSignal, TenantDedupWindow};
 use crate::metrics::registry::SeriesRegistry;
 use crate::metrics::{self, MetricsSignal};
@@ -50,7 +51,14 @@ impl SignalTables {
     /// Returns the estimated memory usage in bytes.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
-        self.metrics.bytes() + self.traces.bytes + self.logs.bytes
+        let catalog_bytes: usize = self.catalogs().into_iter().map(CatalogBuilder::bytes).sum();
+        self.metrics.bytes() + self.traces.bytes + self.logs.bytes + catalog_bytes
+    }
+
+    /// Returns the catalog records of each table.
+    #[inline]
+    pub(crate) fn catalogs(&self) -> [&CatalogBuilder; SIGNALS.len()] {
+        [&self.metrics.catalog, &self.traces.catalog, &self.logs.catalog]
     }
 }
 

@@ -8,7 +8,8 @@ use tricord_model::Tenant;
 use super::deletes::applicable_tombstones;
 use super::{LogDeleteFilter, retention};
 use crate::Error;
-use crate::log_block::{BlockHeader, EncodedLogBlock, LogBlockWriter, for_each_row};
+use crate::catalog::CatalogBuilder;
+use crate::log_block::{BlockHeader, EncodedLogBlock, LogBlockWriter, RowTimes, for_each_row};
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
 use crate::window::compact::{CompactionWriter, ShardSources};
@@ -59,6 +60,7 @@ impl CompactionWriter<'_, '_> {
                             "window has too many log blocks to be compacted".to_owned(),
                         ));
                     }
+                    reader.attribute_corruption(add_to_catalog(&block, &mut self.catalog))?;
                     let key = |section| {
                         keys::block(&prefix, section, window as u32 * BLOCKS_PER_WINDOW + *block_count)
                     };
@@ -79,6 +81,12 @@ impl CompactionWriter<'_, '_> {
         }
         Ok(records)
     }
+}
+
+fn add_to_catalog(block: &EncodedLogBlock, catalog: &mut CatalogBuilder) -> Result<(), Error> {
+    let header = BlockHeader::read(&block.header)?;
+    catalog.add_log_block(&header, &RowTimes::read(&header, &block.row_times)?);
+    Ok(())
 }
 
 /// Returns a block without its deleted records, and its record count. Returns `None` if all records are

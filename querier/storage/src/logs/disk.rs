@@ -15,7 +15,7 @@ use crate::window::keys::{self, KeySection};
 impl GenerationReader<'_> {
     /// Returns the number and header of each block. For a compacted generation, `window_index` restricts the
     /// result to one source window.
-    pub(super) fn log_headers(&self, window_index: Option<u16>) -> Result<LogBlockHeaders, Error> {
+    pub(crate) fn log_headers(&self, window_index: Option<u16>) -> Result<LogBlockHeaders, Error> {
         let (from, to) = self.block_range(KeySection::LogHeaders, window_index);
         let mut headers = Vec::new();
         self.scan(keys::INDEX, &from, &to, &mut |key, header| {
@@ -80,7 +80,7 @@ impl GenerationReader<'_> {
     }
 
     /// Returns the timestamps of a block's rows.
-    pub(super) fn log_row_times(&self, header: &BlockHeader, number: u32) -> Result<RowTimes, Error> {
+    pub(crate) fn log_row_times(&self, header: &BlockHeader, number: u32) -> Result<RowTimes, Error> {
         self.attribute_corruption(RowTimes::read(
             header,
             &self.required_block(keys::DATA, KeySection::LogHeads, number)?,

@@ -11,6 +11,7 @@ use tricord_model::BatchView;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::logs::LogsChunk;
 
+use super::stream_times::StreamTimes;
 use super::{LogSignal, TenantDedupWindow};
 use crate::shard::{ApplyContext, SectionChunks, ValidationRules, add_rejection_reason};
 use crate::signal::EventSignal;
@@ -54,9 +55,10 @@ impl EventSignal for LogSignal {
         while !input.is_empty() {
             let chunk = Arc::new(LogsChunk::read(target.slice_payload(input.bytes()?))?);
             target.record_part_hashes(chunk.streams().iter().map(|stream| stream.hash));
-            for (time_ms, records) in count_by_window(&chunk, target.window_len_ms())? {
-                target.insert_records(time_ms, records, |tables, tenant| {
-                    tables.logs.push(tenant, Arc::clone(&chunk))
+            let times = StreamTimes::from_chunk(&chunk, target.window_len_ms())?;
+            for (window_ms, records) in count_by_window(&chunk, target.window_len_ms())? {
+                target.insert_records(window_ms, records, |tables, tenant| {
+                    tables.logs.push(tenant, Arc::clone(&chunk), times.in_window(window_ms))
                 });
             }
         }
@@ -106,7 +108,7 @@ fn filter_chunk(
 
 /// Converts a timestamp to milliseconds, rounding down. The result determines a record's window and its
 /// retention.
-pub(super) fn ns_to_ms(time_ns: i64) -> i64 {
+pub(crate) fn ns_to_ms(time_ns: i64) -> i64 {
     time_ns.div_euclid(1_000_000)
 }
 

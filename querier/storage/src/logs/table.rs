@@ -7,7 +7,9 @@ use bytes::Bytes;
 use tricord_model::logs::{LogsChunk, LogsWriter};
 
 use super::LogDeleteFilter;
+use super::stream_times::{StreamBounds, StreamTimes};
 use crate::Error;
+use crate::catalog::CatalogBuilder;
 
 /// The estimated memory usage of each stream in a chunk, excluding its labels, in bytes.
 const STREAM_OVERHEAD_BYTES: usize = 160;
@@ -18,15 +20,21 @@ pub(crate) struct LogTable {
     /// Each tenant's chunks, in WAL order. A chunk with records in several windows is shared by the tables of
     /// those windows.
     pub(crate) chunks: BTreeMap<u32, Vec<Arc<LogsChunk>>>,
-    /// The estimated memory usage in bytes.
+    /// The catalog records of the log records in this window.
+    pub(crate) catalog: CatalogBuilder,
+    /// The estimated memory usage in bytes, excluding the catalog.
     pub(crate) bytes: usize,
     /// The uncompressed size of the records in bytes.
     pub(crate) uncompressed_bytes: u64,
 }
 
 impl LogTable {
-    /// Appends a chunk.
-    pub(crate) fn push(&mut self, tenant: u32, chunk: Arc<LogsChunk>) {
+    /// Appends a chunk. `times` has the time bounds of its streams in this window.
+    pub(super) fn push(&mut self, tenant: u32, chunk: Arc<LogsChunk>, times: &[StreamBounds]) {
+        for (stream, bounds) in times {
+            let record = self.catalog.stream_record(tenant, &chunk.streams()[*stream as usize].labels);
+            self.catalog.add_bounds(record, *bounds);
+        }
         self.bytes += memory_size(&chunk);
         self.uncompressed_bytes += uncompressed_size(&chunk);
         self.chunks.entry(tenant).or_default().push(chunk);
@@ -37,8 +45,15 @@ impl LogTable {
         self.chunks.get(&tenant).into_iter().flatten().any(|chunk| may_have_deleted_records(chunk, deletes))
     }
 
-    /// Removes the tenant's records that match `deletes`.
-    pub(crate) fn delete(&mut self, tenant: u32, deletes: &mut LogDeleteFilter) -> Result<(), Error> {
+    /// Removes the tenant's records that match `deletes`, and rebuilds the tenant's catalog records.
+    pub(crate) fn delete(
+        &mut self,
+        tenant: u32,
+        deletes: &mut LogDeleteFilter,
+        window_ms: i64,
+        window_len_ms: i64,
+    ) -> Result<(), Error> {
+        self.catalog.clear_times(tenant);
         for chunk in self.chunks.remove(&tenant).unwrap_or_default() {
             self.bytes = self.bytes.saturating_sub(memory_size(&chunk));
             self.uncompressed_bytes = self.uncompressed_bytes.saturating_sub(uncompressed_size(&chunk));
@@ -48,7 +63,8 @@ impl LogTable {
                 Some(chunk)
             };
             if let Some(chunk) = remaining {
-                self.push(tenant, chunk);
+                let times = StreamTimes::from_chunk(&chunk, window_len_ms)?;
+                self.push(tenant, chunk, times.in_window(window_ms));
             }
         }
         Ok(())

@@ -17,6 +17,7 @@ use super::registry::hash_id;
 use super::sample_encoding::{EncodedSamples, SampleEncoder};
 use super::scratch_file::{CHECKSUM_BYTES, ScratchFileReader, SpillIndex};
 use crate::Error;
+use crate::catalog::RecordId;
 
 /// Memory used by an empty column, including its hash table entry.
 const EMPTY_COLUMN_BYTES: usize = size_of::<(u32, SampleEncoder)>() + 8;
@@ -42,6 +43,8 @@ pub(crate) struct MemtableColumns {
     non_floats: PagedVec<Option<Box<NonFloatData>>>,
     /// Size of all non-float data, including that of packed columns.
     non_float_bytes: usize,
+    /// The catalog record of each slot. This is a cache, which is cleared when the slots change.
+    catalog_records: Vec<RecordId>,
     /// A series is either here or in `entries`, never in both.
     packed: PackedColumns,
     was_packed: bool,
@@ -65,6 +68,7 @@ impl MemtableColumns {
         let growing = self.by_id.len() * EMPTY_COLUMN_BYTES + self.chunks.bytes();
         growing
             + self.non_float_bytes
+            + size_of_val(self.catalog_records.as_slice())
             + self.packed.bytes()
             + self.spilled.as_ref().map_or(0, SpillIndex::bytes)
     }
@@ -171,6 +175,20 @@ impl MemtableColumns {
         let slot = if self.is_in_slot(*guess, id) { *guess } else { self.find(id)? };
         *guess = slot + 1;
         Some(slot)
+    }
+
+    /// Returns the catalog record of the column in `slot`, if it is cached.
+    #[inline]
+    pub(crate) fn catalog_record(&self, slot: usize) -> Option<RecordId> {
+        self.catalog_records.get(slot).copied().filter(|record| *record != RecordId::UNKNOWN)
+    }
+
+    /// Caches the catalog record of the column in `slot`.
+    pub(crate) fn set_catalog_record(&mut self, slot: usize, record: RecordId) {
+        if self.catalog_records.len() <= slot {
+            self.catalog_records.resize(slot + 1, RecordId::UNKNOWN);
+        }
+        self.catalog_records[slot] = record;
     }
 
     /// Like [`MemtableColumns::slot_of`], but unpacks or creates the column if necessary. Also returns
@@ -301,6 +319,7 @@ impl MemtableColumns {
     /// Removes the empty columns and appends their series IDs to `released`.
     pub(crate) fn remove_empty(&mut self, released: &mut Vec<u32>) {
         self.by_id.clear();
+        self.catalog_records.clear();
         let mut non_floats = self.non_floats.take_all();
         for (id, encoder) in self.entries.take_all() {
             match non_floats.next() {

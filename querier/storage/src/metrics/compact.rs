@@ -42,7 +42,9 @@ impl CompactionWriter<'_, '_> {
         while let Some((series_labels, points)) = merged.next()? {
             samples += points.len() as u64;
             locations.push((block_number, block.len() as u32));
-            block.push(times.intern(&points.t_ms)?, &points);
+            let times_number = times.intern(&points.t_ms)?;
+            block.push(times_number, &points);
+            self.catalog.add_series(&series_labels, times_number, &points.t_ms);
             labels.push(series_labels);
             if block.is_full() {
                 self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?)?;

@@ -131,6 +131,11 @@ impl LoadedBlocks {
         column.get(run.from as usize..run.to as usize).ok_or_else(missing_block_error)
     }
 
+    /// Returns the number of a run's timestamp column in its generation.
+    pub(crate) fn times_number(&self, run: SampleRun) -> Result<u32, Error> {
+        self.values(run.block)?.times_number(run.slot as usize)
+    }
+
     /// Decodes the runs of one series into `merger`. The runs must be in WAL order.
     pub(crate) fn read(&mut self, runs: &[SampleRun], merger: &mut SampleMerger) -> Result<(), Error> {
         merger.reserve(runs.iter().map(|run| run.len()).sum());

@@ -4,7 +4,10 @@ use roaring::RoaringBitmap;
 use tricord_model::{Exemplar, Sample};
 
 use super::columns::MemtableColumns;
+use super::registry::SeriesRegistry;
+use super::scratch_file::ScratchFileReader;
 use crate::Error;
+use crate::catalog::{CatalogBuilder, RecordId};
 use crate::shard::payload::SingleSample;
 
 /// The metrics part of a memtable.
@@ -14,10 +17,12 @@ pub(crate) struct MetricsTable {
     pub(crate) columns: MemtableColumns,
     /// Total number of samples.
     pub(crate) samples: u64,
+    /// The catalog records of the samples.
+    pub(crate) catalog: CatalogBuilder,
 }
 
 impl MetricsTable {
-    /// Returns the estimated memory usage in bytes.
+    /// Returns the estimated memory usage in bytes, excluding the catalog.
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         self.columns.bytes()
@@ -32,15 +37,24 @@ impl MetricsTable {
         id: u32,
         samples: &[Sample],
         guess: &mut usize,
+        registry: &SeriesRegistry,
     ) -> Result<bool, Error> {
         let (slot, is_new) = self.columns.entry(id, guess)?;
-        samples.iter().for_each(|sample| self.columns.push(slot, window_ms, sample));
+        let record = self.columns.catalog_record(slot).unwrap_or_else(|| {
+            let record = find_catalog_record(&mut self.catalog, registry, id);
+            self.columns.set_catalog_record(slot, record);
+            record
+        });
+        for sample in samples {
+            self.columns.push(slot, window_ms, sample);
+            self.catalog.add_time(record, sample.t_ms);
+        }
         self.samples += samples.len() as u64;
         Ok(is_new)
     }
 
-    /// Appends a float without a start timestamp if the series already has a growing column. Returns whether
-    /// it did.
+    /// Appends a float without a start timestamp if the series already has a growing column with a cached
+    /// catalog record. Returns whether it did.
     #[inline]
     pub(crate) fn try_push_existing(
         &mut self,
@@ -49,7 +63,9 @@ impl MetricsTable {
         guess: &mut usize,
     ) -> bool {
         let Some(slot) = self.columns.slot_of(sample.id, guess) else { return false };
+        let Some(record) = self.columns.catalog_record(slot) else { return false };
         self.columns.push_float(slot, window_ms, sample.t_ms, sample.value);
+        self.catalog.add_time(record, sample.t_ms);
         self.samples += 1;
         true
     }
@@ -81,4 +97,31 @@ impl MetricsTable {
         self.columns.remove_empty(released);
         Ok(deleted)
     }
+
+    /// Rebuilds a tenant's catalog records from the samples that remain after a delete.
+    pub(crate) fn rebuild_catalog(
+        &mut self,
+        window_ms: i64,
+        tenant: u32,
+        registry: &SeriesRegistry,
+    ) -> Result<(), Error> {
+        let (Self { columns, catalog, .. }, mut file_reader) = (self, ScratchFileReader::default());
+        catalog.clear_times(tenant);
+        let is_in_tenant = |id: &&u32| registry.get(**id).is_some_and(|series| series.tenant == tenant);
+        for id in columns.keys().filter(is_in_tenant) {
+            let Some(column) = columns.get(id) else { continue };
+            let record = find_catalog_record(catalog, registry, *id);
+            column.read(&mut file_reader, |offset, _| {
+                catalog.add_time(record, window_ms + i64::from(offset));
+                true
+            })?;
+        }
+        Ok(())
+    }
+}
+
+/// Returns the catalog record of the series with this ID, and creates it if necessary.
+fn find_catalog_record(catalog: &mut CatalogBuilder, registry: &SeriesRegistry, id: u32) -> RecordId {
+    let Some(series) = registry.get(id) else { return RecordId::UNKNOWN };
+    catalog.series_record(series.tenant, registry.label_sets(series.tenant).pairs(series.labels))
 }

@@ -8,7 +8,7 @@ use super::payload::{DecodedSeries, NonSeriesSections, PayloadReader, SingleSamp
 use super::{ApplyStats, PendingRow, Shard};
 use crate::metrics;
 use crate::metrics::deletes::is_delete;
-use crate::metrics::registry::SeriesFlag;
+use crate::metrics::registry::{SeriesFlag, SeriesRegistry};
 use crate::signal::{EVENT_SIGNALS, Signal, SignalTables};
 use crate::traces::EntryMetadata;
 use crate::{Error, WalEntry, WalPosition};
@@ -94,7 +94,7 @@ impl ApplyContext<'_> {
         let window = self.shard.window_at(time_ms, self.seq, self.cursor);
         if !window.is_flushed {
             let tenant = self.tenant;
-            self.shard.update_open_memtable(window, self.seq, |tables| push(tables, tenant));
+            self.shard.update_open_memtable(window, self.seq, |tables, _| push(tables, tenant));
             self.record_count += records;
         }
     }
@@ -217,7 +217,7 @@ impl Shard {
                 continue;
             }
             let column_hint = &mut cursor.column;
-            let run = self.update_open_memtable(window, entry.seq, |tables| {
+            let run = self.update_open_memtable(window, entry.seq, |tables, _| {
                 push_run(&mut tables.metrics, window, sample, payload, column_hint)
             })?;
             count += run.pushed;
@@ -273,8 +273,8 @@ impl Shard {
             }
             let slot = slot.ok_or_else(|| unknown_series_error(id))?;
             let column_hint = &mut cursor.column;
-            let is_new = self.update_open_memtable(window, entry.seq, |tables| {
-                tables.metrics.push(window.start_ms, id, run, column_hint)
+            let is_new = self.update_open_memtable(window, entry.seq, |tables, registry| {
+                tables.metrics.push(window.start_ms, id, run, column_hint, registry)
             })?;
             self.track_new_column(slot, is_new);
             count += run.len() as u64;
@@ -302,7 +302,7 @@ impl Shard {
         }
         let slot = slot.ok_or_else(|| unknown_series_error(id))?;
         let column_hint = &mut cursor.column;
-        let is_new = self.update_open_memtable(window, seq, |tables| {
+        let is_new = self.update_open_memtable(window, seq, |tables, _| {
             tables.metrics.push_exemplar(id, exemplar, column_hint)
         })?;
         self.track_new_column(slot, is_new);
@@ -339,11 +339,11 @@ impl Shard {
         &mut self,
         window: TargetWindow,
         seq: Seq,
-        update: impl FnOnce(&mut SignalTables) -> R,
+        update: impl FnOnce(&mut SignalTables, &SeriesRegistry) -> R,
     ) -> R {
         let open = &mut self.windows.entry(window.start_ms).or_default().open;
         let memtable = open.get_or_insert_with(|| MemTable { first_seq: seq, ..MemTable::default() });
-        memtable.update(&mut self.memtable_bytes, update)
+        memtable.update(&mut self.memtable_bytes, |tables| update(tables, &self.registry))
     }
 
     /// Applies an entry's running totals and increments to a delta series, and queues its state row.

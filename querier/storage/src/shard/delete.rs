@@ -31,7 +31,7 @@ impl Shard {
             let selected = deletion.selectors.iter().map(|selector| self.registry.select(tenant, selector));
             let ids = selected.fold(RoaringBitmap::new(), |union, ids| union | ids);
             if !ids.is_empty() {
-                applied.deleted_samples = self.delete_samples(entry.seq, &ids, deletion)?;
+                applied.deleted_samples = self.delete_samples(entry.seq, tenant, &ids, deletion)?;
             }
         }
         self.pending_rows.push(entry.seq, PendingRow::Tombstone(entry.seq));
@@ -65,13 +65,14 @@ impl Shard {
         }
         let mut deletes = LogDeleteFilter::new(std::slice::from_ref(tombstone))?;
         let first_ms = start_ms.saturating_sub(self.window_len_ms - 1);
-        for (_, window) in self.windows.range_mut(first_ms..=end_ms) {
+        for (window_ms, window) in self.windows.range_mut(first_ms..=end_ms) {
             let has_matches = |memtable: &MemTable| memtable.tables.logs.may_have_deleted(tenant, &deletes);
             let sealed = window.sealed.iter_mut().filter(|memtable| has_matches(memtable)).map(Arc::make_mut);
             let open = window.open.iter_mut().filter(|memtable| has_matches(memtable));
             for memtable in sealed.chain(open).collect::<Vec<_>>() {
-                memtable
-                    .update(&mut self.memtable_bytes, |tables| tables.logs.delete(tenant, &mut deletes))?;
+                memtable.update(&mut self.memtable_bytes, |tables| {
+                    tables.logs.delete(tenant, &mut deletes, *window_ms, self.window_len_ms)
+                })?;
                 memtable.last_delete_seq = tombstone.seq;
             }
         }
@@ -83,6 +84,7 @@ impl Shard {
     fn delete_samples(
         &mut self,
         seq: Seq,
+        tenant: u32,
         ids: &RoaringBitmap,
         deletion: &DeletionSpec,
     ) -> Result<u64, Error> {
@@ -98,7 +100,11 @@ impl Shard {
             let sealed = window.sealed.iter_mut().filter(|memtable| has_matches(memtable)).map(Arc::make_mut);
             for memtable in sealed.chain(window.open.iter_mut().filter(|memtable| has_matches(memtable))) {
                 deleted += memtable.update(&mut self.memtable_bytes, |tables| {
-                    tables.metrics.delete(*window_ms, ids, (start_ms, end_ms), &mut released)
+                    let count = tables.metrics.delete(*window_ms, ids, (start_ms, end_ms), &mut released)?;
+                    if count > 0 {
+                        tables.metrics.rebuild_catalog(*window_ms, tenant, &self.registry)?;
+                    }
+                    Ok::<_, Error>(count)
                 })?;
                 memtable.last_delete_seq = seq;
                 to_release.extend(released.drain(..).map(|id| (id, *window_ms)));

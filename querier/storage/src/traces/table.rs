@@ -6,6 +6,7 @@ use tricord_model::{SpanRecord, TraceId};
 
 use super::long_spans::LongSpan;
 use super::rollup::RollupBuilder;
+use crate::catalog::CatalogBuilder;
 use crate::metrics::registry::FastMap;
 
 /// Memory per span in addition to its encoded message.
@@ -23,7 +24,9 @@ pub(crate) struct SpanTable {
     pub(crate) rollup_builders: BTreeMap<u32, Option<RollupBuilder>>,
     /// Long spans by tenant. They are also in `spans`.
     pub(super) long_spans: BTreeMap<u32, Vec<LongSpan>>,
-    /// Estimated memory usage in bytes.
+    /// The catalog records of the spans.
+    pub(crate) catalog: CatalogBuilder,
+    /// Estimated memory usage in bytes, excluding the catalog.
     pub(crate) bytes: usize,
 }
 
@@ -31,6 +34,8 @@ impl SpanTable {
     /// Appends a span.
     pub(crate) fn push(&mut self, tenant: u32, span: SpanRecord) {
         self.bytes += SPAN_OVERHEAD_BYTES + span.span.len();
+        let record = self.catalog.resource_record(tenant, &span.resource);
+        self.catalog.add_time(record, span.start_ms());
         if let Some(long_span) = LongSpan::from_record(&span) {
             self.long_spans.entry(tenant).or_default().push(long_span);
         }

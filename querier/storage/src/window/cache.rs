@@ -92,6 +92,7 @@ enum CacheItem {
     SpanContexts(Arc<CachedSpanContexts>),
     SpanFilters(Arc<SpanFilters>),
     Traces(Arc<Vec<TraceId>>),
+    Catalog(Arc<Vec<u8>>),
 }
 
 /// Estimated memory per item in addition to its content.
@@ -131,6 +132,7 @@ impl Weighter<u128, CacheItem> for ByteWeighter {
                     (filters.bytes.capacity() + filters.ends.capacity() * 8) as u64
                 }
                 CacheItem::Traces(traces) => size_of_val(traces.as_slice()) as u64,
+                CacheItem::Catalog(encoded) => encoded.capacity() as u64,
             }
     }
 }
@@ -163,6 +165,7 @@ pub(crate) enum CacheKeyKind {
     MatchingShards = 12,
     /// The indexes, in a shard's list of generations, of those that contain long spans.
     LongSpans = 13,
+    Catalog = 14,
 }
 
 /// Builds a cache key.
@@ -328,6 +331,16 @@ impl ReadCache {
     ) -> Result<Arc<Vec<TraceId>>, E> {
         let extract = |item| if let CacheItem::Traces(traces) = item { Some(traces) } else { None };
         self.get_or_load(key, load, extract, CacheItem::Traces)
+    }
+
+    /// Gets or loads an encoded catalog.
+    pub(crate) fn catalog<E>(
+        &self,
+        key: u128,
+        load: impl FnOnce() -> Result<Vec<u8>, E>,
+    ) -> Result<Arc<Vec<u8>>, E> {
+        let extract = |item| if let CacheItem::Catalog(encoded) = item { Some(encoded) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::Catalog)
     }
 
     /// Returns the maximum number of series that a selection may have to be cached with its labels.

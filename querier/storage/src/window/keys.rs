@@ -69,6 +69,8 @@ pub(crate) enum KeySection {
     SpanFilters = 19,
     /// Index: spans that last longer than an hour, by end time.
     LongSpans = 20,
+    /// Index: the records of the resource catalog.
+    Catalog = 21,
 }
 
 /// In a compacted generation, a span or log block has the number

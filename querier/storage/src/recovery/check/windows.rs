@@ -9,7 +9,6 @@ use tricord_rocks::RocksDb;
 
 use super::rows::ShardBases;
 use super::{CheckFinding, CheckStats, RESYNC_SHARD_ADVICE, StoreChecker};
-use crate::Error;
 use crate::recovery::corruption::CorruptionRegistry;
 use crate::shard::ManifestEntry;
 use crate::signal::{RecordCounts, SIGNALS};
@@ -17,6 +16,7 @@ use crate::window::cache::ReadCache;
 use crate::window::disk::{DiskReadContext, GenerationReader};
 use crate::window::keys;
 use crate::window::manifest::StoredManifest;
+use crate::{Error, catalog};
 
 /// One generation of one shard.
 #[derive(Clone, Copy)]
@@ -268,6 +268,7 @@ fn read_generation(
         for (signal, storage) in SIGNALS {
             records[signal] += storage.check(&stored_tenant, stats)?;
         }
+        catalog::check(&stored_tenant)?;
     }
     Ok(records)
 }

@@ -6,6 +6,7 @@ use super::ThrottleFn;
 use super::files::RollingSstWriter;
 use super::plan::{CompactionPlan, ShardSources, max_flushed_seq};
 use crate::Error;
+use crate::catalog::CatalogBuilder;
 use crate::shard::ManifestEntry;
 use crate::signal::{RecordCounts, SIGNALS, Signal};
 use crate::store_core::StoreCore;
@@ -44,6 +45,8 @@ pub(crate) struct CompactionWriter<'a, 'p> {
     pub(crate) deleted_samples: u64,
     /// The number of spans that sampling dropped in the current shard.
     pub(crate) dropped_spans: u64,
+    /// The catalog records of the current shard and tenant.
+    pub(crate) catalog: CatalogBuilder,
 }
 
 impl<'a, 'p> CompactionWriter<'a, 'p> {
@@ -70,6 +73,7 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
             duplicate_samples: 0,
             deleted_samples: 0,
             dropped_spans: 0,
+            catalog: CatalogBuilder::default(),
         })
     }
 
@@ -97,6 +101,7 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
                         None => entry.records[signal] = source_records[signal],
                     }
                 }
+                self.compact_catalog(shard_sources, &tenant)?;
             }
             let dropped_spans = std::mem::take(&mut self.dropped_spans);
             entry.records[Signal::Traces] = entry.records[Signal::Traces].saturating_sub(dropped_spans);

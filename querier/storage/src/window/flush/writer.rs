@@ -6,10 +6,10 @@ use std::path::{Path, PathBuf};
 use tricord_rocks::{RocksDb, SstWriter};
 
 use super::FlushJob;
-use crate::Error;
 use crate::shard::ManifestEntry;
 use crate::signal::SIGNALS;
 use crate::window::keys::{self, GenerationId};
+use crate::{Error, catalog};
 
 /// Writes one generation of a window.
 pub(crate) struct FlushWriter {
@@ -60,6 +60,7 @@ impl FlushWriter {
         for (signal, signal_storage) in SIGNALS {
             entry.records[signal] = signal_storage.flush(job, self)?;
         }
+        catalog::flush(job, self);
         let (key, value) = super::manifest_entry_pair(self.generation, job.shard, &entry);
         self.put_data(key, value);
         Ok(entry)
