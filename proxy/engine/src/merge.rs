@@ -1,5 +1,6 @@
 //! Merges partials. The same partials in any order give a bit-identical result.
 
+pub mod catalog;
 pub mod lists;
 pub mod logql;
 pub mod promql;

@@ -98,7 +98,10 @@ impl TenantFanout<'_> {
         let (settings, context) = (self.engine.settings(), self.context);
         let reads_logs = matches!(
             body,
-            FragmentBody::LogLines(_) | FragmentBody::LogSeries(_) | FragmentBody::LogStreams(_)
+            FragmentBody::LogLines(_)
+                | FragmentBody::LogSeries(_)
+                | FragmentBody::LogStreams(_)
+                | FragmentBody::Catalog(_)
         );
         let expired_logs =
             if reads_logs { settings.retention.expired_logs(tenant, context.now_ms) } else { Vec::new() };

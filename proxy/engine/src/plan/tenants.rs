@@ -100,6 +100,7 @@ pub fn rewrite_fragment(
         B::LogSeries(query) => rewrite_log_series(tenant, query)?,
         B::LogStreams(query) => rewrite_log_streams(tenant, query),
         B::Metadata { .. }
+        | B::Catalog(_)
         | B::TraceById(_)
         | B::TraceSearch(_)
         | B::Operations { .. }
