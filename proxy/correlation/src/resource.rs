@@ -100,27 +100,22 @@ pub(crate) struct ResourceId {
     pub(crate) service: ServiceId,
     /// `service.instance.id`, or else the pod or the host.
     pub(crate) instance: String,
-    pub(crate) pod: String,
-    /// The Kubernetes namespace of the pod.
-    pub(crate) pod_namespace: String,
     pub(crate) node: String,
     /// `service.version`, or else the image tag.
     pub(crate) version: String,
 }
 
+impl From<ResourceIdentity> for ResourceId {
+    fn from(identity: ResourceIdentity) -> Self {
+        let ResourceIdentity { environment, namespace, service, instance, node, version, .. } = identity;
+        Self { service: ServiceId { environment, namespace, name: service }, instance, node, version }
+    }
+}
+
 impl ResourceId {
     /// Reads the identity from an encoded OTLP resource.
     pub(crate) fn from_otlp(resource: &[u8]) -> Self {
-        let identity = resolve_attributes(|key| protobuf::attribute_text(resource, 1, key));
-        let ResourceIdentity { environment, namespace, service, .. } = identity;
-        Self {
-            service: ServiceId { environment, namespace, name: service },
-            instance: identity.instance,
-            pod: identity.pod,
-            pod_namespace: identity.pod_namespace,
-            node: identity.node,
-            version: identity.version,
-        }
+        resolve_attributes(|key| protobuf::attribute_text(resource, 1, key)).into()
     }
 }
 

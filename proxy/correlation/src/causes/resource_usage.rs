@@ -3,16 +3,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tricord_model::{Labels, METRIC_NAME};
+use tricord_model::{Labels, METRIC_NAME, Signal, is_identity_name};
 use tricord_promql::format::quote;
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector};
 
 use super::finding::{Evidence, EvidenceKind, Finding};
 use super::sample::SampleComparison;
 use crate::QueryLanguage;
 use crate::period::Period;
-use crate::resource::{ResourceId, any_of};
+use crate::resource::{ResourceId, ServiceId};
 use crate::session::CorrelationSession;
 
 /// Matches the usage metrics of OpenTelemetry, cAdvisor, kube-state-metrics and the Prometheus client libraries.
@@ -49,97 +50,81 @@ fn is_counter(labels: &Labels) -> bool {
     labels.get(METRIC_NAME).is_some_and(|name| name.ends_with("_total"))
 }
 
+/// A usage series of one of the sampled services.
+struct Usage {
+    process: Arc<ResourceId>,
+    labels: Labels,
+    values: Vec<f64>,
+}
+
+impl Usage {
+    /// Usage is compared with all processes of the service, because a deployment or restart replaces them.
+    fn comparison_key(&self) -> (&ServiceId, &str) {
+        (&self.process.service, self.labels.get(METRIC_NAME).unwrap_or_default())
+    }
+}
+
+/// Returns the labels by which the catalog records an ordinary series.
+fn identity_labels(labels: &Labels) -> Vec<(&str, &str)> {
+    labels.iter().filter(|(name, _)| is_identity_name(Signal::Metrics, name) && *name != "version").collect()
+}
+
 async fn load_usage(
     session: &CorrelationSession<'_>,
-    selector: &str,
+    services: &BTreeSet<&ServiceId>,
     period: Period,
-) -> Result<Vec<(Labels, Vec<f64>)>, Error> {
+) -> Result<Vec<Usage>, Error> {
     let steps = (period.duration_ms() / STEP_MS).clamp(1, MAX_POINTS);
     let grid =
         EvalGrid { start_ms: period.end_ms - (steps - 1) * STEP_MS, end_ms: period.end_ms, step_ms: STEP_MS };
-    let series =
-        session.skip_over_limit("resource metrics", session.evaluate_promql(selector, grid).await)?;
-    Ok(series.iter().flatten().map(|series| (series.labels.clone(), usage_values(series))).collect())
-}
-
-/// The sampled processes, by the label values that identify their series.
-struct ProcessIndex<'a> {
-    by_job_and_instance: BTreeMap<(String, &'a str), &'a Arc<ResourceId>>,
-    /// The key is the pod's namespace, which may be empty, and its name.
-    by_pod: BTreeMap<(String, String), &'a Arc<ResourceId>>,
-}
-
-impl<'a> ProcessIndex<'a> {
-    fn new(resources: impl Iterator<Item = &'a Arc<ResourceId>> + Clone) -> Self {
-        let instances = resources.clone().filter(|resource| !resource.instance.is_empty());
-        let pods = resources.filter(|resource| !resource.pod.is_empty());
-        Self {
-            by_job_and_instance: instances
-                .map(|one| ((one.service.to_string(), &*one.instance), one))
-                .collect(),
-            by_pod: pods
-                .map(|resource| ((resource.pod_namespace.clone(), resource.pod.clone()), resource))
-                .collect(),
+    let mut entries = session.list_resources(Period { start_ms: grid.start_ms - STEP_MS, ..period }).await?;
+    entries.retain(|entry| entry.signal == Signal::Metrics && entry.labels.get(METRIC_NAME).is_none());
+    let find_process = |entry: &CatalogEntry| {
+        let process = ResourceId::from(entry.resource.clone());
+        let service = services.iter().find(|service| service.matches(&process.service))?;
+        Some(Arc::new(ResourceId { service: (*service).clone(), ..process }))
+    };
+    let processes: BTreeMap<_, _> = entries
+        .iter()
+        .filter_map(|entry| Some((identity_labels(&entry.labels), find_process(entry)?)))
+        .collect();
+    let is_selected = |entry: &CatalogEntry| processes.contains_key(&identity_labels(&entry.labels));
+    let (names, excluded) = (quote(METRIC_NAMES), quote(EXCLUDED_METRIC_NAMES));
+    let mut usage = Vec::new();
+    for matchers in build_selectors(&entries, Signal::Metrics, is_selected) {
+        let identity = format_selector(&matchers);
+        let selector = format!("{{{METRIC_NAME}=~{names}, {METRIC_NAME}!~{excluded}, {}", &identity[1..]);
+        for series in session.evaluate_promql(&selector, grid).await? {
+            if let Some(process) = processes.get(&identity_labels(&series.labels)).cloned() {
+                usage.push(Usage { process, values: usage_values(&series), labels: series.labels });
+            }
         }
     }
-
-    /// Returns a selector for OTLP metrics and a selector for Kubernetes scrapes, if they can match.
-    fn selectors(&self) -> Vec<String> {
-        let (jobs, instances): (BTreeSet<&str>, BTreeSet<&str>) =
-            self.by_job_and_instance.keys().map(|(job, instance)| (job.as_str(), *instance)).unzip();
-        let otlp =
-            (!jobs.is_empty()).then(|| format!("job=~{}, instance=~{}", any_of(jobs), any_of(instances)));
-        let scraped = (!self.by_pod.is_empty())
-            .then(|| format!("pod=~{}", any_of(self.by_pod.keys().map(|(_, pod)| pod))));
-        let (names, excluded) = (quote(METRIC_NAMES), quote(EXCLUDED_METRIC_NAMES));
-        let selector =
-            |matchers| format!("{{{METRIC_NAME}=~{names}, {METRIC_NAME}!~{excluded}, {matchers}}}");
-        otlp.into_iter().chain(scraped).map(selector).collect()
-    }
-
-    fn find(&self, labels: &Labels) -> Option<&'a Arc<ResourceId>> {
-        let get = |name: &str| labels.get(name).unwrap_or_default();
-        let process = self.by_job_and_instance.get(&(get("job").to_owned(), get("instance"))).copied();
-        let find_pod =
-            |namespace: &str| self.by_pod.get(&(namespace.to_owned(), get("pod").to_owned())).copied();
-        process.or_else(|| find_pod(get("namespace"))).or_else(|| find_pod(""))
-    }
+    Ok(usage)
 }
 
 pub(super) async fn detect(
     session: &CorrelationSession<'_>,
     samples: &SampleComparison,
 ) -> Result<Vec<Finding>, Error> {
-    let processes = ProcessIndex::new(samples.window.resources.iter().chain(&samples.baseline.resources));
-    let mut findings = Vec::new();
-    for selector in processes.selectors() {
-        // Compare with all processes of the service, because a deployment or restart replaces them.
-        let mut maxima: BTreeMap<_, f64> = BTreeMap::new();
-        let comparison_key = |labels: &Labels| {
-            Some((&processes.find(labels)?.service, labels.get(METRIC_NAME).unwrap_or_default().to_owned()))
-        };
-        for (labels, values) in load_usage(session, &selector, samples.baseline.period).await? {
-            if let (Some(key), Some(max)) = (comparison_key(&labels), values.into_iter().reduce(f64::max)) {
-                maxima.entry(key).and_modify(|known| *known = known.max(max)).or_insert(max);
-            }
-        }
-        for (labels, values) in load_usage(session, &selector, samples.window.period).await? {
-            let baseline_max = comparison_key(&labels).and_then(|key| maxima.get(&key).copied());
-            if let (Some(process), Some(baseline_max)) = (processes.find(&labels), baseline_max) {
-                findings.extend(detect_rise(process, &labels, &values, baseline_max, samples.window.period));
-            }
+    let services = &samples.window.services() | &samples.baseline.services();
+    let [window, baseline] =
+        [&samples.window, &samples.baseline].map(|sample| load_usage(session, &services, sample.period));
+    let usage = session.skip_over_limit("resource metrics", futures::try_join!(window, baseline))?;
+    let (window, baseline) = usage.unwrap_or_default();
+    let mut maxima: BTreeMap<_, f64> = BTreeMap::new();
+    for usage in &baseline {
+        if let Some(max) = usage.values.iter().copied().reduce(f64::max) {
+            maxima.entry(usage.comparison_key()).and_modify(|known| *known = known.max(max)).or_insert(max);
         }
     }
-    Ok(findings)
+    let detect =
+        |usage: &Usage| detect_rise(usage, *maxima.get(&usage.comparison_key())?, samples.window.period);
+    Ok(window.iter().filter_map(detect).collect())
 }
 
-fn detect_rise(
-    process: &Arc<ResourceId>,
-    labels: &Labels,
-    values: &[f64],
-    baseline_max: f64,
-    window: Period,
-) -> Option<Finding> {
+fn detect_rise(usage: &Usage, baseline_max: f64, window: Period) -> Option<Finding> {
+    let Usage { process, labels, values } = usage;
     let is_growing_memory = labels.get(METRIC_NAME)?.contains("memory")
         && values.len() >= MIN_LEAK_POINTS
         && values.is_sorted_by(|earlier, later| earlier < later);
