@@ -18,8 +18,8 @@ pub const MAX_RECORDS: usize = 500_000;
 #[must_use]
 pub fn too_many_records_message() -> String {
     format!(
-        "the resource catalog has more than {MAX_RECORDS} records in this time range; use a shorter range, or \
-         remove values that change constantly from identity labels such as instance and pod"
+        "the resource catalog has more than {MAX_RECORDS} records in this time range; use a shorter range, \
+         or remove values that change constantly from identity labels such as instance and pod"
     )
 }
 

@@ -17,7 +17,7 @@ use crate::metrics::registry::FastMap;
 
 /// The tenant number to use in a builder that holds the records of one tenant.
 pub(super) const ONLY_TENANT: u32 = 0;
-/// Memory per record in addition to its key and buckets: the struct, its hash table slot and allocator overhead.
+/// Memory per record in addition to its key and buckets: the struct, a hash table slot and padding.
 const RECORD_OVERHEAD_BYTES: usize = size_of::<Record>() + 16;
 /// Memory per entry of `CatalogBuilder::by_resource`.
 const RESOURCE_BYTES: usize = 64;
@@ -136,7 +136,7 @@ impl CatalogBuilder {
         self.add_bounds(id, TimeBounds::from_time(time_ms));
     }
 
-    /// Adds bounds that lie within one bucket.
+    /// Adds bounds that are within one bucket.
     #[inline]
     pub(crate) fn add_bounds(&mut self, id: RecordId, bounds: TimeBounds) {
         let Some(record) = self.records.get_mut(id.0 as usize) else { return };
@@ -148,8 +148,8 @@ impl CatalogBuilder {
         }
     }
 
-    /// Adds a series of a generation with one tenant. `times_ms` is the generation's timestamp column with the
-    /// number `column`, in ascending order.
+    /// Adds a series of a generation with one tenant. `times_ms` is the generation's timestamp column with
+    /// the number `column`, in ascending order.
     pub(crate) fn add_series(&mut self, labels: &Labels, column: u32, times_ms: &[i64]) {
         let id = self.series_record(ONLY_TENANT, labels.iter());
         if self.added_columns.insert((id, column)) {

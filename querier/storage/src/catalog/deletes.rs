@@ -1,6 +1,6 @@
 //! Hides the catalog records of expired and deleted data.
 //!
-//! A record stands for all series or streams with the same identity labels. A tombstone can therefore be
+//! A record covers all series or streams with the same identity labels. A tombstone can therefore be
 //! applied to a record only if it selects by identity labels alone. Other tombstones take effect when a
 //! compaction rebuilds the catalog from the remaining data.
 
@@ -13,7 +13,7 @@ use crate::Error;
 use crate::logs::parse_retention_selector;
 use crate::metrics::deletes::{DeletedRanges, Tombstone};
 
-/// A delete or log retention rule that removes all data of the records that it selects, within its time range.
+/// A delete or log retention rule that removes all data of the selected records in its time range.
 pub(super) struct RecordDelete {
     seq: Seq,
     signal: Signal,

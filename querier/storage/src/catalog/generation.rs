@@ -75,7 +75,7 @@ impl CompactionWriter<'_, '_> {
     }
 }
 
-/// Verifies that a tenant's catalog decodes and lies within the time range of its generation.
+/// Verifies that a tenant's catalog decodes and is within the time range of its generation.
 pub(crate) fn check(stored: &StoredTenant<'_>) -> Result<(), Error> {
     let (catalog, range) = (stored.reader().stored_catalog()?, stored.range());
     visit_records(&catalog.unwrap_or_default(), &mut |key, buckets| {

@@ -1,4 +1,4 @@
-//! Answers catalog queries from the head and the generations on disk.
+//! Reads catalog records from the head and the generations on disk.
 
 use std::collections::HashMap;
 
