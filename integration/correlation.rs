@@ -1,5 +1,6 @@
 //! Tests of the APIs and commands that correlate metrics, logs and traces.
 
+mod catalog_storage;
 mod causes;
 mod compare;
 mod impact;

@@ -2,6 +2,6 @@
 
 mod check;
 mod deletes;
-mod released;
+pub(crate) mod released;
 mod retention;
 mod spill_files;

@@ -33,20 +33,34 @@ async fn start_with_long_retention(binary: &str, config: &Path) -> Result<Single
         .await
 }
 
+/// Returns the paths of all archives. Fails if there are none.
+pub(crate) fn released_archives() -> Result<Vec<PathBuf>> {
+    let mut archives = Vec::new();
+    for entry in std::fs::read_dir(archive_dir())? {
+        archives.push(entry?.path());
+    }
+    archives.retain(|archive| archive.extension().is_some_and(|extension| extension == "gz"));
+    ensure!(!archives.is_empty(), "no archives found");
+    Ok(archives)
+}
+
+/// Starts a process on the data directory in `archive`, and returns it with the stored results. Writes the
+/// configuration of the process to `config`.
+pub(crate) async fn start_from_archive(archive: &Path, config: &Path) -> Result<(SingleProcess, Value)> {
+    let mut single = start_with_long_retention(BINARY, config).await?;
+    single.terminate().await?;
+    std::fs::remove_dir_all(single.data_dir())?;
+    run_tar(&["-xzf"], archive, single.dir())?;
+    single.restart().await?;
+    let stored = serde_json::from_slice(&std::fs::read(single.data_dir().join("answers.json"))?)?;
+    Ok((single, stored))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_released_versions_returns_same_results() -> Result<()> {
-    let (dir, mut count) = (tempfile::tempdir()?, 0);
-    for entry in std::fs::read_dir(archive_dir())? {
-        let archive = entry?.path();
-        if archive.extension().is_none_or(|extension| extension != "gz") {
-            continue;
-        }
-        let mut single = start_with_long_retention(BINARY, &dir.path().join("config.yaml")).await?;
-        single.terminate().await?;
-        std::fs::remove_dir_all(single.data_dir())?;
-        run_tar(&["-xzf"], &archive, single.dir())?;
-        single.restart().await?;
-        let stored: Value = serde_json::from_slice(&std::fs::read(single.data_dir().join("answers.json"))?)?;
+    let dir = tempfile::tempdir()?;
+    for archive in released_archives()? {
+        let (single, stored) = start_from_archive(&archive, &dir.path().join("config.yaml")).await?;
         let at_ms = stored["at_ms"].as_i64().context("at_ms")?;
         let data = AllSignalsFixture { time_ms: at_ms, has_logs: stored["has_logs"] == true };
         // Released versions returned no status for a span that was sent without one.
@@ -58,9 +72,7 @@ async fn data_of_released_versions_returns_same_results() -> Result<()> {
         // Compaction rewrites the data in the current format.
         single.client().post("/api/v1/admin/merge", &[], "").await?.success()?;
         data.check(&single.client(), &results).await.with_context(|| format!("{name}, after compaction"))?;
-        count += 1;
     }
-    ensure!(count > 0, "no archives found");
     Ok(())
 }
 

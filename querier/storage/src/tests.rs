@@ -1,5 +1,6 @@
 //! Tests of the entire store against real RocksDB in temporary directories, and their shared fixtures.
 
+mod catalog;
 mod compaction;
 mod corruption;
 mod crash;
