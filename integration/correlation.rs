@@ -1,6 +1,7 @@
 //! Tests of the APIs and commands that correlate metrics, logs and traces.
 
 mod catalog;
+mod catalog_storage;
 mod causes;
 mod compare;
 mod impact;
