@@ -119,7 +119,7 @@ async fn sample_shard(
         (Arc::clone(store), Arc::clone(rules), std::mem::take(&mut history.scan_cache));
     let (due_ranges, scan_cache) = blocking(move || {
         let before_ms = now_ms().saturating_sub(sample_after_ms);
-        let has_rules = |tenant: &Tenant| !scan_rules.for_tenant(tenant).is_empty();
+        let has_rules = |tenant: &Tenant| !tenant.is_archive() && !scan_rules.for_tenant(tenant).is_empty();
         (scan_store.ranges_to_sample(shard, before_ms, &has_rules, &mut scan_cache), scan_cache)
     })
     .await;

@@ -107,7 +107,7 @@ impl ShardWriter {
     pub(crate) async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
         let started = Instant::now();
         self.replicas.check_recipient(&request.cluster_id, 0)?;
-        let tenant = Tenant::new(&request.tenant)?;
+        let tenant = Tenant::from_internal_name(&request.tenant)?;
         let bytes: u64 = request.shards.iter().map(|part| part.batch.len() as u64).sum();
         self.metrics.write_bytes.observe(bytes as f64);
         let shards: Vec<u32> = request.shards.iter().map(|part| part.shard).collect();
@@ -130,7 +130,7 @@ impl ShardWriter {
         let started = Instant::now();
         self.replicas.check_recipient(&request.cluster_id, 0)?;
         let invalid = |error: &dyn std::fmt::Display| Error::new(ErrorKind::Invalid, error.to_string());
-        let tenant = Tenant::new(&request.tenant)?;
+        let tenant = Tenant::from_internal_name(&request.tenant)?;
         if request.deletion.len() > DeletionSpec::MAX_BYTES {
             return Err(invalid(&format!("deletion exceeds the limit of {} bytes", DeletionSpec::MAX_BYTES)));
         }
@@ -302,6 +302,9 @@ impl WriteJob {
         let not_hosted = || Error::new(ErrorKind::NotServing, format!("shard {shard} is not on this node"));
         let handle = self.replicas.shard(shard).ok_or_else(not_hosted)?;
         self.check_writable(&handle, epoch)?;
+        if self.tenant.is_archive() {
+            self.replicas.check_archives_supported(&handle)?;
+        }
         Ok(handle)
     }
 

@@ -89,7 +89,7 @@ impl FragmentExecutor {
 
     async fn run(&self, request: &pb::ExecuteRequest) -> Result<EncodedResponse, Error> {
         self.replicas.check_recipient(&request.cluster_id, 0)?;
-        let tenant = Tenant::new(&request.tenant)?;
+        let tenant = Tenant::from_internal_name(&request.tenant)?;
         let encoding = ResponseEncoding { uncompressed: request.uncompressed, in_parts: request.in_parts };
         let fragment = Fragment::decode(&request.fragment).map_err(|error| invalid(error.to_string()))?;
         let shards: Vec<(ShardId, Epoch)> =
@@ -221,7 +221,7 @@ fn request_span(tenant: &str, traceparent: &str, shards: usize) -> Span {
         "execute",
         otel.name = "execute fragment",
         otel.kind = "server",
-        tenant = %tenant,
+        tenant = %Tenant::owner_in(tenant),
         traceparent = %traceparent,
         shards,
     )

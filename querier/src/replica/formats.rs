@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tricord_model::{NodeId, ShardId};
+use tricord_routing::ARCHIVES_FORMAT_LEVEL;
 use tricord_storage as storage;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind};
@@ -39,9 +40,14 @@ impl ReplicaManager {
         }
     }
 
-    /// Rejects a backup that may contain dense columns until all data nodes can read them.
+    /// Rejects a backup that may contain dense columns or archives until all data nodes can read them.
     pub(super) fn check_cluster_supports_format(&self, format: u32) -> Result<(), Error> {
-        if format < storage::DENSE_COLUMNS_SINCE || self.cluster.map().format_level >= DENSE_COLUMNS_LEVEL {
+        let required_level = match format {
+            storage::ARCHIVES_SINCE.. => ARCHIVES_FORMAT_LEVEL,
+            storage::DENSE_COLUMNS_SINCE => DENSE_COLUMNS_LEVEL,
+            _ => 0,
+        };
+        if self.cluster.map().format_level >= required_level {
             return Ok(());
         }
         let message = format!(
@@ -99,6 +105,11 @@ impl ReplicaManager {
     /// Like [`ReplicaManager::check_logs_supported`], for trace sampling entries.
     pub(crate) fn check_sampling_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
         self.check_replicas_support(handle, storage::TRACE_SAMPLING_SINCE, "trace sampling decisions")
+    }
+
+    /// Like [`ReplicaManager::check_logs_supported`], for the entries of an archive.
+    pub(crate) fn check_archives_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
+        self.check_replicas_support(handle, storage::ARCHIVES_SINCE, "tag tables, changes and snapshots")
     }
 
     fn check_replicas_support(

@@ -7,7 +7,7 @@ use crate::recovery::safe_open;
 use crate::{Error, StoreConfig, durable, wal};
 
 /// The format version that this release writes.
-pub(crate) const CURRENT_FORMAT: u32 = 6;
+pub(crate) const CURRENT_FORMAT: u32 = 7;
 /// The first format that supports log records.
 pub const LOGS_SINCE: u32 = 5;
 /// The first format that supports trace sampling entries.
@@ -16,6 +16,8 @@ pub const TRACE_SAMPLING_SINCE: u32 = 5;
 pub(crate) const SPAN_COLUMNS_SINCE: u32 = 5;
 /// The first format that supports dense columns in compacted windows.
 pub const DENSE_COLUMNS_SINCE: u32 = 6;
+/// The first format that supports archives.
+pub const ARCHIVES_SINCE: u32 = 7;
 /// The first format that has a ledger.
 pub(crate) const LEDGER_SINCE: u32 = 3;
 const FILE_NAME: &str = "FORMAT";

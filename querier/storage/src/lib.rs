@@ -43,7 +43,7 @@ pub use crate::config::{
     StoreConfig, StoreStats, ValidatedBatch, WalEntry, WalPosition, WriteCounts,
 };
 pub use crate::error::Error;
-pub use crate::format::{DENSE_COLUMNS_SINCE, LOGS_SINCE, TRACE_SAMPLING_SINCE};
+pub use crate::format::{ARCHIVES_SINCE, DENSE_COLUMNS_SINCE, LOGS_SINCE, TRACE_SAMPLING_SINCE};
 pub use crate::reader::StoreReader;
 #[doc(hidden)]
 pub use crate::recovery::check::read_entry;

@@ -16,7 +16,7 @@ use crate::store::Store;
 use crate::store_core::{ShardApplier, StoreCore};
 use crate::wal::files::{OsFileSystem, WalFileSystem};
 use crate::wal::{self, RecoveredWal, VerifyMode, WalConfig};
-use crate::window::classes::RetentionClasses;
+use crate::window::classes::{ARCHIVE_CLASS, RetentionClasses};
 use crate::window::flush::MAX_GENERATION_WINDOWS;
 use crate::window::keys;
 
@@ -121,13 +121,14 @@ fn validate_config(config: &StoreConfig) -> Result<(), Error> {
     Ok(())
 }
 
-/// Returns whether RocksDB or the ledger has data of a retention class other than the default.
+/// Returns whether RocksDB or the ledger has data of a retention class that is not built in.
 fn uses_classes(rocks: &RocksDb, ledger: &Ledger) -> Result<bool, Error> {
     let mut manifest = ledger.shards.values().flat_map(|shard_ledger| &shard_ledger.manifest);
-    if manifest.any(|(_, entry)| entry.class > 0) {
+    if manifest.any(|(_, entry)| (1..ARCHIVE_CLASS).contains(&entry.class)) {
         return Ok(true);
     }
-    let cursor = rocks.cursor(keys::DATA, &keys::window(1, i64::MIN), &keys::windows_end())?;
+    let cursor =
+        rocks.cursor(keys::DATA, &keys::window(1, i64::MIN), &keys::window(ARCHIVE_CLASS, i64::MIN))?;
     match cursor.status() {
         // Unreadable data counts as present.
         Err(error) if error.is_corruption() => Ok(true),

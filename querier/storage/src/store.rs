@@ -20,6 +20,7 @@ use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
 use crate::wal::{AppendCallback, RecordKind};
+use crate::window::classes::ARCHIVE_CLASS;
 use crate::window::compact::Compactor;
 use crate::window::flush::Flusher;
 use crate::window::keys;
@@ -316,7 +317,7 @@ impl Store {
         fenced.filter(|handle| self.core.corruptions.shard_error(handle.id).is_none()).count() as u64
     }
 
-    /// Returns the disk statistics of each retention class.
+    /// Returns the disk statistics of each retention class. The class of archives is listed only if it has data.
     #[must_use]
     pub fn class_stats(&self) -> Vec<ClassStats> {
         let core = &self.core;
@@ -333,6 +334,7 @@ impl Store {
                 }
             }
         }
+        stats.retain(|number, class_stats| *number != ARCHIVE_CLASS || class_stats.generations > 0);
         stats.into_values().collect()
     }
 

@@ -46,6 +46,10 @@ macro_rules! display_as_number {
 display_as_number!(ShardId, NodeId, Epoch, Seq);
 
 /// A tenant name, taken from the `X-Scope-OrgID` header. The data of different tenants is fully isolated.
+///
+/// An *archive* is an internal tenant named `OWNER/NAME`, in which Tricord stores data on behalf of the
+/// owner. Clients cannot name an archive, because [`Tenant::new`] rejects the separator. An archive's data
+/// never expires, is never sampled and produces no span metrics.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Tenant(Arc<str>);
@@ -68,6 +72,7 @@ impl Tenant {
     pub const DEFAULT: &'static str = "default";
     /// The tenant that stores Tricord's self-monitoring metrics, traces and logs.
     pub const SELF_MONITORING: &'static str = "tricord";
+    const ARCHIVE_SEPARATOR: char = '/';
 
     /// Validates a name by Mimir's rules, which Grafana users already follow.
     ///
@@ -82,6 +87,53 @@ impl Tenant {
         } else {
             Err(TenantError { name: name.chars().take(150).collect() })
         }
+    }
+
+    /// Like [`Tenant::new`], but also accepts the name of an archive. Use it for names from disk and from
+    /// other roles, never for names from clients.
+    ///
+    /// # Errors
+    /// [`TenantError`] if the name of the tenant, or either part of an archive's name, is invalid.
+    pub fn from_internal_name(name: &str) -> Result<Self, TenantError> {
+        match name.split_once(Self::ARCHIVE_SEPARATOR) {
+            Some((owner, archive)) => Self::new(owner)?.archive(archive),
+            None => Self::new(name),
+        }
+    }
+
+    /// Returns this tenant's archive `name`. Archives do not nest: called on an archive, this returns another
+    /// archive of the same owner.
+    ///
+    /// # Errors
+    /// [`TenantError`] if `name` is not a valid tenant name.
+    pub fn archive(&self, name: &str) -> Result<Self, TenantError> {
+        let name = Self::new(name)?;
+        Ok(Self(format!("{}{}{name}", self.owner_name(), Self::ARCHIVE_SEPARATOR).into()))
+    }
+
+    /// Returns whether this tenant is an archive.
+    #[must_use]
+    pub fn is_archive(&self) -> bool {
+        self.0.contains(Self::ARCHIVE_SEPARATOR)
+    }
+
+    /// Returns the owner of an archive, or `None` for an ordinary tenant.
+    #[must_use]
+    pub fn archive_owner(&self) -> Option<Self> {
+        self.is_archive().then(|| Self(self.owner_name().into()))
+    }
+
+    /// Returns the name under which limits apply and usage is reported: that of an archive's owner, and
+    /// otherwise the tenant's own.
+    #[must_use]
+    pub fn owner_name(&self) -> &str {
+        Self::owner_in(&self.0)
+    }
+
+    /// Like [`Tenant::owner_name`], for a name that has not been validated.
+    #[must_use]
+    pub fn owner_in(name: &str) -> &str {
+        name.split_once(Self::ARCHIVE_SEPARATOR).map_or(name, |(owner, _)| owner)
     }
 
     /// Returns the tenant name.
@@ -119,5 +171,23 @@ impl fmt::Display for Tenant {
 impl fmt::Debug for Tenant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?}", &*self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_cannot_name_archives() {
+        let owner = Tenant::new("shop").unwrap();
+        let archive = owner.archive("changes").unwrap();
+        assert!(Tenant::new(archive.as_str()).is_err());
+        assert_eq!(Tenant::from_internal_name("shop/changes"), Ok(archive.clone()));
+        assert_eq!((archive.archive_owner(), owner.archive_owner()), (Some(owner.clone()), None));
+        assert_eq!(archive.archive("documents"), owner.archive("documents"));
+        for invalid in ["/a", "a/", "a/b/c", "a/..", "a b/c"] {
+            assert!(Tenant::from_internal_name(invalid).is_err(), "{invalid}");
+        }
     }
 }

@@ -20,6 +20,9 @@ pub struct RetentionClass {
 impl RetentionClass {
     /// Name of the default class, which always exists.
     pub const DEFAULT: &'static str = "default";
+    /// Name of the built-in class of [archives](Tenant::archive), which keeps data forever. No configured
+    /// class can have this name.
+    pub const ARCHIVE: &'static str = ".archive";
 
     /// Returns the timestamp in milliseconds before which data has expired, or `i64::MIN` if data is kept
     /// forever.
@@ -71,6 +74,7 @@ pub struct RetentionSettings {
 pub struct RetentionPolicy {
     /// The default class is at index 0.
     classes: Vec<RetentionClass>,
+    archive: RetentionClass,
     unnamed: usize,
     named: usize,
     tenants: BTreeMap<String, usize>,
@@ -91,7 +95,8 @@ impl RetentionPolicy {
     #[must_use]
     pub fn with_period_ms(period_ms: Option<i64>) -> Self {
         let classes = vec![RetentionClass { name: RetentionClass::DEFAULT.to_owned(), period_ms }];
-        Self { classes, unnamed: 0, named: 0, tenants: BTreeMap::new(), logs: Vec::new() }
+        let archive = RetentionClass { name: RetentionClass::ARCHIVE.to_owned(), period_ms: None };
+        Self { classes, archive, unnamed: 0, named: 0, tenants: BTreeMap::new(), logs: Vec::new() }
     }
 
     /// Builds a policy from the settings. `retention` is the period of the default class; 0 keeps data
@@ -147,12 +152,21 @@ impl RetentionPolicy {
     /// Returns the retention class of a tenant.
     #[must_use]
     pub fn class_for(&self, tenant: &Tenant) -> &RetentionClass {
+        if tenant.is_archive() {
+            return &self.archive;
+        }
         let fallback = if tenant.is_unnamed() { self.unnamed } else { self.named };
         let index = self.tenants.get(tenant.as_str()).copied().unwrap_or(fallback);
         self.classes.get(index).unwrap_or(&self.classes[0])
     }
 
-    /// Returns all classes, starting with the default class.
+    /// Returns the built-in class of archives.
+    #[must_use]
+    pub fn archive_class(&self) -> &RetentionClass {
+        &self.archive
+    }
+
+    /// Returns the configured classes, starting with the default class.
     #[must_use]
     pub fn classes(&self) -> &[RetentionClass] {
         &self.classes
@@ -168,7 +182,8 @@ impl RetentionPolicy {
     pub fn log_rules_for<'r>(&'r self, tenant: &'r Tenant) -> impl Iterator<Item = &'r LogRetention> + 'r {
         let period_ms = self.class_for(tenant).period_ms.unwrap_or(i64::MAX);
         self.logs.iter().filter(move |rule| {
-            rule.tenant.as_deref().is_none_or(|name| name == tenant.as_str())
+            !tenant.is_archive()
+                && rule.tenant.as_deref().is_none_or(|name| name == tenant.as_str())
                 && rule.period.as_millis().cast_signed() < period_ms
         })
     }
@@ -262,6 +277,14 @@ mod tests {
             let found: Vec<i64> = expired.iter().map(|rule| (5 - rule.before_ms) / 86_400_000).collect();
             assert_eq!(found, days, "{tenant}");
         }
+    }
+
+    #[test]
+    fn archives_never_expire() {
+        let retention = RetentionPolicy::from_settings(DAYS_30, &settings()).unwrap();
+        let archive = Tenant::default().archive("changes").unwrap();
+        assert_eq!(retention.class_for(&archive).horizon_ms(0), i64::MIN);
+        assert!(retention.expired_logs(&archive, 0).is_empty());
     }
 
     #[test]

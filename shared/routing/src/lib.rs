@@ -8,6 +8,6 @@ mod map;
 
 pub use hash::{RULE_VERSION, ShardResolver, series_shard, target_shard, trace_shard};
 pub use map::{
-    EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap,
-    VERSIONS_PER_GROUP, group_generation,
+    ARCHIVES_FORMAT_LEVEL, EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, ShardConfig,
+    ShardMap, VERSIONS_PER_GROUP, group_generation,
 };

@@ -65,7 +65,11 @@ impl NodeRole {
 /// | 2 | tokens, rule groups, and tenant limits other than rate and label limits |
 /// | 3 | dense columns in compacted windows |
 /// | 4 | [`RestoreState`] |
-pub const FORMAT_LEVEL: u32 = 4;
+/// | 5 | [archives](tricord_model::Tenant::archive) |
+pub const FORMAT_LEVEL: u32 = 5;
+
+/// The format level from which all data nodes can store archives.
+pub const ARCHIVES_FORMAT_LEVEL: u32 = 5;
 
 /// Progress of a restore from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

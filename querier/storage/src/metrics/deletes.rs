@@ -156,7 +156,8 @@ pub(crate) fn encode(
 /// Decodes the output of [`encode`].
 pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
     let mut input = Reader::new(bytes);
-    let tenant = Tenant::new(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
+    let tenant =
+        Tenant::from_internal_name(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
     let (deletion, sampling) = if input.rest().first() == Some(&SAMPLING_VERSION) {
         input.u8()?;
         let deletion =

@@ -232,7 +232,8 @@ impl<'a> PayloadReader<'a> {
                 ));
             }
         };
-        let tenant = Tenant::new(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
+        let tenant =
+            Tenant::from_internal_name(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
         let mut evicted = Vec::new();
         for _ in 0..input.count(1)? {
             evicted.push(input.u32()?);

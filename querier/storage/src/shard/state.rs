@@ -231,7 +231,8 @@ impl StateRows {
             let input = &mut row_reader(row)?;
             let name = input.str()?;
             if shard.registry.tenant_name(tenant).is_none_or(|last| last.as_str() != name) {
-                let name = Tenant::new(name).map_err(|error| Error::corrupt(error.to_string()))?;
+                let name =
+                    Tenant::from_internal_name(name).map_err(|error| Error::corrupt(error.to_string()))?;
                 tenant = shard.registry.intern_tenant(&name);
             }
             let slot = shard.registry.insert_encoded(
@@ -262,7 +263,8 @@ impl StateRows {
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             let tenant =
                 key.get(5..).and_then(|rest| rest.split(|byte| *byte == 0).next()).unwrap_or_default();
-            let tenant = std::str::from_utf8(tenant).ok().and_then(|name| Tenant::new(name).ok());
+            let tenant =
+                std::str::from_utf8(tenant).ok().and_then(|name| Tenant::from_internal_name(name).ok());
             let tenant = tenant.ok_or_else(|| Error::corrupt("malformed state row key"))?;
             let (family, metadata) = decode_metadata(&mut row_reader(row)?)?;
             shard.metadata.insert((tenant, family), metadata);

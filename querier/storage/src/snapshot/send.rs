@@ -10,12 +10,13 @@ use std::sync::Arc;
 use tricord_model::codec::Writer;
 use tricord_model::{Seq, ShardId};
 
-use crate::format::{CURRENT_FORMAT, DENSE_COLUMNS_SINCE, LOGS_SINCE, SPAN_COLUMNS_SINCE};
+use crate::format::{ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, LOGS_SINCE, SPAN_COLUMNS_SINCE};
 use crate::locks::SnapshotPin;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
+use crate::window::classes::ARCHIVE_CLASS;
 use crate::window::flush::{decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
 use crate::{Error, Store, WalPosition};
@@ -163,18 +164,20 @@ impl Store {
                 (entry.records[Signal::Logs] > 0).then_some(LOGS_SINCE),
                 (entry.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
                 (entry.is_compacted && is_dense).then_some(DENSE_COLUMNS_SINCE),
+                (entry.class == ARCHIVE_CLASS).then_some(ARCHIVES_SINCE),
             ]
         });
         Ok(formats.flatten().max().unwrap_or(0))
     }
 
-    /// Returns the retention classes in which a shard has data, except the default class.
+    /// Returns the retention classes in which a shard has data, except the built-in classes.
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
     pub fn shard_classes(&self, shard: ShardId) -> Result<Vec<String>, Error> {
         let handle = self.core.handle(shard)?;
         let classes = non_default_classes(&handle.state.read()).into_iter();
+        let classes = classes.filter(|class| *class != ARCHIVE_CLASS);
         Ok(classes.map(|class| self.core.classes.name(class).unwrap_or_default().to_owned()).collect())
     }
 

@@ -1,8 +1,9 @@
 //! Numbering of retention classes. Keys start with a class number, and the `CLASSES` file maps the numbers to
 //! names.
 //!
-//! Number 0 is the default class. Any other class is assigned a permanent number when the store is first
-//! opened with it. Numbers are local to a data directory, so snapshots carry class names.
+//! Number 0 is the default class and [`ARCHIVE_CLASS`] that of archives; the file lists neither. Any other
+//! class is assigned a permanent number when the store is first opened with it.
+//! Numbers are local to a data directory, so snapshots carry class names.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -14,6 +15,9 @@ use crate::{Error, durable};
 
 /// The file that maps class numbers to names.
 const CLASSES_FILE: &str = "CLASSES";
+
+/// The number of the built-in class of archives. It is the highest number, because 255 ends the key range.
+pub(crate) const ARCHIVE_CLASS: u8 = 254;
 
 /// A retention class that has been assigned a number.
 #[derive(Debug)]
@@ -34,7 +38,7 @@ pub(crate) struct RetentionClasses {
 
 impl RetentionClasses {
     /// Reads the class numbers in `dir`, and assigns numbers to new classes. `has_class_data` returns whether
-    /// any class other than the default has data.
+    /// any class that the file must list has data.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if the file is corrupt, or missing although its numbers are in use. [`Error::Io`]
@@ -66,21 +70,23 @@ impl RetentionClasses {
             if names.values().any(|name| *name == class.name) {
                 continue;
             }
-            let number = names.keys().last().copied().unwrap_or(0).checked_add(1);
-            let number = number.ok_or_else(|| {
-                Error::Invalid(
-                    "too many retention classes: this data directory has used all 255 class numbers"
-                        .to_owned(),
-                )
-            })?;
+            let number = names.keys().last().copied().unwrap_or(0).saturating_add(1);
             names.insert(number, class.name.clone());
+        }
+        if names.keys().any(|number| *number >= ARCHIVE_CLASS) {
+            return Err(Error::Invalid(format!(
+                "too many retention classes: this data directory has used all {} class numbers",
+                ARCHIVE_CLASS - 1
+            )));
         }
         if names.len() > stored_count {
             durable::replace(dir, CLASSES_FILE, encode(&names).as_bytes())?;
         }
         names.insert(0, RetentionClass::DEFAULT.to_owned());
+        names.insert(ARCHIVE_CLASS, RetentionClass::ARCHIVE.to_owned());
         let class = |(number, name): (u8, String)| {
-            let config = retention.classes().iter().find(|class| class.name == name).cloned();
+            let mut classes = retention.classes().iter().chain([retention.archive_class()]);
+            let config = classes.find(|class| class.name == name).cloned();
             (number, ClassState { name, config, dropped_generations: AtomicU64::new(0) })
         };
         Ok(Self { by_number: names.into_iter().map(class).collect(), retention: retention.clone() })
@@ -208,7 +214,13 @@ mod tests {
             (Some(3), Some(1), None)
         );
         assert!(second.retains_at_least_as_long(3, 1) && !second.retains_at_least_as_long(1, 3));
-        assert_eq!((second.name(2), second.numbers().collect::<Vec<_>>()), (Some("short"), vec![0, 1, 2, 3]));
+        assert_eq!(
+            (second.name(2), second.numbers().collect::<Vec<_>>()),
+            (Some("short"), vec![0, 1, 2, 3, ARCHIVE_CLASS])
+        );
+        assert_eq!(second.number_for_tenant(&Tenant::default().archive("a").unwrap()), ARCHIVE_CLASS);
+        assert_eq!(second.retention_ms(ARCHIVE_CLASS), None);
+        assert!(second.check_configured(ARCHIVE_CLASS).is_ok());
         assert!(second.check_configured(1).is_ok());
         assert!(
             matches!(second.check_configured(2), Err(Error::Invalid(text)) if text.contains("\"short\""))

@@ -23,9 +23,10 @@ pub struct TenantContext {
 
 impl FairScheduler {
     /// Returns the context for a tenant's work. Returns `None` for the self-monitoring tenant, whose
-    /// activity must not get the only real tenant throttled.
+    /// activity must not get the only real tenant throttled. Work on an archive is charged to its owner.
     #[must_use]
     pub fn context(&self, tenant: &str) -> Option<TenantContext> {
+        let tenant = Tenant::owner_in(tenant);
         (tenant != Tenant::SELF_MONITORING)
             .then(|| TenantContext { name: tenant.into(), scheduler: self.clone() })
     }

@@ -38,7 +38,7 @@ impl FairScheduler {
     /// Runs the CPU-bound part of a write. [`maybe_yield`] takes effect inside if the tenant is throttled.
     pub fn run_write<R>(&self, tenant: &Tenant, work: impl FnOnce() -> R) -> R {
         let now = Instant::now();
-        LAST_YIELD.set(self.0.accounting.lock().is_throttled(tenant.as_str(), now).then_some(now));
+        LAST_YIELD.set(self.0.accounting.lock().is_throttled(tenant.owner_name(), now).then_some(now));
         let result = work();
         LAST_YIELD.set(None);
         result

@@ -90,7 +90,7 @@ impl StoreChecker<'_> {
         };
         scan_rows(StateRowKind::Series, &|key, row| {
             let input = &mut row_reader(row)?;
-            Tenant::new(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
+            Tenant::from_internal_name(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
             Labels::decode(input)?;
             parse_series_id(key).map(drop)
         })?;

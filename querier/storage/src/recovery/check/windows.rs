@@ -170,7 +170,8 @@ fn list_tenants(rocks: &RocksDb, generation: ShardGeneration) -> Result<BTreeSet
     for family in [keys::INDEX, keys::DATA] {
         let mut cursor = rocks.cursor(family, &prefix, &keys::prefix_end(&prefix))?;
         while let Some((key, _)) = cursor.item() {
-            let name = keys::parse_tenant(&prefix, key).and_then(|name| Tenant::new(name).ok());
+            let name =
+                keys::parse_tenant(&prefix, key).and_then(|name| Tenant::from_internal_name(name).ok());
             let tenant =
                 name.ok_or_else(|| Error::corrupt(format!("malformed key in column family {family}")))?;
             cursor.seek(&keys::prefix_end(&keys::tenant(

@@ -53,7 +53,8 @@ impl ShardSources {
             let generation = entry.generation(*window_ms);
             let prefix = keys::shard(generation, self.handle.id);
             source.skip_scan(keys::INDEX, &prefix, &keys::prefix_end(&prefix), &mut |key| {
-                let name = keys::parse_tenant(&prefix, key).and_then(|name| Tenant::new(name).ok());
+                let name =
+                    keys::parse_tenant(&prefix, key).and_then(|name| Tenant::from_internal_name(name).ok());
                 let tenant = name.ok_or_else(|| Error::corrupt("malformed key in a generation's index"))?;
                 let next = keys::prefix_end(&keys::tenant(generation, self.handle.id, &tenant));
                 tenants.insert(tenant);
