@@ -284,8 +284,8 @@ impl WriteJob {
                 self.replicas.check_sampling_supported(&handle)?;
                 return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
             }
-            let has_matching_series =
-                store.reader(&[shard], &self.tenant, i64::MIN).has_matching_data(deletion)?;
+            let has_matching_series = deletion.is_whole_archive()
+                || store.reader(&[shard], &self.tenant, i64::MIN).has_matching_data(deletion)?;
             // Check again, because another primary may have accepted writes during the lookup.
             self.writable_replica(shard, epoch)?;
             match has_matching_series {

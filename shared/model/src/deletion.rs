@@ -33,6 +33,22 @@ impl DeletionSpec {
     /// Maximum encoded size.
     pub const MAX_BYTES: usize = 64 << 10;
 
+    /// Returns the deletion of all signals of an archive. It frees the storage without hiding the data, so the
+    /// archive must not be read or written again.
+    #[must_use]
+    pub fn whole_archive() -> Self {
+        Self { start_ms: i64::MIN, end_ms: i64::MAX, ..Self::default() }
+    }
+
+    /// Returns whether this is [`DeletionSpec::whole_archive`].
+    #[must_use]
+    pub fn is_whole_archive(&self) -> bool {
+        (self.start_ms, self.end_ms) == (i64::MIN, i64::MAX)
+            && self.selectors.is_empty()
+            && self.log_query.is_none()
+            && self.pin_query.is_none()
+    }
+
     /// Returns whether `labels` match any selector.
     #[must_use]
     pub fn matches(&self, labels: &Labels) -> bool {
@@ -143,6 +159,13 @@ mod tests {
         let pin_query = DeletionSpec { pin_query: Some(query.to_owned()), ..example() };
         let decoded = DeletionSpec::decode(&mut Reader::new(&encode(&pin_query))).unwrap();
         assert_eq!((decoded.log_query, decoded.pin_query.as_deref()), (None, Some(query)));
+    }
+
+    #[test]
+    fn archive_deletion_round_trips() {
+        let bytes = encode(&DeletionSpec::whole_archive());
+        assert!(DeletionSpec::decode(&mut Reader::new(&bytes)).unwrap().is_whole_archive());
+        assert!(!DeletionSpec { start_ms: i64::MIN, end_ms: i64::MAX, ..example() }.is_whole_archive());
     }
 
     #[test]

@@ -85,6 +85,11 @@ impl Tombstone {
         self.deletion.pin_query.is_some()
     }
 
+    /// Returns whether this tombstone deletes an archive. Compaction omits all data of the archive.
+    pub(crate) fn deletes_archive(&self) -> bool {
+        self.sampling.is_none() && self.deletion.is_whole_archive() && self.tenant.is_archive()
+    }
+
     /// Returns whether this tombstone represents a log retention rule.
     pub(crate) fn is_retention_rule(&self) -> bool {
         self.seq == Seq(u64::MAX)

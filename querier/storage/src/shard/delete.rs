@@ -23,6 +23,12 @@ impl Shard {
         let mut applied = ApplyStats::default();
         if tombstone.sampling.is_some() {
             self.seal_for_sampling(&tombstone);
+        } else if tombstone.deletes_archive() {
+            // A tombstone applies only to generations that end before its entry.
+            if self.registry.find_tenant(&tombstone.tenant).is_some() {
+                let previous_seq = Seq(entry.seq.0.saturating_sub(1));
+                self.windows.values_mut().for_each(|window| window.seal(previous_seq));
+            }
         } else if tombstone.is_pin() {
             // A pin removes nothing. Only trace sampling reads it.
         } else if deletion.log_query.is_some() {

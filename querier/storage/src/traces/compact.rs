@@ -135,6 +135,20 @@ impl CompactionWriter<'_, '_> {
         self.merge_trace_indexes(&prefix, sources)
     }
 
+    /// Counts a tenant's spans in the sources, including duplicates, as the manifest entries do.
+    pub(crate) fn count_spans(&self, shard_sources: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
+        let mut count = 0;
+        for window in 0..usize::from(self.plan.windows) {
+            for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
+                reader.scan_span_blocks(window_index, 0, u64::MAX, &mut |spans| {
+                    count += spans.len() as u64;
+                    Ok(true)
+                })?;
+            }
+        }
+        Ok(count)
+    }
+
     fn merge_trace_indexes(
         &mut self,
         prefix: &[u8],

@@ -42,7 +42,7 @@ pub(crate) struct CompactionWriter<'a, 'p> {
     pub(crate) duplicate_samples: u64,
     /// The number of samples dropped by deletes.
     pub(crate) deleted_samples: u64,
-    /// The number of spans that sampling dropped in the current shard.
+    /// The number of spans that sampling or the deletion of an archive dropped in the current shard.
     pub(crate) dropped_spans: u64,
 }
 
@@ -89,6 +89,10 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
             let source_records: RecordCounts =
                 shard_sources.sources.iter().map(|(_, source)| source.records).sum();
             for tenant in shard_sources.tenants(self.core.source())? {
+                if shard_sources.is_deleted_archive(&tenant) {
+                    self.dropped_spans += self.count_spans(shard_sources, &tenant)?;
+                    continue;
+                }
                 self.index.roll_if_full()?;
                 self.data.roll_if_full()?;
                 for (signal, signal_storage) in SIGNALS {

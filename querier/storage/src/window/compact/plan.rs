@@ -46,6 +46,11 @@ impl ShardSources {
         already_applied.chain(self.tombstones.last().map(|tombstone| tombstone.seq)).max().unwrap_or_default()
     }
 
+    /// Returns whether `tenant` is an archive whose deletion the compaction applies.
+    pub(super) fn is_deleted_archive(&self, tenant: &Tenant) -> bool {
+        self.tombstones.iter().any(|tombstone| tombstone.tenant == *tenant && tombstone.deletes_archive())
+    }
+
     /// Returns the tenants that have data in the sources.
     pub(crate) fn tenants(&self, source: &dyn GenerationSource) -> Result<BTreeSet<Tenant>, Error> {
         let mut tenants = BTreeSet::new();

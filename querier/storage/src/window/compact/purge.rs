@@ -112,7 +112,7 @@ fn applicable_tombstones<'a>(
     tombstones.iter().filter(move |tombstone| tombstone.may_hide(after, from_ms, until_ms))
 }
 
-/// Returns whether a tombstone matches a series, a stream or traces in any source generation.
+/// Returns whether a tombstone matches a series, a stream, traces or an archive in any source generation.
 fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bool, Error> {
     let (cache, bytes_read) = (ReadCache::new(0, 0), AtomicU64::new(0));
     for source in &shard_sources.sources {
@@ -125,6 +125,12 @@ fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bo
                 &tombstone.tenant,
                 &bytes_read,
             );
+            if tombstone.deletes_archive() {
+                if shard_sources.tenants(core.source())?.contains(&tombstone.tenant) {
+                    return Ok(true);
+                }
+                continue;
+            }
             if tombstone.sampling.is_some() {
                 if tombstone.hides_traces() && reader.has_traces()? {
                     return Ok(true);
