@@ -3,4 +3,5 @@
 mod causes;
 mod compare;
 mod impact;
+mod snapshots;
 mod source_links;

@@ -2,7 +2,6 @@
 //! the stack traces that are parsed at query time.
 
 use axum::body::Body;
-use axum::extract::FromRequest;
 use axum::http::Request;
 use futures::executor::block_on;
 use tricord_correlation::source_links::fuzz_stack_trace;
@@ -158,6 +157,7 @@ fn fuzz_form(input: &[u8]) {
     for content_type in ["multipart/form-data; boundary=x", "application/x-www-form-urlencoded"] {
         let request =
             Request::post("/?a=b").header("content-type", content_type).body(Body::from(input.to_vec()));
-        let _ = block_on(RequestContext::from_request(request.unwrap(), &()));
+        let (parts, body) = request.unwrap().into_parts();
+        let _ = block_on(RequestContext::parse(&parts, body));
     }
 }

@@ -20,6 +20,7 @@ mod reply;
 mod response;
 mod rules;
 mod session;
+mod snapshot_reads;
 mod tempo;
 mod traces;
 mod ui;

@@ -67,6 +67,10 @@ pub struct Config {
     /// resource attribute `vcs.repository.url.full`.
     #[schemars(extend("x-value" = "[{service: NAME, tenant: NAME, repository: URL, url_template: TEXT, build_path_prefix: DIR, replacement: DIR},…]"))]
     pub source_links: Vec<SourceLinkOverride>,
+    /// Maximum number of snapshots per tenant. 0 disables the creation of snapshots.
+    pub max_snapshots: usize,
+    /// Maximum total size of a tenant's snapshots, before compression and replication.
+    pub max_snapshot_bytes: ByteSize,
 }
 
 impl Default for Config {
@@ -92,6 +96,8 @@ impl Default for Config {
             enable_admin_api: false,
             cors_origins: vec!["*".to_owned()],
             source_links: Vec::new(),
+            max_snapshots: 50,
+            max_snapshot_bytes: ByteSize::mib(10 << 10),
         }
     }
 }

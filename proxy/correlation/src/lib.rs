@@ -11,6 +11,7 @@ mod period;
 mod resource;
 mod session;
 mod significance;
+pub mod snapshots;
 pub mod source_links;
 pub mod trace_analysis;
 

@@ -70,7 +70,7 @@ pub(super) async fn analyze_trace(
         let is_large = spans.len() > MAX_INLINE_SPANS;
         let mut overrides = proxy.config().source_links.clone();
         overrides.retain(|entry| {
-            context.tenants.single().is_ok_and(|tenant| tenant.as_str() == entry.tenant_name())
+            context.tenants.single().is_ok_and(|tenant| tenant.owner_name() == entry.tenant_name())
         });
         let work = move || {
             // Hold the memory reservations until the work finishes, even if the client disconnects first.

@@ -1,7 +1,8 @@
 //! The request context that handlers receive: tenants, parameters and the originating Grafana panel.
 
-use axum::body::to_bytes;
+use axum::body::{Body, to_bytes};
 use axum::extract::{FromRequest, Request};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
 use tricord_model::Tenant;
@@ -11,6 +12,8 @@ use tricord_runtime::now_ms;
 use super::form::FormEncoding;
 use super::params::RequestParams;
 use super::reply::error_response;
+use super::snapshot_reads::resolve_tenants;
+use crate::state::Proxy;
 
 /// Maximum size of a form body.
 const MAX_FORM_BYTES: usize = 4 << 20;
@@ -18,7 +21,7 @@ const MAX_FORM_BYTES: usize = 4 << 20;
 /// The parsed parts of a request that handlers use.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
-    /// The tenants whose data is queried.
+    /// The tenants whose data is queried, or the archive of the snapshot that the request names.
     pub tenants: TenantSet,
     /// Parameters from the query string and the form body.
     pub params: RequestParams,
@@ -71,8 +74,9 @@ const ALLOW_PARTIAL: [&str; 4] = ["", "allow", "true", "1"];
 const DENY_PARTIAL: [&str; 3] = ["deny", "false", "0"];
 
 impl RequestContext {
-    async fn parse(request: Request) -> Result<Self, Error> {
-        let (parts, body) = request.into_parts();
+    /// Parses a request without looking up the snapshot that it names. It is public for fuzzing.
+    #[doc(hidden)]
+    pub async fn parse(parts: &Parts, body: Body) -> Result<Self, Error> {
         let tenants = read_tenants(&parts.headers)?;
         let query_string = parts.uri.query().unwrap_or_default().as_bytes();
         let form_error =
@@ -118,10 +122,13 @@ impl RequestContext {
     }
 }
 
-impl<S: Send + Sync> FromRequest<S> for RequestContext {
+impl FromRequest<Proxy> for RequestContext {
     type Rejection = Response;
 
-    async fn from_request(request: Request, _state: &S) -> Result<Self, Response> {
-        Self::parse(request).await.map_err(|error| error_response(&error))
+    async fn from_request(request: Request, proxy: &Proxy) -> Result<Self, Response> {
+        let (parts, body) = request.into_parts();
+        let context = Self::parse(&parts, body).await.map_err(|error| error_response(&error))?;
+        let tenants = resolve_tenants(proxy, &parts, &context.params, context.tenants).await;
+        Ok(Self { tenants: tenants.map_err(|error| error_response(&error))?, ..context })
     }
 }

@@ -4,6 +4,7 @@ mod causes;
 mod compare;
 mod impact;
 mod request;
+mod snapshots;
 
 use axum::Router;
 use axum::routing::get;
@@ -15,4 +16,6 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
         .route("/api/v1/impact", get(impact::find_impact).post(impact::find_impact))
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))
+        .route("/api/v1/snapshots", get(snapshots::list).post(snapshots::create))
+        .route("/api/v1/snapshots/{name}", get(snapshots::find).delete(snapshots::delete))
 }

@@ -11,9 +11,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use axum::Router;
-use axum::extract::{OriginalUri, Request};
+use axum::body::Body;
+use axum::extract::{OriginalUri, Request, State};
 use axum::http::HeaderMap;
-use axum::middleware::{Next, from_fn};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use futures::{Stream, stream};
 use tokio::sync::mpsc;
@@ -23,11 +24,13 @@ use tonic::{Code, Status};
 use tower::Service;
 use tracing::Instrument;
 use tricord_proxy_engine::scatter::MissingShard;
-use tricord_proxy_engine::{Error, ErrorKind};
+use tricord_proxy_engine::{Error, ErrorKind, TenantSet};
 
-use super::context::RequestContext;
+use super::context::{RequestContext, read_tenants};
 use super::fallback::not_found_response;
+use super::params::RequestParams;
 use super::reply::{set_missing_shard_headers, set_omitted_spans_header};
+use super::snapshot_reads::resolve_tenants;
 use crate::panics::guard_task;
 use crate::response_body::WRITE_TIMEOUT;
 use crate::state::Proxy;
@@ -41,37 +44,57 @@ pub(super) const MAX_MESSAGE_BYTES: usize = (4 << 20) - (64 << 10);
 pub(super) type MessageStream<M> = Pin<Box<dyn Stream<Item = Result<M, Status>> + Send>>;
 
 /// Mounts a gRPC service at its path. Requests that are not gRPC get a 404 response.
-pub(super) fn route<S>(service: S) -> Router
+pub(super) fn route<S>(proxy: &Proxy, service: S) -> Router
 where
     S: Service<Request, Error = Infallible> + NamedService + Clone + Send + Sync + 'static,
     S::Response: IntoResponse,
     S::Future: Send + 'static,
 {
     let path = format!("/{}/{{*call}}", S::NAME);
-    Router::new().route_service(&path, service).route_layer(from_fn(require_grpc))
+    Router::new()
+        .route_service(&path, service)
+        .route_layer(from_fn_with_state(proxy.clone(), prepare_request))
 }
 
-async fn require_grpc(OriginalUri(uri): OriginalUri, request: Request, next: Next) -> Response {
-    match tricord_http_server::is_grpc(request.headers()) {
-        true => next.run(request).await,
-        false => not_found_response(format!("{} accepts only gRPC requests", uri.path())),
+/// Rejects a request that is not gRPC, and adds the tenants that the request reads to its extensions.
+async fn prepare_request(
+    State(proxy): State<Proxy>,
+    OriginalUri(uri): OriginalUri,
+    request: Request,
+    next: Next,
+) -> Response {
+    if !tricord_http_server::is_grpc(request.headers()) {
+        return not_found_response(format!("{} accepts only gRPC requests", uri.path()));
+    }
+    let (mut parts, body) = request.into_parts();
+    let tenants = match read_tenants(&parts.headers) {
+        Ok(tenants) => resolve_tenants(&proxy, &parts, &RequestParams::default(), tenants).await,
+        Err(error) => Err(error),
+    };
+    match tenants {
+        Ok(tenants) => {
+            parts.extensions.insert(tenants);
+            next.run(Request::from_parts(parts, body)).await
+        }
+        Err(error) => error_to_status(&error).into_http::<Body>(),
     }
 }
 
 impl RequestContext {
-    /// Creates the context of a gRPC request. `metadata` is used as the HTTP headers, and `params` holds the
-    /// request's fields as the equivalent HTTP parameters. An empty value means that the parameter is not
-    /// set.
+    /// Creates the context of a gRPC request. Its metadata is used as the HTTP headers, and `params` holds
+    /// its fields as the equivalent HTTP parameters. An empty value means that the parameter is not set.
     ///
     /// # Errors
-    /// `INVALID_ARGUMENT` if a tenant name is invalid.
-    pub(super) fn from_grpc<const N: usize>(
-        metadata: &MetadataMap,
+    /// `INTERNAL` if the service was not mounted with [`route`].
+    pub(super) fn from_grpc<T, const N: usize>(
+        request: &tonic::Request<T>,
         params: [(&str, String); N],
     ) -> Result<Self, Status> {
+        let tenants = request.extensions().get::<TenantSet>().cloned();
+        let tenants = tenants.ok_or_else(|| Status::internal("the request has no tenant"))?;
         let params = params.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-        Self::from_headers_and_params(&metadata.clone().into_headers(), params)
-            .map_err(|error| error_to_status(&error))
+        let context = Self::from_headers_and_params(&request.metadata().clone().into_headers(), params);
+        Ok(Self { tenants, ..context.map_err(|error| error_to_status(&error))? })
     }
 }
 

@@ -24,5 +24,6 @@ pub use config::WebConfig;
 pub use credentials::CredentialLastUse;
 pub use error::WebConfigError;
 pub use oidc::{FetchKeysFn, KeySource};
+pub use permissions::is_query;
 pub use rules::WebRules;
 pub use tls::{PeerRoles, PeerStream, PeerTls, ServerTls, crypto_provider};

@@ -90,6 +90,12 @@ fn tenant_header(headers: &HeaderMap) -> Result<Option<String>, String> {
     }
 }
 
+/// Returns whether a route only reads the data of a tenant.
+#[must_use]
+pub fn is_query(method: &Method, path: &str) -> bool {
+    required_permission(method, path) == RequiredPermission::ForTenant(Permission::Read)
+}
+
 /// Returns the permission that a route requires. A route that is not listed is a read.
 fn required_permission(method: &Method, path: &str) -> RequiredPermission {
     let mut segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
@@ -102,6 +108,7 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
             RequiredPermission::ForTenant(Permission::Admin)
         }
+        ["api", "v1", "snapshots", ..] if !is_read => RequiredPermission::ForTenant(Permission::Admin),
         // The other admin routes affect the whole cluster.
         ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
         // Clients that only write also call these routes.
@@ -158,6 +165,9 @@ mod tests {
             ("PUT", "/prometheus/api/v1/admin/tsdb/delete_series", admin),
             ("POST", "/loki/api/v1/delete", admin),
             ("POST", "/api/v1/traces/pin", admin),
+            ("POST", "/api/v1/snapshots", admin),
+            ("DELETE", "/api/v1/snapshots/outage", admin),
+            ("GET", "/api/v1/snapshots/outage", read),
             ("POST", "/prometheus/config/v1/rules/shop", admin),
             ("DELETE", "/loki/api/v1/rules/shop/group", admin),
             ("GET", "/api/prom/rules", read),

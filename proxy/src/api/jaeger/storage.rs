@@ -39,7 +39,7 @@ pub(in crate::api) fn routes(proxy: &Proxy) -> axum::Router {
     let dependencies =
         DependencyReaderServer::new(storage.clone()).accept_compressed(gzip).accept_compressed(zstd);
     let capabilities = CapabilitiesServer::new(storage).accept_compressed(gzip).accept_compressed(zstd);
-    grpc::route(traces).merge(grpc::route(dependencies)).merge(grpc::route(capabilities))
+    grpc::route(proxy, traces).merge(grpc::route(proxy, dependencies)).merge(grpc::route(proxy, capabilities))
 }
 
 #[derive(Clone)]
@@ -48,7 +48,7 @@ struct RemoteStorageService(Proxy);
 /// Returns the context from the request's metadata. It has no parameters, because the query is in the
 /// message.
 fn request_context<T>(request: &Request<T>) -> Result<RequestContext, Status> {
-    RequestContext::from_grpc(request.metadata(), [])
+    RequestContext::from_grpc(request, [])
 }
 
 /// Converts a timestamp to Unix nanoseconds. A time before 1970, such as Go's zero time, means unset.

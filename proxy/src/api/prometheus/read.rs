@@ -7,7 +7,9 @@ use axum::response::{IntoResponse, Response};
 use tricord_proxy_engine::Error;
 
 use crate::api::context::read_tenants;
+use crate::api::params::RequestParams;
 use crate::api::reply::ErrorReply;
+use crate::api::snapshot_reads::resolve_tenants;
 use crate::remote_read::{self, ReadRequest, ResponseFormat};
 use crate::state::Proxy;
 
@@ -20,7 +22,8 @@ pub(super) async fn handle_remote_read(
     request: Request,
 ) -> Result<Response, ErrorReply> {
     let (parts, body) = request.into_parts();
-    let tenants = read_tenants(&parts.headers)?;
+    let params = RequestParams::parse(&[parts.uri.query().unwrap_or_default().as_bytes()]);
+    let tenants = resolve_tenants(&proxy, &parts, &params, read_tenants(&parts.headers)?).await?;
     let body = to_bytes(body, MAX_BODY_BYTES).await;
     let body = body.map_err(|error| Error::BadData(format!("cannot read the request body: {error}")))?;
     let request = ReadRequest::decode(tenants, &body)?;

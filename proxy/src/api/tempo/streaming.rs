@@ -24,7 +24,7 @@ pub(in crate::api) fn route(proxy: &Proxy) -> axum::Router {
     let service = StreamingQuerierServer::new(StreamingQuerierService(proxy.clone()))
         .accept_compressed(CompressionEncoding::Gzip)
         .accept_compressed(CompressionEncoding::Zstd);
-    grpc::route(service)
+    grpc::route(proxy, service)
 }
 
 struct StreamingQuerierService(Proxy);
@@ -59,7 +59,7 @@ fn tags_context(request: &Request<pb::TagsRequest>) -> Result<RequestContext, St
         ("start", number_param(body.start.into())),
         ("end", number_param(body.end.into())),
     ];
-    RequestContext::from_grpc(request.metadata(), params)
+    RequestContext::from_grpc(request, params)
 }
 
 fn values_context(request: &Request<pb::ValuesRequest>) -> Result<RequestContext, Status> {
@@ -70,7 +70,7 @@ fn values_context(request: &Request<pb::ValuesRequest>) -> Result<RequestContext
         ("end", number_param(body.end.into())),
         ("limit", number_param(body.max_tag_values.into())),
     ];
-    RequestContext::from_grpc(request.metadata(), params)
+    RequestContext::from_grpc(request, params)
 }
 
 /// Returns the status and message of a metrics response. The message about missing shards takes precedence
@@ -109,7 +109,7 @@ impl StreamingQuerier for StreamingQuerierService {
             ("start", number_param(body.start.into())),
             ("end", number_param(body.end.into())),
         ];
-        let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
+        let (context, proxy) = (RequestContext::from_grpc(&request, params)?, self.0.clone());
         Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let search = search::parse_search(&context)?;
             send_traces(&proxy, &context, search, &sender).await
@@ -192,7 +192,7 @@ impl StreamingQuerier for StreamingQuerierService {
             ("exemplars", body.exemplars.to_string()),
             ("maxSeries", number_param(body.max_series.into())),
         ];
-        let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
+        let (context, proxy) = (RequestContext::from_grpc(&request, params)?, self.0.clone());
         Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let query = MetricsQuery::parse_range(&context)?;
             let executor = proxy.start_trace_query(&context).await?;
@@ -220,7 +220,7 @@ impl StreamingQuerier for StreamingQuerierService {
         let body = request.get_ref();
         let params =
             [("q", body.query.clone()), ("start", number_param(body.start)), ("end", number_param(body.end))];
-        let (context, proxy) = (RequestContext::from_grpc(request.metadata(), params)?, self.0.clone());
+        let (context, proxy) = (RequestContext::from_grpc(&request, params)?, self.0.clone());
         Ok(grpc::respond_streaming(&self.0, |sender| async move {
             let query = MetricsQuery::parse_instant(&context)?;
             let executor = proxy.start_trace_query(&context).await?;

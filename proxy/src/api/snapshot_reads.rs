@@ -1,0 +1,74 @@
+//! Directs a request that names a snapshot to the snapshot's archive.
+//!
+//! Authorization has already checked the request against the owner of the snapshot, which is the tenant in its
+//! header. Handlers then see the archive as the request's tenant.
+
+use axum::extract::OriginalUri;
+use axum::http::HeaderMap;
+use axum::http::request::Parts;
+use tricord_correlation::snapshots;
+use tricord_proxy_engine::{Error, TenantSet};
+
+use super::params::RequestParams;
+use crate::state::Proxy;
+
+const SNAPSHOT_HEADER: &str = "x-tricord-snapshot";
+const SNAPSHOT_PARAMETER: &str = "snapshot";
+
+/// Returns the tenants whose data a request reads: the archive of the snapshot that it names, or else
+/// `tenants`. Fails if a request that names a snapshot is not a query.
+pub(super) async fn resolve_tenants(
+    proxy: &Proxy,
+    request: &Parts,
+    params: &RequestParams,
+    tenants: TenantSet,
+) -> Result<TenantSet, Error> {
+    let Some(name) = requested_snapshot(&request.headers, params)? else { return Ok(tenants) };
+    // A nested router removes its prefix from the URI.
+    let uri = request.extensions.get::<OriginalUri>().map_or(&request.uri, |original| &original.0);
+    if !tricord_auth::is_query(&request.method, uri.path()) {
+        return Err(Error::BadData(
+            "snapshots are read-only; remove the X-Tricord-Snapshot header and the snapshot parameter"
+                .to_owned(),
+        ));
+    }
+    Ok(snapshots::open(proxy.engine(), tenants.single()?, name).await?.into())
+}
+
+/// Returns the snapshot name in the header or the parameter. An empty value selects the live data.
+fn requested_snapshot<'a>(
+    headers: &'a HeaderMap,
+    params: &'a RequestParams,
+) -> Result<Option<&'a str>, Error> {
+    let in_headers =
+        headers.get_all(SNAPSHOT_HEADER).iter().map(|value| value.to_str().unwrap_or("\u{fffd}"));
+    let mut names = in_headers.chain(params.all(SNAPSHOT_PARAMETER)).filter(|name| !name.is_empty());
+    let first = names.next();
+    match names.all(|name| Some(name) == first) {
+        true => Ok(first),
+        false => {
+            Err(Error::BadData("the request names several snapshots; a query can read only one".to_owned()))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn header_and_parameter_must_agree() {
+        for (header, query, expected) in [
+            ("", "snapshot=", Some(None)),
+            ("a", "", Some(Some("a"))),
+            ("", "snapshot=a", Some(Some("a"))),
+            ("a", "snapshot=a", Some(Some("a"))),
+            ("a", "snapshot=b", None),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(SNAPSHOT_HEADER, header.parse().unwrap());
+            let params = RequestParams::parse(&[query.as_bytes()]);
+            assert_eq!(requested_snapshot(&headers, &params).ok(), expected, "{header} {query}");
+        }
+    }
+}
