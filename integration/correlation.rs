@@ -5,4 +5,5 @@ mod catalog_storage;
 mod causes;
 mod compare;
 mod impact;
+mod snapshots;
 mod source_links;

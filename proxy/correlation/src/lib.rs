@@ -13,6 +13,7 @@ mod resource;
 pub mod services;
 mod session;
 mod significance;
+pub mod snapshots;
 pub mod source_links;
 pub mod trace_analysis;
 
