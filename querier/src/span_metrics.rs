@@ -8,6 +8,7 @@
 
 mod counter;
 mod durations;
+mod edge_key;
 mod edges;
 mod labels;
 mod outbox;
@@ -231,7 +232,9 @@ impl SourceShard {
                 self.read_seq = seq;
                 match entry {
                     SpanEntry::Spans(tenant, spans) => self.counter.add(&tenant, &spans)?,
-                    SpanEntry::PeriodEnd(epoch) => self.end_period(seq, epoch, pending),
+                    SpanEntry::PeriodEnd { epoch, has_edge_scopes } => {
+                        self.end_period(seq, epoch, has_edge_scopes, pending)
+                    }
                 }
             }
         }
@@ -239,10 +242,23 @@ impl SourceShard {
 
     /// Ends a period. A period that was already delivered is not sent again; it is counted only to rebuild
     /// the state for later periods.
-    fn end_period(&mut self, end: Seq, epoch: Epoch, pending: &mut Vec<PendingPeriod>) {
-        let counts = self.counter.end_period();
+    fn end_period(
+        &mut self,
+        end: Seq,
+        epoch: Epoch,
+        has_edge_scopes: bool,
+        pending: &mut Vec<PendingPeriod>,
+    ) {
+        let mut counts = self.counter.end_period();
         if end <= self.delivered_seq {
             return;
+        }
+        if !has_edge_scopes {
+            // An older version ended this period and may have delivered it. The counts must go to the same
+            // series again, because only the shards of those series recognize the duplicate.
+            for (_, counts) in &mut counts {
+                counts.edges = edges::remove_scopes(std::mem::take(&mut counts.edges));
+            }
         }
         let (source, hash) = (self.handle.id, period_hash(self.handle.id, epoch, end));
         self.pending_ends.insert(end, counts.len());

@@ -9,6 +9,7 @@ use tricord_model::{ReceiptReader, SpanLinkReceipt, SpanView, SpansView, Tenant,
 use tricord_storage::traces::receipts;
 
 use super::durations::{BucketBounds, DurationHistogram, ExemplarSpan};
+use super::edge_key::GraphNode;
 use super::edges::{EdgeStats, ServiceGraph};
 use super::labels::{KeyBuffer, LabelKey};
 use super::roots::{PendingSpan, RootResolver, RootSpan};
@@ -41,7 +42,7 @@ pub(super) struct CallStats {
 pub(super) struct PeriodCounts {
     /// Keyed by service, name, kind and status, followed by the configured dimensions.
     pub(super) calls: HashMap<LabelKey, CallStats>,
-    /// Keyed by client, server and connection type.
+    /// Keyed by client, server and connection type, followed by the namespaces and environments, if any.
     pub(super) edges: HashMap<LabelKey, EdgeStats>,
 }
 
@@ -67,13 +68,21 @@ struct TenantCounter {
 /// The service and resource that the spans of one process share.
 struct SpanOrigin<'a> {
     service: Arc<str>,
+    node: Arc<GraphNode>,
     resource: &'a [u8],
 }
 
 impl<'a> SpanOrigin<'a> {
     fn new(resource: &'a [u8]) -> Self {
         let service = resource_attribute(resource, "service.name").unwrap_or(UNKNOWN_SERVICE.into());
-        Self { service: Arc::from(&*service), resource }
+        let environment = resource_attribute(resource, "deployment.environment.name")
+            .or_else(|| resource_attribute(resource, "deployment.environment"));
+        let node = GraphNode {
+            name: Box::from(&*service),
+            namespace: resource_attribute(resource, "service.namespace").unwrap_or_default().into(),
+            environment: environment.unwrap_or_default().into(),
+        };
+        Self { service: Arc::from(&*service), node: Arc::new(node), resource }
     }
 }
 
@@ -174,7 +183,7 @@ impl TenantCounter {
         } else {
             record_call(&mut self.calls, key.key(), exemplar, bytes, &config.span_bounds);
         }
-        self.edges.add(view, &span, exemplar, &origin.service, &config.edge_bounds);
+        self.edges.add(view, &span, exemplar, &origin.node, &config.edge_bounds);
     }
 
     /// Counts a receipt, which records that a span in another trace consumed a message from a producer span
@@ -183,7 +192,12 @@ impl TenantCounter {
         let consumer_id = span_hash(&receipt.trace_id, receipt.span_id, receipt.start_ns);
         if self.mark_seen(span_hash(&receipt.producer_trace_id, receipt.producer_span_id, consumer_id)) {
             let service = if receipt.service.is_empty() { UNKNOWN_SERVICE } else { &receipt.service };
-            self.edges.add_receipt(receipt, service.into(), &config.edge_bounds);
+            let node = GraphNode {
+                name: service.into(),
+                namespace: Box::from(&*receipt.namespace),
+                environment: Box::from(&*receipt.environment),
+            };
+            self.edges.add_receipt(receipt, Arc::new(node), &config.edge_bounds);
         }
     }
 

@@ -63,6 +63,22 @@ impl DurationHistogram {
         }
     }
 
+    /// Adds the durations of a histogram with the same bucket bounds.
+    pub(super) fn merge(&mut self, other: Self) {
+        self.count = self.count.saturating_add(other.count);
+        self.sum_ns = self.sum_ns.saturating_add(other.sum_ns);
+        self.zero_count = self.zero_count.saturating_add(other.zero_count);
+        self.exemplar = self.exemplar.max(other.exemplar);
+        self.classic_buckets.resize(self.classic_buckets.len().max(other.classic_buckets.len()), 0);
+        for (bucket, count) in self.classic_buckets.iter_mut().zip(other.classic_buckets) {
+            *bucket = bucket.saturating_add(count);
+        }
+        for (index, count) in other.native_buckets {
+            let bucket = self.native_buckets.entry(index).or_default();
+            *bucket = bucket.saturating_add(count);
+        }
+    }
+
     /// Returns the sum of the durations in seconds.
     pub(super) fn sum(&self) -> f64 {
         self.sum_ns as f64 / NS_PER_S

@@ -15,6 +15,7 @@ use smallvec::SmallVec;
 use tricord_model::{SpanLinkReceipt, SpanView, TraceId};
 
 use super::durations::{BucketBounds, DurationHistogram, ExemplarSpan};
+use super::edge_key::{GraphNode, build_key, unscoped_key};
 use super::labels::{KeyBuffer, LabelKey};
 use super::span::{PeerAttribute, SpanFields, kind};
 
@@ -44,7 +45,7 @@ pub(super) struct EdgeStats {
 /// The span at one end of a call.
 #[derive(Clone, Debug)]
 struct EdgeEndpoint {
-    service: Arc<str>,
+    service: Arc<GraphNode>,
     span: ExemplarSpan,
     failed: bool,
     is_message: bool,
@@ -54,7 +55,7 @@ impl EdgeEndpoint {
     /// Returns whether this span only fetched `callee`'s message from a queue. Such a span is not the
     /// message's producer.
     fn is_fetch_for(&self, callee: &Self) -> bool {
-        callee.is_message && !self.is_message && self.service == callee.service
+        callee.is_message && !self.is_message && self.service.name == callee.service.name
     }
 }
 
@@ -78,8 +79,7 @@ struct UnpairedSpans {
     callees: HashMap<u128, Callees>,
 }
 
-/// The edges of the current period, keyed by client, server and connection type, and the spans that wait to
-/// be paired.
+/// The edges of the current period, keyed by [`build_key`], and the spans that wait to be paired.
 #[derive(Debug, Default)]
 pub(super) struct ServiceGraph {
     edges: HashMap<LabelKey, EdgeStats>,
@@ -101,7 +101,7 @@ impl ServiceGraph {
         view: &SpanView<'_>,
         span: &SpanFields<'_>,
         exemplar: ExemplarSpan,
-        service: &Arc<str>,
+        service: &Arc<GraphNode>,
         bounds: &BucketBounds,
     ) {
         if !(kind::SERVER..=kind::CONSUMER).contains(&span.kind) {
@@ -123,7 +123,7 @@ impl ServiceGraph {
     pub(super) fn add_receipt(
         &mut self,
         receipt: &SpanLinkReceipt<'_>,
-        service: Arc<str>,
+        service: Arc<GraphNode>,
         bounds: &BucketBounds,
     ) {
         let span = ExemplarSpan {
@@ -149,8 +149,8 @@ impl ServiceGraph {
         let database = if endpoint.is_message { None } else { first_peer_attribute(span, &DATABASE_NAMES) };
         if let Some(name) = database {
             let server = database_server(span).unwrap_or(name);
-            let (client, server) = (Arc::clone(&endpoint.service), server.into_owned());
-            return self.record_edge(&client, &server, DATABASE, Some(&endpoint), Some(&endpoint), bounds);
+            let (client, server) = (endpoint.service.values(), endpoint.service.peer_values(&server));
+            return self.record_edge(client, server, DATABASE, Some(&endpoint), Some(&endpoint), bounds);
         }
         let id = span_key(&view.trace_id, view.span_id);
         let mut callees: SmallVec<[EdgeEndpoint; 1]> = SmallVec::new();
@@ -201,8 +201,8 @@ impl ServiceGraph {
             Some(parent) => self.store_unpaired(parent, view.span_id, endpoint),
             None => {
                 let client = span.peer(PeerAttribute::Service).unwrap_or(USER.into());
-                let server = Arc::clone(&endpoint.service);
-                self.record_edge(&client, &server, VIRTUAL, None, Some(&endpoint), bounds);
+                let (client, server) = (endpoint.service.peer_values(&client), endpoint.service.values());
+                self.record_edge(client, server, VIRTUAL, None, Some(&endpoint), bounds);
             }
         }
     }
@@ -253,20 +253,20 @@ impl ServiceGraph {
     fn record_pair(&mut self, caller: &EdgeEndpoint, callee: &EdgeEndpoint, bounds: &BucketBounds) {
         let is_message = caller.is_message || callee.is_message;
         let connection = if is_message { MESSAGING } else { "" };
-        let (client, server) = (Arc::clone(&caller.service), Arc::clone(&callee.service));
-        self.record_edge(&client, &server, connection, Some(caller), Some(callee), bounds);
+        let (client, server) = (caller.service.values(), callee.service.values());
+        self.record_edge(client, server, connection, Some(caller), Some(callee), bounds);
     }
 
     fn record_edge(
         &mut self,
-        client: &str,
-        server: &str,
+        client: [&str; 3],
+        server: [&str; 3],
         connection: &str,
         caller: Option<&EdgeEndpoint>,
         callee: Option<&EdgeEndpoint>,
         bounds: &BucketBounds,
     ) {
-        let key = self.key.begin(client.as_bytes()).push(server.as_bytes()).push(connection.as_bytes()).key();
+        let key = build_key(&mut self.key, client, server, connection);
         let edge = match self.edges.get_mut(key) {
             Some(edge) => edge,
             None => self.edges.entry(key.into()).or_default(),
@@ -289,8 +289,15 @@ impl ServiceGraph {
         let mut expired = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
         for (_, caller) in expired.callers.drain().filter(|(_, caller)| !caller.is_paired) {
             if let Some(peer) = &caller.peer {
-                let endpoint = Some(&caller.endpoint);
-                self.record_edge(&caller.endpoint.service, peer, VIRTUAL, endpoint, endpoint, bounds);
+                let (endpoint, service) = (Some(&caller.endpoint), &caller.endpoint.service);
+                self.record_edge(
+                    service.values(),
+                    service.peer_values(peer),
+                    VIRTUAL,
+                    endpoint,
+                    endpoint,
+                    bounds,
+                );
             }
         }
         expired.callees.clear();
@@ -304,6 +311,19 @@ impl ServiceGraph {
             .iter()
             .all(|period| period.callers.is_empty() && period.callees.is_empty())
     }
+}
+
+/// Merges the edges that differ only in namespaces and environments.
+pub(super) fn remove_scopes(edges: HashMap<LabelKey, EdgeStats>) -> HashMap<LabelKey, EdgeStats> {
+    let mut merged: HashMap<LabelKey, EdgeStats> = HashMap::default();
+    for (key, edge) in edges {
+        let total = merged.entry(unscoped_key(&key)).or_default();
+        total.count = total.count.saturating_add(edge.count);
+        total.failed = total.failed.saturating_add(edge.failed);
+        total.client.merge(edge.client);
+        total.server.merge(edge.server);
+    }
+    merged
 }
 
 /// Returns the number of calls that an observed call represents. Spans of one trace are sampled by the same

@@ -8,6 +8,7 @@ use tricord_model::{
 
 use super::counter::CallStats;
 use super::durations::DurationHistogram;
+use super::edge_key::EDGE_LABELS;
 use super::edges::EdgeStats;
 use super::labels::{OVERFLOW_LABEL, ROOT_LABELS, key_values, kind_label, status_label, to_label_name};
 use super::settings::SpanMetricsConfig;
@@ -85,15 +86,11 @@ impl SeriesNames {
 
     /// Converts an edge key into labels. A key with only a client is an overflow key.
     pub(super) fn edge_labels<'a>(&self, key: &'a [u8]) -> LabelSet<'a> {
-        let mut values = key_values(key);
-        let client = values.next().unwrap_or_default();
-        let Some(server) = values.next() else { return overflow_labels("client", client) };
-        let connection = values.next().unwrap_or_default();
-        normalize_labels(vec![
-            ("client", client.into()),
-            ("connection_type", connection.into()),
-            ("server", server.into()),
-        ])
+        let mut set: LabelSet<'a> = EDGE_LABELS.into_iter().zip(key_values(key).map(Cow::from)).collect();
+        if set.len() == 1 {
+            set.push((OVERFLOW_LABEL, "true".into()));
+        }
+        normalize_labels(set)
     }
 }
 
@@ -227,8 +224,23 @@ fn float(value: f64) -> SampleValue {
 
 #[cfg(test)]
 mod tests {
+    use super::super::edge_key::build_key;
     use super::super::labels::KeyBuffer;
     use super::*;
+
+    #[test]
+    fn edges_have_only_the_scope_labels_that_are_set() {
+        let (names, mut buffer) = (SeriesNames::new(&SpanMetricsConfig::default()), KeyBuffer::default());
+        let key = build_key(&mut buffer, ["web", "", ""], ["shop", "store", "live"], "");
+        let expected = [
+            ("client", "web"),
+            ("server", "shop"),
+            ("server_deployment_environment_name", "live"),
+            ("server_service_namespace", "store"),
+        ];
+        assert_eq!(names.edge_labels(key), expected.map(|(name, value)| (name, Cow::from(value))));
+        assert_eq!(names.edge_labels(b"web"), overflow_labels("client", "web"));
+    }
 
     #[test]
     fn colliding_dimensions_keep_every_value() {

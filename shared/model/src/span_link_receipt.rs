@@ -17,8 +17,13 @@ const STATUS_CODE_ERROR: u64 = 2;
 /// Maximum number of links per span that produce receipts. Further links are ignored.
 const MAX_LINKS: usize = 1000;
 
-/// Longer service names are omitted, because the name is copied for every link.
+/// Longer service names, namespaces and environments are omitted, because they are copied for every link.
 const MAX_SERVICE_BYTES: usize = 2048;
+
+/// The flags of an encoded receipt.
+const FLAG_FAILED: u8 = 1;
+const FLAG_SERVICE: u8 = 2;
+const FLAG_SCOPE: u8 = 4;
 
 /// Records that a consumer span received a message from a producer span in another trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,6 +46,10 @@ pub struct SpanLinkReceipt<'a> {
     pub failed: bool,
     /// The consumer's service name, or empty if it has none.
     pub service: Cow<'a, str>,
+    /// The consumer's service namespace, or empty if it has none.
+    pub namespace: Cow<'a, str>,
+    /// The consumer's deployment environment, or empty if it has none.
+    pub environment: Cow<'a, str>,
 }
 
 impl<'a> SpanLinkReceipt<'a> {
@@ -74,8 +83,13 @@ impl<'a> SpanLinkReceipt<'a> {
         }
         producers.sort_unstable();
         producers.dedup();
-        let service = attribute_text(&span.resource, 1, "service.name");
-        let service = service.filter(|name| name.len() <= MAX_SERVICE_BYTES).unwrap_or_default();
+        let attribute =
+            |key: &str| attribute_text(&span.resource, 1, key).filter(|text| text.len() <= MAX_SERVICE_BYTES);
+        let service = attribute("service.name").unwrap_or_default();
+        let namespace = attribute("service.namespace").unwrap_or_default();
+        let environment = attribute("deployment.environment.name")
+            .or_else(|| attribute("deployment.environment"))
+            .unwrap_or_default();
         let weight = span_weight(&span.trace_id, std::str::from_utf8(trace_state).unwrap_or_default());
         let receipt = |(producer_trace_id, producer_span_id)| Self {
             producer_trace_id,
@@ -87,6 +101,8 @@ impl<'a> SpanLinkReceipt<'a> {
             weight,
             failed: status == STATUS_CODE_ERROR,
             service: service.clone(),
+            namespace: namespace.clone(),
+            environment: environment.clone(),
         };
         producers.into_iter().map(receipt).collect()
     }
@@ -98,11 +114,14 @@ impl<'a> SpanLinkReceipt<'a> {
     }
 }
 
-/// Encodes receipts. The service name is written only if it differs from that of the previous receipt.
+/// Encodes receipts. The service name and its scope (namespace and environment) are each written only if they
+/// differ from those of the previous receipt.
 #[derive(Clone, Debug, Default)]
 pub struct ReceiptWriter {
     bytes: Vec<u8>,
     service: String,
+    namespace: String,
+    environment: String,
 }
 
 impl ReceiptWriter {
@@ -111,7 +130,11 @@ impl ReceiptWriter {
         let mut record = Vec::with_capacity(96);
         let out = &mut Writer::new(&mut record);
         let has_new_service = receipt.service != self.service;
-        out.u8(u8::from(receipt.failed) | u8::from(has_new_service) << 1);
+        let has_new_scope = receipt.namespace != self.namespace || receipt.environment != self.environment;
+        let flag = |flag: u8, is_set: bool| if is_set { flag } else { 0 };
+        out.u8(flag(FLAG_FAILED, receipt.failed)
+            | flag(FLAG_SERVICE, has_new_service)
+            | flag(FLAG_SCOPE, has_new_scope));
         out.raw(&receipt.producer_trace_id.0);
         out.raw(&receipt.producer_span_id);
         out.raw(&receipt.trace_id.0);
@@ -122,6 +145,12 @@ impl ReceiptWriter {
         if has_new_service {
             out.str(&receipt.service);
             (*receipt.service).clone_into(&mut self.service);
+        }
+        if has_new_scope {
+            out.str(&receipt.namespace);
+            out.str(&receipt.environment);
+            (*receipt.namespace).clone_into(&mut self.namespace);
+            (*receipt.environment).clone_into(&mut self.environment);
         }
         Writer::new(&mut self.bytes).bytes(&record);
     }
@@ -138,13 +167,15 @@ impl ReceiptWriter {
 pub struct ReceiptReader<'a> {
     input: Reader<'a>,
     service: &'a str,
+    namespace: &'a str,
+    environment: &'a str,
 }
 
 impl<'a> ReceiptReader<'a> {
     /// Creates a reader over encoded receipts.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
-        Self { input: Reader::new(bytes), service: "" }
+        Self { input: Reader::new(bytes), service: "", namespace: "", environment: "" }
     }
 
     fn read_receipt(&mut self) -> Result<SpanLinkReceipt<'a>, CodecError> {
@@ -159,8 +190,11 @@ impl<'a> ReceiptReader<'a> {
         let ([producer_trace_id, trace_id], [producer_span_id, span_id]) = (trace_ids, span_ids);
         let start_ns = record.u64()?;
         let (end_ns, weight) = (start_ns.saturating_add(record.u64()?), record.u64()?);
-        if flags & 2 != 0 {
+        if flags & FLAG_SERVICE != 0 {
             self.service = record.str()?;
+        }
+        if flags & FLAG_SCOPE != 0 {
+            (self.namespace, self.environment) = (record.str()?, record.str()?);
         }
         Ok(SpanLinkReceipt {
             producer_trace_id,
@@ -170,8 +204,10 @@ impl<'a> ReceiptReader<'a> {
             start_ns,
             end_ns,
             weight,
-            failed: flags & 1 != 0,
+            failed: flags & FLAG_FAILED != 0,
             service: self.service.into(),
+            namespace: self.namespace.into(),
+            environment: self.environment.into(),
         })
     }
 }

@@ -7,6 +7,7 @@ use opentelemetry_proto::tonic::trace::v1::{Span as OtlpSpan, Status, span::Link
 use prost::Message;
 use tricord_model::{ReceiptWriter, SpanRecord, TraceId, encode_spans_with_note};
 
+use super::super::edges::remove_scopes;
 use super::super::labels::key_values;
 use super::super::span::kind::{CLIENT, CONSUMER, INTERNAL, PRODUCER, SERVER};
 use super::*;
@@ -163,6 +164,58 @@ fn graph_includes_databases_queues_and_virtual_nodes() {
         "an unpaired call expires after one more period"
     );
     assert!(shard.0.end_period().is_empty() && shard.0.tenants.is_empty());
+}
+
+/// Returns the spans of a trace in which `web` calls `shop`, which uses a database and sends a message, and
+/// the span that consumes the message in another trace. Span IDs start after `base`.
+fn purchase(base: u8, scope: &[(&str, &str)]) -> (Vec<SpanRecord>, SpanRecord) {
+    let scoped = |service: &str, kind: u8, id: u8, parent: u8, attrs: &[(&str, &str)]| {
+        let attributes = attributes(&[&[("service.name", service)][..], scope].concat());
+        let resource = Resource { attributes, ..Resource::default() }.encode_to_vec().into();
+        SpanRecord { resource, ..span(service, kind, base + id, parent, attrs) }
+    };
+    let spans = vec![
+        scoped("web", CLIENT, 1, 0, &[]),
+        scoped("shop", SERVER, 2, base + 1, &[]),
+        scoped("shop", CLIENT, 3, base + 2, &[("db.name", "orders")]),
+        scoped("shop", PRODUCER, 4, base + 2, &[]),
+    ];
+    let consumer = scoped("mail", CONSUMER, 5, 0, &[("link", (base + 4).to_string().as_str())]);
+    (spans, SpanRecord { trace_id: TraceId([9; 16]), ..consumer })
+}
+
+fn shard_with_purchases(scopes: [&[(&str, &str)]; 2]) -> TestShard {
+    let mut shard = TestShard::new(&SpanMetricsConfig::default());
+    for (base, scope) in [10, 20].into_iter().zip(scopes) {
+        let (spans, consumer) = purchase(base, scope);
+        shard.add(&spans);
+        shard.add_receipts(&[consumer]);
+    }
+    shard
+}
+
+const SCOPES: [&[(&str, &str)]; 2] = [
+    &[("service.namespace", "eu"), ("deployment.environment.name", "live")],
+    &[("deployment.environment", "test")],
+];
+
+#[test]
+fn edges_are_separated_by_namespace_and_environment() {
+    let expected = [
+        "shop mail messaging_system  test  test",
+        "shop mail messaging_system eu live eu live",
+        "shop orders database  test  test",
+        "shop orders database eu live  live",
+        "web shop   test  test",
+        "web shop  eu live eu live",
+    ];
+    assert_eq!(shard_with_purchases(SCOPES).edges(), expected.map(|text| edge(text, 1, 0)));
+}
+
+#[test]
+fn removing_scopes_gives_the_edges_of_older_versions() {
+    let scoped = shard_with_purchases(SCOPES).end_period().edges;
+    assert_eq!(remove_scopes(scoped), shard_with_purchases([&[], &[]]).end_period().edges);
 }
 
 #[test]

@@ -93,17 +93,17 @@ fn spans_stay_in_backlog_until_counted_and_retries_are_ignored() {
     node.reopen();
     let retry = node.write(0, request());
     assert_eq!((retry.spans, retry.duplicates), (0, 2));
-    append(&node, node.store().span_period_end_entry(Seq(0)));
+    append(&node, node.store().span_period_end_entry(Seq(0), Epoch(1)));
     let found = node.store().spans_to_count(shard, Seq(0), u64::MAX).unwrap();
-    let [(Seq(1), SpanEntry::Spans(tenant, section)), (Seq(2), SpanEntry::PeriodEnd(Epoch(1)))] = &found[..]
-    else {
+    let [(Seq(1), SpanEntry::Spans(tenant, section)), (Seq(2), end)] = &found[..] else {
         panic!("{found:?}")
     };
+    assert_eq!(*end, SpanEntry::PeriodEnd { epoch: Epoch(1), has_edge_scopes: true });
     assert_eq!((tenant, SpansView::read(section).unwrap().count()), (&Tenant::default(), 2));
     // Each period end confirms the delivery of the earlier periods, so the backlog is empty after a few
     // periods.
     for seq in 2..6 {
-        append(&node, node.store().span_period_end_entry(Seq(seq)));
+        append(&node, node.store().span_period_end_entry(Seq(seq), Epoch(1)));
     }
     assert!(!node.store().has_spans_to_count(shard));
     node.store().flush().unwrap();
@@ -123,6 +123,8 @@ fn receipt(sender: u8, start_ms: i64) -> SpanLinkReceipt<'static> {
         weight: 3,
         failed: sender == 2,
         service: if sender == 3 { "other" } else { "mail" }.into(),
+        namespace: if sender == 2 { "shop" } else { "" }.into(),
+        environment: if sender == 1 { "" } else { "staging" }.into(),
     }
 }
 
@@ -147,7 +149,7 @@ fn receipts_stay_in_backlog_until_counted() {
         let found = node.store().spans_to_count(ShardId(0), Seq(0), u64::MAX).unwrap();
         let sections = found.iter().map(|(_, entry)| match entry {
             SpanEntry::Spans(_, section) => receipts(section),
-            SpanEntry::PeriodEnd(_) => panic!("unexpected period end"),
+            SpanEntry::PeriodEnd { .. } => panic!("unexpected period end"),
         });
         let found: Vec<_> = sections.flat_map(ReceiptReader::new).map(Result::unwrap).collect();
         // The last receipt is too far in the future and is rejected, as its span would be.

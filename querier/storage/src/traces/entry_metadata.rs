@@ -14,7 +14,9 @@ pub(crate) enum EntryMetadata {
     ///
     /// A restore sets the epoch of every entry to 0, and keeps the original epoch in `epoch`. The epoch is
     /// part of a period's identity, so a period that was delivered before the backup is not counted again.
-    PeriodEnd { delivered: Seq, epoch: Option<Epoch> },
+    ///
+    /// `has_edge_scopes` requires `epoch`, which precedes it in the encoding. Older versions set neither.
+    PeriodEnd { delivered: Seq, epoch: Option<Epoch>, has_edge_scopes: bool },
     /// Hashes of the batches that are included in the entry's totals, for retry detection.
     BatchHashes(Vec<u64>),
     /// The cluster itself generated the entry's samples, so a restore may replace them.
@@ -28,6 +30,9 @@ const TAG_PERIOD_END: u8 = 2;
 const TAG_BATCH_HASHES: u8 = 3;
 const TAG_INTERNAL: u8 = 4;
 
+/// The flag of a period end for `has_edge_scopes`.
+const FLAG_EDGE_SCOPES: u8 = 1;
+
 impl EntryMetadata {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
@@ -37,10 +42,15 @@ impl EntryMetadata {
                 out.u8(TAG_COUNT_SPANS);
                 out.raw(&hash.to_le_bytes());
             }
-            Self::PeriodEnd { delivered, epoch } => {
+            Self::PeriodEnd { delivered, epoch, has_edge_scopes } => {
                 out.u8(TAG_PERIOD_END);
                 out.u64(delivered.0);
-                epoch.iter().for_each(|epoch| out.u64(epoch.0));
+                if let Some(epoch) = epoch {
+                    out.u64(epoch.0);
+                    if *has_edge_scopes {
+                        out.u8(FLAG_EDGE_SCOPES);
+                    }
+                }
             }
             Self::BatchHashes(hashes) => {
                 out.u8(TAG_BATCH_HASHES);
@@ -64,6 +74,7 @@ impl EntryMetadata {
                 Self::PeriodEnd {
                     delivered,
                     epoch: if input.is_empty() { None } else { Some(Epoch(input.u64()?)) },
+                    has_edge_scopes: !input.is_empty() && input.u8()? & FLAG_EDGE_SCOPES != 0,
                 }
             }
             TAG_INTERNAL => Self::Internal,
@@ -86,4 +97,22 @@ impl EntryMetadata {
 pub fn receipts(section: &[u8]) -> &[u8] {
     let count_body = span_note(section).and_then(|metadata| metadata.strip_prefix(&[TAG_COUNT_SPANS]));
     count_body.and_then(|metadata| metadata.get(size_of::<u64>()..)).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn period_ends_of_all_versions_round_trip() {
+        for (bytes, epoch, has_edge_scopes) in [
+            (&[2_u8, 7][..], None, false),
+            (&[2, 7, 3][..], Some(Epoch(3)), false),
+            (&[2, 7, 3, 1][..], Some(Epoch(3)), true),
+        ] {
+            let metadata = EntryMetadata::PeriodEnd { delivered: Seq(7), epoch, has_edge_scopes };
+            assert_eq!(metadata.encode(), bytes);
+            assert_eq!(EntryMetadata::decode(bytes).unwrap(), metadata);
+        }
+    }
 }

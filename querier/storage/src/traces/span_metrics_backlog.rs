@@ -74,8 +74,14 @@ impl RecentEntries {
 pub enum SpanEntry {
     /// A tenant's encoded spans, to be read with [`SpansView`](tricord_model::SpansView).
     Spans(Tenant, Bytes),
-    /// The end of a period, with the epoch in which it was written.
-    PeriodEnd(Epoch),
+    /// The end of a period.
+    PeriodEnd {
+        /// The epoch in which the entry was written.
+        epoch: Epoch,
+        /// Whether the period's service graph edges are labeled with namespaces and environments. This is
+        /// false if an older version wrote the entry.
+        has_edge_scopes: bool,
+    },
 }
 
 impl SpanMetricsBacklog {
@@ -204,28 +210,29 @@ impl Store {
     }
 
     /// Returns an entry that ends a period and records that metrics have been delivered up to the period end
-    /// `delivered`.
+    /// `delivered`. The caller must append the entry in `epoch`.
     #[must_use]
-    pub fn span_period_end_entry(&self, delivered: Seq) -> ValidatedBatch {
-        ValidatedBatch { payload: period_end_payload(delivered, None), ..ValidatedBatch::default() }
+    pub fn span_period_end_entry(&self, delivered: Seq, epoch: Epoch) -> ValidatedBatch {
+        ValidatedBatch { payload: period_end_payload(delivered, epoch, true), ..ValidatedBatch::default() }
     }
 }
 
-fn period_end_payload(delivered: Seq, epoch: Option<Epoch>) -> Bytes {
+fn period_end_payload(delivered: Seq, epoch: Epoch, has_edge_scopes: bool) -> Bytes {
     let mut sections = NonSeriesSections::default();
     let [spans, ..] = &mut sections.events;
-    *spans = EntryMetadata::PeriodEnd { delivered, epoch }.to_span_section().into();
+    *spans =
+        EntryMetadata::PeriodEnd { delivered, epoch: Some(epoch), has_edge_scopes }.to_span_section().into();
     PayloadWriter::default().finish(&Tenant::self_monitoring(), &sections)
 }
 
-/// Converts the payload of a backup's entry for a restore. If the entry ends a period, its original `epoch`
-/// is added to the payload. Other payloads are returned unchanged.
+/// Converts the payload of a backup's entry for a restore. If the entry ends a period and lacks its original
+/// `epoch`, the epoch is added to the payload. Other payloads are returned unchanged.
 pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
     /// An entry that ends a period is much smaller than this, so larger entries need no decoding.
     const MAX_PERIOD_END_BYTES: usize = 256;
     match (payload.len() <= MAX_PERIOD_END_BYTES).then(|| decode_metadata(&payload)) {
-        Some(Ok((_, _, Some(EntryMetadata::PeriodEnd { delivered, epoch: None })))) => {
-            period_end_payload(delivered, Some(epoch))
+        Some(Ok((_, _, Some(EntryMetadata::PeriodEnd { delivered, epoch: None, .. })))) => {
+            period_end_payload(delivered, epoch, false)
         }
         _ => payload,
     }
@@ -242,8 +249,8 @@ impl EntryMetadata {
 fn decode_span_entry(bytes: &Bytes, epoch: Epoch) -> Result<Option<SpanEntry>, Error> {
     Ok(match decode_metadata(bytes)? {
         (tenant, spans, Some(EntryMetadata::CountSpans(_))) => Some(SpanEntry::Spans(tenant, spans)),
-        (_, _, Some(EntryMetadata::PeriodEnd { epoch: original, .. })) => {
-            Some(SpanEntry::PeriodEnd(original.unwrap_or(epoch)))
+        (_, _, Some(EntryMetadata::PeriodEnd { epoch: original, has_edge_scopes, .. })) => {
+            Some(SpanEntry::PeriodEnd { epoch: original.unwrap_or(epoch), has_edge_scopes })
         }
         _ => None,
     })
