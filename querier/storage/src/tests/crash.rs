@@ -147,7 +147,7 @@ fn rejects_locked_or_incompatible_directory() {
     let other = StoreConfig { window_ms: 60_000, ..node.config.clone() };
     assert!(matches!(Store::open(other, &|_| {}), Err(Error::Invalid(_))));
     std::fs::write(node.config.dir.join("FORMAT"), "format=8\nwindow_ms=1800000\n").unwrap();
-    assert!(matches!(node.open(), Err(Error::NewerFormat { found: 7, supported: 6 })));
+    assert!(matches!(node.open(), Err(Error::NewerFormat { found: 8, supported: 7 })));
     for corrupt in [&b""[..], b"format=\xff\nwindow_ms=1800000\n"] {
         std::fs::write(node.config.dir.join("FORMAT"), corrupt).unwrap();
         assert!(matches!(node.open(), Err(Error::Corrupt(_))));

@@ -2,8 +2,8 @@
 //! names.
 //!
 //! Number 0 is the default class and [`ARCHIVE_CLASS`] that of archives; the file lists neither. Any other
-//! class is assigned a permanent number when the store is first opened with it.
-//! Numbers are local to a data directory, so snapshots carry class names.
+//! class is assigned a permanent number when the store is first opened with it. Numbers are local to a data
+//! directory, so snapshots carry class names.
 
 use std::collections::BTreeMap;
 use std::path::Path;
