@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use tricord_fragment::QueryLimits;
+use tricord_model::Tenant;
 
 use crate::error::Error;
 use crate::limits::TenantQueryLimits;
@@ -60,6 +61,20 @@ impl QueryContext {
     pub fn without_shard_wait(mut self) -> Self {
         self.awaits_missing_shards = false;
         self
+    }
+
+    /// Returns a context that reads `tenant`, usually an archive, with the same limits and deadline.
+    #[must_use]
+    pub fn for_tenant(&self, tenant: Tenant) -> Self {
+        Self { tenants: tenant.into(), ..self.clone() }
+    }
+
+    /// Returns the query's only tenant.
+    ///
+    /// # Errors
+    /// [`Error::BadData`] if the query reads several tenants.
+    pub fn single_tenant(&self) -> Result<&Tenant, Error> {
+        self.tenants.single()
     }
 
     pub(crate) fn allows_partial(&self) -> bool {

@@ -26,6 +26,19 @@ const MAX_DELETE_TIMEOUT: Duration = Duration::from_secs(30);
 /// # Errors
 /// Names the shards that did not acknowledge the delete, and the reasons. The other shards have applied it.
 pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+    delete_in_shards(engine, tenant, deletion, |_, _| true).await
+}
+
+/// Applies `deletion` on the shards that `is_selected` accepts, given a shard and the number of shards.
+pub(crate) async fn delete_in_shards(
+    engine: &Engine,
+    tenant: &Tenant,
+    deletion: &DeletionSpec,
+    is_selected: impl Fn(ShardId, u32) -> bool + Send,
+) -> Result<(), Error> {
+    if tenant.is_archive() && !engine.supports_archives() {
+        return Ok(());
+    }
     let cluster = engine.scatter().cluster();
     let deadline = Instant::now() + engine.settings().query_timeout.min(MAX_DELETE_TIMEOUT);
     let mut bytes = Vec::new();
@@ -38,7 +51,8 @@ pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -
         return Err(Error::BadData(message));
     }
     let map = cluster.map_with_shards(deadline).await?;
-    let parts = map.shards.iter().map(|config| (config.shard, Bytes::new())).collect();
+    let mut parts: Vec<_> = map.shards.iter().map(|config| (config.shard, Bytes::new())).collect();
+    parts.retain(|(shard, _)| is_selected(*shard, map.shard_count()));
     let delete = DeleteCommand { tenant, deletion: bytes.into() };
     let responses = cluster.call_primaries(&delete, parts, deadline).await;
     let failed: BTreeMap<ShardId, WireError> =
@@ -70,7 +84,7 @@ impl PrimaryRequest for DeleteCommand<'_> {
 }
 
 /// Returns an error that lists the failed shards, grouped by reason.
-fn combine_shard_errors(failed: &BTreeMap<ShardId, WireError>) -> Error {
+pub(crate) fn combine_shard_errors(failed: &BTreeMap<ShardId, WireError>) -> Error {
     let mut reasons: BTreeMap<&str, Vec<ShardId>> = BTreeMap::new();
     for (shard, error) in failed {
         // Data nodes prefix errors with the shard. Remove the prefix so that equal reasons form one group.

@@ -1,10 +1,13 @@
 //! The state that all queries share.
 
 use tricord_metadata_client::ClusterHandle;
+use tricord_model::Tenant;
+use tricord_routing::ARCHIVES_FORMAT_LEVEL;
 use tricord_runtime::MemoryBudget;
 
 use crate::admission::AdmissionLimit;
 use crate::context::QueryContext;
+use crate::document_cache::DocumentCache;
 use crate::error::Error;
 use crate::limits::TenantQueryLimits;
 use crate::metrics::EngineMetrics;
@@ -24,6 +27,7 @@ pub struct Engine {
     admission: AdmissionLimit,
     memory: MemoryBudget,
     metrics: EngineMetrics,
+    documents: DocumentCache,
 }
 
 impl Engine {
@@ -52,7 +56,8 @@ impl Engine {
             settings.max_queued_queries,
             metrics.clone(),
         );
-        Self { scatter, settings, admission, memory, metrics }
+        let documents = DocumentCache::new(memory.clone());
+        Self { scatter, settings, admission, memory, metrics, documents }
     }
 
     /// Returns the context for one query over `tenants`, and starts its timeout. `now_ms` determines which
@@ -69,9 +74,22 @@ impl Engine {
 
     /// Waits for a query's permit. Fails if the queue is full or the deadline passes.
     pub(crate) async fn admit(&self, context: &QueryContext) -> Result<QueryResources, Error> {
+        // A query of an archive counts toward its owner's concurrency limit.
         let tenants = context.tenants.to_string();
-        let permit = self.admission.acquire(&tenants, context.max_concurrent, context.deadline).await?;
+        let permit = self
+            .admission
+            .acquire(Tenant::owner_in(&tenants), context.max_concurrent, context.deadline)
+            .await?;
         Ok(QueryResources::new(permit))
+    }
+
+    /// Returns whether all data nodes can store archives. Until then, no archive has data.
+    pub(crate) fn supports_archives(&self) -> bool {
+        self.scatter.cluster().map().format_level >= ARCHIVES_FORMAT_LEVEL
+    }
+
+    pub(crate) fn document_cache(&self) -> &DocumentCache {
+        &self.documents
     }
 
     /// Returns the component that sends fragments to data nodes.

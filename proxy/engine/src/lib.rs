@@ -12,18 +12,22 @@
 //! | [`series_reader`] | raw samples, one selector at a time |
 //! | [`rules`], [`alert_evidence`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
+//! | [`write`](mod@write), [`documents`] | writes to archives, and small named documents stored there |
 //!
 //! Every query waits for a permit ([`admission`]), is split into fragments ([`plan`]), runs on one replica of each shard
 //! ([`scatter`]) and has its partials combined ([`merge`]). Planning and merging are synchronous. A result comes with its
 //! [`resources::QueryResources`], which the client keeps until it has sent the result. Dropping a query's future cancels
 //! the query on all data nodes.
 //!
-//! The engine knows no client protocol. Its only state is the shard map, the admission queue and recent latencies.
+//! The engine knows no client protocol. Its only state is the shard map, the admission queue, recent latencies
+//! and cached documents.
 
 pub mod admission;
 pub mod alert_evidence;
 mod context;
 pub mod delete;
+mod document_cache;
+pub mod documents;
 mod engine;
 mod error;
 pub mod execution_stats;
@@ -40,9 +44,11 @@ pub mod scatter;
 pub mod series_reader;
 mod session;
 mod settings;
+pub mod tags;
 mod tenant_fanout;
 mod tenants;
 pub mod traceql;
+pub mod write;
 
 pub use context::QueryContext;
 pub use engine::Engine;

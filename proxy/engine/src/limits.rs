@@ -30,7 +30,9 @@ impl TenantQueryLimits {
             max_concurrent: settings.max_concurrent_queries,
         };
         let tenant_limits = |tenant: &Tenant| {
-            map.limits.get(tenant.as_str()).map_or(defaults, |overrides| defaults.with_overrides(overrides))
+            map.limits
+                .get(tenant.owner_name())
+                .map_or(defaults, |overrides| defaults.with_overrides(overrides))
         };
         tenants.all().iter().map(tenant_limits).reduce(Self::strictest).unwrap_or(defaults)
     }

@@ -31,6 +31,8 @@ pub(crate) async fn fetch(
 ) -> Result<ScatterResult, Error> {
     let fanout = TenantFanout { engine, context, shards, selection };
     match context.tenants.all() {
+        // Data nodes of earlier releases would reject the name of the archive.
+        [tenant] if tenant.is_archive() && !engine.supports_archives() => Ok(ScatterResult::default()),
         [tenant] => engine.scatter().run(&fanout.build_job(tenant, body)).await,
         _ => Box::pin(fanout.fetch_all(body)).await,
     }

@@ -1,0 +1,3 @@
+//! Tags: columns of uploaded tables that queries can use as labels.
+
+pub mod table;

@@ -1,0 +1,275 @@
+//! Writes data that the proxy itself produces, usually to an [archive](Tenant::archive).
+//!
+//! Data is routed as the ingester routes it, but no ingest limits or log rules apply, so callers must bound
+//! what they write. All functions return after the data is durable. A write that fails may have been applied
+//! on some shards, and can be repeated. Data is encoded on the calling thread, so write a few megabytes at a
+//! time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use tricord_metadata_client::{PrimaryMessage, PrimaryRequest, ShardPart};
+use tricord_model::{
+    BatchWriter, Labels, LogRow, LogsWriter, Sample, SampleValue, SeriesBatch, SeriesData, ShardId,
+    SpanRecord, Tenant,
+};
+use tricord_routing::{ARCHIVES_FORMAT_LEVEL, ShardMap, series_shard, trace_shard};
+use tricord_wire::Error as WireError;
+use tricord_wire::proto::datanode as pb;
+
+use crate::delete::combine_shard_errors;
+use crate::engine::Engine;
+use crate::error::Error;
+use crate::resources::QueryResources;
+
+/// Upper limit on the timeout of one round of batches.
+const MAX_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a write waits for archives to be enabled. A new cluster raises its format level within seconds.
+const FORMAT_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
+/// Approximate maximum size of a batch before compression. A larger item gets a batch of its own.
+const TARGET_BATCH_BYTES: usize = 4 << 20;
+/// A series is split into parts of this many samples, so that it can span batches.
+const MAX_PART_SAMPLES: usize = 2048;
+/// Estimated encoded size of a float sample, and of the fixed fields of any other item.
+const ITEM_BYTES: usize = 32;
+
+/// A log record with its stream labels.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LogRecord {
+    /// The labels of the stream.
+    pub labels: Labels,
+    /// Timestamp in nanoseconds since the Unix epoch.
+    pub time_ns: i64,
+    /// The log line.
+    pub line: String,
+    /// Structured metadata, in any order. If a name repeats, the last value wins.
+    pub metadata: Vec<(String, String)>,
+}
+
+/// Encoded batches, in rounds with at most one batch per shard. Rounds are sent in order.
+type BatchRounds = Vec<Vec<(ShardId, Bytes)>>;
+
+/// Writes log records. Equal records in one call are all stored. A shard drops a stream's records as a retry
+/// if a recent call wrote exactly the same records to the tenant, even if they have since been deleted.
+///
+/// # Errors
+/// [`Error::Unavailable`] if a shard does not acknowledge the write, or if the cluster does not support
+/// archives yet. [`Error::BadData`] if some data is rejected, for example because it is in the future.
+pub async fn write_logs(engine: &Engine, tenant: &Tenant, records: &[LogRecord]) -> Result<(), Error> {
+    let shards = wait_until_writable(engine, tenant).await?;
+    let place = |record: &LogRecord| {
+        let metadata: usize = record.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
+        let bytes = label_bytes(&record.labels) + record.line.len() + metadata;
+        (series_shard(tenant, &record.labels, shards), bytes)
+    };
+    let rounds = build_rounds(records, place, encode_logs);
+    send_rounds(engine, tenant, rounds).await
+}
+
+/// Writes samples and exemplars.
+///
+/// # Errors
+/// Same as [`write_logs`].
+pub async fn write_series(engine: &Engine, tenant: &Tenant, series: &[SeriesBatch]) -> Result<(), Error> {
+    let shards = wait_until_writable(engine, tenant).await?;
+    send_rounds(engine, tenant, build_series_rounds(tenant, shards, series)).await
+}
+
+/// Writes spans.
+///
+/// # Errors
+/// Same as [`write_logs`].
+pub async fn write_spans(engine: &Engine, tenant: &Tenant, spans: &[SpanRecord]) -> Result<(), Error> {
+    let shards = wait_until_writable(engine, tenant).await?;
+    let place = |span: &SpanRecord| {
+        (
+            trace_shard(tenant, &span.trace_id, shards),
+            span.span.len() + span.resource.len() + span.scope.len(),
+        )
+    };
+    let rounds = build_rounds(spans, place, |spans, _, batch| batch.push_spans(spans));
+    send_rounds(engine, tenant, rounds).await
+}
+
+/// Waits until the cluster can store data of `tenant`, and returns its number of shards.
+pub(crate) async fn wait_until_writable(engine: &Engine, tenant: &Tenant) -> Result<u32, Error> {
+    let cluster = engine.scatter().cluster();
+    let map = cluster.map_with_shards(write_deadline(engine)).await?;
+    let is_supported = |map: &ShardMap| map.format_level >= ARCHIVES_FORMAT_LEVEL;
+    if tenant.is_archive() && cluster.wait_for(FORMAT_LEVEL_TIMEOUT, is_supported).await.is_err() {
+        return Err(Error::Unavailable(format!(
+            "storing tag tables, changes and snapshots requires format level {ARCHIVES_FORMAT_LEVEL}; \
+             upgrade all metadata members and data nodes (see `tricord cluster status`)"
+        )));
+    }
+    Ok(map.shard_count())
+}
+
+fn write_deadline(engine: &Engine) -> Instant {
+    Instant::now() + engine.settings().query_timeout.min(MAX_WRITE_TIMEOUT)
+}
+
+/// Splits `items` into batches, preserving their order within a shard. `place` returns an item's shard and
+/// size. `encode` receives the items of one batch and the number of its round.
+fn build_rounds<T>(
+    items: &[T],
+    place: impl Fn(&T) -> (ShardId, usize),
+    encode: impl Fn(&[&T], usize, &mut BatchWriter),
+) -> BatchRounds {
+    let mut by_shard: BTreeMap<ShardId, Vec<(usize, Vec<&T>)>> = BTreeMap::new();
+    for item in items {
+        let (shard, bytes) = place(item);
+        let (batches, bytes) = (by_shard.entry(shard).or_default(), bytes + ITEM_BYTES);
+        match batches.last_mut() {
+            Some((size, batch)) if *size + bytes <= TARGET_BATCH_BYTES => {
+                *size += bytes;
+                batch.push(item);
+            }
+            _ => batches.push((bytes, vec![item])),
+        }
+    }
+    let mut rounds: BatchRounds = vec![Vec::new(); by_shard.values().map(Vec::len).max().unwrap_or(0)];
+    for (shard, batches) in by_shard {
+        for (round, (_, batch)) in batches.iter().enumerate() {
+            let mut writer = BatchWriter::default();
+            encode(batch, round, &mut writer);
+            rounds[round].push((shard, writer.finish().into()));
+        }
+    }
+    rounds
+}
+
+fn encode_logs(records: &[&LogRecord], round: usize, batch: &mut BatchWriter) {
+    let mut chunk = LogsWriter::new();
+    for record in records {
+        let stream: Vec<(&str, &str)> = record.labels.iter().collect();
+        let metadata: BTreeMap<&str, &str> =
+            record.metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let metadata: Vec<(&str, &str)> = metadata.into_iter().collect();
+        chunk.push(&stream, &LogRow { time_ns: record.time_ns, line: &record.line, metadata: &metadata });
+    }
+    // Equal chunks of one write must not be mistaken for retries of each other.
+    chunk.salt_hashes(round as u64);
+    batch.push_log_chunk(&chunk.finish());
+}
+
+fn build_series_rounds(tenant: &Tenant, shards: u32, series: &[SeriesBatch]) -> BatchRounds {
+    let mut parts: Vec<(&Labels, SeriesData<'_>)> = Vec::new();
+    for SeriesBatch { labels, samples, exemplars, delta } in series {
+        let empty = SeriesData { delta: *delta, ..SeriesData::default() };
+        parts.extend(
+            samples.chunks(MAX_PART_SAMPLES).map(|samples| (labels, SeriesData { samples, ..empty })),
+        );
+        parts.extend(
+            exemplars.chunks(MAX_PART_SAMPLES).map(|exemplars| (labels, SeriesData { exemplars, ..empty })),
+        );
+    }
+    build_rounds(
+        &parts,
+        |(labels, data)| {
+            let samples: usize = data.samples.iter().map(sample_bytes).sum();
+            let exemplars: usize =
+                data.exemplars.iter().map(|exemplar| ITEM_BYTES + label_bytes(&exemplar.labels)).sum();
+            (series_shard(tenant, labels, shards), label_bytes(labels) + samples + exemplars)
+        },
+        |parts, _, batch| {
+            for (labels, data) in parts {
+                batch.push_series(labels.iter(), data);
+            }
+        },
+    )
+}
+
+fn label_bytes(labels: &Labels) -> usize {
+    labels.iter().map(|(name, value)| name.len() + value.len()).sum()
+}
+
+fn sample_bytes(sample: &Sample) -> usize {
+    match &sample.value {
+        SampleValue::Float(_) => ITEM_BYTES,
+        SampleValue::Histogram(histogram) => {
+            let buckets = histogram.positive_buckets.len() + histogram.negative_buckets.len();
+            4 * ITEM_BYTES + 8 * (buckets + histogram.custom_values.len())
+        }
+    }
+}
+
+async fn send_rounds(engine: &Engine, tenant: &Tenant, rounds: BatchRounds) -> Result<(), Error> {
+    let bytes: usize = rounds.iter().flatten().map(|(_, batch)| batch.len()).sum();
+    let mut memory = QueryResources::default();
+    memory.resize(bytes as u64, engine.memory())?;
+    let (cluster, command) = (engine.scatter().cluster(), WriteCommand { tenant });
+    for round in rounds {
+        let mut failed = BTreeMap::new();
+        for (shard, response) in cluster.call_primaries(&command, round, write_deadline(engine)).await {
+            match response {
+                Ok(counts) => check_accepted(&counts)?,
+                Err(error) => drop(failed.insert(shard, error)),
+            }
+        }
+        if !failed.is_empty() {
+            return Err(combine_shard_errors(&failed));
+        }
+    }
+    Ok(())
+}
+
+fn check_accepted(counts: &pb::WriteCounts) -> Result<(), Error> {
+    match counts.rejected_samples + counts.rejected_exemplars + counts.rejected_spans + counts.rejected_logs {
+        0 => Ok(()),
+        count => Err(Error::BadData(format!("{count} records were rejected: {}", counts.reasons.join("; ")))),
+    }
+}
+
+/// The write request to the primaries. Like a delete, it waits for an overloaded node.
+struct WriteCommand<'a> {
+    tenant: &'a Tenant,
+}
+
+impl PrimaryRequest for WriteCommand<'_> {
+    async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, WireError> {
+        let shard = |part: &ShardPart| pb::ShardWrite {
+            shard: part.shard.0,
+            epoch: part.epoch.0,
+            batch: part.body.clone(),
+            series: None,
+        };
+        let request = pb::WriteRequest {
+            cluster_id: message.map.cluster_id.clone(),
+            tenant: self.tenant.as_str().to_owned(),
+            shards: message.parts.iter().map(shard).collect(),
+            timeout_ms: message.timeout_ms(),
+            // A client requested the write, so a restore must not replace it.
+            internal: false,
+        };
+        let response = message.with_deadline(message.service.write(request)).await;
+        response
+            .map_err(|error| WireError { message: format!("data node {}: {error}", message.node), ..error })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tricord_model::Batch;
+
+    use super::*;
+
+    #[test]
+    fn long_series_is_split_into_ordered_rounds_on_its_shard() {
+        let (tenant, labels) = (Tenant::default(), Labels::from_pairs([("__name__", "up")]));
+        let sample = |t_ms| Sample { t_ms, start_ms: 0, value: SampleValue::Float(1.0) };
+        let samples: Vec<Sample> = (0..200_000).map(sample).collect();
+        let series =
+            SeriesBatch { labels: labels.clone(), samples: samples.clone(), ..SeriesBatch::default() };
+        let rounds = build_series_rounds(&tenant, 7, &[series]);
+        assert_eq!(rounds.len(), 2);
+        let mut written = Vec::new();
+        for (shard, batch) in rounds.into_iter().flatten() {
+            assert_eq!(shard, series_shard(&tenant, &labels, 7));
+            written.extend(Batch::decode(&batch).unwrap().series.into_iter().flat_map(|part| part.samples));
+        }
+        assert!(written == samples);
+    }
+}
