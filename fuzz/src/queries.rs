@@ -6,6 +6,7 @@ use axum::extract::FromRequest;
 use axum::http::Request;
 use futures::executor::block_on;
 use tricord_correlation::source_links::fuzz_stack_trace;
+use tricord_correlation::tags::fuzz_tag_table;
 use tricord_logql::ast::Expr;
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_promql::format::pretty;
@@ -24,12 +25,19 @@ pub(crate) const TARGETS: &[FuzzTarget] = &[
     FuzzTarget::new("traceql", traceql_seeds, |input| with_text(input, fuzz_traceql)),
     FuzzTarget::new("parameters", || text_seeds(&PARAMETERS), fuzz_query_string),
     FuzzTarget::new("stack-trace", || text_seeds(&STACK_TRACES), |input| with_text(input, fuzz_stack_trace)),
+    FuzzTarget::new("tag-table", || text_seeds(&TAG_TABLES), fuzz_tag_table),
     FuzzTarget::new("form", || text_seeds(&[FORM]), fuzz_form),
     FuzzTarget::new("remote-read", remote_read_seeds, |input| {
         // Also compress the input, because most mutations of compressed data fail in the Snappy decoder.
         let _ = is_read_request(input);
         let _ = is_read_request(&snap::raw::Encoder::new().compress_vec(input).unwrap());
     }),
+];
+
+const TAG_TABLES: [&str; 3] = [
+    "service,team,valid_from,valid_to\ncart,shop,,2026-11-01T00:00:00Z\ncart,\"a,b\",46327.5,\n",
+    "sep=;\r\nOwners;;\r\nService;Team;Valid From\r\ncart;'=x;13/02/2026 1:30 PM\r\nTotal;1;\r\n",
+    r#"[{"service":"cart","tier":1,"valid_to":"1-Nov-26"}]"#,
 ];
 
 const STACK_TRACES: [&str; 4] = [

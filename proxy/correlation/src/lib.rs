@@ -12,6 +12,7 @@ mod resource;
 mod session;
 mod significance;
 pub mod source_links;
+pub mod tags;
 pub mod trace_analysis;
 
 pub use period::Period;

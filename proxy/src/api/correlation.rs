@@ -4,6 +4,7 @@ mod causes;
 mod compare;
 mod impact;
 mod request;
+mod tags;
 
 use axum::Router;
 use axum::routing::get;
@@ -13,6 +14,8 @@ use crate::state::Proxy;
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
         .route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
+        .route("/api/v1/tags", get(tags::list_tables))
+        .route("/api/v1/tags/{name}", get(tags::get_table).put(tags::put_table).delete(tags::delete_table))
         .route("/api/v1/impact", get(impact::find_impact).post(impact::find_impact))
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))
 }

@@ -102,6 +102,9 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
             RequiredPermission::ForTenant(Permission::Admin)
         }
+        // Listed before the patterns that match a last segment, which a table could have as its name.
+        ["api", "v1", "tags", ..] if is_read => RequiredPermission::ForTenant(Permission::Read),
+        ["api", "v1", "tags", ..] => RequiredPermission::ForTenant(Permission::Admin),
         // The other admin routes affect the whole cluster.
         ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
         // Clients that only write also call these routes.
@@ -161,6 +164,9 @@ mod tests {
             ("POST", "/prometheus/config/v1/rules/shop", admin),
             ("DELETE", "/loki/api/v1/rules/shop/group", admin),
             ("GET", "/api/prom/rules", read),
+            ("GET", "/api/v1/tags/owners", read),
+            ("PUT", "/api/v1/tags/owners", admin),
+            ("DELETE", "/api/v1/tags/owners", admin),
             ("GET", "/metrics", RequiredPermission::Cluster),
             ("GET", "/ui/cluster", RequiredPermission::Cluster),
             ("GET", "/api/v1/status/cluster", RequiredPermission::Cluster),

@@ -155,6 +155,14 @@ impl TestClient {
         self.send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value))).await
     }
 
+    /// Sends a request with any method, such as PUT or DELETE.
+    ///
+    /// # Errors
+    /// Fails on an invalid method or a transport error.
+    pub async fn request(&self, method: &str, path: &str, body: impl Into<Vec<u8>>) -> Result<HttpResponse> {
+        self.send(self.http.request(method.parse()?, self.url(path)).body(body.into())).await
+    }
+
     /// Checks that `/health/ready` succeeds.
     ///
     /// # Errors

@@ -1,0 +1,201 @@
+//! Upload and download of tag tables, which assign tags such as a team or a tier to resources.
+//!
+//! An upload is decoded to text (`text`), read into a header and rows of cells (`csv_format` or
+//! `json_format`), and validated as a table (`builder`). Input that has several readings is rejected, and
+//! every skipped row is reported in a warning. The query engine stores the tables and applies them to queries.
+
+mod builder;
+mod columns;
+mod csv_format;
+mod dates;
+mod json_format;
+#[cfg(test)]
+mod tests;
+mod text;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::Serialize;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::tags::table::TagTable;
+
+use crate::session::CorrelationSession;
+use builder::UploadWarnings;
+pub use dates::DateOptions;
+
+/// Maximum size of an uploaded file.
+pub const MAX_UPLOAD_BYTES: usize = 16 << 20;
+const MAX_TABLES: usize = 32;
+const MAX_NAME_BYTES: usize = 64;
+/// Maximum memory size of all parsed tables of a tenant. A query that uses a tag loads all of them.
+const MAX_TENANT_BYTES: u64 = 64 << 20;
+/// An export needs up to this multiple of the table's memory size, because JSON repeats the column names.
+const EXPORT_MEMORY_FACTOR: u64 = 4;
+
+/// The columns and size of a table.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub struct TableSummary {
+    name: String,
+    /// The names of the key columns.
+    key: Vec<&'static str>,
+    /// The labels that the table defines, with their `tag_` prefix.
+    tags: Vec<String>,
+    row_count: usize,
+}
+
+impl From<&TagTable> for TableSummary {
+    fn from(table: &TagTable) -> Self {
+        Self {
+            name: table.name.clone(),
+            key: table.key_fields.iter().map(|field| field.name()).collect(),
+            tags: table.tags.iter().map(|tag| format!("{}{tag}", columns::TAG_PREFIX)).collect(),
+            row_count: table.rows.len(),
+        }
+    }
+}
+
+/// The format in which a table is downloaded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExportFormat {
+    /// An object with the fields of [`TableSummary`] and `rows`.
+    Json,
+    /// Comma-separated values that a spreadsheet does not evaluate as formulas.
+    Csv,
+}
+
+/// Creates or replaces a table from a CSV or JSON file.
+///
+/// # Errors
+/// [`Error::BadData`] if the file is invalid or ambiguous, exceeds a limit, or has a tag of another table.
+pub async fn upload_table(
+    session: &CorrelationSession<'_>,
+    name: &str,
+    body: Bytes,
+    dates: DateOptions,
+) -> Result<TableSummary, Error> {
+    check_name(name)?;
+    let memory = session.reserve_temporarily(estimate_parse_bytes(&body))?;
+    let name = name.to_owned();
+    // The closure owns the reservation, because parsing continues if the request is canceled.
+    let (parsed, _memory) =
+        tricord_runtime::blocking(move || (parse_table(&name, &body, &dates), memory)).await;
+    let (table, warnings) = parsed.map_err(Error::BadData)?;
+    check_other_tables(&table, &session.load_tag_tables().await?).map_err(Error::BadData)?;
+    session.store_tag_table(&table).await?;
+    warnings.into_iter().for_each(|warning| session.warn(warning));
+    Ok(TableSummary::from(&table))
+}
+
+/// Returns the tenant's tables, sorted by name.
+///
+/// # Errors
+/// [`Error::Unavailable`] if the shard with the tables is missing.
+pub async fn list_tables(session: &CorrelationSession<'_>) -> Result<Vec<TableSummary>, Error> {
+    Ok(session.load_tag_tables().await?.iter().map(|table| TableSummary::from(&**table)).collect())
+}
+
+/// Renders a table. Uploading the result reproduces the table.
+///
+/// # Errors
+/// [`Error::NotFound`] if there is no such table.
+pub async fn export_table(
+    session: &CorrelationSession<'_>,
+    name: &str,
+    format: ExportFormat,
+) -> Result<Vec<u8>, Error> {
+    check_name(name)?;
+    let tables = session.load_tag_tables().await?;
+    let table = tables.into_iter().find(|table| table.name == name).ok_or_else(|| not_found(name))?;
+    session.reserve(EXPORT_MEMORY_FACTOR * table.memory_bytes())?;
+    let render = move || match format {
+        ExportFormat::Json => json_format::write_json(&table),
+        ExportFormat::Csv => csv_format::write_csv(&table),
+    };
+    tricord_runtime::blocking(render).await.map_err(Error::Internal)
+}
+
+/// Deletes a table.
+///
+/// # Errors
+/// [`Error::NotFound`] if there is no such table.
+pub async fn delete_table(session: &CorrelationSession<'_>, name: &str) -> Result<(), Error> {
+    check_name(name)?;
+    if session.remove_tag_table(name).await? { Ok(()) } else { Err(not_found(name)) }
+}
+
+/// Fuzzing entry point. Parses an upload, and checks that the table survives an export in both formats.
+#[doc(hidden)]
+pub fn fuzz_tag_table(input: &[u8]) {
+    let parse = |body: &[u8]| parse_table("table", body, &DateOptions::default()).map(|(table, _)| table);
+    if let Ok(table) = parse(input) {
+        for exported in [csv_format::write_csv(&table), json_format::write_json(&table)] {
+            assert_eq!(exported.and_then(|body| parse(&body)).as_ref(), Ok(&table));
+        }
+    }
+}
+
+fn not_found(name: &str) -> Error {
+    Error::NotFound(format!("tag table {name:?} does not exist"))
+}
+
+/// Checks a table name, which becomes part of the metric name `tag_NAME_info`.
+fn check_name(name: &str) -> Result<(), Error> {
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.bytes().all(is_valid) {
+        return Err(Error::BadData(format!(
+            "invalid table name {}: use 1 to {MAX_NAME_BYTES} letters, digits or underscores",
+            text::quote(name)
+        )));
+    }
+    Ok(())
+}
+
+/// Estimates the peak memory use of parsing `body`, which depends mostly on its number of cells and objects.
+fn estimate_parse_bytes(body: &[u8]) -> u64 {
+    let cost = |byte: &u8| -> u64 {
+        match byte {
+            b'{' => 768,
+            b',' | b';' | b'\t' | b'|' | b'\n' | b'\r' | b'[' => 128,
+            _ => 6,
+        }
+    };
+    body.iter().map(cost).sum()
+}
+
+/// Parses a file in either format, and returns the table and the warnings.
+fn parse_table(name: &str, body: &[u8], dates: &DateOptions) -> Result<(TagTable, Vec<String>), String> {
+    let mut warnings = UploadWarnings::default();
+    let (content, encoding_warning) = text::decode(body)?;
+    let sheet = match json_format::is_json(&content) {
+        true => json_format::read_json(&content)?,
+        false => csv_format::read_csv(&content, &mut warnings)?,
+    };
+    let unit = sheet.unit;
+    let table = builder::build_table(name, sheet, dates, &mut warnings)?;
+    Ok((table, warnings.into_messages(unit).into_iter().chain(encoding_warning).collect()))
+}
+
+/// Checks that `table` can be stored next to the tenant's other tables.
+fn check_other_tables(table: &TagTable, stored: &[Arc<TagTable>]) -> Result<(), String> {
+    let others: Vec<&Arc<TagTable>> = stored.iter().filter(|other| other.name != table.name).collect();
+    if others.len() >= MAX_TABLES {
+        return Err(format!("the tenant has reached the limit of {MAX_TABLES} tag tables; delete a table"));
+    }
+    for other in &others {
+        if let Some(tag) = table.tags.iter().find(|tag| other.tags.contains(tag)) {
+            return Err(format!(
+                "tag {tag:?} is already defined by table {:?}; rename the column or remove it from one table",
+                other.name
+            ));
+        }
+    }
+    let bytes = table.memory_bytes() + others.iter().map(|other| other.memory_bytes()).sum::<u64>();
+    if bytes > MAX_TENANT_BYTES {
+        return Err(format!(
+            "the tenant's tag tables would use {bytes} bytes of memory, which exceeds the limit of \
+             {MAX_TENANT_BYTES}; remove rows, columns or tables"
+        ));
+    }
+    Ok(())
+}

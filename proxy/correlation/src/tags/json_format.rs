@@ -1,0 +1,70 @@
+//! Reads and writes tag tables as JSON, with one object per row.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Serialize, Serializer};
+use serde_json::Value;
+use tricord_proxy_engine::tags::table::TagTable;
+
+use super::TableSummary;
+use super::builder::{MAX_COLUMNS, SheetRow, UploadSheet, check_size};
+use super::columns::{export_cells, export_header};
+use super::text::quote;
+
+/// Returns whether `text` starts like an object or an array of objects. A CSV title may start with `[`.
+pub(super) fn is_json(text: &str) -> bool {
+    let mut characters = text.chars().filter(|c| !c.is_whitespace());
+    matches!((characters.next(), characters.next()), (Some('{'), _) | (Some('['), Some('{' | '[' | ']')))
+}
+
+/// Reads an array of rows, an object with that array in `rows`, or a response with that object in `data`.
+pub(super) fn read_json(text: &str) -> Result<UploadSheet, String> {
+    let document: Value = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
+    let content = document.get("data").unwrap_or(&document);
+    let objects: Option<Vec<_>> = (content.get("rows").unwrap_or(content).as_array())
+        .and_then(|rows| rows.iter().map(Value::as_object).collect());
+    let objects =
+        objects.ok_or(r#"expected an array of objects, such as [{"service": "cart", "team": "shop"}]"#)?;
+    let names: BTreeSet<&String> = objects.iter().flat_map(|object| object.keys()).collect();
+    // Two more fields may hold the validity interval.
+    if names.len() > MAX_COLUMNS + 2 {
+        return Err(format!(
+            "the table has {} columns, which exceeds the limit of {MAX_COLUMNS}",
+            names.len()
+        ));
+    }
+    let header: Vec<String> = names.into_iter().cloned().collect();
+    check_size(objects.len(), &header)?;
+    let mut rows = Vec::with_capacity(objects.len());
+    for (number, object) in (1..).zip(objects) {
+        let read_cell = |name: &String| match object.get(name) {
+            None | Some(Value::Null) => Ok(String::new()),
+            Some(Value::String(text)) => Ok(text.clone()),
+            Some(Value::Array(_) | Value::Object(_)) => {
+                Err(format!("row {number}: field {} must be a string, number, boolean or null", quote(name)))
+            }
+            Some(scalar) => Ok(scalar.to_string()),
+        };
+        rows.push(SheetRow { number, cells: header.iter().map(read_cell).collect::<Result<_, _>>()? });
+    }
+    Ok(UploadSheet { unit: "row", header, rows })
+}
+
+#[derive(Serialize)]
+struct ExportedTable<'a> {
+    #[serde(flatten)]
+    summary: TableSummary,
+    #[serde(rename = "rows", serialize_with = "serialize_rows")]
+    table: &'a TagTable,
+}
+
+fn serialize_rows<S: Serializer>(table: &&TagTable, serializer: S) -> Result<S::Ok, S::Error> {
+    let header = export_header(table);
+    let objects =
+        table.rows.iter().map(|row| header.iter().zip(export_cells(row)).collect::<BTreeMap<_, _>>());
+    serializer.collect_seq(objects)
+}
+
+pub(super) fn write_json(table: &TagTable) -> Result<Vec<u8>, String> {
+    serde_json::to_vec(&ExportedTable { summary: table.into(), table }).map_err(|error| error.to_string())
+}
