@@ -7,3 +7,4 @@ mod compare;
 mod impact;
 mod snapshots;
 mod source_links;
+mod tag_tables;

@@ -15,6 +15,7 @@ mod session;
 mod significance;
 pub mod snapshots;
 pub mod source_links;
+pub mod tags;
 pub mod trace_analysis;
 
 pub use language::QueryLanguage;

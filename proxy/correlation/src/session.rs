@@ -1,6 +1,7 @@
 //! Runs the queries of one correlation request and collects their warnings.
 
 mod catalog;
+mod tag_tables;
 
 use std::collections::BTreeSet;
 

@@ -6,6 +6,7 @@ mod compare;
 mod impact;
 mod request;
 mod snapshots;
+mod tags;
 
 use axum::Router;
 use axum::routing::get;
@@ -18,6 +19,8 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/v1/services", get(catalog::list_services).post(catalog::list_services))
         .route("/api/v1/service_map", get(catalog::build_service_map).post(catalog::build_service_map))
         .route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
+        .route("/api/v1/tags", get(tags::list_tables))
+        .route("/api/v1/tags/{name}", get(tags::get_table).put(tags::put_table).delete(tags::delete_table))
         .route("/api/v1/impact", get(impact::find_impact).post(impact::find_impact))
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))
         .route("/api/v1/snapshots", get(snapshots::list).post(snapshots::create))
