@@ -1,6 +1,7 @@
 //! Tests of the ruler: recorded series, alert notifications and recovery after a kill.
 
 mod backfill;
+mod causes;
 mod faults;
 mod files;
 mod incidents;

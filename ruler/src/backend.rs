@@ -8,6 +8,10 @@ use tricord_model::{Labels, Sample, Tenant};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_rules::RuleExpression;
 
+use crate::incidents::{
+    AlertIdentity, CallEdge, RankedCause, ResolvedService, ServiceCatalog, ServiceChange, ServiceId,
+};
+
 /// A failed query or write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BackendError {
@@ -39,41 +43,79 @@ pub trait QueryBackend: Send + Sync + 'static {
         expression: &RuleExpression,
         grid: EvalGrid,
     ) -> Result<QueryValue, BackendError>;
-
-    /// Returns the newest traces that match a TraceQL query within `range_ms`, at most `limit`.
-    ///
-    /// # Errors
-    /// See [`BackendError`].
-    async fn search_traces(
-        &self,
-        tenants: &[Tenant],
-        query: &str,
-        range_ms: Range<i64>,
-        limit: u32,
-    ) -> Result<Vec<TraceMatch>, BackendError>;
-
-    /// Returns the newest log lines that match a LogQL query within `range_ms`, at most `limit`.
-    ///
-    /// # Errors
-    /// See [`BackendError`].
-    async fn search_logs(
-        &self,
-        tenants: &[Tenant],
-        query: &str,
-        range_ms: Range<i64>,
-        limit: u32,
-    ) -> Result<Vec<String>, BackendError>;
 }
 
-/// A trace in a search result.
+/// Looks up the data that enriches alerts. A partial result must be returned as an error.
+#[async_trait::async_trait]
+pub trait CorrelationBackend: Send + Sync + 'static {
+    /// Resolves the labels of an alert without the catalog.
+    fn identify_alert(&self, alert: &Labels) -> AlertIdentity;
+
+    /// Returns the services and resources that had data shortly before `now_ms`.
+    ///
+    /// # Errors
+    /// See [`BackendError`].
+    async fn load_catalog(&self, tenants: &[Tenant], now_ms: i64) -> Result<ServiceCatalog, BackendError>;
+
+    /// Returns the synchronous calls between services in the 5 minutes before `now_ms`.
+    ///
+    /// # Errors
+    /// See [`BackendError`].
+    async fn list_calls(&self, tenants: &[Tenant], now_ms: i64) -> Result<Vec<CallEdge>, BackendError>;
+
+    /// Returns the changes of all services within `range_ms`.
+    ///
+    /// # Errors
+    /// See [`BackendError`].
+    async fn list_changes(
+        &self,
+        tenants: &[Tenant],
+        range_ms: Range<i64>,
+    ) -> Result<Vec<ServiceChange>, BackendError>;
+
+    /// Returns the most likely cause of a problem of `service` in the 5 minutes before `now_ms`, or `None` if
+    /// the analysis is inconclusive. This can take seconds.
+    ///
+    /// # Errors
+    /// See [`BackendError`].
+    async fn find_cause(
+        &self,
+        tenants: &[Tenant],
+        service: &ServiceId,
+        now_ms: i64,
+    ) -> Result<Option<RankedCause>, BackendError>;
+
+    /// Returns the hints for an alert on `service` that started firing at `time_ms`, with at most `max_lines`
+    /// log lines. A failed lookup only omits its hint.
+    async fn find_hints(
+        &self,
+        tenants: &[Tenant],
+        service: &ResolvedService,
+        time_ms: i64,
+        max_lines: u32,
+    ) -> ServiceHints;
+}
+
+/// The troubleshooting hints for one service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TraceMatch {
-    /// The trace ID in hexadecimal.
-    pub id: String,
-    /// The duration of the trace in milliseconds.
-    pub duration_ms: u64,
-    /// The attributes that the query selects from a matching span, keyed by name without the scope prefix.
-    pub attributes: BTreeMap<String, String>,
+pub struct ServiceHints {
+    /// The hexadecimal ID of a failed trace, or else of a slow one.
+    pub trace_id: Option<String>,
+    /// The service's error logs, if it has any.
+    pub error_logs: Option<ErrorLogs>,
+    /// The values of `owner`, `runbook_url` and `urgency` that tag tables or resource attributes provide.
+    pub annotations: BTreeMap<&'static str, String>,
+}
+
+/// A query for error logs, and its result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ErrorLogs {
+    /// The LogQL query.
+    pub query: String,
+    /// The time range of the query, in Unix milliseconds.
+    pub range_ms: Range<i64>,
+    /// The newest lines.
+    pub lines: Vec<String>,
 }
 
 /// Writes rule results.

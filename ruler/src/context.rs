@@ -10,7 +10,7 @@ use tricord_alertmanager::AlertSender;
 use tricord_model::HumanDuration;
 use tricord_rules::EvaluationSettings;
 
-use crate::backend::{QueryBackend, SampleWriter};
+use crate::backend::{CorrelationBackend, QueryBackend, SampleWriter};
 use crate::config::Config;
 use crate::group_status::{GroupStatus, GroupStatusCell};
 use crate::groups::{GroupKey, GroupStore};
@@ -26,6 +26,8 @@ pub struct RulerDeps {
     pub groups: Arc<dyn GroupStore>,
     /// Executes rule queries.
     pub queries: Arc<dyn QueryBackend>,
+    /// Looks up the data that enriches alerts.
+    pub correlation: Arc<dyn CorrelationBackend>,
     /// Writes rule results.
     pub writer: Arc<dyn SampleWriter>,
     /// Sends alerts to Alertmanagers.
@@ -54,7 +56,7 @@ pub(crate) struct RulerContext {
 
 impl RulerContext {
     pub(crate) fn new(config: &Config, deps: RulerDeps) -> Self {
-        let RulerDeps { groups, queries, writer, sender, metrics } = deps;
+        let RulerDeps { groups, queries, writer, sender, metrics, .. } = deps;
         let settings = EvaluationSettings {
             interval_ms: to_millis(config.evaluation_interval),
             query_offset_ms: to_millis(config.query_offset),

@@ -3,35 +3,38 @@
 //! Lookups start when an alert begins to fire and run once per service, not per alert. An alert waits at most
 //! one second for them; later results go out with the next notification. A failed lookup never blocks an
 //! alert.
+//!
+//! No alert waits for root cause analysis. Incident labels are fixed with the first notification, so the
+//! analysis for an alert with a `for` duration starts while the alert is still pending.
 
 mod enriched_alert;
 mod enricher;
 mod hints;
 mod incident_labels;
 mod lookup_cache;
-mod pods;
-mod service_graph;
+mod ranking;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
 use tokio::time::{Instant, timeout};
 use tricord_alertmanager::Notification;
-use tricord_model::Tenant;
-use tricord_rules::{EvaluationSettings, GroupState};
+use tricord_model::{Labels, Tenant};
+use tricord_rules::{AlertState, EvaluationSettings, GroupState};
 
 use crate::evaluation::GroupEvaluator;
-use crate::incidents::{Incident, ServiceGraph, ServiceId};
+use crate::incidents::{AlertIdentity, Incident, ResolvedService, ServiceChange, ServiceId, ServiceTopology};
 use enriched_alert::EnrichedAlert;
 pub(crate) use enricher::AlertEnricher;
-use hints::{HintRequest, ServiceHints};
+use hints::{HintAnnotations, join_lines};
 pub(crate) use incident_labels::IncidentAssignments;
-use pods::{PodServices, pod_name};
 
-/// How long alerts wait for the service graph and pod lookups.
-const GRAPH_TIMEOUT: Duration = Duration::from_millis(800);
+const ALERT_NAME_LABEL: &str = "alertname";
+const MINUTE_MS: i64 = 60_000;
+/// How long alerts wait for the service graph and the catalog.
+const TOPOLOGY_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long alerts wait for all lookups together.
 const ENRICHMENT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long alerts wait for their incident labels to be stored.
@@ -39,17 +42,49 @@ const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of services to look up hints for in one batch of notifications. Even an alert storm usually
 /// has only a few causes.
 const MAX_HINTED_SERVICES: usize = 20;
+/// Maximum age of the changes that an alert lists.
+const MAX_CHANGE_AGE_MS: i64 = 60 * MINUTE_MS;
+/// Root cause analysis starts at least this long before a pending alert fires.
+const MIN_ANALYSIS_LEAD_MS: i64 = 30_000;
+/// Maximum number of pending alerts per group whose services are analyzed.
+const MAX_PENDING_ALERTS: usize = 1000;
+/// How long a firing alert is analyzed. Afterwards, the default baseline overlaps the incident.
+const ANALYSIS_PERIOD_MS: i64 = 30 * MINUTE_MS;
+/// How long the result of an analysis describes the current state. This is the length of its window.
+const MAX_ANALYSIS_AGE_MS: i64 = 5 * MINUTE_MS;
+
+/// The state that the alerts of one batch of notifications share.
+struct BatchContext<'a> {
+    /// The tenant of the rule group.
+    tenant: &'a Tenant,
+    /// The tenants whose data the rule group reads.
+    tenants: Vec<Tenant>,
+    topology: ServiceTopology,
+    external_url: &'a str,
+    /// The approximate time between two notifications of a firing alert.
+    resend_ms: i64,
+    now_ms: i64,
+    deadline: Instant,
+}
+
+fn source_tenants(evaluator: &GroupEvaluator, state: &GroupState) -> Vec<Tenant> {
+    evaluator.tenants(state.group()).unwrap_or_else(|_| vec![evaluator.key.tenant.clone()])
+}
 
 impl AlertEnricher {
     /// Returns the enriched notifications of a group that are due at `now_ms`, and marks them as sent.
     pub(crate) async fn enriched_notifications(
-        &self,
+        self: &Arc<Self>,
         evaluator: &GroupEvaluator,
         state: &mut GroupState,
         assignments: &mut IncidentAssignments,
         settings: &EvaluationSettings,
         now_ms: i64,
     ) -> Vec<Notification> {
+        let interval_ms = state.group().interval_ms.unwrap_or(settings.interval_ms);
+        if self.incidents_enabled {
+            self.analyze_pending_alerts(evaluator, state, interval_ms, now_ms);
+        }
         let mut alerts: Vec<EnrichedAlert> = state
             .take_due_notifications(now_ms)
             .into_iter()
@@ -58,121 +93,182 @@ impl AlertEnricher {
         if alerts.is_empty() || !self.incidents_enabled && !self.hints_enabled {
             return alerts.into_iter().map(|alert| alert.notification).collect();
         }
-        let tenants = evaluator.tenants(state.group()).unwrap_or_else(|_| vec![evaluator.key.tenant.clone()]);
-        let deadline = Instant::now() + ENRICHMENT_TIMEOUT;
-        let (graph, pods) = tokio::join!(
-            self.graph_if_needed(&tenants, &alerts, assignments, now_ms),
-            self.pods_if_needed(&tenants, &alerts, now_ms)
-        );
-        let (graph, pods) = (graph.unwrap_or_default(), pods.unwrap_or_default());
-        for alert in &mut alerts {
-            alert.service = pods.service_for_alert(&alert.rule_labels).or(alert.service.take());
-            let incident = graph.find_incident(&alert.rule_labels, alert.service.as_ref());
-            let cause = incident.cause.clone();
-            let new_incident =
-                || self.incidents_enabled.then(|| with_tenant_prefix(incident, &evaluator.key.tenant));
-            let assignment = assignments.get_or_assign(
-                &alert.rule_labels,
-                alert.notification.starts_at_ms,
-                now_ms,
-                new_incident,
-            );
-            assignment.add_labels_to(&mut alert.notification.labels);
-            assignment.cause = cause.or(assignment.cause.take());
-            alert.cause = assignment.cause.clone();
+        let mut batch = BatchContext {
+            tenant: &evaluator.key.tenant,
+            tenants: source_tenants(evaluator, state),
+            topology: ServiceTopology::default(),
+            external_url: &settings.external_url,
+            resend_ms: settings.resend_delay_ms.max(interval_ms),
+            now_ms,
+            deadline: Instant::now() + ENRICHMENT_TIMEOUT,
+        };
+        let identities = self.identify_alerts(&mut batch, &alerts, assignments).await;
+        for (alert, identity) in alerts.iter_mut().zip(&identities) {
+            self.assign_incident(&batch, alert, identity, assignments);
         }
         write_assignments(evaluator, assignments, now_ms).await;
         if self.hints_enabled {
-            self.add_hints(&tenants, &mut alerts, assignments, settings, deadline, now_ms).await;
+            self.add_hints(&batch, &mut alerts, assignments).await;
         }
-        let interval_ms = state.group().interval_ms.unwrap_or(settings.interval_ms);
-        assignments.evict_expired(now_ms, settings.resend_delay_ms.max(interval_ms));
+        // Start the analyses last, so that they do not compete with the lookups that the alerts wait for.
+        let since_ms = now_ms.saturating_sub(ANALYSIS_PERIOD_MS);
+        let recent =
+            alerts.iter().filter(|alert| alert.is_firing && alert.notification.starts_at_ms >= since_ms);
+        let services = recent.filter_map(|alert| batch.topology.traced_service(alert.service.as_ref()?));
+        self.rankings.refresh(&batch.tenants, services.collect(), now_ms);
+        assignments.evict_expired(now_ms, batch.resend_ms);
         alerts.into_iter().map(|alert| alert.notification).collect()
     }
 
-    /// Returns the service graph if any of the alerts needs it.
-    async fn graph_if_needed(
-        &self,
-        tenants: &[Tenant],
-        alerts: &[EnrichedAlert],
-        assignments: &IncidentAssignments,
+    /// Starts root cause analysis for the alerts that are about to fire.
+    fn analyze_pending_alerts(
+        self: &Arc<Self>,
+        evaluator: &GroupEvaluator,
+        state: &GroupState,
+        interval_ms: i64,
         now_ms: i64,
-    ) -> Option<Arc<ServiceGraph>> {
-        let has_service =
-            |alert: &&EnrichedAlert| alert.service.is_some() || pod_name(&alert.rule_labels).is_some();
-        let is_graph_needed = alerts.iter().filter(has_service).any(|alert| {
-            self.hints_enabled && alert.is_firing
-                || self.incidents_enabled
-                    && !assignments.is_assigned(&alert.rule_labels, alert.notification.starts_at_ms)
-        });
-        if !is_graph_needed {
-            return None;
+    ) {
+        let horizon_ms = now_ms.saturating_add(interval_ms.max(MIN_ANALYSIS_LEAD_MS));
+        let mut pending: Vec<Labels> = Vec::new();
+        for (rule, rule_state) in state.rules() {
+            let for_ms = rule.alerting().map_or(0, |alerting| alerting.for_ms);
+            let imminent = rule_state.active_alerts().filter(|(_, alert)| {
+                alert.state == AlertState::Pending
+                    && alert.active_since_ms.saturating_add(for_ms) <= horizon_ms
+            });
+            pending
+                .extend(imminent.map(|(labels, _)| labels.clone()).take(MAX_PENDING_ALERTS - pending.len()));
         }
-        self.service_graph(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
+        if pending.is_empty() {
+            return;
+        }
+        let (enricher, tenants) = (Arc::clone(self), source_tenants(evaluator, state));
+        tokio::spawn(async move {
+            // Nothing waits for this task, so it can give slow lookups more time than a notification does.
+            let topology = enricher.topology(&tenants, now_ms, Instant::now() + 5 * TOPOLOGY_TIMEOUT).await;
+            let deadline = Instant::now() + ENRICHMENT_TIMEOUT;
+            let identities = Self::identify_with_catalog(&topology, pending, deadline).await;
+            let services: BTreeSet<ServiceId> = identities
+                .iter()
+                .filter_map(|alert| topology.traced_service(&topology.resolve(alert)?))
+                .collect();
+            enricher.rankings.refresh(&tenants, services, now_ms);
+        });
     }
 
-    /// Returns the services of pods if any of the alerts names a pod.
-    async fn pods_if_needed(
+    /// Returns the identity of each alert. Loads the topology into `batch` if any alert needs it.
+    async fn identify_alerts(
         &self,
-        tenants: &[Tenant],
+        batch: &mut BatchContext<'_>,
         alerts: &[EnrichedAlert],
-        now_ms: i64,
-    ) -> Option<Arc<PodServices>> {
-        alerts.iter().find(|alert| pod_name(&alert.rule_labels).is_some())?;
-        self.pod_services(tenants, now_ms, Instant::now() + GRAPH_TIMEOUT).await
+        assignments: &IncidentAssignments,
+    ) -> Vec<AlertIdentity> {
+        let mut identities: Vec<AlertIdentity> =
+            alerts.iter().map(|alert| self.backend.identify_alert(&alert.rule_labels)).collect();
+        let is_topology_needed = alerts.iter().zip(&identities).any(|(alert, identity)| {
+            let is_unassigned = !assignments.is_assigned(&alert.rule_labels, alert.notification.starts_at_ms);
+            (identity.has_pod || !identity.candidates.is_empty())
+                && (self.hints_enabled && alert.is_firing || self.incidents_enabled && is_unassigned)
+        });
+        if is_topology_needed {
+            batch.topology =
+                self.topology(&batch.tenants, batch.now_ms, Instant::now() + TOPOLOGY_TIMEOUT).await;
+            let labels: Vec<Labels> = alerts.iter().map(|alert| alert.rule_labels.clone()).collect();
+            let resolved = Self::identify_with_catalog(&batch.topology, labels, batch.deadline).await;
+            identities.iter_mut().zip(resolved).for_each(|(identity, resolved)| *identity = resolved);
+        }
+        identities
+    }
+
+    /// Sets the service, the likely cause and the incident labels of an alert.
+    fn assign_incident(
+        &self,
+        batch: &BatchContext<'_>,
+        alert: &mut EnrichedAlert,
+        identity: &AlertIdentity,
+        assignments: &mut IncidentAssignments,
+    ) {
+        let BatchContext { topology, now_ms, .. } = batch;
+        let starts_ms = alert.notification.starts_at_ms;
+        let name = alert.rule_labels.get(ALERT_NAME_LABEL).unwrap_or_default();
+        let service = topology.resolve(identity);
+        // An analysis is at least as old as the previous notification, which started it.
+        let since_ms =
+            starts_ms.max(now_ms.saturating_sub(batch.resend_ms)).saturating_sub(MAX_ANALYSIS_AGE_MS);
+        let incident = match &service {
+            Some(service) => {
+                let traced = topology.traced_service(service);
+                let ranked = traced.and_then(|traced| self.rankings.latest(&batch.tenants, traced, since_ms));
+                topology.find_incident(name, service, ranked.as_ref())
+            }
+            None => Incident::named(&identity.environment, name),
+        };
+        let cause = incident.cause.clone();
+        let new_incident = || self.incidents_enabled.then(|| with_tenant_prefix(incident, batch.tenant));
+        let assignment = assignments.get_or_assign(&alert.rule_labels, starts_ms, *now_ms, new_incident);
+        assignment.add_labels_to(&mut alert.notification.labels);
+        assignment.cause = cause.or(assignment.cause.take());
+        // A resolved alert keeps its service, because the topology may not have been loaded for it.
+        if service.is_some() && (alert.is_firing || assignment.service.is_none()) {
+            assignment.service = service;
+        }
+        alert.cause.clone_from(&assignment.cause);
+        alert.service.clone_from(&assignment.service);
     }
 
     async fn add_hints(
         &self,
-        tenants: &[Tenant],
+        batch: &BatchContext<'_>,
         alerts: &mut [EnrichedAlert],
         assignments: &mut IncidentAssignments,
-        settings: &EvaluationSettings,
-        deadline: Instant,
-        now_ms: i64,
     ) {
-        // Hints describe the time when an alert started firing, so each service is looked up only once per
-        // alert. The service that caused the incident may be identified later, so its hints are looked up at
-        // the current time.
-        let mut lookup_times: BTreeMap<&ServiceId, i64> = BTreeMap::new();
+        let BatchContext { tenants, topology, external_url, .. } = batch;
+        let (now_ms, deadline) = (batch.now_ms, batch.deadline);
+        // Hints describe the time when an alert started firing, so its service is looked up only once.
+        let mut lookup_times: BTreeMap<ResolvedService, i64> = BTreeMap::new();
+        let mut needs_changes = false;
         for alert in alerts.iter().filter(|alert| alert.is_firing) {
-            let cached_hints = assignments.hints(&alert.rule_labels);
-            let alert_service =
-                alert.service.as_ref().map(|service| (service, alert.notification.starts_at_ms));
-            let cause = alert.cause.as_ref().map(|cause| (&cause.service_id, now_ms));
-            for (service, time_ms) in alert_service.into_iter().chain(cause) {
-                if !cached_hints.is_some_and(|cached_hints| cached_hints.contains_key(service)) {
-                    let latest = lookup_times.entry(service).or_insert(time_ms);
-                    *latest = time_ms.max(*latest);
-                }
+            let Some(service) = &alert.service else { continue };
+            needs_changes = true;
+            if alert.assignment(assignments, now_ms).hints.as_ref().is_none_or(|(known, _)| known != service)
+            {
+                let latest = lookup_times.entry(service.clone()).or_default();
+                *latest = alert.notification.starts_at_ms.max(*latest);
             }
         }
         let lookups =
             lookup_times.into_iter().take(MAX_HINTED_SERVICES).map(|(service, time_ms)| async move {
-                let request = HintRequest {
-                    tenants: tenants.to_vec(),
-                    service_id: service.clone(),
-                    time_ms,
-                    log_lines: self.log_lines,
-                    external_url: settings.external_url.clone(),
-                };
-                Some((service.clone(), self.service_hints(request, deadline).await?))
+                let hints = self.service_hints(tenants, &service, time_ms, external_url, deadline).await?;
+                Some((service, hints))
             });
-        let hints_by_service: BTreeMap<ServiceId, Arc<ServiceHints>> =
-            join_all(lookups).await.into_iter().flatten().collect();
+        let since_ms = now_ms.saturating_sub(MAX_CHANGE_AGE_MS);
+        let list_changes = async {
+            if needs_changes { self.recent_changes(tenants, since_ms, now_ms, deadline).await } else { None }
+        };
+        let (hints, changes) = tokio::join!(join_all(lookups), list_changes);
+        let hints: BTreeMap<ResolvedService, Arc<HintAnnotations>> = hints.into_iter().flatten().collect();
+        let changes = changes.unwrap_or_default();
+        let changes: Vec<&ServiceChange> =
+            changes.iter().filter(|change| change.time_ms >= since_ms).collect();
+        let mut change_lists: BTreeMap<(ServiceId, Option<ServiceId>), String> = BTreeMap::new();
         for alert in alerts {
-            let assignment = assignments.get_or_assign(
-                &alert.rule_labels,
-                alert.notification.starts_at_ms,
-                now_ms,
-                || None,
-            );
-            for service in alert.related_services() {
-                if let Some(hints) = hints_by_service.get(service) {
-                    assignment.hints.entry(service.clone()).or_insert_with(|| Arc::clone(hints));
+            let assignment = alert.assignment(assignments, now_ms);
+            if let Some(service) = &alert.service {
+                let is_outdated = assignment.hints.as_ref().is_none_or(|(known, _)| known != service);
+                if let Some(hints) = hints.get(service).filter(|_| is_outdated) {
+                    assignment.hints = Some((service.clone(), Arc::clone(hints)));
+                }
+                let cause = alert.cause.as_ref().map(|cause| cause.service.id.clone());
+                let list =
+                    change_lists.entry((service.id.clone(), cause)).or_insert_with_key(|(service, cause)| {
+                        join_lines(&topology.describe_changes(service, cause.as_ref(), &changes))
+                    });
+                // An alert keeps its last list after the changes in it are older than an hour.
+                if alert.is_firing && !list.is_empty() {
+                    assignment.recent_changes.clone_from(list);
                 }
             }
-            alert.annotate(self, &assignment.hints);
+            alert.annotate(self, assignment);
         }
     }
 }

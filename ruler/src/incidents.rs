@@ -1,59 +1,33 @@
-//! Groups alerts into incidents and finds each incident's likely cause. The result depends only on an alert's
-//! labels and the service graph, so every ruler reaches the same conclusion. This module has no clock and
-//! does no I/O.
+//! Groups alerts into incidents and finds each incident's likely cause. This module has no clock and does no
+//! I/O.
 //!
-//! The search starts at the alert's service and repeatedly moves to the callee with the most failed calls,
-//! until it reaches a service whose own dependencies are healthy. Healthy calls are never followed, so a
-//! healthy shared dependency does not merge unrelated incidents.
+//! `topology` matches an alert to a service of the service graph or the catalog. The cause is the top-ranked
+//! result of root cause analysis if one is available. Otherwise `graph` follows the failing calls.
 
+mod catalog;
+mod changes;
+mod graph;
 mod service_id;
 #[cfg(test)]
 mod tests;
+mod topology;
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+pub use catalog::{AlertIdentity, ServiceCandidate, ServiceCatalog};
+pub use changes::ServiceChange;
+pub use graph::CallEdge;
+pub(crate) use graph::ServiceGraph;
+pub use service_id::{ResolvedService, ServiceId};
+pub(crate) use topology::ServiceTopology;
 
-use tricord_model::Labels;
-
-use service_id::qualified_name;
-pub(crate) use service_id::{ServiceId, environment_from_labels};
-
-const ALERT_NAME_LABEL: &str = "alertname";
-/// The error ratio at which calls count as failing. Lower ratios are background noise.
-const ERROR_RATIO_THRESHOLD: f64 = 0.01;
-/// A service's failed outgoing calls explain its failures if they amount to at least this fraction of its
-/// failed incoming calls.
-const MIN_EXPLAINED_RATIO: f64 = 0.2;
-/// If a service's callers see no failures, a dependency counts as the cause only if at least this fraction of
-/// the calls to it fail. The service is assumed to tolerate lower error ratios.
-const HANDLED_ERROR_RATIO: f64 = 0.1;
-/// Maximum number of edges that the search follows.
-const MAX_PATH_LENGTH: usize = 100;
-
-/// The calls from one service to another in the last 5 minutes.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct CallEdge {
-    pub(crate) client: String,
-    pub(crate) server: String,
-    /// `None` if the metrics have no environment label.
-    pub(crate) environment: Option<String>,
-    pub(crate) calls: f64,
-    pub(crate) failed: f64,
-}
-
-/// The calls between services, indexed by caller and by callee.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct ServiceGraph {
-    by_client: BTreeMap<String, Vec<Arc<CallEdge>>>,
-    by_server: BTreeMap<String, Vec<Arc<CallEdge>>>,
-}
+use graph::FailureOrigin;
+use service_id::{is_compatible, qualified_name};
 
 /// The relation of an alert to the cause of its incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum IncidentRole {
     /// The alert is about the service that caused the incident.
     Cause,
-    /// The alert is about a direct or indirect caller of that service.
+    /// The alert is about a service that the cause affects.
     Symptom,
 }
 
@@ -70,19 +44,18 @@ pub(crate) struct Incident {
 /// The service that likely caused an incident.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct IncidentCause {
-    pub(crate) service_id: ServiceId,
-    /// A human-readable description of the failed calls.
+    pub(crate) service: ResolvedService,
+    /// A human-readable description of the evidence.
     pub(crate) evidence: String,
 }
 
-/// The result of following failing calls from a service.
-#[derive(Debug, PartialEq)]
-enum FailurePath<'a> {
-    /// These calls lead to a service whose own dependencies are healthy. Empty if that is the starting
-    /// service.
-    ToCause(Vec<&'a CallEdge>),
-    /// The calls lead to a cycle of failing services, identified by its alphabetically first service.
-    Cycle(&'a str),
+/// The top-ranked result of a root cause analysis.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RankedCause {
+    /// The suspected service.
+    pub service: ServiceId,
+    /// One sentence that describes the strongest evidence.
+    pub summary: String,
 }
 
 impl IncidentRole {
@@ -95,154 +68,72 @@ impl IncidentRole {
     }
 }
 
-impl CallEdge {
-    fn is_failing(&self) -> bool {
-        is_failing((self.calls, self.failed))
-    }
-
-    fn matches_environment(&self, environment: Option<&str>) -> bool {
-        let edge_environment = self.environment.as_deref();
-        edge_environment.is_none() || environment.is_none() || edge_environment == environment
+impl Incident {
+    /// Returns an incident without a cause.
+    pub(crate) fn named(environment: &str, name: &str) -> Self {
+        Self { id: qualified_name(environment, name), role: None, cause: None }
     }
 }
 
-impl ServiceGraph {
-    pub(crate) fn new(edges: impl IntoIterator<Item = CallEdge>) -> Self {
-        let mut graph = Self::default();
-        for edge in edges.into_iter().filter(|edge| edge.client != edge.server) {
-            let edge = Arc::new(edge);
-            graph.by_client.entry(edge.client.clone()).or_default().push(Arc::clone(&edge));
-            graph.by_server.entry(edge.server.clone()).or_default().push(edge);
-        }
-        graph
-    }
-
-    /// Returns the incident of an alert on `service_id`.
+impl ServiceTopology {
+    /// Returns the incident of an alert on `service`. `ranked` is the result of its root cause analysis.
     ///
     /// If no cause is found, all alerts of a service in the graph form one incident. For a service outside
     /// the graph, the incident ID also includes the alert name, because one `job` such as `node` can cover
     /// many unrelated targets.
-    pub(crate) fn find_incident(&self, alert: &Labels, service_id: Option<&ServiceId>) -> Incident {
-        let name = alert.get(ALERT_NAME_LABEL).unwrap_or_default();
-        let Some(mut service_id) = service_id.cloned() else {
-            return Incident {
-                id: qualified_name(environment_from_labels(alert).as_deref(), name),
-                role: None,
-                cause: None,
-            };
-        };
-        if !self.by_client.contains_key(&service_id.service)
-            && !self.by_server.contains_key(&service_id.service)
+    pub(crate) fn find_incident(
+        &self,
+        alert_name: &str,
+        service: &ResolvedService,
+        ranked: Option<&RankedCause>,
+    ) -> Incident {
+        let ResolvedService { id, selector } = service;
+        let origin = self.graph.follow_failures(id);
+        if let Some(ranked) =
+            ranked.filter(|cause| is_compatible(&cause.service.environment, &id.environment))
         {
-            let id = format!("{name} {}", service_id.service);
-            return Incident {
-                id: qualified_name(service_id.environment.as_deref(), &id),
-                role: None,
-                cause: None,
+            let cause = self.locate_ranked_cause(&ranked.service.or_environment(&id.environment));
+            let evidence = match origin {
+                FailureOrigin::Service { service, evidence, .. } if service == cause => {
+                    format!("{}\n{evidence}", ranked.summary)
+                }
+                _ => ranked.summary.clone(),
             };
+            return self.incident_with_cause(id, cause, evidence);
         }
-        if service_id.environment.is_none() {
-            service_id.environment = self.unique_environment(&service_id.service);
-        }
-        let environment = service_id.environment.as_deref();
-        let path = match self.follow_failures(&service_id) {
-            FailurePath::Cycle(first) => {
-                return Incident { id: qualified_name(environment, first), role: None, cause: None };
+        let is_in_graph = self.graph.services(&id.name).iter().any(|other| other.is_compatible_with(id));
+        match origin {
+            FailureOrigin::Service { service, evidence, .. } => {
+                self.incident_with_cause(id, service, evidence)
             }
-            FailurePath::ToCause(path) => path,
-        };
-        let (cause, role) = match path.last() {
-            Some(edge) => (edge.server.as_str(), IncidentRole::Symptom),
-            None => (service_id.service.as_str(), IncidentRole::Cause),
-        };
-        let calls = self.calls_to(cause, environment);
-        let is_cause_known = role == IncidentRole::Symptom || is_failing(calls);
+            FailureOrigin::Cycle(first) => Incident::named("", &self.describe(first).selector.to_string()),
+            FailureOrigin::Healthy if is_in_graph => Incident::named("", &selector.to_string()),
+            FailureOrigin::Healthy => Incident::named(
+                &selector.environment,
+                &format!("{alert_name} {}", selector.namespaced_name()),
+            ),
+        }
+    }
+
+    /// Returns a ranked cause as the graph names it, so that alerts with and without a ranking get the same
+    /// incident. The ranking attributes the failures of a system without spans, such as a database, to its
+    /// caller.
+    fn locate_ranked_cause(&self, cause: &ServiceId) -> ServiceId {
+        match self.graph.worst_callee(cause).filter(|edge| edge.is_virtual) {
+            Some(edge) => edge.server.or_environment(&cause.environment),
+            None => cause.clone(),
+        }
+    }
+
+    fn incident_with_cause(&self, service: &ServiceId, cause: ServiceId, evidence: String) -> Incident {
+        let cause = self.describe(cause);
+        // A service without a namespace can call a namesake that has one.
+        let is_cause = cause.id.is_compatible_with(service)
+            && (cause.selector.namespace.is_empty() || cause.id.namespace == service.namespace);
         Incident {
-            id: qualified_name(environment, cause),
-            role: is_cause_known.then_some(role),
-            cause: is_cause_known.then(|| IncidentCause {
-                evidence: describe_evidence(&path, cause, calls),
-                service_id: ServiceId {
-                    service: cause.to_owned(),
-                    environment: service_id.environment.clone(),
-                },
-            }),
+            id: cause.selector.to_string(),
+            role: Some(if is_cause { IncidentRole::Cause } else { IncidentRole::Symptom }),
+            cause: Some(IncidentCause { service: cause, evidence }),
         }
-    }
-
-    /// Returns the environment of a service that appears in exactly one environment.
-    fn unique_environment(&self, service: &str) -> Option<String> {
-        let edges = self.by_client.get(service).into_iter().chain(self.by_server.get(service)).flatten();
-        let mut environments = edges.filter_map(|edge| edge.environment.as_ref());
-        let first = environments.next()?;
-        environments.all(|other| other == first).then(|| first.clone())
-    }
-
-    /// Follows failing calls downstream from a service.
-    fn follow_failures(&self, from: &ServiceId) -> FailurePath<'_> {
-        let environment = from.environment.as_deref();
-        let mut path: Vec<&CallEdge> = Vec::new();
-        let mut current = from.service.as_str();
-        while path.len() < MAX_PATH_LENGTH {
-            let Some(edge) = self.worst_callee(current, environment) else { break };
-            path.push(edge);
-            current = &edge.server;
-            // Reaching a service for the second time closes a cycle, which starts at the first visit.
-            if let Some(cycle_start) = path.iter().position(|earlier| earlier.client == *current) {
-                let cycle = path.get(cycle_start..).unwrap_or_default().iter();
-                return FailurePath::Cycle(cycle.map(|edge| edge.client.as_str()).min().unwrap_or_default());
-            }
-        }
-        FailurePath::ToCause(path)
-    }
-
-    /// Returns the outgoing edge with the most failed calls, if the service's dependencies explain its
-    /// failures.
-    fn worst_callee(&self, service: &str, environment: Option<&str>) -> Option<&CallEdge> {
-        let outgoing = self.by_client.get(service)?.iter().map(Arc::as_ref);
-        let failing: Vec<&CallEdge> =
-            outgoing.filter(|edge| edge.matches_environment(environment) && edge.is_failing()).collect();
-        let worst = *failing
-            .iter()
-            .max_by(|a, b| a.failed.total_cmp(&b.failed).then_with(|| b.server.cmp(&a.server)))?;
-        let (calls, failed) = self.calls_to(service, environment);
-        let explains_failures = if calls == 0.0 {
-            true
-        } else if is_failing((calls, failed)) {
-            failing.iter().map(|edge| edge.failed).sum::<f64>() >= MIN_EXPLAINED_RATIO * failed
-        } else {
-            worst.failed >= HANDLED_ERROR_RATIO * worst.calls
-        };
-        explains_failures.then_some(worst)
-    }
-
-    /// Returns the number of calls to a service and the number of them that failed.
-    fn calls_to(&self, service: &str, environment: Option<&str>) -> (f64, f64) {
-        let edges = self.by_server.get(service).into_iter().flatten();
-        edges
-            .filter(|edge| edge.matches_environment(environment))
-            .fold((0.0, 0.0), |(calls, failed), edge| (calls + edge.calls, failed + edge.failed))
-    }
-}
-
-fn is_failing((calls, failed): (f64, f64)) -> bool {
-    failed >= 1.0 && failed >= ERROR_RATIO_THRESHOLD * calls
-}
-
-/// Maximum number of callers that the evidence lists. Longer paths are elided after the first service.
-const MAX_SERVICES_IN_EVIDENCE: usize = 6;
-
-fn describe_evidence(path: &[&CallEdge], cause: &str, (calls, failed): (f64, f64)) -> String {
-    let mut services: Vec<&str> = path.iter().map(|edge| edge.client.as_str()).collect();
-    if services.len() > MAX_SERVICES_IN_EVIDENCE {
-        services.drain(1..=services.len() - MAX_SERVICES_IN_EVIDENCE);
-        services.insert(1, "…");
-    }
-    services.push(cause);
-    let summary = format!("{failed:.0} of {calls:.0} calls to {cause} failed in the last 5 minutes");
-    if path.is_empty() {
-        summary
-    } else {
-        format!("{summary}; failing call path: {}", services.join(" → "))
     }
 }

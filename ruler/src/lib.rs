@@ -10,8 +10,9 @@
 //! performs it. `enrichment` adds labels and hints to outgoing alerts, and `incidents` decides which alerts
 //! belong to the same incident.
 //!
-//! The ruler reaches other roles through [`QueryBackend`] and [`SampleWriter`]. It gets its groups through
-//! [`GroupStore`], which [`ClusterGroupStore`] implements on cluster metadata and rule files.
+//! The ruler reaches other roles through [`QueryBackend`], [`CorrelationBackend`] and [`SampleWriter`]. It
+//! gets its groups through [`GroupStore`], which [`ClusterGroupStore`] implements on cluster metadata and
+//! rule files.
 
 mod api;
 mod backend;
@@ -41,11 +42,15 @@ use tricord_rules::{EvaluationSettings, RuleGroup};
 use tricord_runtime::Shutdown;
 
 pub use api::ApiFlavor;
-pub use backend::{BackendError, QueryBackend, SampleWriter, TraceMatch};
+pub use backend::{BackendError, CorrelationBackend, ErrorLogs, QueryBackend, SampleWriter, ServiceHints};
 pub use config::{Config, ServiceAnnotations};
 pub use context::RulerDeps;
 pub use group_store::ClusterGroupStore;
 pub use groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
+pub use incidents::{
+    AlertIdentity, CallEdge, RankedCause, ResolvedService, ServiceCandidate, ServiceCatalog, ServiceChange,
+    ServiceId,
+};
 pub use rule_files::parse_rule_files;
 
 use context::RulerContext;
@@ -69,7 +74,7 @@ impl Ruler {
     /// If a setting in `config` is invalid.
     pub fn new(config: &Config, deps: RulerDeps) -> Result<Self, String> {
         config.check()?;
-        let enricher = Arc::new(AlertEnricher::new(config, Arc::clone(&deps.queries)));
+        let enricher = Arc::new(AlertEnricher::new(config, Arc::clone(&deps.correlation)));
         Ok(Self { context: Arc::new(RulerContext::new(config, deps)), enricher })
     }
 

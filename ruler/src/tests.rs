@@ -25,10 +25,17 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 struct MemoryBackend {
     series: Mutex<MemoryStorage>,
     is_unavailable: AtomicBool,
-    hangs_on_trace_search: AtomicBool,
+    hangs_on_lookups: AtomicBool,
+    has_ranked: AtomicBool,
 }
 
 impl MemoryBackend {
+    async fn hang_if_requested(&self) {
+        if self.hangs_on_lookups.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+    }
+
     fn check_available(&self) -> Result<(), BackendError> {
         match self.is_unavailable.load(Ordering::Relaxed) {
             true => Err(BackendError::Transient("away".to_owned())),
@@ -71,32 +78,62 @@ impl QueryBackend for MemoryBackend {
         self.check_available()?;
         self.evaluate(expression, grid)
     }
+}
 
-    async fn search_traces(
-        &self,
-        _: &[Tenant],
-        query: &str,
-        _: Range<i64>,
-        _: u32,
-    ) -> Result<Vec<TraceMatch>, BackendError> {
-        if self.hangs_on_trace_search.load(Ordering::Relaxed) {
-            std::future::pending::<()>().await;
-        }
-        let is_failing = query.contains("status = error");
-        Ok(is_failing
-            .then(|| TraceMatch { id: "abc".to_owned(), ..TraceMatch::default() })
-            .into_iter()
-            .collect())
+fn service(name: &str) -> ServiceId {
+    ServiceId { name: name.to_owned(), ..ServiceId::default() }
+}
+
+fn identify_by_job(alert: &Labels) -> AlertIdentity {
+    let candidate =
+        alert.get("job").map(|job| ServiceCandidate { service: service(job), is_declared: false });
+    AlertIdentity { candidates: candidate.into_iter().collect(), ..AlertIdentity::default() }
+}
+
+/// 60% of the calls from `shop` to `bank` fail, and the ranking blames `mail`. Every pod runs `bank`.
+#[async_trait::async_trait]
+impl CorrelationBackend for MemoryBackend {
+    fn identify_alert(&self, alert: &Labels) -> AlertIdentity {
+        identify_by_job(alert)
     }
 
-    async fn search_logs(
+    async fn load_catalog(&self, _: &[Tenant], _: i64) -> Result<ServiceCatalog, BackendError> {
+        Ok(ServiceCatalog::new(Vec::new(), |alert: &Labels| match alert.get("pod") {
+            Some(_) => identify_by_job(&Labels::from_pairs([("job", "bank")])),
+            None => identify_by_job(alert),
+        }))
+    }
+
+    async fn list_calls(&self, _: &[Tenant], _: i64) -> Result<Vec<CallEdge>, BackendError> {
+        let (client, server) = (service("shop"), service("bank"));
+        Ok(vec![CallEdge { client, server, is_virtual: false, calls: 100.0, failed: 60.0 }])
+    }
+
+    async fn list_changes(
         &self,
         _: &[Tenant],
-        _: &str,
-        _: Range<i64>,
-        _: u32,
-    ) -> Result<Vec<String>, BackendError> {
-        Ok(vec!["no\nmoney".to_owned()])
+        range_ms: Range<i64>,
+    ) -> Result<Vec<ServiceChange>, BackendError> {
+        let (service, version) = (service("bank"), "2".to_owned());
+        Ok(vec![ServiceChange { service, time_ms: range_ms.end, version, description: String::new() }])
+    }
+
+    async fn find_cause(
+        &self,
+        _: &[Tenant],
+        _: &ServiceId,
+        _: i64,
+    ) -> Result<Option<RankedCause>, BackendError> {
+        self.hang_if_requested().await;
+        self.has_ranked.store(true, Ordering::Relaxed);
+        Ok(Some(RankedCause { service: service("mail"), summary: "mail is slow".to_owned() }))
+    }
+
+    async fn find_hints(&self, _: &[Tenant], _: &ResolvedService, _: i64, _: u32) -> ServiceHints {
+        self.hang_if_requested().await;
+        let logs = ErrorLogs { query: String::new(), range_ms: 0..1, lines: vec!["no\nmoney".to_owned()] };
+        let annotations = BTreeMap::from([("owner", "Tagged team".to_owned())]);
+        ServiceHints { trace_id: Some("abc".to_owned()), error_logs: Some(logs), annotations }
     }
 }
 
@@ -170,6 +207,7 @@ fn ruler_with(config: &Config, group: &str) -> (Ruler, Arc<MemoryBackend>, Arc<S
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: backend.clone(),
+        correlation: backend.clone(),
         writer: backend.clone(),
         sender: AlertSender::new(QueueOptions::default(), &metrics),
         metrics,
@@ -301,21 +339,11 @@ async fn evaluations_wait_for_unavailable_data() {
     assert!(times_ms.windows(2).all(|pair| pair[1] - pair[0] == 200), "{times_ms:?}");
 }
 
-/// Evaluates the group once while 60% of the calls from `shop` to `bank` fail, and returns the notifications.
+/// Evaluates the group once and returns the notifications.
 async fn evaluate_and_notify(
-    (ruler, backend, _, key): &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),
+    (ruler, _, _, key): &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),
     assignments: &mut IncidentAssignments,
 ) -> Vec<Notification> {
-    let now_s = now_ms() / 1000;
-    for (metric, count) in [("request_total", 100.0), ("request_failed_total", 60.0)] {
-        let name = format!("traces_service_graph_{metric}");
-        let labels =
-            Labels::from_pairs([("__name__", name.as_str()), ("client", "shop"), ("server", "bank")]);
-        let total = |second| if second < now_s { 0.0 } else { count };
-        let samples = (now_s - 20..now_s + 20).map(|second| Sample::float(second * 1000, total(second)));
-        let samples = samples.collect();
-        backend.series.lock().insert(&labels, &samples);
-    }
     let group = ruler.context.groups.all().await.unwrap().groups[key].clone();
     let evaluator =
         GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key: key.clone() };
@@ -349,15 +377,11 @@ async fn alerts_get_incident_labels_and_hints() {
         ("bank", "Shop team")
     );
     assert_eq!(annotations["trace_url"], "/api/v1/traces/abc/analysis");
+    assert_eq!(annotations["recent_changes"], "bank changed to version 2 within the last hour");
     assert_eq!(annotations["log_lines"], "mine", "the rule's annotation takes precedence");
     // An alert with a `pod` label belongs to the service that runs in the pod.
     let pod = "name: g\nrules: [{alert: Down, expr: up == 0, labels: {pod: bank-1, job: kubernetes}}]\n";
     let pod_fixture = ruler_with(&config, pod);
-    let info =
-        Labels::from_pairs([("__name__", "target_info"), ("job", "our/bank"), ("k8s_pod_name", "bank-1")]);
-    let now_s = now_ms() / 1000;
-    let samples = (now_s - 20..now_s + 20).map(|second| Sample::float(second * 1000, 1.0)).collect();
-    pod_fixture.1.series.lock().insert(&info, &samples);
     let sent = evaluate_and_notify(&pod_fixture, &mut IncidentAssignments::default()).await;
     assert_eq!(
         (sent[0].labels["incident"].as_str(), sent[0].labels["incident_role"].as_str()),
@@ -369,9 +393,23 @@ async fn alerts_get_incident_labels_and_hints() {
 }
 
 #[tokio::test]
+async fn ranking_for_a_pending_alert_decides_the_incident() {
+    let pending = "name: g\nrules: [{alert: Slow, expr: up == 0, for: 20s}]\n";
+    let fixture = ruler_with(&Config { incidents: true, ..Config::default() }, pending);
+    assert!(evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await.is_empty());
+    // The runtime has one thread, so the result is cached before this task sees the flag.
+    eventually("the analysis", || fixture.1.has_ranked.load(Ordering::Relaxed)).await;
+    fixture.2.put(fixture.3.clone(), Some(RuleGroup::parse(DOWN_ALERT_GROUP).unwrap())).await.unwrap();
+    let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
+    let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
+    assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("mail", "symptom"));
+    assert_eq!(annotations["incident_evidence"], "mail is slow");
+}
+
+#[tokio::test]
 async fn alerts_are_sent_when_hint_lookups_hang() {
     let fixture = ruler_with(&Config { incidents: true, ..Config::default() }, DOWN_ALERT_GROUP);
-    fixture.1.hangs_on_trace_search.store(true, Ordering::Relaxed);
+    fixture.1.hangs_on_lookups.store(true, Ordering::Relaxed);
     let sent = tokio::time::timeout(
         TEST_TIMEOUT,
         evaluate_and_notify(&fixture, &mut IncidentAssignments::default()),

@@ -3,6 +3,7 @@
 
 mod alerting;
 mod backend;
+mod correlation;
 mod files;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::server::self_monitoring::internal_ingester;
 
 use alerting::AlertingSources;
 use backend::{IngesterResultWriter, ProxyQueryBackend};
+use correlation::ProxyCorrelationBackend;
 use files::RuleFiles;
 
 /// How long queued alerts are still sent during shutdown.
@@ -55,6 +57,7 @@ pub(crate) fn start(
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: Arc::new(ProxyQueryBackend(proxy.clone())),
+        correlation: Arc::new(ProxyCorrelationBackend(proxy.clone())),
         writer: Arc::new(IngesterResultWriter(internal_ingester(process, cluster.clone()))),
         sender: sender.clone(),
         metrics: process.metrics.clone(),

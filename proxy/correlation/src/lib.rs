@@ -4,6 +4,7 @@
 //! and reporting of missing shards. A request creates a [`CorrelationSession`], which runs its queries and
 //! collects their warnings. The crate knows no client protocol.
 
+pub mod alerts;
 pub mod causes;
 pub mod compare;
 pub mod impact;

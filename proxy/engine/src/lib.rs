@@ -10,7 +10,7 @@
 //! | [`traceql`] | trace lookups, searches, metric queries and tags |
 //! | [`lookup`] | series, labels, metadata, exemplars and cardinality of metrics |
 //! | [`series_reader`] | raw samples, one selector at a time |
-//! | [`rules`], [`alert_evidence`] | complete results for the ruler |
+//! | [`rules`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
 //!
 //! Every query waits for a permit ([`admission`]), is split into fragments ([`plan`]), runs on one replica of each shard
@@ -21,7 +21,6 @@
 //! The engine knows no client protocol. Its only state is the shard map, the admission queue and recent latencies.
 
 pub mod admission;
-pub mod alert_evidence;
 mod context;
 pub mod delete;
 mod engine;

@@ -20,7 +20,7 @@ use crate::traceql::TraceQueryExecutor;
 const NANOS_PER_MS: i64 = 1_000_000;
 
 /// Returns the context of a query at the current time that allows no partial results.
-pub(crate) fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, Error> {
+fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, Error> {
     Ok(engine.context(TenantSet::from_slice(tenants)?, tricord_runtime::now_ms()))
 }
 

@@ -1,26 +1,29 @@
 //! Cached lookups for alert enrichment. Concurrent callers share one lookup, and each waits only until its
 //! deadline.
 
+use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
-use tricord_model::Tenant;
+use tokio::time::{Instant, timeout, timeout_at};
+use tricord_model::{Labels, Tenant};
 
-use super::hints::{self, HintRequest, ServiceHints};
+use super::hints::{HintAnnotations, to_annotations};
 use super::lookup_cache::LookupCache;
-use super::pods::PodServices;
-use super::service_graph;
-use crate::backend::QueryBackend;
+use super::ranking::CauseRankings;
+use crate::backend::{BackendError, CorrelationBackend};
 use crate::config::{Config, ServiceAnnotations};
-use crate::incidents::{ServiceGraph, ServiceId};
+use crate::incidents::{
+    AlertIdentity, ResolvedService, ServiceCatalog, ServiceChange, ServiceGraph, ServiceTopology,
+};
 
 /// Timeout of a lookup. A lookup keeps running after the caller's deadline, so that later notifications can
 /// use the result.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(10);
 const GRAPH_TTL: Duration = Duration::from_secs(5);
-const PODS_TTL: Duration = Duration::from_secs(60);
+const CATALOG_TTL: Duration = Duration::from_secs(30);
+const CHANGES_TTL: Duration = Duration::from_secs(10);
 const HINTS_TTL: Duration = Duration::from_secs(10 * 60);
 /// Alerts of one service that start firing in the same time bucket share their hints.
 const HINTS_BUCKET_MS: i64 = 5 * 60_000;
@@ -31,74 +34,115 @@ const MAX_CONCURRENT_LOOKUPS: usize = 4;
 
 /// The enrichment settings and lookup caches, shared by all groups.
 pub(crate) struct AlertEnricher {
-    queries: Arc<dyn QueryBackend>,
+    pub(super) backend: Arc<dyn CorrelationBackend>,
     pub(super) incidents_enabled: bool,
     pub(super) hints_enabled: bool,
-    pub(super) log_lines: u32,
+    pub(super) rankings: CauseRankings,
+    log_lines: u32,
     services: Vec<ServiceAnnotations>,
     graph_cache: LookupCache<Vec<Tenant>, ServiceGraph>,
-    pod_cache: LookupCache<Vec<Tenant>, PodServices>,
-    hints_cache: LookupCache<(Vec<Tenant>, ServiceId, i64), ServiceHints>,
+    catalog_cache: LookupCache<Vec<Tenant>, ServiceCatalog>,
+    changes_cache: LookupCache<Vec<Tenant>, Vec<ServiceChange>>,
+    hints_cache: LookupCache<(Vec<Tenant>, ResolvedService, i64), HintAnnotations>,
     lookup_permits: Arc<Semaphore>,
 }
 
+/// Runs a lookup with [`LOOKUP_TIMEOUT`], and logs its failure.
+async fn run_lookup<T>(name: &str, lookup: impl Future<Output = Result<T, BackendError>>) -> Option<T> {
+    let result = timeout(LOOKUP_TIMEOUT, lookup).await.ok()?;
+    result.inspect_err(|error| tracing::debug!(lookup = name, %error, "alert enrichment lookup failed")).ok()
+}
+
 impl AlertEnricher {
-    pub(crate) fn new(config: &Config, queries: Arc<dyn QueryBackend>) -> Self {
+    pub(crate) fn new(config: &Config, backend: Arc<dyn CorrelationBackend>) -> Self {
         Self {
-            queries,
+            rankings: CauseRankings::new(Arc::clone(&backend)),
+            backend,
             incidents_enabled: config.incidents,
             hints_enabled: config.hints,
             log_lines: config.log_lines,
             services: config.services.clone(),
             graph_cache: LookupCache::new(GRAPH_TTL, MAX_CACHED_TENANT_SETS),
-            pod_cache: LookupCache::new(PODS_TTL, MAX_CACHED_TENANT_SETS),
+            catalog_cache: LookupCache::new(CATALOG_TTL, MAX_CACHED_TENANT_SETS),
+            changes_cache: LookupCache::new(CHANGES_TTL, MAX_CACHED_TENANT_SETS),
             hints_cache: LookupCache::new(HINTS_TTL, MAX_CACHED_HINTS),
             lookup_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
         }
     }
 
-    /// Returns the graph of calls between services.
-    pub(super) async fn service_graph(
+    /// Returns the service graph and the catalog.
+    pub(super) async fn topology(
         &self,
         tenants: &[Tenant],
         now_ms: i64,
         deadline: Instant,
-    ) -> Option<Arc<ServiceGraph>> {
-        let (queries, tenants) = (Arc::clone(&self.queries), tenants.to_vec());
-        let key = tenants.clone();
-        let lookup = || async move {
-            timeout(LOOKUP_TIMEOUT, service_graph::load(queries, tenants, now_ms)).await.ok()?
+    ) -> ServiceTopology {
+        let key = tenants.to_vec();
+        let (backend, tenants) = (Arc::clone(&self.backend), key.clone());
+        let load_graph = move || async move {
+            let edges = run_lookup("service graph", backend.list_calls(&tenants, now_ms)).await?;
+            Some(ServiceGraph::new(&edges))
         };
-        self.graph_cache.get(&key, deadline, lookup).await
+        let (backend, tenants) = (Arc::clone(&self.backend), key.clone());
+        let load_catalog =
+            move || async move { run_lookup("catalog", backend.load_catalog(&tenants, now_ms)).await };
+        let (graph, catalog) = tokio::join!(
+            self.graph_cache.get(&key, deadline, load_graph),
+            self.catalog_cache.get(&key, deadline, load_catalog)
+        );
+        ServiceTopology { graph: graph.unwrap_or_default(), catalog }
     }
 
-    /// Returns the mapping from pod names to services.
-    pub(super) async fn pod_services(
+    /// Resolves the labels of alerts with the catalog, in order. Returns fewer results if time runs out.
+    pub(super) async fn identify_with_catalog(
+        topology: &ServiceTopology,
+        alerts: Vec<Labels>,
+        deadline: Instant,
+    ) -> Vec<AlertIdentity> {
+        /// The time reserved for returning a partial result.
+        const MARGIN: Duration = Duration::from_millis(100);
+        let Some(catalog) = topology.catalog.clone() else { return Vec::new() };
+        let identify = move || -> Vec<AlertIdentity> {
+            let in_time = alerts.iter().take_while(|_| Instant::now() + MARGIN < deadline);
+            in_time.map(|alert| catalog.identify(alert)).collect()
+        };
+        timeout_at(deadline, tricord_runtime::blocking(identify)).await.unwrap_or_default()
+    }
+
+    /// Returns the changes of all services since `since_ms`. A cached result can include older changes.
+    pub(super) async fn recent_changes(
         &self,
         tenants: &[Tenant],
+        since_ms: i64,
         now_ms: i64,
         deadline: Instant,
-    ) -> Option<Arc<PodServices>> {
-        let (queries, tenants) = (Arc::clone(&self.queries), tenants.to_vec());
-        let key = tenants.clone();
-        let lookup = || async move {
-            timeout(LOOKUP_TIMEOUT, PodServices::load(queries, tenants, now_ms)).await.ok()?
+    ) -> Option<Arc<Vec<ServiceChange>>> {
+        let key = tenants.to_vec();
+        let (backend, tenants) = (Arc::clone(&self.backend), key.clone());
+        let lookup = move || async move {
+            run_lookup("changes", backend.list_changes(&tenants, since_ms..now_ms)).await
         };
-        self.pod_cache.get(&key, deadline, lookup).await
+        self.changes_cache.get(&key, deadline, lookup).await
     }
 
-    /// Returns the troubleshooting hints for a service.
+    /// Returns the troubleshooting hints for a service at `time_ms`. Links start with `external_url`.
     pub(super) async fn service_hints(
         &self,
-        request: HintRequest,
+        tenants: &[Tenant],
+        service: &ResolvedService,
+        time_ms: i64,
+        external_url: &str,
         deadline: Instant,
-    ) -> Option<Arc<ServiceHints>> {
-        let bucket = request.time_ms / HINTS_BUCKET_MS;
-        let key = (request.tenants.clone(), request.service_id.clone(), bucket);
-        let (queries, lookup_permits) = (Arc::clone(&self.queries), Arc::clone(&self.lookup_permits));
-        let lookup = || async move {
+    ) -> Option<Arc<HintAnnotations>> {
+        let key = (tenants.to_vec(), service.clone(), time_ms / HINTS_BUCKET_MS);
+        let (tenants, service, external_url) = (tenants.to_vec(), service.clone(), external_url.to_owned());
+        let (backend, lookup_permits) = (Arc::clone(&self.backend), Arc::clone(&self.lookup_permits));
+        let log_lines = self.log_lines;
+        let lookup = move || async move {
             let _permit = lookup_permits.acquire().await.ok()?;
-            timeout(LOOKUP_TIMEOUT, hints::find_hints(queries, request)).await.ok()
+            // Fetch at least one line, to find out whether there are any errors.
+            let hints = backend.find_hints(&tenants, &service, time_ms, log_lines.max(1));
+            Some(to_annotations(timeout(LOOKUP_TIMEOUT, hints).await.ok()?, &external_url, log_lines > 0))
         };
         self.hints_cache.get(&key, deadline, lookup).await
     }

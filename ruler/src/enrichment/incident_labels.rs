@@ -8,14 +8,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tricord_model::{Labels, METRIC_NAME, Sample, escape_regexp};
+use tricord_promql::format::quote;
 use tricord_promql::value::QueryValue;
 use tricord_rules::{AlertState, GroupState};
 
 use super::enricher::AlertEnricher;
-use super::hints::{ServiceHints, quote_string};
+use super::hints::HintAnnotations;
 use crate::backend::BackendError;
 use crate::evaluation::GroupEvaluator;
-use crate::incidents::{Incident, IncidentCause, IncidentRole, ServiceId};
+use crate::incidents::{Incident, IncidentCause, IncidentRole, ResolvedService};
 
 /// The metric that stores each alert's labels together with its incident labels.
 const INCIDENT_METRIC: &str = "tricord_alert_incident";
@@ -44,8 +45,12 @@ pub(super) struct IncidentAssignment {
     pub(super) role: Option<String>,
     /// When the assignment was last stored, or 0 if it has not been stored.
     stored_ms: i64,
-    /// The hints for the alert's service and for the likely cause.
-    pub(super) hints: BTreeMap<ServiceId, Arc<ServiceHints>>,
+    /// The most recently identified service of the alert.
+    pub(super) service: Option<ResolvedService>,
+    /// The hints, and the service for which they were found.
+    pub(super) hints: Option<(ResolvedService, Arc<HintAnnotations>)>,
+    /// The most recent list of changes that was not empty.
+    pub(super) recent_changes: String,
     /// The most recently identified cause.
     pub(super) cause: Option<IncidentCause>,
     last_used_ms: i64,
@@ -100,11 +105,6 @@ impl IncidentAssignments {
     pub(super) fn is_assigned(&self, alert: &Labels, starts_ms: i64) -> bool {
         starts_ms < self.taken_over_ms
             || self.by_alert.get(alert).is_some_and(|assignment| assignment.starts_ms == starts_ms)
-    }
-
-    /// Returns the hints already found for an alert.
-    pub(super) fn hints(&self, alert: &Labels) -> Option<&BTreeMap<ServiceId, Arc<ServiceHints>>> {
-        self.by_alert.get(alert).map(|assignment| &assignment.hints)
     }
 
     /// Removes the assignments of alerts that are no longer sent. A firing alert uses its assignment about
@@ -201,8 +201,7 @@ impl AlertEnricher {
             .saturating_sub(oldest_ms.min(last_eval_ms))
             .min(2 * REWRITE_INTERVAL_MS)
             .saturating_add(2000);
-        let query =
-            format!("{INCIDENT_METRIC}{{alertname=~{}}}[{range_ms}ms]", quote_string(&names.join("|")));
+        let query = format!("{INCIDENT_METRIC}{{alertname=~{}}}[{range_ms}ms]", quote(&names.join("|")));
         match evaluator.query_own_tenant(&query, now_ms.saturating_add(1000)).await {
             Ok(value) => assignments.load(&value, now_ms),
             Err(failure @ BackendError::Transient(_)) => return Err(failure),

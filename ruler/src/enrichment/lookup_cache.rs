@@ -24,6 +24,12 @@ struct CacheEntry<V> {
     previous: Option<Arc<V>>,
 }
 
+impl<V> CacheEntry<V> {
+    fn latest(&self) -> Option<Arc<V>> {
+        self.result.borrow().clone().or_else(|| self.previous.clone())
+    }
+}
+
 impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
     pub(super) fn new(ttl: Duration, max_entries: usize) -> Self {
         Self { entries: Mutex::default(), ttl, max_entries }
@@ -47,6 +53,24 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
         value.or(previous)
     }
 
+    /// Starts `lookup` in the background if there is no fresh entry.
+    pub(super) fn refresh<F>(&self, key: &K, lookup: impl FnOnce() -> F)
+    where
+        F: Future<Output = Option<V>> + Send + 'static,
+    {
+        self.join_or_start_lookup(key, lookup);
+    }
+
+    /// Returns whether a lookup for `key` started within the TTL.
+    pub(super) fn is_fresh(&self, key: &K) -> bool {
+        self.entries.lock().get(key).is_some_and(|entry| entry.started.elapsed() < self.ttl)
+    }
+
+    /// Returns the last successful result for `key`, however old it is, without waiting.
+    pub(super) fn latest(&self, key: &K) -> Option<Arc<V>> {
+        self.entries.lock().get(key).and_then(CacheEntry::latest)
+    }
+
     fn join_or_start_lookup<F>(
         &self,
         key: &K,
@@ -63,8 +87,7 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
         {
             return (result.clone(), previous.clone());
         }
-        let previous =
-            cached.and_then(|cached| cached.result.borrow().clone().or_else(|| cached.previous.clone()));
+        let previous = cached.and_then(CacheEntry::latest);
         if entries.len() >= self.max_entries {
             let oldest = entries.iter().min_by_key(|(_, entry)| entry.started).map(|(key, _)| key.clone());
             if let Some(oldest) = oldest {

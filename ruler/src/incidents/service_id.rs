@@ -1,59 +1,65 @@
-//! Identifies the service that an alert is about, from the label names that metrics, logs and spans use for
-//! it.
+//! The identity of a service, and the name under which alerts refer to it.
 
 use std::fmt;
 
-use tricord_model::Labels;
-
-/// The labels that can contain a service name, most reliable first.
-const SERVICE_LABELS: [&str; 3] = ["service_name", "resource.service.name", "service"];
-/// The labels that can contain a deployment environment, in order of precedence.
-const ENVIRONMENT_LABELS: [&str; 6] = [
-    "deployment_environment_name",
-    "deployment_environment",
-    "resource.deployment.environment.name",
-    "resource.deployment.environment",
-    "environment",
-    "env",
-];
-
-/// A service name and its deployment environment.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct ServiceId {
-    pub(crate) service: String,
-    /// `None` if the labels specify no environment.
-    pub(crate) environment: Option<String>,
+/// Identifies a service. An empty environment or namespace is unknown or ambiguous.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ServiceId {
+    /// The deployment environment.
+    pub environment: String,
+    /// The service namespace.
+    pub namespace: String,
+    /// The service name.
+    pub name: String,
 }
 
 impl ServiceId {
-    /// Extracts the service from the labels of an alert or series.
-    pub(crate) fn from_labels(labels: &Labels) -> Option<Self> {
-        let service = first_non_empty(labels, &SERVICE_LABELS)
-            // Unrelated metrics also have a `server` label, so require `client` too, as in the service graph.
-            .or_else(|| labels.get("server").filter(|_| labels.get("client").is_some()))
-            // If the service has a namespace, `job` has the form `namespace/name`.
-            .or_else(|| labels.get("job").map(|job| job.rsplit('/').next().unwrap_or(job)))
-            .filter(|service| !service.is_empty())?;
-        Some(Self { service: service.to_owned(), environment: environment_from_labels(labels) })
+    /// Returns `namespace/name`, or the name if there is no namespace.
+    pub(crate) fn namespaced_name(&self) -> String {
+        qualified_name(&self.namespace, &self.name)
+    }
+
+    /// Returns whether both IDs can refer to the same service.
+    pub(super) fn is_compatible_with(&self, other: &Self) -> bool {
+        self.name == other.name
+            && is_compatible(&self.namespace, &other.namespace)
+            && is_compatible(&self.environment, &other.environment)
+    }
+
+    /// Returns this service, in `environment` if it has none of its own.
+    pub(super) fn or_environment(&self, environment: &str) -> Self {
+        let environment = if self.environment.is_empty() { environment } else { self.environment.as_str() };
+        Self {
+            environment: environment.to_owned(),
+            namespace: self.namespace.clone(),
+            name: self.name.clone(),
+        }
     }
 }
 
-/// Formats as `environment/service`, or `service` if there is no environment.
+/// Formats as `environment/namespace/name`, without the empty parts.
 impl fmt::Display for ServiceId {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&qualified_name(self.environment.as_deref(), &self.service))
+        out.write_str(&qualified_name(&self.environment, &self.namespaced_name()))
     }
 }
 
-/// Prefixes `name` with the environment, if there is one.
-pub(super) fn qualified_name(environment: Option<&str>, name: &str) -> String {
-    environment.map_or_else(|| name.to_owned(), |environment| format!("{environment}/{name}"))
+/// The service of an alert or a cause.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ResolvedService {
+    /// Everything that is known about the service.
+    pub id: ServiceId,
+    /// The part of `id` that names the service in alerts and selects its data. It has a namespace only if
+    /// several namespaces have the name, because signals often disagree about the namespace of one service.
+    pub selector: ServiceId,
 }
 
-pub(crate) fn environment_from_labels(labels: &Labels) -> Option<String> {
-    first_non_empty(labels, &ENVIRONMENT_LABELS).map(str::to_owned)
+/// Prefixes `name` with `scope`, unless the scope is empty.
+pub(super) fn qualified_name(scope: &str, name: &str) -> String {
+    if scope.is_empty() { name.to_owned() } else { format!("{scope}/{name}") }
 }
 
-fn first_non_empty<'a>(labels: &'a Labels, names: &[&str]) -> Option<&'a str> {
-    names.iter().filter_map(|name| labels.get(name)).find(|value| !value.is_empty())
+/// Returns whether two environments or namespaces are equal, or one of them is unknown.
+pub(super) fn is_compatible(left: &str, right: &str) -> bool {
+    left.is_empty() || right.is_empty() || left == right
 }

@@ -2,37 +2,48 @@
 
 use super::*;
 
-/// Builds a graph from edges of the form `client server calls failed [environment]`.
-fn graph(edges: &[&str]) -> ServiceGraph {
+/// Parses `[namespace/]name`.
+fn service(text: &str, environment: &str) -> ServiceId {
+    let (namespace, name) = text.split_once('/').unwrap_or(("", text));
+    ServiceId { environment: environment.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+}
+
+/// Builds a graph from edges of the form `client server calls failed [environment]`. A server that starts
+/// with `?` sent no spans.
+fn graph(edges: &[&str]) -> ServiceTopology {
     let edge = |text: &&str| {
         let fields: Vec<&str> = text.split(' ').collect();
+        let environment = fields.get(4).copied().unwrap_or_default();
         CallEdge {
-            client: fields[0].to_owned(),
-            server: fields[1].to_owned(),
+            client: service(fields[0], environment),
+            server: service(fields[1].trim_start_matches('?'), environment),
+            is_virtual: fields[1].starts_with('?'),
             calls: fields[2].parse().unwrap(),
             failed: fields[3].parse().unwrap(),
-            environment: fields.get(4).map(|name| (*name).to_owned()),
         }
     };
-    ServiceGraph::new(edges.iter().map(edge))
+    let edges: Vec<CallEdge> = edges.iter().map(edge).collect();
+    ServiceTopology { graph: std::sync::Arc::new(ServiceGraph::new(&edges)), catalog: None }
 }
 
-fn alert(pairs: &[(&str, &str)]) -> Labels {
-    Labels::from_pairs(pairs.iter().copied().chain([("alertname", "Errors")]))
+/// Returns an alert with the label `job`.
+fn alert(job: &str, environment: &str) -> AlertIdentity {
+    let candidates = vec![ServiceCandidate { service: service(job, environment), is_declared: false }];
+    AlertIdentity { environment: environment.to_owned(), candidates, has_pod: false }
 }
 
-fn incident(graph: &ServiceGraph, alert: &Labels) -> Incident {
-    graph.find_incident(alert, ServiceId::from_labels(alert).as_ref())
+fn incident(graph: &ServiceTopology, alert: &AlertIdentity) -> Incident {
+    graph.find_incident("Errors", &graph.resolve(alert).unwrap(), None)
+}
+
+fn describe(incident: &Incident) -> String {
+    assert_eq!(incident.role.is_some(), incident.cause.is_some());
+    format!("{} {}", incident.id, incident.role.map_or("-", IncidentRole::as_str))
 }
 
 /// Returns the incident ID and role of an alert on each service.
-fn incidents_for(graph: &ServiceGraph, services: &[&str]) -> Vec<String> {
-    let describe = |service: &&str| {
-        let incident = incident(graph, &alert(&[("service_name", service)]));
-        assert_eq!(incident.role.is_some(), incident.cause.is_some());
-        format!("{} {}", incident.id, incident.role.map_or("-", IncidentRole::as_str))
-    };
-    services.iter().map(describe).collect()
+fn incidents_for(graph: &ServiceTopology, services: &[&str]) -> Vec<String> {
+    services.iter().map(|job| describe(&incident(graph, &alert(job, "")))).collect()
 }
 
 #[test]
@@ -44,8 +55,8 @@ fn cause_is_the_last_service_in_a_failing_chain() {
     );
     // `store` is healthy, although its caller is failing.
     assert_eq!(incidents_for(&graph, &["store"]), ["store -"]);
-    let cause = incident(&graph, &alert(&[("job", "our/web")])).cause.unwrap();
-    assert_eq!(cause.service_id, ServiceId { service: "bank".to_owned(), environment: None });
+    let cause = incident(&graph, &alert("our/web", "")).cause.unwrap();
+    assert_eq!(cause.service.id, service("bank", ""));
     assert_eq!(
         cause.evidence,
         "48 of 80 calls to bank failed in the last 5 minutes; failing call path: web → shop → bank"
@@ -99,18 +110,9 @@ fn tolerated_dependency_errors_are_not_a_cause() {
 #[test]
 fn alerts_outside_the_graph_are_grouped_by_name() {
     let graph = graph(&["web shop 100 50"]);
-    let id = |pairs: &[(&str, &str)]| {
-        let incident = incident(&graph, &alert(pairs));
-        assert_eq!((incident.role, incident.cause), (None, None));
-        incident.id
-    };
-    assert_eq!(id(&[]), "Errors");
-    assert_eq!(id(&[("instance", "a")]), "Errors");
-    assert_eq!(id(&[("job", "node"), ("instance", "a")]), "Errors node");
-    assert_eq!(id(&[("job", "node"), ("env", "test")]), "test/Errors node");
-    assert_eq!(id(&[("server", "10.0.0.1")]), "Errors");
-    let edge = incident(&graph, &alert(&[("client", "web"), ("server", "shop"), ("job", "tempo")]));
-    assert_eq!(edge.id, "shop");
+    assert_eq!(incidents_for(&graph, &["node", "k8s/node"]), ["Errors node -"; 2]);
+    assert_eq!(incident(&graph, &alert("node", "test")).id, "test/Errors node");
+    assert_eq!(graph.resolve(&AlertIdentity::default()), None);
 }
 
 #[test]
@@ -123,11 +125,81 @@ fn environments_are_kept_apart() {
         "till shop 10 5 live",
     ]);
     let incident_in = |environment: &str| {
-        let incident = incident(&graph, &alert(&[("service", "web"), ("env", environment)]));
+        let incident = incident(&graph, &alert("web", environment));
         (incident.id, incident.role)
     };
     assert_eq!(incident_in("staging"), ("staging/bank".to_owned(), Some(IncidentRole::Symptom)));
     assert_eq!(incident_in("live"), ("live/web".to_owned(), None));
     // A service that exists in only one environment needs no environment label.
     assert_eq!(incidents_for(&graph, &["till"]), ["live/shop symptom"]);
+    // An alert that matches several environments belongs to the one with failing calls.
+    assert_eq!(incidents_for(&graph, &["web"]), ["staging/bank symptom"]);
+    assert_eq!(incident_in("other"), ("other/Errors web".to_owned(), None));
+}
+
+#[test]
+fn namespaces_are_kept_apart() {
+    let graph = graph(&["eu/web eu/bank 100 50", "us/web us/bank 100 0", "eu/till eu/bank 10 5"]);
+    assert_eq!(
+        incidents_for(&graph, &["eu/web", "eu/bank", "us/web", "us/bank"]),
+        ["eu/bank symptom", "eu/bank cause", "us/web -", "us/bank -"]
+    );
+    // The prefix of `job` may be a Kubernetes namespace, but a declared namespace must match.
+    let mut alert = alert("k8s/till", "");
+    assert_eq!(describe(&incident(&graph, &alert)), "eu/bank symptom");
+    alert.candidates[0].is_declared = true;
+    assert_eq!(describe(&incident(&graph, &alert)), "Errors k8s/till -");
+}
+
+#[test]
+fn calls_to_a_silent_service_count_for_that_service() {
+    let graph = graph(&["eu/web eu/bank 10 0", "eu/web ?bank 90 90"]);
+    assert_eq!(incidents_for(&graph, &["web", "eu/bank"]), ["bank symptom", "bank cause"]);
+}
+
+#[test]
+fn ranking_takes_precedence_within_the_environment() {
+    let graph = graph(&["web shop 100 50 live", "web mail 100 0 live", "shop ?orders 100 50 live"]);
+    let check = |job: &str, cause: ServiceId, expected: &str| {
+        let ranked = RankedCause { service: cause, summary: "it is slow".to_owned() };
+        let service = graph.resolve(&alert(job, "")).unwrap();
+        assert_eq!(describe(&graph.find_incident("Errors", &service, Some(&ranked))), expected);
+    };
+    check("web", service("mail", "live"), "live/mail symptom");
+    check("mail", service("mail", "live"), "live/mail cause");
+    check("web", service("mail", "test"), "live/orders symptom");
+    // The ranking names the caller of a failing database.
+    check("web", service("shop", "live"), "live/orders symptom");
+}
+
+#[test]
+fn lists_the_changes_on_the_call_path_nearest_first() {
+    let graph =
+        graph(&["web shop 1 0 live", "shop bank 1 0 live", "bank store 1 0 live", "web ads 1 0 live"]);
+    let change = |name: &str, environment: &str, time_ms: i64| ServiceChange {
+        service: service(name, environment),
+        time_ms,
+        version: time_ms.to_string(),
+        description: String::new(),
+    };
+    let changes = [
+        change("store", "live", 6),
+        change("ads", "live", 5),
+        change("bank", "test", 4),
+        change("web", "live", 2),
+        change("bank", "", 3),
+        ServiceChange {
+            version: String::new(),
+            description: "new flag".to_owned(),
+            ..change("shop", "live", 1)
+        },
+    ];
+    let changes: Vec<&ServiceChange> = changes.iter().collect();
+    let expected = [
+        "shop changed within the last hour: new flag",
+        "bank changed to version 3 within the last hour",
+        "web changed to version 2 within the last hour",
+        "store changed to version 6 within the last hour",
+    ];
+    assert_eq!(graph.describe_changes(&service("shop", "live"), None, &changes), expected);
 }

@@ -2,16 +2,14 @@
 //! its results.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 use std::sync::Arc;
 
 use tricord_ingester::{DecodedRequest, Ingester};
 use tricord_model::{Batch, Labels, Sample, SeriesBatch, Tenant};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_proxy::Proxy;
-use tricord_proxy_engine::alert_evidence::{EvidenceTrace, find_newest_lines, find_newest_traces};
 use tricord_proxy_engine::{Error, rules};
-use tricord_ruler::{BackendError, QueryBackend, SampleWriter, TraceMatch};
+use tricord_ruler::{BackendError, QueryBackend, SampleWriter};
 use tricord_rules::{QueryLanguage, RuleExpression};
 
 /// Runs the ruler's queries in the proxy's query engine.
@@ -38,34 +36,9 @@ impl QueryBackend for ProxyQueryBackend {
         };
         result.map_err(classify_error)
     }
-
-    async fn search_traces(
-        &self,
-        tenants: &[Tenant],
-        query: &str,
-        time_ms: Range<i64>,
-        limit: u32,
-    ) -> Result<Vec<TraceMatch>, BackendError> {
-        let traces = find_newest_traces(self.0.engine(), tenants, query, time_ms, limit)
-            .await
-            .map_err(classify_error)?;
-        let trace =
-            |EvidenceTrace { id, duration_ms, attributes }| TraceMatch { id, duration_ms, attributes };
-        Ok(traces.into_iter().map(trace).collect())
-    }
-
-    async fn search_logs(
-        &self,
-        tenants: &[Tenant],
-        query: &str,
-        time_ms: Range<i64>,
-        limit: u32,
-    ) -> Result<Vec<String>, BackendError> {
-        find_newest_lines(self.0.engine(), tenants, query, time_ms, limit).await.map_err(classify_error)
-    }
 }
 
-fn classify_error(error: Error) -> BackendError {
+pub(super) fn classify_error(error: Error) -> BackendError {
     match &error {
         // An internal error may be transient, for example if a node is crashing, or may be a bug. It is
         // classified as a timeout, which the ruler may retry before it fails the rule.

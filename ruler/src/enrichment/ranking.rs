@@ -1,0 +1,76 @@
+//! Runs root cause analyses in the background. An analysis can take seconds, so no alert waits for one.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+use tricord_model::Tenant;
+
+use super::lookup_cache::LookupCache;
+use crate::backend::CorrelationBackend;
+use crate::incidents::{RankedCause, ServiceId};
+
+/// Timeout of an analysis, including the wait for a permit. This also bounds the number of waiting analyses.
+const ANALYSIS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Minimum interval between two analyses of one service.
+const ANALYSIS_TTL: Duration = ANALYSIS_TIMEOUT;
+const MAX_CONCURRENT_ANALYSES: usize = 2;
+const MAX_CACHED_ANALYSES: usize = 1000;
+/// Maximum number of analyses that one batch of alerts starts.
+const MAX_STARTED_ANALYSES: usize = 20;
+
+struct Analysis {
+    time_ms: i64,
+    /// `None` if the analysis was inconclusive.
+    cause: Option<RankedCause>,
+}
+
+/// The latest root cause analysis of each service.
+pub(super) struct CauseRankings {
+    backend: Arc<dyn CorrelationBackend>,
+    cache: LookupCache<(Vec<Tenant>, ServiceId), Analysis>,
+    permits: Arc<Semaphore>,
+}
+
+impl CauseRankings {
+    pub(super) fn new(backend: Arc<dyn CorrelationBackend>) -> Self {
+        Self {
+            backend,
+            cache: LookupCache::new(ANALYSIS_TTL, MAX_CACHED_ANALYSES),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_ANALYSES)),
+        }
+    }
+
+    /// Returns the cause that the latest finished analysis found, unless it started before `since_ms`.
+    pub(super) fn latest(
+        &self,
+        tenants: &[Tenant],
+        service: ServiceId,
+        since_ms: i64,
+    ) -> Option<RankedCause> {
+        let analysis = self.cache.latest(&(tenants.to_vec(), service))?;
+        analysis.cause.clone().filter(|_| analysis.time_ms >= since_ms)
+    }
+
+    /// Starts an analysis of each service that has no recent one.
+    pub(super) fn refresh(&self, tenants: &[Tenant], services: BTreeSet<ServiceId>, now_ms: i64) {
+        let keys = services.into_iter().map(|service| (tenants.to_vec(), service));
+        for key in keys.filter(|key| !self.cache.is_fresh(key)).take(MAX_STARTED_ANALYSES) {
+            let (backend, permits) = (Arc::clone(&self.backend), Arc::clone(&self.permits));
+            let (tenants, service) = key.clone();
+            let analyze = async move {
+                let _permit = permits.acquire().await.ok()?;
+                match backend.find_cause(&tenants, &service, now_ms).await {
+                    Ok(cause) => Some(Analysis { time_ms: now_ms, cause }),
+                    Err(error) => {
+                        tracing::debug!(%service, %error, "root cause analysis for an alert failed");
+                        None
+                    }
+                }
+            };
+            self.cache.refresh(&key, || async move { timeout(ANALYSIS_TIMEOUT, analyze).await.ok()? });
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! Implements the lookups for alert enrichment with the correlation crate and this process's query engine.
+//!
+//! Correlation never joins the data of several tenants. If a rule group has several source tenants, each
+//! lookup runs for one tenant after another, and the results are combined.
+
+use std::ops::Range;
+
+use tricord_correlation::alerts::{
+    self, AlertCatalog, AlertSubject, CallCounts, ErrorLines, HintRequest, ServiceMatch,
+};
+use tricord_correlation::causes::{CausesRequest, find_causes};
+use tricord_correlation::{CorrelationSession, Period, changes};
+use tricord_model::{Labels, Tenant};
+use tricord_proxy::Proxy;
+use tricord_proxy_engine::TenantSet;
+use tricord_ruler::{
+    AlertIdentity, BackendError, CallEdge, CorrelationBackend, ErrorLogs, RankedCause, ResolvedService,
+    ServiceCandidate, ServiceCatalog, ServiceChange, ServiceHints, ServiceId,
+};
+
+use super::backend::classify_error;
+
+/// The window of a root cause analysis.
+const WINDOW_MS: i64 = 5 * 60_000;
+
+/// Runs the ruler's correlation lookups in the proxy's query engine.
+pub(super) struct ProxyCorrelationBackend(pub(super) Proxy);
+
+impl ProxyCorrelationBackend {
+    /// Returns a session in which a missing shard is an error.
+    fn session(&self, tenant: &Tenant) -> CorrelationSession<'_> {
+        let engine = self.0.engine();
+        CorrelationSession::new(
+            engine,
+            engine.context(TenantSet::from(tenant.clone()), tricord_runtime::now_ms()),
+        )
+    }
+}
+
+#[async_trait::async_trait]
+impl CorrelationBackend for ProxyCorrelationBackend {
+    fn identify_alert(&self, alert: &Labels) -> AlertIdentity {
+        to_identity(AlertCatalog::default().identify(alert))
+    }
+
+    async fn load_catalog(&self, tenants: &[Tenant], now_ms: i64) -> Result<ServiceCatalog, BackendError> {
+        let mut catalog = AlertCatalog::default();
+        for tenant in tenants {
+            catalog.load(&self.session(tenant), now_ms).await.map_err(classify_error)?;
+        }
+        let services = catalog.services().into_iter().map(to_candidate).collect();
+        Ok(ServiceCatalog::new(services, move |alert: &Labels| to_identity(catalog.identify(alert))))
+    }
+
+    async fn list_calls(&self, tenants: &[Tenant], now_ms: i64) -> Result<Vec<CallEdge>, BackendError> {
+        let mut edges = Vec::new();
+        for tenant in tenants {
+            let found = alerts::list_calls(&self.session(tenant), now_ms).await.map_err(classify_error)?;
+            for CallCounts { client, server, is_virtual, calls, failed } in found {
+                let (client, server) = (to_ruler_id(client), to_ruler_id(server));
+                edges.push(CallEdge { client, server, is_virtual, calls, failed });
+            }
+        }
+        Ok(edges)
+    }
+
+    async fn list_changes(
+        &self,
+        tenants: &[Tenant],
+        range_ms: Range<i64>,
+    ) -> Result<Vec<ServiceChange>, BackendError> {
+        let period =
+            Period::new("period of an alert", range_ms.start, range_ms.end).map_err(classify_error)?;
+        let mut all = Vec::new();
+        for tenant in tenants {
+            let found = changes::list_changes(&self.session(tenant), period).await.map_err(classify_error)?;
+            all.extend(found.into_iter().map(|change| ServiceChange {
+                version: if change.is_deployment() { change.version } else { String::new() },
+                service: to_ruler_id(change.service),
+                time_ms: change.time_ms,
+                description: change.description,
+            }));
+        }
+        Ok(all)
+    }
+
+    async fn find_cause(
+        &self,
+        tenants: &[Tenant],
+        service: &ServiceId,
+        now_ms: i64,
+    ) -> Result<Option<RankedCause>, BackendError> {
+        let window =
+            Period::new("window", now_ms.saturating_sub(WINDOW_MS), now_ms).map_err(classify_error)?;
+        let request = CausesRequest { service: to_correlation_id(service), window, baseline: None, now_ms };
+        let mut causes = Vec::new();
+        for tenant in tenants {
+            let report = find_causes(&self.session(tenant), &request).await.map_err(classify_error)?;
+            causes.extend(report.causes.into_iter().take(1));
+        }
+        let top = causes.into_iter().max_by(|a, b| a.score.total_cmp(&b.score));
+        Ok(top.map(|cause| RankedCause { service: to_ruler_id(cause.service), summary: cause.summary }))
+    }
+
+    async fn find_hints(
+        &self,
+        tenants: &[Tenant],
+        service: &ResolvedService,
+        time_ms: i64,
+        max_lines: u32,
+    ) -> ServiceHints {
+        let (service, selector) = (to_correlation_id(&service.id), to_correlation_id(&service.selector));
+        let request = HintRequest { service, selector, time_ms, max_lines };
+        let mut hints = ServiceHints::default();
+        for tenant in tenants {
+            let found = alerts::find_hints(&self.session(tenant), &request).await;
+            for error in found.errors {
+                tracing::debug!(%error, "hint lookup failed; sending the alert without this hint");
+            }
+            let logs = found.error_lines.map(|ErrorLines { query, range_ms, lines }| ErrorLogs {
+                query,
+                range_ms,
+                lines,
+            });
+            hints.error_logs = hints.error_logs.take().or(logs);
+            hints.trace_id = hints.trace_id.take().or(found.trace.map(|id| id.to_string()));
+            for (name, text) in found.annotations {
+                hints.annotations.entry(name).or_insert(text);
+            }
+        }
+        hints
+    }
+}
+
+fn to_ruler_id(service: tricord_correlation::ServiceId) -> ServiceId {
+    ServiceId { environment: service.environment, namespace: service.namespace, name: service.name }
+}
+
+fn to_correlation_id(service: &ServiceId) -> tricord_correlation::ServiceId {
+    let ServiceId { environment, namespace, name } = service.clone();
+    tricord_correlation::ServiceId { environment, namespace, name }
+}
+
+fn to_candidate(found: ServiceMatch) -> ServiceCandidate {
+    ServiceCandidate { service: to_ruler_id(found.service), is_declared: found.is_declared }
+}
+
+fn to_identity(subject: AlertSubject) -> AlertIdentity {
+    let candidates = subject.services.into_iter().map(to_candidate).collect();
+    AlertIdentity { environment: subject.environment, candidates, has_pod: subject.has_pod }
+}
