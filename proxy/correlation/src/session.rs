@@ -2,6 +2,7 @@
 
 mod catalog;
 mod tag_tables;
+mod alerts;
 
 use std::collections::BTreeSet;
 

@@ -11,7 +11,7 @@
 //! | [`lookup`] | series, labels, metadata, exemplars and cardinality of metrics |
 //! | [`catalog`] | the resources that produced data, and selectors for their data |
 //! | [`series_reader`] | raw samples, one selector at a time |
-//! | [`rules`], [`alert_evidence`] | complete results for the ruler |
+//! | [`rules`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
 //! | [`write`](mod@write), [`documents`] | writes to archives, and small named documents stored there |
 //!
