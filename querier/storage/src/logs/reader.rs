@@ -157,8 +157,14 @@ impl LogsQuery {
     }
 
     /// Returns whether per-minute counts are sufficient for the query.
-    fn uses_minute_counts(&self) -> bool {
+    pub(super) fn uses_minute_counts(&self) -> bool {
         self.by_minute && !wants_pattern(&self.reads)
+    }
+
+    /// Returns whether the query filters by metadata in a way that Bloom filters cannot serve. The metadata
+    /// names in the per-minute counts may then rule out a block.
+    pub(super) fn uses_metadata_names(&self) -> bool {
+        self.required_strings.is_empty() && !self.reads.filter_labels.is_empty()
     }
 
     fn overlaps(&self, min_ns: i64, max_ns: i64) -> bool {
@@ -187,7 +193,7 @@ pub(super) struct SelectedBlock<'r> {
     pub(super) selected: Vec<u32>,
     /// The tombstones that may hide some of the block's records.
     pub(super) tombstones: Vec<Arc<Tombstone>>,
-    /// The per-minute counts, if the block has them and they are sufficient for the query.
+    /// The per-minute counts, if the block has them and the query can use them.
     pub(super) minute_counts: Option<Arc<MinuteCounts>>,
 }
 
@@ -450,7 +456,7 @@ impl StoreReader {
                     let reader = self.generation_reader(generation, handle.id);
                     let window_tombstones = reader.pending_tombstones(&window_tombstones)?;
                     let headers = reader.cached_log_headers(window_index)?;
-                    let minute_counts = match query.uses_minute_counts() {
+                    let minute_counts = match query.uses_minute_counts() || query.uses_metadata_names() {
                         true => reader.cached_log_minute_counts(window_index, &headers)?,
                         false => Arc::default(),
                     };

@@ -31,13 +31,20 @@ impl StoreReader {
             }
             RecordLocation::Block(block) => match &block.minute_counts {
                 Some(minute_counts)
-                    if !minute_counts.other_names.iter().any(|name| query.reads.needs_metadata(name)) =>
+                    if query.uses_minute_counts()
+                        && !minute_counts.other_names.iter().any(|name| query.reads.needs_metadata(name)) =>
                 {
                     let reader = self.generation_reader(block.generation, block.handle.id);
                     reader.attribute_corruption(minute_totals.add(query, &block, minute_counts, visitor))
                 }
                 _ => {
                     minute_totals.emit(visitor)?;
+                    if lacks_filtered_metadata(query, &block, visitor) {
+                        block
+                            .streams()
+                            .for_each(|stream| self.record_skipped(stream.rows.len() as u64, stream.bytes));
+                        return Ok(());
+                    }
                     self.visit_block(query, &block, source.order, (projections, visitor))
                 }
             },
@@ -112,6 +119,26 @@ impl StoreReader {
         }
         Ok(())
     }
+}
+
+/// Returns whether no record of a block can pass the visitor's filters, because the block has none of the
+/// metadata that they read.
+fn lacks_filtered_metadata(
+    query: &LogsQuery,
+    block: &SelectedBlock<'_>,
+    visitor: &mut dyn LogsVisitor,
+) -> bool {
+    let Some(counts) = block.minute_counts.as_ref().filter(|_| query.uses_metadata_names()) else {
+        return false;
+    };
+    let mut names = counts.other_names.iter().chain(counts.levels.iter().flatten().map(|(name, _)| name));
+    !wants_pattern(&query.reads)
+        && !names.any(|name| query.reads.filter_labels.contains(name))
+        && block.streams().all(|stream| {
+            // A stream label can satisfy a filter too.
+            visitor.start_stream(&stream.labels);
+            !visitor.matches_metadata(&[])
+        })
 }
 
 /// The decoders and buffers for scanning the rows of one block.
