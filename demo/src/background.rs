@@ -79,7 +79,8 @@ fn export_metrics(
     let jitter_ms = random.between(0.0, jitter * EXPORT_INTERVAL_MS);
     let startup_ms = 30_000.0;
     let fault_cpu_ms = condition.extra_cpu_cores * time_ms.min(age_ms);
-    let cpu_seconds = (cores * (startup_ms + age_ms + wave_ms + jitter_ms) + fault_cpu_ms) / 1e3;
+    let busy_ms = scenario.traffic.map_or(0.0, |traffic| traffic.busy_ms(time_ms - age_ms, time_ms));
+    let cpu_seconds = (cores * (startup_ms + age_ms + wave_ms + jitter_ms + busy_ms) + fault_cpu_ms) / 1e3;
 
     let garbage = swing * (age_ms / GC_INTERVAL_MS + pod.index as f64 / 3.0).fract();
     // A new process needs a few minutes to fill its caches.

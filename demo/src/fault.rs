@@ -44,6 +44,26 @@ impl FaultKind {
     ];
 }
 
+/// The way in which a new version is worse than the old one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Regression {
+    /// Some requests fail.
+    Errors,
+    /// The service's own work takes longer, and uses more CPU.
+    Latency,
+    /// Some requests log an exception and succeed.
+    ErrorLogs,
+    /// A background thread uses CPU. Requests are unaffected.
+    Cpu,
+    /// Memory usage grows. Requests are unaffected.
+    Memory,
+}
+
+impl Regression {
+    /// All regressions.
+    pub const ALL: [Self; 5] = [Self::Errors, Self::Latency, Self::ErrorLogs, Self::Cpu, Self::Memory];
+}
+
 /// The ground truth of an incident.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Culprit {
@@ -95,6 +115,8 @@ pub(crate) struct Fault {
     severity: f64,
     /// Selects the slow variant of a bad deployment or a silent service, instead of the one that fails fast.
     is_slow: bool,
+    /// Overrides `is_slow` for a bad deployment.
+    regression: Option<Regression>,
 }
 
 impl Fault {
@@ -120,7 +142,13 @@ impl Fault {
             region: random.choose(&REGIONS),
             severity: random.between(0.0, 1.0),
             is_slow: random.chance(0.5),
+            regression: None,
         }
+    }
+
+    /// Creates the fault of a new version of `service`, and chooses its severity.
+    pub(crate) fn from_regression(seed: u64, service: &'static Service, regression: Regression) -> Self {
+        Self { service, regression: Some(regression), ..Self::new(seed, FaultKind::BadDeployment, &ADS) }
     }
 
     pub(crate) fn culprit(&self) -> Culprit {
@@ -147,11 +175,19 @@ impl Fault {
             return healthy;
         }
         let scale = |mildest: f64, worst: f64| mildest + (worst - mildest) * self.severity;
+        // Usage levels off at the heap limit, which is four times the normal usage.
+        let leaked_memory = (scale(0.2, 0.6) * time_ms / 60_000.0).min(3.0);
+        let default_regression = if self.is_slow { Regression::Latency } else { Regression::Errors };
         match self.kind {
-            FaultKind::BadDeployment if self.is_slow => {
-                PodCondition { slowdown: scale(2.0, 8.0), extra_cpu_cores: scale(0.1, 0.4), ..healthy }
-            }
-            FaultKind::BadDeployment => PodCondition { error_rate: scale(0.15, 0.5), ..healthy },
+            FaultKind::BadDeployment => match self.regression.unwrap_or(default_regression) {
+                Regression::Errors => PodCondition { error_rate: scale(0.15, 0.5), ..healthy },
+                Regression::Latency => {
+                    PodCondition { slowdown: scale(2.0, 8.0), extra_cpu_cores: scale(0.1, 0.4), ..healthy }
+                }
+                Regression::ErrorLogs => PodCondition { exception_rate: scale(0.25, 0.8), ..healthy },
+                Regression::Cpu => PodCondition { extra_cpu_cores: scale(0.5, 1.5), ..healthy },
+                Regression::Memory => PodCondition { leaked_memory, ..healthy },
+            },
             FaultKind::SlowDatabase => PodCondition { query_slowdown: scale(4.0, 25.0), ..healthy },
             FaultKind::StarvedPod => {
                 PodCondition { slowdown: scale(3.0, 12.0), extra_cpu_cores: 0.7, ..healthy }
@@ -162,8 +198,6 @@ impl Fault {
                 PodCondition { error_rate: scale(0.7, 1.0), failing_region: Some(self.region), ..healthy }
             }
             FaultKind::MemoryLeak => {
-                // Usage levels off at the heap limit, which is four times the normal usage.
-                let leaked_memory = (scale(0.2, 0.6) * time_ms / 60_000.0).min(3.0);
                 PodCondition { leaked_memory, slowdown: leaked_memory.powi(2) / 3.0, ..healthy }
             }
             FaultKind::LogOnlyException => PodCondition { exception_rate: scale(0.25, 0.8), ..healthy },

@@ -4,8 +4,9 @@
 //! any time range as OTLP export requests. It uses no clock, no I/O and no state: every request and every
 //! metric sample has its own random numbers, so the way a range is split does not affect the data.
 //!
-//! Every scenario has two decoys. A service is deployed without harm at about the time of the incident, and
-//! the `ads` service is always slow, erratic and failing.
+//! Every incident has two decoys. A service is deployed without harm at about the time of the incident, and
+//! the `ads` service is always slow, erratic and failing. A scenario can instead have a single deployment, with
+//! or without a [`Regression`], and any scenario can have a daily traffic pattern.
 //!
 //! Inside the crate, times are `f64` milliseconds since the start of the incident. A seed therefore produces
 //! the same incident at any time of day.
@@ -17,12 +18,13 @@ mod random;
 mod request;
 mod scenario;
 mod topology;
+mod traffic;
 
 use std::ops::Range;
 
 pub use batch::Telemetry;
-pub use fault::{Culprit, FaultKind};
-pub use scenario::Scenario;
+pub use fault::{Culprit, FaultKind, Regression};
+pub use scenario::{Rollout, Scenario};
 
 /// The service that receives all user requests.
 pub const ENTRY_SERVICE: &str = topology::FRONTEND.name;

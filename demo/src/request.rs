@@ -16,6 +16,8 @@ use crate::topology::{ADS, ENDPOINTS, Operation, Pod, REGIONS, Step};
 
 /// One request starts at a random time in each interval.
 const REQUEST_INTERVAL_MS: f64 = 1_500.0;
+/// With daily traffic, the number of requests per interval at the peak. The night has half as many.
+const PEAK_REQUESTS: i64 = 3;
 const CALL_TIMEOUT_MS: f64 = 1_000.0;
 const MAX_ATTEMPTS: usize = 4;
 /// The share of requests that fail on a healthy pod. `NORMAL_REJECTION_RATE` is the share that such a pod
@@ -67,10 +69,16 @@ struct RequestSimulator<'a, 'b> {
 
 pub(crate) fn simulate(scenario: &Scenario, range_ms: &Range<f64>, batch: &mut TelemetryBatch<'_>) {
     let [first, last] = [range_ms.start, range_ms.end].map(|ms| (ms / REQUEST_INTERVAL_MS).floor() as i64);
-    for interval in first..=last {
-        let mut random = Random::new(scenario.seed, "request", &[interval]);
+    let slots = if scenario.traffic.is_some() { PEAK_REQUESTS } else { 1 };
+    for (interval, slot) in (first..=last).flat_map(|interval| (0..slots).map(move |slot| (interval, slot))) {
+        let mut random = match slot {
+            0 => Random::new(scenario.seed, "request", &[interval]),
+            _ => Random::new(scenario.seed, "extra request", &[slot, interval]),
+        };
         let start_ms = (interval as f64 + random.between(0.0, 1.0)) * REQUEST_INTERVAL_MS;
-        if !range_ms.contains(&start_ms) {
+        let is_sent =
+            scenario.traffic.is_none_or(|traffic| random.chance(0.5 + 0.5 * traffic.busyness(start_ms)));
+        if !is_sent || !range_ms.contains(&start_ms) {
             continue;
         }
         let endpoint = random.choose(&ENDPOINTS);

@@ -1,17 +1,35 @@
 //! One run of the shop: its fault, its deployments and the resulting state of each pod.
 
-use crate::fault::{Culprit, Fault, FaultKind, PodCondition};
+use crate::fault::{Culprit, Fault, FaultKind, PodCondition, Regression};
 use crate::random::Random;
 use crate::topology::{ADS, Pod, SERVICES, Service};
+use crate::traffic::DailyTraffic;
 
 /// The time between the replacements of two pods in a rolling update.
 const ROLLOUT_INTERVAL_MS: f64 = 20_000.0;
 
-/// A rolling update of a service to a new version.
+/// The way in which a deployment replaces the pods of a service.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Rollout {
+    /// One pod after another, 20 seconds apart.
+    Rolling,
+    /// All pods at the same time.
+    AllAtOnce,
+    /// Only the first pod, so that both versions keep running.
+    Canary,
+}
+
+impl Rollout {
+    /// All rollouts.
+    pub const ALL: [Self; 3] = [Self::Rolling, Self::AllAtOnce, Self::Canary];
+}
+
+/// An update of a service to a new version.
 #[derive(Clone, Debug)]
 struct Deployment {
     service: &'static Service,
     start_ms: f64,
+    rollout: Rollout,
 }
 
 /// Determines all the telemetry of one run of the shop.
@@ -22,6 +40,7 @@ pub struct Scenario {
     pub(crate) incident_start_ms: i64,
     fault: Option<Fault>,
     deployments: Vec<Deployment>,
+    pub(crate) traffic: Option<DailyTraffic>,
 }
 
 impl Scenario {
@@ -31,14 +50,55 @@ impl Scenario {
     pub fn new(seed: u64, environment: &str, incident_start_ms: i64, fault: Option<FaultKind>) -> Self {
         let mut random = Random::new(seed, "deployment", &[]);
         let services: Vec<_> = SERVICES.into_iter().filter(|service| **service != ADS).collect();
-        let harmless =
-            Deployment { service: random.choose(&services), start_ms: random.between(-60_000.0, 60_000.0) };
+        let harmless = Deployment {
+            service: random.choose(&services),
+            start_ms: random.between(-60_000.0, 60_000.0),
+            rollout: Rollout::Rolling,
+        };
         let fault = fault.map(|kind| Fault::new(seed, kind, harmless.service));
         let mut deployments = vec![harmless];
         if let Some(Fault { kind: FaultKind::BadDeployment, service, .. }) = fault {
-            deployments.push(Deployment { service, start_ms: 0.0 });
+            deployments.push(Deployment { service, start_ms: 0.0, rollout: Rollout::Rolling });
         }
-        Self { seed, environment: environment.to_owned(), incident_start_ms, fault, deployments }
+        Self {
+            seed,
+            environment: environment.to_owned(),
+            incident_start_ms,
+            fault,
+            deployments,
+            traffic: None,
+        }
+    }
+
+    /// Creates a scenario whose only event is a deployment at `start_ms` (Unix milliseconds). The seed selects
+    /// the service, which may be the noisy one. Without a `regression`, the deployment is harmless.
+    #[must_use]
+    pub fn from_deployment(
+        seed: u64,
+        environment: &str,
+        start_ms: i64,
+        rollout: Rollout,
+        regression: Option<Regression>,
+    ) -> Self {
+        let service = Random::new(seed, "deployed service", &[]).choose(&SERVICES);
+        Self {
+            fault: regression.map(|regression| Fault::from_regression(seed, service, regression)),
+            deployments: vec![Deployment { service, start_ms: 0.0, rollout }],
+            ..Self::new(seed, environment, start_ms, None)
+        }
+    }
+
+    /// Adds a daily traffic pattern, in which the incident starts `minute_of_day` minutes after midnight.
+    /// Requests, CPU usage and latency double between 08:00 and 08:20, and fall again between 18:00 and 20:00.
+    #[must_use]
+    pub fn with_daily_traffic(self, minute_of_day: u32) -> Self {
+        Self { traffic: Some(DailyTraffic { start_minute: f64::from(minute_of_day) }), ..self }
+    }
+
+    /// Returns the services that the scenario deploys.
+    #[must_use]
+    pub fn deployed_services(&self) -> Vec<&'static str> {
+        self.deployments.iter().map(|deployment| deployment.service.name).collect()
     }
 
     /// Returns the cause of the incident, or `None` if the scenario has no fault.
@@ -50,7 +110,11 @@ impl Scenario {
     /// Returns the time at which a deployment replaces a service's pod, if it ever does.
     pub(crate) fn replacement_ms(&self, service: &Service, index: usize) -> Option<f64> {
         let deployment = self.deployments.iter().find(|deployment| deployment.service == service)?;
-        Some(deployment.start_ms + index as f64 * ROLLOUT_INTERVAL_MS)
+        match deployment.rollout {
+            Rollout::Rolling => Some(deployment.start_ms + index as f64 * ROLLOUT_INTERVAL_MS),
+            Rollout::AllAtOnce => Some(deployment.start_ms),
+            Rollout::Canary => (index == 0).then_some(deployment.start_ms),
+        }
     }
 
     /// Returns the pod that has this index at `time_ms`.
@@ -67,6 +131,14 @@ impl Scenario {
     }
 
     pub(crate) fn condition(&self, pod: Pod, time_ms: f64) -> PodCondition {
-        self.fault.as_ref().map(|fault| fault.condition(pod, time_ms)).unwrap_or_default()
+        let mut condition =
+            self.fault.as_ref().map(|fault| fault.condition(pod, time_ms)).unwrap_or_default();
+        if let Some(traffic) = self.traffic {
+            // Queueing makes latency grow faster than the load.
+            let factor = 1.0 + traffic.busyness(time_ms).powi(2);
+            condition.slowdown = (1.0 + condition.slowdown) * factor - 1.0;
+            condition.query_slowdown = (1.0 + condition.query_slowdown) * factor - 1.0;
+        }
+        condition
     }
 }
