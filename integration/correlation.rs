@@ -1,6 +1,7 @@
 //! Tests of the APIs and commands that correlate metrics, logs and traces.
 
 mod causes;
+mod changes;
 mod compare;
 mod impact;
 mod source_links;

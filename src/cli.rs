@@ -2,6 +2,7 @@
 //! setting.
 
 mod backup;
+mod changes;
 mod check;
 mod check_log_rules;
 mod check_web_config;
@@ -43,6 +44,7 @@ Examples:
   tricord query 'up'                        query a running server
   tricord logs --follow                     tail the logs that the server receives
   tricord investigate checkout              find the likely causes of a problem in a service
+  tricord changes                           list the deployments and other changes of the last day
 
 Start a cluster manually, one command per line:
   tricord metadata --data-dir m1 --rpc-listen 127.0.0.1:17301 --http-listen 127.0.0.1:17300
@@ -84,6 +86,7 @@ pub(crate) enum CliCommand {
     Query(query::QueryArguments),
     Logs(logs::LogsArguments),
     Investigate(investigate::InvestigateArguments),
+    Changes(Box<changes::ChangesArguments>),
     Check(check::CheckArguments),
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
@@ -168,6 +171,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Investigate(arguments) => {
             init_command_logging()?;
             investigate::run(&arguments, overrides).await?;
+        }
+        CliCommand::Changes(arguments) => {
+            init_command_logging()?;
+            changes::run(&arguments, overrides).await?;
         }
         CliCommand::Config { page: true } => table::print(&settings::reference_doc())?,
         CliCommand::Config { page: false } => {

@@ -74,7 +74,7 @@ impl Incident {
     }
 }
 
-fn items(list: &Value) -> &[Value] {
+pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
@@ -94,7 +94,7 @@ fn is_data(result: &Value) -> bool {
 }
 
 /// Checks that every cause has a summary and evidence, and that every evidence query returns data.
-async fn check_evidence(client: &TestClient, report: &Value) -> Result<()> {
+pub(super) async fn check_evidence(client: &TestClient, report: &Value) -> Result<()> {
     for cause in items(&report["causes"]) {
         ensure!(cause["summary"].as_str().is_some_and(|summary| !summary.is_empty()), "no summary: {cause}");
         ensure!(!items(&cause["evidence"]).is_empty(), "no evidence: {cause}");
@@ -119,7 +119,7 @@ async fn check_evidence(client: &TestClient, report: &Value) -> Result<()> {
     Ok(())
 }
 
-fn number_from_env(name: &str, default: u64) -> Result<u64> {
+pub(super) fn number_from_env(name: &str, default: u64) -> Result<u64> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().with_context(|| format!("{name}={text}")))
 }
 

@@ -55,6 +55,12 @@ pub(super) fn add_flags(root: Command) -> Command {
     for name in ["query", "logs", "investigate"] {
         root = root.mut_subcommand(name, |command| command.arg(config_flag.clone()));
     }
+    root = root.mut_subcommand("changes", |mut changes| {
+        for name in ["list", "record", "verdict"] {
+            changes = changes.mut_subcommand(name, |command| command.arg(config_flag.clone()));
+        }
+        changes.arg(config_flag.clone())
+    });
     root.mut_subcommand("rules", |rules| rules.mut_subcommand("backfill", |command| command.arg(config_flag)))
         .mut_subcommand("cluster", |cluster| with_listed_settings(cluster, &CLUSTER_COMMANDS))
         .mut_subcommand("tenant", |tenant| with_listed_settings(tenant, &TENANT_COMMANDS))

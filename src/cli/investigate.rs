@@ -1,6 +1,6 @@
 //! `tricord investigate`: prints the likely causes of a problem in a service, and the affected endpoints.
 
-mod report;
+pub(super) mod report;
 
 use std::collections::BTreeSet;
 
@@ -95,7 +95,7 @@ pub(crate) async fn run(arguments: &InvestigateArguments, overrides: &CliOverrid
 }
 
 /// Returns the body of a successful response, or the server's error.
-fn parse_response(response: &HttpResponse) -> Result<Value> {
+pub(super) fn parse_response(response: &HttpResponse) -> Result<Value> {
     let HttpResponse { url, status, body, .. } = response;
     let Ok(json) = serde_json::from_str::<Value>(body) else {
         bail!("{url} responded with {status} and a body that is not JSON");

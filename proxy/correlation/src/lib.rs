@@ -5,6 +5,7 @@
 //! collects their warnings. The crate knows no client protocol.
 
 pub mod causes;
+pub mod changes;
 pub mod compare;
 pub mod impact;
 mod period;

@@ -16,7 +16,7 @@ pub struct Period {
     pub(crate) end_ms: i64,
 }
 
-fn serialize_seconds<S: Serializer>(time_ms: &i64, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize_seconds<S: Serializer>(time_ms: &i64, serializer: S) -> Result<S::Ok, S::Error> {
     match time_ms % 1000 {
         0 => serializer.serialize_i64(time_ms / 1000),
         _ => serializer.serialize_f64(*time_ms as f64 / 1000.0),

@@ -1,6 +1,7 @@
 //! The routes of the correlation APIs. Responses use the Prometheus envelope.
 
 mod causes;
+mod changes;
 mod compare;
 mod impact;
 mod request;
@@ -13,6 +14,8 @@ use crate::state::Proxy;
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
         .route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
+        .route("/api/v1/changes", get(changes::list_changes).post(changes::record_change))
+        .route("/api/v1/changes/verdict", get(changes::rate_deployment).post(changes::rate_deployment))
         .route("/api/v1/impact", get(impact::find_impact).post(impact::find_impact))
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))
 }

@@ -113,6 +113,7 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         {
             RequiredPermission::ForTenant(Permission::Admin)
         }
+        ["api", "v1", "changes"] if !is_read => RequiredPermission::ForTenant(Permission::Write),
         ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => {
             RequiredPermission::ForTenant(Permission::Write)
         }
@@ -144,6 +145,9 @@ mod tests {
             ("GET", "/jaeger/api/traces", read),
             ("GET", "/loki/api/v1/delete", read),
             ("POST", "/tempopb.StreamingQuerier/Search", read),
+            ("GET", "/api/v1/changes", read),
+            ("POST", "/api/v1/changes/verdict", read),
+            ("POST", "/api/v1/changes", write),
             ("POST", "/api/v1/write", write),
             ("POST", "//api//v1/write/", write),
             ("POST", "/api/v1/import/prometheus", write),

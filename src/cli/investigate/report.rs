@@ -52,7 +52,7 @@ fn render_endpoints(impact: &Value) -> String {
 }
 
 /// Returns the `tricord query` command that runs an evidence query.
-fn format_command(evidence: &Value, client_flags: &[String]) -> String {
+pub(crate) fn format_command(evidence: &Value, client_flags: &[String]) -> String {
     let arguments = [
         "--language".to_owned(),
         text(&evidence["language"]),
@@ -77,7 +77,7 @@ fn shell_quote(word: &str) -> String {
 
 /// Formats the `service` field of a JSON object, followed by its namespace, environment, instance, node and
 /// version, if they are set.
-fn format_service(object: &Value) -> String {
+pub(crate) fn format_service(object: &Value) -> String {
     let qualifiers: Vec<String> = ["namespace", "environment", "instance", "node", "version"]
         .into_iter()
         .filter(|field| object[*field].is_string())
@@ -87,17 +87,17 @@ fn format_service(object: &Value) -> String {
     if qualifiers.is_empty() { name } else { format!("{name} ({})", qualifiers.join(", ")) }
 }
 
-fn format_time(seconds: &Value) -> String {
+pub(crate) fn format_time(seconds: &Value) -> String {
     format_timestamp((seconds.as_f64().unwrap_or(0.0) * 1000.0).round() as i64)
 }
 
 /// Returns the elements of a JSON array, which may be absent.
-pub(super) fn items(array: &Value) -> &[Value] {
+pub(crate) fn items(array: &Value) -> &[Value] {
     array.as_array().map_or(&[][..], Vec::as_slice)
 }
 
 /// Returns a JSON string as one line that is safe to print.
-pub(super) fn text(value: &Value) -> String {
+pub(crate) fn text(value: &Value) -> String {
     escape_control_chars(value.as_str().unwrap_or_default())
 }
 

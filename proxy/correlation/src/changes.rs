@@ -1,0 +1,88 @@
+//! Changes to services: deployments, rollbacks, feature flags and anything else that a user records.
+//!
+//! There are three sources. [`recorded`] changes are log records that the API writes, [`events`] are log
+//! records that other tools send, and [`detected`] changes are derived from the resource catalog at query time.
+//! [`merge`] combines the reports of one deployment into one entry, and [`verdict`] rates a deployment.
+
+mod change;
+mod detected;
+mod events;
+mod merge;
+mod recorded;
+pub mod verdict;
+
+use futures::future::try_join3;
+use serde::Serialize;
+use tricord_proxy_engine::Error;
+
+use crate::period::Period;
+use crate::resource::ServiceId;
+use crate::session::CorrelationSession;
+use change::widen;
+
+pub use change::{Change, ChangeSource};
+pub use recorded::{NewChange, record_change};
+
+/// Returns the recorded and detected changes of all services in the period, newest first.
+///
+/// # Errors
+/// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
+pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> Result<Vec<Change>, Error> {
+    // Read beyond the period, so that its boundaries do not separate two reports of one deployment.
+    let range = widen(period, merge::MAX_REPORT_DISTANCE_MS, merge::MAX_REPORT_DISTANCE_MS);
+    let (entries, mut reported, events) = try_join3(
+        session.list_resources(widen(range, detected::LOOKBACK_MS, 0)),
+        recorded::load(session, range),
+        events::load(session, range),
+    )
+    .await?;
+    reported.extend(events);
+    let mut changes = merge::merge_reports(detected::detect(&entries, range), reported);
+    changes.retain(|change| (period.start_ms..=period.end_ms).contains(&change.time_ms));
+    session.reserve(changes.iter().map(Change::memory_bytes).sum())?;
+    changes.sort_by(|a, b| b.time_ms.cmp(&a.time_ms).then_with(|| a.sort_key().cmp(&b.sort_key())));
+    Ok(changes)
+}
+
+/// Selects changes. An empty field matches every change.
+#[derive(Clone, Debug)]
+pub struct ChangesRequest {
+    /// The changed service.
+    pub service: ServiceId,
+    /// The kind of change.
+    pub kind: String,
+    /// The time range, including both ends.
+    pub period: Period,
+    /// The maximum number of changes.
+    pub limit: usize,
+}
+
+/// The changes that match a request.
+#[derive(Debug, Serialize)]
+pub struct ChangesReport {
+    changes: Vec<Change>,
+}
+
+/// Returns the newest changes that match a request. A change without a namespace or an environment matches
+/// every namespace or environment.
+///
+/// # Errors
+/// Same as [`list_changes`].
+pub async fn find_changes(
+    session: &CorrelationSession<'_>,
+    request: &ChangesRequest,
+) -> Result<ChangesReport, Error> {
+    let ChangesRequest { service, kind, period, limit } = request;
+    let mut changes = list_changes(session, *period).await?;
+    changes.retain(|change| {
+        (service.name.is_empty() || service.name == change.service.name)
+            && (kind.is_empty() || *kind == change.kind)
+            && merge::is_compatible(&service.namespace, &change.service.namespace)
+            && merge::is_compatible(&service.environment, &change.service.environment)
+    });
+    if changes.len() > *limit {
+        session.warn(format!("listing only the newest {limit} of {} changes", changes.len()));
+        changes.truncate(*limit);
+    }
+    Ok(ChangesReport { changes })
+}

@@ -1,0 +1,301 @@
+//! A cohort is some of a service's processes in one period. This module selects and loads its data by minute.
+
+use futures::future::{try_join, try_join4};
+use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::{METRIC_NAME, Matcher, Signal};
+use tricord_promql::value::EvalGrid;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector, format_span_condition};
+
+use super::latency::RequestDurations;
+use crate::changes::change::MINUTE_MS;
+use crate::changes::detected::split_image;
+use crate::period::{NANOS_PER_MS, Period};
+use crate::resource::ServiceId;
+use crate::session::CorrelationSession;
+use crate::significance::Proportion;
+
+const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
+/// Counters of CPU seconds, in order of preference.
+const CPU_METRICS: [&str; 6] = [
+    "process_cpu_seconds_total",
+    "process_cpu_time_seconds_total",
+    "container_cpu_usage_seconds_total",
+    "container_cpu_time_seconds_total",
+    "k8s_pod_cpu_time_seconds_total",
+    "jvm_cpu_time_seconds_total",
+];
+/// Gauges of bytes, in order of preference.
+const MEMORY_METRICS: [&str; 4] = [
+    "process_resident_memory_bytes",
+    "process_memory_usage_bytes",
+    "container_memory_working_set_bytes",
+    "k8s_pod_memory_working_set_bytes",
+];
+
+/// The catalog entries of one service.
+#[derive(Clone, Copy)]
+pub(super) struct ServiceEntries<'a> {
+    /// The entries of all services, because selectors must exclude the other services.
+    pub(super) catalog: &'a [CatalogEntry],
+    pub(super) service: &'a ServiceId,
+}
+
+fn has_version(entry: &CatalogEntry, version: &str) -> bool {
+    !version.is_empty()
+        && (entry.resource.version == version || split_image(&entry.resource.image).1 == version)
+}
+
+impl<'a> ServiceEntries<'a> {
+    fn contains(self, entry: &CatalogEntry) -> bool {
+        entry.resource.service == self.service.name && ServiceId::from(&entry.resource) == *self.service
+    }
+
+    pub(super) fn iter(self) -> impl Iterator<Item = &'a CatalogEntry> {
+        self.catalog.iter().filter(move |entry| self.contains(entry))
+    }
+
+    pub(super) fn has_versions(self) -> bool {
+        self.iter().any(|entry| !entry.resource.version.is_empty())
+    }
+
+    /// Returns the time of the latest data of a version.
+    pub(super) fn last_seen_ms(self, version: &str) -> Option<i64> {
+        let entries = self.iter().filter(|entry| has_version(entry, version) && !entry.is_span_metrics());
+        entries.map(|entry| entry.last_seen_ms).max()
+    }
+
+    fn select(self, period: Period, is_selected: impl Fn(&CatalogEntry) -> bool) -> Cohort {
+        let [traces, logs, metrics] = [Signal::Traces, Signal::Logs, Signal::Metrics].map(|signal| {
+            build_selectors(self.catalog, signal, |entry: &CatalogEntry| {
+                self.contains(entry) && is_selected(entry)
+            })
+        });
+        Cohort { period, traces, logs, metrics }
+    }
+
+    /// Selects all processes of the service.
+    pub(super) fn cohort(self, period: Period) -> Cohort {
+        self.select(period, |_| true)
+    }
+
+    /// Selects the processes of one version.
+    pub(super) fn version_cohort(self, period: Period, version: &str) -> Cohort {
+        self.select(period, |entry| has_version(entry, version))
+    }
+}
+
+/// The names of a service's CPU and memory metrics, if it has any.
+#[derive(Clone, Copy)]
+pub(super) struct UsageMetrics {
+    pub(super) cpu: Option<&'static str>,
+    pub(super) memory: Option<&'static str>,
+}
+
+/// The data of a cohort. Each list has one element per minute, or is empty if the cohort lacks the signal.
+#[derive(Clone)]
+pub(super) struct CohortData {
+    /// The failed requests among all requests.
+    pub(super) errors: Vec<Proportion>,
+    /// The durations of successful requests.
+    pub(super) durations: Vec<RequestDurations>,
+    /// The error lines among all log lines.
+    pub(super) error_logs: Vec<Proportion>,
+    /// The mean cores and bytes per process. NaN marks a minute without samples.
+    pub(super) cpu: Vec<f64>,
+    pub(super) memory: Vec<f64>,
+}
+
+/// A period, and the alternative selectors of the processes in each signal.
+pub(super) struct Cohort {
+    period: Period,
+    traces: Vec<Vec<Matcher>>,
+    logs: Vec<Vec<Matcher>>,
+    metrics: Vec<Vec<Matcher>>,
+}
+
+impl Cohort {
+    /// Uses the selectors of `fallback` for the signals in which this cohort selects nothing.
+    pub(super) fn or(self, fallback: Self) -> Self {
+        let or = |own: Vec<Vec<Matcher>>, other| if own.is_empty() { other } else { own };
+        Self {
+            period: self.period,
+            traces: or(self.traces, fallback.traces),
+            logs: or(self.logs, fallback.logs),
+            metrics: or(self.metrics, fallback.metrics),
+        }
+    }
+
+    fn minutes(&self) -> usize {
+        (self.period.duration_ms() / MINUTE_MS) as usize
+    }
+
+    fn request_condition(&self) -> String {
+        format!("({}) && (kind = server || kind = consumer)", format_span_condition(&self.traces))
+    }
+
+    /// Returns a TraceQL query that applies a metrics function to all requests.
+    pub(super) fn requests_query(&self, function: &str) -> String {
+        format!("{{ {} }} | {function}", self.request_condition())
+    }
+
+    /// Returns a TraceQL query that applies a metrics function to the successful requests.
+    pub(super) fn successes_query(&self, function: &str) -> String {
+        format!("{{ {} && status != error }} | {function}", self.request_condition())
+    }
+
+    /// Returns a LogQL query for the lines per minute and level.
+    pub(super) fn levels_query(&self) -> String {
+        let by_level = |inner: String| format!("sum by ({DETECTED_LEVEL}) ({inner})");
+        let count =
+            |matchers: &[Matcher]| by_level(format!("count_over_time({} [1m])", format_selector(matchers)));
+        if let [matchers] = self.logs.as_slice() {
+            return count(matchers);
+        }
+        // Without a distinguishing label, `or` would drop the counts of the later alternatives.
+        let labeled = self.logs.iter().enumerate().map(|(index, matchers)| {
+            format!(r#"label_replace({}, "selector", "{index}", "{DETECTED_LEVEL}", ".*")"#, count(matchers))
+        });
+        by_level(labeled.collect::<Vec<_>>().join(" or "))
+    }
+
+    /// Returns the PromQL union of the cohort's series of a metric, after `wrap` is applied to each selector.
+    fn metric_union(&self, name: &str, wrap: fn(String) -> String) -> String {
+        let selectors = self.metrics.iter().map(|matchers| {
+            let mut matchers = matchers.clone();
+            matchers.insert(0, Matcher::equal(METRIC_NAME, name));
+            wrap(format_selector(&matchers))
+        });
+        selectors.collect::<Vec<_>>().join(" or ")
+    }
+
+    /// Returns a PromQL query for the mean usage per process.
+    pub(super) fn usage_query(&self, name: &str) -> String {
+        let series = match name.ends_with("_total") {
+            true => self.metric_union(name, |selector| format!("rate({selector}[2m])")),
+            false => self.metric_union(name, |selector| selector),
+        };
+        format!("avg(sum by (instance, pod, k8s_pod_name) ({series}))")
+    }
+
+    fn grid(&self) -> EvalGrid {
+        EvalGrid {
+            start_ms: self.period.start_ms + MINUTE_MS,
+            end_ms: self.period.end_ms,
+            step_ms: MINUTE_MS,
+        }
+    }
+
+    /// Returns the preferred CPU and memory metrics that the cohort has at the end of its period.
+    pub(super) async fn find_usage_metrics(
+        &self,
+        session: &CorrelationSession<'_>,
+    ) -> Result<UsageMetrics, Error> {
+        let mut found = Vec::new();
+        if !self.metrics.is_empty() {
+            let mut counts = Vec::new();
+            for name in CPU_METRICS.into_iter().chain(MEMORY_METRICS) {
+                let series = self.metric_union(name, |selector| selector);
+                counts.push(format!(r#"label_replace(count({series}), "metric", "{name}", "", "")"#));
+            }
+            let grid =
+                EvalGrid { start_ms: self.period.end_ms, end_ms: self.period.end_ms, step_ms: 5 * MINUTE_MS };
+            let result = session.evaluate_promql(&counts.join(" or "), grid).await;
+            found = session.skip_over_limit("CPU and memory", result)?.unwrap_or_default();
+        }
+        let exists = |name: &&str| {
+            found.iter().any(|series| !series.is_empty() && series.labels.get("metric") == Some(*name))
+        };
+        Ok(UsageMetrics {
+            cpu: CPU_METRICS.into_iter().find(exists),
+            memory: MEMORY_METRICS.into_iter().find(exists),
+        })
+    }
+
+    pub(super) async fn load(
+        &self,
+        session: &CorrelationSession<'_>,
+        metrics: UsageMetrics,
+    ) -> Result<CohortData, Error> {
+        let ((errors, durations), error_logs, cpu, memory) = try_join4(
+            self.load_requests(session),
+            self.load_levels(session),
+            self.load_usage(session, metrics.cpu),
+            self.load_usage(session, metrics.memory),
+        )
+        .await?;
+        Ok(CohortData { errors, durations, error_logs, cpu, memory })
+    }
+
+    async fn load_requests(
+        &self,
+        session: &CorrelationSession<'_>,
+    ) -> Result<(Vec<Proportion>, Vec<RequestDurations>), Error> {
+        if self.traces.is_empty() {
+            return Ok((Vec::new(), Vec::new()));
+        }
+        let histograms = self.requests_query("histogram_over_time(duration) by (name, status)");
+        let sums = self.successes_query("sum_over_time(duration) by (name)");
+        let (histograms, sums) = try_join(
+            session.evaluate_traceql_in_steps(&histograms, self.period, MINUTE_MS),
+            session.evaluate_traceql_in_steps(&sums, self.period, MINUTE_MS),
+        )
+        .await?;
+        let mut errors = vec![Proportion::new(0, 0); self.minutes()];
+        let mut durations = vec![RequestDurations::default(); self.minutes()];
+        for series in &histograms {
+            let [(_, name), (_, status), (_, bucket)] = &series.labels[..] else { continue };
+            let (name, is_error) = (name.to_unquoted_string(), status.to_unquoted_string() == "error");
+            let power = bucket.number().unwrap_or(1.0).log2().round() as i32;
+            for ((errors, durations), count) in errors.iter_mut().zip(&mut durations).zip(&series.points) {
+                if *count > 0.0 {
+                    errors.total += count;
+                    match is_error {
+                        true => errors.hits += count,
+                        false => durations.add_requests(&name, power, *count),
+                    }
+                }
+            }
+        }
+        for series in &sums {
+            let Some((_, name)) = series.labels.first() else { continue };
+            let name = name.to_unquoted_string();
+            for (durations, seconds) in durations.iter_mut().zip(&series.points) {
+                if seconds.is_finite() {
+                    durations.add_seconds(&name, *seconds);
+                }
+            }
+        }
+        Ok((errors, durations))
+    }
+
+    async fn load_levels(&self, session: &CorrelationSession<'_>) -> Result<Vec<Proportion>, Error> {
+        if self.logs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let levels = session.evaluate_logql_in_steps(&self.levels_query(), self.period, MINUTE_MS).await;
+        let mut minutes = vec![Proportion::new(0, 0); self.minutes()];
+        for series in session.skip_over_limit("log levels", levels)?.unwrap_or_default() {
+            let is_error = series.labels.iter().any(|(_, level)| ERROR_LEVELS.contains(&level.as_str()));
+            for (time_ns, lines) in series.points {
+                let index = (time_ns / NANOS_PER_MS - self.period.start_ms) / MINUTE_MS - 1;
+                if let Some(minute) = minutes.get_mut(index as usize) {
+                    minute.total += lines;
+                    minute.hits += if is_error { lines } else { 0.0 };
+                }
+            }
+        }
+        Ok(minutes)
+    }
+
+    async fn load_usage(
+        &self,
+        session: &CorrelationSession<'_>,
+        name: Option<&str>,
+    ) -> Result<Vec<f64>, Error> {
+        let Some(name) = name.filter(|_| !self.metrics.is_empty()) else { return Ok(Vec::new()) };
+        let result = session.evaluate_promql(&self.usage_query(name), self.grid()).await;
+        let series = session.skip_over_limit("CPU and memory", result)?.unwrap_or_default();
+        Ok(series.into_iter().next().map(|series| series.floats).unwrap_or_default())
+    }
+}

@@ -1,0 +1,154 @@
+//! Applies the statistical tests to the data of a deployment, and describes each result.
+
+use serde::Serialize;
+
+use super::cohort::{Cohort, CohortData, UsageMetrics};
+use super::latency::{RequestDurations, assess_latency, count_slow};
+use super::statistics::{Assessment, Comparison, assess_share, assess_traffic, assess_usage, total};
+use crate::QueryLanguage;
+use crate::significance::Proportion;
+
+const MIB: f64 = 1_048_576.0;
+/// Smaller increases per process are harmless, although they can multiply the usage of an idle service.
+const MIN_CPU_INCREASE_CORES: f64 = 0.05;
+const MIN_MEMORY_INCREASE_BYTES: f64 = 32.0 * MIB;
+
+/// A quantity that a deployment can make worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum MeasurementKind {
+    Errors,
+    Latency,
+    SlowRequests,
+    Requests,
+    ErrorLogs,
+    Cpu,
+    Memory,
+}
+
+impl MeasurementKind {
+    fn noun(self) -> &'static str {
+        match self {
+            Self::Errors => "the share of failed requests",
+            Self::Latency => "the mean latency",
+            Self::SlowRequests => "the share of slow requests",
+            Self::Requests => "the request rate",
+            Self::ErrorLogs => "the share of error lines",
+            Self::Cpu => "the CPU usage per process",
+            Self::Memory => "the memory usage per process",
+        }
+    }
+
+    fn format(self, value: f64) -> String {
+        match self {
+            Self::Errors | Self::SlowRequests | Self::ErrorLogs => format!("{:.1}%", value * 100.0),
+            Self::Latency => format!("{:.1} ms", value * 1_000.0),
+            Self::Requests => format!("{value:.0} per minute"),
+            Self::Cpu => format!("{value:.2} cores"),
+            Self::Memory => format!("{:.0} MiB", value / MIB),
+        }
+    }
+
+    fn query(self, cohort: &Cohort, metrics: UsageMetrics) -> (QueryLanguage, String) {
+        let usage =
+            |name: Option<&str>| (QueryLanguage::Promql, cohort.usage_query(name.unwrap_or_default()));
+        let traceql = match self {
+            Self::Errors => cohort.requests_query("count_over_time() by (status)"),
+            Self::Latency => cohort.successes_query("avg_over_time(duration) by (name)"),
+            Self::SlowRequests => cohort.successes_query("histogram_over_time(duration)"),
+            Self::Requests => cohort.requests_query("count_over_time()"),
+            Self::ErrorLogs => return (QueryLanguage::Logql, cohort.levels_query()),
+            Self::Cpu => return usage(metrics.cpu),
+            Self::Memory => return usage(metrics.memory),
+        };
+        (QueryLanguage::Traceql, traceql)
+    }
+}
+
+/// The result of one test, with the queries that return its data in the window and in the baseline.
+#[derive(Debug, Serialize)]
+pub(super) struct Measurement {
+    pub(super) kind: MeasurementKind,
+    #[serde(flatten)]
+    assessment: Assessment,
+    pub(super) description: String,
+    language: QueryLanguage,
+    query: String,
+    baseline_query: String,
+}
+
+impl Measurement {
+    pub(super) fn is_regression(&self) -> bool {
+        self.assessment.is_regression
+    }
+}
+
+fn project<T>(data: &Comparison<CohortData>, field: fn(&CohortData) -> T) -> Comparison<T> {
+    Comparison { candidate: field(&data.candidate), baseline: field(&data.baseline) }
+}
+
+fn durations(data: &Comparison<CohortData>) -> Comparison<&[RequestDurations]> {
+    Comparison {
+        candidate: data.candidate.durations.as_slice(),
+        baseline: data.baseline.durations.as_slice(),
+    }
+}
+
+/// Returns whether there are more error lines per minute. Their share also rises if fewer other lines are logged.
+fn has_more_error_lines(data: &Comparison<CohortData>) -> bool {
+    let rate = |minutes: &[Proportion]| {
+        total(minutes).hits / minutes.iter().filter(|minute| minute.total > 0.0).count().max(1) as f64
+    };
+    rate(&data.candidate.error_logs) > 1.5 * rate(&data.baseline.error_logs)
+}
+
+/// Returns the measurements that have enough data, with regressions first. `has_all_traffic` is false if the
+/// candidate shares its traffic with the old version, so that only its shares and means are comparable.
+pub(super) fn measure(
+    cohorts: &Comparison<Cohort>,
+    metrics: UsageMetrics,
+    observed: &Comparison<CohortData>,
+    controls: &[Comparison<CohortData>],
+    has_all_traffic: bool,
+) -> Vec<Measurement> {
+    let share = |field: fn(&CohortData) -> Vec<Proportion>| {
+        let controls: Vec<_> = controls.iter().map(|control| project(control, field)).collect();
+        assess_share(&project(observed, field), &controls)
+    };
+    let levels = |field: fn(&CohortData) -> Vec<f64>| {
+        let controls: Vec<_> = controls.iter().map(|control| project(control, field)).collect();
+        (project(observed, field), controls)
+    };
+    let control_durations: Vec<_> = controls.iter().map(durations).collect();
+    let slow_controls: Vec<_> = control_durations.iter().copied().map(count_slow).collect();
+    let requests = levels(|data| data.errors.iter().map(|minute| minute.total).collect());
+    let (cpu, memory) = (levels(|data| data.cpu.clone()), levels(|data| data.memory.clone()));
+    let error_logs = share(|data| data.error_logs.clone()).map(|assessment| Assessment {
+        is_regression: assessment.is_regression && (!has_all_traffic || has_more_error_lines(observed)),
+        ..assessment
+    });
+    let assessments = [
+        (MeasurementKind::Errors, share(|data| data.errors.clone())),
+        (MeasurementKind::Latency, assess_latency(durations(observed), &control_durations)),
+        (MeasurementKind::SlowRequests, assess_share(&count_slow(durations(observed)), &slow_controls)),
+        (MeasurementKind::Requests, assess_traffic(&requests.0, &requests.1).filter(|_| has_all_traffic)),
+        (MeasurementKind::ErrorLogs, error_logs),
+        (MeasurementKind::Cpu, assess_usage(&cpu.0, &cpu.1, MIN_CPU_INCREASE_CORES)),
+        (MeasurementKind::Memory, assess_usage(&memory.0, &memory.1, MIN_MEMORY_INCREASE_BYTES)),
+    ];
+    let mut measurements = Vec::new();
+    for (kind, assessment) in assessments {
+        let Some(assessment) = assessment else { continue };
+        let [value, baseline, expected] =
+            [assessment.value, assessment.baseline, assessment.expected].map(|value| kind.format(value));
+        let mut description = format!("{} is {value}, compared with {baseline} before", kind.noun());
+        if expected != baseline {
+            description.push_str(&format!(" and {expected} expected from the control"));
+        }
+        let (language, query) = kind.query(&cohorts.candidate, metrics);
+        let (_, baseline_query) = kind.query(&cohorts.baseline, metrics);
+        measurements.push(Measurement { kind, assessment, description, language, query, baseline_query });
+    }
+    measurements.sort_by_key(|measurement| !measurement.is_regression());
+    measurements
+}

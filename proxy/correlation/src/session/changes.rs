@@ -1,0 +1,73 @@
+//! The range queries and the write that changes and deployment verdicts need.
+
+use tricord_logql::ast::Expr as LogqlExpr;
+use tricord_logql::metric::{MetricSeries, MetricValue};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::logql::LogQueryExecutor;
+use tricord_proxy_engine::traceql::TraceQueryExecutor;
+use tricord_proxy_engine::write::{LogRecord, write_logs};
+use tricord_series::StepGrid;
+use tricord_traceql::ast::Body;
+use tricord_traceql::metric::TimeSeries;
+
+use super::CorrelationSession;
+use crate::period::{NANOS_PER_MS, Period};
+
+/// The memory that a caller may use for each point of a result.
+const BYTES_PER_POINT: u64 = 64;
+
+/// Returns a grid with a point at the end of each complete step of `period`.
+fn step_grid(period: Period, step_ms: i64) -> StepGrid {
+    let step_ns = step_ms * NANOS_PER_MS;
+    StepGrid::from_range(period.start_ns() + step_ns, period.end_ns(), step_ns)
+}
+
+impl CorrelationSession<'_> {
+    /// Evaluates a TraceQL metric query for each step of `period`.
+    pub(crate) async fn evaluate_traceql_in_steps(
+        &self,
+        query: &str,
+        period: Period,
+        step_ms: i64,
+    ) -> Result<Vec<TimeSeries>, Error> {
+        let query = tricord_traceql::parse(query).map_err(|error| Error::BadData(error.to_string()))?;
+        let is_weighted = query.is_weighed();
+        let Body::Series(series) = query.body else {
+            return Err(Error::Internal("expected a TraceQL metric query".to_owned()));
+        };
+        let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
+        let result =
+            executor.evaluate_metrics(&series, step_grid(period, step_ms), Some(0), is_weighted).await?;
+        self.record_missing(result.missing);
+        self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
+        self.reserve(result.items.iter().map(|series| series.points.len() as u64 * BYTES_PER_POINT).sum())?;
+        Ok(result.items)
+    }
+
+    /// Evaluates a LogQL metric query at the end of each step of `period`.
+    pub(crate) async fn evaluate_logql_in_steps(
+        &self,
+        query: &str,
+        period: Period,
+        step_ms: i64,
+    ) -> Result<Vec<MetricSeries>, Error> {
+        let LogqlExpr::Metric(expr) = tricord_logql::parse(query)? else {
+            return Err(Error::Internal("expected a LogQL metric query".to_owned()));
+        };
+        let executor = LogQueryExecutor::start(self.engine, self.next_context()).await?;
+        let value = executor.evaluate(expr, step_grid(period, step_ms)).await?;
+        self.record_missing(executor.finish().0);
+        let MetricValue::Series(series) = value else { return Ok(Vec::new()) };
+        self.reserve(series.iter().map(|series| series.points.len() as u64 * BYTES_PER_POINT).sum())?;
+        Ok(series)
+    }
+
+    /// Writes a log record to the session's tenant. It is durable on return.
+    pub(crate) async fn write_log(&self, record: LogRecord) -> Result<(), Error> {
+        let tenant = self.context.single_tenant()?;
+        if tenant.archive_owner().is_some() {
+            return Err(Error::BadData("cannot record a change in a snapshot".to_owned()));
+        }
+        write_logs(self.engine, tenant, &[record]).await
+    }
+}
