@@ -3,6 +3,7 @@
 mod catalog;
 mod catalog_storage;
 mod causes;
+mod changes;
 mod compare;
 mod impact;
 mod snapshots;

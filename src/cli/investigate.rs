@@ -1,6 +1,6 @@
 //! `tricord investigate`: prints the likely causes of a problem in a service, and the affected endpoints.
 
-mod report;
+pub(super) mod report;
 
 use anyhow::Result;
 use clap::Args;

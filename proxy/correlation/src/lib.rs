@@ -6,6 +6,7 @@
 
 pub mod alerts;
 pub mod causes;
+pub mod changes;
 pub mod compare;
 pub mod impact;
 mod language;

@@ -1,8 +1,9 @@
 //! Runs the queries of one correlation request and collects their warnings.
 
-mod catalog;
-mod tag_tables;
 mod alerts;
+mod catalog;
+mod changes;
+mod tag_tables;
 
 use std::collections::BTreeSet;
 

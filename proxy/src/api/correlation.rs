@@ -2,6 +2,7 @@
 
 mod catalog;
 mod causes;
+mod changes;
 mod compare;
 mod impact;
 mod request;
@@ -21,6 +22,8 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
         .route("/api/v1/tags", get(tags::list_tables))
         .route("/api/v1/tags/{name}", get(tags::get_table).put(tags::put_table).delete(tags::delete_table))
+        .route("/api/v1/changes", get(changes::list_changes).post(changes::record_change))
+        .route("/api/v1/changes/verdict", get(changes::rate_deployment).post(changes::rate_deployment))
         .route("/api/v1/impact", get(impact::find_impact).post(impact::find_impact))
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))
         .route("/api/v1/snapshots", get(snapshots::list).post(snapshots::create))

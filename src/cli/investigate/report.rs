@@ -56,7 +56,7 @@ fn render_endpoints(impact: &Value) -> String {
 }
 
 /// Returns the `tricord query` command that runs an evidence query.
-fn format_command(evidence: &Value, client_flags: &[String]) -> String {
+pub(crate) fn format_command(evidence: &Value, client_flags: &[String]) -> String {
     let arguments = [
         "--language".to_owned(),
         text(&evidence["language"]),
@@ -81,7 +81,7 @@ fn shell_quote(word: &str) -> String {
 
 /// Formats the `service` field of a JSON object, followed by its namespace, environment, instance, node and
 /// version, if they are set.
-fn format_service(object: &Value) -> String {
+pub(crate) fn format_service(object: &Value) -> String {
     let qualifiers: Vec<String> = ["namespace", "environment", "instance", "node", "version"]
         .into_iter()
         .filter(|field| object[*field].is_string())
