@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tricord_fragment::{Fragment, FragmentBody, Partial};
+use tricord_model::TagMapping;
 use tricord_storage::StoreReader;
 use tricord_wire::Error;
 
 use super::limit::LimitCutoff;
+use super::log::TaggedReader;
 use super::metric::{self, FragmentBudget, PreparedFragment, labels};
 use super::{invalid, log, trace};
 
@@ -20,12 +22,15 @@ pub(crate) fn evaluate(
     reader: &StoreReader,
     fragment: &Fragment,
     prepared: Option<&PreparedFragment>,
+    tags: Option<&Arc<TagMapping>>,
     budget: &FragmentBudget,
     cutoff: &LimitCutoff,
     cancelled: &Arc<AtomicBool>,
 ) -> Result<Partial, Error> {
     let limits = fragment.limits;
+    let log_reader = TaggedReader { store: reader, tags };
     match &fragment.body {
+        FragmentBody::Tagged { .. } => Err(invalid("a fragment can have only one set of tags")),
         FragmentBody::Promql(_) => match prepared {
             Some(prepared) => prepared.run(reader, budget, cutoff),
             None => Err(invalid("PromQL fragment was not parsed before evaluation")),
@@ -52,8 +57,8 @@ pub(crate) fn evaluate(
         FragmentBody::Traceql(query) => trace::traceql(reader, query, &limits, cancelled),
         FragmentBody::TraceqlSeries(query) => trace::traceql_series(reader, query, &limits, cancelled),
         FragmentBody::TraceqlValues(query) => trace::traceql_values(reader, query, cancelled),
-        FragmentBody::LogLines(query) => log::evaluate_lines(reader, fragment, query, cutoff),
-        FragmentBody::LogSeries(query) => log::evaluate_series(reader, fragment, query),
-        FragmentBody::LogStreams(query) => log::evaluate_streams(reader, fragment, query),
+        FragmentBody::LogLines(query) => log::evaluate_lines(log_reader, fragment, query, cutoff),
+        FragmentBody::LogSeries(query) => log::evaluate_series(log_reader, fragment, query),
+        FragmentBody::LogStreams(query) => log::evaluate_streams(log_reader, fragment, query),
     }
 }

@@ -2,6 +2,7 @@
 
 mod lines;
 mod series;
+mod tagged_reader;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,12 +26,13 @@ use super::limit::LimitCutoff;
 use super::{Error, invalid};
 use lines::LineCollector;
 use series::SeriesAggregator;
+pub(super) use tagged_reader::TaggedReader;
 
 const NS_PER_MS: i64 = 1_000_000;
 
 /// Returns the first `limit` lines of a log query, in query direction.
 pub(super) fn evaluate_lines(
-    reader: &StoreReader,
+    reader: TaggedReader<'_>,
     fragment: &Fragment,
     query: &LogLinesQuery,
     cutoff: &LimitCutoff,
@@ -69,12 +71,12 @@ pub(super) fn evaluate_lines(
     }
     reader.scan_logs(&scan, &mut collector)?;
     let (result, lines_read) = collector.finish();
-    Ok(build_partial(reader, lines_read, PartialBody::LogLines(result)))
+    Ok(build_partial(reader.store, lines_read, PartialBody::LogLines(result)))
 }
 
 /// Returns the aggregation states of a LogQL range aggregation.
 pub(super) fn evaluate_series(
-    reader: &StoreReader,
+    reader: TaggedReader<'_>,
     fragment: &Fragment,
     query: &LogSeriesQuery,
 ) -> Result<Partial, Error> {
@@ -109,12 +111,12 @@ pub(super) fn evaluate_series(
         SeriesAggregator::new(pipeline, accumulator, (fragment.limits.max_bytes, series_key_labels));
     let scan_result = reader.scan_logs(&scan, &mut aggregator).map_err(Error::from);
     let (partial_series, lines_read) = aggregator.finish(scan_result)?;
-    Ok(build_partial(reader, lines_read, PartialBody::LogSeries(partial_series)))
+    Ok(build_partial(reader.store, lines_read, PartialBody::LogSeries(partial_series)))
 }
 
 /// Returns the matching streams that have lines in the time range, at the requested level of detail.
 pub(super) fn evaluate_streams(
-    reader: &StoreReader,
+    reader: TaggedReader<'_>,
     fragment: &Fragment,
     query: &LogStreamsQuery,
 ) -> Result<Partial, Error> {
@@ -160,7 +162,7 @@ pub(super) fn evaluate_streams(
             sorted_distinct(label_sets.iter().filter_map(|labels| labels.get(&name)), "values", max_series)?
         }
     };
-    Ok(build_partial(reader, 0, body))
+    Ok(build_partial(reader.store, 0, body))
 }
 
 fn stream_summaries(streams: BTreeMap<Labels, StreamCounts>, max_series: u64) -> Result<PartialBody, Error> {

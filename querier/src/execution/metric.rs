@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tricord_fragment::{
     AggregateSpec, FragmentStats, LabelQuery, Partial, PartialBody, PromqlFragment, QueryLimits,
 };
-use tricord_model::{Labels, SeriesPoints};
+use tricord_model::{Labels, SeriesPoints, TagMapping};
 use tricord_promql::ast::{Expr, ExprKind, RangeMode, VectorSelector};
 use tricord_promql::eval::{self, AggregateParam, EvalError, EvalOptions, NoRemoteParts, PartialSpec};
 use tricord_promql::parser::{ParserOptions, parse};
@@ -149,6 +149,7 @@ impl PreparedFragment {
     /// Parses the fragment's expression and builds its evaluation options.
     pub(crate) fn new(
         fragment: &PromqlFragment,
+        tags: Option<Arc<TagMapping>>,
         limits: QueryLimits,
         cancelled: &Arc<AtomicBool>,
     ) -> Result<Self, Error> {
@@ -164,6 +165,7 @@ impl PreparedFragment {
             max_samples: limits.max_samples,
             default_subquery_step_ms: fragment.default_subquery_step_ms,
             cancelled: Some(cancelled.clone()),
+            tags,
             ..EvalOptions::new(fragment.query_grid)
         };
         let aggregate = fragment.aggregate.as_ref().map(|spec| partial_spec(spec, node_count));

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
-use tricord_model::{ShardId, Tenant};
+use tricord_model::{ShardId, TagMapping, Tenant};
 use tricord_runtime::fair_scheduler;
 use tricord_storage::{Store, StoreReader};
 use tricord_wire::Error;
@@ -80,6 +80,7 @@ pub(crate) struct FragmentTask {
     tenant: Tenant,
     fragment: Fragment,
     prepared: Option<PreparedFragment>,
+    tags: Option<Arc<TagMapping>>,
     shards: Vec<ShardId>,
     /// The default number of shards per batch.
     batch_size: usize,
@@ -105,8 +106,11 @@ impl FragmentTask {
         fragment: Fragment,
         cancelled: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
+        let (fragment, tags) = fragment.split_tags();
         let prepared = match &fragment.body {
-            FragmentBody::Promql(promql) => Some(PreparedFragment::new(promql, fragment.limits, &cancelled)?),
+            FragmentBody::Promql(promql) => {
+                Some(PreparedFragment::new(promql, tags.clone(), fragment.limits, &cancelled)?)
+            }
             _ => None,
         };
         let batch_size = if can_split_into_batches(&fragment.body) {
@@ -124,6 +128,7 @@ impl FragmentTask {
             tenant,
             fragment,
             prepared,
+            tags,
             shards,
             batch_size,
             next_shard,
@@ -281,9 +286,16 @@ impl FragmentTask {
 
     /// Evaluates one batch and charges its partial to the budget.
     fn evaluate(&self, reader: &StoreReader) -> Result<Partial, Error> {
-        let (prepared, cutoff) = (self.prepared.as_ref(), &self.cutoff);
-        let partial =
-            dispatch::evaluate(reader, &self.fragment, prepared, &self.budget, cutoff, &self.cancelled)?;
+        let (prepared, tags, cutoff) = (self.prepared.as_ref(), self.tags.as_ref(), &self.cutoff);
+        let partial = dispatch::evaluate(
+            reader,
+            &self.fragment,
+            prepared,
+            tags,
+            &self.budget,
+            cutoff,
+            &self.cancelled,
+        )?;
         self.budget.charge_result(&partial)?;
         Ok(partial)
     }

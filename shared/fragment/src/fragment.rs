@@ -1,7 +1,9 @@
 //! Query fragments: the requests that the query engine sends to data nodes.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
-use tricord_model::{ExpiredLogs, Matcher, with_regex_budget};
+use tricord_model::{ExpiredLogs, Matcher, TagMapping, with_regex_budget};
 use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::EvalGrid;
 
@@ -41,6 +43,14 @@ pub struct Fragment {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FragmentBody {
+    /// A PromQL or log operation for which tags act as labels. Returns the result of `body`. This is a
+    /// variant rather than a field so that a data node without support for tags rejects the fragment.
+    Tagged {
+        /// The tags of the query.
+        tags: Arc<TagMapping>,
+        /// The operation.
+        body: Box<FragmentBody>,
+    },
     /// A PromQL expression that can be evaluated within a shard, optionally aggregated. Returns `Columns` or
     /// `Groups`.
     Promql(PromqlFragment),
@@ -185,6 +195,15 @@ pub struct AggregateSpec {
 }
 
 impl Fragment {
+    /// Replaces a [`FragmentBody::Tagged`] body with its operation, and returns the tags separately.
+    #[must_use]
+    pub fn split_tags(self) -> (Self, Option<Arc<TagMapping>>) {
+        match self.body {
+            FragmentBody::Tagged { tags, body } => (Self { body: *body, ..self }, Some(tags)),
+            _ => (self, None),
+        }
+    }
+
     /// Encodes the fragment as a version byte followed by MessagePack with named fields.
     ///
     /// # Errors

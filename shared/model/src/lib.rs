@@ -32,6 +32,7 @@ mod span_codec;
 mod span_link_receipt;
 mod span_view;
 mod span_weight;
+mod tag_mapping;
 mod threshold;
 mod units;
 mod wire_labels;
@@ -61,6 +62,7 @@ pub use span_codec::{SpanContexts, decode_shared_spans, decode_spans, encode_spa
 pub use span_link_receipt::{ReceiptReader, ReceiptWriter, SpanLinkReceipt};
 pub use span_view::{SpanView, SpansView, add_note, encode_spans_with_note, span_note};
 pub use span_weight::{HeadSampling, span_weight};
+pub use tag_mapping::{TAG_PREFIX, TagInterval, TagMapping, selected_tag_info_metric, tag_info_metric};
 pub use threshold::SamplingThreshold;
 pub use units::{
     ByteSize, DurationError, HumanDuration, SizeError, deserialize_scalar, format_timestamp,

@@ -27,6 +27,7 @@ mod seasonal;
 mod selector;
 mod stats;
 mod subquery;
+mod tags;
 
 use crate::aggregate::GroupState;
 use crate::ast::{AggregateOp, Expr, ExprKind, ValueType};

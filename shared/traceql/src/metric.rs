@@ -34,12 +34,32 @@ impl PartialSeries {
     /// Merges the partial result of another shard.
     pub fn merge(&mut self, other: Self) {
         for (key, state) in other.series {
-            match self.series.entry(key) {
-                std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(state)),
-                std::collections::btree_map::Entry::Occupied(mut entry) => entry.get_mut().merge(state),
-            }
+            self.merge_state(key, state);
         }
         self.exemplars.merge(other.exemplars);
+    }
+
+    /// Replaces the first `key_len` values of each series key, which are the values of the `by` attributes,
+    /// and merges the series whose keys become equal.
+    #[must_use]
+    pub fn regroup(self, key_len: usize, map: impl Fn(&[Value<'static>]) -> Vec<Value<'static>>) -> Self {
+        let map_key = |key: &[Value<'static>]| {
+            let (group, bucket) = key.split_at(key_len.min(key.len()));
+            [map(group).as_slice(), bucket].concat()
+        };
+        let mut regrouped = Self { series: BTreeMap::new(), exemplars: self.exemplars };
+        regrouped.exemplars.map_series_keys(map_key);
+        for (key, state) in self.series {
+            regrouped.merge_state(map_key(&key), state);
+        }
+        regrouped
+    }
+
+    fn merge_state(&mut self, key: Vec<Value<'static>>, state: SeriesState) {
+        match self.series.entry(key) {
+            std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(state)),
+            std::collections::btree_map::Entry::Occupied(mut entry) => entry.get_mut().merge(state),
+        }
     }
 
     /// Merges the exemplars of `other` and discards its series.

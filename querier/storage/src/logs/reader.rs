@@ -30,12 +30,17 @@ pub struct RequiredStrings {
     pub is_in_labels: Arc<dyn Fn(&Labels) -> bool + Send + Sync>,
 }
 
+/// Returns whether a query selects the stream with these labels.
+type StreamFilter = Arc<dyn Fn(&Labels) -> bool + Send + Sync>;
+
 /// Selects log records and specifies which of their parts to read.
 #[derive(Clone, Default)]
 pub struct LogsQuery {
     /// Stream selectors. A stream is selected if it satisfies all matchers of any selector. An empty list
     /// selects every stream.
     pub matchers: Vec<Vec<Matcher>>,
+    /// A condition that a stream must satisfy in addition to `matchers`.
+    pub stream_filter: Option<StreamFilter>,
     /// The inclusive start of the time range, in nanoseconds.
     pub start_ns: i64,
     /// The exclusive end of the time range, in nanoseconds.
@@ -153,7 +158,8 @@ pub struct StreamCounts {
 impl LogsQuery {
     fn selects(&self, labels: &Labels) -> bool {
         let is_match = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
-        self.matchers.is_empty() || self.matchers.iter().any(|selector| selector.iter().all(is_match))
+        (self.matchers.is_empty() || self.matchers.iter().any(|selector| selector.iter().all(is_match)))
+            && self.stream_filter.as_ref().is_none_or(|filter| filter(labels))
     }
 
     /// Returns whether per-minute counts are sufficient for the query.

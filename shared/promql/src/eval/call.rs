@@ -20,7 +20,8 @@ impl Evaluator<'_> {
             matches!(arg.without_parens().kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_))
         };
         if let Some(range_index) = call.args.iter().position(is_range) {
-            return self.eval_range_call(call, range_index, pos, grid);
+            let value = self.eval_range_call(call, range_index, pos, grid)?;
+            return self.join_tags_to_range_call(value, call, range_index, grid);
         }
         let is_sort = matches!(call.func, F::Sort | F::SortDesc | F::SortByLabel | F::SortByLabelDesc);
         if is_sort && self.options.query.start_ms != self.options.query.end_ms {

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use tricord_model::TagMapping;
+
 use crate::value::EvalGrid;
 
 /// The settings and limits of an evaluation, and the query that it belongs to.
@@ -32,6 +34,8 @@ pub struct EvalOptions {
     pub cancelled: Option<Arc<AtomicBool>>,
     /// Whether to count samples per step, for [`super::EvalStats::steps`].
     pub count_steps: bool,
+    /// The tags that are joined to every series that the query reads.
+    pub tags: Option<Arc<TagMapping>>,
 }
 
 impl EvalOptions {
@@ -50,6 +54,7 @@ impl EvalOptions {
             query_text: None,
             cancelled: None,
             count_steps: false,
+            tags: None,
         }
     }
 }

@@ -17,7 +17,7 @@ use crate::kernels::rate_columns::{RateColumns, RateKind};
 use crate::kernels::sliding::SlidingState;
 use crate::kernels::{self, KernelContext, SampleWindow, WindowValue, extended};
 use crate::seasonal::is_seasonal;
-use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn};
+use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 /// Samples of one type in columnar form, sorted by timestamp.
 #[derive(Clone, Debug)]
@@ -203,7 +203,7 @@ impl Evaluator<'_> {
     ) -> Result<Vec<RangeSeries>> {
         let (after, _) = spec.bounds(grid, 0);
         let (_, until) = spec.bounds(grid, grid.steps().saturating_sub(1));
-        let series = self.select(&matrix.selector.matchers, after, until)?;
+        let series = self.select_with_tags(&matrix.selector.matchers, after, until)?;
         Ok(series.into_iter().map(|(labels, points)| RangeSeries::new(labels, points)).collect())
     }
 
@@ -215,14 +215,15 @@ impl Evaluator<'_> {
     ) -> Result<QueryValue> {
         let spec = self.range_spec(matrix)?;
         let mut out = Vec::new();
+        let end = spec.time_modifiers.time(grid, 0);
         for mut series in self.select_range_series(matrix, spec, grid)? {
+            let Some(labels) = self.tagged_labels(&series.labels, &matrix.selector, end) else { continue };
             if spec.mode != RangeMode::Default {
                 let mode = if spec.mode == RangeMode::Anchored { "anchored" } else { "smoothed" };
                 if !series.histograms.t_ms.is_empty() {
                     let text = format!("{mode} modifier is not supported with histograms");
                     return Err(EvalError::Execution(text));
                 }
-                let end = spec.time_modifiers.time(grid, 0);
                 let start = end.saturating_sub(spec.range_ms);
                 let floats = &series.floats;
                 let smoothed = spec.mode == RangeMode::Smoothed;
@@ -230,11 +231,13 @@ impl Evaluator<'_> {
                     extended::extend_to_boundaries(&floats.t_ms, &floats.values, start, end, smoothed);
                 series.floats = SampleColumns { t_ms, values, start_ms: vec![] };
             }
-            let labels = series.labels.clone();
             let points = series.into_points();
             if !points.is_empty() {
                 out.push((labels, points));
             }
+        }
+        if self.options.tags.is_some() {
+            out.sort_by(|(a, _), (b, _)| a.cmp(b));
         }
         Ok(QueryValue::Matrix(out))
     }
@@ -263,7 +266,13 @@ impl Evaluator<'_> {
             series.iter().for_each(|series| self.count_window_samples(series, spec, grid, is_selector));
         }
         if call.func == Function::AbsentOverTime {
-            return Ok(QueryValue::Vector(absent_over_time(arg, &series, spec, grid)));
+            let is_selected = |labels: &Labels, time_ms: i64| match &arg.kind {
+                ExprKind::MatrixSelector(matrix) if self.options.tags.is_some() => {
+                    self.tagged_labels(labels, &matrix.selector, time_ms).is_some()
+                }
+                _ => true,
+            };
+            return Ok(QueryValue::Vector(absent_over_time(arg, &series, spec, grid, is_selected)));
         }
         self.check_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
@@ -479,11 +488,13 @@ pub(super) fn check_mode(function: Function, mode: RangeMode) -> Result<()> {
 }
 
 /// Returns a series with the value 1 at each step where no input series has a sample in the window.
+/// `is_selected` returns whether a series satisfies the tag matchers at a time.
 fn absent_over_time(
     arg: &Expr,
     series: &[RangeSeries],
     spec: RangeSpec,
     grid: EvalGrid,
+    is_selected: impl Fn(&Labels, i64) -> bool,
 ) -> Vec<SeriesColumn> {
     let mut floats = vec![1.0; grid.steps()];
     for series in series {
@@ -492,7 +503,10 @@ fn absent_over_time(
             let (after, until) = spec.bounds(grid, step);
             float_bounds.advance(&series.floats.t_ms, after, until);
             histogram_bounds.advance(&series.histograms.t_ms, after, until);
-            if !slice_window(series, float_bounds, histogram_bounds).is_empty() {
+            if !is_absent(*value)
+                && !slice_window(series, float_bounds, histogram_bounds).is_empty()
+                && is_selected(&series.labels, spec.time_modifiers.time(grid, step))
+            {
                 *value = ABSENT;
             }
         }

@@ -132,7 +132,7 @@ impl Evaluator<'_> {
             periods.ranges.push((spec, read_ranges.len() - 1));
         }
         for (after, until) in read_ranges {
-            let series = self.select(&matrix.selector.matchers, after, until)?;
+            let series = self.select_with_tags(&matrix.selector.matchers, after, until)?;
             let series = series.into_iter().map(|(labels, points)| RangeSeries::new(labels, points));
             self.add_read(&mut periods, series.collect())?;
         }

@@ -103,7 +103,8 @@ impl Evaluator<'_> {
     ) -> Result<Vec<SeriesColumn>> {
         let time_modifiers = self.resolve_time_modifiers(selector)?;
         let (first, last) = time_modifiers.time_range(grid);
-        let series = self.select(&selector.matchers, first.saturating_sub(self.options.lookback_ms), last)?;
+        let series =
+            self.select_with_tags(&selector.matchers, first.saturating_sub(self.options.lookback_ms), last)?;
         self.check_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
         // Input samples count toward the limit until their series has been evaluated.
@@ -118,7 +119,7 @@ impl Evaluator<'_> {
             }
         }
         self.sample_counter.record_columns(&columns, time_modifiers.at_ms.is_some());
-        Ok(columns)
+        self.join_tags(columns, selector, grid)
     }
 
     /// Returns a column with the latest sample within the lookback delta at each step.
@@ -172,8 +173,11 @@ impl Evaluator<'_> {
         let time_modifiers = self.resolve_time_modifiers(selector)?;
         let lookback = self.options.lookback_ms;
         let (first, last) = time_modifiers.time_range(grid);
-        let series =
-            self.select(&selector.matchers, first.saturating_sub(lookback), last.saturating_add(lookback))?;
+        let series = self.select_with_tags(
+            &selector.matchers,
+            first.saturating_sub(lookback),
+            last.saturating_add(lookback),
+        )?;
         self.check_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
         for (labels, points) in series {
@@ -192,7 +196,7 @@ impl Evaluator<'_> {
                 columns.push(column);
             }
         }
-        Ok(QueryValue::Vector(columns))
+        self.join_tags(columns, selector, grid).map(QueryValue::Vector)
     }
 
     fn interpolate_step(

@@ -76,6 +76,13 @@ impl ExemplarSampler {
         }
     }
 
+    /// Replaces the series key of each exemplar.
+    pub(super) fn map_series_keys(&mut self, map: impl Fn(&[Value<'static>]) -> Vec<Value<'static>>) {
+        for exemplar in self.slices.values_mut().flat_map(BTreeMap::values_mut) {
+            exemplar.series_key = map(&exemplar.series_key);
+        }
+    }
+
     /// Removes all exemplars and returns the `limit` with the lowest hashes.
     pub(super) fn take(&mut self, limit: usize) -> Vec<Exemplar> {
         let mut all: Vec<_> = std::mem::take(&mut self.slices).into_values().flatten().collect();
