@@ -4,3 +4,4 @@ mod causes;
 mod compare;
 mod impact;
 mod source_links;
+mod tags;

@@ -9,6 +9,7 @@
 //! | [`logql`] | log lines, metric queries, stream labels, volumes and patterns |
 //! | [`traceql`] | trace lookups, searches, metric queries and tags |
 //! | [`lookup`] | series, labels, metadata, exemplars and cardinality of metrics |
+//! | [`tags`] | tag tables, and lookups in which their columns act as labels |
 //! | [`series_reader`] | raw samples, one selector at a time |
 //! | [`rules`], [`alert_evidence`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
@@ -40,6 +41,7 @@ pub mod scatter;
 pub mod series_reader;
 mod session;
 mod settings;
+pub mod tags;
 mod tenant_fanout;
 mod tenants;
 pub mod traceql;

@@ -2,6 +2,7 @@
 //! expression.
 
 mod raw_samples;
+mod tag_support;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,8 +30,10 @@ use crate::scatter::{
     CallReport, MissingShard, ReplicaSelection, ScatterResult, ShardSelection, describe_missing,
 };
 use crate::settings::EngineSettings;
-use crate::tenant_fanout::fetch;
+use crate::tags::QueryTags;
+use crate::tenant_fanout::{fetch, fetch_with_tags};
 use raw_samples::{PendingSelection, RawSampleCache};
+use tag_support::{generate_info_samples, resolve_tags};
 
 /// A PromQL query.
 #[derive(Clone, Debug)]
@@ -134,21 +137,25 @@ impl Drop for CancelOnDrop {
 /// Fails if the query is invalid for the data, exceeds a limit, times out, or needs a shard that is missing.
 pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryResult, Error> {
     let arrived = Instant::now();
-    let resources = engine.admit(&request.context).await?;
+    let mut resources = engine.admit(&request.context).await?;
     let admitted = Instant::now();
     let canceled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
-    let options = eval_options(engine.settings(), request, &canceled.0);
+    let mut options = eval_options(engine.settings(), request, &canceled.0);
     let mut plan = plan_query(request, &options)?;
-    plan.push_down_limit(request.limit, &options);
+    let mut tags = resolve_tags(engine, request, &plan, &mut options).await?;
+    resources.join(std::mem::take(&mut tags.resources));
+    // Tags change the order and the number of series, so the data nodes cannot apply a limit.
+    let limit = if options.tags.is_some() { 0 } else { request.limit };
+    plan.push_down_limit(limit, &options);
     let runs = plan.subplans.iter().map(|subplan| {
         let shards = subplan.target.clone().map_or(ShardSelection::All, ShardSelection::Target);
-        run_fragment(engine, request, shards, FragmentBody::Promql(subplan.fragment.clone()))
+        run_subplan(engine, request, shards, subplan, &tags)
     });
     let mut scattered = try_join_all(runs).await?;
     let mut output = QueryResult {
         value: QueryValue::Vector(vec![]),
         annotations: Annotations::default(),
-        missing: vec![],
+        missing: std::mem::take(&mut tags.missing),
         subplans: vec![],
         raw_calls: vec![],
         stats: FragmentStats::default(),
@@ -175,7 +182,9 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
         Some(id) => {
             finish_pushed_down(request, options, subplan_results.into_columns(id), &mut output).await?
         }
-        None => evaluate_rest(engine, request, options, Arc::new(subplan_results), &mut output).await?,
+        None => {
+            evaluate_rest(engine, request, options, &tags, Arc::new(subplan_results), &mut output).await?
+        }
     }
     output.timings.evaluation = started.elapsed();
     output.resources.resize(estimate_value_bytes(&output.value), engine.memory())?;
@@ -191,13 +200,14 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
 pub async fn explain(engine: &Engine, request: &QueryRequest) -> Result<PlanStep, Error> {
     let _permit = engine.admit(&request.context).await?;
     let canceled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
-    let options = eval_options(engine.settings(), request, &canceled.0);
-    let mut root = build_tree(&plan_query(request, &options)?, request.grid, &options);
+    let mut options = eval_options(engine.settings(), request, &canceled.0);
+    let plan = plan_query(request, &options)?;
+    let _tags = resolve_tags(engine, request, &plan, &mut options).await?;
+    let mut root = build_tree(&plan, request.grid, &options);
     let mut reads: Vec<&mut SampleRead> = Vec::new();
     root.reads_mut(&mut |read| reads.push(read));
-    let runs = reads.iter().map(|read| {
-        run_fragment(engine, request, ShardSelection::All, FragmentBody::Estimate(read.query.clone()))
-    });
+    let runs =
+        reads.iter().map(|read| run_fragment(engine, request, FragmentBody::Estimate(read.query.clone())));
     let scattered = try_join_all(runs).await?;
     for (read, response) in reads.into_iter().zip(scattered) {
         read.estimated = Some(merge::lists::merge_estimates(response.partials)?);
@@ -223,16 +233,27 @@ fn eval_options(
     }
 }
 
-async fn run_fragment(
+async fn run_subplan(
     engine: &Engine,
     request: &QueryRequest,
     shards: ShardSelection,
-    body: FragmentBody,
+    subplan: &Subplan,
+    tags: &QueryTags,
 ) -> Result<ScatterResult, Error> {
-    if matches!(&body, FragmentBody::Promql(promql) if promql.grid.steps() == 0) {
+    if subplan.fragment.grid.steps() == 0 {
         return Ok(ScatterResult::default());
     }
-    fetch(engine, &request.context, shards, ReplicaSelection::Even, body).await
+    let body = FragmentBody::Promql(subplan.fragment.clone());
+    fetch_with_tags(engine, &request.context, shards, ReplicaSelection::Even, body, tags.mapping.clone())
+        .await
+}
+
+async fn run_fragment(
+    engine: &Engine,
+    request: &QueryRequest,
+    body: FragmentBody,
+) -> Result<ScatterResult, Error> {
+    fetch(engine, &request.context, ShardSelection::All, ReplicaSelection::Even, body).await
 }
 
 /// Merges the partials of each subplan, in the blocking pool if they are large.
@@ -289,6 +310,7 @@ async fn evaluate_rest(
     engine: &Engine,
     request: &QueryRequest,
     options: EvalOptions,
+    tags: &QueryTags,
     subplan_results: Arc<SubplanResults>,
     output: &mut QueryResult,
 ) -> Result<(), Error> {
@@ -319,16 +341,20 @@ async fn evaluate_rest(
             return Ok(());
         }
         let mut extended = RawSampleCache::clone(&fetched);
-        fetch_raw(engine, request, pending, &mut extended, output).await?;
+        let pending = generate_info_samples(engine, tags, &options, pending, &mut extended, output).await?;
+        let limit = if options.tags.is_some() { 0 } else { request.limit };
+        fetch_raw(engine, request, limit, pending, &mut extended, output).await?;
         fetched = Arc::new(extended);
     }
     Err(Error::Internal("the query's selectors kept changing while it was evaluated".to_owned()))
 }
 
-/// Fetches the raw samples of `pending` into `fetched`.
+/// Fetches the raw samples of `pending` into `fetched`. `limit` is the number of series that the caller
+/// needs, or 0 for all.
 async fn fetch_raw(
     engine: &Engine,
     request: &QueryRequest,
+    limit: u64,
     pending: Vec<PendingSelection>,
     fetched: &mut RawSampleCache,
     output: &mut QueryResult,
@@ -336,7 +362,7 @@ async fn fetch_raw(
     // A bare range selector returns its series unchanged, so the data nodes can apply the series limit.
     let is_bare = matches!(&output.plan.rest.without_parens().kind, ExprKind::MatrixSelector(matrix)
         if matrix.selector.mode == RangeMode::Default);
-    let limit = if is_bare && request.limit > 0 { request.limit.saturating_add(1) } else { 0 };
+    let limit = if is_bare && limit > 0 { limit.saturating_add(1) } else { 0 };
     let runs = pending.iter().map(|pending| {
         let query = LabelQuery {
             matchers: vec![pending.matchers.clone()],
@@ -344,7 +370,7 @@ async fn fetch_raw(
             end_ms: pending.until_ms,
             limit,
         };
-        run_fragment(engine, request, ShardSelection::All, FragmentBody::Raw(query))
+        run_fragment(engine, request, FragmentBody::Raw(query))
     });
     let scattered = try_join_all(runs).await?;
     for (pending, mut response) in pending.into_iter().zip(scattered) {

@@ -11,6 +11,8 @@ use crate::limits::TenantQueryLimits;
 use crate::merge::lists;
 use crate::resources::QueryResources;
 use crate::scatter::{ReplicaSelection, ShardSelection};
+use crate::tags::mentions::TagMentions;
+use crate::tags::reject_tags;
 use crate::tenant_fanout::fetch;
 use crate::tenants::TenantSet;
 
@@ -53,6 +55,7 @@ impl SeriesReader {
             self.resources.join(permit);
         }
         let context = self.context();
+        reject_tags(engine, &context, &TagMentions::from_selectors(&query.matchers), "remote read").await?;
         let body = if labels_only { FragmentBody::Series(query) } else { FragmentBody::Raw(query) };
         let scattered = fetch(engine, &context, ShardSelection::All, ReplicaSelection::Even, body).await?;
         context.check_missing(scattered.missing)?;

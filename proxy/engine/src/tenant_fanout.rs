@@ -2,10 +2,11 @@
 //! how many tenants there are.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures::future::try_join_all;
 use tricord_fragment::{Fragment, FragmentBody, Partial, QueryLimits};
-use tricord_model::{NodeId, Tenant};
+use tricord_model::{NodeId, TagMapping, Tenant};
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -34,6 +35,22 @@ pub(crate) async fn fetch(
         [tenant] => engine.scatter().run(&fanout.build_job(tenant, body)).await,
         _ => Box::pin(fanout.fetch_all(body)).await,
     }
+}
+
+/// Like [`fetch`], but the data nodes treat `tags` as labels. Tags require a single tenant.
+pub(crate) async fn fetch_with_tags(
+    engine: &Engine,
+    context: &QueryContext,
+    shards: ShardSelection,
+    selection: ReplicaSelection,
+    body: FragmentBody,
+    tags: Option<Arc<TagMapping>>,
+) -> Result<ScatterResult, Error> {
+    let Some(tags) = tags else { return fetch(engine, context, shards, selection, body).await };
+    let fanout = TenantFanout { engine, context, shards, selection };
+    let mut job = fanout.build_job(context.tenants.single()?, body);
+    job.fragment.body = FragmentBody::Tagged { tags, body: Box::new(job.fragment.body) };
+    engine.scatter().run(&job).await
 }
 
 /// The parameters that the jobs of all tenants share.

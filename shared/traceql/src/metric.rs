@@ -33,8 +33,10 @@ pub struct PartialSeries {
 impl PartialSeries {
     /// Merges the partial result of another shard.
     pub fn merge(&mut self, other: Self) {
-        for (key, state) in other.series {
-            self.merge_state(key, state);
+        if self.series.is_empty() {
+            self.series = other.series;
+        } else {
+            other.series.into_iter().for_each(|(key, state)| self.merge_state(key, state));
         }
         self.exemplars.merge(other.exemplars);
     }

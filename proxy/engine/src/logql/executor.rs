@@ -1,6 +1,7 @@
 //! Runs log and metric queries on the data nodes and merges their partials.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Instant;
 
 use futures::future::try_join_all;
@@ -9,9 +10,10 @@ use tricord_fragment::log::{LogLines, LogLinesQuery, LogStreamsQuery, LogTotals,
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_logql::ast::MetricExpr;
 use tricord_logql::metric::{MetricValue, PushedAggregation, evaluate, pushed_aggregations};
-use tricord_model::{Labels, Matcher};
+use tricord_model::{Labels, Matcher, Signal, TagMapping};
 use tricord_series::StepGrid;
 
+use crate::catalog::CatalogQuery;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::{Error, timed_out};
@@ -23,6 +25,11 @@ use crate::plan::tree::PlanStep;
 use crate::resources::{LINE_BYTES, MAX_INLINE_MERGE_BYTES, QueryResources, SERIES_BYTES};
 use crate::scatter::{CallReport, MissingShard, ReplicaSelection, ShardSelection, describe_missing};
 use crate::session::QuerySession;
+use crate::tags::QueryTags;
+use crate::tags::mentions::TagMentions;
+use crate::tenant_fanout::fetch_with_tags;
+
+const NANOS_PER_MS: i64 = 1_000_000;
 
 /// An admitted query over logs. Its methods fail if they exceed a limit or the deadline, or if a shard is
 /// missing and partial results are not allowed.
@@ -54,12 +61,29 @@ impl<'a> LogQueryExecutor<'a> {
         })
     }
 
+    /// Resolves the tags among `mentions` for the lines in `range`.
+    async fn resolve_tags(
+        &self,
+        mentions: &TagMentions,
+        range: LogRange,
+    ) -> Result<Option<Arc<TagMapping>>, Error> {
+        let (start_ms, end_ms) = (range.start_ns / NANOS_PER_MS, range.end_ns / NANOS_PER_MS);
+        let (engine, context) = (self.session.engine, &self.session.context);
+        let range = CatalogQuery { start_ms, end_ms };
+        let tags = QueryTags::resolve(engine, context, Signal::Logs, mentions, range).await?;
+        self.session.hold(tags.resources);
+        self.missing.lock().extend(context.check_missing(tags.missing)?);
+        Ok(tags.mapping)
+    }
+
     async fn gather(
         &self,
         selection: ReplicaSelection,
         body: FragmentBody,
+        tags: Option<Arc<TagMapping>>,
     ) -> Result<GatheredPartials, Error> {
-        let scattered = self.session.run(ShardSelection::All, selection, body).await?;
+        let (engine, context) = (self.session.engine, &self.session.context);
+        let scattered = fetch_with_tags(engine, context, ShardSelection::All, selection, body, tags).await?;
         self.session.hold(scattered.resources);
         self.missing.lock().extend(self.session.context.check_missing(scattered.missing)?);
         let bytes: u64 = scattered.calls.iter().map(|call| call.bytes).sum();
@@ -83,7 +107,11 @@ impl<'a> LogQueryExecutor<'a> {
     /// Returns the first lines of a query, up to its limit and in its direction.
     pub async fn query_lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
         let (limit, forward) = (query.limit as usize, query.forward);
-        let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query)).await?;
+        let mut mentions = TagMentions::default();
+        mentions.add_logql_text(&query.query);
+        let tags =
+            self.resolve_tags(&mentions, LogRange { start_ns: query.start_ns, end_ns: query.end_ns }).await?;
+        let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query), tags).await?;
         self.record_calls([&mut gathered]);
         let GatheredPartials { partials, is_heavy, .. } = gathered;
         let merged =
@@ -137,10 +165,13 @@ impl<'a> LogQueryExecutor<'a> {
         aggregations: Vec<PushedAggregation>,
         steps: StepGrid,
     ) -> Result<MetricValue, Error> {
+        let mut mentions = TagMentions::default();
+        mentions.add_log_metric(&expr);
+        let tags = self.resolve_tags(&mentions, plan::read_range(&aggregations, steps)).await?;
         let fragments = aggregations
             .into_iter()
             .map(|aggregation| FragmentBody::LogSeries(plan::build_series_query(aggregation, steps)));
-        let requests = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment));
+        let requests = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment, tags.clone()));
         let mut gathered = try_join_all(requests).await?;
         self.record_calls(&mut gathered);
         let missing = self.missing_shards();
@@ -224,8 +255,11 @@ impl<'a> LogQueryExecutor<'a> {
         query: LogStreamsQuery,
         merge: impl FnOnce(Vec<Partial>) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
+        let mentions = TagMentions::from_streams_query(&query);
+        let tags =
+            self.resolve_tags(&mentions, LogRange { start_ns: query.start_ns, end_ns: query.end_ns }).await?;
         let GatheredPartials { partials, is_heavy, .. } =
-            self.gather(ReplicaSelection::Few, FragmentBody::LogStreams(query)).await?;
+            self.gather(ReplicaSelection::Few, FragmentBody::LogStreams(query), tags).await?;
         tricord_runtime::blocking_when(is_heavy, move || merge(partials)).await
     }
 

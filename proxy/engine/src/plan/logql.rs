@@ -57,6 +57,18 @@ pub fn build_series_query(aggregation: PushedAggregation, steps: StepGrid) -> Lo
     }
 }
 
+/// Returns a range that contains `steps` and the timestamps of all lines that `aggregations` read.
+#[must_use]
+pub fn read_range(aggregations: &[PushedAggregation], steps: StepGrid) -> LogRange {
+    let (mut start_ns, mut last_ns) = (steps.start_ns, steps.end_ns);
+    for PushedAggregation { range, .. } in aggregations {
+        start_ns =
+            start_ns.min(steps.start_ns.saturating_sub(range.offset_ns).saturating_sub(range.range_ns));
+        last_ns = last_ns.max(steps.end_ns.saturating_sub(range.offset_ns));
+    }
+    LogRange { start_ns, end_ns: last_ns.saturating_add(1) }
+}
+
 /// Builds the fragment that returns the streams that have lines in `range` and match any of the selectors in
 /// `matchers`. An empty list selects all streams.
 #[must_use]

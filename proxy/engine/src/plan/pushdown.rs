@@ -9,7 +9,7 @@
 //!   operation that drops names or combines buckets therefore has all of its input on one node, and finds the
 //!   same duplicates as a single process would.
 
-use tricord_model::{METRIC_NAME, MatchOp, Matcher};
+use tricord_model::{METRIC_NAME, MatchOp, Matcher, selected_tag_info_metric};
 use tricord_promql::ast::{
     Aggregate, AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, RangeMode, ValueType, VectorMatching,
     VectorSelector,
@@ -129,7 +129,8 @@ pub fn locality(expr: &Expr) -> Locality {
     match &expr.kind {
         ExprKind::Number(_) | ExprKind::String(_) => Locality::Anywhere,
         ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => locality(inner),
-        ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => Locality::Shard,
+        ExprKind::VectorSelector(selector) => selector_locality(selector),
+        ExprKind::MatrixSelector(matrix) => selector_locality(&matrix.selector),
         ExprKind::Subquery(subquery) => match locality(&subquery.expr) {
             Locality::Shard => Locality::Shard,
             // A range over rewritten labels would combine series before the proxy has checked them for
@@ -140,6 +141,11 @@ pub fn locality(expr: &Expr) -> Locality {
         ExprKind::Binary(binary) => binary_locality(binary),
         ExprKind::Aggregate(_) | ExprKind::Remote(_) => Locality::Proxy,
     }
+}
+
+/// The info metric of a tag table is generated in the proxy. All other series are stored on the shards.
+fn selector_locality(selector: &VectorSelector) -> Locality {
+    if selected_tag_info_metric(&selector.matchers).is_some() { Locality::Proxy } else { Locality::Shard }
 }
 
 fn call_locality(call: &Call) -> Locality {

@@ -1,19 +1,22 @@
 //! Runs queries over spans on the data nodes and merges their partials.
 
 use std::num::NonZeroUsize;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::Mutex;
 use tricord_fragment::FragmentBody;
 use tricord_fragment::trace::{
-    SearchQuery, ServiceOperation, TraceById, TraceSummary, TraceqlSearch, TraceqlSeries, TraceqlValues,
+    SearchQuery, ServiceOperation, SpanField, TraceById, TraceSummary, TraceqlSearch, TraceqlSeries,
+    TraceqlValues,
 };
-use tricord_model::{SpanRecord, TraceId};
+use tricord_model::{Signal, SpanRecord, TagMapping, TraceId};
 use tricord_series::StepGrid;
-use tricord_traceql::ast::Series;
+use tricord_traceql::ast::{Attribute, Metric, Scope, Series};
 use tricord_traceql::metric::{PartialSeries, SpanAggregator, TimeSeries, evaluate, finish};
 
+use crate::catalog::CatalogQuery;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -22,6 +25,9 @@ use crate::merge;
 use crate::resources::QueryResources;
 use crate::scatter::{MissingReason, MissingShard, ReplicaSelection, ShardSelection};
 use crate::session::QuerySession;
+use crate::tags::mentions::TagMentions;
+use crate::tags::traceql::{plan_scans, rewrite_query};
+use crate::tags::{QueryTags, reject_tags};
 use crate::tenant_fanout::fetch;
 
 /// One trace may use the memory budget divided by this value, which leaves memory for rendering it.
@@ -30,6 +36,10 @@ const TRACE_MEMORY_DIVISOR: u64 = 4;
 const DEFAULT_EXEMPLARS: u32 = 100;
 /// Approximate number of matching spans to choose exemplars from when roll-ups provide the counts.
 const EXEMPLAR_SAMPLE_SPANS: u64 = 10_000;
+/// A search also returns the spans outside its range if their trace overlaps the range. Their tags are
+/// resolved up to this far from the range.
+const SEARCH_TAG_MARGIN_MS: i64 = 3_600_000;
+const NANOS_PER_MS: i64 = 1_000_000;
 /// The resource attribute that names a span's service.
 pub const SERVICE_NAME: &str = "service.name";
 
@@ -82,6 +92,16 @@ impl LoadedTrace {
             )
         })
     }
+}
+
+/// The settings that all metrics functions of a query share.
+#[derive(Clone, Copy)]
+struct MetricSettings {
+    grid: StepGrid,
+    exemplars: u32,
+    /// Whether exemplars may be chosen from a sample of the matching spans.
+    may_sample: bool,
+    is_weighted: bool,
 }
 
 /// An admitted query over spans. Its methods fail if they exceed a limit or the deadline, or if a shard is
@@ -211,6 +231,16 @@ impl<'a> TraceQueryExecutor<'a> {
 
     /// Returns the traces that match the conditions of `query`, newest first.
     pub async fn search(&self, query: SearchQuery) -> Result<PartialList<TraceSummary>, Error> {
+        let mut mentions = TagMentions::default();
+        for condition in &query.conditions {
+            if let SpanField::Any(name) | SpanField::Resource(name) | SpanField::Anywhere(name) =
+                &condition.field
+            {
+                mentions.add(name);
+            }
+        }
+        reject_tags(self.session.engine, &self.session.context, &mentions, "a search without TraceQL")
+            .await?;
         let limit = query.limit as usize;
         let scattered = self
             .session
@@ -222,7 +252,9 @@ impl<'a> TraceQueryExecutor<'a> {
     }
 
     /// Returns the traces that match a TraceQL query, newest first.
-    pub async fn search_traceql(&self, query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
+    pub async fn search_traceql(&self, mut query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
+        let range = search_range(query.start_ns, query.end_ns);
+        let catalog_missing = self.rewrite_tags(&mut query.query, range).await?;
         let limit = query.limit as usize;
         let scattered = self
             .session
@@ -231,7 +263,7 @@ impl<'a> TraceQueryExecutor<'a> {
         self.recorder.lock().add(0, scattered.calls);
         self.session.hold(scattered.resources);
         let items = merge::trace::merge_traces(scattered.partials, limit)?;
-        Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
+        Ok(PartialList { items, missing: self.check_missing(scattered.missing, catalog_missing)? })
     }
 
     /// Evaluates a metric query. With `is_weighted`, spans are extrapolated to account for sampling.
@@ -246,30 +278,15 @@ impl<'a> TraceQueryExecutor<'a> {
         is_weighted: bool,
     ) -> Result<PartialList<TimeSeries>, Error> {
         let (may_sample, exemplars) = (exemplars.is_none(), exemplars.unwrap_or(DEFAULT_EXEMPLARS));
-        let (mut results, mut missing) = (Vec::new(), Vec::new());
+        let settings = MetricSettings { grid, exemplars, may_sample, is_weighted };
+        let (tags, mut missing) = self.resolve_tags(&series.to_string(), grid_range(grid)).await?;
+        let mut results = Vec::new();
         for (subplan, metric) in series.metrics().into_iter().enumerate() {
-            let hints = if is_weighted { "" } else { " with(extrapolate=false)" };
-            let query = TraceqlSeries {
-                query: format!("{metric}{hints}"),
-                first_ns: grid.start_ns,
-                step_ns: grid.step_ns,
-                points: grid.points as u32,
-                exemplars,
-            };
-            // Roll-ups contain no trace IDs. Fetch the exemplars with a second query, so that the counts can
-            // still come from the roll-ups, which are fast and exact.
-            let has_separate_exemplars = may_sample
-                && SpanAggregator::new(metric, grid, 0)
-                    .with_sampling_weights(is_weighted)
-                    .rollup_requirements()
-                    .is_some();
-            let exemplar_query = has_separate_exemplars.then(|| query.clone());
-            let query =
-                TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };
-            let (mut states, missing_shards) = self.gather_states(subplan, query).await?;
-            missing.extend(missing_shards);
-            if let Some(query) = exemplar_query {
-                self.add_sampled_exemplars(query, &mut states).await;
+            let mut states = PartialSeries::default();
+            for scan in plan_scans(metric, tags.as_ref())? {
+                let (scanned, missing_shards) = self.scan_metric(subplan, &scan.metric, settings).await?;
+                missing.extend(missing_shards);
+                states.merge(scan.regroup(metric, scanned));
             }
             results.push(finish(metric, &grid, states, exemplars as usize));
         }
@@ -280,12 +297,54 @@ impl<'a> TraceQueryExecutor<'a> {
         Ok(PartialList { items, missing })
     }
 
+    /// Returns the states and exemplars of a metrics function without tags, and the missing shards.
+    async fn scan_metric(
+        &self,
+        subplan: usize,
+        metric: &Metric,
+        MetricSettings { grid, exemplars, may_sample, is_weighted }: MetricSettings,
+    ) -> Result<(PartialSeries, Vec<MissingShard>), Error> {
+        let hints = if is_weighted { "" } else { " with(extrapolate=false)" };
+        let query = TraceqlSeries {
+            query: format!("{metric}{hints}"),
+            first_ns: grid.start_ns,
+            step_ns: grid.step_ns,
+            points: grid.points as u32,
+            exemplars,
+        };
+        // Roll-ups contain no trace IDs. Fetch the exemplars with a second query, so that the counts can
+        // still come from the roll-ups, which are fast and exact.
+        let has_separate_exemplars = may_sample
+            && SpanAggregator::new(metric, grid, 0)
+                .with_sampling_weights(is_weighted)
+                .rollup_requirements()
+                .is_some();
+        let exemplar_query = has_separate_exemplars.then(|| query.clone());
+        let query = TraceqlSeries { exemplars: if has_separate_exemplars { 0 } else { exemplars }, ..query };
+        let (mut states, missing) = self.fetch_states(subplan, query).await?;
+        if let Some(query) = exemplar_query {
+            self.add_sampled_exemplars(query, &mut states).await;
+        }
+        Ok((states, missing))
+    }
+
     /// Runs one metrics function on the data nodes, and returns its merged states and the missing shards.
-    /// `subplan` is the function's index in the query plan.
+    /// `subplan` is the function's index in the query plan. The function may filter but not group by tags.
     ///
     /// # Errors
     /// Fails if the query exceeds a limit, or if a shard is missing and partial results are not allowed.
     pub async fn gather_states(
+        &self,
+        subplan: usize,
+        mut query: TraceqlSeries,
+    ) -> Result<(PartialSeries, Vec<MissingShard>), Error> {
+        let range = grid_range(StepGrid::with_points(query.first_ns, query.step_ns, query.points as usize));
+        let catalog_missing = self.rewrite_tags(&mut query.query, range).await?;
+        let (states, missing) = self.fetch_states(subplan, query).await?;
+        Ok((states, self.check_missing(missing, catalog_missing)?))
+    }
+
+    async fn fetch_states(
         &self,
         subplan: usize,
         query: TraceqlSeries,
@@ -345,14 +404,80 @@ impl<'a> TraceQueryExecutor<'a> {
     }
 
     /// Returns the `(type, value)` pairs of an attribute, or `(scope, tag)` pairs if `query` names no
-    /// attribute.
-    pub async fn list_tag_pairs(&self, query: TraceqlValues) -> Result<PartialList<(String, String)>, Error> {
-        let limit = query.limit;
+    /// attribute. The values of a tag table's column are not restricted by the query's filter.
+    pub async fn list_tag_pairs(
+        &self,
+        mut query: TraceqlValues,
+    ) -> Result<PartialList<(String, String)>, Error> {
+        let (limit, range) = (query.limit, search_range(query.start_ns, query.end_ns));
+        if let Ok(Attribute::Named(Scope::Resource | Scope::Any, name)) =
+            tricord_traceql::parse_attribute(&query.attribute)
+            && let (Some(tags), missing) = self.resolve_tags(&name, range).await?
+            && tags.is_tag(&name)
+        {
+            let count = if limit == 0 { usize::MAX } else { limit as usize };
+            let values = tags.values(&name).into_iter().take(count);
+            return Ok(PartialList {
+                items: values.map(|value| ("string".to_owned(), value)).collect(),
+                missing,
+            });
+        }
+        let catalog_missing = self.rewrite_tags(&mut query.query, range).await?;
         let body = FragmentBody::TraceqlValues(query);
         let scattered = self.session.run(ShardSelection::All, ReplicaSelection::Even, body).await?;
         let names = merge::lists::merge_names(scattered.partials, limit)?;
         let pairs = names.items.iter().filter_map(|name| name.split_once('\0'));
         let items = pairs.map(|(first, second)| (first.to_owned(), second.to_owned())).collect();
-        Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
+        Ok(PartialList { items, missing: self.check_missing(scattered.missing, catalog_missing)? })
     }
+
+    /// Resolves the tags that the TraceQL `text` mentions. Also returns the shards that the catalog lacks.
+    async fn resolve_tags(
+        &self,
+        text: &str,
+        range: CatalogQuery,
+    ) -> Result<(Option<Arc<TagMapping>>, Vec<MissingShard>), Error> {
+        let mut mentions = TagMentions::default();
+        mentions.add_words(text);
+        let (engine, context) = (self.session.engine, &self.session.context);
+        let tags = QueryTags::resolve(engine, context, Signal::Traces, &mentions, range).await?;
+        self.session.hold(tags.resources);
+        Ok((tags.mapping, context.check_missing(tags.missing)?))
+    }
+
+    /// Replaces the tag comparisons in `query`. Returns the shards that the catalog lacks.
+    async fn rewrite_tags(
+        &self,
+        query: &mut String,
+        range: CatalogQuery,
+    ) -> Result<Vec<MissingShard>, Error> {
+        let (tags, missing) = self.resolve_tags(query, range).await?;
+        if let Some(tags) = tags {
+            *query = rewrite_query(query, &tags)?;
+        }
+        Ok(missing)
+    }
+
+    /// Returns the sorted union of two lists of missing shards. Fails if partial results are not allowed.
+    fn check_missing(
+        &self,
+        mut missing: Vec<MissingShard>,
+        more: Vec<MissingShard>,
+    ) -> Result<Vec<MissingShard>, Error> {
+        missing.extend(more);
+        missing.sort_unstable();
+        missing.dedup();
+        self.session.context.check_missing(missing)
+    }
+}
+
+/// Returns the range in which the tags of a search are resolved. An `end_ns` of 0 means unlimited.
+fn search_range(start_ns: u64, end_ns: u64) -> CatalogQuery {
+    let to_ms = |time_ns: u64| i64::try_from(time_ns).unwrap_or(i64::MAX) / NANOS_PER_MS;
+    let end_ms = to_ms(if end_ns == 0 { u64::MAX } else { end_ns });
+    CatalogQuery { start_ms: to_ms(start_ns) - SEARCH_TAG_MARGIN_MS, end_ms: end_ms + SEARCH_TAG_MARGIN_MS }
+}
+
+fn grid_range(grid: StepGrid) -> CatalogQuery {
+    CatalogQuery { start_ms: grid.after_ns() / NANOS_PER_MS, end_ms: grid.until_ns() / NANOS_PER_MS }
 }

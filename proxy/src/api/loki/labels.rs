@@ -7,6 +7,7 @@ use serde_json::json;
 use tricord_logql::{ParseError, parse_selector};
 use tricord_model::{Labels, Matcher, with_regex_budget};
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::tags::list_tag_names;
 
 use super::params;
 use super::response::{LokiError, data_response, object_response};
@@ -38,7 +39,7 @@ pub(super) fn parse_selector_or_all(text: &str) -> Result<Vec<Matcher>, ParseErr
     }
 }
 
-/// Responds with the values of the label `name`, or with all label names.
+/// Responds with the values of the label `name`, or with all label and tag names.
 async fn list_names_or_values(
     proxy: &Proxy,
     context: &RequestContext,
@@ -47,7 +48,13 @@ async fn list_names_or_values(
     let execute = async {
         let (matchers, range) = (parse_optional_selector(context)?, params::parse_range(context)?);
         let executor = proxy.start_log_query(context).await?;
-        let items = executor.query_labels(matchers, range, name).await?;
+        let lists_names = name.is_none();
+        let mut items = executor.query_labels(matchers, range, name).await?;
+        if lists_names && !items.is_empty() {
+            items.extend(list_tag_names(proxy.engine(), &proxy.query_context(context)).await);
+            items.sort();
+            items.dedup();
+        }
         let items = array_writer(items, |out, text| write_string(out, &text));
         Ok(data_response(executor, items))
     };

@@ -4,7 +4,7 @@ use axum::extract::State;
 use tricord_fragment::LabelQuery;
 use tricord_model::{Exemplar, Labels};
 use tricord_promql::parser::parse;
-use tricord_proxy_engine::{Error, lookup};
+use tricord_proxy_engine::{Error, lookup, tags};
 
 use crate::api::context::RequestContext;
 use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
@@ -67,7 +67,8 @@ pub(super) async fn exemplars(
             return Ok(JsonReply::new(b"[]".to_vec()));
         }
         let query = LabelQuery { matchers, start_ms, end_ms, limit: 0 };
-        let result = lookup::list_exemplars(proxy.engine(), &proxy.query_context(&context), query).await?;
+        let result =
+            tags::lookup::list_exemplars(proxy.engine(), &proxy.query_context(&context), query).await?;
         let write = |out: &mut Vec<u8>, (labels, exemplars): (Labels, Vec<Exemplar>)| {
             write_exemplars(out, &labels, &exemplars)
         };

@@ -2,7 +2,8 @@
 
 use axum::extract::{Path, State};
 use tricord_fragment::LabelQuery;
-use tricord_proxy_engine::{Error, lookup};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::tags::lookup;
 
 use super::params::{parse_match_selectors, parse_time_range};
 use crate::api::context::RequestContext;

@@ -7,6 +7,7 @@ use serde_json::json;
 use tricord_fragment::trace::TraceqlValues;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::tags::list_tag_names;
 use tricord_proxy_engine::traceql::PartialList;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Scope, Stage};
 use tricord_traceql::spans::service_name;
@@ -59,6 +60,11 @@ pub(super) async fn fetch_tags_by_scope(
         missing = result.missing;
         for (scope, tag) in result.items {
             scopes.entry(scope).or_default().push(tag);
+        }
+        if let Some(names) = scopes.get_mut("resource") {
+            names.extend(list_tag_names(proxy.engine(), &proxy.query_context(context)).await);
+            names.sort();
+            names.dedup();
         }
     }
     scopes.insert("intrinsic".to_owned(), intrinsic_names());

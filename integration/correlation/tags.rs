@@ -1,0 +1,275 @@
+//! Tests queries that filter and group by tags, across a change of owner.
+//!
+//! Each query is compared with one that uses no tags. Log lines and spans carry their true team as `owner`,
+//! and PromQL computes that label with a hand-written join.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, RemoteSeries, START_TIMEOUT, SingleProcess, TestClient, eventually,
+};
+
+use crate::traces::apis::now_ns;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const SECOND_NS: u64 = 1_000_000_000;
+const DURATION_S: u64 = 300;
+/// The offset at which `cart` moves from `shop` to `pay`. It is between two steps, and data has exactly this
+/// timestamp.
+const CHANGE_S: u64 = 150;
+/// The service and instance of each target. `db` has no row.
+const TARGETS: [(&str, &str); 4] = [("cart", "cart-1"), ("cart", "cart-2"), ("web", "web-1"), ("db", "db-1")];
+const NO_OWNER: &str = "none";
+const PROMQL: &str = "/api/v1/query_range";
+const LOGQL: &str = "/loki/api/v1/query_range";
+const TRACEQL: &str = "/tempo/api/metrics/query_range";
+
+/// The points of each team.
+type TeamPoints = BTreeMap<String, Value>;
+
+fn owner(service: &str, offset_s: u64) -> &'static str {
+    match service {
+        "cart" if offset_s >= CHANGE_S => "pay",
+        "cart" | "web" => "shop",
+        _ => NO_OWNER,
+    }
+}
+
+fn attribute(key: &str, value: &str) -> Value {
+    json!({"key": key, "value": {"stringValue": value}})
+}
+
+fn recent_start_s() -> u64 {
+    (now_ns() / SECOND_NS / 60 - 6) * 60
+}
+
+struct Fixture {
+    client: TestClient,
+    start_s: u64,
+}
+
+impl Fixture {
+    /// Writes the data, and then the table.
+    async fn load(writer: &TestClient, client: TestClient, start_s: u64) -> Result<Self> {
+        let (mut series, mut streams, mut resources) = (Vec::new(), Vec::new(), Vec::new());
+        for (target, (service, instance)) in (1..).zip(TARGETS) {
+            let mut counter =
+                RemoteSeries::new("requests_total", &[("job", service), ("instance", instance)]);
+            let (mut lines, mut spans) = (Vec::new(), Vec::new());
+            for offset_s in (10..DURATION_S).step_by(10) {
+                let (time_ns, team) = ((start_s + offset_s) * SECOND_NS, owner(service, offset_s));
+                let (value, id): (u64, u64) = (target * offset_s, target * 1000 + offset_s);
+                counter = counter.with_sample((time_ns / 1_000_000) as i64, value as f64);
+                lines.push(json!([time_ns.to_string(), format!("owner={team} value={value}")]));
+                spans.push(json!({
+                    "traceId": format!("{id:032x}"), "spanId": format!("{id:016x}"), "name": "serve", "kind": 2,
+                    "startTimeUnixNano": time_ns.to_string(),
+                    "endTimeUnixNano": (time_ns + value * 1_000_000).to_string(),
+                    "attributes": [attribute("owner", team)],
+                }));
+            }
+            series.push(counter);
+            streams.push(json!({"stream": {"service_name": service, "instance": instance}, "values": lines}));
+            let attributes = [attribute("service.name", service), attribute("service.instance.id", instance)];
+            resources.push(json!({"resource": {"attributes": attributes}, "scopeSpans": [{"spans": spans}]}));
+        }
+        let recorded = RemoteSeries::new("team:requests", &[("tag_team", "stored")]);
+        series.push(recorded.with_sample((start_s * 1000) as i64, 7.0));
+        writer.remote_write(&series).await?;
+        for (path, body) in [
+            ("/v1/traces", json!({"resourceSpans": resources})),
+            ("/loki/api/v1/push", json!({"streams": streams})),
+        ] {
+            writer.post(path, &[("content-type", "application/json")], body.to_string()).await?.success()?;
+        }
+        let change = jiff::Timestamp::from_second((start_s + CHANGE_S) as i64)?;
+        let table = format!(
+            "service,team,valid_from,valid_to\ncart,shop,,{change}\ncart,pay,{change},\nweb,shop,,\n"
+        );
+        eventually(START_TIMEOUT, || async {
+            client.request("PUT", "/api/v1/tags/owners", table.as_str()).await?.success()
+        })
+        .await?;
+        Ok(Self { client, start_s })
+    }
+
+    async fn get(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+        let (start, end) = (self.start_s.to_string(), (self.start_s + DURATION_S).to_string());
+        let mut parameters = parameters.to_vec();
+        parameters.extend([("start", start.as_str()), ("end", end.as_str())]);
+        self.client.get(path, &parameters).await?.success()?.json()
+    }
+
+    /// Runs a range query whose series differ only in the team.
+    async fn query(&self, path: &str, query: &str) -> Result<TeamPoints> {
+        let name = if path == TRACEQL { "q" } else { "query" };
+        let response = self.get(path, &[(name, query), ("step", "60s"), ("limit", "1000")]).await?;
+        let all_series = if path == TRACEQL { &response["series"] } else { &response["data"]["result"] };
+        let mut points = TeamPoints::new();
+        for series in all_series.as_array().with_context(|| format!("{query}: {response}"))? {
+            let span_labels = series["labels"].as_array().into_iter().flatten();
+            let span_values = span_labels.map(|label| &label["value"]["stringValue"]);
+            let candidates = [&series["metric"]["tag_team"], &series["metric"]["owner"]];
+            let team = candidates
+                .into_iter()
+                .chain(span_values)
+                .filter_map(Value::as_str)
+                .find(|team| !team.is_empty());
+            let values = series[if path == TRACEQL { "samples" } else { "values" }].clone();
+            ensure!(
+                points.insert(team.unwrap_or(NO_OWNER).to_owned(), values).is_none(),
+                "{query}: {response}"
+            );
+        }
+        Ok(points)
+    }
+
+    /// Returns the pairs of a query with tags and its equivalent without tags.
+    fn cases(&self) -> Vec<(&'static str, String, String)> {
+        let change_s = self.start_s + CHANGE_S;
+        let rate = |job: &str| format!("rate(requests_total{{job=\"{job}\"}}[1m])");
+        let cart = |op: &str| format!("({} and on () (vector(time()) {op} {change_s}))", rate("cart"));
+        let label =
+            |input: String, team: &str| format!(r#"label_replace({input}, "owner", "{team}", "", "")"#);
+        let (shop, pay) =
+            (label(format!("{} or {}", rate("web"), cart("<")), "shop"), label(cart(">="), "pay"));
+        let (db, tagged) = (rate("db"), "rate(requests_total[1m])");
+        let mut cases = Vec::new();
+        let mut add = |path: &'static str, query: &str, expected: &str| {
+            cases.push((path, query.to_owned(), expected.to_owned()));
+        };
+        for (op, param) in [("sum", ""), ("avg", ""), ("quantile", "0.7, ")] {
+            let expected = format!("{op} by (owner) ({param}{shop} or {pay} or {db})");
+            add(PROMQL, &format!("{op} by (tag_team) ({param}{tagged})"), &expected);
+        }
+        add(PROMQL, r#"sum(rate(requests_total{tag_team="shop"}[1m]))"#, &format!("sum({shop})"));
+        add(PROMQL, r#"sum(rate(requests_total{tag_team!="shop"}[1m]))"#, &format!("sum({pay} or {db})"));
+        let absent = r#"sum(absent_over_time(requests_total{tag_team="pay"}[1m]))"#;
+        add(PROMQL, absent, &format!("sum(absent({pay}))"));
+        let owned = format!("sum by (owner) ({shop} or {pay})");
+        let join = format!("{tagged} * on (job, instance) group_left (tag_team) tag_owners_info");
+        add(PROMQL, &format!("sum by (tag_team) ({join})"), &owned);
+        let info = format!(r#"info({tagged}, {{__name__="tag_owners_info", tag_team=~".+"}})"#);
+        add(PROMQL, &format!("sum by (tag_team) ({info})"), &owned);
+        for query in [
+            r#"sum by (tag_team) (count_over_time({service_name=~".+"} | logfmt [1m]))"#,
+            r#"avg_over_time({service_name=~".+"} | logfmt | unwrap value [1m]) by (tag_team)"#,
+            r#"quantile_over_time(0.7, {service_name=~".+"} | logfmt | unwrap value [2m]) by (tag_team)"#,
+            r#"sum(count_over_time({service_name=~".+"} | logfmt | tag_team="pay" [1m]))"#,
+        ] {
+            add(LOGQL, query, &query.replace("tag_team", "owner"));
+        }
+        add(
+            LOGQL,
+            r#"sum(count_over_time({service_name=~".+", tag_team!="shop"}[1m]))"#,
+            r#"sum(count_over_time({service_name=~".+"} != "owner=shop" [1m]))"#,
+        );
+        for query in [
+            "{} | count_over_time() by(resource.tag_team)",
+            "{} | avg_over_time(duration) by(resource.tag_team)",
+            "{} | quantile_over_time(duration, 0.7) by(resource.tag_team)",
+            r#"{ resource.tag_team = "shop" } | count_over_time()"#,
+            r#"{ resource.tag_team != "shop" } | count_over_time()"#,
+        ] {
+            add(TRACEQL, query, &query.replace("resource.tag_team", "span.owner"));
+        }
+        cases
+    }
+
+    /// Checks every case, and returns the results.
+    async fn check_metric_queries(&self) -> Result<Vec<TeamPoints>> {
+        let mut results = Vec::new();
+        for (path, query, equivalent) in self.cases() {
+            let (actual, expected) = (self.query(path, &query).await?, self.query(path, &equivalent).await?);
+            ensure!(
+                !expected.is_empty() && actual == expected,
+                "{query}: {actual:?} instead of {expected:?}"
+            );
+            results.push(actual);
+        }
+        Ok(results)
+    }
+
+    async fn check_searches(&self) -> Result<()> {
+        // Both instances of `cart` have data every 10 seconds after the change.
+        let expected = (2 * (DURATION_S - CHANGE_S) / 10) as usize;
+        let logs = self.get(LOGQL, &[("query", r#"{tag_team="pay"}"#), ("limit", "1000")]).await?;
+        let streams = logs["data"]["result"].as_array().context("no streams")?;
+        let lines: Vec<&Value> =
+            streams.iter().filter_map(|stream| stream["values"].as_array()).flatten().collect();
+        let is_pay = |line: &&Value| line[1].as_str().is_some_and(|text| text.starts_with("owner=pay"));
+        ensure!(lines.len() == expected && lines.iter().all(is_pay), "{logs}");
+        for (query, count) in [
+            (r#"{ resource.tag_team = "pay" }"#, expected),
+            (r#"{ resource.tag_team = "pay" && span.owner != "pay" }"#, 0),
+        ] {
+            let found = self.get("/tempo/api/search", &[("q", query), ("limit", "1000")]).await?;
+            ensure!(found["traces"].as_array().map_or(0, Vec::len) == count, "{query}: {found}");
+        }
+        Ok(())
+    }
+
+    async fn check_completion(&self) -> Result<()> {
+        for (path, expected) in [
+            ("/api/v1/labels", "tag_team"),
+            ("/api/v1/label/__name__/values", "tag_owners_info"),
+            ("/api/v1/label/tag_team/values", r#"["pay","shop","stored"]"#),
+            ("/loki/api/v1/labels", "tag_team"),
+            ("/loki/api/v1/label/tag_team/values", r#"["pay","shop"]"#),
+            ("/tempo/api/v2/search/tags", "tag_team"),
+            ("/tempo/api/v2/search/tag/resource.tag_team/values", "pay"),
+        ] {
+            let response = self.get(path, &[]).await?.to_string();
+            ensure!(response.contains(expected), "{path}: {response}");
+        }
+        let jobs = self
+            .get("/api/v1/label/job/values", &[("match[]", r#"requests_total{tag_team="shop"}"#)])
+            .await?;
+        ensure!(jobs["data"] == json!(["cart", "web"]), "{jobs}");
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tags_equal_the_hand_written_join_on_one_process_and_a_cluster() -> Result<()> {
+    let topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };
+    let (single, cluster) =
+        (SingleProcess::start(BINARY).await?, LocalCluster::start(BINARY, &topology).await?);
+    let (start_s, mut results) = (recent_start_s(), Vec::new());
+    for (writer, reader) in [(single.client(), single.client()), (cluster.ingester()?, cluster.proxy()?)] {
+        let fixture = Fixture::load(&writer, reader, start_s).await?;
+        results.push(fixture.check_metric_queries().await?);
+        fixture.check_searches().await?;
+        fixture.check_completion().await?;
+    }
+    ensure!(results[0] == results[1], "{results:?}");
+    ensure!(results[0][0].keys().eq([NO_OWNER, "pay", "shop"]), "{:?}", results[0][0]);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stored_labels_and_other_tenants_are_unaffected() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
+    let fixture = Fixture::load(&tricord.client(), tricord.client(), recent_start_s()).await?;
+    let stored = fixture.query(PROMQL, r#"team:requests{tag_team="stored"}"#).await?;
+    ensure!(stored.keys().eq(["stored"]), "{stored:?}");
+
+    let other = Fixture { client: tricord.client().with_tenant("other"), start_s: fixture.start_s };
+    let series = RemoteSeries::new("requests_total", &[("job", "cart"), ("instance", "cart-1")]);
+    other.client.remote_write(&[series.with_sample((other.start_s * 1000) as i64, 1.0)]).await?;
+    let teams = other.query(PROMQL, "sum by (tag_team) (requests_total)").await?;
+    ensure!(teams.keys().eq([NO_OWNER]), "{teams:?}");
+    ensure!(!other.get("/api/v1/labels", &[]).await?.to_string().contains("tag_team"));
+
+    let both = tricord.client().with_tenant("default|other");
+    for (client, path, parameter) in [
+        (&both, "/api/v1/query", ("query", r#"requests_total{tag_team!="shop"}"#)),
+        (&fixture.client, "/tempo/api/search", ("q", "{} | select(resource.tag_team)")),
+    ] {
+        let response = client.get(path, &[parameter]).await?;
+        ensure!(response.status == 400 && response.text().contains("tag_team"), "{}", response.text());
+    }
+    Ok(())
+}

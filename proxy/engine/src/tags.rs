@@ -1,0 +1,181 @@
+//! Tags: columns of uploaded tables that queries can use as labels.
+//!
+//! An entry point collects the names with the prefix `tag_` that its query mentions. Only if there are any,
+//! it loads the tables ([`table`]) and the resource catalog, and combines them into a [`TagMapping`] from
+//! stored labels to tag values over time (`mapping`).
+//!
+//! PromQL and LogQL fragments carry the mapping to the data nodes, which treat the tags as labels, so their
+//! plans do not change. TraceQL queries are rewritten to conditions on resource attributes instead, which
+//! keeps roll-ups usable (`traceql`). The engine generates the info metrics itself (`info_metric`), and
+//! filters the results of metric lookups ([`lookup`]).
+
+mod info_metric;
+pub mod lookup;
+mod mapping;
+pub(crate) mod mentions;
+pub mod table;
+#[cfg(test)]
+mod tests;
+pub(crate) mod traceql;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use futures::future::try_join_all;
+use tricord_model::{
+    DeletionSpec, Matcher, Signal, TAG_PREFIX, TagMapping, Tenant, selected_tag_info_metric, tag_info_metric,
+};
+
+use crate::catalog::{CatalogQuery, fetch_resources};
+use crate::context::QueryContext;
+use crate::engine::Engine;
+use crate::error::Error;
+use crate::resources::QueryResources;
+use crate::scatter::MissingShard;
+use crate::tenants::TenantSet;
+use info_metric::InfoMetric;
+use mapping::{TagColumn, build_mapping};
+use mentions::TagMentions;
+use table::{TagTable, load_tables};
+
+/// Up to this many catalog entries are joined on the async threads.
+const MAX_INLINE_ENTRIES: usize = 200;
+/// The latest time in milliseconds that fits in a nanosecond timestamp.
+const MAX_TIME_MS: i64 = i64::MAX / 1_000_000;
+
+/// The tags and info metrics that one query mentions and that a table defines.
+#[derive(Default)]
+pub(crate) struct QueryTags {
+    /// `None` if the query mentions no defined tag.
+    pub(crate) mapping: Option<Arc<TagMapping>>,
+    info_metrics: Vec<InfoMetric>,
+    /// The shards that the catalog lookup could not read. The caller must report them.
+    pub(crate) missing: Vec<MissingShard>,
+    /// The memory reservation of the catalog lookup, which also covers the mapping.
+    pub(crate) resources: QueryResources,
+}
+
+impl QueryTags {
+    /// Resolves `mentions` for the data of `signal` in `range`. Takes no permit, and does nothing if
+    /// `mentions` is empty.
+    ///
+    /// # Errors
+    /// Fails if the tables or the catalog cannot be read, or if a query of several tenants uses a tag.
+    pub(crate) async fn resolve(
+        engine: &Engine,
+        context: &QueryContext,
+        signal: Signal,
+        mentions: &TagMentions,
+        range: CatalogQuery,
+    ) -> Result<Self, Error> {
+        if mentions.is_empty() {
+            return Ok(Self::default());
+        }
+        // Boxing keeps the futures of queries without tags small.
+        Box::pin(Self::load(engine, context, signal, mentions, range)).await
+    }
+
+    async fn load(
+        engine: &Engine,
+        context: &QueryContext,
+        signal: Signal,
+        mentions: &TagMentions,
+        range: CatalogQuery,
+    ) -> Result<Self, Error> {
+        if context.tenants.is_multi_tenant() {
+            reject_tags(engine, context, mentions, "a query of several tenants").await?;
+            return Ok(Self::default());
+        }
+        let mut tables = load_tables(engine, context).await?;
+        let mut columns: Vec<TagColumn> = tables.iter().flat_map(TagColumn::list).collect();
+        columns.retain(|column| mentions.contains(&column.label));
+        tables.retain(|table| signal == Signal::Metrics && mentions.contains(&tag_info_metric(&table.name)));
+        if columns.is_empty() && tables.is_empty() {
+            return Ok(Self::default());
+        }
+        let start_ms = range.start_ms.clamp(0, MAX_TIME_MS);
+        let range = CatalogQuery { start_ms, end_ms: range.end_ms.clamp(start_ms, MAX_TIME_MS) };
+        let catalog = fetch_resources(engine, context, range).await?;
+        let (mut entries, missing, resources) = (catalog.value, catalog.missing, catalog.resources);
+        entries.retain(|entry| entry.signal == signal);
+        let joining = tricord_runtime::blocking_when(entries.len() > MAX_INLINE_ENTRIES, move || {
+            let mapping = (!columns.is_empty()).then(|| Arc::new(build_mapping(&entries, &columns, range)));
+            let info_metrics = tables.iter().map(|table| InfoMetric::new(table, &entries, range)).collect();
+            Self { mapping, info_metrics, missing, resources }
+        });
+        Ok(joining.await)
+    }
+
+    /// Returns the info metric that `matchers` select by name, if any.
+    pub(crate) fn find_info_metric(&self, matchers: &[Matcher]) -> Option<&InfoMetric> {
+        let name = selected_tag_info_metric(matchers)?;
+        self.info_metrics.iter().find(|metric| metric.name == name)
+    }
+}
+
+/// Returns the tables of all tenants of `context`.
+async fn load_all_tables(engine: &Engine, context: &QueryContext) -> Result<Vec<Arc<TagTable>>, Error> {
+    let contexts: Vec<QueryContext> =
+        context.tenants.all().iter().map(|tenant| context.for_tenant(tenant.clone())).collect();
+    let loads: Vec<_> = contexts.iter().map(|context| load_tables(engine, context)).collect();
+    Ok(try_join_all(loads).await?.into_iter().flatten().collect())
+}
+
+/// Fails if a table defines one of `mentions`. `operation` names the operation that does not support tags.
+pub(crate) async fn reject_tags(
+    engine: &Engine,
+    context: &QueryContext,
+    mentions: &TagMentions,
+    operation: &str,
+) -> Result<(), Error> {
+    if mentions.is_empty() {
+        return Ok(());
+    }
+    for table in Box::pin(load_all_tables(engine, context)).await? {
+        let mut names = tag_labels(&table).chain([tag_info_metric(&table.name)]);
+        if let Some(name) = names.find(|name| mentions.contains(name)) {
+            return Err(Error::BadData(format!(
+                "{name} comes from the tag table {:?} and cannot be used in {operation}; use stored labels \
+                 instead",
+                table.name
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a delete or pin does not select by tags. Data nodes apply it to stored labels only, so a
+/// negative matcher on a tag would select everything.
+///
+/// # Errors
+/// [`Error::BadData`] if `deletion` mentions a tag, or the error from loading the tables.
+pub async fn check_deletion(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+    let mut mentions = TagMentions::from_selectors(&deletion.selectors);
+    deletion.log_query.iter().for_each(|query| mentions.add_logql_text(query));
+    deletion.pin_query.iter().for_each(|query| mentions.add_words(query));
+    let tenants = TenantSet::from_slice(std::slice::from_ref(tenant))?;
+    let context = engine.context(tenants, tricord_runtime::now_ms());
+    reject_tags(engine, &context, &mentions, "a delete or pin request").await
+}
+
+/// Returns the label names of all tags, for autocompletion.
+pub async fn list_tag_names(engine: &Engine, context: &QueryContext) -> BTreeSet<String> {
+    load_for_completion(engine, context).await.iter().flat_map(|table| tag_labels(table)).collect()
+}
+
+/// Returns the tables, or none if they cannot be read. The stored names are useful without them, and the
+/// lookup of those names reports missing shards.
+async fn load_for_completion(engine: &Engine, context: &QueryContext) -> Vec<Arc<TagTable>> {
+    if context.tenants.is_multi_tenant() {
+        return Vec::new();
+    }
+    let context = context.clone().without_shard_wait();
+    Box::pin(load_tables(engine, &context)).await.unwrap_or_else(|error| {
+        tracing::debug!(%error, "omitting tags from autocompletion");
+        Vec::new()
+    })
+}
+
+fn tag_labels(table: &TagTable) -> impl Iterator<Item = String> {
+    table.tags.iter().map(|tag| format!("{TAG_PREFIX}{tag}"))
+}
