@@ -9,3 +9,4 @@ mod impact;
 mod snapshots;
 mod source_links;
 mod tag_tables;
+mod tags;

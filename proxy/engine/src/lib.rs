@@ -10,6 +10,7 @@
 //! | [`traceql`] | trace lookups, searches, metric queries and tags |
 //! | [`lookup`] | series, labels, metadata, exemplars and cardinality of metrics |
 //! | [`catalog`] | the resources that produced data, and selectors for their data |
+//! | [`tags`] | tag tables, and lookups in which their columns act as labels |
 //! | [`series_reader`] | raw samples, one selector at a time |
 //! | [`rules`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
@@ -24,7 +25,6 @@
 //! and cached documents.
 
 pub mod admission;
-pub mod alert_evidence;
 pub mod catalog;
 mod context;
 pub mod delete;
