@@ -2,5 +2,6 @@
 
 mod causes;
 mod compare;
+mod correlate;
 mod impact;
 mod source_links;

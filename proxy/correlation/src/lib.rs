@@ -6,7 +6,9 @@
 
 pub mod causes;
 pub mod compare;
+pub mod correlate;
 pub mod impact;
+mod log_fields;
 mod period;
 mod resource;
 mod session;

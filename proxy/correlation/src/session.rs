@@ -1,5 +1,7 @@
 //! Runs the queries of one correlation request and collects their warnings.
 
+mod lookups;
+
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt, stream};

@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tricord_model::{Tenant, protobuf};
 use tricord_proxy_engine::Error;
 
+use crate::log_fields::LogFields;
 use frame::StackFrame;
 use repository::LinkTemplate;
 
@@ -28,7 +29,9 @@ const SPAN_EVENTS: u32 = 11;
 const EVENT_NAME: u32 = 2;
 const EVENT_ATTRIBUTES: u32 = 3;
 
-/// Maximum number of links per span.
+const STACK_TRACE_ATTRIBUTES: [&str; 2] = ["exception.stacktrace", "code.stacktrace"];
+
+/// Maximum number of links per span or log record.
 const MAX_LINKS: usize = 10;
 
 /// Source link settings of one service. Empty fields keep the default behavior.
@@ -103,53 +106,104 @@ pub(crate) struct SourceLink {
     url: String,
 }
 
-/// Returns the source links of a span, innermost application frame first. `resource` and `span` are encoded
-/// OTLP messages. The span's last exception takes precedence over its own attributes.
-pub(crate) fn link_span(resource: &[u8], span: &[u8], overrides: &[SourceLinkOverride]) -> Vec<SourceLink> {
-    let attribute = |keys: &[&str]| first_attribute(resource, RESOURCE_ATTRIBUTES, keys);
-    let (service, defaults) = (attribute(&["service.name"]), SourceLinkOverride::default());
-    let settings = overrides.iter().find(|entry| entry.service == service).unwrap_or(&defaults);
-    let repository = match settings.repository.as_str() {
-        "" => repository::web_url(&attribute(&["vcs.repository.url.full"])),
-        configured => repository::web_url(configured),
-    };
-    let revision = attribute(&["vcs.ref.head.revision", "service.version"]);
-    let Some(template) = LinkTemplate::new(&settings.url_template, repository.as_deref(), &revision) else {
-        return Vec::new();
-    };
-    let link = |frame: StackFrame| {
-        let path = build_path::to_repository_path(&frame.path, repository.as_deref(), settings)?;
-        let url = template.url(&path, frame.line)?;
-        Some(SourceLink { function: frame.function, path, line: frame.line, url })
-    };
-    let events = protobuf::messages(span, SPAN_EVENTS);
-    let exception = events.filter(|event| protobuf::text(event, EVENT_NAME) == "exception").last();
-    let sources = [(exception.unwrap_or_default(), EVENT_ATTRIBUTES), (span, SPAN_ATTRIBUTES)];
-    let mut candidates = sources.into_iter().map(|(message, field)| link_attributes(message, field, &link));
-    candidates.find(|links| !links.is_empty()).unwrap_or_default()
+/// Identifies the source code that a process was built from. Empty fields are unknown.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SourceOrigin<'a> {
+    pub(crate) service: &'a str,
+    pub(crate) repository: &'a str,
+    /// A commit or a tag.
+    pub(crate) revision: &'a str,
 }
 
-/// Links the stack trace in the attribute list `field` of `message`, or else the location in its `code.*`
-/// attributes.
-fn link_attributes(
-    message: &[u8],
-    field: u32,
-    link: &impl Fn(StackFrame) -> Option<SourceLink>,
-) -> Vec<SourceLink> {
-    let attribute = |keys: &[&str]| first_attribute(message, field, keys);
-    let frames = stack_trace::parse(&attribute(&["exception.stacktrace", "code.stacktrace"]));
-    let links: Vec<SourceLink> = frames.into_iter().filter_map(link).take(MAX_LINKS).collect();
-    if !links.is_empty() {
-        return links;
+/// The code locations of a span or log record: alternative lists of frames, in order of precedence.
+#[derive(Debug, Default)]
+pub(crate) struct CodeLocations(Vec<Vec<StackFrame>>);
+
+impl CodeLocations {
+    /// Reads an encoded OTLP span. Its last exception takes precedence over its own attributes.
+    pub(crate) fn from_span(span: &[u8]) -> Self {
+        let events = protobuf::messages(span, SPAN_EVENTS);
+        let exception = events.filter(|event| protobuf::text(event, EVENT_NAME) == "exception").last();
+        let mut locations = Self::default();
+        for (message, field) in [(exception.unwrap_or_default(), EVENT_ATTRIBUTES), (span, SPAN_ATTRIBUTES)] {
+            let attribute = |keys: &[&str]| first_attribute(message, field, keys).into_owned();
+            locations.add(stack_trace::parse(&attribute(&STACK_TRACE_ATTRIBUTES)));
+            locations.add(code_frame(attribute));
+        }
+        locations
     }
-    let mut function = attribute(&["code.function.name"]).into_owned();
+
+    /// Reads a log record. A stack trace takes precedence over `code.*` fields, which locate the log statement.
+    pub(crate) fn from_log(fields: &LogFields, line: &str) -> Self {
+        let field = |keys: &[&str]| fields.first(keys).to_owned();
+        let mut locations = Self::default();
+        locations.add(stack_trace::parse(&field(&STACK_TRACE_ATTRIBUTES)));
+        // Logging libraries use many names for the field that holds the stack trace.
+        for value in fields.values().filter(|value| value.contains('\n')) {
+            locations.add(stack_trace::parse(value));
+        }
+        if line.contains('\n') || line.contains("panicked at ") {
+            locations.add(stack_trace::parse(line));
+        }
+        locations.add(code_frame(field));
+        locations
+    }
+
+    fn add(&mut self, frames: Vec<StackFrame>) {
+        if !frames.is_empty() {
+            self.0.push(frames);
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Returns the links of the first list of frames that has any, innermost application frame first.
+    pub(crate) fn link(&self, origin: SourceOrigin<'_>, overrides: &[SourceLinkOverride]) -> Vec<SourceLink> {
+        let defaults = SourceLinkOverride::default();
+        let settings = overrides.iter().find(|entry| entry.service == origin.service).unwrap_or(&defaults);
+        let repository = match settings.repository.as_str() {
+            "" => repository::web_url(origin.repository),
+            configured => repository::web_url(configured),
+        };
+        let Some(template) =
+            LinkTemplate::new(&settings.url_template, repository.as_deref(), origin.revision)
+        else {
+            return Vec::new();
+        };
+        let link = |frame: &StackFrame| {
+            let path = build_path::to_repository_path(&frame.path, repository.as_deref(), settings)?;
+            let url = template.url(&path, frame.line)?;
+            Some(SourceLink { function: frame.function.clone(), path, line: frame.line, url })
+        };
+        let mut candidates =
+            self.0.iter().map(|frames| frames.iter().filter_map(link).take(MAX_LINKS).collect::<Vec<_>>());
+        candidates.find(|links| !links.is_empty()).unwrap_or_default()
+    }
+}
+
+/// Returns the source links of a span. `resource` and `span` are encoded OTLP messages.
+pub(crate) fn link_span(resource: &[u8], span: &[u8], overrides: &[SourceLinkOverride]) -> Vec<SourceLink> {
+    let service = first_attribute(resource, RESOURCE_ATTRIBUTES, &["service.name"]);
+    let repository = first_attribute(resource, RESOURCE_ATTRIBUTES, &["vcs.repository.url.full"]);
+    let revision =
+        first_attribute(resource, RESOURCE_ATTRIBUTES, &["vcs.ref.head.revision", "service.version"]);
+    let origin = SourceOrigin { service: &service, repository: &repository, revision: &revision };
+    CodeLocations::from_span(span).link(origin, overrides)
+}
+
+/// Returns the frame that the `code.*` attributes describe, if any. `attribute` returns the value of the first
+/// key that is set.
+fn code_frame(attribute: impl Fn(&[&str]) -> String) -> Vec<StackFrame> {
+    let mut function = attribute(&["code.function.name"]);
     if function.is_empty() {
         let parts = [attribute(&["code.namespace"]), attribute(&["code.function"])];
         function = parts.join(".").trim_matches('.').to_owned();
     }
     let path = attribute(&["code.file.path", "code.filepath"]);
     let line = attribute(&["code.line.number", "code.lineno"]);
-    StackFrame::new(&function, &path, &line).and_then(link).into_iter().collect()
+    StackFrame::new(&function, &path, &line).into_iter().collect()
 }
 
 /// Fuzzing entry point. Parses a stack trace and maps its paths, with the default settings.

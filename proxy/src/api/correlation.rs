@@ -2,6 +2,7 @@
 
 mod causes;
 mod compare;
+mod correlate;
 mod impact;
 mod request;
 
@@ -15,4 +16,5 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/v1/causes", get(causes::find_causes).post(causes::find_causes))
         .route("/api/v1/impact", get(impact::find_impact).post(impact::find_impact))
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))
+        .route("/api/v1/correlate", get(correlate::correlate).post(correlate::correlate))
 }

@@ -1,0 +1,203 @@
+//! Finds the data that is related to an alert, series, exemplar, trace, span, log line or ID.
+//!
+//! A request has three steps, and the queries within a step run concurrently:
+//!
+//! 1. `start` resolves the starting point to a time, and to the labels or the span that identify its resource.
+//! 2. The catalog, the service graph, the changes and the firing alerts of that time are loaded. `scope` chooses
+//!    one environment, and `groups` widens the resource to its instance, pod, service, node, callers and callees.
+//! 3. `metrics`, `logs` and `spans` turn each group into a query, count its data and fetch examples.
+//!
+//! The catalog builds all selectors, so they use the labels that the data really has.
+
+mod calls;
+mod events;
+mod evidence;
+mod example;
+mod groups;
+mod id_search;
+mod logs;
+mod metrics;
+mod neighbor;
+mod origin;
+mod scope;
+mod spans;
+mod start;
+#[cfg(test)]
+mod tests;
+
+use futures::FutureExt;
+use futures::future::{BoxFuture, try_join_all, try_join4};
+use serde::Serialize;
+use tricord_model::{Labels, Signal, TraceId};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::ResourceIdentity;
+
+pub use evidence::{find_error_log_query, find_failed_trace};
+pub use example::parse_hex_id;
+
+use crate::changes::list_changes;
+use crate::period::Period;
+use crate::services::list_edges;
+use crate::session::CorrelationSession;
+use crate::source_links::SourceLinkOverride;
+use calls::CallGraph;
+use events::{RelatedAlert, RelatedChange};
+use groups::ResourceGroup;
+use id_search::IdSearch;
+use neighbor::{Neighbor, NeighborSearch};
+use scope::EnvironmentScope;
+use start::ResolvedStart;
+
+/// Changes are listed from this long before the period.
+const CHANGE_LOOKBACK_MS: i64 = 3_600_000;
+/// Calls are listed from this long before the period, so that a callee that has just stopped is included.
+const CALL_LOOKBACK_MS: i64 = 300_000;
+const MAX_RESOURCES: usize = 100;
+
+/// Identifies a trace, and optionally one of its spans.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TraceReference {
+    /// The trace.
+    pub trace_id: TraceId,
+    /// The span.
+    pub span_id: Option<[u8; 8]>,
+}
+
+/// The data that a search starts from.
+#[derive(Clone, Debug)]
+pub enum StartingPoint {
+    /// An alert, series, exemplar or log record. If it has a trace ID, that trace is related too.
+    Labels {
+        /// The labels, including those of an exemplar and the metadata of a log record.
+        labels: Labels,
+        /// The text of a log record, or empty.
+        line: String,
+    },
+    /// A trace or span.
+    Trace(TraceReference),
+    /// A value in span attributes or log fields, such as an order ID.
+    Id {
+        /// The name of the attribute or field.
+        name: String,
+        /// The value.
+        value: String,
+    },
+}
+
+/// The parameters of [`correlate`].
+#[derive(Clone, Debug)]
+pub struct CorrelateRequest {
+    /// The starting point.
+    pub start: StartingPoint,
+    /// The time of the starting point. The default is the time of its span, or else `now_ms`.
+    pub time_ms: Option<i64>,
+    /// The current time.
+    pub now_ms: i64,
+    /// Neighbors cover this long before and after the starting point.
+    pub window_ms: i64,
+    /// An ID is searched from this long before the time.
+    pub lookback_ms: i64,
+    /// Selects among environments. May be empty.
+    pub environment: String,
+    /// The signals to return neighbors of.
+    pub signals: Vec<Signal>,
+    /// The maximum number of examples per neighbor.
+    pub max_examples: usize,
+    /// The tenant's source link settings.
+    pub source_links: Vec<SourceLinkOverride>,
+}
+
+/// The data that is related to a starting point.
+#[derive(Serialize)]
+pub struct CorrelateReport {
+    window: Period,
+    resources: Vec<ResourceIdentity>,
+    neighbors: Vec<Neighbor>,
+    alerts: Vec<RelatedAlert>,
+    changes: Vec<RelatedChange>,
+}
+
+/// Finds the resources of a starting point and their data in every signal.
+///
+/// # Errors
+/// [`Error::NotFound`] if a trace, span or ID does not exist, [`Error::BadData`] if the starting point matches
+/// several environments, and the errors of the engine's queries.
+pub async fn correlate(
+    session: &CorrelationSession<'_>,
+    request: &CorrelateRequest,
+) -> Result<CorrelateReport, Error> {
+    let mut start = start::resolve(session, request).boxed().await?;
+    let period = start.period;
+    let extend = |lookback_ms: i64| Period { start_ms: (period.start_ms - lookback_ms).max(0), ..period };
+    let (entries, edges, changes, alerts) = try_join4(
+        session.list_resources(start.catalog_period()).boxed(),
+        list_edges(session, extend(CALL_LOOKBACK_MS)).boxed(),
+        list_changes(session, extend(CHANGE_LOOKBACK_MS)).boxed(),
+        events::list_firing_alerts(session, period).boxed(),
+    )
+    .await?;
+
+    let mut resources = start.find_resources(&entries);
+    let environment = scope::choose_environment(&entries, &mut resources, &request.environment)?;
+    let scope = EnvironmentScope::new(&entries, environment);
+    let (services, warning) = groups::find_services(&scope, &resources);
+    let calls = CallGraph::load(session, &scope, &services, &edges, period).boxed().await?;
+    let (groups, mut warnings) = groups::build_groups(&resources, &services, &calls);
+    warnings.extend(warning);
+    if scope.environment().is_empty() && entries.iter().any(|entry| !entry.resource.environment.is_empty()) {
+        warnings.push(
+            "the starting point has no environment; set environment to include the data of one".to_owned(),
+        );
+    }
+
+    let search = NeighborSearch { session, scope: &scope, max_examples: request.max_examples };
+    let mut neighbors = find_neighbors(search, &request.signals, &mut start, &groups, period).await?;
+    origin::link_examples(session, &mut neighbors, &entries, &changes, &request.source_links, period).await?;
+
+    let alerts = events::select_alerts(&scope, &groups, alerts);
+    let changes = events::select_changes(&scope, &services, &calls, changes);
+    if neighbors.is_empty() {
+        warnings.push("found no related data; check the labels, time and environment".to_owned());
+    }
+    if resources.len() > MAX_RESOURCES {
+        warnings.push(format!("listed only {MAX_RESOURCES} of {} resources", resources.len()));
+        resources.truncate(MAX_RESOURCES);
+    }
+    warnings.into_iter().for_each(|warning| session.warn(warning));
+    Ok(CorrelateReport { window: period, resources, neighbors, alerts, changes })
+}
+
+/// Returns the neighbors that have data, nearest first.
+async fn find_neighbors(
+    search: NeighborSearch<'_>,
+    signals: &[Signal],
+    start: &mut ResolvedStart,
+    groups: &[ResourceGroup],
+    period: Period,
+) -> Result<Vec<Neighbor>, Error> {
+    let trace_search = start.trace_search();
+    let mut neighbors = Vec::new();
+    let mut searches: Vec<BoxFuture<'_, Result<Vec<Neighbor>, Error>>> = Vec::new();
+    if signals.contains(&Signal::Traces) {
+        neighbors.extend(start.trace.take().map(|trace| trace.neighbor));
+        searches.push(spans::find_group_spans(search, groups, period).boxed());
+        if let Some(id) = &start.id {
+            searches.push(spans::find_id_spans(search, id).boxed());
+        }
+    }
+    if signals.contains(&Signal::Logs) {
+        searches.push(logs::find_group_lines(search, groups, period).boxed());
+        let ids: Vec<&IdSearch> = trace_search.iter().chain(&start.id).collect();
+        for id in ids {
+            searches.push(logs::find_id_lines(search, id).boxed());
+        }
+    }
+    if signals.contains(&Signal::Metrics) {
+        searches.push(metrics::find_group_series(search, groups, period).boxed());
+    }
+    let found = try_join_all(searches).await?;
+    neighbors.extend(found.into_iter().flatten());
+    neighbors.retain(|neighbor| neighbor.count > 0);
+    neighbors.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
+    Ok(neighbors)
+}

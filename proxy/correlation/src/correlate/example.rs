@@ -1,0 +1,146 @@
+//! Example metrics, log lines and spans.
+
+use serde::Serialize;
+use tricord_fragment::log::{LineLabels, LogLine};
+use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::{Labels, Signal, SpanRecord, TraceId, identity_names, protobuf};
+use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_labels};
+
+use super::TraceReference;
+use crate::log_fields::LogFields;
+use crate::period::NANOS_PER_MS;
+use crate::source_links::{CodeLocations, SourceLink};
+
+/// Log lines and status messages are truncated to this many characters.
+const MAX_TEXT_CHARS: usize = 2_000;
+
+/// Protobuf field numbers in OTLP messages.
+const RESOURCE_ATTRIBUTES: u32 = 1;
+const SPAN_NAME: u32 = 5;
+const SPAN_STATUS: u32 = 15;
+const STATUS_MESSAGE: u32 = 2;
+const STATUS_CODE: u32 = 3;
+const STATUS_CODE_ERROR: u64 = 2;
+
+/// An example of a neighbor's data.
+#[derive(Debug, Serialize)]
+pub(super) struct Example {
+    #[serde(flatten)]
+    record: ExampleRecord,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) source_links: Vec<SourceLink>,
+    /// The identity that the record itself specifies.
+    #[serde(skip)]
+    pub(super) resource: ResourceIdentity,
+    #[serde(skip)]
+    pub(super) locations: CodeLocations,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(untagged)]
+enum ExampleRecord {
+    Metric {
+        name: String,
+    },
+    Line {
+        time: f64,
+        service: String,
+        level: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        trace_id: Option<String>,
+        line: String,
+    },
+    Span {
+        time: f64,
+        service: String,
+        name: String,
+        trace_id: String,
+        span_id: String,
+        duration_ms: f64,
+        /// The status message of a failed span, which may be empty.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        error: Option<String>,
+    },
+}
+
+impl Example {
+    fn new(record: ExampleRecord, resource: ResourceIdentity, locations: CodeLocations) -> Self {
+        Self { record, source_links: Vec::new(), resource, locations }
+    }
+
+    pub(super) fn from_metric(name: &str) -> Self {
+        let record = ExampleRecord::Metric { name: name.to_owned() };
+        Self::new(record, ResourceIdentity::default(), CodeLocations::default())
+    }
+
+    pub(super) fn from_line(labels: &LineLabels, line: &LogLine) -> Self {
+        let labels = flatten_labels(labels);
+        let (fields, resource) =
+            (LogFields::new(labels.iter(), &line.text), resolve_labels(Signal::Logs, &labels));
+        let record = ExampleRecord::Line {
+            time: (line.time_ns / NANOS_PER_MS) as f64 / 1e3,
+            service: resource.service.clone(),
+            level: labels.get(DETECTED_LEVEL).unwrap_or_default().to_owned(),
+            trace_id: find_trace_reference(&fields).map(|reference| reference.trace_id.to_string()),
+            line: truncate(&line.text),
+        };
+        Self::new(record, resource, CodeLocations::from_log(&fields, &line.text))
+    }
+
+    pub(super) fn from_span(span: &SpanRecord) -> Self {
+        let resource = resolve_labels(Signal::Traces, &resource_labels(span));
+        let message = protobuf::text(protobuf::bytes(&span.span, SPAN_STATUS), STATUS_MESSAGE);
+        let record = ExampleRecord::Span {
+            time: span.start_ms() as f64 / 1e3,
+            service: resource.service.clone(),
+            name: truncate(protobuf::text(&span.span, SPAN_NAME)),
+            trace_id: span.trace_id.to_string(),
+            span_id: hex::encode(span.span_id),
+            duration_ms: span.end_ns.saturating_sub(span.start_ns) as f64 / 1e6,
+            error: is_failed(span).then(|| truncate(message)),
+        };
+        let locations =
+            if is_failed(span) { CodeLocations::from_span(&span.span) } else { CodeLocations::default() };
+        Self::new(record, resource, locations)
+    }
+}
+
+fn truncate(text: &str) -> String {
+    text.chars().take(MAX_TEXT_CHARS).collect()
+}
+
+pub(super) fn is_failed(span: &SpanRecord) -> bool {
+    protobuf::number(protobuf::bytes(&span.span, SPAN_STATUS), STATUS_CODE) == STATUS_CODE_ERROR
+}
+
+/// Returns the attributes of a span's resource that the catalog keeps.
+pub(super) fn resource_labels(span: &SpanRecord) -> Labels {
+    let attributes: Vec<_> = identity_names(Signal::Traces)
+        .iter()
+        .filter_map(|name| {
+            Some((*name, protobuf::attribute_text(&span.resource, RESOURCE_ATTRIBUTES, name)?))
+        })
+        .collect();
+    Labels::from_pairs(attributes.iter().map(|(name, value)| (*name, &**value)))
+}
+
+/// Combines the metadata and the stream labels of a log record. Stream labels take precedence.
+pub(super) fn flatten_labels(labels: &LineLabels) -> Labels {
+    let pairs = labels.metadata.iter().chain(&labels.stream);
+    Labels::from_pairs(pairs.map(|(name, value)| (name.as_str(), value.as_str())))
+}
+
+/// Returns the trace and span that the fields of a log record or the labels of an exemplar refer to.
+pub(super) fn find_trace_reference(fields: &LogFields) -> Option<TraceReference> {
+    let trace_id = TraceId(parse_hex_id(fields.first(&["trace_id", "traceID", "traceId", "traceid"]))?);
+    let span_id = parse_hex_id(fields.first(&["span_id", "spanID", "spanId", "spanid"]));
+    Some(TraceReference { trace_id, span_id })
+}
+
+/// Parses a trace ID or span ID, whose leading zeros may be missing. An ID of only zeros is invalid.
+#[must_use]
+pub fn parse_hex_id<const BYTES: usize>(text: &str) -> Option<[u8; BYTES]> {
+    let mut id = [0; BYTES];
+    hex::decode_to_slice(format!("{text:0>width$}", width = 2 * BYTES), &mut id).ok()?;
+    (id != [0; BYTES]).then_some(id)
+}

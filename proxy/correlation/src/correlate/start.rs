@@ -1,0 +1,234 @@
+//! Resolves a starting point to a time, and to the labels or the span that identify its resource.
+
+use std::cmp::Reverse;
+
+use tricord_model::{Labels, Signal, SpanRecord, TraceId};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, find_resources, resolve_labels};
+
+use super::example::{Example, find_trace_reference, flatten_labels, is_failed, resource_labels};
+use super::id_search::IdSearch;
+use super::neighbor::{Neighbor, Relation, run_all};
+use super::scope::EnvironmentScope;
+use super::{CorrelateRequest, StartingPoint, TraceReference};
+use crate::log_fields::LogFields;
+use crate::period::{NANOS_PER_MS, Period};
+use crate::session::CorrelationSession;
+
+/// A trace's neighbors cover at most this long before and after its focus span.
+const MAX_TRACE_REACH_MS: i64 = 3_600_000;
+
+/// A stored trace. Its *focus span* determines the resource and the time of the starting point.
+pub(super) struct TraceOverview {
+    pub(super) neighbor: Neighbor,
+    focus_ms: i64,
+    focus_resource: Labels,
+    /// Whether the focus span is the one that the starting point names.
+    has_named_span: bool,
+}
+
+pub(super) struct ResolvedStart {
+    pub(super) period: Period,
+    window_ms: i64,
+    labels: Labels,
+    trace_id: Option<TraceId>,
+    /// `None` if the trace is not stored.
+    pub(super) trace: Option<TraceOverview>,
+    pub(super) id: Option<IdSearch>,
+}
+
+/// The facts that a starting point, or the first record with its ID, provides.
+#[derive(Default)]
+struct StartRecord {
+    time_ms: Option<i64>,
+    labels: Labels,
+    reference: Option<TraceReference>,
+}
+
+impl ResolvedStart {
+    /// Returns the search for the log lines of the trace.
+    pub(super) fn trace_search(&self) -> Option<IdSearch> {
+        let period = self.trace.as_ref().and_then(|trace| {
+            let Period { start_ms, end_ms } = trace.neighbor.period;
+            whole_seconds(start_ms - self.window_ms, end_ms + self.window_ms).ok()
+        });
+        Some(IdSearch::from_trace_id(self.trace_id?, period.unwrap_or(self.period)))
+    }
+
+    /// Returns a period that includes the periods of all neighbors.
+    pub(super) fn catalog_period(&self) -> Period {
+        let trace_search = self.trace_search();
+        trace_search.iter().chain(&self.id).fold(self.period, |all, search| Period {
+            start_ms: all.start_ms.min(search.period.start_ms),
+            end_ms: all.end_ms.max(search.period.end_ms),
+        })
+    }
+
+    /// Returns the sorted resources of the starting point. A named span is more specific than labels.
+    pub(super) fn find_resources(&self, entries: &[CatalogEntry]) -> Vec<ResourceIdentity> {
+        let mut resources =
+            if self.labels.is_empty() { Vec::new() } else { find_resources(entries, &self.labels) };
+        if let Some(trace) = &self.trace
+            && (trace.has_named_span || resources.is_empty())
+        {
+            let labels = &trace.focus_resource;
+            let entry =
+                entries.iter().find(|entry| entry.signal == Signal::Traces && entry.labels == *labels);
+            return vec![
+                entry.map_or_else(|| resolve_labels(Signal::Traces, labels), |entry| entry.resource.clone()),
+            ];
+        }
+        resources.sort();
+        resources.dedup();
+        resources
+    }
+}
+
+/// Returns the smallest period of whole seconds that includes a range. Roll-ups and Tempo's API need whole seconds.
+fn whole_seconds(start_ms: i64, end_ms: i64) -> Result<Period, Error> {
+    Period::new("window", start_ms.max(0) / 1_000 * 1_000, (end_ms + 999) / 1_000 * 1_000)
+}
+
+pub(super) async fn resolve(
+    session: &CorrelationSession<'_>,
+    request: &CorrelateRequest,
+) -> Result<ResolvedStart, Error> {
+    let (default_ms, window_ms) = (request.time_ms.unwrap_or(request.now_ms), request.window_ms);
+    let search_period = whole_seconds(default_ms - request.lookback_ms, default_ms + window_ms)?;
+    let mut id = None;
+    let mut record = match &request.start {
+        StartingPoint::Labels { labels, line } => {
+            let reference = find_trace_reference(&LogFields::new(labels.iter(), line));
+            StartRecord { time_ms: request.time_ms, labels: labels.clone(), reference }
+        }
+        StartingPoint::Trace(reference) => {
+            StartRecord { reference: Some(*reference), ..StartRecord::default() }
+        }
+        StartingPoint::Id { name, value } => {
+            let search = id.insert(IdSearch::from_field(name, value, search_period)?);
+            find_id(session, search, &request.environment).await?.ok_or_else(|| {
+                Error::NotFound(format!(
+                    "no span or log record has {name}={value}; set time or a longer lookback"
+                ))
+            })?
+        }
+    };
+
+    let reference = record.reference;
+    let mut trace = None;
+    if let Some(reference) = reference {
+        let max_examples = request.max_examples;
+        let summarize = move |spans: &[SpanRecord]| summarize_trace(spans, reference, max_examples);
+        trace = match session.inspect_trace(reference.trace_id, summarize).await {
+            // The labels still identify the resource.
+            Err(Error::Unavailable(reason)) if !record.labels.is_empty() => {
+                session.warn(reason);
+                None
+            }
+            result => result?,
+        };
+    }
+    if let StartingPoint::Trace(TraceReference { trace_id, span_id }) = request.start {
+        if trace.is_none() {
+            // The logs of a trace remain if sampling drops its spans.
+            let mut search = IdSearch::from_trace_id(trace_id, search_period);
+            record = find_id(session, &mut search, &request.environment).await?.ok_or_else(|| {
+                Error::NotFound(format!("trace {trace_id} not found in spans or log records"))
+            })?;
+        } else if let Some(span_id) = span_id
+            && trace.as_ref().is_some_and(|trace| !trace.has_named_span)
+        {
+            return Err(Error::NotFound(format!("trace {trace_id} has no span {}", hex::encode(span_id))));
+        }
+    }
+
+    let time_ms = record.time_ms.or(trace.as_ref().map(|trace| trace.focus_ms)).unwrap_or(default_ms);
+    let period = whole_seconds(time_ms - window_ms, time_ms + window_ms)?;
+    let trace_id = reference.map(|reference| reference.trace_id);
+    Ok(ResolvedStart { period, window_ms, labels: record.labels, trace_id, trace, id })
+}
+
+/// Returns the newest span with an ID, or else the first log record. Leaves only the span condition that matched
+/// in `search`.
+async fn find_id(
+    session: &CorrelationSession<'_>,
+    search: &mut IdSearch,
+    environment: &str,
+) -> Result<Option<StartRecord>, Error> {
+    let period = search.period;
+    // An empty catalog restricts nothing.
+    let entries = if environment.is_empty() { Vec::new() } else { session.list_resources(period).await? };
+    let scope = EnvironmentScope::new(&entries, environment.to_owned());
+    for condition in std::mem::take(&mut search.span_conditions) {
+        let query = format!("{{ {} }}", scope.restrict_spans(&condition));
+        let traces = session.search_traces(&query, period, 1).await?;
+        if let Some(trace) = traces.first() {
+            let span_id = trace.sets.first().and_then(|set| set.spans.first()).map(|span| span.span_id);
+            let reference = Some(TraceReference { trace_id: TraceId(trace.trace_id), span_id });
+            search.span_conditions = vec![condition];
+            return Ok(Some(StartRecord { reference, ..StartRecord::default() }));
+        }
+    }
+    let mut searches = Vec::new();
+    for selector in scope.log_selectors() {
+        for filter in &search.log_filters {
+            searches.push(find_first_line(session, format!("{selector} {filter}"), period));
+        }
+    }
+    let records = run_all(searches).await?;
+    Ok(records.into_iter().flatten().min_by_key(|record| record.time_ms))
+}
+
+async fn find_first_line(
+    session: &CorrelationSession<'_>,
+    query: String,
+    period: Period,
+) -> Result<Option<StartRecord>, Error> {
+    let (found, _memory) = session.query_lines(&query, period, 1).await?;
+    Ok(found.lines.first().and_then(|line| {
+        let labels = flatten_labels(found.labels.get(line.labels_index as usize)?);
+        let reference = find_trace_reference(&LogFields::new(labels.iter(), &line.text));
+        Some(StartRecord { time_ms: Some(line.time_ns / NANOS_PER_MS), labels, reference })
+    }))
+}
+
+/// Summarizes spans that are sorted by start time. The focus span is the named span, or else the failed span
+/// that ended first, or else the first span.
+fn summarize_trace(
+    spans: &[SpanRecord],
+    reference: TraceReference,
+    max_examples: usize,
+) -> Option<TraceOverview> {
+    let named = spans.iter().find(|span| Some(span.span_id) == reference.span_id);
+    let failed = spans.iter().filter(|span| is_failed(span));
+    let first_failed = failed.min_by_key(|span| (span.end_ns, Reverse(span.start_ns), span.span_id));
+    let focus = named.or(first_failed).or(spans.iter().min_by_key(|span| (span.start_ns, span.span_id)))?;
+    let focus_ms = focus.start_ms();
+
+    let start_ms = spans.first()?.start_ms().max(focus_ms - MAX_TRACE_REACH_MS);
+    let last_ms = spans.iter().map(|span| (span.end_ns.max(span.start_ns) / 1_000_000) as i64).max()?;
+    // TraceQL metric queries exclude the start of their range.
+    let period = whole_seconds(start_ms - 1, last_ms.min(focus_ms + MAX_TRACE_REACH_MS) + 1).ok()?;
+    let range_ns = period.start_ns().unsigned_abs() + 1..=period.end_ns().unsigned_abs();
+
+    let trace_id = reference.trace_id.to_string();
+    let query = format!("{{ trace:id = \"{trace_id}\" }}");
+    let mut neighbor = Neighbor::new(Relation::Trace, &trace_id, Signal::Traces, query, period);
+    let mut ranked = Vec::new();
+    for (index, span) in spans.iter().enumerate().filter(|(_, span)| range_ns.contains(&span.start_ns)) {
+        let is_error = is_failed(span);
+        neighbor.add_count(1, is_error);
+        // Failures in the order in which they happened, then the longest spans.
+        let rank = if is_error { span.end_ns } else { u64::MAX - span.end_ns.saturating_sub(span.start_ns) };
+        ranked.push((!is_error, rank, span.span_id, index));
+    }
+    ranked.sort_unstable();
+    neighbor.examples =
+        ranked.into_iter().take(max_examples).map(|(.., index)| Example::from_span(&spans[index])).collect();
+    Some(TraceOverview {
+        neighbor,
+        focus_ms,
+        focus_resource: resource_labels(focus),
+        has_named_span: named.is_some(),
+    })
+}

@@ -1,0 +1,46 @@
+//! The lookups of `correlate`: one trace by its ID, and the series of a selector.
+
+use tricord_fragment::LabelQuery;
+use tricord_model::{Labels, Matcher, SpanRecord, TraceId};
+use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::traceql::TraceQueryExecutor;
+use tricord_proxy_engine::{Error, lookup};
+
+use super::CorrelationSession;
+use crate::period::Period;
+use crate::trace_analysis::MAX_INLINE_SPANS;
+
+impl CorrelationSession<'_> {
+    /// Returns the result of `inspect` for the spans of a trace, which are sorted by start time. There are no
+    /// spans if the trace does not exist.
+    pub(crate) async fn inspect_trace<T: Send + 'static>(
+        &self,
+        id: TraceId,
+        inspect: impl FnOnce(&[SpanRecord]) -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
+        let (trace, memory) = executor.load_trace_with_memory(id).await?;
+        self.outcome.lock().warnings.extend(trace.warning());
+        self.record_missing(executor.missing_shards(Vec::new()));
+        let is_large = trace.spans.len() > MAX_INLINE_SPANS;
+        let work = move || {
+            let _memory = memory;
+            inspect(&trace.spans)
+        };
+        Ok(tricord_runtime::blocking_when(is_large, work).await)
+    }
+
+    /// Returns the sorted series that `/api/v1/series` lists for `matchers`, and their memory reservation.
+    pub(crate) async fn list_series(
+        &self,
+        matchers: &[Matcher],
+        period: Period,
+    ) -> Result<(Vec<Labels>, QueryResources), Error> {
+        let Period { start_ms, end_ms } = period;
+        let query = LabelQuery { matchers: vec![matchers.to_vec()], start_ms, end_ms, limit: 0 };
+        let mut result = lookup::list_series(self.engine, &self.next_context(), query).await?;
+        self.record_missing(result.missing);
+        result.resources.release_permit();
+        Ok((result.value.items, result.resources))
+    }
+}

@@ -1,0 +1,140 @@
+//! `GET /api/v1/correlate`: finds the data that is related to a starting point.
+
+use axum::extract::State;
+use tricord_correlation::correlate::{self, CorrelateRequest, StartingPoint, TraceReference, parse_hex_id};
+use tricord_model::{Labels, MatchOp, Signal};
+use tricord_promql::parser::parse_selector;
+use tricord_proxy_engine::Error;
+
+use super::request::{reply, start_session};
+use crate::api::context::RequestContext;
+use crate::api::params::RequestParams;
+use crate::api::reply::{ErrorReply, JsonReply};
+use crate::api::traces::parse_trace_id;
+use crate::state::Proxy;
+
+const MINUTE_MS: i64 = 60_000;
+const DEFAULT_WINDOW_MINUTES: i64 = 2;
+const MAX_WINDOW_MINUTES: i64 = 12 * 60;
+const DEFAULT_LOOKBACK_MINUTES: i64 = 60;
+const MAX_LOOKBACK_MINUTES: i64 = 31 * 24 * 60;
+const DEFAULT_EXAMPLES: u64 = 3;
+const MAX_EXAMPLES: u64 = 20;
+
+pub(super) async fn correlate(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<JsonReply, ErrorReply> {
+    let query = async {
+        let request = parse_request(&proxy, &context)?;
+        let session = start_session(&proxy, &context)?;
+        let report = correlate::correlate(&session, &request).await?;
+        reply(&report, session, &context)
+    };
+    Ok(proxy.observe("correlation", query).await?)
+}
+
+fn parse_request(proxy: &Proxy, context: &RequestContext) -> Result<CorrelateRequest, Error> {
+    let params = &context.params;
+    let max_examples =
+        if params.get("limit").is_empty() { DEFAULT_EXAMPLES } else { params.count("limit")? };
+    if max_examples > MAX_EXAMPLES {
+        return Err(Error::invalid_parameter("limit", format!("must be at most {MAX_EXAMPLES}")));
+    }
+    let tenant = context.tenants.single()?;
+    let mut source_links = proxy.config().source_links.clone();
+    source_links.retain(|entry| entry.tenant_name() == tenant.as_str());
+    Ok(CorrelateRequest {
+        start: parse_start(params)?,
+        time_ms: params.time("time")?,
+        now_ms: context.now_ms,
+        window_ms: parse_duration_ms(params, "window", DEFAULT_WINDOW_MINUTES, MAX_WINDOW_MINUTES)?,
+        lookback_ms: parse_duration_ms(params, "lookback", DEFAULT_LOOKBACK_MINUTES, MAX_LOOKBACK_MINUTES)?,
+        environment: params.get("environment").to_owned(),
+        signals: parse_signals(params.get("signals"))?,
+        max_examples: max_examples as usize,
+        source_links,
+    })
+}
+
+fn parse_start(params: &RequestParams) -> Result<StartingPoint, Error> {
+    let names = ["alert", "series", "exemplar", "log", "trace_id", "span_id", "id"];
+    let given: Vec<&str> = names.into_iter().filter(|name| !params.get(name).is_empty()).collect();
+    match given.as_slice() {
+        ["alert" | "series" | "exemplar" | "log"] | ["series", "exemplar"] => {
+            let sets = given.iter().map(|name| parse_labels(name, params.get(name)));
+            let sets = sets.collect::<Result<Vec<Labels>, Error>>()?;
+            let labels = Labels::from_pairs(sets.iter().flat_map(|labels| labels.iter()));
+            Ok(StartingPoint::Labels { labels, line: params.get("line").to_owned() })
+        }
+        ["trace_id"] | ["trace_id", "span_id"] => {
+            let span_id = match params.get("span_id") {
+                "" => None,
+                text => Some(parse_hex_id(text).ok_or_else(|| {
+                    Error::invalid_parameter("span_id", "expected up to 16 hex digits, not all zero")
+                })?),
+            };
+            Ok(StartingPoint::Trace(TraceReference {
+                trace_id: parse_trace_id(params.get("trace_id"))?,
+                span_id,
+            }))
+        }
+        ["id"] => match params.get("id").split_once('=') {
+            Some((name, value)) => Ok(StartingPoint::Id { name: name.to_owned(), value: value.to_owned() }),
+            None => Err(Error::invalid_parameter("id", "expected NAME=VALUE, such as order.id=1234")),
+        },
+        _ => Err(Error::BadData(
+            "set exactly one starting point: alert, series, exemplar, log, trace_id or id".to_owned(),
+        )),
+    }
+}
+
+/// Parses a label set that is written as a selector or as a JSON object.
+fn parse_labels(name: &str, text: &str) -> Result<Labels, Error> {
+    if let Ok(labels) = serde_json::from_str::<Labels>(text) {
+        return Ok(labels);
+    }
+    let invalid = |reason: String| {
+        Error::invalid_parameter(
+            name,
+            format!("expected labels such as {{job=\"cart\"}} or a JSON object: {reason}"),
+        )
+    };
+    let matchers = parse_selector(text).map_err(|error| invalid(error.to_string()))?;
+    if let Some(matcher) = matchers.iter().find(|matcher| matcher.op != MatchOp::Equal) {
+        return Err(invalid(format!("{matcher} is not an equality")));
+    }
+    Ok(Labels::from_pairs(matchers.iter().map(|matcher| (matcher.name.as_str(), matcher.value.as_str()))))
+}
+
+fn parse_duration_ms(
+    params: &RequestParams,
+    name: &str,
+    default_minutes: i64,
+    max_minutes: i64,
+) -> Result<i64, Error> {
+    let duration_ms = params.duration(name)?.unwrap_or(default_minutes * MINUTE_MS);
+    if !(1..=max_minutes * MINUTE_MS).contains(&duration_ms) {
+        return Err(Error::invalid_parameter(
+            name,
+            format!("must be positive and at most {}h", max_minutes / 60),
+        ));
+    }
+    Ok(duration_ms)
+}
+
+fn parse_signals(text: &str) -> Result<Vec<Signal>, Error> {
+    if text.is_empty() {
+        return Ok(vec![Signal::Metrics, Signal::Logs, Signal::Traces]);
+    }
+    let parse = |name: &str| match name.trim() {
+        "metrics" => Ok(Signal::Metrics),
+        "logs" => Ok(Signal::Logs),
+        "traces" => Ok(Signal::Traces),
+        other => Err(Error::invalid_parameter(
+            "signals",
+            format!("expected metrics, logs or traces, got {other:?}"),
+        )),
+    };
+    text.split(',').map(parse).collect()
+}
