@@ -37,7 +37,7 @@ pub(crate) fn command() -> Command {
         .arg(list(
             "parts",
             "ingest,query,cold,month,million,window,copies,cluster,growth,lists,churn",
-            "benchmarks to run; logs, traces, tenants and rules run only if listed",
+            "benchmarks to run; logs, traces, correlation, tenants and rules run only if listed",
         ))
         .arg(list("scenarios", "A,B", "load scenarios for the ingest part"))
         .arg(list(
@@ -74,6 +74,11 @@ pub(crate) fn command() -> Command {
             list("streams", "10,1000,50000", "stream counts for the logs part, one load each")
                 .value_parser(value_parser!(usize)),
         )
+        .arg(count(
+            "percent",
+            "100",
+            "size of the correlation part, as a percentage of 1 M series, 10 M spans and 10 GB of logs",
+        ))
         .arg(switch("keep", "keep the data directories of the million and window parts"))
         .arg(switch(
             "no-wait",

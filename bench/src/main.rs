@@ -11,6 +11,7 @@
 mod binaries;
 mod churn;
 mod comparison;
+mod correlation;
 mod flags;
 mod fleet;
 mod ingest;
@@ -48,7 +49,7 @@ use crate::load::LoadScenario;
 use crate::server::{ServerBinaries, ServerKind};
 use crate::suites::{BenchRunner, Measurements, cluster};
 
-const PART_NAMES: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, logs, tenants, rules";
+const PART_NAMES: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, correlation, logs, tenants, rules";
 
 fn main() -> Result<()> {
     let matches = command().get_matches();
@@ -118,6 +119,10 @@ async fn run(matches: &ArgMatches) -> Result<()> {
                 bench
                     .run_traces([path("victoria-traces")?, path("tempo")?], number("spans"), services)
                     .await?
+            }
+            "correlation" => {
+                let size = correlation::LoadSize::scaled(number("percent"));
+                correlation::run(&mut bench, size).await?
             }
             "tenants" => bench.run_tenants().await?,
             "rules" => bench.run_rules().await?,

@@ -3,7 +3,7 @@
 
 mod queries;
 mod server;
-mod spans;
+pub(crate) mod spans;
 
 use std::path::{Path, PathBuf};
 

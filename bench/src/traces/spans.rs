@@ -53,7 +53,7 @@ pub(crate) fn service_name(number: usize) -> String {
     if suffix == 0 { name.to_owned() } else { format!("{name}-{suffix}") }
 }
 
-fn string_attribute(key: &str, value: impl Into<String>) -> KeyValue {
+pub(crate) fn string_attribute(key: &str, value: impl Into<String>) -> KeyValue {
     attribute(key, Value::StringValue(value.into()))
 }
 
