@@ -5,6 +5,7 @@ mod catalog_storage;
 mod causes;
 mod changes;
 mod compare;
+mod correlate;
 mod impact;
 mod snapshots;
 mod source_links;

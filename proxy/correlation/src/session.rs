@@ -3,6 +3,7 @@
 mod alerts;
 mod catalog;
 mod changes;
+mod lookups;
 mod tag_tables;
 
 use std::collections::BTreeSet;

@@ -4,6 +4,7 @@ mod catalog;
 mod causes;
 mod changes;
 mod compare;
+mod correlate;
 mod impact;
 mod request;
 mod snapshots;
@@ -28,4 +29,5 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))
         .route("/api/v1/snapshots", get(snapshots::list).post(snapshots::create))
         .route("/api/v1/snapshots/{name}", get(snapshots::find).delete(snapshots::delete))
+        .route("/api/v1/correlate", get(correlate::correlate).post(correlate::correlate))
 }
