@@ -34,12 +34,10 @@ use crate::resources::QueryResources;
 use crate::scatter::MissingShard;
 use crate::tenants::TenantSet;
 use info_metric::InfoMetric;
-use mapping::{TagColumn, build_mapping};
+use mapping::{TagColumn, build_mapping, estimate_timeline_bytes};
 use mentions::TagMentions;
 use table::{TagTable, load_tables};
 
-/// Up to this many catalog entries are joined on the async threads.
-const MAX_INLINE_ENTRIES: usize = 200;
 /// The latest time in milliseconds that fits in a nanosecond timestamp.
 const MAX_TIME_MS: i64 = i64::MAX / 1_000_000;
 
@@ -51,7 +49,7 @@ pub(crate) struct QueryTags {
     info_metrics: Vec<InfoMetric>,
     /// The shards that the catalog lookup could not read. The caller must report them.
     pub(crate) missing: Vec<MissingShard>,
-    /// The memory reservation of the catalog lookup, which also covers the mapping.
+    /// The memory reservation of the catalog lookup, the mapping and the info metrics.
     pub(crate) resources: QueryResources,
 }
 
@@ -96,14 +94,20 @@ impl QueryTags {
         let start_ms = range.start_ms.clamp(0, MAX_TIME_MS);
         let range = CatalogQuery { start_ms, end_ms: range.end_ms.clamp(start_ms, MAX_TIME_MS) };
         let catalog = fetch_resources(engine, context, range).await?;
-        let (mut entries, missing, resources) = (catalog.value, catalog.missing, catalog.resources);
-        entries.retain(|entry| entry.signal == signal);
-        let joining = tricord_runtime::blocking_when(entries.len() > MAX_INLINE_ENTRIES, move || {
+        let (mut entries, missing, mut resources) = (catalog.value, catalog.missing, catalog.resources);
+        let budget = engine.memory().clone();
+        let join = move || -> Result<Self, Error> {
+            entries.retain(|entry| entry.signal == signal);
+            let estimate = |columns: &[TagColumn]| estimate_timeline_bytes(&entries, columns, range);
+            let info_bytes: u64 = tables.iter().map(|table| estimate(&TagColumn::list(table))).sum();
+            let mut memory = QueryResources::default();
+            memory.resize(estimate(&columns) + info_bytes, &budget)?;
+            resources.join(memory);
             let mapping = (!columns.is_empty()).then(|| Arc::new(build_mapping(&entries, &columns, range)));
             let info_metrics = tables.iter().map(|table| InfoMetric::new(table, &entries, range)).collect();
-            Self { mapping, info_metrics, missing, resources }
-        });
-        Ok(joining.await)
+            Ok(Self { mapping, info_metrics, missing, resources })
+        };
+        tricord_runtime::blocking(join).await
     }
 
     /// Returns the info metric that `matchers` select by name, if any.

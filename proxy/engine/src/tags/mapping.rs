@@ -12,6 +12,9 @@ use crate::catalog::{CatalogEntry, CatalogQuery, ResourceIdentity};
 
 /// The labels that are preferred as keys. They have few values, and roll-ups of spans keep the service name.
 const PREFERRED_KEY_LABELS: [&str; 3] = ["service.name", "service_name", "job"];
+/// Estimated memory size of an interval without its values, and of one value.
+const INTERVAL_BYTES: u64 = 64;
+const VALUE_BYTES: u64 = 48;
 
 /// The intervals of each label set. A label set that never has a tag has no intervals.
 pub(super) type Timelines = BTreeMap<Labels, Vec<TagInterval>>;
@@ -35,17 +38,32 @@ impl TagColumn {
         let row = self.table.find_row(resource, time_ms);
         row.and_then(|row| row.values.get(self.index)).cloned().unwrap_or_default()
     }
+}
 
-    /// Returns the start and end of each row of `resource`.
-    fn row_bounds(&self, resource: &ResourceIdentity) -> Vec<i64> {
-        let TagTable { key_fields, rows, .. } = &*self.table;
-        let compare_key = |row: &TagRow| {
-            row.key.iter().map(String::as_str).cmp(key_fields.iter().map(|field| field.value(resource)))
-        };
-        let first = rows.partition_point(|row| compare_key(row).is_lt());
-        let matching = rows[first..].iter().take_while(|row| compare_key(row).is_eq());
-        matching.flat_map(|row| [row.valid_from_ms, row.valid_to_ms]).collect()
-    }
+/// Returns the rows of `resource` in `range`, once for each table of `columns`.
+fn find_rows<'a>(
+    columns: &'a [TagColumn],
+    resource: &'a ResourceIdentity,
+    range: CatalogQuery,
+) -> impl Iterator<Item = &'a [TagRow]> {
+    let by_table = columns.chunk_by(|a, b| Arc::ptr_eq(&a.table, &b.table));
+    by_table.map(move |columns| columns[0].table.find_rows(resource, range))
+}
+
+/// Estimates the memory size of the timelines of `entries`, without building them. It grows with the product
+/// of a resource's label sets and its rows, which no other limit bounds.
+pub(super) fn estimate_timeline_bytes(
+    entries: &[CatalogEntry],
+    columns: &[TagColumn],
+    range: CatalogQuery,
+) -> u64 {
+    let count_intervals = |entry: &CatalogEntry| {
+        let rows: usize = find_rows(columns, &entry.resource, range).map(<[TagRow]>::len).sum();
+        // Each row may be preceded by a gap.
+        2 * rows as u64 + 1
+    };
+    let intervals: u64 = entries.iter().map(count_intervals).sum();
+    intervals.saturating_mul(INTERVAL_BYTES + columns.len() as u64 * VALUE_BYTES)
 }
 
 /// Builds the mapping of `columns` for `entries`, which all belong to one signal. Changes outside `range` are
@@ -96,7 +114,8 @@ fn build_timeline(
     let mut times = BTreeSet::from([range.start_ms]);
     for entry in &entries {
         times.insert(entry.first_seen_ms);
-        times.extend(columns.iter().flat_map(|column| column.row_bounds(&entry.resource)));
+        let rows = find_rows(columns, &entry.resource, range).flatten();
+        times.extend(rows.flat_map(|row| [row.valid_from_ms, row.valid_to_ms]));
     }
     let mut timeline: Vec<TagInterval> = Vec::new();
     for time_ms in times.into_iter().filter(|time_ms| (range.start_ms..=range.end_ms).contains(time_ms)) {

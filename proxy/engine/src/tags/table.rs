@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use crate::catalog::ResourceIdentity;
+use crate::catalog::{CatalogQuery, ResourceIdentity};
 use crate::context::QueryContext;
 use crate::documents::{self, Document};
 use crate::engine::Engine;
@@ -107,13 +107,20 @@ impl TagTable {
     /// Returns the row that applies to `resource` at `time_ms`, by binary search.
     #[must_use]
     pub fn find_row(&self, resource: &ResourceIdentity, time_ms: i64) -> Option<&TagRow> {
+        self.find_rows(resource, CatalogQuery { start_ms: time_ms, end_ms: time_ms }).first()
+    }
+
+    /// Returns the rows that apply to `resource` at any time in `range`, in time order.
+    pub(super) fn find_rows(&self, resource: &ResourceIdentity, range: CatalogQuery) -> &[TagRow] {
         let compare_key = |row: &TagRow| {
             let key = self.key_fields.iter().map(|field| field.value(resource));
             row.key.iter().map(String::as_str).cmp(key)
         };
-        let end =
-            self.rows.partition_point(|row| compare_key(row).then(row.valid_from_ms.cmp(&time_ms)).is_le());
-        self.rows[..end].last().filter(|row| compare_key(row).is_eq() && time_ms < row.valid_to_ms)
+        let CatalogQuery { start_ms, end_ms } = range;
+        let is_before = |row: &TagRow| compare_key(row).then(row.valid_to_ms.cmp(&start_ms)).is_le();
+        let has_started = |row: &TagRow| compare_key(row).then(row.valid_from_ms.cmp(&end_ms)).is_le();
+        let rows = &self.rows[self.rows.partition_point(is_before)..];
+        &rows[..rows.partition_point(has_started)]
     }
 
     /// Returns the estimated memory size in bytes.

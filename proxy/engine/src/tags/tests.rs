@@ -51,6 +51,15 @@ fn mapping_keeps_only_the_labels_and_changes_that_matter() {
 }
 
 #[test]
+fn memory_estimate_counts_only_the_rows_in_the_range() {
+    let (entries, columns) = ([entry(Signal::Logs, "cart", &[("app", "cart")])], TagColumn::list(&owners()));
+    let estimate =
+        |start_ms, end_ms| estimate_timeline_bytes(&entries, &columns, CatalogQuery { start_ms, end_ms });
+    assert_eq!(estimate(0, CHANGE_MS - 1), estimate(CHANGE_MS, RANGE.end_ms));
+    assert!(estimate(0, CHANGE_MS) > estimate(0, CHANGE_MS - 1));
+}
+
+#[test]
 fn info_metric_follows_the_owner_and_skips_shared_targets() {
     let entries = [
         entry(Signal::Metrics, "cart", &[("job", "cart"), ("instance", "a")]),
