@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
+use futures::future::join;
 use serde_json::json;
 use tricord_logql::{ParseError, parse_selector};
 use tricord_model::{Labels, Matcher, with_regex_budget};
@@ -48,13 +49,20 @@ async fn list_names_or_values(
     let execute = async {
         let (matchers, range) = (parse_optional_selector(context)?, params::parse_range(context)?);
         let executor = proxy.start_log_query(context).await?;
-        let lists_names = name.is_none();
-        let mut items = executor.query_labels(matchers, range, name).await?;
-        if lists_names && !items.is_empty() {
-            items.extend(list_tag_names(proxy.engine(), &proxy.query_context(context)).await);
-            items.sort();
-            items.dedup();
-        }
+        let items = if name.is_some() {
+            executor.query_labels(matchers, range, name).await?
+        } else {
+            let query_context = proxy.query_context(context);
+            let tags = list_tag_names(proxy.engine(), &query_context);
+            let (stored, tags) = join(executor.query_labels(matchers, range, None), tags).await;
+            let mut names = stored?;
+            if !names.is_empty() {
+                names.extend(tags);
+                names.sort();
+                names.dedup();
+            }
+            names
+        };
         let items = array_writer(items, |out, text| write_string(out, &text));
         Ok(data_response(executor, items))
     };

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
+use futures::future::join;
 use serde_json::json;
 use tricord_fragment::trace::TraceqlValues;
 use tricord_proxy_engine::Error;
@@ -56,13 +57,17 @@ pub(super) async fn fetch_tags_by_scope(
         let attribute = String::new();
         let query = span_filter(context.params.get("q"));
         let values = TraceqlValues { attribute, query, start_ns, end_ns, limit: 0 };
-        let result = proxy.start_trace_query(context).await?.list_tag_pairs(values).await?;
+        let (executor, query_context) =
+            (proxy.start_trace_query(context).await?, proxy.query_context(context));
+        let (result, tags) =
+            join(executor.list_tag_pairs(values), list_tag_names(proxy.engine(), &query_context)).await;
+        let result = result?;
         missing = result.missing;
         for (scope, tag) in result.items {
             scopes.entry(scope).or_default().push(tag);
         }
         if let Some(names) = scopes.get_mut("resource") {
-            names.extend(list_tag_names(proxy.engine(), &proxy.query_context(context)).await);
+            names.extend(tags);
             names.sort();
             names.dedup();
         }
