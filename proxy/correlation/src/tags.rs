@@ -17,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Serialize;
+use tricord_model::TAG_PREFIX;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::tags::table::TagTable;
 
@@ -49,7 +50,7 @@ impl From<&TagTable> for TableSummary {
         Self {
             name: table.name.clone(),
             key: table.key_fields.iter().map(|field| field.name()).collect(),
-            tags: table.tags.iter().map(|tag| format!("{}{tag}", columns::TAG_PREFIX)).collect(),
+            tags: table.tags.iter().map(|tag| format!("{TAG_PREFIX}{tag}")).collect(),
             row_count: table.rows.len(),
         }
     }

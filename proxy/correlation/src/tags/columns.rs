@@ -1,10 +1,8 @@
 //! Maps the header cells of a table to key fields, validity bounds and tags.
 
-use tricord_model::format_timestamp;
+use tricord_model::{TAG_PREFIX, format_timestamp};
 use tricord_proxy_engine::tags::table::{KeyField, TagRow, TagTable};
 
-/// The prefix of a tag's label. In a header, it makes a column a tag even if its name is reserved.
-pub(super) const TAG_PREFIX: &str = "tag_";
 /// The key columns, for error messages.
 pub(super) const KEY_COLUMNS: &str = "service, namespace, environment, instance, pod, node or version";
 
@@ -19,7 +17,8 @@ pub(super) enum ColumnRole {
 }
 
 impl ColumnRole {
-    /// Returns the role of a column, or `None` if its header has no ASCII letter or digit.
+    /// Returns the role of a column, or `None` if its header has no ASCII letter or digit. The tag prefix
+    /// makes a column a tag even if its name is reserved.
     pub(super) fn from_header(header: &str) -> Option<Self> {
         let words: Vec<&str> =
             header.split(|c: char| !c.is_ascii_alphanumeric()).filter(|word| !word.is_empty()).collect();
