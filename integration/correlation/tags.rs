@@ -256,6 +256,10 @@ async fn stored_labels_and_other_tenants_are_unaffected() -> Result<()> {
     let stored = fixture.query(PROMQL, r#"team:requests{tag_team="stored"}"#).await?;
     ensure!(stored.keys().eq(["stored"]), "{stored:?}");
 
+    let upload = fixture.client.request("PUT", "/api/v1/tags/tiers", "service,tier\nCart,1\nweb,2\n").await?;
+    let warnings = upload.success()?.json()?["warnings"].to_string();
+    ensure!(warnings.contains("matches 1 of 2 keys") && warnings.contains("Cart"), "{warnings}");
+
     let other = Fixture { client: tricord.client().with_tenant("other"), start_s: fixture.start_s };
     let series = RemoteSeries::new("requests_total", &[("job", "cart"), ("instance", "cart-1")]);
     other.client.remote_write(&[series.with_sample((other.start_s * 1000) as i64, 1.0)]).await?;

@@ -13,16 +13,19 @@ mod json_format;
 mod tests;
 mod text;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::Serialize;
 use tricord_model::TAG_PREFIX;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::CatalogEntry;
 use tricord_proxy_engine::tags::table::TagTable;
 
 use crate::session::CorrelationSession;
 use builder::UploadWarnings;
+use dates::DAY_MS;
 pub use dates::DateOptions;
 
 /// Maximum size of an uploaded file.
@@ -33,6 +36,8 @@ const MAX_NAME_BYTES: usize = 64;
 const MAX_TENANT_BYTES: u64 = 64 << 20;
 /// An export needs up to this multiple of the table's memory size, because JSON repeats the column names.
 const EXPORT_MEMORY_FACTOR: u64 = 4;
+/// The number of unmatched keys that a warning lists.
+const MAX_LISTED_KEYS: usize = 5;
 
 /// The columns and size of a table.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -85,7 +90,37 @@ pub async fn upload_table(
     check_other_tables(&table, &session.load_tag_tables().await?).map_err(Error::BadData)?;
     session.store_tag_table(&table).await?;
     warnings.into_iter().for_each(|warning| session.warn(warning));
-    Ok(TableSummary::from(&table))
+    let summary = TableSummary::from(&table);
+    // The table is stored, so a failed catalog lookup must not fail the request.
+    if let Ok(catalog) = session.list_recent_resources(DAY_MS).await {
+        let entries = catalog.value;
+        let warning = tricord_runtime::blocking(move || describe_unmatched_keys(&table, &entries)).await;
+        warning.into_iter().for_each(|warning| session.warn(warning));
+    }
+    Ok(summary)
+}
+
+/// Returns a warning about the keys that match none of `entries`, which reveals spellings such as `PROD` for
+/// `prod`. A tenant without data gets no warning.
+fn describe_unmatched_keys(table: &TagTable, entries: &[CatalogEntry]) -> Option<String> {
+    let mut keys: BTreeSet<Vec<&str>> =
+        table.rows.iter().map(|row| row.key.iter().map(String::as_str).collect()).collect();
+    let key_count = keys.len();
+    for entry in entries {
+        let key: Vec<&str> = table.key_fields.iter().map(|field| field.value(&entry.resource)).collect();
+        keys.remove(&key);
+    }
+    if entries.is_empty() || keys.is_empty() {
+        return None;
+    }
+    let listed: Vec<String> =
+        keys.iter().take(MAX_LISTED_KEYS).map(|key| text::quote(&key.join(", "))).collect();
+    Some(format!(
+        "no resource of the last 24 hours matches {} of {key_count} keys, such as {}; keys must be spelled \
+         exactly as in /api/v1/resources, including case",
+        keys.len(),
+        listed.join(", ")
+    ))
 }
 
 /// Returns the tenant's tables, sorted by name.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{self, CatalogEntry, CatalogQuery};
+use tricord_proxy_engine::lookup::LookupResult;
 use tricord_proxy_engine::tags::table::{self, TagTable};
 
 use super::CorrelationSession;
@@ -15,6 +17,17 @@ impl CorrelationSession<'_> {
 
     pub(crate) async fn store_tag_table(&self, tag_table: &TagTable) -> Result<(), Error> {
         table::store_table(self.engine, &self.context, tag_table).await
+    }
+
+    /// Returns the catalog entries of the last `duration_ms`. Fails without waiting if a shard is missing.
+    pub(crate) async fn list_recent_resources(
+        &self,
+        duration_ms: i64,
+    ) -> Result<LookupResult<Vec<CatalogEntry>>, Error> {
+        let context = self.context.clone().without_shard_wait().with_partial_results(false);
+        let end_ms = tricord_runtime::now_ms();
+        let query = CatalogQuery { start_ms: end_ms - duration_ms, end_ms };
+        catalog::list_resources(self.engine, &context, query).await
     }
 
     /// Deletes a tag table, and returns whether it existed.
