@@ -11,7 +11,6 @@
 
 mod calls;
 mod events;
-mod evidence;
 mod example;
 mod groups;
 mod id_search;
@@ -32,7 +31,6 @@ use tricord_model::{Labels, Signal, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::ResourceIdentity;
 
-pub use evidence::{find_error_log_query, find_failed_trace};
 pub use example::parse_hex_id;
 
 use crate::changes::list_changes;

@@ -2,6 +2,8 @@
 
 use serde_json::Value;
 
+/// The values of `detected_level` that indicate an error.
+pub(crate) const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
 /// Fields beyond this number are ignored.
 const MAX_FIELDS: usize = 500;
 /// Fields with a longer name are ignored, which bounds the size of the names of nested JSON fields.

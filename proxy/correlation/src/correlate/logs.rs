@@ -14,19 +14,13 @@ use super::example::Example;
 use super::groups::{ResourceGroup, select_groups};
 use super::id_search::IdSearch;
 use super::neighbor::{Neighbor, NeighborSearch, run_all};
+use crate::log_fields::ERROR_LEVELS;
 use crate::period::Period;
 use crate::resource::any_of;
 use crate::session::CorrelationSession;
 
-/// The values of `detected_level` that indicate an error.
-const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
 /// If an ID is in fewer lines than this, one query both counts and fetches them.
 const MAX_ID_LINES: u32 = 200;
-
-/// Restricts a log query to errors.
-pub(super) fn filter_errors(query: &str) -> String {
-    format!("{query} | {DETECTED_LEVEL}=~{}", any_of(ERROR_LEVELS))
-}
 
 /// Returns the lines of the groups. One query counts the lines of all groups by their stream labels, so that
 /// storage reads each block once, and reads no text.
@@ -165,9 +159,10 @@ fn is_error_level(level: Option<&str>) -> bool {
 async fn add_examples(search: NeighborSearch<'_>, neighbor: &mut Neighbor) -> Result<(), Error> {
     let errors = neighbor.errors.min(search.max_examples as u64);
     let others = (neighbor.count - neighbor.errors).min(search.max_examples as u64 - errors);
-    let other_query = format!("{} | {DETECTED_LEVEL}!~{}", neighbor.query, any_of(ERROR_LEVELS));
+    let [error_query, other_query] =
+        ["=~", "!~"].map(|op| format!("{} | {DETECTED_LEVEL}{op}{}", neighbor.query, any_of(ERROR_LEVELS)));
     let (errors, others) = try_join(
-        fetch_examples(search.session, filter_errors(&neighbor.query), neighbor.period, errors),
+        fetch_examples(search.session, error_query, neighbor.period, errors),
         fetch_examples(search.session, other_query, neighbor.period, others),
     )
     .await?;
