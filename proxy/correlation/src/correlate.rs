@@ -3,11 +3,12 @@
 //! A request has three steps, and the queries within a step run concurrently:
 //!
 //! 1. `start` resolves the starting point to a time, and to the labels or the span that identify its resource.
-//! 2. The catalog, the service graph, the changes and the firing alerts of that time are loaded. `scope` chooses
-//!    one environment, and `groups` widens the resource to its instance, pod, service, node, callers and callees.
+//! 2. The catalog and the service graph of that time are loaded. `scope` chooses one environment, and `groups`
+//!    widens the resource to its instance, pod, service, node, callers and callees.
 //! 3. `metrics`, `logs` and `spans` turn each group into a query, count its data and fetch examples.
 //!
-//! The catalog builds all selectors, so they use the labels that the data really has.
+//! The changes and the firing alerts are loaded during steps 2 and 3. The catalog builds all selectors, so they
+//! use the labels that the data really has.
 
 mod calls;
 mod events;
@@ -25,17 +26,18 @@ mod start;
 mod tests;
 
 use futures::FutureExt;
-use futures::future::{BoxFuture, try_join_all, try_join4};
+use futures::future::{BoxFuture, try_join, try_join_all, try_join3};
 use serde::Serialize;
 use tricord_model::{Labels, Signal, TraceId};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::ResourceIdentity;
+use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
 pub use example::parse_hex_id;
 
 use crate::changes::list_changes;
 use crate::period::Period;
-use crate::services::list_edges;
+use crate::resource::ServiceId;
+use crate::services::{query_request_counters, resolve_edges};
 use crate::session::CorrelationSession;
 use crate::source_links::SourceLinkOverride;
 use calls::CallGraph;
@@ -48,9 +50,12 @@ use start::ResolvedStart;
 
 /// Changes are listed from this long before the period.
 const CHANGE_LOOKBACK_MS: i64 = 3_600_000;
-/// Calls are listed from this long before the period, so that a callee that has just stopped is included.
-const CALL_LOOKBACK_MS: i64 = 300_000;
+/// Resources and calls are listed from this long before the period, so that a pod or a callee that has just
+/// stopped is included.
+const RESOURCE_LOOKBACK_MS: i64 = 300_000;
 const MAX_RESOURCES: usize = 100;
+/// Alerts are resolved on the async threads up to this number of alerts times catalog entries.
+const MAX_INLINE_ALERT_COMPARISONS: usize = 10_000;
 
 /// Identifies a trace, and optionally one of its spans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +120,17 @@ pub struct CorrelateReport {
     changes: Vec<RelatedChange>,
 }
 
+/// The neighbors of a starting point, and the intermediate results that also select its alerts and changes.
+struct RelatedData {
+    entries: Vec<CatalogEntry>,
+    environment: String,
+    resources: Vec<ResourceIdentity>,
+    services: Vec<ServiceId>,
+    calls: CallGraph,
+    groups: Vec<ResourceGroup>,
+    neighbors: Vec<Neighbor>,
+}
+
 /// Finds the resources of a starting point and their data in every signal.
 ///
 /// # Errors
@@ -124,45 +140,68 @@ pub async fn correlate(
     session: &CorrelationSession<'_>,
     request: &CorrelateRequest,
 ) -> Result<CorrelateReport, Error> {
-    let mut start = start::resolve(session, request).boxed().await?;
+    let start = start::resolve(session, request).boxed().await?;
     let period = start.period;
-    let extend = |lookback_ms: i64| Period { start_ms: (period.start_ms - lookback_ms).max(0), ..period };
-    let (entries, edges, changes, alerts) = try_join4(
-        session.list_resources(start.catalog_period()).boxed(),
-        list_edges(session, extend(CALL_LOOKBACK_MS)).boxed(),
-        list_changes(session, extend(CHANGE_LOOKBACK_MS)).boxed(),
+    let (related, changes, alerts) = try_join3(
+        find_related(session, request, start).boxed(),
+        list_changes(session, extend_back(period, CHANGE_LOOKBACK_MS)).boxed(),
         events::list_firing_alerts(session, period).boxed(),
     )
     .await?;
+    let RelatedData { entries, environment, mut resources, services, calls, groups, mut neighbors } = related;
+    origin::link_examples(session, &mut neighbors, &entries, &changes, &request.source_links, period).await?;
 
+    let is_expensive = alerts.len() * entries.len() > MAX_INLINE_ALERT_COMPARISONS;
+    let select = move || {
+        let scope = EnvironmentScope::new(&entries, environment);
+        let alerts = events::select_alerts(&scope, &groups, alerts);
+        (alerts, events::select_changes(&scope, &services, &calls, changes))
+    };
+    let (alerts, changes) = tricord_runtime::blocking_when(is_expensive, select).await;
+    if neighbors.is_empty() {
+        session.warn("found no related data; check the labels, time and environment".to_owned());
+    }
+    if resources.len() > MAX_RESOURCES {
+        session.warn(format!("listed only {MAX_RESOURCES} of {} resources", resources.len()));
+        resources.truncate(MAX_RESOURCES);
+    }
+    Ok(CorrelateReport { window: period, resources, neighbors, alerts, changes })
+}
+
+fn extend_back(period: Period, lookback_ms: i64) -> Period {
+    Period { start_ms: (period.start_ms - lookback_ms).max(0), ..period }
+}
+
+/// Loads the catalog and the service graph, and finds the resources and neighbors of the starting point.
+async fn find_related(
+    session: &CorrelationSession<'_>,
+    request: &CorrelateRequest,
+    mut start: ResolvedStart,
+) -> Result<RelatedData, Error> {
+    let period = start.period;
+    let (entries, counters) = try_join(
+        session.list_resources(extend_back(start.catalog_period(), RESOURCE_LOOKBACK_MS)).boxed(),
+        query_request_counters(session, extend_back(period, RESOURCE_LOOKBACK_MS)).boxed(),
+    )
+    .await?;
     let mut resources = start.find_resources(&entries);
     let environment = scope::choose_environment(&entries, &mut resources, &request.environment)?;
-    let scope = EnvironmentScope::new(&entries, environment);
-    let (services, warning) = groups::find_services(&scope, &resources);
-    let calls = CallGraph::load(session, &scope, &services, &edges, period).boxed().await?;
-    let (groups, mut warnings) = groups::build_groups(&resources, &services, &calls);
-    warnings.extend(warning);
-    if scope.environment().is_empty() && entries.iter().any(|entry| !entry.resource.environment.is_empty()) {
-        warnings.push(
+    if environment.is_empty() && entries.iter().any(|entry| !entry.resource.environment.is_empty()) {
+        session.warn(
             "the starting point has no environment; set environment to include the data of one".to_owned(),
         );
     }
+    let scope = EnvironmentScope::new(&entries, environment.clone());
+    let (services, warning) = groups::find_services(&scope, &resources);
+    let edges = resolve_edges(&entries, &counters);
+    let calls = CallGraph::load(session, &scope, &services, &edges, period).boxed().await?;
+    let (groups, warnings) = groups::build_groups(&resources, &services, &calls);
+    warnings.into_iter().chain(warning).for_each(|warning| session.warn(warning));
 
     let search = NeighborSearch { session, scope: &scope, max_examples: request.max_examples };
-    let mut neighbors = find_neighbors(search, &request.signals, &mut start, &groups, period).await?;
-    origin::link_examples(session, &mut neighbors, &entries, &changes, &request.source_links, period).await?;
-
-    let alerts = events::select_alerts(&scope, &groups, alerts);
-    let changes = events::select_changes(&scope, &services, &calls, changes);
-    if neighbors.is_empty() {
-        warnings.push("found no related data; check the labels, time and environment".to_owned());
-    }
-    if resources.len() > MAX_RESOURCES {
-        warnings.push(format!("listed only {MAX_RESOURCES} of {} resources", resources.len()));
-        resources.truncate(MAX_RESOURCES);
-    }
-    warnings.into_iter().for_each(|warning| session.warn(warning));
-    Ok(CorrelateReport { window: period, resources, neighbors, alerts, changes })
+    let neighbors = find_neighbors(search, &request.signals, &mut start, &groups, period).await?;
+    drop(scope);
+    Ok(RelatedData { entries, environment, resources, services, calls, groups, neighbors })
 }
 
 /// Returns the neighbors that have data, nearest first.

@@ -14,7 +14,7 @@ use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 use crate::period::{Period, serialize_seconds};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
-pub use edges::{ServiceEdge, list_edges};
+pub(crate) use edges::{ServiceEdge, query_request_counters, resolve_edges};
 pub use map::{ServiceMap, build_service_map};
 use traffic::ServiceTraffic;
 

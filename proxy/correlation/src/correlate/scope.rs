@@ -78,10 +78,6 @@ impl<'a> EnvironmentScope<'a> {
         Self { entries, environment, services }
     }
 
-    pub(super) fn environment(&self) -> &str {
-        &self.environment
-    }
-
     pub(super) fn contains(&self, resource: &ResourceIdentity) -> bool {
         self.has_environment(&resource.service, &resource.environment)
     }

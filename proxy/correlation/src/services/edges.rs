@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
 use tricord_model::{Labels, Signal};
-use tricord_promql::value::{EvalGrid, SeriesColumn};
+use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
@@ -15,6 +15,8 @@ use crate::session::CorrelationSession;
 pub(super) const DATABASE: &str = "database";
 pub(super) const MESSAGING_SYSTEM: &str = "messaging_system";
 const VIRTUAL_NODE: &str = "virtual_node";
+const REQUESTS_METRIC: &str = "traces_service_graph_request_total";
+const FAILED_REQUESTS_METRIC: &str = "traces_service_graph_request_failed_total";
 const EDGE_LABELS: &str = "client, client_service_namespace, client_deployment_environment_name, server, \
                            server_service_namespace, server_deployment_environment_name, connection_type";
 /// The maximum age of the sample that gives a counter's value at the start of the period.
@@ -22,32 +24,22 @@ const LOOKBACK_MS: i64 = 5 * 60_000;
 
 /// The calls from one service to another service, a database or a peer that sends no spans.
 #[derive(Clone, Debug, PartialEq)]
-pub struct ServiceEdge {
+pub(crate) struct ServiceEdge {
     /// The caller or producer.
-    pub client: ServiceId,
+    pub(crate) client: ServiceId,
     /// The callee or consumer.
-    pub server: ServiceId,
+    pub(crate) server: ServiceId,
     /// Empty for a direct call, or else `database`, `messaging_system` or `virtual_node`.
-    pub connection_type: String,
+    pub(super) connection_type: String,
     /// The number of calls that were counted in the period, by the arrival time of their spans.
-    pub requests: f64,
+    pub(crate) requests: f64,
     /// The number of those calls that failed.
-    pub errors: f64,
-}
-
-/// Returns the edges that had calls in `period`, sorted by client, server and connection type.
-///
-/// # Errors
-/// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not
-/// allowed.
-pub async fn list_edges(session: &CorrelationSession<'_>, period: Period) -> Result<Vec<ServiceEdge>, Error> {
-    let (entries, counters) =
-        try_join(session.list_resources(period), query_counters(session, period)).await?;
-    Ok(resolve_edges(&entries, &counters))
+    pub(super) errors: f64,
 }
 
 /// The increase of the service graph counters in a period.
-pub(super) struct EdgeCounters {
+#[derive(Default)]
+pub(crate) struct EdgeCounters {
     requests: Vec<(Labels, f64)>,
     errors: Vec<(Labels, f64)>,
 }
@@ -56,29 +48,46 @@ pub(super) async fn query_counters(
     session: &CorrelationSession<'_>,
     period: Period,
 ) -> Result<EdgeCounters, Error> {
-    // `anchored` subtracts the last sample before the period, and does not extrapolate. It therefore counts
-    // the first increment of a counter whose initial zero is before the period.
-    let [requests, errors] = ["request_total", "request_failed_total"].map(|suffix| {
-        let range = format!("traces_service_graph_{suffix}[{}ms] anchored", period.duration_ms());
-        format!("sum by ({EDGE_LABELS}) (increase({range})) > 0")
-    });
-    let grid = EvalGrid { step_ms: LOOKBACK_MS, ..EvalGrid::instant(period.end_ms) };
-    let (requests, errors) =
-        try_join(session.evaluate_promql(&requests, grid), session.evaluate_promql(&errors, grid)).await?;
-    if requests.iter().any(|series| series.labels.get("server").is_none()) {
+    let (counters, errors) = try_join(
+        query_request_counters(session, period),
+        query_increase(session, FAILED_REQUESTS_METRIC, period),
+    )
+    .await?;
+    Ok(EdgeCounters { errors, ..counters })
+}
+
+/// Like [`query_counters`], without the errors.
+pub(crate) async fn query_request_counters(
+    session: &CorrelationSession<'_>,
+    period: Period,
+) -> Result<EdgeCounters, Error> {
+    let requests = query_increase(session, REQUESTS_METRIC, period).await?;
+    if requests.iter().any(|(labels, _)| labels.get("server").is_none()) {
         session.warn(
             "some calls are missing from the service graph; raise querier.span_metrics.max_label_sets"
                 .to_owned(),
         );
     }
-    let to_values = |columns: Vec<SeriesColumn>| -> Vec<(Labels, f64)> {
-        let values = columns.into_iter().filter_map(|series| Some((series.labels, *series.floats.first()?)));
-        values.filter(|(_, value)| value.is_finite()).collect()
-    };
-    Ok(EdgeCounters { requests: to_values(requests), errors: to_values(errors) })
+    Ok(EdgeCounters { requests, errors: Vec::new() })
 }
 
-pub(super) fn resolve_edges(entries: &[CatalogEntry], counters: &EdgeCounters) -> Vec<ServiceEdge> {
+async fn query_increase(
+    session: &CorrelationSession<'_>,
+    metric: &str,
+    period: Period,
+) -> Result<Vec<(Labels, f64)>, Error> {
+    // `anchored` subtracts the last sample before the period, and does not extrapolate. It therefore counts
+    // the first increment of a counter whose initial zero is before the period.
+    let query =
+        format!("sum by ({EDGE_LABELS}) (increase({metric}[{}ms] anchored)) > 0", period.duration_ms());
+    let grid = EvalGrid { step_ms: LOOKBACK_MS, ..EvalGrid::instant(period.end_ms) };
+    let columns = session.evaluate_promql(&query, grid).await?;
+    let values = columns.into_iter().filter_map(|series| Some((series.labels, *series.floats.first()?)));
+    Ok(values.filter(|(_, value)| value.is_finite()).collect())
+}
+
+/// Returns the edges that had calls, sorted by client, server and connection type.
+pub(crate) fn resolve_edges(entries: &[CatalogEntry], counters: &EdgeCounters) -> Vec<ServiceEdge> {
     let resolver = EndpointResolver::new(entries);
     let mut totals: BTreeMap<(ServiceId, ServiceId, &str), [f64; 2]> = BTreeMap::new();
     for (index, series) in [&counters.requests, &counters.errors].into_iter().enumerate() {
