@@ -206,6 +206,11 @@ async fn reports_peers_alerts_changes_and_errors_first() -> Result<()> {
         "{report}"
     );
 
+    for alert in [r#"{client="frontend", server="checkout"}"#, r#"{"resource.service.name": "checkout"}"#] {
+        let other = correlate(&client, &[("alert", alert.to_owned()), ("time", time.clone())]).await?;
+        assert_eq!(other["neighbors"], report["neighbors"], "{alert}");
+    }
+
     let report = correlate(&client, &[("alert", "{job=\"shop/ads\"}".to_owned()), ("time", time)]).await?;
     let [logs, spans] = ["logs", "traces"].map(|signal| find_neighbors(&report, "service", signal)[0]);
     ensure!(logs["errors"].is_u64() && logs["examples"][0]["level"] == "error", "{logs}");
@@ -314,6 +319,7 @@ async fn bad_parameters_get_clear_errors() -> Result<()> {
         (vec![("trace_id", "1"), ("span_id", "x")], 400, "expected up to 16 hex digits"),
         (vec![("id", "1234")], 400, "expected NAME=VALUE"),
         (vec![cart, ("window", "0")], 400, "must be positive"),
+        (vec![cart, ("time", "1798308922000")], 400, "between the years 1970 and 2262"),
         (vec![cart, ("signals", "spans")], 400, "expected metrics, logs or traces"),
         (vec![cart, ("limit", "21")], 400, "must be at most 20"),
         (vec![cart], 400, "matches several environments"),

@@ -18,7 +18,7 @@ mod selectors;
 mod tests;
 
 pub use identity::{CatalogEntry, ResourceIdentity, resolve_attributes, resolve_labels};
-pub use search::find_resources;
+pub use search::{add_label_aliases, find_resources};
 pub use selectors::{build_selectors, format_selector, format_span_condition};
 pub use tricord_fragment::catalog::CatalogQuery;
 

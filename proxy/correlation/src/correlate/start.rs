@@ -4,7 +4,9 @@ use std::cmp::Reverse;
 
 use tricord_model::{Labels, Signal, SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, find_resources, resolve_labels};
+use tricord_proxy_engine::catalog::{
+    CatalogEntry, ResourceIdentity, add_label_aliases, find_resources, resolve_labels,
+};
 
 use super::example::{Example, find_trace_reference, flatten_labels, is_failed, resource_labels};
 use super::id_search::IdSearch;
@@ -94,12 +96,14 @@ pub(super) async fn resolve(
     request: &CorrelateRequest,
 ) -> Result<ResolvedStart, Error> {
     let (default_ms, window_ms) = (request.time_ms.unwrap_or(request.now_ms), request.window_ms);
+    // Rejects a time that would overflow.
+    Period::new("time", default_ms, default_ms.saturating_add(1))?;
     let search_period = whole_seconds(default_ms - request.lookback_ms, default_ms + window_ms)?;
     let mut id = None;
     let mut record = match &request.start {
         StartingPoint::Labels { labels, line } => {
             let reference = find_trace_reference(&LogFields::new(labels.iter(), line));
-            StartRecord { time_ms: request.time_ms, labels: labels.clone(), reference }
+            StartRecord { time_ms: request.time_ms, labels: add_label_aliases(labels), reference }
         }
         StartingPoint::Trace(reference) => {
             StartRecord { reference: Some(*reference), ..StartRecord::default() }

@@ -6,6 +6,27 @@ use tricord_model::{Labels, Signal};
 
 use super::identity::{CatalogEntry, NameCandidate, ParsedLabels, ResourceIdentity, is_compatible, prefer};
 
+/// Adds the usual series labels to labels that come from a TraceQL query or a service graph edge. An edge
+/// refers to its server.
+#[must_use]
+pub fn add_label_aliases(labels: &Labels) -> Labels {
+    // Unrelated metrics also have `client` and `server` labels.
+    let is_edge = labels.get("client").is_some() && labels.get("service").or(labels.get("job")).is_none();
+    let mut builder = labels.to_builder();
+    for (name, value) in labels.iter() {
+        let alias = match name {
+            "server" if is_edge => "service_name".to_owned(),
+            "server_service_namespace" => "service_namespace".to_owned(),
+            "server_deployment_environment_name" => "deployment_environment_name".to_owned(),
+            _ => name.strip_prefix("resource.").unwrap_or(name).replace('.', "_"),
+        };
+        if builder.get(&alias).is_none() {
+            builder.set(&alias, value);
+        }
+    }
+    builder.finish()
+}
+
 /// Resolves labels with the help of the catalog, in one pass over `entries` for each kind of label.
 ///
 /// Returns one resource for each service that the labels may refer to, sorted, so several results mean that

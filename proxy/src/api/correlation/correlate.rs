@@ -125,7 +125,7 @@ fn parse_duration_ms(
 
 fn parse_signals(text: &str) -> Result<Vec<Signal>, Error> {
     if text.is_empty() {
-        return Ok(vec![Signal::Metrics, Signal::Logs, Signal::Traces]);
+        return Ok(Signal::ALL.to_vec());
     }
     let parse = |name: &str| match name.trim() {
         "metrics" => Ok(Signal::Metrics),
