@@ -7,7 +7,7 @@ use serde::Serialize;
 use tricord_model::Labels;
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::find_resources;
+use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, find_resources};
 
 use super::calls::CallGraph;
 use super::groups::ResourceGroup;
@@ -18,7 +18,7 @@ use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
-/// The number of firing alerts that are checked for a relation. Each check reads the whole catalog.
+/// The number of firing alerts that are checked for a relation. A check may read the whole catalog.
 const MAX_CHECKED_ALERTS: usize = 500;
 const MAX_CHANGES: usize = 50;
 /// The call path ends this many calls away from the starting point.
@@ -67,8 +67,15 @@ pub(super) fn select_alerts(
     groups: &[ResourceGroup],
     alerts: Vec<Labels>,
 ) -> Vec<RelatedAlert> {
+    let is_grouped = |resource: &ResourceIdentity| groups.iter().any(|group| group.contains(scope, resource));
+    let grouped: Vec<CatalogEntry> =
+        scope.entries.iter().filter(|entry| is_grouped(&entry.resource)).cloned().collect();
     let mut related = Vec::new();
     for labels in alerts {
+        // Most alerts are unrelated, which the few entries of the groups show faster than the whole catalog.
+        if !find_resources(&grouped, &labels).iter().any(is_grouped) {
+            continue;
+        }
         let resources = find_resources(scope.entries, &labels);
         let group =
             groups.iter().find(|group| resources.iter().all(|resource| group.contains(scope, resource)));
