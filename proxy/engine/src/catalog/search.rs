@@ -6,6 +6,9 @@ use tricord_model::{Labels, Signal};
 
 use super::identity::{CatalogEntry, NameCandidate, ParsedLabels, ResourceIdentity, is_compatible, prefer};
 
+/// Labels with which kube-state-metrics names a workload. A workload usually has the name of its service.
+const WORKLOAD_LABELS: [&str; 3] = ["deployment", "statefulset", "daemonset"];
+
 /// Adds the usual series labels to labels that come from a TraceQL query or a service graph edge. An edge
 /// refers to its server.
 #[must_use]
@@ -36,7 +39,11 @@ pub fn add_label_aliases(labels: &Labels) -> Labels {
 #[must_use]
 pub fn find_resources(entries: &[CatalogEntry], labels: &Labels) -> Vec<ResourceIdentity> {
     let signal = if labels.get("service.name").is_some() { Signal::Traces } else { Signal::Metrics };
-    let parsed = ParsedLabels::new(signal, labels);
+    let mut parsed = ParsedLabels::new(signal, labels);
+    if parsed.names.is_empty() && parsed.resource.service.is_empty() {
+        let workload = WORKLOAD_LABELS.iter().find_map(|label| labels.get(label));
+        parsed.names.extend(workload.map(|name| NameCandidate { prefix: "", name }));
+    }
     let own = &parsed.resource;
     let is_possible = |entry: &&CatalogEntry| {
         let mut pairs = entry.resource.service_key().into_iter().zip(own.service_key());

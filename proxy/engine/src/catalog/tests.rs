@@ -106,6 +106,7 @@ fn alert_labels_find_every_possible_service() {
     check("service=cart namespace=qa", &["test/shop/cart"]);
     check("service=cart env=prod service_namespace=shop", &["prod/shop/cart"]);
     check("job=kube-state-metrics namespace=live pod=cart-1", &["prod/shop/cart"]);
+    check("job=kube-state-metrics namespace=qa deployment=cart", &["test/shop/cart"]);
     check("service.name=pay", &["prod/bank/pay"]);
     check("job=elsewhere/pay", &["/elsewhere/pay"]);
     check("severity=page", &[]);
