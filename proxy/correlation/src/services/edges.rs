@@ -38,7 +38,6 @@ pub(crate) struct ServiceEdge {
 }
 
 /// The increase of the service graph counters in a period.
-#[derive(Default)]
 pub(crate) struct EdgeCounters {
     requests: Vec<(Labels, f64)>,
     errors: Vec<(Labels, f64)>,

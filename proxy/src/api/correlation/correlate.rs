@@ -20,6 +20,7 @@ const DEFAULT_LOOKBACK_MINUTES: i64 = 60;
 const MAX_LOOKBACK_MINUTES: i64 = 31 * 24 * 60;
 const DEFAULT_EXAMPLES: u64 = 3;
 const MAX_EXAMPLES: u64 = 20;
+const MAX_LABELS: usize = 1_000;
 
 pub(super) async fn correlate(
     State(proxy): State<Proxy>,
@@ -65,6 +66,12 @@ fn parse_start(params: &RequestParams) -> Result<StartingPoint, Error> {
             let sets = given.iter().map(|name| parse_labels(name, params.get(name)));
             let sets = sets.collect::<Result<Vec<Labels>, Error>>()?;
             let labels = Labels::from_pairs(sets.iter().flat_map(|labels| labels.iter()));
+            if labels.len() > MAX_LABELS {
+                return Err(Error::invalid_parameter(
+                    given[0],
+                    format!("must have at most {MAX_LABELS} labels"),
+                ));
+            }
             Ok(StartingPoint::Labels { labels, line: params.get("line").to_owned() })
         }
         ["trace_id"] | ["trace_id", "span_id"] => {
