@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::cli::client::{ClientOptions, HttpResponse};
 use crate::cli::investigate::report::{format_command, format_service};
-use crate::cli::json_response::{format_time, items, parse_response, text};
+use crate::cli::json_response::{format_time, items, log_annotations, parse_response, text};
 use crate::cli::table;
 use crate::config::CliOverrides;
 
@@ -128,9 +128,7 @@ impl SharedOptions {
     fn print(&self, response: &HttpResponse, render: impl Fn(&Value) -> String) -> Result<Value> {
         let body = parse_response(response)?;
         table::print(&if self.json { format!("{body}\n") } else { render(&body["data"]) })?;
-        for warning in items(&body["warnings"]) {
-            tracing::warn!("{}", text(warning));
-        }
+        log_annotations(&[&body]);
         response.ensure_complete(self.allow_partial)?;
         Ok(body)
     }

@@ -10,12 +10,12 @@ use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_select
 use super::latency::RequestDurations;
 use crate::changes::change::MINUTE_MS;
 use crate::changes::detected::split_image;
+use crate::log_fields::ERROR_LEVELS;
 use crate::period::{NANOS_PER_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use crate::significance::Proportion;
 
-const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
 /// Counters of CPU seconds, in order of preference.
 const CPU_METRICS: [&str; 6] = [
     "process_cpu_seconds_total",
