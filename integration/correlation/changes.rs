@@ -226,7 +226,8 @@ async fn events_are_changes_and_ordinary_records_are_not() -> Result<()> {
     let ordinary = "deployment.id=6 vcs.ref.head.revision=abc";
     let mut records: Vec<(i64, &str)> = (0..300).map(|second| (start_s + second, ordinary)).collect();
     write_records(&client, &records).await?;
-    // These records become a block without event metadata, which the data node skips.
+    // The data node skips a chunk or block without event metadata.
+    ensure!(list(&client, start_s).await?.is_empty());
     client.post("/api/v1/admin/flush", &[], "").await?.success()?;
     ensure!(list(&client, start_s).await?.is_empty());
 

@@ -1,8 +1,8 @@
 //! Passes the records of a chunk or block to a visitor, decoding only the parts that the query needs.
 
 use tricord_logql::pipeline::{LineProjector, NumericLabel, NumericMatch, RequiredColumns, TextUsage};
-use tricord_model::LogRow;
 use tricord_model::logs::{LogsChunk, PATTERN_LABEL};
+use tricord_model::{Labels, LogRow};
 
 use super::minute_counts::MinuteTotals;
 use super::reader::{RecordLocation, RecordSource, SelectedBlock, is_within_window};
@@ -134,11 +134,14 @@ fn lacks_filtered_metadata(
     let mut names = counts.other_names.iter().chain(counts.levels.iter().flatten().map(|(name, _)| name));
     !wants_pattern(&query.reads)
         && !names.any(|name| query.reads.filter_labels.contains(name))
-        && block.streams().all(|stream| {
-            // A stream label can satisfy a filter too.
-            visitor.start_stream(&stream.labels);
-            !visitor.matches_metadata(&[])
-        })
+        && block.streams().all(|stream| needs_metadata_to_pass(&stream.labels, visitor))
+}
+
+/// Returns whether the visitor's filters reject a stream's records that have no metadata. The stream's labels
+/// can satisfy a filter too.
+fn needs_metadata_to_pass(labels: &Labels, visitor: &mut dyn LogsVisitor) -> bool {
+    visitor.start_stream(labels);
+    !visitor.matches_metadata(&[])
 }
 
 /// The decoders and buffers for scanning the rows of one block.
@@ -296,6 +299,14 @@ fn visit_chunk(
     visitor: &mut dyn LogsVisitor,
 ) -> Result<(), Error> {
     let reads = &query.reads;
+    let mut streams = chunk.streams().iter().zip(selected).filter(|(_, is_selected)| **is_selected);
+    if query.uses_metadata_names()
+        && !wants_pattern(reads)
+        && !chunk.has_any_metadata(&reads.filter_labels)?
+        && streams.all(|(stream, _)| needs_metadata_to_pass(&stream.labels, visitor))
+    {
+        return Ok(());
+    }
     let (rows, mut pairs) = (chunk.decompress()?, Vec::new());
     // Group the rows by stream, because visitors do setup work for each stream.
     let mut row_refs: Vec<(u32, u32)> = Vec::new();
