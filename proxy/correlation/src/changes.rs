@@ -2,14 +2,13 @@
 //!
 //! There are three sources. [`recorded`] changes are log records that the API writes, [`events`] are log
 //! records that other tools send, and [`detected`] changes are derived from the resource catalog at query time.
-//! [`merge`] combines the reports of one deployment into one entry, and [`verdict`] rates a deployment.
+//! [`merge`] combines the reports of one deployment into one entry.
 
 mod change;
 mod detected;
 mod events;
 mod merge;
 mod recorded;
-pub mod verdict;
 
 use futures::future::try_join3;
 use serde::Serialize;
@@ -18,9 +17,11 @@ use tricord_proxy_engine::Error;
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
-use change::widen;
 
 pub use change::{Change, ChangeSource};
+pub(crate) use change::{MINUTE_MS, widen};
+pub(crate) use detected::split_image;
+pub(crate) use merge::{MAX_REPORT_DISTANCE_MS, is_same_version};
 pub use recorded::{NewChange, record_change};
 
 /// Returns the recorded and detected changes of all services in the period, newest first.
@@ -29,7 +30,7 @@ pub use recorded::{NewChange, record_change};
 /// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
 pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> Result<Vec<Change>, Error> {
     // Read beyond the period, so that its boundaries do not separate two reports of one deployment.
-    let range = widen(period, merge::MAX_REPORT_DISTANCE_MS, merge::MAX_REPORT_DISTANCE_MS);
+    let range = widen(period, MAX_REPORT_DISTANCE_MS, MAX_REPORT_DISTANCE_MS);
     let (entries, mut reported, events) = try_join3(
         session.list_resources(widen(range, detected::LOOKBACK_MS, 0)),
         recorded::load(session, range),

@@ -21,6 +21,7 @@ pub mod snapshots;
 pub mod source_links;
 pub mod tags;
 pub mod trace_analysis;
+pub mod verdict;
 
 pub use language::QueryLanguage;
 pub use period::Period;

@@ -8,7 +8,7 @@ use crate::QueryLanguage;
 use crate::period::{NANOS_PER_MS, Period, serialize_seconds};
 use crate::resource::ServiceId;
 
-pub(super) const MINUTE_MS: i64 = 60_000;
+pub(crate) const MINUTE_MS: i64 = 60_000;
 pub(super) const DEPLOYMENT: &str = "deployment";
 pub(super) const ROLLBACK: &str = "rollback";
 
@@ -71,7 +71,7 @@ pub struct Change {
     evidence: ChangeEvidence,
     /// The time at which the telemetry shows the change, if it was detected.
     #[serde(skip)]
-    pub(super) detected_ms: Option<i64>,
+    pub(crate) detected_ms: Option<i64>,
 }
 
 impl Change {
@@ -120,7 +120,7 @@ impl Change {
 }
 
 /// Extends a period at both ends, within the range of valid times.
-pub(super) fn widen(period: Period, before_ms: i64, after_ms: i64) -> Period {
+pub(crate) fn widen(period: Period, before_ms: i64, after_ms: i64) -> Period {
     Period {
         start_ms: (period.start_ms - before_ms).max(0),
         end_ms: (period.end_ms + after_ms).min(i64::MAX / NANOS_PER_MS),

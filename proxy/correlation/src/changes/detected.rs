@@ -45,7 +45,7 @@ impl VersionRun<'_> {
 }
 
 /// Splits an image reference into its name and its tag, or else its digest.
-pub(super) fn split_image(image: &str) -> (&str, &str) {
+pub(crate) fn split_image(image: &str) -> (&str, &str) {
     let (reference, digest) = image.split_once('@').unwrap_or((image, ""));
     reference.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')).unwrap_or((reference, digest))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::change::{Change, ChangeSource, MINUTE_MS, ROLLBACK};
 
 /// Reports of one deployment are at most this far apart. A pipeline reports it before or after the rollout.
-pub(super) const MAX_REPORT_DISTANCE_MS: i64 = 15 * MINUTE_MS;
+pub(crate) const MAX_REPORT_DISTANCE_MS: i64 = 15 * MINUTE_MS;
 
 /// Returns whether two values are equal, or either is unknown.
 pub(super) fn is_compatible(a: &str, b: &str) -> bool {
@@ -13,7 +13,7 @@ pub(super) fn is_compatible(a: &str, b: &str) -> bool {
 }
 
 /// Returns whether two versions are equal, ignoring the prefix of a tag such as `v1.2`.
-pub(super) fn is_same_version(a: &str, b: &str) -> bool {
+pub(crate) fn is_same_version(a: &str, b: &str) -> bool {
     !a.is_empty() && a.trim_start_matches('v') == b.trim_start_matches('v')
 }
 

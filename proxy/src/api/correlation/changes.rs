@@ -7,8 +7,8 @@ use axum::extract::{FromRequest, Request, State};
 use axum::http::header;
 use axum::response::Response;
 use serde_json::Value;
-use tricord_correlation::changes::verdict::{self, VerdictRequest};
 use tricord_correlation::changes::{self, ChangesRequest, NewChange};
+use tricord_correlation::verdict::{self, VerdictRequest};
 use tricord_correlation::{Period, ServiceId};
 use tricord_proxy_engine::Error;
 

@@ -18,7 +18,7 @@ use serde::Serialize;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
-use super::change::{Change, MINUTE_MS};
+use crate::changes::{Change, MINUTE_MS};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;

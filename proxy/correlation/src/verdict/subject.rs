@@ -8,9 +8,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::{DAY_MS, VerdictRequest};
-use crate::changes::change::{Change, MINUTE_MS, widen};
-use crate::changes::list_changes;
-use crate::changes::merge::{MAX_REPORT_DISTANCE_MS, is_same_version};
+use crate::changes::{Change, MAX_REPORT_DISTANCE_MS, MINUTE_MS, is_same_version, list_changes, widen};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;

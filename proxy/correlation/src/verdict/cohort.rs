@@ -8,8 +8,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector, format_span_condition};
 
 use super::latency::RequestDurations;
-use crate::changes::change::MINUTE_MS;
-use crate::changes::detected::split_image;
+use crate::changes::{MINUTE_MS, split_image};
 use crate::log_fields::ERROR_LEVELS;
 use crate::period::{NANOS_PER_MS, Period};
 use crate::resource::ServiceId;
