@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::common::v1::any_value;
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 use serde_json::{Value, json};
-use tricord_demo::{Regression, Rollout, Scenario};
+use tricord_demo::{ENTRY_SERVICE, FaultKind, Regression, Rollout, Scenario, Telemetry};
 use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
 
 use super::causes::{check_evidence, items, number_from_env};
@@ -44,6 +44,17 @@ async fn check_queries(client: &TestClient, evidence: Vec<Value>) -> Result<()> 
     check_evidence(client, &json!({ "causes": [{ "summary": "changes", "evidence": evidence }] })).await
 }
 
+async fn write_telemetry(client: &TestClient, telemetry: &Telemetry) -> Result<()> {
+    for (path, body) in [
+        ("/v1/traces", telemetry.traces.encode_to_vec()),
+        ("/v1/logs", telemetry.logs.encode_to_vec()),
+        ("/api/v1/otlp/v1/metrics", telemetry.metrics.encode_to_vec()),
+    ] {
+        post(client, path, &[("content-type", "application/x-protobuf")], body).await?;
+    }
+    Ok(())
+}
+
 struct Deployment {
     scenario: Scenario,
     service: &'static str,
@@ -77,14 +88,7 @@ impl Deployment {
         telemetry.traces.resource_spans.retain(|pod| is_deployed(pod.resource.as_ref()));
         telemetry.logs.resource_logs.retain(|pod| is_deployed(pod.resource.as_ref()));
         telemetry.metrics.resource_metrics.retain(|pod| is_deployed(pod.resource.as_ref()));
-        for (path, body) in [
-            ("/v1/traces", telemetry.traces.encode_to_vec()),
-            ("/v1/logs", telemetry.logs.encode_to_vec()),
-            ("/api/v1/otlp/v1/metrics", telemetry.metrics.encode_to_vec()),
-        ] {
-            post(client, path, &[("content-type", "application/x-protobuf")], body).await?;
-        }
-        Ok(())
+        write_telemetry(client, &telemetry).await
     }
 
     async fn verdict(&self, client: &TestClient) -> Result<Value> {
@@ -156,6 +160,31 @@ async fn verdicts_flag_bad_deployments_and_pass_harmless_ones() -> Result<()> {
     println!("flagged: {found}/{} bad, {false_alarms}/{} harmless", bad.len(), harmless.len());
     ensure!(found * 10 >= bad.len() * 9, "only {found} of {} bad deployments are flagged", bad.len());
     ensure!(false_alarms * 20 <= harmless.len(), "{false_alarms} harmless deployments are flagged");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn failing_dependency_does_not_make_a_deployment_bad() -> Result<()> {
+    let (server, start_ms) = (SingleProcess::start(BINARY).await?, recent_s() * 1_000);
+    for fault in [FaultKind::AttributeErrors, FaultKind::SlowDatabase, FaultKind::SilentService] {
+        let mut scenarios = (1..1_000).map(|seed| Scenario::new(seed, "production", start_ms, Some(fault)));
+        let scenario = scenarios.find(|scenario| {
+            scenario.deployed_services() == [ENTRY_SERVICE]
+                && scenario.culprit().is_some_and(|culprit| culprit.services == ["catalog"])
+        });
+        let scenario = scenario.context("no seed deploys a caller of the faulty service")?;
+        let client = server.client().with_tenant(&format!("{fault:?}"));
+        for minute in (-33..7_i64).step_by(10) {
+            let range_ms = start_ms + minute * 60_000..start_ms + (minute + 10) * 60_000;
+            write_telemetry(&client, &tricord_demo::generate(&scenario, range_ms)).await?;
+        }
+        let report = get(&client, VERDICT, &[("service", ENTRY_SERVICE)]).await?;
+        let summary = report["summary"].as_str().context("no summary")?;
+        ensure!(
+            report["verdict"] == "not_enough_data" && summary.contains("dependency shop/catalog"),
+            "{fault:?}: {report}"
+        );
+    }
     Ok(())
 }
 

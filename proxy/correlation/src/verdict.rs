@@ -5,9 +5,10 @@
 //! otherwise the same time on previous days. A change that the control also shows is expected.
 //!
 //! [`subject`] finds the deployment, [`cohort`] loads the data, and [`measurement`] applies the tests in
-//! [`statistics`] and [`latency`].
+//! [`statistics`] and [`latency`]. [`dependency`] checks whether a regression comes from another service.
 
 mod cohort;
+mod dependency;
 mod latency;
 mod measurement;
 mod statistics;
@@ -120,6 +121,15 @@ pub async fn rate_deployment(
     if minutes > 0 {
         let window = Period::new("window", start_ms, start_ms + minutes * MINUTE_MS)?;
         report.analysis = Some(analyze(session, &report.service, report.change.as_ref(), window).await?);
+    }
+    if let Some(analysis) = &report.analysis {
+        let explanation =
+            dependency::explain_regressions(session, &report.service, analysis, request.now_ms).await?;
+        // The failure can hide a real regression, so the deployment is not rated as good either.
+        if let Some(explanation) = explanation {
+            report.summary = explanation;
+            return Ok(report);
+        }
     }
     let obstacle = if available_ms == request.window_ms {
         session.is_partial().then(|| "some of the data is unavailable".to_owned())

@@ -1,0 +1,70 @@
+//! Finds a failing dependency that explains a regression.
+//!
+//! The root cause analysis names the suspects. It also suspects a healthy service that a misconfigured version
+//! cannot reach, and it ignores the time of day. The suspect's own telemetry must therefore show a regression too.
+
+use tricord_proxy_engine::Error;
+
+use super::measurement::{Measurement, MeasurementKind};
+use super::{ComparisonMethod, DeploymentAnalysis, analyze};
+use crate::causes::{CausesRequest, find_causes};
+use crate::resource::ServiceId;
+use crate::session::CorrelationSession;
+
+fn is_usage(measurement: &Measurement) -> bool {
+    matches!(measurement.kind, MeasurementKind::Cpu | MeasurementKind::Memory)
+}
+
+/// Returns whether there are regressions, and a failing dependency can cause all of them.
+fn may_be_inherited(measurements: &[Measurement]) -> bool {
+    let regressions = || measurements.iter().filter(|measurement| measurement.is_regression());
+    regressions().next().is_some()
+        && !regressions()
+            .any(|regression| is_usage(regression) || regression.kind == MeasurementKind::Requests)
+}
+
+/// Returns a regression of a service that affects its callers.
+fn find_failure(measurements: &[Measurement]) -> Option<&Measurement> {
+    measurements.iter().filter(|measurement| measurement.is_regression()).find(|regression| {
+        match regression.kind {
+            MeasurementKind::Errors | MeasurementKind::Latency | MeasurementKind::SlowRequests => true,
+            // A service that still reports its CPU or memory usage is up, and has only lost its callers.
+            MeasurementKind::Requests => !measurements.iter().any(is_usage),
+            MeasurementKind::ErrorLogs | MeasurementKind::Cpu | MeasurementKind::Memory => false,
+        }
+    })
+}
+
+/// Describes the failure of a dependency of `service`, if it can explain all regressions of `analysis`.
+pub(super) async fn explain_regressions(
+    session: &CorrelationSession<'_>,
+    service: &ServiceId,
+    analysis: &DeploymentAnalysis,
+    now_ms: i64,
+) -> Result<Option<String>, Error> {
+    let has_requests = analysis.measurements.iter().any(|one| one.kind == MeasurementKind::Errors);
+    // If the old version is the control, it already shows the failures of the dependencies.
+    if analysis.method == ComparisonMethod::Versions
+        || !has_requests
+        || !may_be_inherited(&analysis.measurements)
+    {
+        return Ok(None);
+    }
+    let (window, baseline) = (analysis.window, Some(analysis.baseline));
+    let request = CausesRequest { service: service.clone(), window, baseline, now_ms };
+    let result = Box::pin(find_causes(session, &request)).await;
+    let Some(report) = session.skip_over_limit("the dependencies", result)? else { return Ok(None) };
+    for cause in report.causes {
+        if service.matches(&cause.service) {
+            continue;
+        }
+        let suspect = Box::pin(analyze(session, &cause.service, None, window)).await?;
+        if let Some(failure) = find_failure(&suspect.measurements) {
+            return Ok(Some(format!(
+                "the regression may come from the dependency {}, in which {}",
+                cause.service, failure.description
+            )));
+        }
+    }
+    Ok(None)
+}
