@@ -55,8 +55,9 @@ pub(super) fn detect(entries: &[CatalogEntry], period: Period) -> Vec<Change> {
     // The second part of the key is the image name, which is empty for the history of the version.
     let mut histories: BTreeMap<(ServiceId, String), Vec<_>> = BTreeMap::new();
     for entry in entries {
+        let is_versioned = !entry.resource.version.is_empty() || !entry.resource.image.is_empty();
         // Span metrics have the time of arrival instead of the time of the spans.
-        if entry.resource.service.is_empty() || entry.is_span_metrics() {
+        if !is_versioned || entry.resource.service.is_empty() || entry.is_span_metrics() {
             continue;
         }
         // A joined version does not count, because the entry may be older than that version.

@@ -18,6 +18,9 @@ pub(crate) fn is_same_version(a: &str, b: &str) -> bool {
 }
 
 fn is_same_deployment(known: &Change, report: &Change) -> bool {
+    if (known.time_ms - report.time_ms).abs() > MAX_REPORT_DISTANCE_MS {
+        return false;
+    }
     let is_same_release = match (known.version.as_str(), report.version.as_str()) {
         ("", _) | (_, "") => is_compatible(&known.revision, &report.revision),
         (a, b) => is_same_version(a, b) || (!known.revision.is_empty() && known.revision == report.revision),
@@ -28,7 +31,6 @@ fn is_same_deployment(known: &Change, report: &Change) -> bool {
         && known.sources.is_disjoint(&report.sources)
         && is_compatible(&known.service.namespace, &report.service.namespace)
         && is_compatible(&known.service.environment, &report.service.environment)
-        && (known.time_ms - report.time_ms).abs() <= MAX_REPORT_DISTANCE_MS
 }
 
 fn absorb(known: &mut Change, report: Change) {
