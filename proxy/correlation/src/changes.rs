@@ -45,6 +45,21 @@ pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> R
     Ok(changes)
 }
 
+/// Returns only the changes that were recorded through the API, newest first. Unlike [`list_changes`], it reads
+/// neither the catalog nor other log streams, so it is fast for a period of weeks.
+///
+/// # Errors
+/// Same as [`list_changes`].
+pub async fn list_recorded_changes(
+    session: &CorrelationSession<'_>,
+    period: Period,
+) -> Result<Vec<Change>, Error> {
+    let mut changes = recorded::load(session, period).await?;
+    session.reserve(changes.iter().map(Change::memory_bytes).sum())?;
+    changes.reverse();
+    Ok(changes)
+}
+
 /// Selects changes. An empty field matches every change.
 #[derive(Clone, Debug)]
 pub struct ChangesRequest {
