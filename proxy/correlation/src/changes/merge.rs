@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::change::{Change, ChangeSource, MINUTE_MS, ROLLBACK};
 
 /// Reports of one deployment are at most this far apart. A pipeline reports it before or after the rollout.
-pub(super) const MAX_REPORT_DISTANCE_MS: i64 = 15 * MINUTE_MS;
+pub(crate) const MAX_REPORT_DISTANCE_MS: i64 = 15 * MINUTE_MS;
 
 /// Returns whether two values are equal, or either is unknown.
 pub(super) fn is_compatible(a: &str, b: &str) -> bool {
@@ -13,11 +13,14 @@ pub(super) fn is_compatible(a: &str, b: &str) -> bool {
 }
 
 /// Returns whether two versions are equal, ignoring the prefix of a tag such as `v1.2`.
-pub(super) fn is_same_version(a: &str, b: &str) -> bool {
+pub(crate) fn is_same_version(a: &str, b: &str) -> bool {
     !a.is_empty() && a.trim_start_matches('v') == b.trim_start_matches('v')
 }
 
 fn is_same_deployment(known: &Change, report: &Change) -> bool {
+    if (known.time_ms - report.time_ms).abs() > MAX_REPORT_DISTANCE_MS {
+        return false;
+    }
     let is_same_release = match (known.version.as_str(), report.version.as_str()) {
         ("", _) | (_, "") => is_compatible(&known.revision, &report.revision),
         (a, b) => is_same_version(a, b) || (!known.revision.is_empty() && known.revision == report.revision),
@@ -28,7 +31,6 @@ fn is_same_deployment(known: &Change, report: &Change) -> bool {
         && known.sources.is_disjoint(&report.sources)
         && is_compatible(&known.service.namespace, &report.service.namespace)
         && is_compatible(&known.service.environment, &report.service.environment)
-        && (known.time_ms - report.time_ms).abs() <= MAX_REPORT_DISTANCE_MS
 }
 
 fn absorb(known: &mut Change, report: Change) {
