@@ -199,5 +199,6 @@ impl Ruler {
             let _ = tokio::time::timeout(GROUP_POLL_INTERVAL, shutdown.cancelled()).await;
         }
         while runners.join_next().await.is_some() {}
+        self.enricher.stop();
     }
 }

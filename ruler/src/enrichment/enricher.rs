@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 use tricord_model::{Labels, Tenant};
+use tricord_runtime::Shutdown;
 
 use super::hints::{HintAnnotations, to_annotations};
 use super::lookup_cache::LookupCache;
@@ -45,6 +46,7 @@ pub(crate) struct AlertEnricher {
     changes_cache: LookupCache<Vec<Tenant>, Vec<ServiceChange>>,
     hints_cache: LookupCache<(Vec<Tenant>, ResolvedService, i64), HintAnnotations>,
     lookup_permits: Arc<Semaphore>,
+    shutdown: Shutdown,
 }
 
 /// Runs a lookup with [`LOOKUP_TIMEOUT`], and logs its failure.
@@ -55,19 +57,26 @@ async fn run_lookup<T>(name: &str, lookup: impl Future<Output = Result<T, Backen
 
 impl AlertEnricher {
     pub(crate) fn new(config: &Config, backend: Arc<dyn CorrelationBackend>) -> Self {
+        let shutdown = Shutdown::new();
         Self {
-            rankings: CauseRankings::new(Arc::clone(&backend)),
+            rankings: CauseRankings::new(Arc::clone(&backend), shutdown.clone()),
             backend,
             incidents_enabled: config.incidents,
             hints_enabled: config.hints,
             log_lines: config.log_lines,
             services: config.services.clone(),
-            graph_cache: LookupCache::new(GRAPH_TTL, MAX_CACHED_TENANT_SETS),
-            catalog_cache: LookupCache::new(CATALOG_TTL, MAX_CACHED_TENANT_SETS),
-            changes_cache: LookupCache::new(CHANGES_TTL, MAX_CACHED_TENANT_SETS),
-            hints_cache: LookupCache::new(HINTS_TTL, MAX_CACHED_HINTS),
+            graph_cache: LookupCache::new(GRAPH_TTL, MAX_CACHED_TENANT_SETS, shutdown.clone()),
+            catalog_cache: LookupCache::new(CATALOG_TTL, MAX_CACHED_TENANT_SETS, shutdown.clone()),
+            changes_cache: LookupCache::new(CHANGES_TTL, MAX_CACHED_TENANT_SETS, shutdown.clone()),
+            hints_cache: LookupCache::new(HINTS_TTL, MAX_CACHED_HINTS, shutdown.clone()),
             lookup_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
+            shutdown,
         }
+    }
+
+    /// Cancels all running and future lookups and analyses.
+    pub(crate) fn stop(&self) {
+        self.shutdown.trigger();
     }
 
     /// Returns the service graph and the catalog.

@@ -8,13 +8,20 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use tricord_runtime::Shutdown;
+
+/// Starting a lookup evicts the entries that are older than this, because they are too old to be a fallback.
+const MAX_ENTRY_AGE: Duration = Duration::from_secs(3600);
 
 /// Caches the results of asynchronous lookups by key. When the cache is full, it evicts the oldest entry.
+/// Eviction cancels the entry's lookup, so `max_entries` also bounds the background work.
 pub(super) struct LookupCache<K, V> {
     entries: Mutex<BTreeMap<K, CacheEntry<V>>>,
     /// How long an entry is reused, measured from the start of its lookup.
     ttl: Duration,
     max_entries: usize,
+    /// Cancels all lookups.
+    shutdown: Shutdown,
 }
 
 struct CacheEntry<V> {
@@ -25,14 +32,20 @@ struct CacheEntry<V> {
 }
 
 impl<V> CacheEntry<V> {
+    /// Returns whether the lookup started within `ttl` or is still running.
+    fn is_fresh(&self, ttl: Duration) -> bool {
+        // The channel is closed when the lookup ends.
+        self.started.elapsed() < ttl || self.result.has_changed().is_ok()
+    }
+
     fn latest(&self) -> Option<Arc<V>> {
         self.result.borrow().clone().or_else(|| self.previous.clone())
     }
 }
 
 impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
-    pub(super) fn new(ttl: Duration, max_entries: usize) -> Self {
-        Self { entries: Mutex::default(), ttl, max_entries }
+    pub(super) fn new(ttl: Duration, max_entries: usize, shutdown: Shutdown) -> Self {
+        Self { entries: Mutex::default(), ttl, max_entries, shutdown }
     }
 
     /// Returns the value for `key`, starting `lookup` if there is no fresh entry. If the lookup fails or
@@ -61,9 +74,9 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
         self.join_or_start_lookup(key, lookup);
     }
 
-    /// Returns whether a lookup for `key` started within the TTL.
+    /// Returns whether a lookup for `key` started within the TTL or is still running.
     pub(super) fn is_fresh(&self, key: &K) -> bool {
-        self.entries.lock().get(key).is_some_and(|entry| entry.started.elapsed() < self.ttl)
+        self.entries.lock().get(key).is_some_and(|entry| entry.is_fresh(self.ttl))
     }
 
     /// Returns the last successful result for `key`, however old it is, without waiting.
@@ -79,15 +92,12 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
     where
         F: Future<Output = Option<V>> + Send + 'static,
     {
-        let now = Instant::now();
         let mut entries = self.entries.lock();
-        let cached = entries.get(key);
-        if let Some(CacheEntry { started, result, previous }) = cached
-            && now.saturating_duration_since(*started) < self.ttl
-        {
-            return (result.clone(), previous.clone());
+        if let Some(entry) = entries.get(key).filter(|entry| entry.is_fresh(self.ttl)) {
+            return (entry.result.clone(), entry.previous.clone());
         }
-        let previous = cached.and_then(CacheEntry::latest);
+        entries.retain(|_, entry| entry.started.elapsed() < MAX_ENTRY_AGE);
+        let previous = entries.remove(key).and_then(|entry| entry.latest());
         if entries.len() >= self.max_entries {
             let oldest = entries.iter().min_by_key(|(_, entry)| entry.started).map(|(key, _)| key.clone());
             if let Some(oldest) = oldest {
@@ -95,11 +105,17 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
             }
         }
         let (result_tx, result) = watch::channel(None);
-        let entry = CacheEntry { started: now, result: result.clone(), previous: previous.clone() };
+        let entry = CacheEntry { started: Instant::now(), result: result.clone(), previous: previous.clone() };
         entries.insert(key.clone(), entry);
-        let future = lookup();
+        let (future, shutdown) = (lookup(), self.shutdown.clone());
         tokio::spawn(async move {
-            if let Some(value) = future.await {
+            let value = tokio::select! {
+                biased;
+                () = shutdown.cancelled() => None,
+                () = result_tx.closed() => None,
+                value = future => value,
+            };
+            if let Some(value) = value {
                 result_tx.send_replace(Some(Arc::new(value)));
             }
         });
@@ -124,7 +140,7 @@ mod tests {
 
     #[tokio::test]
     async fn concurrent_callers_share_one_lookup() {
-        let (cache, lookup_count) = (LookupCache::new(MINUTE, 2), AtomicU32::new(0));
+        let (cache, lookup_count) = (LookupCache::new(MINUTE, 2, Shutdown::new()), AtomicU32::new(0));
         let lookup = || ready(Some(lookup_count.fetch_add(1, Ordering::Relaxed)));
         let (first, second) =
             tokio::join!(cache.get(&"a", far_deadline(), lookup), cache.get(&"a", far_deadline(), lookup));
@@ -137,7 +153,8 @@ mod tests {
 
     #[tokio::test]
     async fn late_result_is_cached_for_later_callers() {
-        let cache = LookupCache::new(MINUTE, 2);
+        // A running lookup is not replaced, even after its TTL.
+        let cache = LookupCache::new(Duration::ZERO, 2, Shutdown::new());
         let (result_tx, result_rx) = oneshot::channel();
         assert_eq!(cache.get(&(), Instant::now(), || async { result_rx.await.ok() }).await, None);
         result_tx.send(1).unwrap();
@@ -145,8 +162,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn eviction_and_shutdown_cancel_lookups() {
+        let shutdown = Shutdown::new();
+        let cache = LookupCache::new(MINUTE, 1, shutdown.clone());
+        let [mut evicted, mut running] = ["a", "b"].map(|key| {
+            let (result_tx, result_rx) = oneshot::channel::<u32>();
+            cache.refresh(&key, move || async move { result_rx.await.ok() });
+            result_tx
+        });
+        timeout_at(far_deadline(), evicted.closed()).await.unwrap();
+        assert!(!running.is_closed());
+        shutdown.trigger();
+        timeout_at(far_deadline(), running.closed()).await.unwrap();
+    }
+
+    #[tokio::test]
     async fn failed_lookup_returns_previous_value() {
-        let cache = LookupCache::new(Duration::ZERO, 2);
+        let cache = LookupCache::new(Duration::ZERO, 2, Shutdown::new());
         for (result, expected) in [(None, None), (Some(1), Some(1)), (None, Some(1)), (Some(2), Some(2))] {
             assert_eq!(cache.get(&(), far_deadline(), || ready(result)).await.as_deref(), expected.as_ref());
         }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tricord_model::Tenant;
+use tricord_runtime::Shutdown;
 
 use super::lookup_cache::LookupCache;
 use crate::backend::CorrelationBackend;
@@ -35,10 +36,10 @@ pub(super) struct CauseRankings {
 }
 
 impl CauseRankings {
-    pub(super) fn new(backend: Arc<dyn CorrelationBackend>) -> Self {
+    pub(super) fn new(backend: Arc<dyn CorrelationBackend>, shutdown: Shutdown) -> Self {
         Self {
             backend,
-            cache: LookupCache::new(ANALYSIS_TTL, MAX_CACHED_ANALYSES),
+            cache: LookupCache::new(ANALYSIS_TTL, MAX_CACHED_ANALYSES, shutdown),
             permits: Arc::new(Semaphore::new(MAX_CONCURRENT_ANALYSES)),
         }
     }
