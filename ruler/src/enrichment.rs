@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout, timeout_at};
 use tricord_alertmanager::Notification;
 use tricord_model::{Labels, Tenant};
 use tricord_rules::{AlertState, EvaluationSettings, GroupState};
@@ -35,9 +35,9 @@ const ALERT_NAME_LABEL: &str = "alertname";
 const MINUTE_MS: i64 = 60_000;
 /// How long alerts wait for the service graph and the catalog.
 const TOPOLOGY_TIMEOUT: Duration = Duration::from_millis(800);
-/// How long alerts wait for all lookups together.
+/// How long alerts wait for all lookups and writes together.
 const ENRICHMENT_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long alerts wait for their incident labels to be stored.
+/// Timeout for storing incident labels.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum number of services to look up hints for in one batch of notifications. Even an alert storm usually
 /// has only a few causes.
@@ -106,7 +106,7 @@ impl AlertEnricher {
         for (alert, identity) in alerts.iter_mut().zip(&identities) {
             self.assign_incident(&batch, alert, identity, assignments);
         }
-        write_assignments(evaluator, assignments, now_ms).await;
+        write_assignments(evaluator, assignments, now_ms, batch.deadline).await;
         if self.hints_enabled {
             self.add_hints(&batch, &mut alerts, assignments).await;
         }
@@ -281,23 +281,25 @@ fn with_tenant_prefix(mut incident: Incident, tenant: &Tenant) -> Incident {
     incident
 }
 
-/// Stores the incident labels for the next ruler of the group. A failed write is retried with the next
-/// notification.
-async fn write_assignments(evaluator: &GroupEvaluator, assignments: &mut IncidentAssignments, now_ms: i64) {
+/// Stores the incident labels for the next ruler of the group. The write continues in the background after
+/// `deadline`. A failed or late write is repeated with the next notification.
+async fn write_assignments(evaluator: &GroupEvaluator, assignments: &mut IncidentAssignments, now_ms: i64, deadline: Instant) {
     let samples = assignments.samples_to_write(now_ms);
     if samples.is_empty() {
         return;
     }
-    match timeout(WRITE_TIMEOUT, evaluator.write(samples)).await {
-        Ok(Ok(rejection)) => {
+    let writer = evaluator.clone();
+    let write = tokio::spawn(async move { timeout(WRITE_TIMEOUT, writer.write(samples)).await.ok() });
+    match timeout_at(deadline, write).await.ok().and_then(Result::ok).flatten() {
+        Some(Ok(rejection)) => {
             assignments.mark_written(now_ms);
             if let Some(reason) = rejection {
                 tracing::warn!(group = %evaluator.key, reason, "incident labels were rejected by storage");
             }
         }
-        Ok(Err(reason)) => {
+        Some(Err(reason)) => {
             tracing::debug!(group = %evaluator.key, reason, "failed to store incident labels; will retry")
         }
-        Err(_) => tracing::debug!(group = %evaluator.key, "timed out storing incident labels; will retry"),
+        None => tracing::debug!(group = %evaluator.key, "timed out storing incident labels; will retry"),
     }
 }

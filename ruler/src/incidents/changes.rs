@@ -31,6 +31,9 @@ impl ServiceTopology {
         cause: Option<&ServiceId>,
         changes: &[&ServiceChange],
     ) -> Vec<String> {
+        if changes.is_empty() {
+            return Vec::new();
+        }
         let mut path = self.graph.call_path(service);
         if let Some(cause) = cause {
             path.entry(cause.clone()).or_insert(usize::MAX);
