@@ -48,7 +48,7 @@ impl ServiceCatalog {
         Self { by_name, identify: Box::new(identify) }
     }
 
-    /// Resolves an alert's labels. The cost is proportional to the size of the catalog.
+    /// Resolves an alert's labels. The cost can be proportional to the size of the catalog.
     pub(crate) fn identify(&self, alert: &Labels) -> AlertIdentity {
         (self.identify)(alert)
     }

@@ -38,6 +38,7 @@ pub struct AlertSubject {
 /// A snapshot of the catalog. An empty snapshot resolves alerts by their labels only.
 #[derive(Debug, Default)]
 pub struct AlertCatalog {
+    /// Sorted by pod.
     entries: Vec<CatalogEntry>,
     /// Every service, and whether its namespace is declared.
     services: BTreeMap<ServiceId, bool>,
@@ -67,6 +68,15 @@ impl AlertCatalog {
             }
             self.entries.push(entry);
         }
+        self.entries.sort_by(|a, b| a.resource.pod.cmp(&b.resource.pod));
+    }
+
+    /// Returns the entries of `pod`, or all entries if the pod is unknown. An alert storm can name thousands
+    /// of pods, and there is no time to search the whole catalog for each.
+    fn entries_for_pod(&self, pod: &str) -> &[CatalogEntry] {
+        let start = self.entries.partition_point(|entry| entry.resource.pod.as_str() < pod);
+        let end = self.entries.partition_point(|entry| entry.resource.pod.as_str() <= pod);
+        if pod.is_empty() || start == end { &self.entries[..] } else { &self.entries[start..end] }
     }
 
     /// Returns all services.
@@ -87,7 +97,7 @@ impl AlertCatalog {
     pub fn identify(&self, alert: &Labels) -> AlertSubject {
         let labels = normalize(alert);
         let own = resolve_labels(Signal::Metrics, &labels);
-        let mut services = merge_namesakes(&find_resources(&self.entries, &labels));
+        let mut services = merge_namesakes(&find_resources(self.entries_for_pod(&own.pod), &labels));
         if let Some(named) = named_service(&labels, &own) {
             let position = services.iter().position(|(service, _)| service.name == named.name);
             let named = position.map_or((named, true), |position| services.remove(position));
