@@ -171,6 +171,10 @@ async fn check_alerts(
     }
     ingester.import(&series("attribute", "bank", "production")).await?;
     wait_for_alert(alertmanager, latest, "attribute", &[("owner", "Attribute team")]).await?;
+    // `till` has no spans, so only `target_info` knows its namespace and its owner.
+    let target = "target_info{job=\"store/till\",team=\"Till team\"} 1\n";
+    ingester.import(&[target.to_owned(), series("untraced", "till", "production")].concat()).await?;
+    wait_for_alert(alertmanager, latest, "untraced", &[("owner", "Till team")]).await?;
 
     let other = wait_for_alert(alertmanager, latest, "other", &[]).await?;
     ensure!(other["labels"]["incident"] == "other:production/Broken web", "{other}");

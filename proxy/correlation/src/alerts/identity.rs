@@ -10,6 +10,7 @@ use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
+const TARGET_INFO: &str = "target_info";
 /// How long a resource stays known after its last data, so that an alert on a crashed pod finds its service.
 const LOOKBACK_MS: i64 = 30 * 60_000;
 /// Tolerance for senders whose clocks are ahead.
@@ -63,12 +64,29 @@ impl AlertCatalog {
             let has_spans = entry.signal == Signal::Traces;
             *self.services.entry(ServiceId::from(&entry.resource)).or_default() |=
                 has_spans || entry.labels.get("service_namespace").is_some();
-            if !entry.resource.pod.is_empty() && (has_spans || entry.labels.name() == "target_info") {
+            if !entry.resource.pod.is_empty() && (has_spans || entry.labels.name() == TARGET_INFO) {
                 self.instrumented_pods.insert(entry.resource.pod.clone());
             }
             self.entries.push(entry);
         }
         self.entries.sort_by(|a, b| a.resource.pod.cmp(&b.resource.pod));
+        self.declare_job_namespaces();
+    }
+
+    /// Trusts the prefix of `job` on `target_info` for the names that have no other declared service. For OTLP
+    /// metrics, the prefix is `service.namespace`. Scraped `target_info` series have a `service_name` label.
+    fn declare_job_namespaces(&mut self) {
+        let declared = self.services.iter().filter(|(_, is_declared)| **is_declared);
+        let declared_names: BTreeSet<String> = declared.map(|(service, _)| service.name.clone()).collect();
+        for CatalogEntry { labels, resource, .. } in &self.entries {
+            if labels.name() == TARGET_INFO
+                && labels.get("service_name").is_none()
+                && labels.get("job").is_some_and(|job| job.contains('/'))
+                && !declared_names.contains(&resource.service)
+            {
+                self.services.insert(ServiceId::from(resource), true);
+            }
+        }
     }
 
     /// Returns the entries of `pod`, or all entries if the pod is unknown. An alert storm can name thousands
@@ -210,6 +228,19 @@ mod tests {
             &["live:web"],
         );
         check(&[("client", "web"), ("server", "shop"), ("server_service_namespace", "eu")], &[":eu/shop"]);
+    }
+
+    #[test]
+    fn target_info_declares_the_namespace_of_a_service_without_spans() {
+        let entry = |pairs: &[(&str, &str)]| {
+            let (signal, labels) = (Signal::Metrics, Labels::from_pairs(pairs.iter().copied()));
+            let resource = resolve_labels(signal, &labels);
+            CatalogEntry { resource, signal, labels, first_seen_ms: 0, last_seen_ms: 0 }
+        };
+        let mut catalog = AlertCatalog::default();
+        catalog.add(vec![entry(&[("job", "k8s/web")]), entry(&[("__name__", TARGET_INFO), ("job", "store/web")])]);
+        let declared = catalog.services().into_iter().filter(|found| found.is_declared);
+        assert_eq!(declared.map(|found| found.service.to_string()).collect::<Vec<_>>(), ["store/web"]);
     }
 
     #[test]
