@@ -140,9 +140,14 @@ async fn check_alerts(
     let series = |case: &str, name: &str, environment: &str| {
         format!("broken{{case=\"{case}\",job=\"k8s/{name}\",env=\"{environment}\"}} 1\n")
     };
-    ingester
-        .import(&[series("slow", "web", "production"), series("failing", "web", "staging")].concat())
-        .await?;
+    let first_series = [
+        series("slow", "web", "production"),
+        series("failing", "web", "staging"),
+        // `till` has no spans, so only `target_info` knows its namespace and its owner.
+        series("untraced", "till", "production"),
+        "target_info{job=\"store/till\",team=\"Till team\"} 1\n".to_owned(),
+    ];
+    ingester.import(&first_series.concat()).await?;
     ingester.clone().with_tenant("other").import(&series("other", "web", "production")).await?;
     let latest = &mut Notifications::new();
     let expected = [
@@ -171,9 +176,6 @@ async fn check_alerts(
     }
     ingester.import(&series("attribute", "bank", "production")).await?;
     wait_for_alert(alertmanager, latest, "attribute", &[("owner", "Attribute team")]).await?;
-    // `till` has no spans, so only `target_info` knows its namespace and its owner.
-    let target = "target_info{job=\"store/till\",team=\"Till team\"} 1\n";
-    ingester.import(&[target.to_owned(), series("untraced", "till", "production")].concat()).await?;
     wait_for_alert(alertmanager, latest, "untraced", &[("owner", "Till team")]).await?;
 
     let other = wait_for_alert(alertmanager, latest, "other", &[]).await?;

@@ -283,7 +283,12 @@ fn with_tenant_prefix(mut incident: Incident, tenant: &Tenant) -> Incident {
 
 /// Stores the incident labels for the next ruler of the group. The write continues in the background after
 /// `deadline`. A failed or late write is repeated with the next notification.
-async fn write_assignments(evaluator: &GroupEvaluator, assignments: &mut IncidentAssignments, now_ms: i64, deadline: Instant) {
+async fn write_assignments(
+    evaluator: &GroupEvaluator,
+    assignments: &mut IncidentAssignments,
+    now_ms: i64,
+    deadline: Instant,
+) {
     let samples = assignments.samples_to_write(now_ms);
     if samples.is_empty() {
         return;

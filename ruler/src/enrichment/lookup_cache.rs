@@ -105,7 +105,8 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
             }
         }
         let (result_tx, result) = watch::channel(None);
-        let entry = CacheEntry { started: Instant::now(), result: result.clone(), previous: previous.clone() };
+        let entry =
+            CacheEntry { started: Instant::now(), result: result.clone(), previous: previous.clone() };
         entries.insert(key.clone(), entry);
         let (future, shutdown) = (lookup(), self.shutdown.clone());
         tokio::spawn(async move {

@@ -238,7 +238,10 @@ mod tests {
             CatalogEntry { resource, signal, labels, first_seen_ms: 0, last_seen_ms: 0 }
         };
         let mut catalog = AlertCatalog::default();
-        catalog.add(vec![entry(&[("job", "k8s/web")]), entry(&[("__name__", TARGET_INFO), ("job", "store/web")])]);
+        catalog.add(vec![
+            entry(&[("job", "k8s/web")]),
+            entry(&[("__name__", TARGET_INFO), ("job", "store/web")]),
+        ]);
         let declared = catalog.services().into_iter().filter(|found| found.is_declared);
         assert_eq!(declared.map(|found| found.service.to_string()).collect::<Vec<_>>(), ["store/web"]);
     }
