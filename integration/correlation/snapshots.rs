@@ -220,8 +220,16 @@ async fn includes_span_metrics_service_graph_and_changes() -> Result<()> {
     let start = fixture.start_s.to_string();
     let change = [("service", "pay"), ("version", "2.0.1"), ("time", start.as_str())];
     client.post_form("/api/v1/changes", &change).await?.success()?;
-    let parameters = [("name", "now"), ("service", "pay"), ("service", "typo"), ("start", start.as_str())];
+    let tomorrow = (fixture.start_s + 86_400).to_string();
+    let parameters = [
+        ("name", "now"),
+        ("service", "pay"),
+        ("service", "typo"),
+        ("start", start.as_str()),
+        ("end", tomorrow.as_str()),
+    ];
     let created = client.post_form(PATH, &parameters).await?.success()?.json()?;
+    ensure!(created["data"]["end"].as_i64().is_some_and(|end_s| end_s <= now_ms() / 1000), "{created}");
     ensure!(created["warnings"] == json!(["service \"typo\" has no data in the time range"]), "{created}");
     for (metric, label) in [(calls, "service"), (edges, "server")] {
         let path = format!("/api/v1/label/{label}/values");

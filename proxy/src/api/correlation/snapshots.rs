@@ -19,12 +19,14 @@ pub(super) async fn create(
     let (tenant, params) = (context.tenants.single()?.clone(), &context.params);
     let start_ms =
         params.time("start")?.ok_or_else(|| Error::invalid_parameter("start", "a start time is required"))?;
+    // A later end would pin future traces, and describe data that the copy cannot contain.
+    let end_ms = params.time("end")?.map_or(context.now_ms, |end_ms| end_ms.min(context.now_ms));
     let request = SnapshotRequest {
         name: params.get("name").to_owned(),
         services: params.all("service").map(str::to_owned).collect(),
         namespace: params.get("namespace").to_owned(),
         environment: params.get("environment").to_owned(),
-        period: Period::new("time range", start_ms, params.time("end")?.unwrap_or(context.now_ms))?,
+        period: Period::new("time range", start_ms, end_ms)?,
     };
     let config = proxy.config();
     let quota =
