@@ -108,10 +108,9 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
             RequiredPermission::ForTenant(Permission::Admin)
         }
-        ["api", "v1", "snapshots", ..] if !is_read => RequiredPermission::ForTenant(Permission::Admin),
-        // Listed before the patterns that match a last segment, which a table could have as its name.
-        ["api", "v1", "tags", ..] if is_read => RequiredPermission::ForTenant(Permission::Read),
-        ["api", "v1", "tags", ..] => RequiredPermission::ForTenant(Permission::Admin),
+        // Listed before the patterns that match a last segment, which could be a table or snapshot name.
+        ["api", "v1", "tags" | "snapshots", ..] if is_read => RequiredPermission::ForTenant(Permission::Read),
+        ["api", "v1", "tags" | "snapshots", ..] => RequiredPermission::ForTenant(Permission::Admin),
         // The other admin routes affect the whole cluster.
         ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
         // Clients that only write also call these routes.
@@ -175,6 +174,7 @@ mod tests {
             ("POST", "/api/v1/snapshots", admin),
             ("DELETE", "/api/v1/snapshots/outage", admin),
             ("GET", "/api/v1/snapshots/outage", read),
+            ("GET", "/api/v1/snapshots/Export", read),
             ("POST", "/prometheus/config/v1/rules/shop", admin),
             ("DELETE", "/loki/api/v1/rules/shop/group", admin),
             ("GET", "/api/prom/rules", read),
