@@ -43,7 +43,7 @@ fn parse_request(proxy: &Proxy, context: &RequestContext) -> Result<CorrelateReq
     }
     let tenant = context.tenants.single()?;
     let mut source_links = proxy.config().source_links.clone();
-    source_links.retain(|entry| entry.tenant_name() == tenant.as_str());
+    source_links.retain(|entry| entry.tenant_name() == tenant.owner_name());
     Ok(CorrelateRequest {
         start: parse_start(params)?,
         time_ms: params.time("time")?,
