@@ -78,9 +78,8 @@ impl Fixture {
         let line = |second: i64| json!([self.time_ns(second, 1), "level=info ok", { "trace_id": trace_id(service, second) }]);
         let mut values: Vec<Value> = (-MARGIN_S..RANGE_S + MARGIN_S).map(line).collect();
         let burst = if service == "pay" { BURST_LINES } else { 0 };
-        values.extend(
-            (0..burst).map(|number| json!([self.time_ns(30, 2), format!("level=error n={}", number / 2)])),
-        );
+        values
+            .extend((0..burst).map(|number| json!([self.time_ns(30, 2), format!("level=error n={number}")])));
         json!({ "stream": { "service_name": service }, "values": values })
     }
 
