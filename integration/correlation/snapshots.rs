@@ -78,9 +78,8 @@ impl Fixture {
         let line = |second: i64| json!([self.time_ns(second, 1), "level=info ok", { "trace_id": trace_id(service, second) }]);
         let mut values: Vec<Value> = (-MARGIN_S..RANGE_S + MARGIN_S).map(line).collect();
         let burst = if service == "pay" { BURST_LINES } else { 0 };
-        values.extend(
-            (0..burst).map(|number| json!([self.time_ns(30, 2), format!("level=error n={}", number / 2)])),
-        );
+        values
+            .extend((0..burst).map(|number| json!([self.time_ns(30, 2), format!("level=error n={number}")])));
         json!({ "stream": { "service_name": service }, "values": values })
     }
 
@@ -220,8 +219,16 @@ async fn includes_span_metrics_service_graph_and_changes() -> Result<()> {
     let start = fixture.start_s.to_string();
     let change = [("service", "pay"), ("version", "2.0.1"), ("time", start.as_str())];
     client.post_form("/api/v1/changes", &change).await?.success()?;
-    let parameters = [("name", "now"), ("service", "pay"), ("service", "typo"), ("start", start.as_str())];
+    let tomorrow = (fixture.start_s + 86_400).to_string();
+    let parameters = [
+        ("name", "now"),
+        ("service", "pay"),
+        ("service", "typo"),
+        ("start", start.as_str()),
+        ("end", tomorrow.as_str()),
+    ];
     let created = client.post_form(PATH, &parameters).await?.success()?.json()?;
+    ensure!(created["data"]["end"].as_i64().is_some_and(|end_s| end_s <= now_ms() / 1000), "{created}");
     ensure!(created["warnings"] == json!(["service \"typo\" has no data in the time range"]), "{created}");
     for (metric, label) in [(calls, "service"), (edges, "server")] {
         let path = format!("/api/v1/label/{label}/values");
