@@ -1,5 +1,6 @@
 //! Tests of the entire store against real RocksDB in temporary directories, and their shared fixtures.
 
+mod archives;
 mod catalog;
 mod compaction;
 mod corruption;

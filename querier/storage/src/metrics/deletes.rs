@@ -258,11 +258,13 @@ impl TombstoneSet {
         self.last_sampling.get(tenant).map(|(end_ms, _)| *end_ms)
     }
 
-    /// Returns the sequence numbers of the sampling tombstones that hide traces in `[from_ms, until_ms]`, in
-    /// ascending order.
-    pub(crate) fn sampled_in(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Seq> {
+    /// Returns the sequence numbers of the tombstones at which a generation in `[from_ms, until_ms]` must end,
+    /// in ascending order. Trace sampling and the deletion of an archive leave their data in the memtables,
+    /// and a tombstone applies only to generations that end before its entry.
+    pub(crate) fn generation_boundaries(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Seq> {
         let is_applicable = move |tombstone: &&Arc<Tombstone>| {
-            tombstone.hides_traces() && tombstone.may_hide(Seq(0), from_ms, until_ms)
+            (tombstone.hides_traces() || tombstone.deletes_archive())
+                && tombstone.may_hide(Seq(0), from_ms, until_ms)
         };
         self.iter().filter(is_applicable).map(|tombstone| tombstone.seq)
     }

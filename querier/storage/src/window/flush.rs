@@ -99,13 +99,11 @@ impl Shard {
         let window = self.windows.get(&window_ms).filter(|_| self.corruption.is_none())?;
         let committed = self.committed;
         let first_sealed_seq = window.sealed.first()?.through;
-        // A generation must not mix spans from before and after a sampling tombstone, because sampling
-        // applies only to the earlier spans.
         let until_ms = window_ms.saturating_add(self.window_len_ms() - 1);
-        let sampling_seq =
-            self.tombstones.sampled_in(window_ms, until_ms).find(|seq| *seq > first_sealed_seq);
+        let boundary_seq =
+            self.tombstones.generation_boundaries(window_ms, until_ms).find(|seq| *seq > first_sealed_seq);
         let is_flushable = |memtable: &&Arc<MemTable>| {
-            memtable.last_modified_seq() <= committed && sampling_seq.is_none_or(|seq| memtable.through < seq)
+            memtable.last_modified_seq() <= committed && boundary_seq.is_none_or(|seq| memtable.through < seq)
         };
         let memtables: Vec<_> = window.sealed.iter().take_while(is_flushable).cloned().collect();
         let through = memtables.last()?.through;
