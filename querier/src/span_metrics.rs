@@ -254,8 +254,8 @@ impl SourceShard {
             return;
         }
         if !has_edge_scopes {
-            // An older version ended this period and may have delivered it. The counts must go to the same
-            // series again, because only the shards of those series recognize the duplicate.
+            // An older version may deliver this period too, before or after a failover. Both must use the same
+            // series, because only the shards of those series recognize the duplicate.
             for (_, counts) in &mut counts {
                 counts.edges = edges::remove_scopes(std::mem::take(&mut counts.edges));
             }

@@ -112,6 +112,14 @@ impl ReplicaManager {
         self.check_replicas_support(handle, storage::ARCHIVES_SINCE, "tag tables, changes and snapshots")
     }
 
+    /// Returns whether every replica that can become primary labels service graph edges with namespaces and
+    /// environments. An older replica would deliver a period again to other series, which counts it twice.
+    /// These labels were released together with archives.
+    pub(crate) fn supports_edge_scopes(self: &Arc<Self>, handle: &ReplicaHandle) -> bool {
+        self.cluster.map().format_level >= ARCHIVES_FORMAT_LEVEL
+            || self.check_archives_supported(handle).is_ok()
+    }
+
     fn check_replicas_support(
         self: &Arc<Self>,
         handle: &ReplicaHandle,

@@ -31,7 +31,9 @@ impl WriteJob {
         let _wake = WalWakeGuard(&self.replicas.store);
         let end = |(handle, delivered_seq): &(Arc<ReplicaHandle>, Seq)| {
             let epoch = handle.inspect_machine(|machine| machine.view().epoch);
-            let validate = || Ok(self.replicas.store.span_period_end_entry(*delivered_seq, epoch));
+            let has_edge_scopes = self.replicas.supports_edge_scopes(handle);
+            let validate =
+                || Ok(self.replicas.store.span_period_end_entry(*delivered_seq, epoch, has_edge_scopes));
             self.append(handle, epoch, validate).unwrap_or_else(AppendOutcome::Failed)
         };
         shards.iter().map(end).collect()

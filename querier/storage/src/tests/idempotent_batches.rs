@@ -93,7 +93,7 @@ fn spans_stay_in_backlog_until_counted_and_retries_are_ignored() {
     node.reopen();
     let retry = node.write(0, request());
     assert_eq!((retry.spans, retry.duplicates), (0, 2));
-    append(&node, node.store().span_period_end_entry(Seq(0), Epoch(1)));
+    append(&node, node.store().span_period_end_entry(Seq(0), Epoch(1), true));
     let found = node.store().spans_to_count(shard, Seq(0), u64::MAX).unwrap();
     let [(Seq(1), SpanEntry::Spans(tenant, section)), (Seq(2), end)] = &found[..] else {
         panic!("{found:?}")
@@ -103,7 +103,7 @@ fn spans_stay_in_backlog_until_counted_and_retries_are_ignored() {
     // Each period end confirms the delivery of the earlier periods, so the backlog is empty after a few
     // periods.
     for seq in 2..6 {
-        append(&node, node.store().span_period_end_entry(Seq(seq), Epoch(1)));
+        append(&node, node.store().span_period_end_entry(Seq(seq), Epoch(1), true));
     }
     assert!(!node.store().has_spans_to_count(shard));
     node.store().flush().unwrap();

@@ -79,7 +79,7 @@ pub enum SpanEntry {
         /// The epoch in which the entry was written.
         epoch: Epoch,
         /// Whether the period's service graph edges are labeled with namespaces and environments. This is
-        /// false if an older version wrote the entry.
+        /// false if an older version may deliver the period.
         has_edge_scopes: bool,
     },
 }
@@ -212,8 +212,16 @@ impl Store {
     /// Returns an entry that ends a period and records that metrics have been delivered up to the period end
     /// `delivered`. The caller must append the entry in `epoch`.
     #[must_use]
-    pub fn span_period_end_entry(&self, delivered: Seq, epoch: Epoch) -> ValidatedBatch {
-        ValidatedBatch { payload: period_end_payload(delivered, epoch, true), ..ValidatedBatch::default() }
+    pub fn span_period_end_entry(
+        &self,
+        delivered: Seq,
+        epoch: Epoch,
+        has_edge_scopes: bool,
+    ) -> ValidatedBatch {
+        ValidatedBatch {
+            payload: period_end_payload(delivered, epoch, has_edge_scopes),
+            ..ValidatedBatch::default()
+        }
     }
 }
 
