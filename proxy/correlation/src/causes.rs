@@ -157,13 +157,15 @@ pub async fn find_causes(
     Ok(CausesReport { verdict, causes, window, baseline })
 }
 
-/// Returns the changes since the baseline, newest first. An earlier change cannot explain a difference from it.
+/// Returns the changes since the middle of the baseline, newest first. An earlier change affects most of the
+/// baseline too, so it cannot explain a difference.
 async fn list_recent_changes(
     session: &CorrelationSession<'_>,
     samples: &SampleComparison,
 ) -> Result<Vec<Change>, Error> {
     let (window, baseline) = (samples.window.period, samples.baseline.period);
-    let start_ms = baseline.end_ms.clamp(window.start_ms - MAX_CHANGE_AGE_MS, window.start_ms).max(0);
+    let middle_ms = baseline.start_ms.midpoint(baseline.end_ms);
+    let start_ms = middle_ms.clamp(window.start_ms - MAX_CHANGE_AGE_MS, window.start_ms).max(0);
     let changes = list_changes(session, Period { start_ms, ..window }).await;
     Ok(session.skip_over_limit("changes", changes)?.unwrap_or_default())
 }

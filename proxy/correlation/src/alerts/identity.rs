@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, find_resources, resolve_labels};
+use tricord_proxy_engine::catalog::{
+    CatalogEntry, ResourceIdentity, add_label_aliases, find_resources, resolve_labels,
+};
 
 use crate::period::Period;
 use crate::resource::ServiceId;
@@ -113,7 +115,7 @@ impl AlertCatalog {
     /// the catalog does not list services that only the service graph knows.
     #[must_use]
     pub fn identify(&self, alert: &Labels) -> AlertSubject {
-        let labels = normalize(alert);
+        let labels = add_label_aliases(alert);
         let own = resolve_labels(Signal::Metrics, &labels);
         let mut services = merge_namesakes(&find_resources(self.entries_for_pod(&own.pod), &labels));
         if let Some(named) = named_service(&labels, &own) {
@@ -136,25 +138,6 @@ impl AlertCatalog {
             environment: own.environment,
         }
     }
-}
-
-/// Adds the usual series labels to an alert on a TraceQL query or on a service graph edge.
-fn normalize(alert: &Labels) -> Labels {
-    // Unrelated metrics also have a `server` label, so require `client` too.
-    let is_edge = alert.get("client").is_some() && alert.get("service").is_none();
-    let mut labels = alert.to_builder();
-    for (name, value) in alert.iter() {
-        let alias = match name {
-            "server" if is_edge => "service_name".to_owned(),
-            "server_service_namespace" => "service_namespace".to_owned(),
-            "server_deployment_environment_name" => "deployment_environment_name".to_owned(),
-            _ => name.strip_prefix("resource.").unwrap_or(name).replace('.', "_"),
-        };
-        if labels.get(&alias).is_none() {
-            labels.set(&alias, value);
-        }
-    }
-    labels.finish()
 }
 
 /// Returns the service that `service_name`, `service` or `job` names. `own` is the resolution of `labels`.

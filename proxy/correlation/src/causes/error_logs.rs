@@ -7,8 +7,9 @@ use tricord_model::logs::DETECTED_LEVEL;
 use tricord_proxy_engine::Error;
 
 use super::finding::{Evidence, EvidenceKind, Finding, format_proportion, rate_increase_score};
-use super::sample::{ERROR_LEVELS, SampleComparison};
+use super::sample::SampleComparison;
 use crate::QueryLanguage;
+use crate::log_fields::ERROR_LEVELS;
 use crate::period::Period;
 use crate::resource::{ServiceId, any_of};
 use crate::session::CorrelationSession;

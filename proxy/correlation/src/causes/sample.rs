@@ -11,12 +11,11 @@ use tricord_model::TraceId;
 use tricord_model::logs::DETECTED_LEVEL;
 
 use super::phrases::phrases;
+use crate::log_fields::ERROR_LEVELS;
 use crate::period::Period;
 use crate::resource::{ResourceId, ServiceId};
 use crate::trace_analysis::{CalledPeer, SpanProfile, TraceProfile};
 
-/// The values of `detected_level` that indicate an error.
-pub(super) const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
 /// Example lines are truncated to this many characters.
 const MAX_EXAMPLE_CHARS: usize = 200;
 

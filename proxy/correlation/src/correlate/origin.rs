@@ -6,7 +6,7 @@ use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 use super::example::Example;
 use super::neighbor::Neighbor;
 use super::scope::unique_value;
-use crate::changes::{Change, list_changes};
+use crate::changes::{Change, list_recorded_changes};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
@@ -42,7 +42,7 @@ pub(super) async fn link_examples(
     let mut older_changes = Vec::new();
     if needs_older_changes {
         let period = Period { start_ms: (period.start_ms - DEPLOYMENT_LOOKBACK_MS).max(0), ..period };
-        let result = Box::pin(list_changes(session, period)).await;
+        let result = Box::pin(list_recorded_changes(session, period)).await;
         older_changes =
             session.skip_over_limit("the revisions of older deployments", result)?.unwrap_or_default();
     }
