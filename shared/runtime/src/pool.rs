@@ -8,6 +8,9 @@ use std::thread::available_parallelism;
 use prometheus_client::metrics::gauge::Gauge;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::task::spawn_blocking;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::Instrument;
 
 use crate::fair_scheduler::{self, TenantContext};
 use crate::gauge_guard::GaugeGuard;
@@ -68,12 +71,23 @@ impl BlockingPool {
         submitter: TaskSubmitter,
         work: impl FnOnce() -> R + Send + 'static,
     ) -> R {
-        let permit = {
-            let _waiting = GaugeGuard::new(&self.waiting_gauge);
-            let _count = QueuedGuard::new(&self.waiting);
-            Arc::clone(submitter.throttled_permits.as_ref().unwrap_or(&self.permits)).acquire_owned().await
+        let permits = Arc::clone(submitter.throttled_permits.as_ref().unwrap_or(&self.permits));
+        let joined = match Arc::clone(&permits).try_acquire_owned() {
+            Ok(permit) => spawn_blocking(self.instrument_work(Some(permit), submitter, work)).await,
+            Err(_) => {
+                // The semaphore assigns permits to waiters even if nothing polls them, such as the futures of a
+                // buffered stream whose consumer is itself waiting for a permit. A separate task cannot stall.
+                let guards = (GaugeGuard::new(&self.waiting_gauge), QueuedGuard::new(&self.waiting));
+                let pool = self.clone();
+                let queued = async move {
+                    let permit = permits.acquire_owned().await;
+                    drop(guards);
+                    spawn_blocking(pool.instrument_work(permit.ok(), submitter, work)).await
+                };
+                AbortOnDropHandle::new(tokio::spawn(queued.in_current_span())).await.unwrap_or_else(Err)
+            }
         };
-        match tokio::task::spawn_blocking(self.instrument_work(permit.ok(), submitter, work)).await {
+        match joined {
             Ok(result) => result,
             Err(error) => match error.try_into_panic() {
                 Ok(panic) => std::panic::resume_unwind(panic),
@@ -111,7 +125,7 @@ impl BlockingPool {
     pub fn spawn(&self, work: impl FnOnce() + Send + 'static) {
         let submitter = TaskSubmitter::current();
         if let Some(permit) = self.try_acquire_permit(&submitter) {
-            tokio::task::spawn_blocking(self.instrument_work(Some(permit), submitter, work));
+            spawn_blocking(self.instrument_work(Some(permit), submitter, work));
         } else {
             let pool = self.clone();
             tokio::spawn(async move { pool.run_for(submitter, work).await });
@@ -155,16 +169,16 @@ impl TaskSubmitter {
     }
 }
 
-struct QueuedGuard<'a>(&'a AtomicI64);
+struct QueuedGuard(Arc<AtomicI64>);
 
-impl<'a> QueuedGuard<'a> {
-    fn new(count: &'a AtomicI64) -> Self {
+impl QueuedGuard {
+    fn new(count: &Arc<AtomicI64>) -> Self {
         count.fetch_add(1, Ordering::Relaxed);
-        Self(count)
+        Self(Arc::clone(count))
     }
 }
 
-impl Drop for QueuedGuard<'_> {
+impl Drop for QueuedGuard {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -228,6 +242,18 @@ mod tests {
         assert_eq!(results.into_iter().map(Result::unwrap).sum::<i32>(), 120);
         assert!(max_running.load(Ordering::SeqCst) <= 2);
         assert_eq!(pool.waiting(), 0);
+    }
+
+    #[tokio::test]
+    async fn waiter_that_is_not_polled_does_not_block_the_pool() {
+        let pool = BlockingPool::new(1);
+        let permit = pool.permits.try_acquire().unwrap();
+        let mut stalled = Box::pin(pool.run(|| 1));
+        assert_eq!(futures::FutureExt::now_or_never(&mut stalled), None);
+        drop(permit);
+        let second = tokio::time::timeout(std::time::Duration::from_secs(30), pool.run(|| 2));
+        assert_eq!(second.await.unwrap(), 2);
+        assert_eq!(stalled.await, 1);
     }
 
     #[test]
