@@ -262,6 +262,8 @@ async fn snapshots_are_private_and_read_only() -> Result<()> {
     for path in ["/api/v1/admin/tsdb/delete_series", "/loki/api/v1/delete", "/api/v1/traces/pin", PATH] {
         check_error(&shop.post(path, &header, "").await?, 400, "read-only")?;
     }
+    let upload = shop.request("PUT", "/api/v1/tags/owners?snapshot=outage", "service,team\npay,a\n").await?;
+    check_error(&upload, 400, "read-only")?;
     shop.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "requests_total")]).await?.success()?;
     fixture.check_results(&shop, "outage", &expected).await?;
 

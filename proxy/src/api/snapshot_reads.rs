@@ -27,12 +27,20 @@ pub(super) async fn resolve_tenants(
     // A nested router removes its prefix from the URI.
     let uri = request.extensions.get::<OriginalUri>().map_or(&request.uri, |original| &original.0);
     if !tricord_auth::is_query(&request.method, uri.path()) {
-        return Err(Error::BadData(
-            "snapshots are read-only; remove the X-Tricord-Snapshot header and the snapshot parameter"
-                .to_owned(),
-        ));
+        return Err(read_only_error());
     }
     Ok(snapshots::open(proxy.engine(), tenants.single()?, name).await?.into())
+}
+
+/// Fails if a write names a snapshot. It is for handlers that do not extract a request context.
+pub(super) fn reject_snapshot(headers: &HeaderMap, params: &RequestParams) -> Result<(), Error> {
+    requested_snapshot(headers, params)?.map_or(Ok(()), |_| Err(read_only_error()))
+}
+
+fn read_only_error() -> Error {
+    Error::BadData(
+        "snapshots are read-only; remove the X-Tricord-Snapshot header and the snapshot parameter".to_owned(),
+    )
 }
 
 /// Returns the snapshot name in the header or the parameter. An empty value selects the live data.

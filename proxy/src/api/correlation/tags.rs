@@ -13,6 +13,7 @@ use crate::api::context::RequestContext;
 use crate::api::params::decode_pairs;
 use crate::api::reply::{ErrorReply, JsonReply};
 use crate::api::response::ApiResponse;
+use crate::api::snapshot_reads::reject_snapshot;
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
@@ -79,6 +80,7 @@ pub(super) async fn put_table(
 ) -> Result<JsonReply, ErrorReply> {
     let params = decode_pairs(uri.query().unwrap_or_default().as_bytes()).collect();
     let context = RequestContext::from_headers_and_params(&headers, params)?;
+    reject_snapshot(&headers, &context.params)?;
     let dates =
         DateOptions::from_parameters(context.params.get("date_order"), context.params.get("timezone"))?;
     let upload = async {
