@@ -35,7 +35,8 @@ struct Call {
 impl Call {
     /// Returns the resource spans of a trace that starts at `start_ms`.
     fn to_resources(&self, start_ms: i64) -> [Value; 2] {
-        let trace_id = format!("{:016x}{start_ms:016x}", u8::from(self.is_failed));
+        // Span metrics deduplicate spans by the last 8 bytes of the trace ID, so these must be unique.
+        let trace_id = format!("{start_ms:031x}{}", u8::from(self.is_failed));
         let duration_ms = self.duration_ms + start_ms / 1000 % 3;
         let span = |id: i64, kind: u32| {
             let parent = if id == 1 { String::new() } else { format!("{:016x}", id - 1) };
