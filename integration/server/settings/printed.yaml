@@ -149,6 +149,8 @@ proxy:
   source_links:
   - service: shop
     build_path_prefix: /opt/shop
+  max_snapshots: 7
+  max_snapshot_bytes: 3GiB
 rules:
   evaluation_interval: 30s
   query_offset: 5s

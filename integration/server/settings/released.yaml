@@ -117,6 +117,8 @@ proxy:
   enable_admin_api: true
   cors_origins: []
   source_links: [{ service: shop, build_path_prefix: /opt/shop }]
+  max_snapshots: 7
+  max_snapshot_bytes: 3GiB
 rules:
   evaluation_interval: 30s
   query_offset: 5s
