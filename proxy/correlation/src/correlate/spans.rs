@@ -1,7 +1,6 @@
 //! Counts related spans and fetches examples: failed spans first, then slow spans.
 
 use std::cmp::Reverse;
-use std::collections::BTreeSet;
 
 use futures::future::try_join;
 use tricord_model::{Signal, SpanRecord, TraceId};
@@ -18,87 +17,49 @@ use super::neighbor::{Neighbor, NeighborSearch, run_all};
 use crate::period::Period;
 use crate::session::CorrelationSession;
 
-/// `by()` takes five attributes, and one is the status.
-const MAX_GROUPING_ATTRIBUTES: usize = 4;
 /// The duration threshold admits this many spans per slow example, because a slow trace has several slow spans.
 const SLOW_SPANS_PER_EXAMPLE: u64 = 4;
 /// Larger traces are not loaded for an example.
 const MAX_EXAMPLE_TRACE_SPANS: u32 = 10_000;
-
-/// Selections that one query counts, grouped by the resource attributes that they refer to.
-struct CountBatch<'a> {
-    attributes: BTreeSet<String>,
-    selections: Vec<GroupSelection<'a>>,
-}
-
-impl CountBatch<'_> {
-    fn uses_rollups(&self) -> bool {
-        self.attributes.iter().all(|name| name == SERVICE_NAME)
-    }
-}
-
-/// Packs the selections into few batches. Selections that roll-ups can count are kept apart from those that need
-/// a scan.
-fn build_batches(selections: Vec<GroupSelection<'_>>) -> Vec<CountBatch<'_>> {
-    let mut batches: Vec<CountBatch<'_>> = Vec::new();
-    for selection in selections {
-        let attributes =
-            selection.alternatives.iter().flatten().map(|matcher| matcher.name.clone()).collect();
-        let added = CountBatch { attributes, selections: vec![selection] };
-        let index = batches.iter().position(|batch| {
-            batch.uses_rollups() == added.uses_rollups()
-                && batch.attributes.union(&added.attributes).count() <= MAX_GROUPING_ATTRIBUTES
-        });
-        match index {
-            Some(index) => {
-                batches[index].attributes.extend(added.attributes);
-                batches[index].selections.extend(added.selections);
-            }
-            None => batches.push(added),
-        }
-    }
-    batches
-}
 
 pub(super) async fn find_group_spans(
     search: NeighborSearch<'_>,
     groups: &[ResourceGroup],
     period: Period,
 ) -> Result<Vec<Neighbor>, Error> {
+    // One query counts all selections by service name from the roll-ups. The others need a scan each, which is
+    // faster than one grouped scan because it can skip blocks.
+    let (by_name, scanned): (Vec<_>, Vec<_>) = select_groups(search.scope, groups, Signal::Traces)
+        .into_iter()
+        .partition(|selection| selection.alternatives.iter().flatten().all(|one| one.name == SERVICE_NAME));
+    let batches = scanned.into_iter().map(|selection| vec![selection]).chain([by_name]);
     let mut queries = Vec::new();
-    for batch in build_batches(select_groups(search.scope, groups, Signal::Traces)) {
+    for batch in batches.filter(|batch| !batch.is_empty()) {
         queries.push(count_batch(search, batch, period));
     }
     let neighbors = run_all(queries).await?;
     Ok(neighbors.into_iter().flatten().collect())
 }
 
+/// Counts one selection, or several that refer only to the service name.
 async fn count_batch(
     search: NeighborSearch<'_>,
-    batch: CountBatch<'_>,
+    selections: Vec<GroupSelection<'_>>,
     period: Period,
 ) -> Result<Vec<Neighbor>, Error> {
-    let CountBatch { attributes, selections } = batch;
     let is_shared = selections.len() > 1;
-    let attributes = if is_shared { Vec::from_iter(attributes) } else { Vec::new() };
     let union: Vec<_> = selections.iter().flat_map(|selection| selection.alternatives.clone()).collect();
-    let rows = count_spans(search.session, &format_span_condition(&union), &attributes, period).await?;
+    let rows = count_spans(search.session, &format_span_condition(&union), is_shared, period).await?;
 
     let mut neighbors = Vec::new();
     for GroupSelection { group, alternatives } in selections {
         let condition = format_span_condition(&alternatives);
         let query = format!("{{ {condition} }}");
         let mut neighbor = Neighbor::new(group.relation, &group.target, Signal::Traces, query, period);
-        for row in &rows {
-            let is_match = !is_shared
-                || alternatives.iter().any(|matchers| {
-                    matchers
-                        .iter()
-                        .all(|matcher| matcher.matches(group_value(row, &attributes, &matcher.name)))
-                });
-            if is_match {
-                add_count(&mut neighbor, row);
-            }
+        let is_selected =
+            |name: &str| alternatives.iter().any(|matchers| matchers.iter().all(|one| one.matches(name)));
+        for row in rows.iter().filter(|row| !is_shared || is_selected(service_name(row))) {
+            add_count(&mut neighbor, row);
         }
         if group.has_examples {
             add_examples(search, &mut neighbor, &condition).await?;
@@ -114,7 +75,7 @@ pub(super) async fn find_id_spans(search: NeighborSearch<'_>, id: &IdSearch) -> 
     let condition = search.scope.restrict_spans(condition);
     let query = format!("{{ {condition} }}");
     let mut neighbor = Neighbor::new(id.relation, &id.target, Signal::Traces, query, id.period);
-    let rows = count_spans(search.session, &condition, &[], id.period).await?;
+    let rows = count_spans(search.session, &condition, false, id.period).await?;
     for row in &rows {
         add_count(&mut neighbor, row);
     }
@@ -122,23 +83,23 @@ pub(super) async fn find_id_spans(search: NeighborSearch<'_>, id: &IdSearch) -> 
     Ok(vec![neighbor])
 }
 
-/// Counts spans by the resource `attributes`, followed by the status.
+/// Counts spans by status, and first by service name if `by_service` is set.
 async fn count_spans(
     session: &CorrelationSession<'_>,
     condition: &str,
-    attributes: &[String],
+    by_service: bool,
     period: Period,
 ) -> Result<Vec<TimeSeries>, Error> {
-    let grouping = attributes.iter().map(|name| format!("resource.{name}, ")).collect::<Vec<_>>().concat();
+    let grouping = if by_service { "resource.service.name, " } else { "" };
     let query = format!("{{ {condition} }} | count_over_time() by ({grouping}status)");
     let result = session.evaluate_traceql(&query, period).await;
     Ok(session.skip_over_limit("some related spans", result)?.unwrap_or_default())
 }
 
-/// Returns a row's value of one of the `attributes` that it is grouped by, or an empty string.
-fn group_value<'a>(row: &'a TimeSeries, attributes: &[String], name: &str) -> &'a str {
-    match attributes.iter().zip(&row.labels).find(|(attribute, _)| *attribute == name) {
-        Some((_, (_, Value::Text(text)))) if text != "nil" => text,
+/// Returns the service name of a row that is grouped by it, or an empty string.
+fn service_name(row: &TimeSeries) -> &str {
+    match row.labels.first() {
+        Some((_, Value::Text(text))) if text != "nil" => text,
         _ => "",
     }
 }
