@@ -107,6 +107,8 @@ async fn services_and_resources_join_every_spelling() -> Result<()> {
     let fields = ["/environment", "/service", "/signals", "/instances", "/versions", "/requests", "/errors"];
     check_rows(services, &fields, expected)?;
     ensure!(services[1]["error_ratio"] == 0.2 && services[1]["first_seen"] == time_s, "{services}");
+    // The rate covers only the time since the first span, not the whole hour.
+    ensure!(services[1]["request_rate"].as_f64() > Some(10.0 / 1800.0), "{services}");
     // `cart` is measured from its spans, and `web` in the form that roll-ups serve.
     ensure!(services[1]["latency_seconds"] == services[2]["latency_seconds"], "{services}");
     let p95 = services[1]["latency_seconds"]["p95"].as_f64().context("no latency")?;

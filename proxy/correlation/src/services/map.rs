@@ -80,8 +80,13 @@ pub async fn build_service_map(
             groups.get(&service).map(|entries| ServiceDetails::new(entries, traffic.remove(&service)));
         MapNode { service, kind, details }
     });
+    let periods = traffic::ActivePeriods::new(window, &entries);
+    let shared_period = |edge: &ServiceEdge| Period {
+        start_ms: periods.get(&edge.client).start_ms.max(periods.get(&edge.server).start_ms),
+        ..window
+    };
     let edges = edges.into_iter().map(|edge| MapEdge {
-        stats: RequestStats::new(edge.requests, edge.errors, window),
+        stats: RequestStats::new(edge.requests, edge.errors, shared_period(&edge)),
         client: edge.client,
         server: edge.server,
         connection_type: edge.connection_type,

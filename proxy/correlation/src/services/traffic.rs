@@ -35,7 +35,7 @@ const MISSING_VALUE: &str = "nil";
 pub(super) struct RequestStats {
     requests: u64,
     errors: u64,
-    /// Requests per second, over the whole window.
+    /// Requests per second, since the later of the window's start and the first span.
     request_rate: f64,
     error_ratio: f64,
 }
@@ -142,7 +142,38 @@ pub(super) async fn measure(
     )
     .await?;
     let counts = from_rollups.into_iter().chain(from_spans);
-    Ok(counts.map(|(service, counts)| (service, counts.into_traffic(window))).collect())
+    let periods = ActivePeriods::new(window, entries);
+    Ok(counts
+        .map(|(service, counts)| (service.clone(), counts.into_traffic(periods.get(&service))))
+        .collect())
+}
+
+/// The part of a window since each service's first span. Over the whole window, the rate of a service that has
+/// just started would be far too low.
+pub(super) struct ActivePeriods {
+    window: Period,
+    first_seen_ms: BTreeMap<ServiceId, i64>,
+}
+
+impl ActivePeriods {
+    /// The shortest period, so that a first request does not appear as a high rate.
+    const MIN_DURATION_MS: i64 = 10_000;
+
+    pub(super) fn new(window: Period, entries: &[CatalogEntry]) -> Self {
+        let mut first_seen_ms = BTreeMap::new();
+        for entry in entries.iter().filter(|entry| entry.signal == Signal::Traces) {
+            let first_ms = first_seen_ms.entry(ServiceId::from(&entry.resource)).or_insert(i64::MAX);
+            *first_ms = entry.first_seen_ms.min(*first_ms);
+        }
+        Self { window, first_seen_ms }
+    }
+
+    /// Returns the whole window for a service without spans.
+    pub(super) fn get(&self, service: &ServiceId) -> Period {
+        let first_ms = self.first_seen_ms.get(service).copied().unwrap_or(0);
+        let start_ms = first_ms.min(self.window.end_ms - Self::MIN_DURATION_MS).max(self.window.start_ms);
+        Period { start_ms, ..self.window }
+    }
 }
 
 async fn count_requests(
