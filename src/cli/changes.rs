@@ -240,7 +240,9 @@ fn render_verdict(report: &Value, client_flags: &[String]) -> String {
                 format_command(&evidence, client_flags)
             ));
         } else {
-            out.push_str(&format!("ok   {description}\n"));
+            // Without a verdict, a measurement may still turn into a regression.
+            let status = if report["verdict"] == "not_enough_data" { "?" } else { "ok" };
+            out.push_str(&format!("{status:4} {description}\n"));
         }
     }
     out
