@@ -261,17 +261,19 @@ async fn other_tenants_and_environments_do_not_affect_the_result() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn default_baseline_leaves_a_gap_if_there_is_enough_history() -> Result<()> {
+async fn default_baseline_leaves_a_gap_that_fits_the_history() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let (client, incident) = (server.client(), Incident::new(1, Some(FaultKind::SlowDatabase)));
     let culprit = incident.scenario.culprit().context("no culprit")?;
     let time = (incident.start_s + WINDOW_S).to_string();
     // First there are only ten minutes of history. Then older data is added.
-    for (start_s, end_s, gap_s) in [(-BASELINE_S, WINDOW_S, 0), (-2_700, -1_800, 1_800)] {
+    for (start_s, end_s, gap_s) in [(-BASELINE_S, WINDOW_S, BASELINE_S / 2), (-2_700, -1_800, 1_800)] {
         incident.write_range(&client, start_s, end_s).await?;
         let report = client.api(PATH, &[("service", ENTRY_SERVICE), ("time", &time)]).await?;
         ensure!(report["window"]["start"] == incident.start_s, "{report}");
-        ensure!(report["baseline"]["end"] == incident.start_s - gap_s, "{report}");
+        let end_s = report["baseline"]["end"].as_f64().context("no baseline")?;
+        // The history starts with the first request, which is up to a few seconds after the written range.
+        ensure!((end_s - (incident.start_s - gap_s) as f64).abs() < 3.0, "{report}");
         ensure!(rank(&report, &culprit).is_some(), "{culprit:?} is not in {report}");
     }
     Ok(())

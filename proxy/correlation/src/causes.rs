@@ -26,6 +26,7 @@ mod resource_usage;
 mod sample;
 
 use serde::Serialize;
+use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 
 use crate::changes::{Change, list_changes};
@@ -43,7 +44,7 @@ const MINUTE_MS: i64 = 60_000;
 const DEFAULT_BASELINE_MS: i64 = 60 * MINUTE_MS;
 /// The time between the default baseline and the window, because an incident may start before the window.
 const DEFAULT_BASELINE_GAP_MS: i64 = 30 * MINUTE_MS;
-/// If the default baseline has fewer traces, the baseline directly precedes the window instead.
+/// If the default baseline has fewer traces, it moves closer to the window.
 const MIN_DEFAULT_BASELINE_TRACES: usize = 30;
 /// Newer traces are not sampled. Their spans and log lines may still be in transit, and would seem to have
 /// vanished.
@@ -170,17 +171,31 @@ async fn list_recent_changes(
     Ok(session.skip_over_limit("changes", changes)?.unwrap_or_default())
 }
 
+/// Loads the hour before the gap or, for a service with less history, the older half of its history. The whole
+/// history is the last resort, because its end may already have the problem.
 async fn load_default_baseline(
     session: &CorrelationSession<'_>,
     service: &ServiceId,
     window: Period,
 ) -> Result<TraceSample, Error> {
-    let ending_at = |end_ms: i64| Period::new("baseline", end_ms - DEFAULT_BASELINE_MS, end_ms);
-    let earlier = ending_at(window.start_ms - DEFAULT_BASELINE_GAP_MS)?;
-    let sample = load_sample(session, service, earlier, BASELINE_SAMPLE).await?;
-    if sample.trace_count() >= MIN_DEFAULT_BASELINE_TRACES {
-        return Ok(sample);
+    let end_ms = window.start_ms - DEFAULT_BASELINE_GAP_MS;
+    let earlier = Period::new("baseline", end_ms - DEFAULT_BASELINE_MS, end_ms)?;
+    let mut best = load_sample(session, service, earlier, BASELINE_SAMPLE).await?;
+    if best.trace_count() >= MIN_DEFAULT_BASELINE_TRACES {
+        return Ok(best);
     }
-    let adjacent = load_sample(session, service, ending_at(window.start_ms)?, BASELINE_SAMPLE).await?;
-    Ok(if adjacent.trace_count() >= sample.trace_count() { adjacent } else { sample })
+    let history = Period { end_ms: window.start_ms, ..earlier };
+    let entries = session.list_resources(history).await?;
+    let own = entries
+        .iter()
+        .filter(|entry| entry.signal == Signal::Traces && service.matches(&ServiceId::from(&entry.resource)));
+    let Some(first_ms) = own.map(|entry| entry.first_seen_ms).min() else { return Ok(best) };
+    let start_ms = first_ms.max(history.start_ms);
+    for end_ms in [start_ms.midpoint(history.end_ms), history.end_ms] {
+        if best.trace_count() < MIN_DEFAULT_BASELINE_TRACES && start_ms < end_ms {
+            let sample = load_sample(session, service, Period { start_ms, end_ms }, BASELINE_SAMPLE).await?;
+            best = std::cmp::max_by_key(best, sample, TraceSample::trace_count);
+        }
+    }
+    Ok(best)
 }
