@@ -141,10 +141,10 @@ fn classify(finding: &Finding, instance: Option<&str>, samples: &SampleCompariso
 /// Returns whether the affected requests ran after a change of their service and, if both have a version, on the
 /// version that it deployed.
 fn can_explain(change: &Change, finding: &Finding, version: Option<&str>) -> bool {
-    let earlier = finding.traces.iter().filter(|(_, end_ns)| end_ns / 1_000_000 < change.time_ms).count();
+    let earlier = finding.slices.iter().filter(|slice| slice.end_ms < change.time_ms).count();
     let is_versioned = finding.resources.iter().any(|resource| !resource.version.is_empty());
     change.service.matches(&finding.service)
-        && earlier as f64 <= (1.0 - DOMINANT_SHARE) * finding.traces.len() as f64
+        && earlier as f64 <= (1.0 - DOMINANT_SHARE) * finding.slices.len() as f64
         && (change.version.is_empty() || !is_versioned || version == Some(&change.version))
 }
 

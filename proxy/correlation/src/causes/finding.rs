@@ -74,12 +74,22 @@ pub(super) struct Finding {
     pub(super) resources: Vec<Arc<ResourceId>>,
     /// The affected traces, and when in each trace the affected span ended.
     pub(super) traces: Vec<(TraceId, i64)>,
+    /// The time slice that each affected trace was sampled from.
+    pub(super) slices: Vec<Period>,
 }
 
 impl Finding {
     /// Creates a finding that is not based on sampled traces.
     pub(super) fn new(service: ServiceId, score: f64, evidence: Evidence) -> Self {
-        Self { service, peer: None, score, evidence, resources: Vec::new(), traces: Vec::new() }
+        Self {
+            service,
+            peer: None,
+            score,
+            evidence,
+            resources: Vec::new(),
+            traces: Vec::new(),
+            slices: Vec::new(),
+        }
     }
 
     /// Creates a finding about spans that are slow or fail without a child that explains it. If they are calls
@@ -106,14 +116,13 @@ impl Finding {
     /// not significant: under heavy traffic a slice's traces are nearly simultaneous, so a single pause affects
     /// all of them.
     pub(super) fn with_affected<'a>(mut self, affected: impl IntoIterator<Item = &'a Observation>) -> Self {
-        let mut slices = BTreeSet::new();
         for observation in affected {
-            slices.insert(observation.slice.start_ms);
+            self.slices.push(observation.slice);
             let mut resources = observation.callee.iter().chain([&observation.resource]);
             self.resources.extend(resources.find(|resource| resource.service == self.service).cloned());
             self.traces.push((observation.trace, observation.end_ns));
         }
-        if slices.len() < 2 {
+        if self.slices.iter().all(|slice| *slice == self.slices[0]) {
             self.score = self.score.min(MAX_SINGLE_SLICE_SCORE);
         }
         self
