@@ -1,6 +1,13 @@
 //! Tests of the APIs and commands that correlate metrics, logs and traces.
 
+mod catalog;
+mod catalog_storage;
 mod causes;
+mod changes;
 mod compare;
+mod correlate;
 mod impact;
+mod snapshots;
 mod source_links;
+mod tag_tables;
+mod tags;

@@ -2,6 +2,7 @@
 //! setting.
 
 mod backup;
+mod changes;
 mod check;
 mod check_log_rules;
 mod check_web_config;
@@ -10,11 +11,13 @@ mod cluster;
 mod flags;
 mod generate;
 mod investigate;
+mod json_response;
 mod local_cluster;
 mod logs;
 mod os;
 mod query;
 mod rules;
+mod services;
 mod stderr;
 mod table;
 mod tenant;
@@ -42,7 +45,9 @@ Examples:
   tricord local-cluster --data-nodes 3      run a multi-process cluster on this machine
   tricord query 'up'                        query a running server
   tricord logs --follow                     tail the logs that the server receives
+  tricord services                          list the services that send data
   tricord investigate checkout              find the likely causes of a problem in a service
+  tricord changes                           list the deployments and other changes of the last day
 
 Start a cluster manually, one command per line:
   tricord metadata --data-dir m1 --rpc-listen 127.0.0.1:17301 --http-listen 127.0.0.1:17300
@@ -83,7 +88,9 @@ pub(crate) enum CliCommand {
     Tenant(tenant::TenantArguments),
     Query(query::QueryArguments),
     Logs(logs::LogsArguments),
+    Services(services::ServicesArguments),
     Investigate(investigate::InvestigateArguments),
+    Changes(Box<changes::ChangesArguments>),
     Check(check::CheckArguments),
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
@@ -165,9 +172,17 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
             init_command_logging()?;
             logs::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
         }
+        CliCommand::Services(arguments) => {
+            init_command_logging()?;
+            services::run(&arguments, overrides).await?;
+        }
         CliCommand::Investigate(arguments) => {
             init_command_logging()?;
             investigate::run(&arguments, overrides).await?;
+        }
+        CliCommand::Changes(arguments) => {
+            init_command_logging()?;
+            changes::run(&arguments, overrides).await?;
         }
         CliCommand::Config { page: true } => table::print(&settings::reference_doc())?,
         CliCommand::Config { page: false } => {

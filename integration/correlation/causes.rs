@@ -74,7 +74,7 @@ impl Incident {
     }
 }
 
-fn items(list: &Value) -> &[Value] {
+pub(super) fn items(list: &Value) -> &[Value] {
     list.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
@@ -94,7 +94,7 @@ fn is_data(result: &Value) -> bool {
 }
 
 /// Checks that every cause has a summary and evidence, and that every evidence query returns data.
-async fn check_evidence(client: &TestClient, report: &Value) -> Result<()> {
+pub(super) async fn check_evidence(client: &TestClient, report: &Value) -> Result<()> {
     for cause in items(&report["causes"]) {
         ensure!(cause["summary"].as_str().is_some_and(|summary| !summary.is_empty()), "no summary: {cause}");
         ensure!(!items(&cause["evidence"]).is_empty(), "no evidence: {cause}");
@@ -119,7 +119,7 @@ async fn check_evidence(client: &TestClient, report: &Value) -> Result<()> {
     Ok(())
 }
 
-fn number_from_env(name: &str, default: u64) -> Result<u64> {
+pub(super) fn number_from_env(name: &str, default: u64) -> Result<u64> {
     std::env::var(name).map_or(Ok(default), |text| text.parse().with_context(|| format!("{name}={text}")))
 }
 
@@ -164,6 +164,26 @@ async fn culprits_are_in_the_top_three_and_healthy_runs_are_inconclusive() -> Re
     ensure!(evidence_errors.is_empty(), "{}", evidence_errors.join("\n"));
     ensure!(top_3 * 10 >= faults * 9, "only {top_3} of {faults} culprits are in the top three");
     ensure!(false_alarms == 0, "{false_alarms} of {seeds} healthy runs have a cause");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_cause_names_the_kind_of_suspect() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    for (fault, kind) in [
+        (FaultKind::BadDeployment, "change"),
+        (FaultKind::BadNode, "node"),
+        (FaultKind::StarvedPod, "instance"),
+        (FaultKind::SlowDatabase, "call"),
+        (FaultKind::RetryStorm, "service"),
+    ] {
+        let (client, incident) = (server.client().with_tenant(kind), Incident::new(1, Some(fault)));
+        incident.write(&client).await?;
+        let body = incident.request(&client, &[]).await?.success()?.json()?;
+        let (report, culprit) = (&body["data"], incident.scenario.culprit().context("no culprit")?);
+        ensure!(rank(report, &culprit) == Some(1) && report["causes"][0]["kind"] == kind, "{kind}: {report}");
+        ensure!(report["causes"][0]["change"].is_object() == (kind == "change"), "{report}");
+    }
     Ok(())
 }
 
@@ -241,17 +261,19 @@ async fn other_tenants_and_environments_do_not_affect_the_result() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn default_baseline_leaves_a_gap_if_there_is_enough_history() -> Result<()> {
+async fn default_baseline_leaves_a_gap_that_fits_the_history() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let (client, incident) = (server.client(), Incident::new(1, Some(FaultKind::SlowDatabase)));
     let culprit = incident.scenario.culprit().context("no culprit")?;
     let time = (incident.start_s + WINDOW_S).to_string();
     // First there are only ten minutes of history. Then older data is added.
-    for (start_s, end_s, gap_s) in [(-BASELINE_S, WINDOW_S, 0), (-2_700, -1_800, 1_800)] {
+    for (start_s, end_s, gap_s) in [(-BASELINE_S, WINDOW_S, BASELINE_S / 2), (-2_700, -1_800, 1_800)] {
         incident.write_range(&client, start_s, end_s).await?;
         let report = client.api(PATH, &[("service", ENTRY_SERVICE), ("time", &time)]).await?;
         ensure!(report["window"]["start"] == incident.start_s, "{report}");
-        ensure!(report["baseline"]["end"] == incident.start_s - gap_s, "{report}");
+        let end_s = report["baseline"]["end"].as_f64().context("no baseline")?;
+        // The history starts with the first request, which is up to a few seconds after the written range.
+        ensure!((end_s - (incident.start_s - gap_s) as f64).abs() < 3.0, "{report}");
         ensure!(rank(&report, &culprit).is_some(), "{culprit:?} is not in {report}");
     }
     Ok(())

@@ -6,44 +6,51 @@
 //!    [`errors`], [`error_logs`] and [`resource_usage`]. A finding's score is its statistical surprise
 //!    divided by its detector's threshold, so a score of 1 is just significant.
 //! 3. [`ranking`] orders the services by their strongest finding. Scores are not summed, because a fault
-//!    usually appears in only one signal.
+//!    usually appears in only one signal. [`cause`] narrows each suspect to an instance, a call or a change,
+//!    and [`node`] combines the services that are affected on the same node.
 //!
 //! Nothing is trained or configured. No step depends on how the data is sharded, so a cluster returns the
 //! same result as a single process.
 
 mod behavior;
+mod cause;
 mod error_logs;
 mod errors;
 mod finding;
 mod latency;
 mod loader;
+mod node;
 mod phrases;
 mod ranking;
 mod resource_usage;
 mod sample;
 
 use serde::Serialize;
+use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 
+use crate::changes::{Change, list_changes};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use loader::{SampleOptions, load_sample};
 use sample::{SampleComparison, TraceSample};
 
-pub use finding::{Evidence, EvidenceKind, QueryLanguage};
-pub use ranking::Cause;
+pub use cause::{Cause, CauseKind};
+pub use finding::{Evidence, EvidenceKind};
 
 const MINUTE_MS: i64 = 60_000;
 /// The length of the default baseline.
 const DEFAULT_BASELINE_MS: i64 = 60 * MINUTE_MS;
 /// The time between the default baseline and the window, because an incident may start before the window.
 const DEFAULT_BASELINE_GAP_MS: i64 = 30 * MINUTE_MS;
-/// If the default baseline has fewer traces, the baseline directly precedes the window instead.
+/// If the default baseline has fewer traces, it moves closer to the window.
 const MIN_DEFAULT_BASELINE_TRACES: usize = 30;
 /// Newer traces are not sampled. Their spans and log lines may still be in transit, and would seem to have
 /// vanished.
 const EXPORT_DELAY_MS: i64 = 15_000;
+/// The longest time between a change and the window for which the change is a suspect.
+const MAX_CHANGE_AGE_MS: i64 = 60 * MINUTE_MS;
 /// The most namespaces and environments whose errors are counted if the request does not select one.
 const MAX_SCOPES: usize = 5;
 const WINDOW_SAMPLE: SampleOptions = SampleOptions { slices: 10, failed_only: false };
@@ -85,7 +92,7 @@ pub struct SampledPeriod {
 pub struct CausesReport {
     verdict: Verdict,
     /// Up to three causes, the most likely first.
-    causes: Vec<Cause>,
+    pub causes: Vec<Cause>,
     window: SampledPeriod,
     baseline: SampledPeriod,
 }
@@ -112,13 +119,15 @@ pub async fn find_causes(
         )));
     }
     let sampled_window = Period { end_ms: exported_ms, ..*window };
-    let samples = SampleComparison {
-        window: load_sample(session, service, sampled_window, WINDOW_SAMPLE).await?,
-        baseline: match baseline {
-            Some(baseline) => load_sample(session, service, *baseline, BASELINE_SAMPLE).await?,
-            None => load_default_baseline(session, service, *window).await?,
-        },
+    let load_baseline = async {
+        match baseline {
+            Some(baseline) => load_sample(session, service, *baseline, BASELINE_SAMPLE).await,
+            None => load_default_baseline(session, service, *window).await,
+        }
     };
+    let (window, baseline) =
+        futures::try_join!(load_sample(session, service, sampled_window, WINDOW_SAMPLE), load_baseline)?;
+    let samples = SampleComparison { window, baseline };
     let [window, baseline] = [&samples.window, &samples.baseline]
         .map(|sample| SampledPeriod { period: sample.period, traces: sample.trace_count() });
 
@@ -128,17 +137,20 @@ pub async fn find_causes(
         session
             .warn(format!("the {period} has no traces of service {service}, so there is nothing to compare"));
     } else {
-        let mut findings = Vec::new();
         let matching = samples.window.services().into_iter().filter(|other| service.matches(other));
-        for service in matching.take(MAX_SCOPES) {
-            findings.extend(errors::detect(session, service, &samples).await?);
-        }
-        findings.extend(error_logs::detect(session, &samples).await?);
-        findings.extend(resource_usage::detect(session, &samples).await?);
+        let error_checks: Vec<_> =
+            matching.take(MAX_SCOPES).map(|service| errors::detect(session, service, &samples)).collect();
+        let (errors, error_logs, usage, changes) = futures::try_join!(
+            futures::future::try_join_all(error_checks),
+            error_logs::detect(session, &samples),
+            resource_usage::detect(session, &samples),
+            list_recent_changes(session, &samples),
+        )?;
+        let mut findings: Vec<_> = errors.into_iter().flatten().chain(error_logs).chain(usage).collect();
         causes = tricord_runtime::blocking_when(true, move || {
             findings.extend(latency::detect(&samples));
             findings.extend(behavior::detect(&samples));
-            ranking::rank(findings, &samples)
+            ranking::rank(findings, &samples, &changes)
         })
         .await;
     }
@@ -146,17 +158,44 @@ pub async fn find_causes(
     Ok(CausesReport { verdict, causes, window, baseline })
 }
 
+/// Returns the changes since the middle of the baseline, newest first. An earlier change affects most of the
+/// baseline too, so it cannot explain a difference.
+async fn list_recent_changes(
+    session: &CorrelationSession<'_>,
+    samples: &SampleComparison,
+) -> Result<Vec<Change>, Error> {
+    let (window, baseline) = (samples.window.period, samples.baseline.period);
+    let middle_ms = baseline.start_ms.midpoint(baseline.end_ms);
+    let start_ms = middle_ms.clamp(window.start_ms - MAX_CHANGE_AGE_MS, window.start_ms).max(0);
+    let changes = list_changes(session, Period { start_ms, ..window }).await;
+    Ok(session.skip_over_limit("changes", changes)?.unwrap_or_default())
+}
+
+/// Loads the hour before the gap or, for a service with less history, the older half of its history. The whole
+/// history is the last resort, because its end may already have the problem.
 async fn load_default_baseline(
     session: &CorrelationSession<'_>,
     service: &ServiceId,
     window: Period,
 ) -> Result<TraceSample, Error> {
-    let ending_at = |end_ms: i64| Period::new("baseline", end_ms - DEFAULT_BASELINE_MS, end_ms);
-    let earlier = ending_at(window.start_ms - DEFAULT_BASELINE_GAP_MS)?;
-    let sample = load_sample(session, service, earlier, BASELINE_SAMPLE).await?;
-    if sample.trace_count() >= MIN_DEFAULT_BASELINE_TRACES {
-        return Ok(sample);
+    let end_ms = window.start_ms - DEFAULT_BASELINE_GAP_MS;
+    let earlier = Period::new("baseline", end_ms - DEFAULT_BASELINE_MS, end_ms)?;
+    let mut best = load_sample(session, service, earlier, BASELINE_SAMPLE).await?;
+    if best.trace_count() >= MIN_DEFAULT_BASELINE_TRACES {
+        return Ok(best);
     }
-    let adjacent = load_sample(session, service, ending_at(window.start_ms)?, BASELINE_SAMPLE).await?;
-    Ok(if adjacent.trace_count() >= sample.trace_count() { adjacent } else { sample })
+    let history = Period { end_ms: window.start_ms, ..earlier };
+    let entries = session.list_resources(history).await?;
+    let own = entries
+        .iter()
+        .filter(|entry| entry.signal == Signal::Traces && service.matches(&ServiceId::from(&entry.resource)));
+    let Some(first_ms) = own.map(|entry| entry.first_seen_ms).min() else { return Ok(best) };
+    let start_ms = first_ms.max(history.start_ms);
+    for end_ms in [start_ms.midpoint(history.end_ms), history.end_ms] {
+        if best.trace_count() < MIN_DEFAULT_BASELINE_TRACES && start_ms < end_ms {
+            let sample = load_sample(session, service, Period { start_ms, end_ms }, BASELINE_SAMPLE).await?;
+            best = std::cmp::max_by_key(best, sample, TraceSample::trace_count);
+        }
+    }
+    Ok(best)
 }

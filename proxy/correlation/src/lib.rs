@@ -4,16 +4,26 @@
 //! and reporting of missing shards. A request creates a [`CorrelationSession`], which runs its queries and
 //! collects their warnings. The crate knows no client protocol.
 
+pub mod alerts;
 pub mod causes;
+pub mod changes;
 pub mod compare;
+pub mod correlate;
 pub mod impact;
+mod language;
+mod log_fields;
 mod period;
 mod resource;
+pub mod services;
 mod session;
 mod significance;
+pub mod snapshots;
 pub mod source_links;
+pub mod tags;
 pub mod trace_analysis;
+pub mod verdict;
 
+pub use language::QueryLanguage;
 pub use period::Period;
 pub use resource::ServiceId;
 pub use session::{CorrelationSession, SessionOutcome};

@@ -1,5 +1,11 @@
 //! Runs the queries of one correlation request and collects their warnings.
 
+mod alerts;
+mod catalog;
+mod changes;
+mod lookups;
+mod tag_tables;
+
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt, stream};

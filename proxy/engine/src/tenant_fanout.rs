@@ -2,10 +2,11 @@
 //! how many tenants there are.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use futures::future::try_join_all;
 use tricord_fragment::{Fragment, FragmentBody, Partial, QueryLimits};
-use tricord_model::{NodeId, Tenant};
+use tricord_model::{NodeId, TagMapping, Tenant};
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -31,9 +32,27 @@ pub(crate) async fn fetch(
 ) -> Result<ScatterResult, Error> {
     let fanout = TenantFanout { engine, context, shards, selection };
     match context.tenants.all() {
+        // Data nodes of earlier releases would reject the name of the archive.
+        [tenant] if tenant.is_archive() && !engine.supports_archives() => Ok(ScatterResult::default()),
         [tenant] => engine.scatter().run(&fanout.build_job(tenant, body)).await,
         _ => Box::pin(fanout.fetch_all(body)).await,
     }
+}
+
+/// Like [`fetch`], but the data nodes treat `tags` as labels. Tags require a single tenant.
+pub(crate) async fn fetch_with_tags(
+    engine: &Engine,
+    context: &QueryContext,
+    shards: ShardSelection,
+    selection: ReplicaSelection,
+    body: FragmentBody,
+    tags: Option<Arc<TagMapping>>,
+) -> Result<ScatterResult, Error> {
+    let Some(tags) = tags else { return fetch(engine, context, shards, selection, body).await };
+    let fanout = TenantFanout { engine, context, shards, selection };
+    let mut job = fanout.build_job(context.tenants.single()?, body);
+    job.fragment.body = FragmentBody::Tagged { tags, body: Box::new(job.fragment.body) };
+    engine.scatter().run(&job).await
 }
 
 /// The parameters that the jobs of all tenants share.
@@ -98,7 +117,10 @@ impl TenantFanout<'_> {
         let (settings, context) = (self.engine.settings(), self.context);
         let reads_logs = matches!(
             body,
-            FragmentBody::LogLines(_) | FragmentBody::LogSeries(_) | FragmentBody::LogStreams(_)
+            FragmentBody::LogLines(_)
+                | FragmentBody::LogSeries(_)
+                | FragmentBody::LogStreams(_)
+                | FragmentBody::Catalog(_)
         );
         let expired_logs =
             if reads_logs { settings.retention.expired_logs(tenant, context.now_ms) } else { Vec::new() };

@@ -90,6 +90,12 @@ fn tenant_header(headers: &HeaderMap) -> Result<Option<String>, String> {
     }
 }
 
+/// Returns whether a route only reads the data of a tenant.
+#[must_use]
+pub fn is_query(method: &Method, path: &str) -> bool {
+    required_permission(method, path) == RequiredPermission::ForTenant(Permission::Read)
+}
+
 /// Returns the permission that a route requires. A route that is not listed is a read.
 fn required_permission(method: &Method, path: &str) -> RequiredPermission {
     let mut segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
@@ -102,6 +108,9 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
             RequiredPermission::ForTenant(Permission::Admin)
         }
+        // Listed before the patterns that match a last segment, which could be a table or snapshot name.
+        ["api", "v1", "tags" | "snapshots", ..] if is_read => RequiredPermission::ForTenant(Permission::Read),
+        ["api", "v1", "tags" | "snapshots", ..] => RequiredPermission::ForTenant(Permission::Admin),
         // The other admin routes affect the whole cluster.
         ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
         // Clients that only write also call these routes.
@@ -113,6 +122,7 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         {
             RequiredPermission::ForTenant(Permission::Admin)
         }
+        ["api", "v1", "changes"] if !is_read => RequiredPermission::ForTenant(Permission::Write),
         ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => {
             RequiredPermission::ForTenant(Permission::Write)
         }
@@ -144,6 +154,9 @@ mod tests {
             ("GET", "/jaeger/api/traces", read),
             ("GET", "/loki/api/v1/delete", read),
             ("POST", "/tempopb.StreamingQuerier/Search", read),
+            ("GET", "/api/v1/changes", read),
+            ("POST", "/api/v1/changes/verdict", read),
+            ("POST", "/api/v1/changes", write),
             ("POST", "/api/v1/write", write),
             ("POST", "//api//v1/write/", write),
             ("POST", "/api/v1/import/prometheus", write),
@@ -158,9 +171,16 @@ mod tests {
             ("PUT", "/prometheus/api/v1/admin/tsdb/delete_series", admin),
             ("POST", "/loki/api/v1/delete", admin),
             ("POST", "/api/v1/traces/pin", admin),
+            ("POST", "/api/v1/snapshots", admin),
+            ("DELETE", "/api/v1/snapshots/outage", admin),
+            ("GET", "/api/v1/snapshots/outage", read),
+            ("GET", "/api/v1/snapshots/Export", read),
             ("POST", "/prometheus/config/v1/rules/shop", admin),
             ("DELETE", "/loki/api/v1/rules/shop/group", admin),
             ("GET", "/api/prom/rules", read),
+            ("GET", "/api/v1/tags/owners", read),
+            ("PUT", "/api/v1/tags/owners", admin),
+            ("DELETE", "/api/v1/tags/owners", admin),
             ("GET", "/metrics", RequiredPermission::Cluster),
             ("GET", "/ui/cluster", RequiredPermission::Cluster),
             ("GET", "/api/v1/status/cluster", RequiredPermission::Cluster),

@@ -1,10 +1,13 @@
 //! Query fragments: the requests that the query engine sends to data nodes.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
-use tricord_model::{ExpiredLogs, Matcher, with_regex_budget};
+use tricord_model::{ExpiredLogs, Matcher, TagMapping, with_regex_budget};
 use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::EvalGrid;
 
+use crate::catalog::CatalogQuery;
 use crate::error::Error;
 use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
@@ -41,6 +44,14 @@ pub struct Fragment {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FragmentBody {
+    /// A PromQL or log operation for which tags act as labels. Returns the result of `body`. This is a
+    /// variant rather than a field so that a data node without support for tags rejects the fragment.
+    Tagged {
+        /// The tags of the query.
+        tags: Arc<TagMapping>,
+        /// The operation.
+        body: Box<FragmentBody>,
+    },
     /// A PromQL expression that can be evaluated within a shard, optionally aggregated. Returns `Columns` or
     /// `Groups`.
     Promql(PromqlFragment),
@@ -123,6 +134,8 @@ pub enum FragmentBody {
     /// A log stream lookup. The query's [`StreamDetail`](crate::log::StreamDetail) determines the result
     /// type.
     LogStreams(LogStreamsQuery),
+    /// The records of the resource catalog. Returns `Catalog`.
+    Catalog(CatalogQuery),
 }
 
 /// Selects series by label matchers and a time range.
@@ -185,6 +198,15 @@ pub struct AggregateSpec {
 }
 
 impl Fragment {
+    /// Replaces a [`FragmentBody::Tagged`] body with its operation, and returns the tags separately.
+    #[must_use]
+    pub fn split_tags(self) -> (Self, Option<Arc<TagMapping>>) {
+        match self.body {
+            FragmentBody::Tagged { tags, body } => (Self { body: *body, ..self }, Some(tags)),
+            _ => (self, None),
+        }
+    }
+
     /// Encodes the fragment as a version byte followed by MessagePack with named fields.
     ///
     /// # Errors

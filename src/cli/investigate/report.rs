@@ -1,8 +1,8 @@
 //! Renders the responses of the causes and impact APIs as text.
 
 use serde_json::Value;
-use tricord_model::format_timestamp;
 
+use crate::cli::json_response::{format_time, items, text};
 use crate::cli::table;
 
 /// Renders the `data` fields of both responses. `client_flags` direct the evidence commands to the server.
@@ -22,7 +22,11 @@ pub(super) fn render(causes: &Value, impact: &Value, client_flags: &[String]) ->
 
 fn render_cause(rank: usize, cause: &Value, client_flags: &[String]) -> String {
     let score = cause["score"].as_f64().unwrap_or(0.0);
-    let mut out = format!("\n{rank}. {}, score {score:.1}\n", format_service(cause));
+    let suspect = match cause["kind"].as_str() {
+        Some("node") => format!("node {}", text(&cause["node"])),
+        _ => format_service(cause),
+    };
+    let mut out = format!("\n{rank}. {suspect}, score {score:.1}\n");
     out.push_str(&format!("   {}\n", text(&cause["summary"])));
     for evidence in items(&cause["evidence"]) {
         if evidence["description"] != cause["summary"] {
@@ -52,7 +56,7 @@ fn render_endpoints(impact: &Value) -> String {
 }
 
 /// Returns the `tricord query` command that runs an evidence query.
-fn format_command(evidence: &Value, client_flags: &[String]) -> String {
+pub(crate) fn format_command(evidence: &Value, client_flags: &[String]) -> String {
     let arguments = [
         "--language".to_owned(),
         text(&evidence["language"]),
@@ -77,7 +81,7 @@ fn shell_quote(word: &str) -> String {
 
 /// Formats the `service` field of a JSON object, followed by its namespace, environment, instance, node and
 /// version, if they are set.
-fn format_service(object: &Value) -> String {
+pub(crate) fn format_service(object: &Value) -> String {
     let qualifiers: Vec<String> = ["namespace", "environment", "instance", "node", "version"]
         .into_iter()
         .filter(|field| object[*field].is_string())
@@ -85,26 +89,6 @@ fn format_service(object: &Value) -> String {
         .collect();
     let name = text(&object["service"]);
     if qualifiers.is_empty() { name } else { format!("{name} ({})", qualifiers.join(", ")) }
-}
-
-fn format_time(seconds: &Value) -> String {
-    format_timestamp((seconds.as_f64().unwrap_or(0.0) * 1000.0).round() as i64)
-}
-
-/// Returns the elements of a JSON array, which may be absent.
-pub(super) fn items(array: &Value) -> &[Value] {
-    array.as_array().map_or(&[][..], Vec::as_slice)
-}
-
-/// Returns a JSON string as one line that is safe to print.
-pub(super) fn text(value: &Value) -> String {
-    escape_control_chars(value.as_str().unwrap_or_default())
-}
-
-/// Replaces control characters with `\uXXXX`, which keeps the meaning of a string literal in a query.
-pub(super) fn escape_control_chars(text: &str) -> String {
-    let escape = |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
-    text.chars().map(escape).collect()
 }
 
 #[cfg(test)]

@@ -11,12 +11,11 @@ use tricord_model::TraceId;
 use tricord_model::logs::DETECTED_LEVEL;
 
 use super::phrases::phrases;
+use crate::log_fields::ERROR_LEVELS;
 use crate::period::Period;
 use crate::resource::{ResourceId, ServiceId};
 use crate::trace_analysis::{CalledPeer, SpanProfile, TraceProfile};
 
-/// The values of `detected_level` that indicate an error.
-pub(super) const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
 /// Example lines are truncated to this many characters.
 const MAX_EXAMPLE_CHARS: usize = 200;
 
@@ -118,6 +117,11 @@ impl TraceSample {
     /// Returns the services that the sampled requests reached.
     pub(super) fn services(&self) -> BTreeSet<&ServiceId> {
         self.resources.iter().map(|resource| &resource.service).collect()
+    }
+
+    /// Returns the sampled processes of a service.
+    pub(super) fn processes<'a>(&'a self, service: &'a ServiceId) -> impl Iterator<Item = &'a ResourceId> {
+        self.resources.iter().map(|resource| &**resource).filter(move |resource| resource.service == *service)
     }
 
     /// Adds the phrases of each line to the events of its span. A line without a known span ID belongs to the

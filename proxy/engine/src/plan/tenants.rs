@@ -59,6 +59,7 @@ pub fn rewrite_fragment(
     use FragmentBody as B;
     let tenant_fragment = |body, labeling| Some(TenantFragment { body, labeling });
     Ok(match body {
+        B::Tagged { .. } => return Err(invalid_fragment("tags apply to a single tenant")),
         B::Promql(fragment) => rewrite_promql(tenant, fragment)?,
         // Adding the tenant label can change the order of the series, so the limit is not pushed down.
         B::Raw(query) => {
@@ -100,6 +101,7 @@ pub fn rewrite_fragment(
         B::LogSeries(query) => rewrite_log_series(tenant, query)?,
         B::LogStreams(query) => rewrite_log_streams(tenant, query),
         B::Metadata { .. }
+        | B::Catalog(_)
         | B::TraceById(_)
         | B::TraceSearch(_)
         | B::Operations { .. }

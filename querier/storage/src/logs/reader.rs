@@ -30,12 +30,17 @@ pub struct RequiredStrings {
     pub is_in_labels: Arc<dyn Fn(&Labels) -> bool + Send + Sync>,
 }
 
+/// Returns whether a query selects the stream with these labels.
+type StreamFilter = Arc<dyn Fn(&Labels) -> bool + Send + Sync>;
+
 /// Selects log records and specifies which of their parts to read.
 #[derive(Clone, Default)]
 pub struct LogsQuery {
     /// Stream selectors. A stream is selected if it satisfies all matchers of any selector. An empty list
     /// selects every stream.
     pub matchers: Vec<Vec<Matcher>>,
+    /// A condition that a stream must satisfy in addition to `matchers`.
+    pub stream_filter: Option<StreamFilter>,
     /// The inclusive start of the time range, in nanoseconds.
     pub start_ns: i64,
     /// The exclusive end of the time range, in nanoseconds.
@@ -153,12 +158,19 @@ pub struct StreamCounts {
 impl LogsQuery {
     fn selects(&self, labels: &Labels) -> bool {
         let is_match = |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).unwrap_or_default());
-        self.matchers.is_empty() || self.matchers.iter().any(|selector| selector.iter().all(is_match))
+        (self.matchers.is_empty() || self.matchers.iter().any(|selector| selector.iter().all(is_match)))
+            && self.stream_filter.as_ref().is_none_or(|filter| filter(labels))
     }
 
     /// Returns whether per-minute counts are sufficient for the query.
-    fn uses_minute_counts(&self) -> bool {
+    pub(super) fn uses_minute_counts(&self) -> bool {
         self.by_minute && !wants_pattern(&self.reads)
+    }
+
+    /// Returns whether the query filters by metadata in a way that Bloom filters cannot serve. The metadata
+    /// names in the per-minute counts may then rule out a block.
+    pub(super) fn uses_metadata_names(&self) -> bool {
+        self.required_strings.is_empty() && !self.reads.filter_labels.is_empty()
     }
 
     fn overlaps(&self, min_ns: i64, max_ns: i64) -> bool {
@@ -187,7 +199,7 @@ pub(super) struct SelectedBlock<'r> {
     pub(super) selected: Vec<u32>,
     /// The tombstones that may hide some of the block's records.
     pub(super) tombstones: Vec<Arc<Tombstone>>,
-    /// The per-minute counts, if the block has them and they are sufficient for the query.
+    /// The per-minute counts, if the block has them and the query can use them.
     pub(super) minute_counts: Option<Arc<MinuteCounts>>,
 }
 
@@ -450,7 +462,7 @@ impl StoreReader {
                     let reader = self.generation_reader(generation, handle.id);
                     let window_tombstones = reader.pending_tombstones(&window_tombstones)?;
                     let headers = reader.cached_log_headers(window_index)?;
-                    let minute_counts = match query.uses_minute_counts() {
+                    let minute_counts = match query.uses_minute_counts() || query.uses_metadata_names() {
                         true => reader.cached_log_minute_counts(window_index, &headers)?,
                         false => Arc::default(),
                     };

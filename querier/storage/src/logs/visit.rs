@@ -1,8 +1,8 @@
 //! Passes the records of a chunk or block to a visitor, decoding only the parts that the query needs.
 
 use tricord_logql::pipeline::{LineProjector, NumericLabel, NumericMatch, RequiredColumns, TextUsage};
-use tricord_model::LogRow;
 use tricord_model::logs::{LogsChunk, PATTERN_LABEL};
+use tricord_model::{Labels, LogRow};
 
 use super::minute_counts::MinuteTotals;
 use super::reader::{RecordLocation, RecordSource, SelectedBlock, is_within_window};
@@ -31,13 +31,20 @@ impl StoreReader {
             }
             RecordLocation::Block(block) => match &block.minute_counts {
                 Some(minute_counts)
-                    if !minute_counts.other_names.iter().any(|name| query.reads.needs_metadata(name)) =>
+                    if query.uses_minute_counts()
+                        && !minute_counts.other_names.iter().any(|name| query.reads.needs_metadata(name)) =>
                 {
                     let reader = self.generation_reader(block.generation, block.handle.id);
                     reader.attribute_corruption(minute_totals.add(query, &block, minute_counts, visitor))
                 }
                 _ => {
                     minute_totals.emit(visitor)?;
+                    if lacks_filtered_metadata(query, &block, visitor) {
+                        block
+                            .streams()
+                            .for_each(|stream| self.record_skipped(stream.rows.len() as u64, stream.bytes));
+                        return Ok(());
+                    }
                     self.visit_block(query, &block, source.order, (projections, visitor))
                 }
             },
@@ -112,6 +119,29 @@ impl StoreReader {
         }
         Ok(())
     }
+}
+
+/// Returns whether no record of a block can pass the visitor's filters, because the block has none of the
+/// metadata that they read.
+fn lacks_filtered_metadata(
+    query: &LogsQuery,
+    block: &SelectedBlock<'_>,
+    visitor: &mut dyn LogsVisitor,
+) -> bool {
+    let Some(counts) = block.minute_counts.as_ref().filter(|_| query.uses_metadata_names()) else {
+        return false;
+    };
+    let mut names = counts.other_names.iter().chain(counts.levels.iter().flatten().map(|(name, _)| name));
+    !wants_pattern(&query.reads)
+        && !names.any(|name| query.reads.filter_labels.contains(name))
+        && block.streams().all(|stream| needs_metadata_to_pass(&stream.labels, visitor))
+}
+
+/// Returns whether the visitor's filters reject a stream's records that have no metadata. The stream's labels
+/// can satisfy a filter too.
+fn needs_metadata_to_pass(labels: &Labels, visitor: &mut dyn LogsVisitor) -> bool {
+    visitor.start_stream(labels);
+    !visitor.matches_metadata(&[])
 }
 
 /// The decoders and buffers for scanning the rows of one block.
@@ -269,6 +299,14 @@ fn visit_chunk(
     visitor: &mut dyn LogsVisitor,
 ) -> Result<(), Error> {
     let reads = &query.reads;
+    let mut streams = chunk.streams().iter().zip(selected).filter(|(_, is_selected)| **is_selected);
+    if query.uses_metadata_names()
+        && !wants_pattern(reads)
+        && !chunk.has_any_metadata(&reads.filter_labels)?
+        && streams.all(|(stream, _)| needs_metadata_to_pass(&stream.labels, visitor))
+    {
+        return Ok(());
+    }
     let (rows, mut pairs) = (chunk.decompress()?, Vec::new());
     // Group the rows by stream, because visitors do setup work for each stream.
     let mut row_refs: Vec<(u32, u32)> = Vec::new();

@@ -85,6 +85,11 @@ impl Tombstone {
         self.deletion.pin_query.is_some()
     }
 
+    /// Returns whether this tombstone deletes an archive. Compaction omits all data of the archive.
+    pub(crate) fn deletes_archive(&self) -> bool {
+        self.sampling.is_none() && self.deletion.is_whole_archive() && self.tenant.is_archive()
+    }
+
     /// Returns whether this tombstone represents a log retention rule.
     pub(crate) fn is_retention_rule(&self) -> bool {
         self.seq == Seq(u64::MAX)
@@ -156,7 +161,8 @@ pub(crate) fn encode(
 /// Decodes the output of [`encode`].
 pub(crate) fn decode(bytes: &[u8], seq: Seq) -> Result<Tombstone, Error> {
     let mut input = Reader::new(bytes);
-    let tenant = Tenant::new(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
+    let tenant =
+        Tenant::from_internal_name(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
     let (deletion, sampling) = if input.rest().first() == Some(&SAMPLING_VERSION) {
         input.u8()?;
         let deletion =
@@ -252,11 +258,13 @@ impl TombstoneSet {
         self.last_sampling.get(tenant).map(|(end_ms, _)| *end_ms)
     }
 
-    /// Returns the sequence numbers of the sampling tombstones that hide traces in `[from_ms, until_ms]`, in
-    /// ascending order.
-    pub(crate) fn sampled_in(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Seq> {
+    /// Returns the sequence numbers of the tombstones at which a generation in `[from_ms, until_ms]` must end,
+    /// in ascending order. Trace sampling and the deletion of an archive leave their data in the memtables,
+    /// and a tombstone applies only to generations that end before its entry.
+    pub(crate) fn generation_boundaries(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Seq> {
         let is_applicable = move |tombstone: &&Arc<Tombstone>| {
-            tombstone.hides_traces() && tombstone.may_hide(Seq(0), from_ms, until_ms)
+            (tombstone.hides_traces() || tombstone.deletes_archive())
+                && tombstone.may_hide(Seq(0), from_ms, until_ms)
         };
         self.iter().filter(is_applicable).map(|tombstone| tombstone.seq)
     }

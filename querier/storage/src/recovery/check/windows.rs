@@ -9,7 +9,6 @@ use tricord_rocks::RocksDb;
 
 use super::rows::ShardBases;
 use super::{CheckFinding, CheckStats, RESYNC_SHARD_ADVICE, StoreChecker};
-use crate::Error;
 use crate::recovery::corruption::CorruptionRegistry;
 use crate::shard::ManifestEntry;
 use crate::signal::{RecordCounts, SIGNALS};
@@ -17,6 +16,7 @@ use crate::window::cache::ReadCache;
 use crate::window::disk::{DiskReadContext, GenerationReader};
 use crate::window::keys;
 use crate::window::manifest::StoredManifest;
+use crate::{Error, catalog};
 
 /// One generation of one shard.
 #[derive(Clone, Copy)]
@@ -170,7 +170,8 @@ fn list_tenants(rocks: &RocksDb, generation: ShardGeneration) -> Result<BTreeSet
     for family in [keys::INDEX, keys::DATA] {
         let mut cursor = rocks.cursor(family, &prefix, &keys::prefix_end(&prefix))?;
         while let Some((key, _)) = cursor.item() {
-            let name = keys::parse_tenant(&prefix, key).and_then(|name| Tenant::new(name).ok());
+            let name =
+                keys::parse_tenant(&prefix, key).and_then(|name| Tenant::from_internal_name(name).ok());
             let tenant =
                 name.ok_or_else(|| Error::corrupt(format!("malformed key in column family {family}")))?;
             cursor.seek(&keys::prefix_end(&keys::tenant(
@@ -268,6 +269,7 @@ fn read_generation(
         for (signal, storage) in SIGNALS {
             records[signal] += storage.check(&stored_tenant, stats)?;
         }
+        catalog::check(&stored_tenant)?;
     }
     Ok(records)
 }

@@ -46,6 +46,11 @@ impl ShardSources {
         already_applied.chain(self.tombstones.last().map(|tombstone| tombstone.seq)).max().unwrap_or_default()
     }
 
+    /// Returns whether `tenant` is an archive whose deletion the compaction applies.
+    pub(super) fn is_deleted_archive(&self, tenant: &Tenant) -> bool {
+        self.tombstones.iter().any(|tombstone| tombstone.tenant == *tenant && tombstone.deletes_archive())
+    }
+
     /// Returns the tenants that have data in the sources.
     pub(crate) fn tenants(&self, source: &dyn GenerationSource) -> Result<BTreeSet<Tenant>, Error> {
         let mut tenants = BTreeSet::new();
@@ -53,7 +58,8 @@ impl ShardSources {
             let generation = entry.generation(*window_ms);
             let prefix = keys::shard(generation, self.handle.id);
             source.skip_scan(keys::INDEX, &prefix, &keys::prefix_end(&prefix), &mut |key| {
-                let name = keys::parse_tenant(&prefix, key).and_then(|name| Tenant::new(name).ok());
+                let name =
+                    keys::parse_tenant(&prefix, key).and_then(|name| Tenant::from_internal_name(name).ok());
                 let tenant = name.ok_or_else(|| Error::corrupt("malformed key in a generation's index"))?;
                 let next = keys::prefix_end(&keys::tenant(generation, self.handle.id, &tenant));
                 tenants.insert(tenant);

@@ -1,0 +1,37 @@
+//! Reads and writes the tenant's tag tables.
+
+use std::sync::Arc;
+
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{self, CatalogEntry, CatalogQuery};
+use tricord_proxy_engine::lookup::LookupResult;
+use tricord_proxy_engine::tags::table::{self, TagTable};
+
+use super::CorrelationSession;
+
+impl CorrelationSession<'_> {
+    /// Returns all tag tables, sorted by name.
+    pub(crate) async fn load_tag_tables(&self) -> Result<Vec<Arc<TagTable>>, Error> {
+        table::load_tables(self.engine, &self.context).await
+    }
+
+    pub(crate) async fn store_tag_table(&self, tag_table: &TagTable) -> Result<(), Error> {
+        table::store_table(self.engine, &self.context, tag_table).await
+    }
+
+    /// Returns the catalog entries of the last `duration_ms`. Fails without waiting if a shard is missing.
+    pub(crate) async fn list_recent_resources(
+        &self,
+        duration_ms: i64,
+    ) -> Result<LookupResult<Vec<CatalogEntry>>, Error> {
+        let context = self.context.clone().without_shard_wait().with_partial_results(false);
+        let end_ms = tricord_runtime::now_ms();
+        let query = CatalogQuery { start_ms: end_ms - duration_ms, end_ms };
+        catalog::list_resources(self.engine, &context, query).await
+    }
+
+    /// Deletes a tag table, and returns whether it existed.
+    pub(crate) async fn remove_tag_table(&self, name: &str) -> Result<bool, Error> {
+        table::remove_table(self.engine, &self.context, name).await
+    }
+}
