@@ -48,7 +48,7 @@ pub(super) fn rank(mut findings: Vec<Finding>, samples: &SampleComparison, chang
 /// taking another code path, so such a finding must rank below a finding of another service that precedes it
 /// in the same traces.
 fn score_ceilings(findings: &[Finding]) -> Vec<f64> {
-    use EvidenceKind::{CallGap, ExternalCall, SelfTime};
+    use EvidenceKind::{CallGap, ExternalCall, SelfTime, Silence};
 
     let earliest_ends = |finding: &Finding| {
         let mut ends: HashMap<TraceId, i64> = HashMap::new();
@@ -60,15 +60,19 @@ fn score_ceilings(findings: &[Finding]) -> Vec<f64> {
     let significant = findings.iter().filter(|finding| finding.score >= 1.0);
     let explanations: Vec<_> = significant.map(|finding| (finding, earliest_ends(finding))).collect();
     let ceiling = |finding: &Finding| {
-        // Self time already excludes the time spent in callees.
-        if finding.traces.is_empty() || matches!(finding.evidence.kind, SelfTime | CallGap | ExternalCall) {
+        if finding.traces.is_empty() || matches!(finding.evidence.kind, CallGap | ExternalCall) {
             return f64::INFINITY;
         }
+        // Self time excludes the time spent in callees, but it includes the backoff between calls to a service
+        // that is down.
+        let can_explain =
+            |other: &Finding| finding.evidence.kind != SelfTime || other.evidence.kind == Silence;
         let explaining = explanations.iter().filter(|(other, ends)| {
             let is_preceded =
                 |(trace, end_ns): &&(TraceId, i64)| ends.get(trace).is_some_and(|other| other < end_ns);
             let preceded = finding.traces.iter().filter(is_preceded).count();
             other.service != finding.service
+                && can_explain(other)
                 && preceded as f64 >= DOMINANT_SHARE * finding.traces.len() as f64
         });
         explaining.map(|(other, _)| other.score * EXPLAINED_FACTOR).fold(f64::INFINITY, f64::min)
