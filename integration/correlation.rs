@@ -7,6 +7,7 @@ mod changes;
 mod compare;
 mod correlate;
 mod impact;
+mod simulated_shop;
 mod snapshots;
 mod source_links;
 mod tag_tables;

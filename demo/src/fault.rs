@@ -71,6 +71,8 @@ pub struct Culprit {
     pub services: Vec<&'static str>,
     /// The faulty node, if the fault is [`FaultKind::BadNode`].
     pub node: Option<&'static str>,
+    /// The failing value of `customer.region`, if the fault is [`FaultKind::AttributeErrors`].
+    pub region: Option<&'static str>,
 }
 
 /// The ways in which a pod differs from a healthy pod. The default is a healthy pod.
@@ -153,11 +155,16 @@ impl Fault {
 
     pub(crate) fn culprit(&self) -> Culprit {
         if self.kind != FaultKind::BadNode {
-            return Culprit { services: vec![self.service.name], node: None };
+            let region = (self.kind == FaultKind::AttributeErrors).then_some(self.region);
+            return Culprit { services: vec![self.service.name], node: None, region };
         }
         let on_node =
             SERVICES.iter().filter(|service| (0..service.pods).any(|index| service.node(index) == self.node));
-        Culprit { services: on_node.map(|service| service.name).collect(), node: Some(self.node) }
+        Culprit {
+            services: on_node.map(|service| service.name).collect(),
+            node: Some(self.node),
+            region: None,
+        }
     }
 
     fn affects(&self, pod: Pod) -> bool {

@@ -15,22 +15,22 @@ const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const PATH: &str = "/api/v1/causes";
 const BASELINE_S: i64 = 600;
 /// The length of an incident, which is also the default window.
-const WINDOW_S: i64 = 300;
+pub(super) const WINDOW_S: i64 = 300;
 
 /// A simulated incident that ended about five minutes ago.
-struct Incident {
-    scenario: Scenario,
-    start_s: i64,
+pub(super) struct Incident {
+    pub(super) scenario: Scenario,
+    pub(super) start_s: i64,
 }
 
 impl Incident {
-    fn new(seed: u64, fault: Option<FaultKind>) -> Self {
+    pub(super) fn new(seed: u64, fault: Option<FaultKind>) -> Self {
         let start_s = now_ms() / 60_000 * 60 - 2 * WINDOW_S;
         Self { scenario: Scenario::new(seed, "production", start_s * 1_000, fault), start_s }
     }
 
     /// Writes the baseline and the incident.
-    async fn write(&self, client: &TestClient) -> Result<()> {
+    pub(super) async fn write(&self, client: &TestClient) -> Result<()> {
         self.write_range(client, -BASELINE_S, WINDOW_S).await
     }
 
@@ -184,6 +184,18 @@ async fn the_first_cause_names_the_kind_of_suspect() -> Result<()> {
         ensure!(rank(report, &culprit) == Some(1) && report["causes"][0]["kind"] == kind, "{kind}: {report}");
         ensure!(report["causes"][0]["change"].is_object() == (kind == "change"), "{report}");
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_silent_service_ranks_above_the_caller_that_retries() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    // With this seed, the service refuses connections.
+    let (client, incident) = (server.client(), Incident::new(2000, Some(FaultKind::SilentService)));
+    incident.write(&client).await?;
+    let body = incident.request(&client, &[]).await?.success()?.json()?;
+    let culprit = incident.scenario.culprit().context("no culprit")?;
+    ensure!(rank(&body["data"], &culprit) == Some(1), "{body}");
     Ok(())
 }
 

@@ -14,6 +14,15 @@ use super::source::Population;
 use crate::period::Period;
 use crate::session::CorrelationSession;
 
+/// Like the status message, these conventional attributes only restate that a span failed.
+const STATUS_ATTRIBUTES: [&str; 5] = [
+    "span.error.type",
+    "span.http.response.status_code",
+    "span.http.status_code",
+    "span.rpc.grpc.status_code",
+    "span.rpc.response.status_code",
+];
+
 /// Query hint that disables sampling weights, which would count one stored span many times and overstate the
 /// significance.
 const UNWEIGHTED: &str = "with(extrapolate=false)";
@@ -34,8 +43,8 @@ impl SpanSource {
         let mut stages = parse_stages("selection", selection)?;
         let mut filtered: BTreeSet<String> = stage_attributes(&stages).iter().map(Attribute::label).collect();
         if filtered.contains(Intrinsic::Status.name()) {
-            // Only failed spans have a status message.
             filtered.insert(Intrinsic::StatusMessage.name().to_owned());
+            filtered.extend(STATUS_ATTRIBUTES.map(str::to_owned));
         }
         let filter = pop_filter(&mut stages);
         let pipeline: String = stages.iter().map(|stage| stage.to_string() + " | ").collect();
