@@ -182,7 +182,7 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         }
         CliCommand::Changes(arguments) => {
             init_command_logging()?;
-            changes::run(&arguments, overrides).await?;
+            return changes::run(&arguments, overrides).await;
         }
         CliCommand::Config { page: true } => table::print(&settings::reference_doc())?,
         CliCommand::Config { page: false } => {

@@ -363,12 +363,14 @@ async fn command_records_lists_and_rates() -> Result<()> {
     let body = run_tricord(&["changes", "list", "--kind", "migration", "--json", "--url", url]).await?;
     ensure!(items(&serde_json::from_str::<Value>(&body)?["data"]["changes"]).len() == 1, "{body}");
 
-    let report = run_tricord(&["changes", "verdict", "db", "--url", url]).await?;
-    ensure!(report.contains("not_enough_data"), "{report}");
-    let arguments = ["changes", "verdict", deployment.service, "--url", url];
-    let output = tokio::process::Command::new(BINARY).args(arguments).output().await?;
-    let report = String::from_utf8(output.stdout)?;
-    ensure!(!output.status.success() && report.contains("bad  the memory usage per process"), "{report}");
+    for (service, status, expected) in
+        [("db", 3, "not_enough_data"), (deployment.service, 1, "bad  the memory usage per process")]
+    {
+        let arguments = ["changes", "verdict", service, "--url", url];
+        let output = tokio::process::Command::new(BINARY).args(arguments).output().await?;
+        let report = String::from_utf8(output.stdout)?;
+        ensure!(output.status.code() == Some(status) && report.contains(expected), "{report}");
+    }
     Ok(())
 }
 
@@ -376,6 +378,9 @@ async fn command_records_lists_and_rates() -> Result<()> {
 async fn bad_requests_get_clear_errors() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
+    let form = [("content-type", "application/x-www-form-urlencoded")];
+    let response = client.post(CHANGES, &form, "service=cart&verison=2").await?;
+    ensure!(response.status == 400 && response.text().contains("unknown field"), "{}", response.text());
     for (body, expected) in [
         (json!({ "version": "2" }), "a service name is required"),
         (json!({ "service": "cart", "verison": "2" }), "unknown field"),

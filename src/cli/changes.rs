@@ -1,5 +1,7 @@
 //! `tricord changes`: lists and records changes, and rates deployments.
 
+use std::process::ExitCode;
+
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use serde_json::Value;
@@ -9,6 +11,9 @@ use crate::cli::investigate::report::{format_command, format_service};
 use crate::cli::json_response::{format_time, items, log_annotations, parse_response, text};
 use crate::cli::table;
 use crate::config::CliOverrides;
+
+/// The exit status without a verdict. It is not 0, so that a pipeline does not pass an unrated deployment.
+const NO_VERDICT_STATUS: u8 = 3;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -33,7 +38,7 @@ enum ChangesCommand {
     List(ListArguments),
     /// Records a change, such as a deployment or a configuration change
     Record(RecordArguments),
-    /// Rates a deployment as good, bad or not_enough_data, and fails if it is bad
+    /// Rates a deployment as good (exit status 0), bad (1) or not_enough_data (3)
     Verdict(VerdictArguments),
 }
 
@@ -135,13 +140,14 @@ impl SharedOptions {
 }
 
 /// Runs the subcommand. The default is `list`.
-pub(crate) async fn run(arguments: &ChangesArguments, overrides: &CliOverrides) -> Result<()> {
+pub(crate) async fn run(arguments: &ChangesArguments, overrides: &CliOverrides) -> Result<ExitCode> {
     match &arguments.command {
-        None => list(&arguments.list, overrides).await,
-        Some(ChangesCommand::List(arguments)) => list(arguments, overrides).await,
-        Some(ChangesCommand::Record(arguments)) => record(arguments, overrides).await,
-        Some(ChangesCommand::Verdict(arguments)) => verdict(arguments, overrides).await,
+        None => list(&arguments.list, overrides).await?,
+        Some(ChangesCommand::List(arguments)) => list(arguments, overrides).await?,
+        Some(ChangesCommand::Record(arguments)) => record(arguments, overrides).await?,
+        Some(ChangesCommand::Verdict(arguments)) => return verdict(arguments, overrides).await,
     }
+    Ok(ExitCode::SUCCESS)
 }
 
 async fn list(arguments: &ListArguments, overrides: &CliOverrides) -> Result<()> {
@@ -171,7 +177,7 @@ async fn record(arguments: &RecordArguments, overrides: &CliOverrides) -> Result
     options.print(&response, |change| render_changes(std::slice::from_ref(change))).map(drop)
 }
 
-async fn verdict(arguments: &VerdictArguments, overrides: &CliOverrides) -> Result<()> {
+async fn verdict(arguments: &VerdictArguments, overrides: &CliOverrides) -> Result<ExitCode> {
     let VerdictArguments { service, version, time, window, options } = arguments;
     let params = options.params(&[
         ("service", Some(service)),
@@ -183,10 +189,11 @@ async fn verdict(arguments: &VerdictArguments, overrides: &CliOverrides) -> Resu
     let response = server.get_prometheus("changes/verdict", &params).await?;
     let body =
         options.print(&response, |report| render_verdict(report, &options.client.to_flags(&server)))?;
-    if body["data"]["verdict"] == "bad" {
-        bail!("the deployment is bad");
+    match body["data"]["verdict"].as_str() {
+        Some("good") => Ok(ExitCode::SUCCESS),
+        Some("bad") => bail!("the deployment is bad"),
+        _ => Ok(ExitCode::from(NO_VERDICT_STATUS)),
     }
-    Ok(())
 }
 
 fn render_changes(changes: &[Value]) -> String {

@@ -69,9 +69,6 @@ async fn parse_json_body(body: Body) -> Result<Vec<(String, String)>, Error> {
         serde_json::from_slice(&body).map_err(|error| invalid(error.to_string()))?;
     let mut params = Vec::new();
     for (name, value) in object {
-        if !CHANGE_FIELDS.contains(&name.as_str()) {
-            return Err(invalid(format!("unknown field {name:?}; use {}", CHANGE_FIELDS.join(", "))));
-        }
         match value {
             Value::Null => {}
             Value::String(text) => params.push((name, text)),
@@ -105,6 +102,11 @@ pub(super) async fn record_change(
     FormOrJsonContext(context): FormOrJsonContext,
 ) -> Result<JsonReply, ErrorReply> {
     let write = async {
+        // A misspelled field would otherwise record an incomplete change.
+        let is_known = |name: &&str| CHANGE_FIELDS.contains(name) || *name == "partial_response";
+        if let Some(name) = context.params.names().find(|name| !is_known(name)) {
+            return Err(Error::BadData(format!("unknown field {name:?}; use {}", CHANGE_FIELDS.join(", "))));
+        }
         let [kind, version, revision, description] =
             ["kind", "version", "revision", "description"].map(|name| context.params.get(name).to_owned());
         let (service, time_ms) = (parse_service(&context)?, context.params.time("time")?);
