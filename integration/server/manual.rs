@@ -105,7 +105,8 @@ async fn documented_subcommands_and_flags_exist() -> Result<()> {
             let command = line.split_once(" -- ").map_or(line, |(_, command)| command);
             let Some(args) = command.strip_prefix("tricord ") else { continue };
             let words = shlex::split(args).with_context(|| format!("{}: {line}", block.page))?;
-            let args = words.iter().map(String::as_str).take_while(|word| !["<", ">", "|"].contains(word));
+            let args =
+                words.iter().map(String::as_str).take_while(|word| !["<", ">", "|", "||"].contains(word));
             let args = args.map(|word| if ["NODE", "MEMBER"].contains(&word) { "1" } else { word });
             // The arguments before `--help` are parsed, but the command does not run.
             let output = Command::new(BINARY).args(args).arg("--help").output().await?;
