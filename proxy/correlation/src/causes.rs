@@ -30,7 +30,7 @@ use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 
 use crate::changes::{Change, list_changes};
-use crate::period::Period;
+use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use loader::{SampleOptions, load_sample};
@@ -38,8 +38,6 @@ use sample::{SampleComparison, TraceSample};
 
 pub use cause::{Cause, CauseKind};
 pub use finding::{Evidence, EvidenceKind};
-
-const MINUTE_MS: i64 = 60_000;
 /// The length of the default baseline.
 const DEFAULT_BASELINE_MS: i64 = 60 * MINUTE_MS;
 /// The time between the default baseline and the window, because an incident may start before the window.

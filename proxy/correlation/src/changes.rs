@@ -15,11 +15,10 @@ use serde::Serialize;
 use tricord_proxy_engine::Error;
 
 use crate::period::Period;
-use crate::resource::ServiceId;
+use crate::resource::{ServiceId, is_compatible};
 use crate::session::CorrelationSession;
 
 pub use change::{Change, ChangeSource};
-pub(crate) use change::{MINUTE_MS, widen};
 pub(crate) use detected::split_image;
 pub(crate) use merge::{MAX_REPORT_DISTANCE_MS, is_same_version};
 pub use recorded::{NewChange, record_change};
@@ -30,9 +29,9 @@ pub use recorded::{NewChange, record_change};
 /// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
 pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> Result<Vec<Change>, Error> {
     // Read beyond the period, so that its boundaries do not separate two reports of one deployment.
-    let range = widen(period, MAX_REPORT_DISTANCE_MS, MAX_REPORT_DISTANCE_MS);
+    let range = period.widen(MAX_REPORT_DISTANCE_MS, MAX_REPORT_DISTANCE_MS);
     let (entries, mut reported, events) = try_join3(
-        session.list_resources(widen(range, detected::LOOKBACK_MS, 0)),
+        session.list_resources(range.widen(detected::LOOKBACK_MS, 0)),
         recorded::load(session, range),
         events::load(session, range),
     )
@@ -93,8 +92,8 @@ pub async fn find_changes(
     changes.retain(|change| {
         (service.name.is_empty() || service.name == change.service.name)
             && (kind.is_empty() || *kind == change.kind)
-            && merge::is_compatible(&service.namespace, &change.service.namespace)
-            && merge::is_compatible(&service.environment, &change.service.environment)
+            && is_compatible(&service.namespace, &change.service.namespace)
+            && is_compatible(&service.environment, &change.service.environment)
     });
     if changes.len() > *limit {
         session.warn(format!("listing only the newest {limit} of {} changes", changes.len()));

@@ -144,7 +144,7 @@ pub async fn correlate(
     let period = start.period;
     let (related, changes, alerts) = try_join3(
         find_related(session, request, start).boxed(),
-        list_changes(session, extend_back(period, CHANGE_LOOKBACK_MS)).boxed(),
+        list_changes(session, period.widen(CHANGE_LOOKBACK_MS, 0)).boxed(),
         events::list_firing_alerts(session, period).boxed(),
     )
     .await?;
@@ -168,10 +168,6 @@ pub async fn correlate(
     Ok(CorrelateReport { window: period, resources, neighbors, alerts, changes })
 }
 
-fn extend_back(period: Period, lookback_ms: i64) -> Period {
-    Period { start_ms: (period.start_ms - lookback_ms).max(0), ..period }
-}
-
 /// Loads the catalog and the service graph, and finds the resources and neighbors of the starting point.
 async fn find_related(
     session: &CorrelationSession<'_>,
@@ -180,8 +176,8 @@ async fn find_related(
 ) -> Result<RelatedData, Error> {
     let period = start.period;
     let (entries, counters) = try_join(
-        session.list_resources(extend_back(start.catalog_period(), RESOURCE_LOOKBACK_MS)).boxed(),
-        query_request_counters(session, extend_back(period, RESOURCE_LOOKBACK_MS)).boxed(),
+        session.list_resources(start.catalog_period().widen(RESOURCE_LOOKBACK_MS, 0)).boxed(),
+        query_request_counters(session, period.widen(RESOURCE_LOOKBACK_MS, 0)).boxed(),
     )
     .await?;
     let mut resources = start.find_resources(&entries);

@@ -1,6 +1,7 @@
 //! The languages of the queries that responses contain.
 
 use serde::Serialize;
+use tricord_model::Signal;
 
 /// The language of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -12,4 +13,14 @@ pub enum QueryLanguage {
     Logql,
     /// TraceQL
     Traceql,
+}
+
+impl From<Signal> for QueryLanguage {
+    fn from(signal: Signal) -> Self {
+        match signal {
+            Signal::Metrics => Self::Promql,
+            Signal::Logs => Self::Logql,
+            Signal::Traces => Self::Traceql,
+        }
+    }
 }

@@ -4,6 +4,7 @@ use serde::{Serialize, Serializer};
 use tricord_proxy_engine::Error;
 
 pub(crate) const NANOS_PER_MS: i64 = 1_000_000;
+pub(crate) const MINUTE_MS: i64 = 60_000;
 /// The latest time whose nanosecond timestamp fits an `i64`.
 const MAX_TIME_MS: i64 = i64::MAX / NANOS_PER_MS;
 
@@ -48,6 +49,14 @@ impl Period {
 
     pub(crate) fn end_ns(self) -> i64 {
         self.end_ms * NANOS_PER_MS
+    }
+
+    /// Extends the period on both sides, within the valid range of times.
+    pub(crate) fn widen(self, before_ms: i64, after_ms: i64) -> Self {
+        Self {
+            start_ms: (self.start_ms - before_ms).max(0),
+            end_ms: (self.end_ms + after_ms).min(MAX_TIME_MS),
+        }
     }
 
     /// Splits the period into up to `count` consecutive slices of equal length.

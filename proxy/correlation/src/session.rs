@@ -1,6 +1,5 @@
 //! Runs the queries of one correlation request and collects their warnings.
 
-mod alerts;
 mod catalog;
 mod changes;
 mod lookups;
@@ -159,12 +158,16 @@ impl<'a> CorrelationSession<'a> {
         query: &str,
         period: Period,
     ) -> Result<Vec<TimeSeries>, Error> {
+        let grid = StepGrid::with_points(period.end_ns(), period.end_ns() - period.start_ns(), 1);
+        self.evaluate_traceql_on_grid(query, grid).await
+    }
+
+    async fn evaluate_traceql_on_grid(&self, query: &str, grid: StepGrid) -> Result<Vec<TimeSeries>, Error> {
         let query = tricord_traceql::parse(query).map_err(|error| Error::BadData(error.to_string()))?;
         let is_weighted = query.is_weighed();
         let Body::Series(series) = query.body else {
             return Err(Error::Internal("expected a TraceQL metric query".to_owned()));
         };
-        let grid = StepGrid::with_points(period.end_ns(), period.end_ns() - period.start_ns(), 1);
         let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let result = executor.evaluate_metrics(&series, grid, Some(0), is_weighted).await?;
         self.record_missing(result.missing);
@@ -194,12 +197,33 @@ impl<'a> CorrelationSession<'a> {
         period: Period,
         limit: u32,
     ) -> Result<(LogLines, QueryResources), Error> {
+        self.read_lines(query, period, limit, true).await
+    }
+
+    /// Returns the text of the newest `limit` lines of a LogQL query in `period`.
+    pub(crate) async fn newest_line_texts(
+        &self,
+        query: &str,
+        period: Period,
+        limit: u32,
+    ) -> Result<Vec<String>, Error> {
+        let (found, _memory) = self.read_lines(query, period, limit, false).await?;
+        Ok(found.lines.into_iter().map(|line| line.text).collect())
+    }
+
+    async fn read_lines(
+        &self,
+        query: &str,
+        period: Period,
+        limit: u32,
+        forward: bool,
+    ) -> Result<(LogLines, QueryResources), Error> {
         let LogqlExpr::Log(log) = tricord_logql::parse(query)? else {
             return Err(Error::Internal("expected a log query".to_owned()));
         };
         let range = LogRange { start_ns: period.start_ns(), end_ns: period.end_ns() };
         let executor = LogQueryExecutor::start(self.engine, self.next_context()).await?;
-        let lines = executor.query_lines(build_lines_query(&log, range, limit, true)).await?;
+        let lines = executor.query_lines(build_lines_query(&log, range, limit, forward)).await?;
         let (missing, mut memory) = executor.finish();
         self.record_missing(missing);
         memory.release_permit();
@@ -224,11 +248,15 @@ impl<'a> CorrelationSession<'a> {
         query: &str,
         period: Period,
     ) -> Result<Vec<MetricSeries>, Error> {
+        self.evaluate_logql_on_grid(query, StepGrid::instant(period.end_ns())).await
+    }
+
+    async fn evaluate_logql_on_grid(&self, query: &str, grid: StepGrid) -> Result<Vec<MetricSeries>, Error> {
         let LogqlExpr::Metric(expr) = tricord_logql::parse(query)? else {
             return Err(Error::Internal("expected a LogQL metric query".to_owned()));
         };
         let executor = LogQueryExecutor::start(self.engine, self.next_context()).await?;
-        let value = executor.evaluate(expr, StepGrid::instant(period.end_ns())).await?;
+        let value = executor.evaluate(expr, grid).await?;
         self.record_missing(executor.finish().0);
         Ok(match value {
             MetricValue::Series(series) => series,

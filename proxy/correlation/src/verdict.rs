@@ -19,8 +19,8 @@ use serde::Serialize;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
-use crate::changes::{Change, MINUTE_MS};
-use crate::period::Period;
+use crate::changes::Change;
+use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use cohort::{Cohort, CohortData, ServiceEntries};

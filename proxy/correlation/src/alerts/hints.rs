@@ -14,11 +14,9 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::ResourceIdentity;
 use tricord_proxy_engine::tags::table::TagTable;
 
-use crate::period::Period;
+use crate::period::{MINUTE_MS, Period};
 use crate::resource::{ServiceId, any_of};
 use crate::session::CorrelationSession;
-
-const MINUTE_MS: i64 = 60_000;
 /// How far before the alert to search for traces and logs.
 const LOOKBACK_MS: i64 = 10 * MINUTE_MS;
 /// How old the latest sample of a series may be.

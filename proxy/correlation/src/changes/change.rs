@@ -5,10 +5,8 @@ use std::collections::BTreeSet;
 use serde::Serialize;
 
 use crate::QueryLanguage;
-use crate::period::{NANOS_PER_MS, Period, serialize_seconds};
+use crate::period::{MINUTE_MS, Period, serialize_seconds};
 use crate::resource::ServiceId;
-
-pub(crate) const MINUTE_MS: i64 = 60_000;
 pub(super) const DEPLOYMENT: &str = "deployment";
 pub(super) const ROLLBACK: &str = "rollback";
 
@@ -36,7 +34,7 @@ impl ChangeEvidence {
     /// Creates evidence from a query that has data at `time_ms`.
     pub(super) fn new(language: QueryLanguage, query: String, time_ms: i64) -> Self {
         let second_ms = time_ms - time_ms.rem_euclid(1_000);
-        let period = widen(Period { start_ms: second_ms, end_ms: second_ms }, MINUTE_MS, 5 * MINUTE_MS);
+        let period = Period { start_ms: second_ms, end_ms: second_ms }.widen(MINUTE_MS, 5 * MINUTE_MS);
         Self { language, query, period }
     }
 }
@@ -116,13 +114,5 @@ impl Change {
     pub(super) fn memory_bytes(&self) -> u64 {
         // The query repeats most of the other fields.
         (size_of::<Self>() + self.description.len() + 2 * self.evidence.query.len()) as u64
-    }
-}
-
-/// Extends a period at both ends, within the range of valid times.
-pub(crate) fn widen(period: Period, before_ms: i64, after_ms: i64) -> Period {
-    Period {
-        start_ms: (period.start_ms - before_ms).max(0),
-        end_ms: (period.end_ms + after_ms).min(i64::MAX / NANOS_PER_MS),
     }
 }

@@ -9,9 +9,9 @@ use tricord_model::Signal;
 use tricord_promql::format::quote;
 use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
-use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, MINUTE_MS, ROLLBACK};
+use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, ROLLBACK};
 use crate::QueryLanguage;
-use crate::period::Period;
+use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 
 /// The previous version must have sent data within this time before a deployment.
@@ -162,11 +162,8 @@ fn describe(
 }
 
 fn evidence(entry: &CatalogEntry, time_ms: i64) -> ChangeEvidence {
-    let (language, prefix, separator) = match entry.signal {
-        Signal::Metrics => (QueryLanguage::Promql, "", ", "),
-        Signal::Logs => (QueryLanguage::Logql, "", ", "),
-        Signal::Traces => (QueryLanguage::Traceql, "resource.", " && "),
-    };
+    let language = QueryLanguage::from(entry.signal);
+    let (prefix, separator) = if entry.signal == Signal::Traces { ("resource.", " && ") } else { ("", ", ") };
     let conditions: Vec<String> =
         entry.labels.iter().map(|(name, value)| format!("{prefix}{name} = {}", quote(value))).collect();
     ChangeEvidence::new(language, format!("{{ {} }}", conditions.join(separator)), time_ms)

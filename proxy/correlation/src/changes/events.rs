@@ -10,9 +10,9 @@ use tricord_logql::metric::MetricSeries;
 use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 
-use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, MINUTE_MS};
+use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
 use crate::QueryLanguage;
-use crate::period::Period;
+use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 

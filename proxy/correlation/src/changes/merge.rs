@@ -2,15 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::change::{Change, ChangeSource, MINUTE_MS, ROLLBACK};
+use super::change::{Change, ChangeSource, ROLLBACK};
+use crate::period::MINUTE_MS;
+use crate::resource::is_compatible;
 
 /// Reports of one deployment are at most this far apart. A pipeline reports it before or after the rollout.
 pub(crate) const MAX_REPORT_DISTANCE_MS: i64 = 15 * MINUTE_MS;
-
-/// Returns whether two values are equal, or either is unknown.
-pub(super) fn is_compatible(a: &str, b: &str) -> bool {
-    a.is_empty() || b.is_empty() || a == b
-}
 
 /// Returns whether two versions are equal, ignoring the prefix of a tag such as `v1.2`.
 pub(crate) fn is_same_version(a: &str, b: &str) -> bool {

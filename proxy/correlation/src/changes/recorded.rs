@@ -8,9 +8,9 @@ use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::write::LogRecord;
 
-use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, MINUTE_MS, widen};
+use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
 use crate::QueryLanguage;
-use crate::period::{NANOS_PER_MS, Period};
+use crate::period::{MINUTE_MS, NANOS_PER_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
@@ -169,7 +169,7 @@ pub async fn record_change(
     let change = request.to_change(now_ms);
     let instant = Period::new("time", change.time_ms, change.time_ms + 1)?;
     // The first attempt may have reached a proxy whose clock is ahead.
-    let period = if request.time_ms.is_some() { instant } else { widen(instant, RETRY_WINDOW_MS, MINUTE_MS) };
+    let period = if request.time_ms.is_some() { instant } else { instant.widen(RETRY_WINDOW_MS, MINUTE_MS) };
     let stored = query(session, &selector(&change.service), period).await?;
     for earlier in stored.into_iter().rev() {
         if earlier.sort_key() == change.sort_key() {

@@ -8,7 +8,7 @@ use tricord_proxy_engine::catalog::{ResourceIdentity, build_selectors};
 use super::calls::CallGraph;
 use super::neighbor::Relation;
 use super::scope::{EnvironmentScope, unique_value};
-use crate::resource::ServiceId;
+use crate::resource::{ServiceId, is_compatible};
 
 /// The maximum number of services of the starting point itself.
 const MAX_OWN_SERVICES: usize = 5;
@@ -57,8 +57,7 @@ impl ResourceGroup {
             Relation::Instance => resource.instance == self.target,
             Relation::Node => resource.node == self.target,
             Relation::Pod => {
-                let is_unknown = self.pod_namespace.is_empty() || resource.pod_namespace.is_empty();
-                resource.pod == self.target && (is_unknown || resource.pod_namespace == self.pod_namespace)
+                resource.pod == self.target && is_compatible(&resource.pod_namespace, &self.pod_namespace)
             }
             _ => true,
         };

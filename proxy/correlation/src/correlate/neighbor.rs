@@ -60,11 +60,7 @@ impl Neighbor {
         query: String,
         period: Period,
     ) -> Self {
-        let language = match signal {
-            Signal::Metrics => QueryLanguage::Promql,
-            Signal::Logs => QueryLanguage::Logql,
-            Signal::Traces => QueryLanguage::Traceql,
-        };
+        let language = QueryLanguage::from(signal);
         let target = target.to_owned();
         Self { relation, target, signal, language, query, period, count: 0, errors: 0, examples: Vec::new() }
     }

@@ -41,7 +41,7 @@ pub(super) async fn link_examples(
     }
     let mut older_changes = Vec::new();
     if needs_older_changes {
-        let period = Period { start_ms: (period.start_ms - DEPLOYMENT_LOOKBACK_MS).max(0), ..period };
+        let period = period.widen(DEPLOYMENT_LOOKBACK_MS, 0);
         let result = Box::pin(list_recorded_changes(session, period)).await;
         older_changes =
             session.skip_over_limit("the revisions of older deployments", result)?.unwrap_or_default();

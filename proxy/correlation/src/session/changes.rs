@@ -1,13 +1,9 @@
 //! The range queries and the write that changes and deployment verdicts need.
 
-use tricord_logql::ast::Expr as LogqlExpr;
-use tricord_logql::metric::{MetricSeries, MetricValue};
+use tricord_logql::metric::MetricSeries;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::write::{LogRecord, write_logs};
 use tricord_series::StepGrid;
-use tricord_traceql::ast::Body;
 use tricord_traceql::metric::TimeSeries;
 
 use super::CorrelationSession;
@@ -30,18 +26,9 @@ impl CorrelationSession<'_> {
         period: Period,
         step_ms: i64,
     ) -> Result<Vec<TimeSeries>, Error> {
-        let query = tricord_traceql::parse(query).map_err(|error| Error::BadData(error.to_string()))?;
-        let is_weighted = query.is_weighed();
-        let Body::Series(series) = query.body else {
-            return Err(Error::Internal("expected a TraceQL metric query".to_owned()));
-        };
-        let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
-        let result =
-            executor.evaluate_metrics(&series, step_grid(period, step_ms), Some(0), is_weighted).await?;
-        self.record_missing(result.missing);
-        self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
-        self.reserve(result.items.iter().map(|series| series.points.len() as u64 * BYTES_PER_POINT).sum())?;
-        Ok(result.items)
+        let series = self.evaluate_traceql_on_grid(query, step_grid(period, step_ms)).await?;
+        self.reserve(series.iter().map(|series| series.points.len() as u64 * BYTES_PER_POINT).sum())?;
+        Ok(series)
     }
 
     /// Evaluates a LogQL metric query at the end of each step of `period`.
@@ -51,13 +38,7 @@ impl CorrelationSession<'_> {
         period: Period,
         step_ms: i64,
     ) -> Result<Vec<MetricSeries>, Error> {
-        let LogqlExpr::Metric(expr) = tricord_logql::parse(query)? else {
-            return Err(Error::Internal("expected a LogQL metric query".to_owned()));
-        };
-        let executor = LogQueryExecutor::start(self.engine, self.next_context()).await?;
-        let value = executor.evaluate(expr, step_grid(period, step_ms)).await?;
-        self.record_missing(executor.finish().0);
-        let MetricValue::Series(series) = value else { return Ok(Vec::new()) };
+        let series = self.evaluate_logql_on_grid(query, step_grid(period, step_ms)).await?;
         self.reserve(series.iter().map(|series| series.points.len() as u64 * BYTES_PER_POINT).sum())?;
         Ok(series)
     }

@@ -8,6 +8,7 @@ use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::now_ms;
 
 use super::document::Snapshot;
+use crate::resource::is_compatible;
 
 /// Samples are copied from at least this long before the time range, so that `rate()` works at its start.
 const MIN_LOOKBACK_MS: i64 = 15 * 60_000;
@@ -65,8 +66,6 @@ impl DataSelection {
 /// Returns whether a resource belongs to the snapshot. Data that names no namespace or environment is
 /// included, because log shippers and change events often omit them.
 fn is_in_scope(snapshot: &Snapshot, resource: &ResourceIdentity) -> bool {
-    let is_compatible =
-        |expected: &str, actual: &str| expected.is_empty() || actual.is_empty() || expected == actual;
     snapshot.services.contains(&resource.service)
         && is_compatible(&snapshot.namespace, &resource.namespace)
         && is_compatible(&snapshot.environment, &resource.environment)

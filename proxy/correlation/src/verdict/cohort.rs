@@ -8,9 +8,9 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector, format_span_condition};
 
 use super::latency::RequestDurations;
-use crate::changes::{MINUTE_MS, split_image};
+use crate::changes::split_image;
 use crate::log_fields::ERROR_LEVELS;
-use crate::period::{NANOS_PER_MS, Period};
+use crate::period::{MINUTE_MS, NANOS_PER_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use crate::significance::Proportion;

@@ -8,8 +8,8 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::{DAY_MS, VerdictRequest};
-use crate::changes::{Change, MAX_REPORT_DISTANCE_MS, MINUTE_MS, is_same_version, list_changes, widen};
-use crate::period::Period;
+use crate::changes::{Change, MAX_REPORT_DISTANCE_MS, is_same_version, list_changes};
+use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
@@ -60,11 +60,8 @@ pub(super) async fn find(
     request: &VerdictRequest,
 ) -> Result<VerdictSubject, Error> {
     let period = match request.time_ms {
-        Some(time_ms) => widen(
-            Period::new("time", time_ms, time_ms.saturating_add(1))?,
-            TIME_TOLERANCE_MS + MAX_REPORT_DISTANCE_MS,
-            TIME_TOLERANCE_MS + request.window_ms,
-        ),
+        Some(time_ms) => Period::new("time", time_ms, time_ms.saturating_add(1))?
+            .widen(TIME_TOLERANCE_MS + MAX_REPORT_DISTANCE_MS, TIME_TOLERANCE_MS + request.window_ms),
         None => Period::new("time", request.now_ms - DAY_MS, request.now_ms)?,
     };
     let (catalog, mut changes) =
