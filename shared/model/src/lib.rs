@@ -51,7 +51,10 @@ pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
 pub use matcher::{MatchOp, Matcher};
 pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
-pub use resource::{Signal, identity_names, is_identity_name};
+pub use resource::{
+    RECORDED_METRICS, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL,
+    agreed_value, identity_names, is_compatible, is_identity_name, series_identity,
+};
 pub use retention::{ExpiredLogs, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings};
 pub use sample::{
     Exemplar, MetricKind, MetricMetadata, STALE_NAN, Sample, SampleValue, SeriesPoints, is_stale,

@@ -6,6 +6,20 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::METRIC_NAME;
+
+/// The metric that carries the resource attributes of an OTLP sender.
+pub const TARGET_INFO: &str = "target_info";
+/// The name prefix of all span metrics, which the catalog records instead of their names.
+pub const SPAN_METRICS_PREFIX: &str = "traces_spanmetrics";
+/// The name prefix of the service graph metrics, which describe two services and so have no identity.
+pub const SERVICE_GRAPH_PREFIX: &str = "traces_service_graph_";
+/// The metric names that catalog records keep. A record without a name represents all other metrics.
+pub const RECORDED_METRICS: [&str; 4] =
+    [TARGET_INFO, "kube_pod_info", "kube_pod_container_info", SPAN_METRICS_PREFIX];
+/// On metrics other than `target_info`, this label is usually the version of a library or protocol.
+pub const VERSION_LABEL: &str = "version";
+
 /// A kind of telemetry data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -111,10 +125,7 @@ name_set!(
 );
 
 /// Returns the label names (metrics, logs) or OTLP resource attribute names (traces) that the catalog keeps,
-/// in ascending order.
-///
-/// For metrics, the catalog keeps `version` only on `target_info`. It also keeps `__name__` on `target_info`,
-/// `kube_pod_info` and `kube_pod_container_info`, and as the constant `traces_spanmetrics` on span metrics.
+/// in ascending order. For metrics, [`series_identity`] describes the exceptions.
 #[must_use]
 pub fn identity_names(signal: Signal) -> &'static [&'static str] {
     match signal {
@@ -133,9 +144,59 @@ pub fn is_identity_name(signal: Signal, name: &str) -> bool {
     }
 }
 
+/// Returns the labels that the catalog keeps of a series whose labels are sorted by name.
+///
+/// `version` is kept only on `target_info`, and `__name__` only as one of the [`RECORDED_METRICS`]. The
+/// identity of a service graph series is empty.
+pub fn series_identity<'a>(
+    labels: impl Iterator<Item = (&'a str, &'a str)>,
+) -> impl Iterator<Item = (&'a str, &'a str)> {
+    let mut is_target_info = false;
+    // The metric name sorts before all identity labels.
+    labels
+        .take_while(|(name, value)| *name != METRIC_NAME || !value.starts_with(SERVICE_GRAPH_PREFIX))
+        .filter_map(move |(name, value)| {
+            if name != METRIC_NAME {
+                let is_kept = is_identity_label(name) && (is_target_info || name != VERSION_LABEL);
+                return is_kept.then_some((name, value));
+            }
+            is_target_info = value == TARGET_INFO;
+            let recorded = if value.starts_with(SPAN_METRICS_PREFIX) { SPAN_METRICS_PREFIX } else { value };
+            RECORDED_METRICS.contains(&recorded).then_some((name, recorded))
+        })
+}
+
+/// Returns whether two values of a resource's field are equal, or one of them is unknown (empty).
+#[must_use]
+pub fn is_compatible(left: &str, right: &str) -> bool {
+    left.is_empty() || right.is_empty() || left == right
+}
+
+/// Returns the only distinct value that is not empty.
+pub fn agreed_value<'a>(values: impl Iterator<Item = &'a str>) -> Option<&'a str> {
+    let mut values = values.filter(|value| !value.is_empty());
+    let first = values.next()?;
+    values.all(|value| value == first).then_some(first)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[track_caller]
+    fn check(metric: &str, expected: &[(&str, &str)]) {
+        let labels = [("__name__", metric), ("code", "200"), ("job", "a"), ("version", "1")];
+        assert_eq!(series_identity(labels.into_iter()).collect::<Vec<_>>(), expected);
+    }
+
+    #[test]
+    fn series_identity_depends_on_the_metric_name() {
+        check("up", &[("job", "a")]);
+        check("target_info", &[("__name__", "target_info"), ("job", "a"), ("version", "1")]);
+        check("kube_pod_info", &[("__name__", "kube_pod_info"), ("job", "a")]);
+        check("traces_spanmetrics_calls_total", &[("__name__", "traces_spanmetrics"), ("job", "a")]);
+        check("traces_service_graph_request_total", &[]);
+    }
 
     #[test]
     fn names_are_sorted_and_every_attribute_has_a_label() {
