@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tricord_model::{Labels, Signal};
+use tricord_model::{Labels, Signal, TARGET_INFO};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{
     CatalogEntry, ResourceIdentity, add_label_aliases, find_resources, resolve_labels,
@@ -12,7 +12,6 @@ use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
-const TARGET_INFO: &str = "target_info";
 /// How long a resource stays known after its last data, so that an alert on a crashed pod finds its service.
 const LOOKBACK_MS: i64 = 30 * 60_000;
 /// Tolerance for senders whose clocks are ahead.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tricord_model::{Labels, METRIC_NAME, Signal, is_identity_name};
+use tricord_model::{Labels, METRIC_NAME, Signal, series_identity};
 use tricord_promql::format::quote;
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
@@ -64,9 +64,9 @@ impl Usage {
     }
 }
 
-/// Returns the labels by which the catalog records an ordinary series.
+/// Returns the labels by which the catalog records a series.
 fn identity_labels(labels: &Labels) -> Vec<(&str, &str)> {
-    labels.iter().filter(|(name, _)| is_identity_name(Signal::Metrics, name) && *name != "version").collect()
+    series_identity(labels.iter()).collect()
 }
 
 async fn load_usage(

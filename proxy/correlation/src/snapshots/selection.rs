@@ -1,6 +1,8 @@
 //! Resolves the services of a snapshot to the selectors of their data in each signal.
 
-use tricord_model::{MatchOp, Matcher, Signal, Tenant, escape_regexp, format_timestamp};
+use tricord_model::{
+    MatchOp, Matcher, SERVICE_GRAPH_PREFIX, Signal, Tenant, escape_regexp, format_timestamp,
+};
 use tricord_proxy_engine::catalog::{
     CatalogEntry, CatalogQuery, ResourceIdentity, build_selectors, format_span_condition, list_resources,
 };
@@ -75,7 +77,7 @@ fn is_in_scope(snapshot: &Snapshot, resource: &ResourceIdentity) -> bool {
 fn service_graph_selector(snapshot: &Snapshot, side: &str) -> Result<Vec<Matcher>, Error> {
     let names: Vec<String> = snapshot.services.iter().map(|name| escape_regexp(name)).collect();
     let mut patterns = vec![
-        ("__name__".to_owned(), "traces_service_graph_.+".to_owned()),
+        ("__name__".to_owned(), format!("{SERVICE_GRAPH_PREFIX}.+")),
         (side.to_owned(), names.join("|")),
     ];
     for (label, value) in

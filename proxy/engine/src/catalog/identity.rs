@@ -3,11 +3,8 @@
 use std::borrow::Cow;
 
 use serde::Serialize;
-use tricord_model::{Labels, Signal};
+use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL};
 
-pub(super) const TARGET_INFO: &str = "target_info";
-/// The prefix of the names of span metrics, and their name in catalog records.
-pub(super) const SPAN_METRICS: &str = "traces_spanmetrics";
 /// The `service_name` that the ingester gives to a log stream without a name.
 const UNKNOWN_SERVICE: &str = "unknown_service";
 /// Labels other than `job` that may name a service, in order of precedence.
@@ -126,7 +123,7 @@ impl CatalogEntry {
     /// Returns whether the entry is for span metrics, whose times are arrival times.
     #[must_use]
     pub fn is_span_metrics(&self) -> bool {
-        self.signal == Signal::Metrics && self.labels.name() == SPAN_METRICS
+        self.signal == Signal::Metrics && self.labels.name() == SPAN_METRICS_PREFIX
     }
 }
 
@@ -239,7 +236,7 @@ impl<'a> ParsedLabels<'a> {
         }
         let others = NAME_LABELS.iter().filter_map(|name| labels.get(name));
         self.names = service_name.filter(|name| *name != job).into_iter().chain(others).map(whole).collect();
-        if !labels.name().starts_with(SPAN_METRICS) {
+        if !labels.name().starts_with(SPAN_METRICS_PREFIX) {
             self.names.extend(split_job.into_iter().chain(whole_job));
         }
     }
@@ -275,7 +272,8 @@ fn read_details(signal: Signal, labels: &Labels) -> ResourceIdentity {
     let first = |names: &[&str]| first_label(labels, names).to_owned();
     // On other series, `version` is often the version of a protocol or library.
     let has_own_version = signal == Signal::Logs || labels.name() == TARGET_INFO;
-    let version_labels = ["service_version", "app_kubernetes_io_version", "container_image_tag", "version"];
+    let version_labels =
+        ["service_version", "app_kubernetes_io_version", "container_image_tag", VERSION_LABEL];
     let image = match labels.get("container_image_name") {
         Some(name) => format_image(name, first_label(labels, &["container_image_tag"])),
         None => first(&["image"]),

@@ -6,10 +6,13 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use tricord_model::{Labels, METRIC_NAME, MatchOp, Matcher, Signal, escape_regexp, identity_names};
+use tricord_model::{
+    Labels, METRIC_NAME, MatchOp, Matcher, RECORDED_METRICS, SPAN_METRICS_PREFIX, Signal, VERSION_LABEL,
+    escape_regexp, identity_names,
+};
 use tricord_promql::format::quote;
 
-use super::identity::{CatalogEntry, SPAN_METRICS, TARGET_INFO};
+use super::identity::CatalogEntry;
 
 /// The labels that make the most readable selectors, in order of preference.
 const PREFERRED_LABELS: [&str; 20] = [
@@ -34,8 +37,6 @@ const PREFERRED_LABELS: [&str; 20] = [
     "k8s_pod_name",
     "pod",
 ];
-/// The metric names that catalog records keep. A record without a name represents all other metrics.
-const RECORDED_METRICS: [&str; 4] = [TARGET_INFO, "kube_pod_info", "kube_pod_container_info", SPAN_METRICS];
 /// Limits the size of a regular expression. More values result in more alternatives.
 const MAX_VALUES_PER_MATCHER: usize = 1000;
 
@@ -56,7 +57,7 @@ pub fn build_selectors(
         side.push(&entry.labels);
     }
     // Records have `version` only for `target_info`, so it is valid only after the metric name is fixed.
-    let last_resorts: &[&str] = if signal == Signal::Metrics { &[METRIC_NAME, "version"] } else { &[] };
+    let last_resorts: &[&str] = if signal == Signal::Metrics { &[METRIC_NAME, VERSION_LABEL] } else { &[] };
     let mut names = identity_names(signal).to_vec();
     names.retain(|name| !last_resorts.contains(name));
     names.sort_by_key(|name| PREFERRED_LABELS.iter().position(|other| other == name).unwrap_or(usize::MAX));
@@ -179,7 +180,7 @@ impl SelectorBuilder {
 fn match_any(name: &str, values: &[&str]) -> Vec<Matcher> {
     let is_metric_name = name == METRIC_NAME;
     let to_pattern = |value: &&str| match *value {
-        SPAN_METRICS if is_metric_name => format!("{SPAN_METRICS}.*"),
+        SPAN_METRICS_PREFIX if is_metric_name => format!("{SPAN_METRICS_PREFIX}.*"),
         _ => escape_regexp(value),
     };
     let (op, patterns): (MatchOp, Vec<String>) = match values {
@@ -187,7 +188,9 @@ fn match_any(name: &str, values: &[&str]) -> Vec<Matcher> {
             let others = RECORDED_METRICS.iter().filter(|metric| !values.contains(metric));
             (MatchOp::NotRegex, others.map(to_pattern).collect())
         }
-        [value] if !is_metric_name || *value != SPAN_METRICS => return vec![Matcher::equal(name, value)],
+        [value] if !is_metric_name || *value != SPAN_METRICS_PREFIX => {
+            return vec![Matcher::equal(name, value)];
+        }
         _ => (MatchOp::Regex, values.iter().map(to_pattern).collect()),
     };
     match Matcher::new(name, op, &patterns.join("|")) {

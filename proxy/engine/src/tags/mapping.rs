@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tricord_model::{Labels, METRIC_NAME, Signal, TagInterval, TagMapping};
+use tricord_model::{Labels, METRIC_NAME, Signal, TagInterval, TagMapping, VERSION_LABEL};
 
 use super::table::{TagRow, TagTable};
 use super::tag_labels;
@@ -96,7 +96,7 @@ pub(super) fn resolve_timelines(
         for entry in entries.iter().filter(|entry| entry.labels.get(METRIC_NAME).is_some() == is_named) {
             // The catalog keeps `version` on only one metric, so it cannot be matched on the others.
             let is_ignored =
-                |name: &str| entry.signal == Signal::Metrics && [METRIC_NAME, "version"].contains(&name);
+                |name: &str| entry.signal == Signal::Metrics && [METRIC_NAME, VERSION_LABEL].contains(&name);
             groups.entry(entry.labels.filtered(|name| !is_ignored(name))).or_default().push(entry);
         }
         groups.into_iter().map(|(labels, group)| (labels, build_timeline(group, columns, range))).collect()
