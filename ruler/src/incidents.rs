@@ -19,8 +19,10 @@ pub(crate) use graph::ServiceGraph;
 pub use service_id::{ResolvedService, ServiceId};
 pub(crate) use topology::ServiceTopology;
 
+use tricord_model::is_compatible;
+
 use graph::FailureOrigin;
-use service_id::{is_compatible, qualified_name};
+use service_id::qualified_name;
 
 /// The relation of an alert to the cause of its incident.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

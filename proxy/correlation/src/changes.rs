@@ -12,10 +12,11 @@ mod recorded;
 
 use futures::future::try_join3;
 use serde::Serialize;
+use tricord_model::is_compatible;
 use tricord_proxy_engine::Error;
 
 use crate::period::Period;
-use crate::resource::{ServiceId, is_compatible};
+use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
 pub use change::{Change, ChangeSource};

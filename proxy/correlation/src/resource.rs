@@ -88,11 +88,6 @@ impl ServiceId {
     }
 }
 
-/// Returns whether two values of a field are equal, or one of them is unknown.
-pub(crate) fn is_compatible(a: &str, b: &str) -> bool {
-    a.is_empty() || b.is_empty() || a == b
-}
-
 /// Returns a quoted regular expression that matches exactly the given values.
 pub(crate) fn any_of<T: AsRef<str>>(values: impl IntoIterator<Item = T>) -> String {
     let escaped: Vec<String> = values.into_iter().map(|value| escape_regexp(value.as_ref())).collect();

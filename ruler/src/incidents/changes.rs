@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use super::service_id::{ServiceId, is_compatible};
+use tricord_model::is_compatible;
+
+use super::service_id::ServiceId;
 use super::topology::ServiceTopology;
 
 /// Maximum number of changes that an alert lists.

@@ -7,7 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::service_id::{ServiceId, is_compatible};
+use tricord_model::is_compatible;
+
+use super::service_id::ServiceId;
 
 /// The error ratio at which calls count as failing. Lower ratios are background noise.
 const ERROR_RATIO_THRESHOLD: f64 = 0.01;

@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use tricord_model::is_compatible;
+
 /// Identifies a service. An empty environment or namespace is unknown or ambiguous.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ServiceId {
@@ -57,9 +59,4 @@ pub struct ResolvedService {
 /// Prefixes `name` with `scope`, unless the scope is empty.
 pub(super) fn qualified_name(scope: &str, name: &str) -> String {
     if scope.is_empty() { name.to_owned() } else { format!("{scope}/{name}") }
-}
-
-/// Returns whether two environments or namespaces are equal, or one of them is unknown.
-pub(super) fn is_compatible(left: &str, right: &str) -> bool {
-    left.is_empty() || right.is_empty() || left == right
 }

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tricord_model::is_compatible;
+
 use super::catalog::{AlertIdentity, ServiceCandidate, ServiceCatalog};
 use super::graph::{FailureOrigin, ServiceGraph};
-use super::service_id::{ResolvedService, ServiceId, is_compatible};
+use super::service_id::{ResolvedService, ServiceId};
 
 /// The known services and their calls. A part is empty if its lookup failed.
 #[derive(Default)]

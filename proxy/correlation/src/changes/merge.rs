@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::is_compatible;
+
 use super::change::{Change, ChangeSource, ROLLBACK};
 use crate::period::MINUTE_MS;
-use crate::resource::is_compatible;
 
 /// Reports of one deployment are at most this far apart. A pipeline reports it before or after the rollout.
 pub(crate) const MAX_REPORT_DISTANCE_MS: i64 = 15 * MINUTE_MS;

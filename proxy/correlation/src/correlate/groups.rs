@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use tricord_model::{Matcher, Signal};
+use tricord_model::{Matcher, Signal, agreed_value, is_compatible};
 use tricord_proxy_engine::catalog::{ResourceIdentity, build_selectors};
 
 use super::calls::CallGraph;
 use super::neighbor::Relation;
-use super::scope::{EnvironmentScope, unique_value};
-use crate::resource::{ServiceId, is_compatible};
+use super::scope::EnvironmentScope;
+use crate::resource::ServiceId;
 
 /// The maximum number of services of the starting point itself.
 const MAX_OWN_SERVICES: usize = 5;
@@ -89,20 +89,20 @@ pub(super) fn build_groups(
     calls: &CallGraph,
 ) -> (Vec<ResourceGroup>, Vec<String>) {
     let (mut groups, mut warnings) = (Vec::<ResourceGroup>::new(), Vec::new());
-    let instance = unique_value(resources.iter().map(|resource| &resource.instance));
-    if !instance.is_empty() && services.len() <= 1 {
+    if let Some(instance) = agreed_value(resources.iter().map(|resource| resource.instance.as_str()))
+        && services.len() <= 1
+    {
         groups.push(ResourceGroup::new(Relation::Instance, instance, services.first().cloned()));
     }
-    let pod = unique_value(resources.iter().map(|resource| &resource.pod));
-    if !pod.is_empty() {
-        let pod_namespace = unique_value(resources.iter().map(|resource| &resource.pod_namespace)).to_owned();
+    if let Some(pod) = agreed_value(resources.iter().map(|resource| resource.pod.as_str())) {
+        let namespaces = resources.iter().map(|resource| resource.pod_namespace.as_str());
+        let pod_namespace = agreed_value(namespaces).unwrap_or_default().to_owned();
         groups.push(ResourceGroup { pod_namespace, ..ResourceGroup::new(Relation::Pod, pod, None) });
     }
     groups.extend(
         services.iter().map(|service| ResourceGroup::from_service(Relation::Service, service.clone())),
     );
-    let node = unique_value(resources.iter().map(|resource| &resource.node));
-    if !node.is_empty() {
+    if let Some(node) = agreed_value(resources.iter().map(|resource| resource.node.as_str())) {
         groups.push(ResourceGroup::new(Relation::Node, node, None));
     }
     let example_index = groups.iter().position(|group| group.relation == Relation::Service).unwrap_or(0);

@@ -1,11 +1,11 @@
 //! Finds the repository and revision that produced an example, and links the example to its source code.
 
+use tricord_model::agreed_value;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
 use super::example::Example;
 use super::neighbor::Neighbor;
-use super::scope::unique_value;
 use crate::changes::{Change, list_recorded_changes};
 use crate::period::Period;
 use crate::resource::ServiceId;
@@ -63,7 +63,7 @@ pub(super) fn complete_from_catalog(resource: &mut ResourceIdentity, entries: &[
     let mut known: Vec<&ResourceIdentity> = known
         .filter(|other| other.service == service.name && service.matches(&ServiceId::from(*other)))
         .collect();
-    fill(&mut resource.repository, unique_value(known.iter().map(|other| &other.repository)));
+    fill(&mut resource.repository, agreed_value(known.iter().map(|other| other.repository.as_str())));
     if !resource.version.is_empty() {
         known.retain(|other| other.version == resource.version);
     }
@@ -73,11 +73,11 @@ pub(super) fn complete_from_catalog(resource: &mut ResourceIdentity, entries: &[
             || (!resource.pod.is_empty() && other.pod == resource.pod)
     };
     let process: Vec<&ResourceIdentity> = known.iter().copied().filter(is_same_process).collect();
-    fill(&mut resource.version, unique_value(process.iter().map(|other| &other.version)));
-    fill(&mut resource.revision, unique_value(process.iter().map(|other| &other.revision)));
-    fill(&mut resource.version, unique_value(known.iter().map(|other| &other.version)));
+    fill(&mut resource.version, agreed_value(process.iter().map(|other| other.version.as_str())));
+    fill(&mut resource.revision, agreed_value(process.iter().map(|other| other.revision.as_str())));
+    fill(&mut resource.version, agreed_value(known.iter().map(|other| other.version.as_str())));
     known.retain(|other| other.version == resource.version);
-    fill(&mut resource.revision, unique_value(known.iter().map(|other| &other.revision)));
+    fill(&mut resource.revision, agreed_value(known.iter().map(|other| other.revision.as_str())));
 }
 
 /// Fills in the revision from the newest change to the resource's version.
@@ -90,12 +90,12 @@ fn complete_from_changes(resource: &mut ResourceIdentity, changes: &[Change]) {
             && (change.service.matches(&service) || service.matches(&change.service))
     });
     if let Some(change) = deployment {
-        fill(&mut resource.revision, &change.revision);
+        fill(&mut resource.revision, Some(change.revision.as_str()));
     }
 }
 
-fn fill(field: &mut String, value: &str) {
+fn fill(field: &mut String, value: Option<&str>) {
     if field.is_empty() {
-        field.push_str(value);
+        field.push_str(value.unwrap_or_default());
     }
 }

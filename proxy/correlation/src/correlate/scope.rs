@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tricord_model::Signal;
+use tricord_model::{Signal, agreed_value};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{
     CatalogEntry, ResourceIdentity, build_selectors, format_selector, format_span_condition,
@@ -30,15 +30,6 @@ pub(super) struct EnvironmentScope<'a> {
     services: BTreeMap<&'a str, ServiceLocations<'a>>,
 }
 
-/// Returns the value if all non-empty `values` are equal, and otherwise an empty string.
-pub(super) fn unique_value<'a>(values: impl Iterator<Item = &'a String>) -> &'a str {
-    let mut values = values.filter(|value| !value.is_empty());
-    match values.next() {
-        Some(first) if values.all(|value| value == first) => first.as_str(),
-        _ => "",
-    }
-}
-
 /// Returns the environment of a request, and removes the `resources` of other environments.
 pub(super) fn choose_environment(
     entries: &[CatalogEntry],
@@ -52,7 +43,10 @@ pub(super) fn choose_environment(
     let environments = resources.iter().map(|resource| resource.environment.as_str());
     let environments: BTreeSet<&str> = environments.filter(|name| !name.is_empty()).collect();
     match Vec::from_iter(environments).as_slice() {
-        [] => Ok(unique_value(entries.iter().map(|entry| &entry.resource.environment)).to_owned()),
+        [] => {
+            let known = entries.iter().map(|entry| entry.resource.environment.as_str());
+            Ok(agreed_value(known).unwrap_or_default().to_owned())
+        }
         [only] => Ok((*only).to_owned()),
         several => Err(Error::BadData(format!(
             "the starting point matches several environments; set environment to one of {several:?}"

@@ -1,7 +1,7 @@
 //! Resolves the services of a snapshot to the selectors of their data in each signal.
 
 use tricord_model::{
-    MatchOp, Matcher, SERVICE_GRAPH_PREFIX, Signal, Tenant, escape_regexp, format_timestamp,
+    MatchOp, Matcher, SERVICE_GRAPH_PREFIX, Signal, Tenant, escape_regexp, format_timestamp, is_compatible,
 };
 use tricord_proxy_engine::catalog::{
     CatalogEntry, CatalogQuery, ResourceIdentity, build_selectors, format_span_condition, list_resources,
@@ -10,7 +10,6 @@ use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::now_ms;
 
 use super::document::Snapshot;
-use crate::resource::is_compatible;
 
 /// Samples are copied from at least this long before the time range, so that `rate()` works at its start.
 const MIN_LOOKBACK_MS: i64 = 15 * 60_000;

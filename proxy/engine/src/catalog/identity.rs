@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use serde::Serialize;
-use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL};
+use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL, agreed_value};
 
 /// The `service_name` that the ingester gives to a log stream without a name.
 const UNKNOWN_SERVICE: &str = "unknown_service";
@@ -81,18 +81,6 @@ fn fill(field: &mut String, others: &[&ResourceIdentity], get: fn(&ResourceIdent
     if field.is_empty() {
         field.push_str(agreed_value(others.iter().map(|other| get(other).as_str())).unwrap_or_default());
     }
-}
-
-/// Returns the only distinct value that is not empty.
-pub(super) fn agreed_value<'a>(values: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let mut values = values.filter(|value| !value.is_empty());
-    let first = values.next()?;
-    values.all(|value| value == first).then_some(first)
-}
-
-/// Returns whether two values of a field are equal, or one of them is unknown.
-pub(super) fn is_compatible(left: &str, right: &str) -> bool {
-    left.is_empty() || right.is_empty() || left == right
 }
 
 /// Keeps the items that satisfy `is_preferred`, if there are any, and returns whether there are.

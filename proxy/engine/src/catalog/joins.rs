@@ -3,9 +3,9 @@
 use std::collections::{HashMap, HashSet};
 
 use tricord_fragment::catalog::CatalogRecord;
-use tricord_model::Signal;
+use tricord_model::{Signal, agreed_value, is_compatible};
 
-use super::identity::{CatalogEntry, ParsedLabels, ResourceIdentity, agreed_value, is_compatible, prefer};
+use super::identity::{CatalogEntry, ParsedLabels, ResourceIdentity, prefer};
 use super::scopes::{MAX_CANDIDATES, complete_scopes};
 
 /// Returns one entry for each record, in the same order.

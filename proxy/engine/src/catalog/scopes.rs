@@ -2,9 +2,9 @@
 
 use std::collections::{HashMap, HashSet};
 
-use tricord_model::Signal;
+use tricord_model::{Signal, agreed_value, is_compatible};
 
-use super::identity::{CatalogEntry, agreed_value, is_compatible};
+use super::identity::CatalogEntry;
 
 /// A join with more candidates than this counts as ambiguous, which keeps the cost of resolution linear.
 pub(super) const MAX_CANDIDATES: usize = 128;

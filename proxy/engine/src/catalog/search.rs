@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use tricord_model::{Labels, Signal};
+use tricord_model::{Labels, Signal, is_compatible};
 
-use super::identity::{CatalogEntry, NameCandidate, ParsedLabels, ResourceIdentity, is_compatible, prefer};
+use super::identity::{CatalogEntry, NameCandidate, ParsedLabels, ResourceIdentity, prefer};
 
 /// Labels with which kube-state-metrics names a workload. A workload usually has the name of its service.
 const WORKLOAD_LABELS: [&str; 3] = ["deployment", "statefulset", "daemonset"];
