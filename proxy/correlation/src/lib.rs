@@ -14,6 +14,7 @@ mod language;
 mod log_fields;
 mod period;
 mod resource;
+mod service_graph;
 pub mod services;
 mod session;
 mod significance;

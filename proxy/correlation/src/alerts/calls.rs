@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 
 use futures::future::try_join;
 use tricord_model::Labels;
-use tricord_promql::value::SeriesColumn;
 use tricord_proxy_engine::Error;
 
 use super::hints::instant_grid;
 use crate::resource::ServiceId;
+use crate::service_graph::{
+    EDGE_LABELS, FAILED_REQUESTS_METRIC, REQUESTS_METRIC, finite_values, read_endpoints,
+};
 use crate::session::CorrelationSession;
 
-const REQUESTS_METRIC: &str = "traces_service_graph_request_total";
-const FAILED_REQUESTS_METRIC: &str = "traces_service_graph_request_failed_total";
 /// The client name of calls from outside the system.
 const USER: &str = "user";
 
@@ -41,9 +41,7 @@ pub struct CallCounts {
 fn increase_query(metric: &str) -> String {
     let series = format!("{metric}{{connection_type!=\"messaging_system\"}}");
     format!(
-        "sum by (client, client_service_namespace, client_deployment_environment_name, server, \
-         server_service_namespace, server_deployment_environment_name, connection_type, \
-         deployment_environment_name, deployment_environment) \
+        "sum by ({EDGE_LABELS}, deployment_environment_name, deployment_environment) \
          ({series} - last_over_time({series}[1h] offset 5m) >= 0 or {series} - min_over_time({series}[5m]))"
     )
 }
@@ -57,35 +55,17 @@ pub async fn list_calls(session: &CorrelationSession<'_>, time_ms: i64) -> Resul
     let grid = instant_grid(time_ms);
     let (calls, failed) =
         try_join(session.evaluate_promql(&calls, grid), session.evaluate_promql(&failed, grid)).await?;
-    Ok(join_counts(float_values(calls), &float_values(failed)))
-}
-
-fn float_values(columns: Vec<SeriesColumn>) -> BTreeMap<Labels, f64> {
-    let values = columns.into_iter().filter_map(|column| Some((column.labels, *column.floats.first()?)));
-    values.filter(|(_, value)| value.is_finite()).collect()
+    Ok(join_counts(finite_values(calls).collect(), &finite_values(failed).collect()))
 }
 
 fn join_counts(calls: BTreeMap<Labels, f64>, failed: &BTreeMap<Labels, f64>) -> Vec<CallCounts> {
     let to_counts = |(labels, calls): (Labels, f64)| {
-        let (client, server) = (read_end(&labels, "client")?, read_end(&labels, "server")?);
+        let (client, server) = read_endpoints(&labels)?;
         let is_virtual = labels.get("connection_type").is_some() && client.name != USER;
         let failed = failed.get(&labels).copied().unwrap_or_default();
         Some(CallCounts { client, server, is_virtual, calls, failed })
     };
     calls.into_iter().filter_map(to_counts).collect()
-}
-
-/// Returns the service at the `client` or `server` end of an edge. Overflow series have no server.
-fn read_end(labels: &Labels, end: &str) -> Option<ServiceId> {
-    let environment = labels
-        .get(&format!("{end}_deployment_environment_name"))
-        .or(labels.get("deployment_environment_name"))
-        .or(labels.get("deployment_environment"));
-    Some(ServiceId {
-        environment: environment.unwrap_or_default().to_owned(),
-        namespace: labels.get(&format!("{end}_service_namespace")).unwrap_or_default().to_owned(),
-        name: labels.get(end)?.to_owned(),
-    })
 }
 
 #[cfg(test)]

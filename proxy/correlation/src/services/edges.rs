@@ -10,15 +10,14 @@ use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
 use crate::period::Period;
 use crate::resource::ServiceId;
+use crate::service_graph::{
+    EDGE_LABELS, FAILED_REQUESTS_METRIC, REQUESTS_METRIC, finite_values, read_endpoints,
+};
 use crate::session::CorrelationSession;
 
 pub(super) const DATABASE: &str = "database";
 pub(super) const MESSAGING_SYSTEM: &str = "messaging_system";
 const VIRTUAL_NODE: &str = "virtual_node";
-const REQUESTS_METRIC: &str = "traces_service_graph_request_total";
-const FAILED_REQUESTS_METRIC: &str = "traces_service_graph_request_failed_total";
-const EDGE_LABELS: &str = "client, client_service_namespace, client_deployment_environment_name, server, \
-                           server_service_namespace, server_deployment_environment_name, connection_type";
 /// The maximum age of the sample that gives a counter's value at the start of the period.
 const LOOKBACK_MS: i64 = 5 * 60_000;
 
@@ -81,8 +80,7 @@ async fn query_increase(
         format!("sum by ({EDGE_LABELS}) (increase({metric}[{}ms] anchored)) > 0", period.duration_ms());
     let grid = EvalGrid { step_ms: LOOKBACK_MS, ..EvalGrid::instant(period.end_ms) };
     let columns = session.evaluate_promql(&query, grid).await?;
-    let values = columns.into_iter().filter_map(|series| Some((series.labels, *series.floats.first()?)));
-    Ok(values.filter(|(_, value)| value.is_finite()).collect())
+    Ok(finite_values(columns).collect())
 }
 
 /// Returns the edges that had calls, sorted by client, server and connection type.
@@ -139,7 +137,7 @@ impl<'a> EndpointResolver<'a> {
 
     /// Returns the client and the server. Overflow series have no server, and result in `None`.
     fn resolve_edge(&self, labels: &Labels, connection_type: &str) -> Option<(ServiceId, ServiceId)> {
-        let (client, server) = (read_endpoint(labels, "client")?, read_endpoint(labels, "server")?);
+        let (client, server) = read_endpoints(labels)?;
         if connection_type != DATABASE && connection_type != VIRTUAL_NODE {
             return Some((self.resolve(&client).unwrap_or(client), self.resolve(&server).unwrap_or(server)));
         }
@@ -168,15 +166,6 @@ impl<'a> EndpointResolver<'a> {
         }
         self.resolve(&peer).unwrap_or(peer)
     }
-}
-
-fn read_endpoint(labels: &Labels, side: &str) -> Option<ServiceId> {
-    let scope = |name: &str| labels.get(&format!("{side}_{name}")).unwrap_or_default().to_owned();
-    Some(ServiceId {
-        name: labels.get(side)?.to_owned(),
-        namespace: scope("service_namespace"),
-        environment: scope("deployment_environment_name"),
-    })
 }
 
 #[cfg(test)]
