@@ -7,6 +7,7 @@
 //! [`subject`] finds the deployment, [`cohort`] loads the data, and [`measurement`] applies the tests in
 //! [`statistics`] and [`latency`]. [`dependency`] checks whether a regression comes from another service.
 
+mod catalog_cache;
 mod cohort;
 mod dependency;
 mod latency;
@@ -17,12 +18,12 @@ mod subject;
 use futures::future::{try_join, try_join_all};
 use serde::Serialize;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::changes::Change;
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
+use catalog_cache::CatalogCache;
 use cohort::{Cohort, CohortData, ServiceEntries};
 use measurement::{Measurement, MeasurementKind};
 use statistics::Comparison;
@@ -118,13 +119,16 @@ pub async fn rate_deployment(
     let available_ms =
         (next_ms.unwrap_or(i64::MAX).min(request.now_ms) - start_ms).clamp(0, request.window_ms);
     let minutes = available_ms / MINUTE_MS;
+    let catalogs = CatalogCache::default();
     if minutes > 0 {
         let window = Period::new("window", start_ms, start_ms + minutes * MINUTE_MS)?;
-        report.analysis = Some(analyze(session, &report.service, report.change.as_ref(), window).await?);
+        report.analysis =
+            Some(analyze(session, &catalogs, &report.service, report.change.as_ref(), window).await?);
     }
     if let Some(analysis) = &report.analysis {
         let explanation =
-            dependency::explain_regressions(session, &report.service, analysis, request.now_ms).await?;
+            dependency::explain_regressions(session, &catalogs, &report.service, analysis, request.now_ms)
+                .await?;
         // The failure can hide a real regression, so the deployment is not rated as good either.
         if let Some(explanation) = explanation {
             report.summary = explanation;
@@ -162,15 +166,6 @@ fn decide(measurements: &[Measurement], obstacle: Option<String>) -> (Deployment
     }
 }
 
-/// Returns the baseline of a window, and the catalog entries of both.
-async fn load_catalog(
-    session: &CorrelationSession<'_>,
-    window: Period,
-) -> Result<(Period, Vec<CatalogEntry>), Error> {
-    let baseline = Period::new("baseline", window.start_ms - BASELINE_MS, window.start_ms)?;
-    Ok((baseline, session.list_resources(Period { end_ms: window.end_ms, ..baseline }).await?))
-}
-
 async fn load_comparison(
     session: &CorrelationSession<'_>,
     cohorts: &Comparison<Cohort>,
@@ -184,13 +179,14 @@ async fn load_comparison(
 /// Returns the cohorts of the same time on an earlier day, if the service has data on that day.
 async fn control_day(
     session: &CorrelationSession<'_>,
+    catalogs: &CatalogCache,
     service: &ServiceId,
     window: Period,
     days_ago: i64,
 ) -> Result<Option<Comparison<Cohort>>, Error> {
     let offset_ms = days_ago * DAY_MS;
     let window = Period::new("control period", window.start_ms - offset_ms, window.end_ms - offset_ms)?;
-    let (baseline, catalog) = load_catalog(session, window).await?;
+    let (baseline, catalog) = catalogs.load(session, window).await?;
     let entries = ServiceEntries { catalog: &catalog, service };
     let has_data = entries.iter().next().is_some();
     Ok(has_data.then(|| Comparison { candidate: entries.cohort(window), baseline: entries.cohort(baseline) }))
@@ -198,11 +194,12 @@ async fn control_day(
 
 async fn analyze(
     session: &CorrelationSession<'_>,
+    catalogs: &CatalogCache,
     service: &ServiceId,
     change: Option<&Change>,
     window: Period,
 ) -> Result<DeploymentAnalysis, Error> {
-    let (baseline, catalog) = load_catalog(session, window).await?;
+    let (baseline, catalog) = catalogs.load(session, window).await?;
     let entries = ServiceEntries { catalog: &catalog, service };
     let detected = change.filter(|change| change.detected_ms.is_some());
     let [version, previous] =
@@ -229,7 +226,7 @@ async fn analyze(
         controls.push(Comparison { candidate, baseline: observed.baseline.clone() });
     } else {
         let days: Vec<_> =
-            (1..=CONTROL_DAYS).map(|days| control_day(session, service, window, days)).collect();
+            (1..=CONTROL_DAYS).map(|days| control_day(session, catalogs, service, window, days)).collect();
         let days: Vec<_> = try_join_all(days).await?.into_iter().flatten().collect();
         // One day at a time, because a day already takes up to ten concurrent queries.
         for day in &days {

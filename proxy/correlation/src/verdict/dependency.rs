@@ -5,6 +5,7 @@
 
 use tricord_proxy_engine::Error;
 
+use super::catalog_cache::CatalogCache;
 use super::measurement::{Measurement, MeasurementKind};
 use super::{ComparisonMethod, DeploymentAnalysis, analyze};
 use crate::causes::{CausesRequest, find_causes};
@@ -38,6 +39,7 @@ fn find_failure(measurements: &[Measurement]) -> Option<&Measurement> {
 /// Describes the failure of a dependency of `service`, if it can explain all regressions of `analysis`.
 pub(super) async fn explain_regressions(
     session: &CorrelationSession<'_>,
+    catalogs: &CatalogCache,
     service: &ServiceId,
     analysis: &DeploymentAnalysis,
     now_ms: i64,
@@ -58,7 +60,7 @@ pub(super) async fn explain_regressions(
         if service.matches(&cause.service) {
             continue;
         }
-        let suspect = Box::pin(analyze(session, &cause.service, None, window)).await?;
+        let suspect = Box::pin(analyze(session, catalogs, &cause.service, None, window)).await?;
         if let Some(failure) = find_failure(&suspect.measurements) {
             return Ok(Some(format!(
                 "the regression may come from the dependency {}, in which {}",
