@@ -1,109 +1,31 @@
-//! Sends a request to delete data or to pin traces to the primaries of all shards, and waits until each has
-//! acknowledged it.
-//!
-//! `ClusterHandle::call_primaries` retries until the deadline, which is safe because deletes are idempotent.
+//! Entry points for deletes and trace pins.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use tricord_model::{DeletionSpec, Tenant};
 
-use bytes::Bytes;
-use tokio::time::Instant;
-use tricord_metadata_client::{PrimaryMessage, PrimaryRequest, ShardPart};
-use tricord_model::codec::Writer;
-use tricord_model::{DeletionSpec, ShardId, Tenant};
-use tricord_wire::proto::datanode as pb;
-use tricord_wire::{Error as WireError, ErrorKind as WireKind};
-
+use crate::delete_command::delete_in_shards;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::scatter::format_shards;
+use crate::tags::check_deletion;
 
-/// Upper limit on the timeout of a delete.
-const MAX_DELETE_TIMEOUT: Duration = Duration::from_secs(30);
+/// Applies a client's `deletion` on all shards, unless it selects by tags.
+///
+/// # Errors
+/// [`Error::BadData`] if `deletion` mentions a tag, the error from loading the tag tables, and the errors of
+/// [`delete_unchecked`].
+pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+    check_deletion(engine, tenant, deletion).await?;
+    delete_unchecked(engine, tenant, deletion).await
+}
 
-/// Applies `deletion` on all shards.
+/// Like [`delete`], for a `deletion` that the proxy built from stored labels. The check for tags would reject a
+/// pin query in which a label value, such as a service name, equals the name of a tag.
 ///
 /// # Errors
 /// Names the shards that did not acknowledge the delete, and the reasons. The other shards have applied it.
-pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
-    delete_in_shards(engine, tenant, deletion, |_, _| true).await
-}
-
-/// Applies `deletion` on the shards that `is_selected` accepts, given a shard and the number of shards.
-pub(crate) async fn delete_in_shards(
+pub async fn delete_unchecked(
     engine: &Engine,
     tenant: &Tenant,
     deletion: &DeletionSpec,
-    is_selected: impl Fn(ShardId, u32) -> bool + Send,
 ) -> Result<(), Error> {
-    if tenant.is_archive() && !engine.supports_archives() {
-        return Ok(());
-    }
-    let cluster = engine.scatter().cluster();
-    let deadline = Instant::now() + engine.settings().query_timeout.min(MAX_DELETE_TIMEOUT);
-    let mut bytes = Vec::new();
-    deletion.encode(&mut Writer::new(&mut bytes));
-    if bytes.len() > DeletionSpec::MAX_BYTES {
-        let message = format!(
-            "the selectors exceed the limit of {} bytes; send fewer selectors per request",
-            DeletionSpec::MAX_BYTES
-        );
-        return Err(Error::BadData(message));
-    }
-    let map = cluster.map_with_shards(deadline).await?;
-    let mut parts: Vec<_> = map.shards.iter().map(|config| (config.shard, Bytes::new())).collect();
-    parts.retain(|(shard, _)| is_selected(*shard, map.shard_count()));
-    let delete = DeleteCommand { tenant, deletion: bytes.into() };
-    let responses = cluster.call_primaries(&delete, parts, deadline).await;
-    let failed: BTreeMap<ShardId, WireError> =
-        responses.into_iter().filter_map(|(shard, response)| Some((shard, response.err()?))).collect();
-    if failed.is_empty() { Ok(()) } else { Err(combine_shard_errors(&failed)) }
-}
-
-/// The delete request to the primaries. Unlike a write, it waits for an overloaded node, because it is small
-/// and clients do not retry it automatically.
-struct DeleteCommand<'a> {
-    tenant: &'a Tenant,
-    deletion: Bytes,
-}
-
-impl PrimaryRequest for DeleteCommand<'_> {
-    async fn send(&self, message: &PrimaryMessage) -> Result<pb::WriteResponse, WireError> {
-        let shard = |part: &ShardPart| pb::ShardEpoch { shard: part.shard.0, epoch: part.epoch.0 };
-        let request = pb::DeleteRequest {
-            cluster_id: message.map.cluster_id.clone(),
-            tenant: self.tenant.as_str().to_owned(),
-            shards: message.parts.iter().map(shard).collect(),
-            deletion: self.deletion.clone(),
-            timeout_ms: message.timeout_ms(),
-        };
-        let response = message.with_deadline(message.service.delete(request)).await;
-        response
-            .map_err(|error| WireError { message: format!("data node {}: {error}", message.node), ..error })
-    }
-}
-
-/// Returns an error that lists the failed shards, grouped by reason.
-pub(crate) fn combine_shard_errors(failed: &BTreeMap<ShardId, WireError>) -> Error {
-    let mut reasons: BTreeMap<&str, Vec<ShardId>> = BTreeMap::new();
-    for (shard, error) in failed {
-        // Data nodes prefix errors with the shard. Remove the prefix so that equal reasons form one group.
-        let reason = error.message.strip_prefix(&format!("shard {shard}: ")).unwrap_or(&error.message);
-        reasons.entry(reason).or_default().push(*shard);
-    }
-    let noun = |shards: &[ShardId]| if shards.len() == 1 { "shard" } else { "shards" };
-    let reasons = reasons
-        .iter()
-        .map(|(reason, shards)| format!("{} {}: {reason}", noun(shards), format_shards(shards)))
-        .collect::<Vec<_>>();
-    let message = format!(
-        "the request failed on some shards; retry it, which has no effect on the other shards: {}",
-        reasons.join("; ")
-    );
-    match failed.values().find(|error| !error.retryable()).map(|error| error.kind) {
-        Some(WireKind::Limit) => Error::Execution(message),
-        Some(WireKind::Invalid) => Error::BadData(message),
-        Some(WireKind::Internal | WireKind::Corrupt) => Error::Internal(message),
-        _ => Error::Unavailable(message),
-    }
+    delete_in_shards(engine, tenant, deletion, |_, _| true).await
 }

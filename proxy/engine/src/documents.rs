@@ -22,7 +22,7 @@ use tricord_model::{DeletionSpec, Labels, Matcher, ShardId, Tenant};
 use tricord_routing::target_shard;
 
 use crate::context::QueryContext;
-use crate::delete::delete_in_shards;
+use crate::delete_command::delete_in_shards;
 use crate::document_cache::DocumentKey;
 use crate::engine::Engine;
 use crate::error::Error;

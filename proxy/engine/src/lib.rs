@@ -28,6 +28,7 @@ pub mod admission;
 pub mod catalog;
 mod context;
 pub mod delete;
+mod delete_command;
 mod document_cache;
 pub mod documents;
 mod engine;

@@ -153,7 +153,11 @@ pub(crate) async fn reject_tags(
 ///
 /// # Errors
 /// [`Error::BadData`] if `deletion` mentions a tag, or the error from loading the tables.
-pub async fn check_deletion(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+pub(crate) async fn check_deletion(
+    engine: &Engine,
+    tenant: &Tenant,
+    deletion: &DeletionSpec,
+) -> Result<(), Error> {
     let mut mentions = TagMentions::from_selectors(&deletion.selectors);
     deletion.log_query.iter().for_each(|query| mentions.add_logql_text(query));
     deletion.pin_query.iter().for_each(|query| mentions.add_words(query));

@@ -19,7 +19,7 @@ use tricord_routing::{ARCHIVES_FORMAT_LEVEL, ShardMap, series_shard, trace_shard
 use tricord_wire::Error as WireError;
 use tricord_wire::proto::datanode as pb;
 
-use crate::delete::combine_shard_errors;
+use crate::delete_command::combine_shard_errors;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::resources::QueryResources;

@@ -5,7 +5,6 @@ use axum::http::StatusCode;
 use tricord_model::DeletionSpec;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::delete::delete;
-use tricord_proxy_engine::tags::check_deletion;
 use tricord_runtime::now_ms;
 use tricord_traceql::ast::Body;
 
@@ -36,7 +35,6 @@ pub(super) async fn pin_traces(
     // A pin is replicated to the data nodes in the same way as a delete, but removes nothing.
     let pins =
         DeletionSpec { start_ms, end_ms, pin_query: Some(query.to_owned()), ..DeletionSpec::default() };
-    check_deletion(proxy.engine(), tenant, &pins).await?;
     delete(proxy.engine(), tenant, &pins).await?;
     tracing::info!(%tenant, start_ms, end_ms, query, "pinned traces");
     Ok(StatusCode::NO_CONTENT)

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{DeletionSpec, Tenant};
-use tricord_proxy_engine::delete::delete;
+use tricord_proxy_engine::delete::delete_unchecked;
 use tricord_proxy_engine::{Engine, Error, QueryContext, documents};
 use tricord_runtime::now_ms;
 
@@ -121,7 +121,8 @@ impl<'a> SnapshotStore<'a> {
     pub(super) async fn discard(&self, mut snapshot: Snapshot) -> Result<(), Error> {
         snapshot.state = SnapshotState::Incomplete;
         self.put(&snapshot).await?;
-        delete(self.engine, &snapshot.archive(self.tenant)?, &DeletionSpec::whole_archive()).await?;
+        delete_unchecked(self.engine, &snapshot.archive(self.tenant)?, &DeletionSpec::whole_archive())
+            .await?;
         documents::remove(self.engine, &self.context(), DOCUMENT_KIND, &snapshot.id).await.map(drop)
     }
 }

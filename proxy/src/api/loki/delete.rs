@@ -8,7 +8,6 @@ use tricord_logql::parse;
 use tricord_model::DeletionSpec;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::delete::delete;
-use tricord_proxy_engine::tags::check_deletion;
 
 use super::params;
 use super::response::LokiError;
@@ -43,7 +42,6 @@ pub(super) async fn create(
         log_query: Some(log.to_string()),
         ..DeletionSpec::default()
     };
-    check_deletion(proxy.engine(), tenant, &deletion).await?;
     delete(proxy.engine(), tenant, &deletion).await?;
     tracing::info!(
         %tenant, start_ms = deletion.start_ms, end_ms = deletion.end_ms,

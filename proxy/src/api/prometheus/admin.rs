@@ -7,7 +7,6 @@ use serde_json::json;
 use tricord_model::{DeletionSpec, NodeId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::delete::delete;
-use tricord_proxy_engine::tags::check_deletion;
 use tricord_wire::proto::datanode::{FlushRequest, FlushResponse};
 
 use super::params::{parse_match_selectors, parse_time_range};
@@ -32,7 +31,6 @@ pub(super) async fn delete_series(
         return Err(Error::invalid_parameter("end", "end timestamp must not be before start time").into());
     }
     let deletion = DeletionSpec { selectors, start_ms, end_ms, ..DeletionSpec::default() };
-    check_deletion(proxy.engine(), tenant, &deletion).await?;
     delete(proxy.engine(), tenant, &deletion).await?;
     tracing::info!(
         %tenant, start_ms, end_ms,

@@ -9,7 +9,7 @@ use futures::{StreamExt, stream};
 use tricord_fragment::trace::TraceqlSearch;
 use tricord_model::{DeletionSpec, SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::delete::delete;
+use tricord_proxy_engine::delete::delete_unchecked;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::write::write_spans;
 use tricord_series::StepGrid;
@@ -40,7 +40,7 @@ pub(super) async fn pin(job: &CopyJob<'_>, selection: &DataSelection) -> Result<
         pin_query: Some(query.clone()),
         ..DeletionSpec::default()
     };
-    match delete(job.engine, job.source, &pin).await {
+    match delete_unchecked(job.engine, job.source, &pin).await {
         // The limit on pins does not prevent the copy.
         Err(Error::Execution(reason)) => {
             job.warn(format!(
