@@ -100,7 +100,7 @@ pub(crate) async fn wait_until_writable(engine: &Engine, tenant: &Tenant) -> Res
     let is_supported = |map: &ShardMap| map.format_level >= ARCHIVES_FORMAT_LEVEL;
     if tenant.is_archive() && cluster.wait_for(FORMAT_LEVEL_TIMEOUT, is_supported).await.is_err() {
         return Err(Error::Unavailable(format!(
-            "storing tag tables, changes and snapshots requires format level {ARCHIVES_FORMAT_LEVEL}; \
+            "storing tag tables and snapshots requires format level {ARCHIVES_FORMAT_LEVEL}; \
              upgrade all metadata members and data nodes (see `tricord cluster status`)"
         )));
     }

@@ -109,7 +109,7 @@ impl ReplicaManager {
 
     /// Like [`ReplicaManager::check_logs_supported`], for the entries of an archive.
     pub(crate) fn check_archives_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
-        self.check_replicas_support(handle, storage::ARCHIVES_SINCE, "tag tables, changes and snapshots")
+        self.check_replicas_support(handle, storage::ARCHIVES_SINCE, "tag tables and snapshots")
     }
 
     /// Returns whether every replica that can become primary labels service graph edges with namespaces and
