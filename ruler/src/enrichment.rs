@@ -28,7 +28,7 @@ use crate::evaluation::GroupEvaluator;
 use crate::incidents::{AlertIdentity, Incident, ResolvedService, ServiceChange, ServiceId, ServiceTopology};
 use enriched_alert::EnrichedAlert;
 pub(crate) use enricher::AlertEnricher;
-use hints::{HintAnnotations, join_lines};
+use hints::{HintAnnotations, append_tenants, join_lines};
 pub(crate) use incident_labels::IncidentAssignments;
 
 const ALERT_NAME_LABEL: &str = "alertname";
@@ -90,12 +90,16 @@ impl AlertEnricher {
             .into_iter()
             .map(|notification| EnrichedAlert::new(notification, &evaluator.key.tenant, now_ms))
             .collect();
+        let tenants = source_tenants(evaluator, state);
+        for alert in &mut alerts {
+            append_tenants(&mut alert.notification.generator_url, &tenants);
+        }
         if alerts.is_empty() || !self.incidents_enabled && !self.hints_enabled {
             return alerts.into_iter().map(|alert| alert.notification).collect();
         }
         let mut batch = BatchContext {
             tenant: &evaluator.key.tenant,
-            tenants: source_tenants(evaluator, state),
+            tenants,
             topology: ServiceTopology::default(),
             external_url: &settings.external_url,
             resend_ms: settings.resend_delay_ms.max(interval_ms),

@@ -16,7 +16,23 @@ impl QueryLanguage {
         if is_traceql(query) {
             return Self::TraceQl;
         }
+        Self::guess_logql_or_promql(&split_at_braces(query).0)
+    }
+
+    /// Guesses the language of a valid metric query, such as a rule expression. Unlike [`Self::guess`], it
+    /// runs no parser, so it is cheap for any input.
+    #[must_use]
+    pub fn guess_metric_query(query: &str) -> Self {
         let (outside, _) = split_at_braces(query);
+        // In LogQL, a pipeline that starts with a selector returns lines instead of metrics.
+        if starts_with_selector(query) && outside.contains('|') {
+            return Self::TraceQl;
+        }
+        Self::guess_logql_or_promql(&outside)
+    }
+
+    /// Distinguishes LogQL from PromQL by the text `outside` a query's braces.
+    fn guess_logql_or_promql(outside: &str) -> Self {
         // PromQL has no pipe and compares no strings outside a selector.
         let has_log_filter = ["|", "!=\"", "!~", "!>"].iter().any(|operator| outside.contains(operator));
         let calls_logql_function = LOGQL_FUNCTIONS.iter().any(|name| {

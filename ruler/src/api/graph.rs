@@ -1,4 +1,5 @@
-//! `/graph`, the target of the generator URL in alerts.
+//! `/graph`, the target of the generator URL in alerts, for clients other than browsers. The server
+//! redirects browsers to the web UI before their requests reach this route.
 
 use axum::extract::Query;
 use axum::response::Redirect;
@@ -12,7 +13,7 @@ pub(super) struct GraphParams {
     expression: String,
 }
 
-/// Redirects to an instant query for the expression, because there is no graph page.
+/// Redirects to an instant query for the expression.
 pub(super) async fn redirect(Query(GraphParams { expression }): Query<GraphParams>) -> Redirect {
     let (path, name) = match RuleExpression::parse(&expression, None).map(|parsed| parsed.language()) {
         Ok(QueryLanguage::LogQl) => ("loki/api/v1/query", "query"),

@@ -151,7 +151,8 @@ impl AlertEnricher {
             let _permit = lookup_permits.acquire().await.ok()?;
             // Fetch at least one line, to find out whether there are any errors.
             let hints = backend.find_hints(&tenants, &service, time_ms, log_lines.max(1));
-            Some(to_annotations(timeout(LOOKUP_TIMEOUT, hints).await.ok()?, &external_url, log_lines > 0))
+            let hints = timeout(LOOKUP_TIMEOUT, hints).await.ok()?;
+            Some(to_annotations(hints, &external_url, &tenants, log_lines > 0))
         };
         self.hints_cache.get(&key, deadline, lookup).await
     }

@@ -1,8 +1,9 @@
-//! Turns the hints that the backend finds for a service into annotations.
+//! Turns the hints that the backend finds for a service into annotations, and adds the tenants to links.
 
 use std::collections::BTreeMap;
 
 use reqwest::Url;
+use tricord_model::Tenant;
 
 use crate::backend::ServiceHints;
 
@@ -11,21 +12,27 @@ const MAX_LINE_CHARS: usize = 240;
 /// Annotation values by name.
 pub(super) type HintAnnotations = BTreeMap<&'static str, String>;
 
-/// Returns the annotations for `hints`. Links start with `external_url`.
+/// Returns the annotations for `hints`. Links start with `external_url` and name `tenants`.
 pub(super) fn to_annotations(
     hints: ServiceHints,
     external_url: &str,
+    tenants: &[Tenant],
     includes_lines: bool,
 ) -> HintAnnotations {
     let mut annotations = hints.annotations;
+    let link = |path: &str, params: &[(&str, &str)]| {
+        let mut url = format!("{}/{path}", external_url.trim_end_matches('/'));
+        append_params(&mut url, params);
+        append_tenants(&mut url, tenants);
+        url
+    };
     if let Some(id) = hints.trace_id {
-        annotations
-            .insert("trace_url", build_url(external_url, &format!("api/v1/traces/{id}/analysis"), &[]));
+        annotations.insert("trace_url", link(&format!("api/v1/traces/{id}/analysis"), &[]));
     }
     if let Some(logs) = hints.error_logs {
         let [start, end] = [logs.range_ms.start, logs.range_ms.end].map(|ms| format!("{ms}000000"));
         let params = [("query", logs.query.as_str()), ("start", start.as_str()), ("end", end.as_str())];
-        annotations.insert("logs_url", build_url(external_url, "loki/api/v1/query_range", &params));
+        annotations.insert("logs_url", link("loki/api/v1/query_range", &params));
         if includes_lines {
             annotations.insert("log_lines", join_lines(&logs.lines));
         }
@@ -33,11 +40,21 @@ pub(super) fn to_annotations(
     annotations
 }
 
-fn build_url(external_url: &str, path: &str, params: &[(&str, &str)]) -> String {
-    let query = Url::parse_with_params("http://here", params).ok();
-    let query = query.as_ref().and_then(Url::query).filter(|query| !query.is_empty());
-    let query = query.map(|query| format!("?{query}")).unwrap_or_default();
-    format!("{}/{path}{query}", external_url.trim_end_matches('/'))
+/// Appends the `tenant` parameter, which selects the tenants in the web UI, unless they are only `default`.
+pub(super) fn append_tenants(url: &mut String, tenants: &[Tenant]) {
+    let names = tenants.iter().map(Tenant::as_str).collect::<Vec<_>>().join("|");
+    if names != Tenant::DEFAULT {
+        append_params(url, &[("tenant", names.as_str())]);
+    }
+}
+
+fn append_params(url: &mut String, params: &[(&str, &str)]) {
+    let encoded = Url::parse_with_params("http://here", params).ok();
+    if let Some(query) = encoded.as_ref().and_then(Url::query).filter(|query| !query.is_empty()) {
+        let separator = if url.contains('?') { '&' } else { '?' };
+        url.push(separator);
+        url.push_str(query);
+    }
 }
 
 /// Truncates each line and joins the lines with line breaks.
@@ -50,4 +67,26 @@ fn truncate_line(text: &str) -> String {
     let mut chars = text.trim().chars().map(|c| if c.is_control() { ' ' } else { c });
     let prefix: String = chars.by_ref().take(MAX_LINE_CHARS).collect();
     if chars.next().is_some() { prefix + "…" } else { prefix }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_name_all_tenants_except_a_lone_default() {
+        for (names, query) in [
+            (vec!["default"], ""),
+            (vec!["shop"], "?tenant=shop"),
+            (vec!["default", "a"], "?tenant=default%7Ca"),
+        ] {
+            let tenants: Vec<Tenant> = names.iter().map(|name| Tenant::new(name).unwrap()).collect();
+            let hints = ServiceHints { trace_id: Some("ab".to_owned()), ..ServiceHints::default() };
+            let annotations = to_annotations(hints, "http://t.example/", &tenants, false);
+            assert_eq!(
+                annotations["trace_url"],
+                format!("http://t.example/api/v1/traces/ab/analysis{query}")
+            );
+        }
+    }
 }

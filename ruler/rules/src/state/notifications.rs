@@ -7,6 +7,7 @@ use tricord_model::{Labels, format_timestamp};
 
 use super::alerts::{Alert, AlertState};
 use super::{GroupState, RuleHealth};
+use crate::expression::{QueryLanguage, RuleExpression};
 
 /// Added to the firing alerts of a failing rule. Its value is the time of the last successful evaluation.
 const UNCHECKED_SINCE_ANNOTATION: &str = "unchecked_since";
@@ -53,7 +54,7 @@ impl GroupState {
                     continue;
                 }
                 alert.last_sent_ms = Some(now_ms);
-                let build_url = || graph_url(&self.settings.external_url, &rule.expression.to_string());
+                let build_url = || graph_url(&self.settings.external_url, &rule.expression);
                 let mut annotations = alert.annotations.clone();
                 if let Some(since_ms) = unchecked_since_ms.filter(|_| alert.state == AlertState::Firing) {
                     annotations.insert(UNCHECKED_SINCE_ANNOTATION.to_owned(), format_timestamp(since_ms));
@@ -82,8 +83,13 @@ impl Alert {
     }
 }
 
-/// Returns the URL of the Prometheus page that shows `expression` as a table.
-fn graph_url(external_url: &str, expression: &str) -> String {
-    let expression = utf8_percent_encode(expression, QUERY_ESCAPES).to_string().replace(' ', "+");
-    format!("{}/graph?g0.expr={expression}&g0.tab=1", external_url.trim_end_matches('/'))
+/// Returns the link to `expression`, in the format of Prometheus. It names any language other than PromQL,
+/// because some LogQL queries are also valid PromQL.
+fn graph_url(external_url: &str, expression: &RuleExpression) -> String {
+    let text = utf8_percent_encode(&expression.to_string(), QUERY_ESCAPES).to_string().replace(' ', "+");
+    let url = format!("{}/graph?g0.expr={text}&g0.tab=1", external_url.trim_end_matches('/'));
+    match expression.language() {
+        QueryLanguage::PromQl => url,
+        language => format!("{url}&language={}", language.as_str()),
+    }
 }
