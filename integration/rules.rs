@@ -5,6 +5,7 @@ mod causes;
 mod faults;
 mod files;
 mod incidents;
+mod links;
 mod mock_alertmanager;
 mod prometheus_parity;
 mod random;

@@ -1,6 +1,8 @@
 //! Tests of authentication, authorization and TLS.
 
 pub(crate) mod access;
+pub(crate) mod browsers;
 mod rpc_tls;
 mod tokens;
 pub(crate) mod web_config;
+mod whoami;

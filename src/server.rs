@@ -3,8 +3,10 @@
 //! A single process calls its metadata member and its data node directly. In a cluster the same calls use
 //! gRPC. There is no other difference.
 
+mod alert_links;
 pub(crate) mod auth;
 mod banner;
+mod browser_policy;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
@@ -17,6 +19,7 @@ mod ruler;
 mod self_monitoring;
 mod trace_sampling;
 mod watched_file;
+mod whoami;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,8 +37,10 @@ use tricord_querier::{Querier, StartupGate};
 use tricord_runtime::Shutdown;
 use tricord_wire::{DataNodeServer, Metadata, MetadataServer};
 
+use self::browser_policy::WebUiPolicy;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
+use self::whoami::OtlpPorts;
 use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfigFile, web_config};
 
 /// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
@@ -183,6 +188,11 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     }
     tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
     let BoundListeners { http, rpc, ingester_listeners } = listeners;
+    // The OTLP listeners already have their authenticator, so this applies only to the HTTP port.
+    if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+        let policy = Arc::new(WebUiPolicy::new(&process.settings));
+        process.client_auth = process.client_auth.with_browser_policy(policy);
+    }
     process.serve_http(http);
     // A shutdown must not wait for a long WAL replay to finish.
     let started = tokio::select! {
@@ -252,11 +262,13 @@ async fn start_roles(
         process.on_close("data node", async move { Ok(querier.stop().await?) });
     }
     let mut routes = Router::new();
+    let otlp_ports = ingester_listeners.as_ref().map(OtlpPorts::from_listeners).transpose()?;
     let ingester = match role.has_ingester() {
         true => start_ingester(process, &cluster, ingester_listeners, log_rules, &mut routes),
         false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+        routes = routes.merge(whoami::routes(&process.settings, &cluster, otlp_ports));
         let proxy = start_proxy(process, &cluster)?;
         if let Some(is_replayed) = replay_check {
             proxy.set_replay_check(is_replayed);

@@ -94,7 +94,7 @@ const WRITE_PATHS: &[&str] = &[
     "/api/prom/rules/orders",
 ];
 /// Routes that expose information about all tenants.
-const CLUSTER_PATHS: &[&str] = &["/metrics", "/ui/cluster", "/api/v1/status/cluster"];
+const CLUSTER_PATHS: &[&str] = &["/metrics", "/api/v1/status/cluster"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_enforces_tenant_isolation() -> Result<()> {

@@ -364,7 +364,7 @@ fn render_summary(processes: &[ChildProcess], topology: &ClusterTopology, settin
     }
     if let Some(http) = http_address("proxy") {
         text.push_str(&format!("query:  tricord query --url {scheme}://{http} hello\n"));
-        text.push_str(&format!("web UI: {scheme}://{http}/ui/cluster\n"));
+        text.push_str(&format!("web UI: {scheme}://{http}/ui/\n"));
     }
     let metadata =
         processes.iter().filter(|process| process.role == "metadata").filter_map(|p| p.rpc.as_deref());

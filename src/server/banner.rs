@@ -38,6 +38,7 @@ pub(super) fn print(
         "
   tricord {version} is ready; data is in {data}, retention is {retention}
 
+  Web UI {scheme}://{http}/ui/
   Write  {curl} --data-binary 'hello{{from=\"me\"}} 42' {scheme}://{http}/api/v1/import/prometheus
          Prometheus remote_write url: {scheme}://{http}/api/v1/write
          OpenTelemetry: gRPC {otlp_grpc}, HTTP {scheme}://{otlp_http}
@@ -45,8 +46,7 @@ pub(super) fn print(
   Graph  Grafana data source Prometheus: {scheme}://{http}
                              Loki:       {scheme}://{http}
                              Tempo:      {scheme}://{http}/tempo
-                             Jaeger:     {scheme}://{http}/jaeger
-  Status {scheme}://{http}/ui/cluster{notes}
+                             Jaeger:     {scheme}://{http}/jaeger{notes}
 {self_monitoring}
   Press Ctrl-C to stop; no acknowledged write is lost. For more options, see tricord --help
 

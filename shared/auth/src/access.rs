@@ -156,7 +156,7 @@ mod tests {
             ("one", "/v1/traces", &["shop"]),
             ("one", "/metrics", &[]),
             ("two", query, &[]),
-            ("two", "/ui/cluster", &["shop"]),
+            ("two", "/api/v1/status/cluster", &["shop"]),
             ("two", query, &["pay|shop|other"]),
             ("two", "/v1/traces", &["pay|shop"]),
             ("all", "/v1/traces", &["shop"]),

@@ -12,7 +12,9 @@ use tricord_model::TokenCredentials;
 use tricord_runtime::Metrics;
 
 use crate::access::AccessPolicy;
+use crate::browser::{self, BrowserPolicy, UI_HEADER};
 use crate::credentials::{CredentialLastUse, Principal, TokenTable};
+use crate::identity::{ClientIdentity, is_whoami};
 use crate::oidc::{self, FetchKeysFn};
 use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
@@ -48,6 +50,8 @@ pub struct Authenticator {
     sources: Arc<CredentialSources>,
     /// Normalizes the request path.
     normalize_path: Option<fn(&mut Uri)>,
+    /// Set on a listener that serves the web UI.
+    browser_policy: Option<Arc<dyn BrowserPolicy>>,
     /// On the internal RPC port, authorizes calls by the roles in the peer's certificate.
     authorize_peer: Option<AuthorizeFn>,
     rejections: RejectionMetrics,
@@ -94,6 +98,13 @@ impl Authenticator {
     #[must_use]
     pub fn with_metrics(self, metrics: &Metrics) -> Self {
         Self { rejections: RejectionMetrics::new(metrics), ..self }
+    }
+
+    /// Returns a clone for a listener that serves the web UI. It makes the UI's files public, checks the
+    /// origin of administrative requests and sends the redirects of `policy`.
+    #[must_use]
+    pub fn with_browser_policy(&self, policy: Arc<dyn BrowserPolicy>) -> Self {
+        Self { browser_policy: Some(policy), ..self.clone() }
     }
 
     /// Returns a clone that does not normalize paths.
@@ -184,14 +195,24 @@ impl Authenticator {
         }
         let config = self.snapshot();
         let is_head = request.method() == Method::HEAD;
-        let mut response = match self.authorize(&config, request).await {
-            Ok(request) => next(request).await,
-            Err(rejection) => {
-                self.rejections.count(&rejection);
-                let response =
-                    if is_grpc { rejection.into_grpc_response() } else { rejection.into_http_response() };
-                response.map(|body| if is_head { Body::empty() } else { body })
+        let is_from_ui = request.headers().contains_key(UI_HEADER);
+        let reject = |rejection: AuthRejection| {
+            self.rejections.count(&rejection);
+            let mut response =
+                if is_grpc { rejection.into_grpc_response() } else { rejection.into_http_response() };
+            // The UI has its own sign-in form, and a challenge would open the browser's password dialog.
+            if is_from_ui {
+                response.headers_mut().remove(header::WWW_AUTHENTICATE);
             }
+            response.map(|body| if is_head { Body::empty() } else { body })
+        };
+        let redirect = self.browser_policy.as_ref().and_then(|policy| policy.redirect(&request));
+        let mut response = match redirect {
+            Some(redirect) => config.rules.check_rate_limit().map_or_else(reject, |()| redirect),
+            None => match self.authorize(&config, request).await {
+                Ok(request) => next(request).await,
+                Err(rejection) => reject(rejection),
+            },
         };
         for (name, value) in &config.rules.headers {
             response.headers_mut().insert(name.clone(), value.clone());
@@ -215,6 +236,12 @@ impl Authenticator {
             };
         }
         config.rules.check_rate_limit()?;
+        if let Some(policy) = self.browser_policy.as_deref() {
+            if browser::is_public_file(&request) {
+                return Ok(request);
+            }
+            browser::check_origin(&request, policy)?;
+        }
         let authorization = request.headers().get(header::AUTHORIZATION).cloned();
         let access = config.access.as_deref();
         if let Some((access, token)) = access.zip(authorization.as_ref().and_then(bearer_token)) {
@@ -233,9 +260,19 @@ impl Authenticator {
             AuthResult::Unauthenticated => return Err(AuthRejection::Unauthenticated),
             AuthResult::Busy => return Err(AuthRejection::Busy),
         };
-        let Some(access) = access else { return Ok(request) };
-        match access.user(&name.ok_or(AuthRejection::Unauthenticated)?) {
+        let Some(access) = access else {
+            if is_whoami(&request) {
+                request.extensions_mut().insert(ClientIdentity::unrestricted(name));
+            }
+            return Ok(request);
+        };
+        let name = name.ok_or(AuthRejection::Unauthenticated)?;
+        match access.user(&name) {
             Some(principal) => principal.authorize(request),
+            None if is_whoami(&request) => {
+                request.extensions_mut().insert(ClientIdentity::from_grants(Some(name.as_str()), []));
+                Ok(request)
+            }
             None => Err(AuthRejection::Forbidden(
                 "the user has no tenants or permissions in the access file".to_owned(),
             )),

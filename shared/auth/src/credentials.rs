@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use tricord_model::{TokenCredential, TokenCredentials};
 use tricord_runtime::now_ms;
 
+use crate::identity::{ClientIdentity, is_whoami};
 use crate::permissions::Permissions;
 use crate::rejection::AuthRejection;
 
@@ -43,7 +44,12 @@ impl Principal {
     /// Records the use of this credential and checks that it permits the request.
     pub(crate) fn authorize(&self, mut request: Request) -> Result<Request, AuthRejection> {
         self.last_used_s.store(now_ms() / 1000, Ordering::Relaxed);
-        self.permissions.authorize(&mut request).map_err(AuthRejection::Forbidden)?;
+        if is_whoami(&request) {
+            let identity = ClientIdentity::from_grants(Some(self.name.as_str()), [&self.permissions]);
+            request.extensions_mut().insert(identity);
+        } else {
+            self.permissions.authorize(&mut request).map_err(AuthRejection::Forbidden)?;
+        }
         Ok(request)
     }
 

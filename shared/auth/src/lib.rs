@@ -7,9 +7,11 @@
 
 mod access;
 mod authenticator;
+mod browser;
 mod config;
 mod credentials;
 mod error;
+mod identity;
 mod oidc;
 mod permissions;
 mod refresh;
@@ -20,9 +22,11 @@ mod users;
 
 pub use access::AccessPolicy;
 pub use authenticator::{Authenticator, RefreshTokensFn};
+pub use browser::BrowserPolicy;
 pub use config::WebConfig;
 pub use credentials::CredentialLastUse;
 pub use error::WebConfigError;
+pub use identity::{ClientIdentity, WHOAMI_PATH};
 pub use oidc::{FetchKeysFn, KeySource};
 pub use permissions::is_query;
 pub use rules::WebRules;

@@ -18,6 +18,7 @@ use tricord_model::Permission;
 use tricord_runtime::{LogLimiter, redact_url};
 
 use crate::error::{WebConfigError, invalid_config};
+use crate::identity::{ClientIdentity, is_whoami};
 use crate::permissions::Permissions;
 use crate::refresh::{RefreshCoalescer, RefreshFuture, spawn_background};
 use crate::rejection::AuthRejection;
@@ -30,6 +31,8 @@ const LEEWAY_S: u64 = 60;
 const REJECTION_LOG_INTERVAL: Duration = Duration::from_secs(10);
 /// Claims that OAuth defines as space-separated lists. In any other claim a space is part of the value.
 const SPACE_SEPARATED_CLAIMS: [&str; 2] = ["scope", "scp"];
+/// The claims that can name the user, in order of preference.
+const NAME_CLAIMS: [&str; 3] = ["preferred_username", "email", "sub"];
 /// The accepted signature algorithms. All of them are asymmetric.
 const ALGORITHMS: [Algorithm; 9] = [
     Algorithm::RS256,
@@ -159,6 +162,12 @@ impl OidcValidator {
             .iter()
             .zip(&self.permissions)
             .filter(|(grant, _)| grant.matches_claims(&claims));
+        if is_whoami(request) {
+            let name = NAME_CLAIMS.iter().find_map(|claim| claims.get(*claim)?.as_str());
+            let identity = ClientIdentity::from_grants(name, grants.map(|(_, permissions)| permissions));
+            request.extensions_mut().insert(identity);
+            return Ok(());
+        }
         let mut denial = None;
         // Each grant is checked separately, so that the rights of one never apply to the tenants of another.
         for (_, permissions) in grants {
@@ -439,6 +448,24 @@ mod tests {
             !authorize("/v1/traces", "other").await,
             "read access to all tenants must not extend write access"
         );
+    }
+
+    #[tokio::test]
+    async fn identity_combines_the_matching_grants() {
+        let (issuer, oidc) = (FakeIssuer::new("one"), oidc());
+        let keys = issuer.keys();
+        let fetch: FetchKeysFn = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
+        let token = issuer.token(|claims| claims["email"] = "ann@id.example".into());
+        let mut request = Request::get(crate::WHOAMI_PATH).body(Body::empty()).unwrap();
+        oidc.authorize(&token, Some(&fetch), &mut request).await.unwrap();
+        let expected = ClientIdentity {
+            name: Some("ann@id.example".to_owned()),
+            is_authenticated: true,
+            tenants: BTreeSet::from(["shop".to_owned()]),
+            has_all_tenants: true,
+            rights: BTreeSet::from([Permission::Read, Permission::Write]),
+        };
+        assert_eq!(request.extensions().get::<ClientIdentity>(), Some(&expected));
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ pub(crate) const ALL_TENANTS: &str = "*";
 #[serde(deny_unknown_fields)]
 pub(crate) struct Permissions {
     pub(crate) tenants: BTreeSet<String>,
-    rights: BTreeSet<Permission>,
+    pub(crate) rights: BTreeSet<Permission>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -96,6 +96,18 @@ pub fn is_query(method: &Method, path: &str) -> bool {
     required_permission(method, path) == RequiredPermission::ForTenant(Permission::Read)
 }
 
+/// Returns whether pages from foreign origins must not call a route: an administrative route that changes
+/// state, or the MCP server, whose specification requires the check.
+pub(crate) fn is_origin_restricted(method: &Method, path: &str) -> bool {
+    let is_administrative = || {
+        matches!(
+            required_permission(method, path),
+            RequiredPermission::Cluster | RequiredPermission::ForTenant(Permission::Admin)
+        )
+    };
+    !matches!(*method, Method::GET | Method::HEAD) && (path == "/mcp" || is_administrative())
+}
+
 /// Returns the permission that a route requires. A route that is not listed is a read.
 fn required_permission(method: &Method, path: &str) -> RequiredPermission {
     let mut segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
@@ -104,7 +116,7 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
     }
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     match segments[..] {
-        ["metrics"] | ["ui", ..] | ["api", "v1", "status", "cluster"] => RequiredPermission::Cluster,
+        ["metrics"] | ["api", "v1", "status", "cluster"] => RequiredPermission::Cluster,
         ["api", "v1", "admin", "tsdb", "delete_series"] | ["api", "v1", "traces", "pin"] => {
             RequiredPermission::ForTenant(Permission::Admin)
         }
@@ -151,6 +163,7 @@ mod tests {
             ("GET", "/api/v1/query", read),
             ("POST", "/prometheus/api/v1/query_range", read),
             ("POST", "/api/v1/read", read),
+            ("POST", "/mcp", read),
             ("GET", "/jaeger/api/traces", read),
             ("GET", "/loki/api/v1/delete", read),
             ("POST", "/tempopb.StreamingQuerier/Search", read),
@@ -182,7 +195,6 @@ mod tests {
             ("PUT", "/api/v1/tags/owners", admin),
             ("DELETE", "/api/v1/tags/owners", admin),
             ("GET", "/metrics", RequiredPermission::Cluster),
-            ("GET", "/ui/cluster", RequiredPermission::Cluster),
             ("GET", "/api/v1/status/cluster", RequiredPermission::Cluster),
             ("POST", "/api/v1/admin/flush", RequiredPermission::Cluster),
             ("POST", "/api/v1/admin/tsdb/clean_tombstones", RequiredPermission::Cluster),

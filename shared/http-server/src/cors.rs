@@ -46,6 +46,12 @@ impl CorsPolicy<'_> {
         }
     }
 
+    /// Returns whether `origin` is allowed.
+    #[must_use]
+    pub fn allows(&self, origin: &str) -> bool {
+        self.origins.iter().any(|pattern| matches_wildcard(pattern, origin))
+    }
+
     /// Applies the policy to `router`. Returns it unchanged if no origin is allowed.
     pub fn apply(&self, router: Router) -> Router {
         match self.layer() {
@@ -60,10 +66,9 @@ impl CorsPolicy<'_> {
         if self.origins.is_empty() {
             return None;
         }
-        let origins = self.origins.to_vec();
+        let (origins, credentials) = (self.origins.to_vec(), self.credentials);
         let allowed = move |origin: &HeaderValue, _: &_| {
-            let Ok(origin) = origin.to_str() else { return false };
-            origins.iter().any(|pattern| matches_wildcard(pattern, origin))
+            origin.to_str().is_ok_and(|origin| CorsPolicy { origins: &origins, credentials }.allows(origin))
         };
         let exposed = [
             header::DATE,

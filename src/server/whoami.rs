@@ -1,0 +1,108 @@
+//! `GET /api/v1/whoami`: describes the client and the server's features to the web UI.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::Result;
+use axum::extract::State;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use axum::{Extension, Json, Router};
+use serde::Serialize;
+use serde_json::json;
+use tricord_auth::{ClientIdentity, WHOAMI_PATH};
+use tricord_ingester::IngesterListeners;
+use tricord_metadata_client::ClusterHandle;
+use tricord_model::Tenant;
+
+use crate::config::Settings;
+
+/// Timeout for listing the tenants. It is short, because the UI cannot start without the response.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum number of tenants in a response.
+const MAX_TENANTS: usize = 1000;
+
+/// The ports of the process's OTLP listeners.
+#[derive(Clone, Copy, Serialize)]
+pub(super) struct OtlpPorts {
+    grpc_port: u16,
+    http_port: u16,
+}
+
+impl OtlpPorts {
+    pub(super) fn from_listeners(listeners: &IngesterListeners) -> Result<Self> {
+        Ok(Self {
+            grpc_port: listeners.otlp_grpc.local_addr()?.port(),
+            http_port: listeners.otlp_http.local_addr()?.port(),
+        })
+    }
+}
+
+#[derive(Clone)]
+struct WhoamiState {
+    cluster: ClusterHandle,
+    has_admin_api: bool,
+    /// `None` if the process has no ingester.
+    otlp: Option<OtlpPorts>,
+}
+
+/// Returns the route for a process with a proxy.
+pub(super) fn routes(settings: &Settings, cluster: &ClusterHandle, otlp: Option<OtlpPorts>) -> Router {
+    let state =
+        WhoamiState { cluster: cluster.clone(), has_admin_api: settings.proxy.enable_admin_api, otlp };
+    Router::new().route(WHOAMI_PATH, get(whoami)).with_state(state)
+}
+
+async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<ClientIdentity>) -> Response {
+    let (mut tenants, mut warnings) = (client.tenants, Vec::new());
+    let mut active: BTreeSet<String> = BTreeSet::new();
+    if client.has_all_tenants {
+        match state.cluster.status(STATUS_TIMEOUT).await {
+            Ok(status) => active.extend(status.tenants.into_iter().map(|usage| usage.tenant)),
+            Err(error) => warnings.push(format!("the tenant list is incomplete: {error}")),
+        }
+        // This removes the internal tenants of snapshots and tag tables.
+        active.retain(|name| Tenant::new(name).is_ok());
+        tenants.extend(active.iter().cloned());
+        tenants.extend(state.cluster.map().limits.keys().cloned());
+        tenants.insert(Tenant::DEFAULT.to_owned());
+    }
+    let default_tenant = match client.has_all_tenants {
+        true => preferred_tenant(&active),
+        false => preferred_tenant(&tenants).or(tenants.first()),
+    };
+    if tenants.len() > MAX_TENANTS {
+        warnings.push(format!("the tenant list is truncated to {MAX_TENANTS} of {}", tenants.len()));
+    }
+    let listed: Vec<&String> = tenants.iter().take(MAX_TENANTS).collect();
+    let data = json!({
+        "name": client.name,
+        "authenticated": client.is_authenticated,
+        "tenants": listed,
+        "all_tenants": client.has_all_tenants,
+        "default_tenant": default_tenant.map_or(Tenant::DEFAULT, String::as_str),
+        "rights": client.rights,
+        // Every proxy runs a ruler and an MCP server.
+        "features": {
+            "rules": true,
+            "admin_api": state.has_admin_api,
+            "ingestion": state.otlp.is_some(),
+            "mcp": true,
+        },
+        "otlp": state.otlp,
+        "version": env!("CARGO_PKG_VERSION"),
+    });
+    let mut body = json!({ "status": "success", "data": data });
+    if !warnings.is_empty() {
+        body["warnings"] = json!(warnings);
+    }
+    ([(header::CACHE_CONTROL, "no-store")], Json(body)).into_response()
+}
+
+/// Returns `default` if it is a candidate, and otherwise the first candidate except the self-monitoring
+/// tenant.
+fn preferred_tenant(candidates: &BTreeSet<String>) -> Option<&String> {
+    let first = || candidates.iter().find(|name| *name != Tenant::SELF_MONITORING);
+    candidates.get(Tenant::DEFAULT).or_else(first)
+}
