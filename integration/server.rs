@@ -1,4 +1,4 @@
-//! Tests of startup, settings, memory use and self-monitoring of a process.
+//! Tests of startup, settings, memory use, self-monitoring and the web UI of a process.
 
 mod manual;
 pub(crate) mod memory;
@@ -6,4 +6,5 @@ mod self_monitoring;
 mod settings;
 mod single_process;
 mod startup;
+mod web_ui;
 mod yaml_files;

@@ -267,6 +267,8 @@ async fn start_roles(
             None => proxy.router(),
         };
         routes = routes.merge(query_routes).merge(trace_sampling::routes(trace_rules));
+        let ui_routes = tricord_ui::routes(tricord_proxy::not_found);
+        routes = routes.merge(ui_routes.method_not_allowed_fallback(tricord_proxy::method_not_allowed));
     }
     heartbeat::start(process, cluster.clone(), address.clone(), ingester.clone());
     self_monitoring::start(process, role.as_str(), address.http.clone(), ingester);

@@ -95,8 +95,10 @@ async fn single_process_serves_status_page() -> Result<()> {
         ensure!(revalidation.status() == 304, "{file}: {}", revalidation.status());
     }
 
-    // Browsers are redirected to the page. Other clients get the usual 404.
-    for (path, redirect) in [("/", "ui/cluster"), ("/ui", "ui/cluster"), ("/ui/", "cluster")] {
+    // Browsers are redirected to the web UI. Other clients get the usual 404.
+    for (path, redirect) in
+        [("/", "ui/overview"), ("/ui?tenant=a", "ui/overview?tenant=a"), ("/ui/", "overview")]
+    {
         ensure!(get_as_browser(&client, path).await? == (307, redirect.to_owned()), "{path}");
         let api_response = client.get(path, &[]).await?;
         ensure!(
@@ -178,6 +180,7 @@ async fn status_reports_drains_failures_and_metadata_outage() -> Result<()> {
     })
     .await?;
     proxy.get("/ui/cluster", &[]).await?.success()?;
+    proxy.get("/ui/overview", &[]).await?.success()?;
     // Start both members before waiting, because neither is ready without a quorum.
     cluster.respawn("metadata-1", &[], &[])?;
     cluster.restart("metadata-2").await?;

@@ -56,6 +56,8 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         "proxy",
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "proxy-engine"],
     ),
+    ("mcp", "proxy", &["model"]),
+    ("ui", "proxy", &[]),
     ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
     ("alertmanager", "ruler", &["file-io", "model", "relabel", "discovery", "runtime", "yaml"]),
 ];

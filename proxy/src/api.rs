@@ -23,7 +23,6 @@ mod session;
 mod snapshot_reads;
 mod tempo;
 mod traces;
-mod ui;
 
 use axum::Router;
 use axum::routing::{get, post};
@@ -31,7 +30,7 @@ use axum::routing::{get, post};
 use crate::state::Proxy;
 
 pub use context::{GrafanaOrigin, RequestContext};
-pub use fallback::{not_found, not_found_response};
+pub use fallback::{method_not_allowed, not_found, not_found_response};
 pub use rules::RuleRoutes;
 
 /// Fuzzing entry point. Parses the request's parameters as the Jaeger, Loki and Tempo APIs do, without
@@ -67,7 +66,6 @@ fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .nest("/tempo", tempo::routes())
         .nest("/jaeger", jaeger::routes())
         .nest("/loki", loki::routes(rules.as_ref()))
-        .merge(ui::routes())
         .with_state(proxy.clone())
         .method_not_allowed_fallback(fallback::method_not_allowed);
     let routes = middleware::with_middleware(

@@ -6,7 +6,7 @@
 //!
 //! Large results are rendered while they are sent, so the complete response text is never in memory.
 //! [`render`] writes Prometheus' JSON format and `explain` output. The crate also serves Prometheus remote
-//! read, the cluster status page and the APIs of `tricord_correlation`.
+//! read, the cluster status and the APIs of `tricord_correlation`.
 
 pub mod api;
 mod config;
@@ -20,7 +20,7 @@ mod state;
 mod status;
 mod stored_spans;
 
-pub use api::{RuleRoutes, not_found, not_found_response};
+pub use api::{RuleRoutes, method_not_allowed, not_found, not_found_response};
 pub use config::Config;
 #[doc(hidden)]
 pub use remote_read::is_read_request;

@@ -1,5 +1,5 @@
 //! `tricord generate`: generates man pages and shell completions for packages from the command line
-//! definition.
+//! definition, and writes the license notices of the web UI.
 
 use std::fs::create_dir_all;
 use std::path::PathBuf;
@@ -10,10 +10,10 @@ use clap_complete::Shell;
 
 use crate::cli;
 
-/// Generates man pages and shell completions
+/// Generates man pages, shell completions and third-party notices
 #[derive(Debug, Args)]
 pub(crate) struct GenerateArguments {
-    /// Output directory; files are written to DIR/man/man1 and DIR/completions
+    /// Output directory; files are written to DIR/man/man1, DIR/completions and DIR/third-party-notices.txt
     #[arg(value_name = "DIR")]
     dir: PathBuf,
 }
@@ -38,6 +38,10 @@ pub(crate) fn run(arguments: &GenerateArguments) -> Result<()> {
     for shell in [Shell::Bash, Shell::Zsh, Shell::Fish] {
         clap_complete::generate_to(shell, &mut cli::command(), "tricord", &completions)
             .with_context(|| format!("cannot write completions for {shell}"))?;
+    }
+    if let Some(notices) = tricord_ui::third_party_notices() {
+        let file = arguments.dir.join("third-party-notices.txt");
+        std::fs::write(&file, notices).with_context(|| format!("cannot write {}", file.display()))?;
     }
     Ok(())
 }

@@ -38,7 +38,7 @@ fn is_common_normalized_path(path: &str) -> bool {
 
 /// Returns the normalized path, or `None` if `path` is already normalized.
 fn normalize_path(path: &str) -> Option<String> {
-    // Keep the trailing slash of the status page, because its links are relative.
+    // Keep the trailing slash of `/ui/`, because its redirect is relative.
     if is_common_normalized_path(path) || matches!(path, "/" | "/ui/") {
         return None;
     }

@@ -29,7 +29,7 @@ pub fn not_found_response(message: String) -> Response {
 }
 
 /// Responds to an unsupported method on a known path.
-pub(super) async fn method_not_allowed(method: Method, OriginalUri(uri): OriginalUri) -> Response {
+pub async fn method_not_allowed(method: Method, OriginalUri(uri): OriginalUri) -> Response {
     let message = format!(
         "{} does not support method {method}; see the Allow header for the supported methods",
         uri.path()

@@ -1,14 +1,10 @@
-//! The cluster status page: static files embedded in the binary, and a redirect from `/` for browsers. The
-//! page fetches its data from `status/cluster`.
+//! The cluster status page: static files that need no bundler. The page fetches its data from
+//! `status/cluster`.
 
 use axum::Router;
-use axum::extract::OriginalUri;
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{any, get};
-
-use super::fallback::not_found;
-use crate::state::Proxy;
+use axum::routing::get;
 
 /// Restricts the page to resources from this listener, and forbids embedding it in a frame.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -26,46 +22,35 @@ const FILES: [StaticFile; 5] = [
     StaticFile {
         path: "/ui/cluster",
         content_type: "text/html; charset=utf-8",
-        text: include_str!("ui/cluster.html"),
+        text: include_str!("cluster_page/cluster.html"),
     },
     StaticFile {
         path: "/ui/cluster.css",
         content_type: "text/css; charset=utf-8",
-        text: include_str!("ui/cluster.css"),
+        text: include_str!("cluster_page/cluster.css"),
     },
     StaticFile {
         path: "/ui/cluster.js",
         content_type: "text/javascript; charset=utf-8",
-        text: include_str!("ui/cluster.js"),
+        text: include_str!("cluster_page/cluster.js"),
     },
     StaticFile {
         path: "/ui/render.js",
         content_type: "text/javascript; charset=utf-8",
-        text: include_str!("ui/render.js"),
+        text: include_str!("cluster_page/render.js"),
     },
-    StaticFile { path: "/ui/icon.svg", content_type: "image/svg+xml", text: include_str!("ui/icon.svg") },
+    StaticFile {
+        path: "/ui/icon.svg",
+        content_type: "image/svg+xml",
+        text: include_str!("cluster_page/icon.svg"),
+    },
 ];
 
 /// Returns the routes, relative to `/`.
-pub(super) fn routes() -> Router<Proxy> {
-    let redirects = ["/", "/ui", "/ui/"]
-        .iter()
-        .fold(Router::new(), |router, path| router.route(path, any(redirect_to_page)));
-    FILES.into_iter().fold(redirects, |router, file| {
+pub(crate) fn routes() -> Router {
+    FILES.into_iter().fold(Router::new(), |router, file| {
         router.route(file.path, get(async move |headers: HeaderMap| file.serve(&headers)))
     })
-}
-
-/// Redirects browsers to the status page. Requests that do not accept HTML get the usual 404 response.
-async fn redirect_to_page(method: Method, uri: OriginalUri, headers: HeaderMap) -> Response {
-    let accepted = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok()).unwrap_or_default();
-    if !matches!(method, Method::GET | Method::HEAD) || !accepted.contains("text/html") {
-        return not_found(uri).await;
-    }
-    // The location is relative, so that it also works under a reverse proxy's path prefix.
-    let page = if uri.path().ends_with("/ui/") { "cluster" } else { "ui/cluster" };
-    let headers = [(header::LOCATION, page), (header::VARY, "accept"), (header::CACHE_CONTROL, "no-store")];
-    (StatusCode::TEMPORARY_REDIRECT, headers).into_response()
 }
 
 impl StaticFile {
@@ -99,6 +84,7 @@ impl StaticFile {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::screens::SCREENS;
 
     fn file_content(path: &str) -> &'static str {
         FILES.iter().find(|file| file.path == path).map(|file| file.text).unwrap()
@@ -117,7 +103,7 @@ mod tests {
             page.split(attribute).skip(1).map(move |rest| (attribute, rest.split('"').next().unwrap()))
         }) {
             let served = FILES.iter().any(|file| file.path == format!("/ui/{value}"));
-            assert!(served, "{attribute}{value} is not served");
+            assert!(served || SCREENS.contains(&value), "{attribute}{value} is not served");
         }
     }
 
