@@ -5,7 +5,10 @@ TRICORD_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tricord
 CARGO_TARGET_DIR ?= $(TRICORD_CACHE)/target
 export TRICORD_CACHE CARGO_TARGET_DIR
 # Extend PATH, because a shell opened before rustup was installed does not include Cargo's directory.
-export PATH := $(PATH):$(HOME)/.cargo/bin:$(TRICORD_CACHE)/nextest/bin
+# The cache contains Node.js only if the system's version is too old. Debian installs nginx in /usr/sbin.
+export PATH := $(TRICORD_CACHE)/node/bin:$(PATH):$(HOME)/.cargo/bin:$(TRICORD_CACHE)/nextest/bin:/usr/sbin
+# Unlike plain Cargo, fail if the web UI cannot be built. Changing this variable does not cause a rebuild.
+export TRICORD_UI_REQUIRED ?= 1
 
 # scripts/rocksdb.sh builds RocksDB in a quarter of the time that the crate's build script takes. Set ROCKSDB_COMPILE=1 to let the
 # crate compile it instead. If you set ROCKSDB_LIB_DIR yourself, that value is used.
@@ -19,18 +22,22 @@ endif
 
 TRICORD = $(CARGO_TARGET_DIR)/release/tricord
 CARGO_TEST = scripts/test.sh --cargo
+UI_NPM = TRICORD_BIN="$(abspath $(TRICORD))" npm --prefix proxy/ui/web
 ARGS ?=
 
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run build test test-unit simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql lint fmt package deploy-check deps test-deps rocksdb env clean-data
+.PHONY: help run demo build test test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-ui screenshots lint fmt package deploy-check deps test-deps ui-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: build ## installs missing dependencies, then builds and starts tricord (ARGS="--retention 7d")
 	exec $(TRICORD) $(ARGS)
+
+demo: build ## starts tricord with a simulated shop and an incident in progress (ARGS=--help lists the options)
+	exec $(TRICORD) demo $(ARGS)
 
 build: rocksdb ## builds the release binary
 	cargo build --release --locked --bin tricord
@@ -39,9 +46,15 @@ package: build ## builds a Debian package and a tarball of the release binary in
 	@scripts/install-deps.sh package
 	TRICORD="$(TRICORD)" deploy/packages/make.sh
 
-test: test-deps rocksdb ## runs all tests: unit tests, end-to-end tests and the deploy/ checks
+test: test-deps browser-deps rocksdb ## runs all tests: unit tests, end-to-end tests, the web UI's tests and the deploy/ checks
 	scripts/test.sh
+	$(UI_NPM) test
+	$(UI_NPM) run walks
 	deploy/check.sh
+
+test-ui: browser-deps build ## runs the web UI's unit tests and its acceptance walks in Chromium
+	$(UI_NPM) test
+	$(UI_NPM) run walks
 
 # The benchmark package has no library, so --lib builds nothing from it. Selecting it enables the same features as `make test`.
 test-unit: rocksdb ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
@@ -82,13 +95,21 @@ bench-choices: rocksdb ## benchmarks design choices for the WAL and the series o
 bench-promql: rocksdb ## benchmarks the PromQL engine on in-memory data (ARGS=range/1000/ filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)
 
-lint: rocksdb ## checks formatting, clippy (warnings are errors) and the dependency policy (deny.toml)
+bench-ui: browser-deps build ## measures the web UI against its performance budgets
+	$(UI_NPM) run bench
+
+screenshots: browser-deps build ## regenerates the screenshots of the web UI
+	$(UI_NPM) run screenshots
+
+lint: ui-deps rocksdb ## checks formatting, clippy (warnings are errors), the web UI's types and lints, and the dependency policy (deny.toml)
 	cargo fmt --all --check
+	$(UI_NPM) run lint
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh
 
-fmt: ## formats the code
+fmt: ui-deps ## formats the code
 	cargo fmt --all
+	$(UI_NPM) run format
 
 deps:
 	@scripts/install-deps.sh build
@@ -103,6 +124,12 @@ env: ## prints the environment variables for running cargo directly: eval "$$(ma
 
 test-deps:
 	@scripts/install-deps.sh build test nextest kube s3
+
+ui-deps:
+	@scripts/install-deps.sh ui
+
+browser-deps:
+	@scripts/install-deps.sh ui browser
 
 clean-data: ## removes ./tricord-data
 	rm -rf tricord-data

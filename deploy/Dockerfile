@@ -1,16 +1,17 @@
 # syntax=docker/dockerfile:1
-# Two-stage build: the final image adds only the binary and CA certificates to the base image.
+# Two-stage build: the final image adds only the binary, its third-party notices and CA certificates to the base image.
 FROM rust:1.95-slim-bookworm AS build
 RUN apt-get update \
-    && apt-get install --yes --no-install-recommends g++ libclang-14-dev make \
+    && apt-get install --yes --no-install-recommends g++ libclang-14-dev make nodejs npm \
     && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
 # The cache mounts preserve the compiled RocksDB and dependencies between builds.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/cache \
-    TRICORD_CACHE=/cache make build \
-    && cp /cache/target/release/tricord /usr/local/bin/tricord
+    TRICORD_CACHE=/cache TRICORD_UI_REQUIRED=1 make build \
+    && cp /cache/target/release/tricord /usr/local/bin/tricord \
+    && tricord generate /generated
 
 FROM debian:bookworm-slim
 RUN apt-get update \
@@ -20,6 +21,7 @@ RUN apt-get update \
     && useradd --uid 17300 --gid 17300 --no-create-home --home-dir /var/lib/tricord tricord \
     && install --directory --owner tricord --group tricord /var/lib/tricord
 COPY --from=build /usr/local/bin/tricord /usr/local/bin/tricord
+COPY --from=build /generated/third-party-notices.txt /usr/share/doc/tricord/
 USER 17300:17300
 WORKDIR /var/lib/tricord
 VOLUME /var/lib/tricord

@@ -1,8 +1,9 @@
 #!/bin/sh
-# Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, …), `test` (prometheus, faketime, a Python
-# environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench` (the
-# servers that Tricord is measured beside), `kube` (Kubernetes' API server and Helm) and `s3` (a server for object storage). Some
-# come from conda-forge, where there is a conda. Nothing is touched when everything is there.
+# Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, Node.js, …), `test` (prometheus, faketime, a
+# Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench`
+# (the servers that Tricord is compared with), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
+# web UI's development tools) and `browser` (Chromium and nginx). Some come from conda-forge, if micromamba is installed. Nothing is
+# changed if everything is present.
 set -eu
 
 say() { echo "tricord: $*" >&2; }
@@ -34,13 +35,27 @@ have_clang_headers() {
 }
 
 missing=""
-want() { missing="$missing $1"; }
+want() { case "$missing " in *" $1 "*) ;; *) missing="$missing $1" ;; esac; }
 
 build_packages() {
     need_rust
     command -v c++ >/dev/null 2>&1 || want g++
     command -v make >/dev/null 2>&1 || want make
     { have_libclang && have_clang_headers; } || want libclang-dev
+    ! build_needs_node || node_packages
+}
+
+build_needs_node() { [ -z "${TRICORD_UI_DIST:-}" ] && [ "${TRICORD_UI_REQUIRED:-1}" = 1 ]; }
+
+# Debian's npm conflicts with NodeSource's nodejs, which includes npm, so each is installed only if it is missing.
+node_packages() {
+    command -v node >/dev/null 2>&1 || want nodejs
+    command -v npm >/dev/null 2>&1 || want npm
+}
+
+browser_packages() {
+    command -v chromium >/dev/null 2>&1 || want chromium
+    command -v nginx >/dev/null 2>&1 || want nginx-light
 }
 
 test_packages() {
@@ -90,6 +105,13 @@ install_packages() {
     # Debian starts a server when it installs one; tests start their own.
     # shellcheck disable=SC2086
     $root env DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install --yes -qq --no-install-recommends $missing >&2
+    case "$missing " in *" nginx-light "*) disable_nginx ;; esac
+}
+
+# The package enables a service on port 80, and systemd starts it regardless of RUNLEVEL. The walks start their own nginx.
+disable_nginx() {
+    [ ! -d /run/systemd/system ] || $root systemctl stop nginx
+    $root update-rc.d nginx disable >&2
 }
 
 python_environment() {
@@ -127,20 +149,49 @@ nextest() {
     [ -x "$TRICORD_CACHE/nextest/bin/cargo-nextest" ] || cargo install --locked --root "$TRICORD_CACHE/nextest" cargo-nextest
 }
 
+has_node() { [ "$(node --version 2>/dev/null | sed -E 's/^v([0-9]+).*/\1/')" -ge "$1" ] 2>/dev/null; }
+
+# need_node VERSION MESSAGE: installs Node.js from conda-forge if the system's version is older, or fails with the message.
+need_node() {
+    has_node "$1" && return 0
+    ! command -v micromamba >/dev/null 2>&1 || conda_environment node node nodejs=22
+    # The shell may have cached the location of the older version.
+    hash -r
+    has_node "$1" || fail "Node.js $(node --version) is too old: $2. Install Node.js $1 or newer, or install micromamba, which \
+this script uses to download Node.js into $TRICORD_CACHE."
+}
+
+# Installs the web UI's packages, including the development tools, if the lockfile has changed.
+ui_tools() {
+    need_node 20 "the web UI's linter and tests need version 20"
+    web=proxy/ui/web
+    cmp -s "$web/package-lock.json" "$web/node_modules/.installed-lockfile" && return 0
+    say "installing the web UI's development tools in $web/node_modules"
+    (cd "$web" && npm ci --include=dev --ignore-scripts >&2)
+    cp "$web/package-lock.json" "$web/node_modules/.installed-lockfile"
+}
+
 cd "$(dirname "$0")/.."
 : "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
+PATH="$TRICORD_CACHE/node/bin:$PATH:/usr/sbin"
 for part in "$@"; do
     case "$part" in
         build) build_packages ;;
         test) test_packages ;;
         package) package_packages ;;
         bench) bench_packages ;;
+        ui) node_packages ;;
+        browser) browser_packages ;;
         kube | s3 | nextest) ;;
         lint) lint_tools ;;
         *) fail "unknown part $part" ;;
     esac
 done
 install_packages
+if build_needs_node; then
+    case " $* " in *" build "*) need_node 18 "the web UI needs version 18 (TRICORD_UI_REQUIRED=0 builds without the UI)" ;; esac
+fi
+case " $* " in *" ui "*) ui_tools ;; esac
 case " $* " in *" test "*) python_environment ;; esac
 case " $* " in *" nextest "*) nextest ;; esac
 case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server etcd kubernetes-helm ;; esac

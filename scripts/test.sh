@@ -5,7 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 : "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
 export TRICORD_CACHE TRICORD_VENV="$TRICORD_CACHE/venv"
-PATH="$TRICORD_VENV/bin:$PATH:$TRICORD_CACHE/nextest/bin"
+PATH="$TRICORD_VENV/bin:$TRICORD_CACHE/node/bin:$PATH:$TRICORD_CACHE/nextest/bin"
 
 packages=(--release --locked --workspace --exclude tricord-bench)
 if [ "${1:-}" = --cargo ]; then exec cargo test "${packages[@]}" "${@:2}"; fi

@@ -20,6 +20,8 @@ parts=$work/parts
 mkdir -p "$parts"
 strip -o "$parts/tricord" "$TRICORD"
 "$TRICORD" generate "$parts"
+[ -s "$parts/third-party-notices.txt" ] ||
+  { echo "$TRICORD was built without the web UI; install Node.js 18 or newer and run make package" >&2; exit 1; }
 cp "$here/tricord.yaml" "$here/tricord.service" "$parts/"
 mkdir -p "$parts/monitoring/dashboards"
 cp deploy/monitoring/alerts.yaml "$parts/monitoring/"

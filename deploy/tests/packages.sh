@@ -28,6 +28,7 @@ main_job() {
   quietly curl_inside --data-binary "packaged{from=\"$1\"} 42" http://127.0.0.1:7300/api/v1/import/prometheus
   within 10 has "$1" || fail "the $1 does not return what it was sent"
   quietly inside tricord query packaged
+  curl_inside http://127.0.0.1:7300/ui/overview | grep 'assets/' > "$work/log" || fail "the $1 does not include the web UI"
 }
 
 missing=$(what_is_missing)
@@ -63,6 +64,7 @@ quietly inside systemd-analyze security --threshold=15 tricord.service
 sed -E 's/^#([a-z_]+:)/\1/' "$tree/etc/tricord/tricord.yaml" > "$tree/opt/new/all.yaml"
 quietly inside tricord config --config /opt/new/all.yaml
 quietly inside test -s /usr/share/tricord/monitoring/alerts.yaml -a -s /usr/share/tricord/monitoring/dashboards/cluster.json
+quietly inside cmp /usr/share/doc/tricord/third-party-notices.txt /opt/new/third-party-notices.txt
 
 quietly inside systemctl enable --now tricord
 main_job package
