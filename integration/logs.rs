@@ -8,3 +8,4 @@ mod metric_queries;
 mod rules;
 pub(crate) mod shippers;
 mod stream_sharding;
+mod tail;

@@ -368,6 +368,7 @@ fn start_proxy(process: &ProcessContext, cluster: &ClusterHandle) -> Result<Prox
         metrics,
         memory,
         scheduler: process.scheduler.clone(),
+        shutdown: process.frontend_shutdown.clone(),
     };
     let proxy = Proxy::new(config, deps).context("query proxy")?;
     let proxy_for_check = proxy.clone();

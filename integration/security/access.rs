@@ -38,6 +38,7 @@ const READ_PATHS: &[&str] = &[
     "/api/v1/status/tsdb",
     "/api/v1/targets",
     "/api/v1/logs/export?query={a=\"b\"}",
+    "/api/v1/logs/tail?query={a=\"b\"}&duration=1ms",
     "/api/v1/traces/01/analysis",
     "/api/v1/rules",
     "/api/v1/alerts",

@@ -60,6 +60,7 @@ fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
     let routes = Router::new()
         .merge(prometheus::routes("/api/v1", rules.as_ref()))
         .route("/api/v1/logs/export", get(loki::export).post(loki::export))
+        .route("/api/v1/logs/tail", get(loki::tail_over_http).post(loki::tail_over_http))
         .route("/api/v1/traces/{id}/analysis", get(analysis::analyze_trace))
         .route("/api/v1/traces/pin", post(pin::pin_traces).put(pin::pin_traces))
         .merge(correlation::routes())

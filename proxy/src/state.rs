@@ -27,6 +27,8 @@ pub struct ProxyDeps {
     pub memory: tricord_runtime::MemoryBudget,
     /// The process's CPU scheduler, which all roles share.
     pub scheduler: tricord_runtime::FairScheduler,
+    /// Ends the responses that would otherwise delay a shutdown, such as live tails.
+    pub shutdown: tricord_runtime::Shutdown,
 }
 
 /// The query proxy. Clones share their state.
@@ -45,6 +47,7 @@ struct ProxyState {
     /// node.
     replay_check: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     scheduler: tricord_runtime::FairScheduler,
+    shutdown: tricord_runtime::Shutdown,
 }
 
 impl Proxy {
@@ -57,6 +60,7 @@ impl Proxy {
             Engine::new(config.engine_settings()?, deps.cluster.clone(), &deps.metrics, &deps.memory);
         Ok(Self(Arc::new(ProxyState {
             scheduler: deps.scheduler,
+            shutdown: deps.shutdown,
             engine,
             config,
             metrics: ProxyMetrics::new(&deps.metrics),
@@ -151,5 +155,9 @@ impl Proxy {
 
     pub(crate) fn scheduler(&self) -> &tricord_runtime::FairScheduler {
         &self.0.scheduler
+    }
+
+    pub(crate) fn shutdown(&self) -> &tricord_runtime::Shutdown {
+        &self.0.shutdown
     }
 }

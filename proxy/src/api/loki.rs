@@ -1,5 +1,6 @@
 //! The Loki HTTP API, as used by Grafana's Loki data source, Logs Drilldown and logcli.
 
+mod cursor;
 mod delete;
 mod explain;
 mod export;
@@ -27,6 +28,7 @@ use crate::state::Proxy;
 use response::LokiError;
 
 pub(super) use export::export;
+pub(super) use tail::http::tail_over_http;
 
 /// The routes, relative to `/loki`.
 pub(super) fn routes(rules: Option<&RuleRoutes>) -> Router<Proxy> {
@@ -69,7 +71,7 @@ fn api_v1_routes() -> Router<Proxy> {
         .route("/index/shards", get_or_post!(status::index_shards))
         .route("/detected_fields", get_or_post!(fields::detected_fields))
         .route("/detected_field/{name}/values", get_or_post!(fields::detected_field_values))
-        .route("/tail", get(tail::tail))
+        .route("/tail", get(tail::websocket::tail_over_websocket))
         .route("/patterns", get_or_post!(patterns::patterns))
         .route("/format_query", get_or_post!(status::format_query))
         .route("/status/buildinfo", get(status::buildinfo))

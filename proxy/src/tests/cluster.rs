@@ -390,6 +390,7 @@ impl FakeCluster {
             metrics,
             memory: memory.clone(),
             scheduler: tricord_runtime::FairScheduler::new(),
+            shutdown: tricord_runtime::Shutdown::new(),
         };
         let proxy = Proxy::new(config, deps).unwrap();
         Self {

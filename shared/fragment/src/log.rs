@@ -26,8 +26,8 @@ pub struct LogLinesQuery {
 }
 
 /// A position between two lines of a query result. It is the same on every replica, whether the lines are in
-/// memory or on disk.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// memory or on disk. Cursors sort in the order of a forward query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogCursor {
     /// Timestamp in nanoseconds.
     pub time_ns: i64,

@@ -14,7 +14,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::{Stream, stream};
 use serde_json::{Value, json};
-use tricord_fragment::log::{LogCursor, LogLine, LogLines, LogLinesQuery};
+use tricord_fragment::log::{LogCursor, LogLines, LogLinesQuery};
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 use tricord_proxy_engine::Error;
@@ -22,6 +22,7 @@ use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 
+use super::cursor::{format_cursor, line_position, next_position, parse_cursor, time_position};
 use super::{params, render};
 use crate::api::context::RequestContext;
 use crate::api::reply::ErrorReply;
@@ -116,7 +117,7 @@ impl LogExport {
         let first_ns = if forward { range.start_ns } else { range.end_ns };
         let from = match cursor {
             Some(line) => LogCursor { preceding_lines: line.preceding_lines + u64::from(forward), ..line },
-            None => LogCursor { time_ns: first_ns, stream: 0, preceding_lines: 0 },
+            None => time_position(first_ns),
         };
         let remaining_lines = params::parse_positive_count(params, "limit", u64::MAX)?;
         let query = LogLinesQuery { cursor: Some(from), ..plan::build_lines_query(&log, range, 0, forward) };
@@ -155,10 +156,7 @@ impl LogExport {
             return Err(Error::Unavailable(describe_missing(&missing)));
         }
         let (count, last) = (lines.lines.len() as u64, lines.lines.last().map(line_position));
-        let mut chunk = tricord_runtime::blocking(move || {
-            render::export_lines(lines, |line| format_cursor(line_position(line)))
-        })
-        .await;
+        let mut chunk = tricord_runtime::blocking(move || render::export_lines(lines)).await;
         resources.release_permit();
         resources.resize(chunk.len() as u64, self.proxy.engine().memory())?;
         self.resources = resources;
@@ -195,13 +193,11 @@ impl LogExport {
     fn advance(&mut self, truncated_at: Option<LogCursor>, bytes: u64) {
         let LogLinesQuery { start_ns, end_ns, forward, .. } = self.query;
         let (reached_ns, position) = match (truncated_at, forward) {
-            (Some(last), true) => {
-                (last.time_ns, LogCursor { preceding_lines: last.preceding_lines + 1, ..last })
-            }
+            (Some(last), true) => (last.time_ns, next_position(last)),
             (Some(last), false) => (last.time_ns.saturating_add(1), last),
             (None, _) => {
                 let time_ns = if forward { end_ns } else { start_ns };
-                (time_ns, LogCursor { time_ns, stream: 0, preceding_lines: 0 })
+                (time_ns, time_position(time_ns))
             }
         };
         let covered_ns = match forward {
@@ -281,42 +277,5 @@ impl LogExport {
         let mut chunk = Vec::new();
         self.write_trailer(&mut chunk, ("error", &error.to_string()));
         chunk
-    }
-}
-
-fn line_position(line: &LogLine) -> LogCursor {
-    LogCursor { time_ns: line.time_ns, stream: line.stream, preceding_lines: line.ordinal }
-}
-
-/// Formats a cursor, which identifies a line by its timestamp, its stream and its index among the lines with
-/// that timestamp and stream.
-fn format_cursor(LogCursor { time_ns, stream, preceding_lines: ordinal }: LogCursor) -> String {
-    format!("{time_ns}_{stream:016x}_{ordinal}")
-}
-
-fn parse_cursor(text: &str) -> Option<LogCursor> {
-    let mut parts = text.split('_');
-    let (time, stream, ordinal) = (parts.next()?, parts.next()?, parts.next()?);
-    let ordinal = ordinal.parse().ok().filter(|ordinal| *ordinal < u64::MAX && parts.next().is_none())?;
-    Some(LogCursor {
-        time_ns: time.parse().ok()?,
-        stream: u64::from_str_radix(stream, 16).ok()?,
-        preceding_lines: ordinal,
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cursors_round_trip() {
-        for position in [(1_767_225_600_500_000_000, u64::MAX, 0), (-1, 7, 12_345)] {
-            let position = LogCursor { time_ns: position.0, stream: position.1, preceding_lines: position.2 };
-            assert_eq!(parse_cursor(&format_cursor(position)), Some(position));
-        }
-        for invalid in ["", "1", "1_2", "1_2_3_4", "x_2_3", "1_x_3", "1_2_-3", "1_2_18446744073709551615"] {
-            assert_eq!(parse_cursor(invalid), None, "{invalid}");
-        }
     }
 }

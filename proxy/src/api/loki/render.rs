@@ -3,10 +3,11 @@
 use std::io::Write as _;
 
 use axum::http::HeaderMap;
-use tricord_fragment::log::{LineLabels, LogLine, LogLines};
+use tricord_fragment::log::{LineLabels, LogLines};
 use tricord_logql::metric::{MetricSeries, MetricValue};
 use tricord_series::StepGrid;
 
+use super::cursor::{format_cursor, line_position};
 use super::streams::{ResponseStream, StreamLine};
 use crate::render::{write_pairs, write_point, write_string};
 use crate::response_body::{BodyWriter, array_writer, bytes_writer, chain, nested_array_writer};
@@ -114,8 +115,13 @@ fn write_labels(out: &mut Vec<u8>, labels: &[(String, String)]) {
     write_pairs(out, labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
 }
 
-/// Renders lines as newline-delimited JSON for the export endpoint.
-pub(super) fn export_lines(lines: LogLines, cursor: impl Fn(&LogLine) -> String) -> Vec<u8> {
+/// Formats a timestamp as RFC 3339 with nine decimal places, so that timestamps can be compared as text.
+pub(super) fn format_timestamp(time_ns: i64) -> String {
+    format!("{:.9}", jiff::Timestamp::from_nanosecond(time_ns.into()).unwrap_or_default())
+}
+
+/// Renders lines as newline-delimited JSON, for the export API and for live tail over HTTP.
+pub(super) fn export_lines(lines: LogLines) -> Vec<u8> {
     let write_set = |set: &LineLabels| {
         let mut text = b"\"labels\":".to_vec();
         write_labels(&mut text, &set.stream);
@@ -130,12 +136,11 @@ pub(super) fn export_lines(lines: LogLines, cursor: impl Fn(&LogLine) -> String)
     let sets: Vec<Vec<u8>> = lines.labels.iter().map(write_set).collect();
     let mut out = Vec::new();
     for line in &lines.lines {
-        let time = jiff::Timestamp::from_nanosecond(line.time_ns.into()).unwrap_or_default();
-        let _ = write!(out, "{{\"timestamp\":\"{time:.9}\",");
+        let _ = write!(out, "{{\"timestamp\":\"{}\",", format_timestamp(line.time_ns));
         out.extend_from_slice(sets.get(line.labels_index as usize).map_or(&b"\"labels\":{}"[..], |set| set));
         out.extend_from_slice(b",\"line\":");
         write_string(&mut out, &line.text);
-        let _ = writeln!(out, ",\"cursor\":\"{}\"}}", cursor(line));
+        let _ = writeln!(out, ",\"cursor\":\"{}\"}}", format_cursor(line_position(line)));
     }
     out
 }

@@ -1,4 +1,4 @@
-//! Tests of live tail over a WebSocket.
+//! Tests of live tail over a WebSocket and over HTTP.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::{MaybeTlsStream, WebSocketStream, connect_async};
+use tower::ServiceExt;
 use tricord_wire::{Error as WireError, ErrorKind};
 
 use super::*;
@@ -66,7 +67,7 @@ async fn sends_each_new_line_once() {
 }
 
 #[tokio::test]
-async fn tail_advances_past_a_timestamp_with_more_lines_than_the_largest_page() {
+async fn sends_all_lines_of_a_timestamp_with_more_lines_than_the_window_tracks() {
     let now = tricord_runtime::now_ms() / 1000;
     let mut streams = vec![stream(&[("app", "x")], [(now - 5, "first".to_owned())])];
     let cluster = cluster_with_streams(&streams, (1, 1, 1), Config::default());
@@ -77,14 +78,14 @@ async fn tail_advances_past_a_timestamp_with_more_lines_than_the_largest_page() 
         text: text.to_owned(),
         metadata: vec![],
     };
-    streams[0].lines.extend((0..50_001).map(|_| line(now - 2, "equal")));
+    streams[0].lines.extend((0..26_000).map(|_| line(now - 2, "equal")));
     streams[0].lines.push(line(now - 1, "last"));
     cluster.nodes[0].logs.lock().streams = streams;
     let mut received: Vec<String> = Vec::new();
     while received.last().is_none_or(|text| text != "last") {
         received.extend(lines(&next_message(&mut socket).await));
     }
-    assert_eq!(received.iter().filter(|text| *text == "equal").count(), 50_000);
+    assert_eq!(received.iter().filter(|text| *text == "equal").count(), 26_000);
 }
 
 #[tokio::test]
@@ -114,4 +115,24 @@ async fn failed_query_closes_socket_with_reason() {
     assert!(frame.reason.contains("more than 10 bytes"), "{}", frame.reason);
     let (status, _, text) = loki_get(&cluster, "/api/v1/tail?query=%7Bapp%3D%22x%22%7D").await;
     assert!(status.is_client_error(), "a request without a WebSocket upgrade must fail: {text}");
+}
+
+#[tokio::test]
+async fn http_tail_reports_missing_shard_until_it_recovers() {
+    let cluster = cluster_with_streams(&example_streams(), (2, 2, 1), Config::default());
+    *cluster.nodes[1].injected_errors.lock() =
+        vec![WireError::new(ErrorKind::Unavailable, "it is gone"); 10_000];
+    let request = Request::get(format!("/api/v1/logs/tail?query={}", url_encode("{app=\"x\"}")));
+    let response = cluster.router().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+    let mut chunks = response.into_body().into_data_stream();
+    for warning in [json!("partial result: shard 1 has no live replica"), Value::Null] {
+        let checkpoint = loop {
+            let status: Value = serde_json::from_slice(&chunks.next().await.unwrap().unwrap()).unwrap();
+            if status["resume"].is_string() {
+                break status;
+            }
+        };
+        assert_eq!(checkpoint["warning"], warning);
+        cluster.nodes[1].injected_errors.lock().clear();
+    }
 }

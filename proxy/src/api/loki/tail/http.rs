@@ -1,0 +1,137 @@
+//! `/api/v1/logs/tail`: live tail as newline-delimited JSON, for clients such as browsers that cannot send
+//! credentials with a WebSocket request.
+//!
+//! A task polls and passes chunks to the response body. Each chunk has the lines of one poll, followed by a
+//! checkpoint, so a client that has received a checkpoint has also received all lines before it.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use bytes::Bytes;
+use futures::{Stream, stream};
+use serde_json::{Value, json};
+use tokio::sync::mpsc;
+use tokio::time::{sleep, timeout};
+use tricord_proxy_engine::Error;
+use tricord_runtime::Shutdown;
+
+use super::poller::TailPoller;
+use super::{POLL_INTERVAL, WRITE_TIMEOUT};
+use crate::api::context::RequestContext;
+use crate::api::loki::cursor::{format_cursor, parse_cursor};
+use crate::api::loki::render::{export_lines, format_timestamp};
+use crate::api::params::RequestParams;
+use crate::api::reply::ErrorReply;
+use crate::panics::guard_task;
+use crate::state::Proxy;
+
+/// Maximum duration of a response. Credentials are checked per request, so this limits how long a client can
+/// read after they are revoked.
+const MAX_DURATION_MS: i64 = 300_000;
+/// Maximum time without output.
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
+/// A tail that has sent this many lines without catching up skips to the present.
+const MAX_BACKLOG_LINES: usize = 100_000;
+const RESPONSE_HEADERS: [(&str, &str); 4] = [
+    ("content-type", "application/x-ndjson"),
+    ("cache-control", "no-store"),
+    // Disables compression, both here and in reverse proxies, whose compressors hold back output.
+    ("content-encoding", "identity"),
+    // Disables response buffering in nginx.
+    ("x-accel-buffering", "no"),
+];
+
+/// `GET|POST /api/v1/logs/tail`
+pub(in crate::api) async fn tail_over_http(
+    State(proxy): State<Proxy>,
+    context: RequestContext,
+) -> Result<Response, ErrorReply> {
+    let duration = parse_duration(&context.params)?;
+    let checkpoint = match context.params.get("resume") {
+        "" => None,
+        text => Some(parse_cursor(text).ok_or_else(|| {
+            let reason =
+                format!("{text:?} is not a valid checkpoint: use the resume field of an earlier tail");
+            Error::invalid_parameter("resume", reason)
+        })?),
+    };
+    let mut poller = TailPoller::new(&proxy, context)?;
+    if let Some(checkpoint) = checkpoint {
+        poller.resume_from(checkpoint);
+    }
+    let (sender, receiver) = mpsc::channel(1);
+    let task = run(poller, sender, duration, proxy.shutdown().clone());
+    tokio::spawn(guard_task(task, proxy.metrics().panics.clone()));
+    Ok((RESPONSE_HEADERS, Body::from_stream(with_heartbeats(receiver))).into_response())
+}
+
+fn parse_duration(params: &RequestParams) -> Result<Duration, Error> {
+    match params.duration("duration")?.unwrap_or(MAX_DURATION_MS) {
+        millis @ 1..=MAX_DURATION_MS => Ok(Duration::from_millis(millis.unsigned_abs())),
+        _ => Err(Error::invalid_parameter("duration", "must be greater than zero and at most 5m")),
+    }
+}
+
+/// Returns the received chunks, and a heartbeat whenever none arrives in time.
+fn with_heartbeats(receiver: mpsc::Receiver<Bytes>) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    stream::unfold(receiver, |mut receiver| async move {
+        let chunk = match timeout(HEARTBEAT_INTERVAL, receiver.recv()).await {
+            Ok(chunk) => chunk?,
+            Err(_) => Bytes::from_static(b"{\"heartbeat\":true}\n"),
+        };
+        Some((Ok::<_, Infallible>(chunk), receiver))
+    })
+}
+
+/// Sends lines until the tail ends, and then the reason. Ending cancels a running poll.
+async fn run(poller: TailPoller, sender: mpsc::Sender<Bytes>, duration: Duration, shutdown: Shutdown) {
+    let end = tokio::select! {
+        result = send_lines(poller, &sender) => match result {
+            Ok(()) => return,
+            Err(error) => json!({ "end": "error", "error": error.to_string() }),
+        },
+        () = sleep(duration) => json!({ "end": "duration" }),
+        () = shutdown.cancelled() => json!({ "end": "shutdown" }),
+        () = sender.closed() => return,
+    };
+    send(&sender, Vec::new(), end).await;
+}
+
+/// Polls and sends lines until the client stops reading, or a poll fails permanently.
+async fn send_lines(mut poller: TailPoller, sender: &mpsc::Sender<Bytes>) -> Result<(), Error> {
+    loop {
+        let (chunk, failure) = match poller.poll().await {
+            Ok(lines) if lines.lines.is_empty() => (Vec::new(), None),
+            Ok(lines) => (tricord_runtime::blocking(move || export_lines(lines)).await, None),
+            Err(error) if error.retryable() => (Vec::new(), Some(error.to_string())),
+            Err(error) => return Err(error),
+        };
+        let mut status = json!({});
+        if let Some(skipped) = poller.skip_backlog(MAX_BACKLOG_LINES) {
+            status["dropped"] = json!({ "start": format_timestamp(skipped.start_ns), "end": format_timestamp(skipped.end_ns) });
+        }
+        if let Some(checkpoint) = poller.checkpoint() {
+            status["resume"] = format_cursor(checkpoint).into();
+            status["resume_timestamp"] = format_timestamp(checkpoint.time_ns).into();
+        }
+        if let Some(warning) = failure.as_deref().or(poller.warning()) {
+            status["warning"] = warning.into();
+        }
+        if !send(sender, chunk, status).await {
+            return Ok(());
+        }
+        if failure.is_some() || !poller.has_backlog() {
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Sends rendered lines followed by a status object. Returns `false` if the client has disconnected or the
+/// write timed out.
+async fn send(sender: &mpsc::Sender<Bytes>, mut lines: Vec<u8>, status: Value) -> bool {
+    lines.extend_from_slice(format!("{status}\n").as_bytes());
+    sender.send_timeout(lines.into(), WRITE_TIMEOUT).await.is_ok()
+}

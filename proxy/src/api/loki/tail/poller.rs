@@ -1,0 +1,213 @@
+//! Polls the data nodes for the lines that a live tail has not sent yet.
+//!
+//! A scan reads from a position up to the present, one page per poll. A full scan reads the whole window and
+//! then advances it. To limit the cost of a busy tail, the scans in between reread only the newest lines.
+
+use std::time::{Duration, Instant};
+
+use tokio::sync::OwnedSemaphorePermit;
+use tricord_fragment::log::{LogCursor, LogLines, LogLinesQuery};
+use tricord_logql::ast::{Expr, LogExpr};
+use tricord_logql::parse;
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
+use tricord_runtime::now_ms;
+
+use super::window::TailWindow;
+use crate::api::context::RequestContext;
+use crate::api::loki::cursor::{line_position, next_position, time_position};
+use crate::api::loki::params;
+use crate::state::Proxy;
+
+/// A line that arrives more than this long after its timestamp is not sent.
+const MAX_LATENESS_NS: i64 = 15_000_000_000;
+/// Replaces [`MAX_LATENESS_NS`] after an interruption, when shards recover and senders retry their writes.
+const MAX_RECOVERY_LATENESS_NS: i64 = 300_000_000_000;
+/// How long [`MAX_RECOVERY_LATENESS_NS`] applies.
+const RECOVERY_PERIOD: Duration = Duration::from_secs(60);
+/// Interval between full scans if the window has more than [`PAGE_LINES`] lines.
+const FULL_SCAN_INTERVAL: Duration = Duration::from_secs(5);
+/// Number of lines that a poll reads in addition to the lines that it expects to have sent already.
+const PAGE_LINES: usize = 1000;
+/// Maximum value of the `delay_for` parameter.
+const MAX_DELAY_SECONDS: u64 = 5;
+
+/// The state of one live tail, independent of its transport.
+pub(super) struct TailPoller {
+    proxy: Proxy,
+    context: RequestContext,
+    log: LogExpr,
+    delay_ns: i64,
+    /// The number of existing lines to send first. `None` once they have been fetched.
+    initial_limit: Option<usize>,
+    window: TailWindow,
+    /// The scan that has pages left, if any.
+    scan: Option<WindowScan>,
+    last_full_scan: Instant,
+    /// When the tail last resumed, failed to poll or could not read a shard.
+    interrupted_at: Option<Instant>,
+    warning: Option<String>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// The progress of a scan.
+#[derive(Clone, Copy)]
+struct WindowScan {
+    /// The start of the next page.
+    position: LogCursor,
+    end_ns: i64,
+    /// Whether the scan began at the start of the window.
+    is_full: bool,
+    /// The number of unsent lines found so far.
+    new_lines: usize,
+}
+
+impl TailPoller {
+    /// Parses the request's parameters and acquires a tail permit.
+    pub(super) fn new(proxy: &Proxy, context: RequestContext) -> Result<Self, Error> {
+        let Expr::Log(log) = parse(context.params.get("query"))? else {
+            return Err(Error::BadData("tail requires a log query, not a metric query".to_owned()));
+        };
+        let delay_seconds = context.params.count("delay_for")?;
+        if delay_seconds > MAX_DELAY_SECONDS {
+            return Err(Error::invalid_parameter("delay_for", "must be at most 5 seconds"));
+        }
+        let range = params::parse_range(&context)?;
+        let limit = params::parse_line_limit(&context.params, "limit")?;
+        Ok(Self {
+            proxy: proxy.clone(),
+            context,
+            log,
+            delay_ns: delay_seconds as i64 * 1_000_000_000,
+            initial_limit: Some(limit as usize),
+            window: TailWindow::new(time_position(range.start_ns)),
+            scan: None,
+            last_full_scan: Instant::now(),
+            interrupted_at: None,
+            warning: None,
+            _permit: proxy.acquire_tail_permit()?,
+        })
+    }
+
+    /// Starts at the checkpoint of an earlier tail instead of with the newest lines.
+    pub(super) fn resume_from(&mut self, checkpoint: LogCursor) {
+        self.initial_limit = None;
+        self.window = TailWindow::new(checkpoint);
+        self.interrupted_at = Some(Instant::now());
+    }
+
+    /// Returns the position before which this tail sends no more lines. Returns `None` until the existing
+    /// lines have been fetched, because a tail that resumed from `start` would ignore `limit`.
+    pub(super) fn checkpoint(&self) -> Option<LogCursor> {
+        self.initial_limit.is_none().then(|| self.window.start())
+    }
+
+    /// Returns the warning about the shards that the last successful poll could not read.
+    pub(super) fn warning(&self) -> Option<&str> {
+        self.warning.as_deref()
+    }
+
+    /// Returns whether the last page was full, in which case the caller should poll again without waiting.
+    pub(super) fn has_backlog(&self) -> bool {
+        self.scan.is_some()
+    }
+
+    /// Skips to the present if the current scan has found at least `max_lines` new lines and is not finished.
+    /// Returns the skipped time range.
+    pub(super) fn skip_backlog(&mut self, max_lines: usize) -> Option<LogRange> {
+        let scan = self.scan.take_if(|scan| scan.new_lines >= max_lines)?;
+        let end_ns = self.end_ns();
+        self.window.advance(time_position(end_ns));
+        Some(LogRange { start_ns: scan.position.time_ns, end_ns })
+    }
+
+    /// Returns the next unsent lines, oldest first. A failed poll can be repeated.
+    pub(super) async fn poll(&mut self) -> Result<LogLines, Error> {
+        let lines = match self.initial_limit {
+            Some(limit) => self.fetch_initial(limit).await,
+            None => self.fetch_page().await,
+        };
+        if lines.is_err() {
+            self.interrupted_at = Some(Instant::now());
+        }
+        lines
+    }
+
+    /// Returns the newest `limit` lines.
+    async fn fetch_initial(&mut self, limit: usize) -> Result<LogLines, Error> {
+        let end_ns = self.end_ns();
+        let range = LogRange { start_ns: self.window.start().time_ns.min(end_ns), end_ns };
+        let mut lines = self.query_lines(range, time_position(end_ns), limit, false).await?;
+        lines.lines.reverse();
+        self.window.retain_unsent(&mut lines.lines);
+        // Later polls must not fetch the older lines that the limit excluded.
+        if let Some(oldest) = lines.lines.first().filter(|_| lines.lines.len() >= limit) {
+            self.window.advance(line_position(oldest));
+        }
+        self.window.advance(time_position(end_ns - MAX_LATENESS_NS));
+        self.initial_limit = None;
+        Ok(lines)
+    }
+
+    /// Returns the unsent lines in the next page of the current scan, or of a new scan.
+    async fn fetch_page(&mut self) -> Result<LogLines, Error> {
+        let scan = self.scan.unwrap_or_else(|| self.new_scan());
+        let range = LogRange { start_ns: scan.position.time_ns, end_ns: scan.end_ns };
+        if range.start_ns >= range.end_ns {
+            return Ok(LogLines::default());
+        }
+        let mut limit = PAGE_LINES + self.window.count_sent_from(scan.position);
+        let mut lines = match self.query_lines(range, scan.position, limit, true).await {
+            // A large page of long lines can exceed a size or memory limit.
+            Err(Error::Execution(_) | Error::Overloaded { .. }) if limit > PAGE_LINES => {
+                limit = PAGE_LINES;
+                self.query_lines(range, scan.position, limit, true).await?
+            }
+            lines => lines?,
+        };
+        let truncated_at = lines.lines.last().filter(|_| lines.lines.len() >= limit).map(line_position);
+        self.window.retain_unsent(&mut lines.lines);
+        let new_lines = scan.new_lines + lines.lines.len();
+        self.scan = truncated_at.map(|last| WindowScan { position: next_position(last), new_lines, ..scan });
+        if self.scan.is_none() && scan.is_full {
+            let is_recovering = self.interrupted_at.is_some_and(|time| time.elapsed() < RECOVERY_PERIOD);
+            let lateness_ns = if is_recovering { MAX_RECOVERY_LATENESS_NS } else { MAX_LATENESS_NS };
+            self.window.advance(time_position(scan.end_ns - lateness_ns));
+            self.last_full_scan = Instant::now();
+        }
+        Ok(lines)
+    }
+
+    fn new_scan(&self) -> WindowScan {
+        let is_full_scan_due = self.last_full_scan.elapsed() >= FULL_SCAN_INTERVAL;
+        let recent = self.window.nth_newest(PAGE_LINES).filter(|_| !is_full_scan_due);
+        WindowScan {
+            position: recent.unwrap_or(self.window.start()),
+            end_ns: self.end_ns(),
+            is_full: recent.is_none(),
+            new_lines: 0,
+        }
+    }
+
+    fn end_ns(&self) -> i64 {
+        now_ms().saturating_mul(1_000_000).saturating_sub(self.delay_ns)
+    }
+
+    async fn query_lines(
+        &mut self,
+        range: LogRange,
+        cursor: LogCursor,
+        limit: usize,
+        forward: bool,
+    ) -> Result<LogLines, Error> {
+        let query = plan::build_lines_query(&self.log, range, limit as u32, forward);
+        let context = RequestContext { now_ms: now_ms(), ..self.context.clone() };
+        let executor = self.proxy.start_log_query(&context).await?;
+        let lines = executor.query_lines(LogLinesQuery { cursor: Some(cursor), ..query }).await?;
+        self.warning = executor.warning();
+        if self.warning.is_some() {
+            self.interrupted_at = Some(Instant::now());
+        }
+        Ok(lines)
+    }
+}
