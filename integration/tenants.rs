@@ -2,3 +2,4 @@
 
 mod limits;
 mod multi_tenant_queries;
+mod usage;

@@ -363,12 +363,16 @@ fn start_ingester(
 fn start_proxy(process: &ProcessContext, cluster: &ClusterHandle) -> Result<Proxy> {
     let config = process.settings.proxy_config();
     let (metrics, memory) = (process.metrics.clone(), process.memory.clone());
+    let limits = process.settings.ingester.limits.clone();
     let deps = tricord_proxy::ProxyDeps {
         cluster: cluster.clone(),
         metrics,
         memory,
         scheduler: process.scheduler.clone(),
         shutdown: process.frontend_shutdown.clone(),
+        ingestion_limits: Arc::new(move |tenant: &tricord_model::Tenant| {
+            limits.for_tenant(tenant).to_overrides()
+        }),
     };
     let proxy = Proxy::new(config, deps).context("query proxy")?;
     let proxy_for_check = proxy.clone();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_http_server::CorsPolicy;
-use tricord_model::{ByteSize, HumanDuration};
+use tricord_model::{ByteSize, HumanDuration, LimitOverrides, Tenant};
 
 use crate::error::Error;
 use crate::translate::TranslationConfig;
@@ -104,6 +104,15 @@ pub struct LimitsConfig {
     pub tenants: BTreeMap<String, TenantLimits>,
 }
 
+impl LimitsConfig {
+    /// Returns the limits that apply to `tenant` unless the metadata service overrides them.
+    #[must_use]
+    pub fn for_tenant(&self, tenant: &Tenant) -> &TenantLimits {
+        let defaults = if tenant.is_unnamed() { &self.unnamed } else { &self.named };
+        self.tenants.get(tenant.as_str()).unwrap_or(defaults)
+    }
+}
+
 /// Ingestion limits for one tenant.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -130,6 +139,25 @@ pub struct TenantLimits {
     pub log_rate: f64,
     /// Name of the tenant's retention class in `retention_classes`. If empty, `retention` applies.
     pub retention_class: String,
+}
+
+impl TenantLimits {
+    /// Returns these limits in the format of overrides, for usage reports. Rates are rounded up.
+    #[must_use]
+    pub fn to_overrides(&self) -> LimitOverrides {
+        let round_up = |rate: f64| Some(rate.ceil() as u64);
+        LimitOverrides {
+            rate: round_up(self.rate),
+            burst: round_up(self.burst),
+            max_labels: Some(self.max_labels as u64),
+            max_label_name_bytes: Some(self.max_label_name_bytes.as_u64()),
+            max_label_value_bytes: Some(self.max_label_value_bytes.as_u64()),
+            max_series: Some(self.max_series),
+            span_rate: round_up(self.span_rate),
+            log_rate: round_up(self.log_rate),
+            ..LimitOverrides::default()
+        }
+    }
 }
 
 impl Default for TenantLimits {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use parking_lot::RwLock;
 use tokio::time::Instant;
-use tricord_metadata_client::{ClusterHandle, TenantUse};
+use tricord_metadata_client::{ClusterHandle, TenantUse, convert};
 use tricord_model::{ShardId, Tenant};
 use tricord_runtime::{FairScheduler, LogLimiter, MemoryBudget, now_ms};
 use tricord_wire::{Error as WireError, ErrorKind};
@@ -24,7 +24,7 @@ use crate::metrics::IngesterMetrics;
 use crate::outcome::{Rejections, WriteOutcome, WrittenCounts};
 use crate::route::stream_spreading::StreamSpreader;
 use crate::route::{BatchRounds, RecordIdentity, RoutedRequest, ShardRouter};
-use crate::usage::UsageTracker;
+use crate::usage::{SignalCounts, UsageTracker};
 
 /// Maximum input size for work that runs on the current thread. For smaller inputs, a handoff to the blocking
 /// pool would cost more than the work.
@@ -58,6 +58,8 @@ pub struct Ingester {
     log_rules: RwLock<Option<Arc<LogRules>>>,
     pub(crate) metrics: IngesterMetrics,
     usage: UsageTracker,
+    /// Whether the ingester writes only data that the cluster generates itself.
+    is_internal: bool,
     /// The origin of the monotonic clock for rate limits.
     started: Instant,
     failure_log_limiter: LogLimiter,
@@ -99,6 +101,7 @@ impl Ingester {
             log_rules: RwLock::default(),
             metrics,
             usage: UsageTracker::new(&deps.metrics),
+            is_internal,
             scheduler: deps.scheduler,
             started: Instant::now(),
             failure_log_limiter: LogLimiter::new(LOG_INTERVAL),
@@ -124,6 +127,7 @@ impl Ingester {
         let deadline = self.deadline();
         if decoded.batch.is_empty() {
             self.metrics.record_rejected("invalid", &decoded.rejected);
+            self.usage.record_rejections(tenant, "invalid", &decoded.rejected);
             return Ok(WriteOutcome { written: WrittenCounts::default(), rejected: decoded.rejected });
         }
         let items = decoded.batch.sample_count() + decoded.batch.spans.len();
@@ -159,7 +163,10 @@ impl Ingester {
     /// Rejects a request before it is decoded if the tenant's previous request exceeded the rate limit.
     pub(crate) fn check_throttled(&self, tenant: &Tenant) -> Result<(), Error> {
         let result = self.limiter.check_throttle(tenant, self.started.elapsed());
-        result.inspect_err(|_| self.usage.record_rejected(tenant, "requests over the rate", 1))
+        result.inspect_err(|error| {
+            let counts = SignalCounts { requests: 1, ..SignalCounts::default() };
+            self.usage.record_rejected(tenant, "requests over the rate", counts, Some(&error.to_string()));
+        })
     }
 
     /// Creates the router that a decoder fills with a request. `bytes` is the estimated request size.
@@ -199,15 +206,19 @@ impl Ingester {
             routed;
         self.metrics.record_rejected("invalid", &rejected);
         self.metrics.record_rejected("limit", &over_limit);
-        self.usage.record_rejected(tenant, "invalid", rejected.items());
-        self.usage.record_rejected(tenant, "labels", over_limit.items());
+        self.usage.record_rejections(tenant, "invalid", &rejected);
+        self.usage.record_rejections(tenant, "labels", &over_limit);
         rejected.add(over_limit);
         if rounds.is_empty() {
             return Ok(ForwardedRequest { rejected, ..ForwardedRequest::new(tenant) });
         }
         let counts = limits::RequestCounts { items, spans, records };
         let charged = self.charge_rate_limits(tenant, &limits, &counts).await;
-        charged.inspect_err(|_| self.usage.record_rejected(tenant, "rate", items))?;
+        charged.inspect_err(|error| {
+            let counts =
+                SignalCounts { samples: items.saturating_sub(spans + records), spans, records, requests: 0 };
+            self.usage.record_rejected(tenant, "rate", counts, Some(&error.to_string()));
+        })?;
         let span = forward_span(tenant, &rounds, items);
         let writing = self.forwarder.write(tenant, limits.max_series, rounds, deadline);
         let forwarded = tracing::Instrument::instrument(writing, span.clone()).await;
@@ -242,10 +253,16 @@ impl Ingester {
         Ok(())
     }
 
-    /// Returns the accepted and rejected usage of each tenant in this process.
+    /// Returns the accepted and rejected usage of each tenant in this process, with its configured limits.
     #[must_use]
     pub fn tenant_usage(&self) -> Vec<TenantUse> {
-        self.usage.report()
+        let mut report = self.usage.report();
+        // The other roles have an internal ingester, whose settings do not apply to the writes of clients.
+        for usage in report.iter_mut().filter(|_| !self.is_internal) {
+            let limits = Tenant::new(&usage.tenant).ok().map(|tenant| self.config.limits.for_tenant(&tenant));
+            usage.configured_limits = limits.map(|limits| convert::limits_to_proto(&limits.to_overrides()));
+        }
+        report
     }
 
     /// Resends a request, routed with full label sets, to the shards that did not know some of its series.
@@ -280,9 +297,8 @@ impl Ingester {
         let (written, shard_rejected) = forwarded.into_totals();
         self.metrics.record_written(protocol, &written);
         self.metrics.record_rejected("refused", &shard_rejected);
-        self.usage.record_accepted(&tenant, written.items());
-        self.usage.record_rejected(&tenant, "series", over_series_limit);
-        self.usage.record_rejected(&tenant, "time", shard_rejected.items().saturating_sub(over_series_limit));
+        self.usage.record_accepted(&tenant, written);
+        self.usage.record_shard_rejections(&tenant, &shard_rejected, over_series_limit);
         rejected.add(shard_rejected);
         let representative = failed.iter().find(|(_, error)| error.retryable()).or(failed.iter().next());
         let Some((shard, shard_error)) = representative else {

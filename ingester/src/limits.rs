@@ -74,8 +74,7 @@ impl TenantLimiter {
     /// applied.
     #[must_use]
     pub fn limits_for(&self, tenant: &Tenant) -> TenantLimits {
-        let defaults = if tenant.is_unnamed() { &self.limits.unnamed } else { &self.limits.named };
-        let limits = self.limits.tenants.get(tenant.as_str()).unwrap_or(defaults).clone();
+        let limits = self.limits.for_tenant(tenant).clone();
         match self.overrides.read().tenants.get(tenant.as_str()) {
             Some(overrides) => apply_overrides(limits, overrides),
             None => limits,

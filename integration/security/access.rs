@@ -36,6 +36,7 @@ const READ_PATHS: &[&str] = &[
     "/api/v1/cardinality/label_values?label_names[]=a",
     "/api/v1/cardinality/active_series?selector=orders",
     "/api/v1/status/tsdb",
+    "/api/v1/status/usage",
     "/api/v1/targets",
     "/api/v1/logs/export?query={a=\"b\"}",
     "/api/v1/logs/tail?query={a=\"b\"}&duration=1ms",
@@ -95,7 +96,7 @@ const WRITE_PATHS: &[&str] = &[
     "/api/prom/rules/orders",
 ];
 /// Routes that expose information about all tenants.
-const CLUSTER_PATHS: &[&str] = &["/metrics", "/ui/cluster", "/api/v1/status/cluster"];
+const CLUSTER_PATHS: &[&str] = &["/metrics", "/ui/cluster", "/api/v1/status/cluster", "/api/v1/admin/usage"];
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_route_enforces_tenant_isolation() -> Result<()> {

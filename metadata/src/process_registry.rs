@@ -103,24 +103,12 @@ impl ProcessRegistry {
 pub(crate) fn aggregate_tenant_usage<'a>(
     heartbeats: impl Iterator<Item = &'a pb::HeartbeatRequest>,
 ) -> Vec<pb::TenantUse> {
-    let mut totals: BTreeMap<&str, (pb::TenantUse, BTreeMap<&str, u64>)> = BTreeMap::new();
+    let mut totals: BTreeMap<&str, pb::TenantUse> = BTreeMap::new();
     for usage in heartbeats.flat_map(|heartbeat| &heartbeat.tenants) {
-        let (sum, rejected) = totals.entry(&usage.tenant).or_default();
-        sum.series += usage.series;
-        sum.items_per_s += usage.items_per_s;
-        for rejection in &usage.refused {
-            *rejected.entry(&rejection.reason).or_default() += rejection.items;
-        }
+        add_usage(totals.entry(&usage.tenant).or_default(), usage);
     }
-    let to_proto = |(tenant, (sum, rejected)): (&str, (pb::TenantUse, BTreeMap<&str, u64>))| pb::TenantUse {
-        tenant: tenant.to_owned(),
-        refused: rejected
-            .into_iter()
-            .map(|(reason, items)| pb::RefusedItems { reason: reason.to_owned(), items })
-            .collect(),
-        ..sum
-    };
-    let mut totals: Vec<pb::TenantUse> = totals.into_iter().map(to_proto).collect();
+    let with_name = |(tenant, sum): (&str, pb::TenantUse)| pb::TenantUse { tenant: tenant.to_owned(), ..sum };
+    let mut totals: Vec<pb::TenantUse> = totals.into_iter().map(with_name).collect();
     if totals.len() > MAX_TENANTS {
         let weight = |usage: &pb::TenantUse| usage.series as f64 + usage.items_per_s;
         totals.sort_by(|a, b| weight(b).total_cmp(&weight(a)));
@@ -130,16 +118,57 @@ pub(crate) fn aggregate_tenant_usage<'a>(
     totals
 }
 
+/// Adds the usage that one process reports. Keeps the rejections sorted by reason.
+fn add_usage(sum: &mut pb::TenantUse, usage: &pb::TenantUse) {
+    sum.series += usage.series;
+    sum.items_per_s += usage.items_per_s;
+    sum.samples_per_s += usage.samples_per_s;
+    sum.spans_per_s += usage.spans_per_s;
+    sum.log_records_per_s += usage.log_records_per_s;
+    if sum.configured_limits.is_none() {
+        sum.configured_limits.clone_from(&usage.configured_limits);
+    }
+    for rejected in &usage.refused {
+        match sum.refused.binary_search_by(|total| total.reason.cmp(&rejected.reason)) {
+            Ok(index) => add_rejected(&mut sum.refused[index], rejected),
+            Err(index) => sum.refused.insert(index, rejected.clone()),
+        }
+    }
+}
+
+fn add_rejected(sum: &mut pb::RefusedItems, rejected: &pb::RefusedItems) {
+    sum.items += rejected.items;
+    sum.samples += rejected.samples;
+    sum.spans += rejected.spans;
+    sum.log_records += rejected.log_records;
+    if rejected.message_time_ms > sum.message_time_ms {
+        sum.message.clone_from(&rejected.message);
+        sum.message_time_ms = rejected.message_time_ms;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn heartbeat(role: &str, session: u64, items_per_s: f64, rejected: u64) -> pb::HeartbeatRequest {
-        let rejected = vec![pb::RefusedItems { reason: "rate".into(), items: rejected }];
+        let rejected = vec![pb::RefusedItems {
+            reason: "rate".into(),
+            items: rejected,
+            message: format!("session {session}"),
+            message_time_ms: session as i64,
+            ..Default::default()
+        }];
         pb::HeartbeatRequest {
             address: Some(pb::NodeAddress { role: role.into(), http: "all:1".into(), ..Default::default() }),
             session,
-            tenants: vec![pb::TenantUse { tenant: "shop".into(), series: 2, items_per_s, refused: rejected }],
+            tenants: vec![pb::TenantUse {
+                tenant: "shop".into(),
+                series: 2,
+                items_per_s,
+                refused: rejected,
+                ..Default::default()
+            }],
             credentials: vec![pb::CredentialUse {
                 name: "ci".into(),
                 secret: "ab".into(),
@@ -158,6 +187,7 @@ mod tests {
         assert_eq!(registry.processes(now + HEARTBEAT_TTL / 2).len(), 1, "data nodes are listed separately");
         let sum = aggregate_tenant_usage(registry.heartbeats());
         assert_eq!((sum.len(), sum[0].series, sum[0].items_per_s, sum[0].refused[0].items), (1, 4, 9.0, 3));
+        assert_eq!(sum[0].refused[0].message, "session 2", "the latest message is kept");
         registry.expire(now + HEARTBEAT_TTL);
         assert_eq!(registry.heartbeats().count(), 1);
         registry.on_heartbeat(

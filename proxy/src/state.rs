@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tricord_metadata_client::ClusterHandle;
+use tricord_model::{LimitOverrides, Tenant};
 use tricord_proxy_engine::scatter::ScatterExecutor;
 use tricord_proxy_engine::{Engine, EngineSettings, Error};
 
@@ -15,6 +16,9 @@ use crate::status::ClusterStatusCache;
 /// Maximum number of clients that tail logs. Each polls the data nodes once per second, through the admission
 /// queue.
 const MAX_TAILS: usize = 1000;
+
+/// Returns a tenant's ingestion limits in the settings of this process.
+type IngestionLimitsFn = Arc<dyn Fn(&Tenant) -> LimitOverrides + Send + Sync>;
 
 /// The process-wide services on which the proxy depends.
 #[derive(Clone)]
@@ -29,6 +33,8 @@ pub struct ProxyDeps {
     pub scheduler: tricord_runtime::FairScheduler,
     /// Ends the responses that would otherwise delay a shutdown, such as live tails.
     pub shutdown: tricord_runtime::Shutdown,
+    /// Returns the configured ingestion limits of a tenant for which no ingester reports them.
+    pub ingestion_limits: IngestionLimitsFn,
 }
 
 /// The query proxy. Clones share their state.
@@ -48,6 +54,7 @@ struct ProxyState {
     replay_check: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     scheduler: tricord_runtime::FairScheduler,
     shutdown: tricord_runtime::Shutdown,
+    ingestion_limits: IngestionLimitsFn,
 }
 
 impl Proxy {
@@ -61,6 +68,7 @@ impl Proxy {
         Ok(Self(Arc::new(ProxyState {
             scheduler: deps.scheduler,
             shutdown: deps.shutdown,
+            ingestion_limits: deps.ingestion_limits,
             engine,
             config,
             metrics: ProxyMetrics::new(&deps.metrics),
@@ -130,6 +138,11 @@ impl Proxy {
     /// Returns the cache of the cluster status that the metadata group reports.
     pub(crate) fn cluster_status(&self) -> &ClusterStatusCache {
         &self.0.status
+    }
+
+    /// Returns the ingestion limits of `tenant` in the settings of this process.
+    pub(crate) fn configured_ingestion_limits(&self, tenant: &Tenant) -> LimitOverrides {
+        (self.0.ingestion_limits)(tenant)
     }
 
     pub(crate) fn started_ms(&self) -> i64 {

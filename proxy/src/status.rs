@@ -8,7 +8,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tricord_cluster_status::ClusterView;
-use tricord_metadata_client::ClusterHandle;
+use tricord_metadata_client::{ClusterHandle, TenantUse};
 use tricord_proxy_engine::Error;
 
 /// How long a result is reused, counted from the start of its call.
@@ -16,7 +16,15 @@ const CACHE_TTL: Duration = Duration::from_secs(1);
 /// Timeout of a call to the metadata service.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 
-type StatusResult = Result<Bytes, Error>;
+type StatusResult = Result<CachedStatus, Error>;
+
+/// The parts of the cluster status that the APIs use.
+#[derive(Clone, Debug)]
+struct CachedStatus {
+    /// A [`ClusterView`] as JSON.
+    view: Bytes,
+    tenants: Arc<[TenantUse]>,
+}
 
 /// A call to the metadata service. The channel holds `None` until the call completes.
 struct StatusCall {
@@ -40,7 +48,17 @@ impl ClusterStatusCache {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the metadata service does not respond within three seconds.
-    pub(crate) async fn view(&self) -> StatusResult {
+    pub(crate) async fn view(&self) -> Result<Bytes, Error> {
+        Ok(self.status().await?.view)
+    }
+
+    /// Returns the usage of each tenant, summed over all processes. It is cached and fails like
+    /// [`Self::view`].
+    pub(crate) async fn tenant_usage(&self) -> Result<Arc<[TenantUse]>, Error> {
+        Ok(self.status().await?.tenants)
+    }
+
+    async fn status(&self) -> StatusResult {
         let mut receiver = self.join_or_start_call(Instant::now());
         let stopping = |_| Error::Unavailable("tricord is shutting down".to_owned());
         let result = receiver.wait_for(Option::is_some).await.map_err(stopping)?;
@@ -78,7 +96,8 @@ async fn fetch_status(cluster: &ClusterHandle) -> StatusResult {
         ))
     })?;
     let json = serde_json::to_vec(&ClusterView::new(&status));
-    json.map(Bytes::from).map_err(|error| Error::Internal(error.to_string()))
+    let view = json.map(Bytes::from).map_err(|error| Error::Internal(error.to_string()))?;
+    Ok(CachedStatus { view, tenants: status.tenants.into() })
 }
 
 #[cfg(test)]

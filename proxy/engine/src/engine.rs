@@ -72,6 +72,20 @@ impl Engine {
         TenantQueryLimits::new(&self.settings, &self.scatter.cluster().map(), tenants)
     }
 
+    /// Returns the effective values of the query limits that can be overridden for `tenants`. The ingestion
+    /// limits are not set.
+    #[must_use]
+    pub fn effective_query_limits(&self, tenants: &TenantSet) -> tricord_model::LimitOverrides {
+        let TenantQueryLimits { limits, timeout, max_concurrent } = self.limits(tenants);
+        tricord_model::LimitOverrides {
+            max_concurrent_queries: Some(max_concurrent as u64),
+            max_query_samples: Some(limits.max_samples),
+            max_query_bytes: Some(limits.max_bytes),
+            max_query_ms: Some(timeout.as_millis() as u64),
+            ..Default::default()
+        }
+    }
+
     /// Waits for a query's permit. Fails if the queue is full or the deadline passes.
     pub(crate) async fn admit(&self, context: &QueryContext) -> Result<QueryResources, Error> {
         // A query of an archive counts toward its owner's concurrency limit.

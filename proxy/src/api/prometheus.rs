@@ -10,6 +10,7 @@ mod read;
 mod series;
 mod stats;
 mod status;
+mod usage;
 
 use axum::Router;
 use axum::routing::{get, post};
@@ -56,6 +57,7 @@ pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
         .route(&full_path("/status/config"), get(status::config))
         .route(&full_path("/status/runtimeinfo"), get(status::runtimeinfo))
         .route(&full_path("/status/tsdb"), get(status::tsdb_status))
+        .route(&full_path("/status/usage"), get(usage::tenant_usage))
         .route(&full_path("/status/walreplay"), get(status::walreplay))
         .route(&full_path("/read"), post(read::handle_remote_read))
         .route(&full_path("/admin/tsdb/delete_series"), post(admin::delete_series).put(admin::delete_series))
@@ -66,6 +68,7 @@ pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
         .route(&full_path("/admin/tsdb/snapshot"), post(admin::snapshot).put(admin::snapshot))
         .route(&full_path("/admin/flush"), post(admin::flush))
         .route(&full_path("/admin/merge"), post(admin::compact))
+        .route(&full_path("/admin/usage"), get(usage::all_tenants_usage))
         // All other paths get a 404. This includes `status/flags`: if it responded, Grafana would mistake
         // Tricord for another product.
         .route(&full_path("/{*rest}"), get(not_found).post(not_found))

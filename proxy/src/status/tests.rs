@@ -78,7 +78,7 @@ async fn concurrent_requests_share_one_call() {
     waiting.extend((0..50).map(|_| status.join_or_start_call(now + CACHE_TTL * 2)));
     member.permits.add_permits(1);
     for receiver in &mut waiting {
-        let body = receiver.wait_for(Option::is_some).await.unwrap().clone().unwrap().unwrap();
+        let body = receiver.wait_for(Option::is_some).await.unwrap().clone().unwrap().unwrap().view;
         let json: serde_json::Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(json["term"], 5);
     }

@@ -391,6 +391,7 @@ impl FakeCluster {
             memory: memory.clone(),
             scheduler: tricord_runtime::FairScheduler::new(),
             shutdown: tricord_runtime::Shutdown::new(),
+            ingestion_limits: Arc::new(|_: &tricord_model::Tenant| tricord_model::LimitOverrides::default()),
         };
         let proxy = Proxy::new(config, deps).unwrap();
         Self {
