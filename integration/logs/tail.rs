@@ -170,6 +170,6 @@ async fn reports_invalid_requests_and_the_reason_for_ending() -> Result<()> {
 
     push(&client, &"long ".repeat(100), now_ns()? - SECOND_NS, 100).await?;
     let (_, end) = TailResponse::open(&client, &[]).await?.read_until("end").await?;
-    ensure!(end["end"] == "error" && end["error"].to_string().contains("2000 bytes"), "{end}");
+    ensure!(end["end"] == "error" && end["error"].to_string().contains("max_partial_bytes"), "{end}");
     Ok(())
 }
