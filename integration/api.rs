@@ -5,5 +5,6 @@ mod grafana;
 mod grafana_provisioning;
 mod malformed_requests;
 pub(crate) mod otel_sdk;
+mod query_validation;
 mod requests;
 mod wrong_endpoint;

@@ -6,6 +6,7 @@
 
 mod error;
 mod explain;
+mod format;
 mod legacy_tags;
 mod messages;
 mod metrics;
@@ -39,6 +40,7 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/metrics/query_range", get(metrics::query_range))
         .route("/api/metrics/query", get(metrics::query))
         .route("/api/explain", get(explain::explain).post(explain::explain))
+        .route("/api/format_query", get(format::format_query).post(format::format_query))
         .route("/api/search/tags", get(tags::tags_v1))
         .route("/api/search/tag/{tag}/values", get(tags::values_v1))
         .route("/api/v2/search/tags", get(tags::tags_v2))
