@@ -1,0 +1,90 @@
+// Bundles the UI: `node build.mjs OUT_DIR` writes index.html and assets/. This file is JavaScript because the crate's
+// build script runs it with plain Node 18 and without the development dependencies.
+
+import { mkdirSync, readdirSync, readFileSync, realpathSync, rmSync, writeFileSync } from "node:fs";
+import { basename, dirname, join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { gzipSync } from "node:zlib";
+import { build } from "esbuild";
+
+const SCRIPT = fileURLToPath(import.meta.url);
+const ROOT = dirname(SCRIPT);
+
+/**
+ * Returns the files of the UI by their path below /ui/.
+ * @param {{ isDevelopment?: boolean }} [options]
+ * @returns {Promise<Map<string, Uint8Array | string>>}
+ */
+export async function bundle({ isDevelopment = false } = {}) {
+  const { outputFiles, metafile } = await build({
+    absWorkingDir: ROOT,
+    entryPoints: ["src/main.tsx"],
+    outdir: "assets",
+    entryNames: "[name]-[hash]",
+    chunkNames: "[name]-[hash]",
+    assetNames: "[name]-[hash]",
+    loader: { ".woff2": "file", ".svg": "file" },
+    define: { "process.env.NODE_ENV": isDevelopment ? '"development"' : '"production"' },
+    target: ["chrome111", "firefox121", "safari16.5"],
+    format: "esm",
+    bundle: true,
+    splitting: true,
+    minify: !isDevelopment,
+    legalComments: "none",
+    metafile: true,
+    write: false,
+  });
+  const outputs = Object.entries(metafile.outputs);
+  const [script, entry] = outputs.find(([, output]) => output.entryPoint === "src/main.tsx") ?? [];
+  if (!script || !entry?.cssBundle) throw new Error("the bundle has no entry point or no style sheet");
+  const preloads = entry.imports.filter(({ kind }) => kind === "import-statement");
+  const replacements = {
+    __SCRIPT__: script,
+    __STYLES__: entry.cssBundle,
+    __ICON__: outputs.find(([path]) => path.endsWith(".svg"))?.[0] ?? "",
+    "<!-- preloads -->": preloads.map(({ path }) => `<link rel="modulepreload" href="${path}">`).join(""),
+  };
+  let html = readFileSync(join(ROOT, "src/index.html"), "utf8");
+  for (const [placeholder, value] of Object.entries(replacements)) html = html.replace(placeholder, value);
+
+  /** @type {Map<string, Uint8Array | string>} */
+  const files = new Map([["index.html", html]]);
+  for (const { path, contents } of outputFiles) {
+    const name = `assets/${basename(path)}`;
+    // The entry point's style sheet already contains the styles of the lazily loaded screens.
+    if (!name.endsWith(".css") || name === entry.cssBundle) files.set(name, contents);
+  }
+  files.set("assets/third-party-notices.txt", collectNotices(Object.keys(metafile.inputs)));
+  return files;
+}
+
+/**
+ * Returns the licenses of the packages that contain the bundled files.
+ * @param {string[]} inputs
+ * @returns {string}
+ */
+function collectNotices(inputs) {
+  const directories = inputs.flatMap((input) => /^.*node_modules\/(@[^/]+\/)?[^/]+/.exec(input)?.[0] ?? []);
+  /** @type {Map<string, string[]>} */
+  const packagesByText = new Map();
+  for (const directory of [...new Set(directories)].sort().map((path) => join(ROOT, path))) {
+    const { name, version, license } = JSON.parse(readFileSync(join(directory, "package.json"), "utf8"));
+    const notices = readdirSync(directory).filter((file) => /^(licen[cs]e|notice)/i.test(file));
+    const text = notices.map((file) => readFileSync(join(directory, file), "utf8").trim()).join("\n\n");
+    packagesByText.set(text, [...(packagesByText.get(text) ?? []), `${name} ${version} (${license})`]);
+  }
+  const sections = [...packagesByText].map(([text, packages]) => `${packages.join("\n")}\n\n${text}\n`);
+  return ["The Tricord web UI includes the following packages.\n", ...sections].join(`\n${"=".repeat(80)}\n`);
+}
+
+if (process.argv[1] && realpathSync(process.argv[1]) === SCRIPT) {
+  const outDir = process.argv[2];
+  if (!outDir) throw new Error("usage: node build.mjs OUT_DIR");
+  const files = await bundle();
+  rmSync(join(outDir, "assets"), { recursive: true, force: true });
+  mkdirSync(join(outDir, "assets"), { recursive: true });
+  for (const [name, contents] of files) {
+    if (name === "index.html" || name.endsWith(".woff2")) writeFileSync(join(outDir, name), contents);
+    else writeFileSync(join(outDir, `${name}.gz`), gzipSync(contents, { level: 9 }));
+  }
+}

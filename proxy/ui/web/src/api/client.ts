@@ -1,0 +1,125 @@
+// The HTTP client of all Tricord APIs. It only sends GET requests, so opening a URL never changes data.
+
+import { quoteShell } from "../lib/escape";
+import { type Params, toSearchParams } from "../state/url";
+import { authorization, signOut } from "./credentials";
+
+export interface ApiRequest {
+  /** The path on the server, such as `/api/v1/query`. */
+  path: string;
+  params?: Params;
+}
+
+export interface ApiResponse<T> {
+  /** The JSON body without the Prometheus envelope, or the text of any other body. */
+  data: T;
+  /** The server's warnings, including missing and possibly stale shards. */
+  warnings: string[];
+  durationMs: number;
+}
+
+export interface RequestOptions {
+  tenant?: string;
+  signal?: AbortSignal;
+  /** Credentials to try instead of the current ones. */
+  authorization?: string;
+}
+
+export class ApiError extends Error {
+  /** @param status The HTTP status, or 0 if the server did not respond. */
+  constructor(
+    message: string,
+    readonly status: number,
+  ) {
+    super(message);
+  }
+}
+
+/** Returns the absolute URL of a request, including the path prefix of a reverse proxy. */
+export function requestUrl({ path, params = {} }: ApiRequest): string {
+  const url = new URL(`..${path}`, location.href);
+  url.search = String(toSearchParams(params));
+  return url.href;
+}
+
+/** Sends a request and returns the successful response with an unread body. */
+export async function sendRequest(request: ApiRequest, options: RequestOptions): Promise<Response> {
+  const credentials = options.authorization ?? authorization.get();
+  const headers = {
+    // This header keeps a 401 response from opening the browser's password dialog.
+    "X-Tricord-UI": "1",
+    Accept: "application/json",
+    ...(credentials && { Authorization: credentials }),
+    ...(options.tenant && { "X-Scope-OrgID": options.tenant }),
+  };
+  if (Object.values(headers).some((value) => /[^ -~]/.test(value))) {
+    throw new ApiError("Tenant names and tokens may only contain printable ASCII characters.", 400);
+  }
+  const response = await fetch(requestUrl(request), { headers, signal: options.signal }).catch((error) => {
+    throw options.signal?.aborted ? error : new ApiError("Cannot reach the Tricord server.", 0);
+  });
+  if (response.ok) return response;
+  if (response.status === 401 && credentials === authorization.get()) signOut();
+  throw new ApiError(await readErrorMessage(response), response.status);
+}
+
+async function readErrorMessage(response: Response): Promise<string> {
+  const fallback = `The server responded with status ${response.status}.`;
+  const text = (await response.text()).trim();
+  // An HTML error page comes from a reverse proxy.
+  if (response.headers.get("content-type")?.includes("html")) return fallback;
+  try {
+    const body = JSON.parse(text);
+    return String(body.error ?? body.message ?? text);
+  } catch {
+    return text || fallback;
+  }
+}
+
+/** Returns the warnings about incomplete data that only the response headers report in some APIs. */
+export function readHeaderWarnings({ headers }: Response): string[] {
+  const messages = {
+    "X-Tricord-Missing-Shards": (shards: string) => `Incomplete result: shards ${shards} are unavailable.`,
+    "X-Tricord-Behind-Shards": (shards: string) => `Shards ${shards} may be missing recent writes.`,
+    "X-Tricord-Missing-Spans": (count: string) => `The trace is too large, so ${count} spans are omitted.`,
+  };
+  return Object.entries(messages).flatMap(([name, describe]) => {
+    const value = headers.get(name);
+    return value ? describe(value) : [];
+  });
+}
+
+export async function fetchApi<T>(request: ApiRequest, options: RequestOptions): Promise<ApiResponse<T>> {
+  const startMs = performance.now();
+  const response = await sendRequest(request, options);
+  const isJson = response.headers.get("content-type")?.startsWith("application/json");
+  const body = await (isJson ? response.json() : response.text());
+  const headerWarnings = readHeaderWarnings(response);
+  const bodyWarnings: string[] = body?.warnings ?? [];
+  return {
+    data: body?.status === "success" && "data" in body ? body.data : body,
+    // The body repeats the headers' warnings about shards in other words.
+    warnings: [
+      ...headerWarnings,
+      ...bodyWarnings.filter((text) => !headerWarnings[0] || !/shard/.test(text)),
+    ],
+    durationMs: performance.now() - startMs,
+  };
+}
+
+/** Returns a curl command for a request. Credentials appear as variables, never as their values. */
+export function toCurl({ path, params = {} }: ApiRequest, tenant: string): string {
+  const parts = [`curl -G ${quoteShell(requestUrl({ path }))}`, ...curlSessionFlags(tenant)];
+  for (const [name, value] of toSearchParams(params)) {
+    parts.push(`--data-urlencode ${quoteShell(`${name}=${value}`)}`);
+  }
+  return parts.join(" \\\n  ");
+}
+
+/** Returns the curl flags for the tenant and for the kind of credentials in use. */
+export function curlSessionFlags(tenant: string): string[] {
+  const flags = [`-H ${quoteShell(`X-Scope-OrgID: ${tenant}`)}`];
+  if (authorization.get().startsWith("Bearer")) flags.push('-H "Authorization: Bearer $TRICORD_TOKEN"');
+  if (authorization.get().startsWith("Basic")) flags.push('-u "$TRICORD_USER:$TRICORD_PASSWORD"');
+  return flags;
+}

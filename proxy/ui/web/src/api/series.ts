@@ -1,0 +1,77 @@
+// Range queries in PromQL, LogQL and TraceQL, and their results in one common form.
+
+import type { Labels } from "../lib/format";
+import { msToNanos, type TimeRange } from "../lib/time";
+import type { ApiRequest } from "./client";
+
+export type QueryLanguage = "promql" | "logql" | "traceql";
+
+/** The screen that runs the queries of each language. */
+export const LANGUAGE_SCREENS = { promql: "metrics", logql: "logs", traceql: "traces" } as const;
+
+/** A point as Unix milliseconds and a value. */
+export type SeriesPoint = readonly [timeMs: number, value: number];
+
+export interface TimeSeries {
+  labels: Labels;
+  points: readonly SeriesPoint[];
+}
+
+/** The `data` of a Prometheus or Loki range query. */
+export interface MatrixData {
+  resultType: string;
+  result: { metric: Labels; values?: [number, string][] }[];
+}
+
+/** The body of a TraceQL metrics query. Its JSON omits fields that are zero or empty. */
+export interface TraceMetricsData {
+  series?: {
+    labels?: { key: string; value?: Record<string, unknown> }[];
+    samples?: { timestampMs: string; value?: number | string }[];
+  }[];
+}
+
+export type RangeQueryData = MatrixData | TraceMetricsData;
+
+/** Returns the `start` and `end` parameters in Unix seconds. */
+export function secondsParams({ startMs, endMs }: TimeRange): { start: number; end: number } {
+  return { start: startMs / 1000, end: endMs / 1000 };
+}
+
+export function rangeQueryRequest(
+  language: QueryLanguage,
+  query: string,
+  range: TimeRange,
+  stepMs: number,
+): ApiRequest {
+  // Aligned steps keep a chart's shape from changing on every refresh.
+  const startMs = Math.floor(range.startMs / stepMs) * stepMs;
+  const nanos = { start: msToNanos(startMs), end: msToNanos(range.endMs), step: `${stepMs / 1000}s` };
+  if (language === "logql") return { path: "/loki/api/v1/query_range", params: { query, ...nanos } };
+  if (language === "traceql")
+    return { path: "/tempo/api/metrics/query_range", params: { q: query, ...nanos } };
+  return {
+    path: "/api/v1/query_range",
+    params: { query, ...secondsParams({ ...range, startMs }), step: stepMs / 1000 },
+  };
+}
+
+/** Parses a sample value, including Prometheus's `+Inf` and `-Inf`. */
+export function parseSampleValue(text: string): number {
+  return text.endsWith("Inf") ? Number(`${text}inity`) : Number(text);
+}
+
+export function toTimeSeries(data: RangeQueryData): TimeSeries[] {
+  if ("result" in data) {
+    return data.result.map(({ metric, values = [] }) => ({
+      labels: metric ?? {},
+      points: values.map(([seconds, value]) => [Math.round(seconds * 1000), parseSampleValue(value)]),
+    }));
+  }
+  return (data.series ?? []).map(({ labels = [], samples = [] }) => ({
+    labels: Object.fromEntries(
+      labels.map(({ key, value = {} }) => [key, String(Object.values(value)[0] ?? "")]),
+    ),
+    points: samples.map(({ timestampMs, value = 0 }) => [Number(timestampMs), Number(value)]),
+  }));
+}

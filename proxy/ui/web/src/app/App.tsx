@@ -1,0 +1,43 @@
+// Identifies the user, and shows either the sign-in form or the application.
+
+import { useQuery } from "@tanstack/react-query";
+import { type ReactNode, useEffect } from "react";
+import { fetchApi } from "../api/client";
+import { isSignInRequired } from "../api/credentials";
+import { queryClient } from "../api/useApi";
+import { Button } from "../components/Button";
+import { EmptyState } from "../components/status";
+import { useStore } from "../lib/store";
+import { type Identity, IdentityContext } from "../state/session";
+import { Shell } from "./Shell";
+import { SignIn } from "./SignIn";
+
+export function App(): ReactNode {
+  const isSignedOut = useStore(isSignInRequired);
+  // The next user must not see the previous user's results.
+  useEffect(() => (isSignedOut ? queryClient.clear() : undefined), [isSignedOut]);
+  return isSignedOut ? <SignIn /> : <SignedInApp />;
+}
+
+function SignedInApp(): ReactNode {
+  const { data, error, refetch } = useQuery({
+    queryKey: ["whoami"],
+    queryFn: ({ signal }) => fetchApi<Identity>({ path: "/api/v1/whoami" }, { signal }),
+  });
+  if (data) {
+    return (
+      <IdentityContext value={data.data}>
+        <Shell />
+      </IdentityContext>
+    );
+  }
+  return (
+    error && (
+      <main className="centered-page">
+        <EmptyState title="Tricord is unavailable" action={<Button onPress={() => refetch()}>Retry</Button>}>
+          {error.message}
+        </EmptyState>
+      </main>
+    )
+  );
+}

@@ -1,0 +1,91 @@
+// The frame around all screens: the navigation rail, the top bar and the Related panel.
+
+import { lazy, type ReactElement, Suspense, useEffect } from "react";
+import { Focusable } from "react-aria-components";
+import { Link } from "../components/Link";
+import { WithTooltip } from "../components/Overlay";
+import { WORKSPACE_ID } from "../components/SidePanel";
+import { useTenant } from "../state/session";
+import { refresh, useTimeRange } from "../state/timeRange";
+import { type ScreenName, screenHref, useParam, useScreenName } from "../state/url";
+import { ErrorBoundary } from "./ErrorBoundary";
+import { NAVIGATION, SCREENS } from "./screens";
+import { TopBar } from "./TopBar";
+import { UserMenu } from "./UserMenu";
+import "./Shell.css";
+
+const REFRESH_INTERVAL_MS = 15_000;
+const RelatedPanel = lazy(() => import("../related/RelatedPanel"));
+
+export function Shell(): ReactElement {
+  const pathSegment = useScreenName();
+  const name = Object.hasOwn(SCREENS, pathSegment) ? (pathSegment as ScreenName) : "overview";
+  const screen = SCREENS[name];
+  const [tenant, related] = [useTenant(), useParam("related")];
+  const { isRelative } = useTimeRange();
+  useAutoRefresh(screen.isLive && (isRelative || !screen.hasTimeRange));
+  return (
+    <div className="shell">
+      <button
+        type="button"
+        className="skip-link button"
+        onClick={() => document.querySelector("main")?.focus()}
+      >
+        Skip to content
+      </button>
+      <NavigationRail active={screen.parent ?? name} />
+      <TopBar screen={screen} />
+      <div id={WORKSPACE_ID}>
+        {/* The key discards the previous tenant's results instead of showing them dimmed. */}
+        <main key={`${tenant}/${name}`} tabIndex={-1}>
+          <ErrorBoundary>
+            <Suspense>
+              <screen.component />
+              <Suspense>{related && <RelatedPanel />}</Suspense>
+            </Suspense>
+          </ErrorBoundary>
+        </main>
+      </div>
+    </div>
+  );
+}
+
+/** Refreshes periodically while the tab is visible. */
+function useAutoRefresh(isEnabled: boolean): void {
+  useEffect(() => {
+    if (!isEnabled) return;
+    const refreshIfVisible = (): void => (document.hidden ? undefined : refresh());
+    const timer = setInterval(refreshIfVisible, REFRESH_INTERVAL_MS);
+    document.addEventListener("visibilitychange", refreshIfVisible);
+    return () => {
+      clearInterval(timer);
+      document.removeEventListener("visibilitychange", refreshIfVisible);
+    };
+  }, [isEnabled]);
+}
+
+function NavigationRail({ active }: { active: ScreenName }): ReactElement {
+  return (
+    <nav className="rail" aria-label="Screens">
+      <span className="logo" />
+      {NAVIGATION.map((name) => {
+        const { label, icon: Icon } = SCREENS[name];
+        return (
+          <WithTooltip key={name} text={label} placement="right">
+            <Focusable>
+              <Link
+                href={() => screenHref(name)}
+                aria-label={label}
+                aria-current={name === active ? "page" : undefined}
+              >
+                <Icon />
+              </Link>
+            </Focusable>
+          </WithTooltip>
+        );
+      })}
+      <span className="fill" />
+      <UserMenu />
+    </nav>
+  );
+}

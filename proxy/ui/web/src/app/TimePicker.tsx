@@ -1,0 +1,139 @@
+// Selects the time range and the time zone.
+
+import { ChevronDown, Clock, TriangleAlert, ZoomOut } from "lucide-react";
+import { type ReactElement, useState } from "react";
+import { Form } from "react-aria-components";
+import { Button, IconButton } from "../components/Button";
+import { Select, TextField } from "../components/inputs";
+import { PopoverDialog } from "../components/Overlay";
+import { formatDateTime, parseTime, type TimeRange } from "../lib/time";
+import {
+  DEFAULT_FROM,
+  LOCAL_TIME_ZONE,
+  refresh,
+  useTimeRange,
+  useTimeZone,
+  widenTimeRange,
+} from "../state/timeRange";
+import { setParams, useParam } from "../state/url";
+
+const PRESETS = ["5m", "15m", "30m", "1h", "3h", "6h", "12h", "24h", "2d", "7d", "30d"].map(
+  (length) => `now-${length}`,
+);
+const UNIT_NAMES: Record<string, string> = { s: "second", m: "minute", h: "hour", d: "day", w: "week" };
+
+/** Returns `Last 5 minutes` for `now-5m`. */
+function describeRelativeStart(from: string): string | undefined {
+  const [, count, unit = ""] = /^now-(\d+)([smhdw])$/.exec(from) ?? [];
+  return count && (count === "1" ? `Last ${UNIT_NAMES[unit]}` : `Last ${count} ${UNIT_NAMES[unit]}s`);
+}
+
+function describeAbsolute({ startMs, endMs }: TimeRange, timeZone: string): string {
+  const [start, end] = [formatDateTime(startMs, timeZone), formatDateTime(endMs, timeZone)];
+  return `${start} – ${start.slice(0, 10) === end.slice(0, 10) ? end.slice(11) : end}`;
+}
+
+export function TimePicker(): ReactElement {
+  const [from, to] = [useParam("from") || DEFAULT_FROM, useParam("to") || "now"];
+  const [range, timeZone] = [useTimeRange(), useTimeZone()];
+  const description = range.isInvalid
+    ? "Invalid range, showing the last hour"
+    : (to === "now" && describeRelativeStart(from)) || describeAbsolute(range, timeZone);
+  const trigger = (
+    <Button icon={range.isInvalid ? TriangleAlert : Clock} aria-label={`Time range: ${description}`}>
+      <span className="truncate numeric">{description}</span>
+      {timeZone !== LOCAL_TIME_ZONE && <span className="secondary">{timeZone}</span>}
+      <ChevronDown />
+    </Button>
+  );
+  const editable = (text: string, timeMs: number): string =>
+    text.startsWith("now") || range.isInvalid ? text : formatDateTime(timeMs, timeZone);
+  return (
+    <div className="time-picker">
+      <PopoverDialog label="Time range" trigger={trigger}>
+        {(close) => (
+          <TimeRangeForm
+            key={timeZone}
+            from={editable(from, range.startMs)}
+            to={editable(to, range.endMs)}
+            onApply={(newFrom, newTo) => {
+              setParams({ from: newFrom, to: newTo === "now" ? undefined : newTo });
+              refresh();
+              close();
+            }}
+          />
+        )}
+      </PopoverDialog>
+      <IconButton
+        icon={ZoomOut}
+        label="Zoom out"
+        variant="default"
+        onPress={() => widenTimeRange(range, 2)}
+      />
+    </div>
+  );
+}
+
+function TimeRangeForm(props: {
+  from: string;
+  to: string;
+  onApply(from: string, to: string): void;
+}): ReactElement {
+  const timeZone = useTimeZone();
+  const [from, setFrom] = useState(props.from);
+  const [to, setTo] = useState(props.to);
+  const parse = (text: string): number | undefined => parseTime(text, Date.now(), timeZone);
+  const validate = (text: string): string | undefined =>
+    parse(text) === undefined ? "Enter now-90m, a date and time, or a Unix timestamp." : undefined;
+  const validateEnd = (text: string): string | undefined =>
+    validate(text) ??
+    ((parse(text) ?? 0) <= (parse(from) ?? 0) ? "The end must be after the start." : undefined);
+  // An absolute time enters the URL in UTC, so that it means the same in every time zone.
+  const toParam = (text: string): string =>
+    text.trim().startsWith("now")
+      ? text.trim()
+      : new Date(parse(text) ?? 0).toISOString().replace(".000Z", "Z");
+  const zones = [...new Set([LOCAL_TIME_ZONE, "UTC", timeZone])];
+  return (
+    <div className="time-range-form">
+      <Form
+        className="stack"
+        onSubmit={(event) => {
+          event.preventDefault();
+          props.onApply(toParam(from), toParam(to));
+        }}
+      >
+        <TextField label="From" value={from} onChange={setFrom} validate={validate} />
+        <TextField label="To" value={to} onChange={setTo} validate={validateEnd} />
+        <p className="secondary">Accepts now-90m, 2026-05-01 10:00, RFC 3339 and Unix timestamps.</p>
+        <Button type="submit" variant="primary">
+          Apply
+        </Button>
+        <div className="text-field">
+          <span className="secondary">Time zone</span>
+          <Select
+            label="Time zone"
+            options={zones.map((value) => ({
+              value,
+              label: value === LOCAL_TIME_ZONE ? `${value} (local)` : value,
+            }))}
+            value={timeZone}
+            onChange={(tz) => setParams({ tz: tz === LOCAL_TIME_ZONE ? undefined : tz })}
+          />
+        </div>
+      </Form>
+      <div className="choice-list">
+        {PRESETS.map((preset) => (
+          <Button
+            key={preset}
+            variant="quiet"
+            aria-current={preset === props.from && props.to === "now"}
+            onPress={() => props.onApply(preset, "now")}
+          >
+            {describeRelativeStart(preset)}
+          </Button>
+        ))}
+      </div>
+    </div>
+  );
+}

@@ -1,0 +1,50 @@
+// The menu with the theme, the user's name and sign-out.
+
+import { LogOut, Settings } from "lucide-react";
+import type { ReactElement } from "react";
+import { authorization, signOut } from "../api/credentials";
+import { Button, IconButton } from "../components/Button";
+import { SegmentedControl } from "../components/inputs";
+import { PopoverDialog } from "../components/Overlay";
+import { useStore } from "../lib/store";
+import { useIdentity } from "../state/session";
+import { themeOverride } from "../state/theme";
+
+const THEMES = [
+  { value: "system", label: "System" },
+  { value: "light", label: "Light" },
+  { value: "dark", label: "Dark" },
+];
+
+export function UserMenu(): ReactElement {
+  const { name, rights, version } = useIdentity();
+  const theme = useStore(themeOverride) || "system";
+  return (
+    <PopoverDialog label="Settings" trigger={<IconButton icon={Settings} label="Settings" />}>
+      {() => (
+        <div className="stack">
+          {name && (
+            <div>
+              <strong>{name}</strong>
+              <div className="secondary">Permissions: {rights.join(", ")}</div>
+            </div>
+          )}
+          <SegmentedControl
+            label="Theme"
+            options={THEMES}
+            value={theme}
+            onChange={(value) => themeOverride.set(value === "system" ? "" : value)}
+          />
+          {authorization.get() && (
+            <Button icon={LogOut} onPress={signOut}>
+              Sign out
+            </Button>
+          )}
+          <p className="secondary">
+            Tricord {version} · <a href="assets/third-party-notices.txt">Licenses</a>
+          </p>
+        </div>
+      )}
+    </PopoverDialog>
+  );
+}

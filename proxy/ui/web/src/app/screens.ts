@@ -1,0 +1,120 @@
+// The screens of the UI. Each is loaded on first use.
+
+import {
+  Bell,
+  Box,
+  Boxes,
+  ChartLine,
+  ChartNoAxesGantt,
+  LayoutDashboard,
+  Logs,
+  type LucideIcon,
+  ScanSearch,
+  Server,
+  Waypoints,
+} from "lucide-react";
+import { type ComponentType, lazy } from "react";
+import type { ScreenName } from "../state/url";
+
+export interface ScreenDefinition {
+  label: string;
+  icon: LucideIcon;
+  component: ComponentType;
+  /** The screen that leads to this one. Only screens without a parent are in the navigation. */
+  parent?: ScreenName;
+  /** Whether the screen refreshes itself while it shows the present. */
+  isLive: boolean;
+  hasTimeRange: boolean;
+  /** Whether the selected environment filters the screen. Query screens only follow their visible query. */
+  hasEnvironment?: boolean;
+}
+
+export const SCREENS: Record<ScreenName, ScreenDefinition> = {
+  overview: {
+    label: "Overview",
+    icon: LayoutDashboard,
+    component: lazy(() => import("../screens/overview/OverviewScreen")),
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  alerts: {
+    label: "Alerts",
+    icon: Bell,
+    component: lazy(() => import("../screens/alerts/AlertsScreen")),
+    isLive: true,
+    hasTimeRange: false,
+  },
+  investigate: {
+    label: "Investigate",
+    icon: ScanSearch,
+    component: lazy(() => import("../screens/investigate/InvestigateScreen")),
+    parent: "alerts",
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  services: {
+    label: "Services",
+    icon: Boxes,
+    component: lazy(() => import("../screens/services/ServicesScreen")),
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  service: {
+    label: "Service",
+    icon: Box,
+    component: lazy(() => import("../screens/services/ServiceScreen")),
+    parent: "services",
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  map: {
+    label: "Service map",
+    icon: Waypoints,
+    component: lazy(() => import("../screens/map/MapScreen")),
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  metrics: {
+    label: "Metrics",
+    icon: ChartLine,
+    component: lazy(() => import("../screens/metrics/MetricsScreen")),
+    isLive: false,
+    hasTimeRange: true,
+  },
+  logs: {
+    label: "Logs",
+    icon: Logs,
+    component: lazy(() => import("../screens/logs/LogsScreen")),
+    isLive: false,
+    hasTimeRange: true,
+  },
+  traces: {
+    label: "Traces",
+    icon: ChartNoAxesGantt,
+    component: lazy(() => import("../screens/traces/TracesScreen")),
+    isLive: false,
+    hasTimeRange: true,
+  },
+  trace: {
+    label: "Trace",
+    icon: ChartNoAxesGantt,
+    component: lazy(() => import("../screens/trace/TraceScreen")),
+    parent: "traces",
+    isLive: false,
+    hasTimeRange: false,
+  },
+  status: {
+    label: "Status",
+    icon: Server,
+    component: lazy(() => import("../screens/status/StatusScreen")),
+    isLive: true,
+    hasTimeRange: false,
+  },
+};
+
+export const NAVIGATION = (Object.keys(SCREENS) as ScreenName[]).filter((name) => !SCREENS[name].parent);

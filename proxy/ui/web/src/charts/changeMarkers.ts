@@ -1,0 +1,16 @@
+// Marks changes on charts.
+
+import { useMemo } from "react";
+import { type ServiceChange, type ServiceId, useChanges } from "../api/catalog";
+import type { TimeRange } from "../lib/time";
+import type { ChartMarker } from "./TimeChart";
+
+export function toChangeMarker({ time, service, version, kind }: ServiceChange): ChartMarker {
+  return { timeMs: time * 1000, label: `${service} ${version ?? kind.replace("_", " ")}` };
+}
+
+/** Loads the markers for the changes of the selected environment, or of one service. */
+export function useChangeMarkers(range: TimeRange, service?: ServiceId): ChartMarker[] {
+  const changes = useChanges(range, service).response?.data.changes;
+  return useMemo(() => changes?.map(toChangeMarker) ?? [], [changes]);
+}

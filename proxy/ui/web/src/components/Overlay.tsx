@@ -1,0 +1,123 @@
+// Tooltips, menus, popovers and modal dialogs.
+
+import { type LucideIcon, X } from "lucide-react";
+import type { ReactElement, ReactNode } from "react";
+import {
+  Button,
+  Dialog,
+  DialogTrigger,
+  Heading,
+  Menu,
+  MenuItem,
+  MenuTrigger,
+  Modal,
+  ModalOverlay,
+  Popover,
+  Tooltip,
+  TooltipTrigger,
+} from "react-aria-components";
+import "./overlays.css";
+
+interface TooltipProps {
+  text: string;
+  placement?: "bottom" | "right";
+  /** A React Aria button, or an element inside `Focusable`. */
+  children: ReactElement;
+}
+
+export function WithTooltip({ text, placement = "bottom", children }: TooltipProps): ReactElement {
+  return (
+    <TooltipTrigger delay={400} closeDelay={0}>
+      {children}
+      <Tooltip className="tooltip" placement={placement} offset={6}>
+        {text}
+      </Tooltip>
+    </TooltipTrigger>
+  );
+}
+
+export interface MenuAction {
+  label: string;
+  icon?: LucideIcon;
+  run(): void;
+}
+
+interface ActionMenuProps {
+  trigger: ReactElement;
+  /** Items that are false are left out. */
+  actions: readonly (MenuAction | false | undefined)[];
+}
+
+export function ActionMenu({ trigger, actions }: ActionMenuProps): ReactElement {
+  return (
+    <MenuTrigger>
+      {trigger}
+      <Popover className="popover" placement="bottom end" offset={4}>
+        <Menu className="option-list">
+          {actions.map(
+            (action) =>
+              action && (
+                <MenuItem
+                  key={action.label}
+                  className="option"
+                  textValue={action.label}
+                  onAction={action.run}
+                >
+                  {action.icon && <action.icon />}
+                  {action.label}
+                </MenuItem>
+              ),
+          )}
+        </Menu>
+      </Popover>
+    </MenuTrigger>
+  );
+}
+
+interface PopoverDialogProps {
+  trigger: ReactElement;
+  label: string;
+  children(close: () => void): ReactNode;
+}
+
+/** A dialog that opens below its button. */
+export function PopoverDialog({ trigger, label, children }: PopoverDialogProps): ReactElement {
+  return (
+    <DialogTrigger>
+      {trigger}
+      <Popover className="popover" placement="bottom end" offset={4}>
+        <Dialog className="popover-dialog" aria-label={label}>
+          {({ close }) => children(close)}
+        </Dialog>
+      </Popover>
+    </DialogTrigger>
+  );
+}
+
+interface ModalDialogProps {
+  title: string;
+  onClose(): void;
+  isWide?: boolean;
+  children: ReactNode;
+}
+
+/** A modal dialog that is open while it is rendered. */
+export function ModalDialog({ title, onClose, isWide, children }: ModalDialogProps): ReactElement {
+  return (
+    <ModalOverlay className="modal-overlay" isOpen isDismissable onOpenChange={onClose}>
+      <Modal className={`modal ${isWide ? "wide" : ""}`}>
+        <Dialog>
+          <div className="modal-header row">
+            <Heading slot="title" className="fill">
+              {title}
+            </Heading>
+            <Button slot="close" className="button quiet icon-only" aria-label="Close">
+              <X />
+            </Button>
+          </div>
+          <div className="modal-body">{children}</div>
+        </Dialog>
+      </Modal>
+    </ModalOverlay>
+  );
+}

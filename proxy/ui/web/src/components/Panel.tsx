@@ -1,0 +1,131 @@
+// Panels, and the loading, error and warning states of the requests that they display.
+
+import { Ellipsis, ListTree, Terminal } from "lucide-react";
+import { type ReactElement, type ReactNode, useId, useState } from "react";
+import { type ApiRequest, toCurl } from "../api/client";
+import { type ApiQuery, useApi } from "../api/useApi";
+import { copyText } from "../lib/browser";
+import { formatSeconds } from "../lib/format";
+import { useTenant } from "../state/session";
+import { Button, IconButton } from "./Button";
+import { ActionMenu, ModalDialog } from "./Overlay";
+import { Notice } from "./status";
+import "./Panel.css";
+
+/** The query routes that can be explained, each with the route that explains it. */
+const EXPLAIN_PATHS: readonly [RegExp, string][] = [
+  [/^\/api\/v1\/query(_range)?$/, "/api/v1/explain"],
+  [/^\/loki\/api\/v1\/query(_range)?$|^\/api\/v1\/logs\/export$/, "/loki/api/v1/explain"],
+  [/^\/tempo\/api\/(search|metrics\/query_range)$/, "/tempo/api/explain"],
+];
+
+interface PanelProps {
+  title: string;
+  /** Secondary text after the title, such as `20 of 1,340 series`. */
+  note?: ReactNode;
+  actions?: ReactNode;
+  /** Removes the padding, for tables and lists that reach the edges. */
+  isFlush?: boolean;
+  /** Pass `fill` to take the remaining height of the screen. */
+  className?: string;
+  children: ReactNode;
+}
+
+export function Panel({ title, note, actions, isFlush, className = "", children }: PanelProps): ReactElement {
+  const titleId = useId();
+  return (
+    <section className={`panel ${className}`} aria-labelledby={titleId}>
+      <header className="panel-header">
+        <h2 id={titleId} className="truncate">
+          {title}
+        </h2>
+        <span className="fill secondary truncate">{note}</span>
+        {actions}
+      </header>
+      <div className={`panel-body ${isFlush ? "flush" : ""}`}>{children}</div>
+    </section>
+  );
+}
+
+interface QueryResultProps<T> {
+  query: ApiQuery<T>;
+  /** Other requests that contribute to the content. Their warnings and errors are shown too. */
+  supportingQueries?: readonly ApiQuery<unknown>[];
+  /** The height of the placeholder before the first response. */
+  skeletonHeight?: number;
+  children(data: T): ReactNode;
+}
+
+/** Shows a response with its warnings, or the error. The previous response is dimmed while a new one loads. */
+export function QueryResult<T>(props: QueryResultProps<T>): ReactElement {
+  const { query, supportingQueries = [], skeletonHeight = 120, children } = props;
+  const queries = [query, ...supportingQueries];
+  const warnings = new Set(queries.flatMap(({ response }) => response?.warnings ?? []));
+  const failed = queries.filter(({ error }) => error);
+  function retry(): void {
+    for (const failedQuery of failed) failedQuery.retry();
+  }
+  return (
+    <>
+      {failed[0] && (
+        <Notice tone="error" action={<Button onPress={retry}>Retry</Button>}>
+          {failed[0].error?.message}
+        </Notice>
+      )}
+      {warnings.size > 0 && <Notice tone="warning">{[...warnings].join("\n")}</Notice>}
+      {query.response ? (
+        <div className="query-result" aria-busy={query.isLoading}>
+          {children(query.response.data)}
+        </div>
+      ) : (
+        query.isLoading && <div className="skeleton" aria-busy style={{ height: skeletonHeight }} />
+      )}
+    </>
+  );
+}
+
+/** A panel for the response to a request, with its duration, Explain and "Copy as curl". */
+export function QueryPanel<T>(props: Omit<PanelProps, "children"> & QueryResultProps<T>): ReactElement {
+  const actions = (
+    <>
+      {props.actions}
+      <RequestMenu query={props.query} />
+    </>
+  );
+  return (
+    <Panel {...props} actions={actions}>
+      <QueryResult {...props} />
+    </Panel>
+  );
+}
+
+/** The duration of a request, and a menu with Explain and "Copy as curl". */
+export function RequestMenu({ query: { request, response } }: { query: ApiQuery<unknown> }): ReactNode {
+  const tenant = useTenant();
+  const [isExplaining, setIsExplaining] = useState(false);
+  if (!request) return null;
+  const explainPath = EXPLAIN_PATHS.find(([pattern]) => pattern.test(request.path))?.[1];
+  return (
+    <span className="request-menu">
+      {response && (
+        <span className="secondary numeric">{formatSeconds(Math.ceil(response.durationMs) / 1000)}</span>
+      )}
+      <ActionMenu
+        trigger={<IconButton icon={Ellipsis} label="Request options" />}
+        actions={[
+          explainPath !== undefined && { label: "Explain", icon: ListTree, run: () => setIsExplaining(true) },
+          { label: "Copy as curl", icon: Terminal, run: () => copyText(toCurl(request, tenant)) },
+        ]}
+      />
+      {isExplaining && explainPath && (
+        <ModalDialog title="Query plan" isWide onClose={() => setIsExplaining(false)}>
+          <QueryPlan request={{ path: explainPath, params: { ...request.params, format: "text" } }} />
+        </ModalDialog>
+      )}
+    </span>
+  );
+}
+
+function QueryPlan({ request }: { request: ApiRequest }): ReactElement {
+  return <QueryResult query={useApi<string>(request)}>{(plan) => <pre>{plan}</pre>}</QueryResult>;
+}

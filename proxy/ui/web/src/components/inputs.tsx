@@ -1,0 +1,107 @@
+// Text fields and controls that select one of several options.
+
+import { Check, ChevronDown, type LucideIcon, Search } from "lucide-react";
+import type { ReactElement, Ref } from "react";
+import {
+  Select as AriaSelect,
+  TextField as AriaTextField,
+  Button,
+  FieldError,
+  Input,
+  Label,
+  ListBox,
+  ListBoxItem,
+  Popover,
+  SearchField,
+  type TextFieldProps,
+  ToggleButton,
+  ToggleButtonGroup,
+} from "react-aria-components";
+import "./controls.css";
+
+export interface SelectOption<T extends string> {
+  value: T;
+  label: string;
+}
+
+interface ChoiceProps<T extends string> {
+  /** The accessible name. */
+  label: string;
+  options: readonly SelectOption<T>[];
+  value: T;
+  onChange(value: NoInfer<T>): void;
+}
+
+export function Select<T extends string>(props: ChoiceProps<T> & { icon?: LucideIcon }): ReactElement {
+  const { label, options, value, onChange, icon: Icon } = props;
+  const index = options.findIndex((option) => option.value === value);
+  function select(key: unknown): void {
+    const option = options[Number(key)];
+    if (option) onChange(option.value);
+  }
+  return (
+    <AriaSelect className="select" aria-label={label} value={index} onChange={select}>
+      <Button className="button default">
+        {Icon && <Icon />}
+        <span className="truncate">{options[index]?.label ?? value}</span>
+        <ChevronDown />
+      </Button>
+      <Popover className="popover" placement="bottom start" offset={4}>
+        <ListBox className="option-list">
+          {options.map((option, position) => (
+            <ListBoxItem key={option.value} id={position} className="option" textValue={option.label}>
+              <span className="fill truncate">{option.label}</span>
+              {position === index && <Check />}
+            </ListBoxItem>
+          ))}
+        </ListBox>
+      </Popover>
+    </AriaSelect>
+  );
+}
+
+/** Shows a few options side by side, such as the views of a panel. */
+export function SegmentedControl<T extends string>({
+  label,
+  options,
+  value,
+  onChange,
+}: ChoiceProps<T>): ReactElement {
+  return (
+    <ToggleButtonGroup className="segmented" aria-label={label} disallowEmptySelection selectedKeys={[value]}>
+      {options.map((option) => (
+        <ToggleButton key={option.value} id={option.value} onPress={() => onChange(option.value)}>
+          {option.label}
+        </ToggleButton>
+      ))}
+    </ToggleButtonGroup>
+  );
+}
+
+interface SearchInputProps {
+  /** The placeholder and the accessible name. */
+  label: string;
+  value: string;
+  onChange(value: string): void;
+  onSubmit?(value: string): void;
+  ref?: Ref<HTMLInputElement>;
+}
+
+export function SearchInput({ label, ref, ...props }: SearchInputProps): ReactElement {
+  return (
+    <SearchField {...props} className="search-input" aria-label={label}>
+      <Search />
+      <Input ref={ref} className="input" placeholder={label} spellCheck={false} />
+    </SearchField>
+  );
+}
+
+export function TextField({ label, ...props }: TextFieldProps & { label: string }): ReactElement {
+  return (
+    <AriaTextField {...props} className="text-field">
+      <Label className="secondary">{label}</Label>
+      <Input className="input" spellCheck={false} />
+      <FieldError className="secondary text-error" />
+    </AriaTextField>
+  );
+}

@@ -1,0 +1,15 @@
+// The entry point of the UI.
+
+import "./styles/theme.css";
+import "./styles/base.css";
+import "./state/theme";
+import { QueryClientProvider } from "@tanstack/react-query";
+import { createRoot } from "react-dom/client";
+import { queryClient } from "./api/useApi";
+import { App } from "./app/App";
+
+createRoot(document.getElementById("root") as HTMLElement).render(
+  <QueryClientProvider client={queryClient}>
+    <App />
+  </QueryClientProvider>,
+);

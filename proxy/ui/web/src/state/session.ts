@@ -1,0 +1,35 @@
+// The signed-in user, and the selected tenant and environment.
+
+import { createContext, useContext } from "react";
+import { useParam } from "./url";
+
+/** The response of `/api/v1/whoami`. */
+export interface Identity {
+  name: string | null;
+  authenticated: boolean;
+  tenants: string[];
+  all_tenants: boolean;
+  default_tenant: string;
+  rights: ("read" | "write" | "admin")[];
+  features: { rules: boolean; admin_api: boolean; ingestion: boolean; mcp: boolean };
+  otlp: { grpc_port: number; http_port: number } | null;
+  version: string;
+}
+
+export const IdentityContext = createContext<Identity | undefined>(undefined);
+
+export function useIdentity(): Identity {
+  const identity = useContext(IdentityContext);
+  if (!identity) throw new Error("useIdentity was called before sign-in");
+  return identity;
+}
+
+export function useTenant(): string {
+  const defaultTenant = useIdentity().default_tenant;
+  return useParam("tenant") || defaultTenant;
+}
+
+/** Returns the selected environment, or an empty string for all environments. */
+export function useEnvironment(): string {
+  return useParam("env");
+}

@@ -1,0 +1,78 @@
+// The selected time range and time zone.
+
+import { useMemo } from "react";
+import { createStore, useStore } from "../lib/store";
+import { isTimeZone, parseTime, type TimeRange, toDurationLiteral } from "../lib/time";
+import { type Params, setParams, useParam } from "./url";
+
+export const DEFAULT_FROM = "now-1h";
+export const LOCAL_TIME_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
+
+/** The meaning of `now`. It only advances on refresh, so that all panels of a screen show the same range. */
+const refreshTime = createStore(Date.now());
+
+/** Advances `now` and reloads every visible result. */
+export function refresh(): void {
+  refreshTime.set(Date.now());
+}
+
+// A newly opened screen shows the present. This listener runs before those of the components, so they send their
+// requests only once.
+let refreshedPath = location.pathname;
+for (const type of ["pushState", "popstate"]) {
+  addEventListener(type, () => {
+    if (location.pathname !== refreshedPath) refresh();
+    refreshedPath = location.pathname;
+  });
+}
+
+export function useRefreshTimeMs(): number {
+  return useStore(refreshTime);
+}
+
+export function useTimeZone(): string {
+  const name = useParam("tz");
+  return name && isTimeZone(name) ? name : LOCAL_TIME_ZONE;
+}
+
+export interface SelectedTimeRange extends TimeRange {
+  /** Whether the range moves with the clock. */
+  isRelative: boolean;
+  /** Whether the URL's range is invalid, in which case this is the default range. */
+  isInvalid: boolean;
+}
+
+/** Returns the selected range. The object keeps its identity until the range changes. */
+export function useTimeRange(): SelectedTimeRange {
+  const [from, to] = [useParam("from") || DEFAULT_FROM, useParam("to") || "now"];
+  const timeZone = useTimeZone();
+  // The server can use its roll-ups only for ranges of whole seconds.
+  const nowMs = Math.ceil(useRefreshTimeMs() / 1000) * 1000;
+  const [parsedStartMs, parsedEndMs] = [parseTime(from, nowMs, timeZone), parseTime(to, nowMs, timeZone)];
+  const isInvalid = parsedStartMs === undefined || parsedEndMs === undefined || parsedStartMs >= parsedEndMs;
+  const [startMs, endMs] = isInvalid ? [nowMs - 3_600_000, nowMs] : [parsedStartMs, parsedEndMs];
+  const isRelative = isInvalid || to.startsWith("now");
+  return useMemo(() => ({ startMs, endMs, isRelative, isInvalid }), [startMs, endMs, isRelative, isInvalid]);
+}
+
+/** Returns the URL parameters of an absolute range, widened to whole seconds. */
+export function rangeParams({ startMs, endMs }: TimeRange): Params {
+  const format = (seconds: number): string => new Date(seconds * 1000).toISOString().replace(".000Z", "Z");
+  const start = Math.max(0, Math.floor(startMs / 1000));
+  return { from: format(start), to: format(Math.max(start + 1, Math.ceil(endMs / 1000))) };
+}
+
+export function setTimeRange(range: TimeRange): void {
+  setParams(rangeParams(range));
+}
+
+/** Makes the range `factor` times as long, without extending it into the future. */
+export function widenTimeRange({ startMs, endMs, isRelative }: SelectedTimeRange, factor: number): void {
+  const lengthMs = (endMs - startMs) * factor;
+  if (isRelative) {
+    setParams({ from: `now-${toDurationLiteral(Math.ceil(lengthMs / 60_000) * 60_000)}`, to: undefined });
+    return;
+  }
+  const newEndMs = Math.max(endMs, Math.min(Date.now(), (startMs + endMs + lengthMs) / 2));
+  setTimeRange({ startMs: newEndMs - lengthMs, endMs: newEndMs });
+}

@@ -1,0 +1,89 @@
+// The URL holds all view state. Screens are one level below /ui/ and every link is relative, so the UI works
+// behind any path prefix.
+
+import { useMemo } from "react";
+import { navigate, useLocationProperty, usePathname, useSearch } from "wouter/use-browser-location";
+
+export type ScreenName =
+  | "overview"
+  | "metrics"
+  | "logs"
+  | "traces"
+  | "trace"
+  | "alerts"
+  | "investigate"
+  | "services"
+  | "service"
+  | "map"
+  | "status";
+
+/** Query parameters. An array repeats its parameter, and `undefined` or an empty string removes it. */
+export type Params = Readonly<Record<string, string | number | readonly string[] | undefined>>;
+
+/** The parameters that stay when the user moves to another screen. */
+const SHARED_PARAMS = ["tenant", "env", "from", "to", "tz"];
+
+export function toSearchParams(params: Params, base?: URLSearchParams): URLSearchParams {
+  const search = new URLSearchParams(base);
+  for (const [name, value] of Object.entries(params)) {
+    search.delete(name);
+    for (const item of typeof value === "object" ? value : value === "" ? [] : [value]) {
+      if (item !== undefined) search.append(name, String(item));
+    }
+  }
+  return search;
+}
+
+function toHref(screen: string, search: URLSearchParams): string {
+  return String(search) ? `${screen}?${search}` : screen;
+}
+
+function lastSegment(path: string): string {
+  return path.slice(path.lastIndexOf("/") + 1);
+}
+
+/** Returns a link to a screen that keeps the tenant, the environment and the time range. */
+export function screenHref(screen: ScreenName, params: Params = {}): string {
+  const shared = [...new URLSearchParams(location.search)].filter(([name]) => SHARED_PARAMS.includes(name));
+  return toHref(screen, toSearchParams(params, new URLSearchParams(shared)));
+}
+
+/** Returns a link to the current view with some parameters changed. */
+export function currentHref(params: Params): string {
+  return toHref(lastSegment(location.pathname), toSearchParams(params, new URLSearchParams(location.search)));
+}
+
+/** Opens a link. With `replace`, Back skips the current view, which suits typing in a filter. */
+export function openHref(href: string, { replace = false } = {}): void {
+  if (new URL(href, location.href).href !== location.href) navigate(href, { replace });
+}
+
+export function setParams(params: Params, options?: { replace?: boolean }): void {
+  openHref(currentHref(params), options);
+}
+
+export function useScreenName(): string {
+  return lastSegment(usePathname());
+}
+
+/** Returns a parameter of the URL, or an empty string. */
+export function useParam(name: string): string {
+  return useLocationProperty(() => new URLSearchParams(location.search).get(name) ?? "");
+}
+
+/** Returns a parameter if it is one of `choices`, and otherwise the first choice. */
+export function useChoiceParam<const T extends string>(name: string, choices: readonly [T, ...T[]]): T {
+  const value = useParam(name);
+  return choices.find((choice) => choice === value) ?? choices[0];
+}
+
+/** Returns all values of a repeated parameter. The array keeps its identity until the values change. */
+export function useParamList(name: string): string[] {
+  const json = useLocationProperty(() => JSON.stringify(new URLSearchParams(location.search).getAll(name)));
+  return useMemo(() => JSON.parse(json), [json]);
+}
+
+/** Renders the caller again whenever any parameter changes. */
+export function useUrlUpdates(): void {
+  useSearch();
+}
