@@ -20,6 +20,8 @@ use super::span::{SpanFields, resource_attribute};
 const MAX_DEDUP_SPANS: usize = 1 << 21;
 /// OpenTelemetry's service name for spans that have none.
 const UNKNOWN_SERVICE: &str = "unknown_service";
+/// The resource attribute that a sender sets to `false` to exclude its spans from span metrics.
+const OPT_OUT_ATTRIBUTE: &str = "tricord.span_metrics";
 
 /// The settings for counting, with bucket bounds in nanoseconds.
 #[derive(Debug)]
@@ -70,6 +72,7 @@ struct SpanOrigin<'a> {
     service: Arc<str>,
     node: Arc<GraphNode>,
     resource: &'a [u8],
+    is_counted: bool,
 }
 
 impl<'a> SpanOrigin<'a> {
@@ -82,7 +85,8 @@ impl<'a> SpanOrigin<'a> {
             namespace: resource_attribute(resource, "service.namespace").unwrap_or_default().into(),
             environment: environment.unwrap_or_default().into(),
         };
-        Self { service: Arc::from(&*service), node: Arc::new(node), resource }
+        let is_counted = resource_attribute(resource, OPT_OUT_ATTRIBUTE).as_deref() != Some("false");
+        Self { service: Arc::from(&*service), node: Arc::new(node), resource, is_counted }
     }
 }
 
@@ -130,7 +134,7 @@ impl SpanCounter {
             spans.resources().iter().map(|resource| SpanOrigin::new(resource)).collect();
         for view in spans {
             let view = view?;
-            if let Some(origin) = origins.get(view.resource_index) {
+            if let Some(origin) = origins.get(view.resource_index).filter(|origin| origin.is_counted) {
                 counter.add(&view, origin, &self.config);
             }
         }

@@ -95,6 +95,20 @@ fn edge(text: &str, count: u64, failed: u64) -> (String, u64, u64) {
 }
 
 #[test]
+fn skips_resources_that_opt_out() {
+    let root_span = |service: &str, id: u8, value: &str| {
+        let attributes = attributes(&[("service.name", service), (OPT_OUT_ATTRIBUTE, value)]);
+        let resource = Resource { attributes, ..Resource::default() }.encode_to_vec().into();
+        SpanRecord { resource, ..span(service, SERVER, id, 0, &[]) }
+    };
+    let mut shard = TestShard::new(&SpanMetricsConfig::default());
+    shard.add(&[root_span("skipped", 1, "false"), root_span("counted", 2, "true")]);
+    let counts = shard.end_period();
+    let services: Vec<_> = counts.calls.keys().filter_map(|key| key_values(key).next()).collect();
+    assert_eq!((services, counts.edges.len()), (vec!["counted"], 1));
+}
+
+#[test]
 fn counts_spans_by_labels_and_skips_duplicates() {
     let config =
         SpanMetricsConfig { dimensions: vec!["http.route".to_owned()], ..SpanMetricsConfig::default() };
