@@ -11,28 +11,40 @@ use opentelemetry_proto::tonic::metrics::v1::{
 use crate::batch::TelemetryBatch;
 use crate::random::Random;
 use crate::scenario::Scenario;
-use crate::topology::{ADS, Pod, SERVICES};
+use crate::topology::{ADS, Pod};
 
-const EXPORT_INTERVAL_MS: f64 = 15_000.0;
+pub(crate) const EXPORT_INTERVAL_MS: f64 = 15_000.0;
 /// The age of the original pods when the incident starts.
 const UPTIME_MS: f64 = 30.0 * 86_400_000.0;
 /// The period of the sawtooth that garbage collection causes in memory usage.
 const GC_INTERVAL_MS: f64 = 100_000.0;
 
+/// One sample of a pod's resource usage.
+struct ProcessUsage {
+    time_ms: f64,
+    cpu_seconds: f64,
+    memory_bytes: f64,
+}
+
 pub(crate) fn simulate(scenario: &Scenario, range_ms: &Range<f64>, batch: &mut TelemetryBatch<'_>) {
     let [first, end] = [range_ms.start, range_ms.end].map(|ms| (ms / EXPORT_INTERVAL_MS).ceil() as i64);
-    for service in SERVICES {
+    for service in scenario.services() {
         for index in 0..service.pods {
             let replacement_ms = scenario.replacement_ms(service, index);
             if let Some(time_ms) = replacement_ms.filter(|time_ms| range_ms.contains(time_ms)) {
-                log_replacement(batch, scenario.pod(service, index, time_ms), time_ms);
+                log_replacement(scenario, batch, scenario.pod(service, index, time_ms), time_ms);
             }
             for tick in first..end {
                 let time_ms = tick as f64 * EXPORT_INTERVAL_MS;
                 let pod = scenario.pod(service, index, time_ms);
                 if scenario.condition(pod, time_ms).outage.is_none() {
                     let mut random = Random::new(scenario.seed, service.name, &[index as i64, tick]);
-                    export_metrics(scenario, batch, &mut random, pod, time_ms);
+                    export_metrics(
+                        scenario,
+                        batch,
+                        pod,
+                        &[measure_usage(scenario, &mut random, pod, time_ms)],
+                    );
                     log_jobs(batch, &mut random, pod, time_ms);
                 }
             }
@@ -40,10 +52,25 @@ pub(crate) fn simulate(scenario: &Scenario, range_ms: &Range<f64>, batch: &mut T
     }
 }
 
-fn log_replacement(batch: &mut TelemetryBatch<'_>, pod: Pod, time_ms: f64) {
+/// Adds only the CPU and memory metrics, at `times_ms`. All times must be before the first deployment.
+pub(crate) fn simulate_usage(scenario: &Scenario, times_ms: &[f64], batch: &mut TelemetryBatch<'_>) {
+    for service in scenario.services() {
+        for index in 0..service.pods {
+            let pod = Pod { service, index, is_updated: false };
+            let measure = |time_ms: &f64| {
+                let mut random = Random::new(scenario.seed, service.name, &[index as i64, *time_ms as i64]);
+                measure_usage(scenario, &mut random, pod, *time_ms)
+            };
+            let samples: Vec<ProcessUsage> = times_ms.iter().map(measure).collect();
+            export_metrics(scenario, batch, pod, &samples);
+        }
+    }
+}
+
+fn log_replacement(scenario: &Scenario, batch: &mut TelemetryBatch<'_>, pod: Pod, time_ms: f64) {
     let previous = Pod { is_updated: false, ..pod };
     batch.add_log(previous, time_ms, SeverityNumber::Info, "received SIGTERM, draining connections", None);
-    let started = format!("version {} is listening on port 8080", pod.version());
+    let started = format!("version {} is listening on port 8080", scenario.version(pod));
     batch.add_log(pod, time_ms, SeverityNumber::Info, &started, None);
     batch.add_log(pod, time_ms, SeverityNumber::Warn, "setting pool.size is deprecated", None);
 }
@@ -59,15 +86,11 @@ fn log_jobs(batch: &mut TelemetryBatch<'_>, random: &mut Random, pod: Pod, time_
     }
 }
 
-fn export_metrics(
-    scenario: &Scenario,
-    batch: &mut TelemetryBatch<'_>,
-    random: &mut Random,
-    pod: Pod,
-    time_ms: f64,
-) {
+fn measure_usage(scenario: &Scenario, random: &mut Random, pod: Pod, time_ms: f64) -> ProcessUsage {
     let mut profile = Random::new(scenario.seed, pod.service.name, &[]);
     let (cores, memory_bytes) = (profile.between(0.08, 0.3), profile.between(120e6, 600e6));
+    // The services of the showcase need 170 to 250 MB, so that one alert threshold suits all of them.
+    let memory_bytes = if scenario.is_showcase { 150e6 + memory_bytes / 6.0 } else { memory_bytes };
     let condition = scenario.condition(pod, time_ms);
     let replacement_ms = scenario.replacement_ms(pod.service, pod.index);
     let age_ms = time_ms - replacement_ms.filter(|_| pod.is_updated).unwrap_or(-UPTIME_MS);
@@ -87,20 +110,32 @@ fn export_metrics(
     let warmth = 1.0 - 0.25 * (-age_ms.max(0.0) / 120_000.0).exp();
     let memory = memory_bytes * (warmth + garbage + condition.leaked_memory + random.between(0.0, 0.02));
 
-    let sums =
-        [("process.cpu.time", "s", true, cpu_seconds), ("process.memory.usage", "By", false, memory.round())];
-    for (name, unit, is_monotonic, value) in sums {
-        let point = NumberDataPoint {
-            time_unix_nano: batch.unix_ns(time_ms),
-            value: Some(number_data_point::Value::AsDouble(value)),
-            ..NumberDataPoint::default()
+    ProcessUsage { time_ms, cpu_seconds, memory_bytes: memory.round() }
+}
+
+fn export_metrics(scenario: &Scenario, batch: &mut TelemetryBatch<'_>, pod: Pod, samples: &[ProcessUsage]) {
+    let sums = [
+        ("process.cpu.time", "s", true, "CPU time that the process has used"),
+        ("process.memory.usage", "By", false, "Physical memory that the process uses"),
+    ];
+    for (name, unit, is_monotonic, help) in sums {
+        let to_point = |usage: &ProcessUsage| {
+            let value = if is_monotonic { usage.cpu_seconds } else { usage.memory_bytes };
+            NumberDataPoint {
+                time_unix_nano: batch.unix_ns(usage.time_ms),
+                value: Some(number_data_point::Value::AsDouble(value)),
+                ..NumberDataPoint::default()
+            }
         };
+        let data_points = samples.iter().map(to_point).collect();
         let aggregation_temporality = AggregationTemporality::Cumulative.into();
-        let data =
-            Some(metric::Data::Sum(Sum { data_points: vec![point], aggregation_temporality, is_monotonic }));
-        batch.add_metric(
-            pod,
-            Metric { name: name.to_owned(), unit: unit.to_owned(), data, ..Metric::default() },
-        );
+        let metric = Metric {
+            name: name.to_owned(),
+            description: if scenario.is_showcase { help.to_owned() } else { String::new() },
+            unit: unit.to_owned(),
+            data: Some(metric::Data::Sum(Sum { data_points, aggregation_temporality, is_monotonic })),
+            ..Metric::default()
+        };
+        batch.add_metric(pod, metric);
     }
 }

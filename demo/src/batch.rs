@@ -12,7 +12,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 
 use crate::scenario::Scenario;
-use crate::topology::{LogFormat, Pod};
+use crate::topology::{LogFormat, NAMESPACE, Pod};
 
 /// The telemetry of a time range.
 #[derive(Clone, Debug, Default)]
@@ -47,6 +47,11 @@ impl<'a> TelemetryBatch<'a> {
     /// Converts a time since the start of the incident to Unix nanoseconds.
     pub(crate) fn unix_ns(&self, time_ms: f64) -> u64 {
         (self.scenario.incident_start_ms * 1_000_000 + (time_ms * 1e6) as i64) as u64
+    }
+
+    /// Returns the spans that were added so far, each with its pod.
+    pub(crate) fn spans(&self) -> impl Iterator<Item = (Pod, &Span)> {
+        self.spans.iter().flat_map(|(pod, spans)| spans.iter().map(move |span| (*pod, span)))
     }
 
     pub(crate) fn add_span(&mut self, pod: Pod, span: Span) {
@@ -98,7 +103,7 @@ impl<'a> TelemetryBatch<'a> {
     pub(crate) fn finish(self) -> Telemetry {
         let scenario = self.scenario;
         let spans = self.spans.into_iter().map(|(pod, spans)| ResourceSpans {
-            resource: Some(resource(scenario, pod)),
+            resource: Some(span_resource(scenario, pod)),
             scope_spans: vec![ScopeSpans { spans, ..ScopeSpans::default() }],
             ..ResourceSpans::default()
         });
@@ -120,15 +125,24 @@ impl<'a> TelemetryBatch<'a> {
     }
 }
 
+fn span_resource(scenario: &Scenario, pod: Pod) -> Resource {
+    let mut resource = resource(scenario, pod);
+    if scenario.is_showcase {
+        // The showcase writes its own span metrics. The server would count the history at its arrival time.
+        resource.attributes.push(attribute("tricord.span_metrics", any_value::Value::BoolValue(false)));
+    }
+    resource
+}
+
 fn resource(scenario: &Scenario, pod: Pod) -> Resource {
     let pod_name = scenario.pod_name(pod);
     let attributes = vec![
         text_attribute("service.name", pod.service.name),
-        text_attribute("service.namespace", "shop"),
-        text_attribute("service.version", &pod.version()),
+        text_attribute("service.namespace", NAMESPACE),
+        text_attribute("service.version", &scenario.version(pod)),
         text_attribute("service.instance.id", &pod_name),
         text_attribute("deployment.environment.name", &scenario.environment),
-        text_attribute("k8s.namespace.name", "shop"),
+        text_attribute("k8s.namespace.name", NAMESPACE),
         text_attribute("k8s.pod.name", &pod_name),
         text_attribute("k8s.node.name", pod.node()),
     ];

@@ -87,6 +87,8 @@ pub(crate) struct PodCondition {
     pub(crate) error_rate: f64,
     /// If set, `error_rate` applies only to requests from this region.
     pub(crate) failing_region: Option<&'static str>,
+    /// If set, all requests with this card type fail.
+    pub(crate) failing_card_type: Option<&'static str>,
     /// The share of requests that are rejected with a retryable error.
     pub(crate) rejection_rate: f64,
     /// The share of requests that log an exception and succeed.
@@ -119,6 +121,8 @@ pub(crate) struct Fault {
     is_slow: bool,
     /// Overrides `is_slow` for a bad deployment.
     regression: Option<Regression>,
+    /// If set, [`Regression::Errors`] fails the requests with this card type instead of random requests.
+    pub(crate) card_type: Option<&'static str>,
 }
 
 impl Fault {
@@ -145,12 +149,23 @@ impl Fault {
             severity: random.between(0.0, 1.0),
             is_slow: random.chance(0.5),
             regression: None,
+            card_type: None,
         }
     }
 
     /// Creates the fault of a new version of `service`, and chooses its severity.
     pub(crate) fn from_regression(seed: u64, service: &'static Service, regression: Regression) -> Self {
         Self { service, regression: Some(regression), ..Self::new(seed, FaultKind::BadDeployment, &ADS) }
+    }
+
+    /// Creates a fault of `service` in which nothing is random. `regression` applies to a bad deployment.
+    pub(crate) fn with_target(
+        kind: FaultKind,
+        service: &'static Service,
+        severity: f64,
+        regression: Option<Regression>,
+    ) -> Self {
+        Self { service, severity, regression, is_slow: false, ..Self::new(0, kind, &ADS) }
     }
 
     pub(crate) fn culprit(&self) -> Culprit {
@@ -187,6 +202,9 @@ impl Fault {
         let default_regression = if self.is_slow { Regression::Latency } else { Regression::Errors };
         match self.kind {
             FaultKind::BadDeployment => match self.regression.unwrap_or(default_regression) {
+                Regression::Errors if self.card_type.is_some() => {
+                    PodCondition { failing_card_type: self.card_type, ..healthy }
+                }
                 Regression::Errors => PodCondition { error_rate: scale(0.15, 0.5), ..healthy },
                 Regression::Latency => {
                     PodCondition { slowdown: scale(2.0, 8.0), extra_cpu_cores: scale(0.1, 0.4), ..healthy }

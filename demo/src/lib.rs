@@ -8,26 +8,38 @@
 //! the `ads` service is always slow, erratic and failing. A scenario can instead have a single deployment, with
 //! or without a [`Regression`], and any scenario can have a daily traffic pattern.
 //!
+//! [`Showcase`] is the shop of `tricord demo`. It has a fixed [`Incident`], a queue and more attributes, and
+//! derives counters and histograms from its requests, which requires state.
+//!
 //! Inside the crate, times are `f64` milliseconds since the start of the incident. A seed therefore produces
 //! the same incident at any time of day.
 
 mod background;
 mod batch;
+mod counters;
 mod fault;
+mod incident;
 mod random;
 mod request;
+mod request_metrics;
 mod scenario;
+mod showcase;
 mod topology;
 mod traffic;
 
 use std::ops::Range;
 
 pub use batch::Telemetry;
+pub use counters::{Exemplar, MetricFamily, MetricType, Series};
 pub use fault::{Culprit, FaultKind, Regression};
-pub use scenario::{Rollout, Scenario};
+pub use incident::Incident;
+pub use scenario::{Rollout, SHOWCASE_ENVIRONMENT, Scenario};
+pub use showcase::{Change, Showcase, ShowcaseBatch};
 
 /// The service that receives all user requests.
 pub const ENTRY_SERVICE: &str = topology::FRONTEND.name;
+/// The `service.namespace` of all services.
+pub const NAMESPACE: &str = topology::NAMESPACE;
 
 /// Returns the telemetry of a time range in Unix milliseconds. A request's spans and log records all belong
 /// to the range in which the request starts.

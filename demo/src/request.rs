@@ -1,10 +1,12 @@
 //! Simulates user requests on their way through the shop, with their spans and log records.
 
+mod showcase;
+
 use std::ops::Range;
 
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::logs::v1::SeverityNumber;
-use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::span::{Event, SpanKind};
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 
@@ -26,7 +28,7 @@ const NORMAL_ERROR_RATE: f64 = 0.002;
 const NORMAL_REJECTION_RATE: f64 = 0.005;
 
 /// The reason why a call failed.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct CallError {
     grpc_code: i64,
     message: &'static str,
@@ -54,6 +56,7 @@ struct ActiveSpan {
     context: SpanContext,
     parent_id: Vec<u8>,
     start_ms: f64,
+    events: Vec<Event>,
 }
 
 /// The state of one user request.
@@ -99,7 +102,7 @@ pub(crate) fn simulate(scenario: &Scenario, range_ms: &Range<f64>, batch: &mut T
 impl RequestSimulator<'_, '_> {
     /// Runs an operation in `pod`, and records its server span.
     fn serve(&mut self, operation: &Operation, pod: Pod, parent_id: &[u8], start_ms: f64) -> Outcome {
-        let span = self.start_span(pod, parent_id, start_ms);
+        let mut span = self.start_span(pod, parent_id, start_ms);
         let outcome = self.execute(operation, &span);
         let (name, customer_id) = (operation.name, self.customer_id);
         let (severity, message) = match outcome.error {
@@ -131,6 +134,9 @@ impl RequestSimulator<'_, '_> {
             None => rpc_attributes(operation, outcome),
         };
         attributes.push(text_attribute("customer.region", self.region));
+        if self.scenario.is_showcase {
+            self.describe_payment(&mut span, &mut attributes, outcome);
+        }
         self.end_span(span, name, SpanKind::Server, attributes, outcome)
     }
 
@@ -152,6 +158,9 @@ impl RequestSimulator<'_, '_> {
         let mut time_ms = span.start_ms + 0.6 * self_time_ms;
         if self.random.chance(error_rate) {
             return Outcome { end_ms: time_ms, error: Some(INTERNAL) };
+        }
+        if condition.failing_card_type == Some(self.card_type()) {
+            return Outcome { end_ms: time_ms, error: Some(showcase::MISSING_FEE_SCHEDULE) };
         }
         if self.random.chance(condition.exception_rate) {
             let message = format!(
@@ -180,6 +189,9 @@ impl RequestSimulator<'_, '_> {
             if error.is_some() {
                 break;
             }
+        }
+        if self.scenario.is_showcase && error.is_none() {
+            time_ms = self.publish_order(span, time_ms);
         }
         Outcome { end_ms: time_ms + 0.4 * self_time_ms, error }
     }
@@ -235,11 +247,14 @@ impl RequestSimulator<'_, '_> {
         let span = self.start_span(pod, &caller.context.span_id, start_ms);
         let slowdown = self.scenario.condition(pod, start_ms).query_slowdown;
         let end_ms = self.transmit(pod, start_ms) + self.random.latency(median_ms, 0.45) * (1.0 + slowdown);
-        let attributes = vec![
+        let mut attributes = vec![
             text_attribute("db.system.name", pod.service.database.unwrap_or_default()),
             text_attribute("db.query.summary", summary),
             text_attribute("server.address", &format!("{}-db", pod.service.name)),
         ];
+        if self.scenario.is_showcase {
+            attributes.push(text_attribute("db.query.text", showcase::query_text(summary)));
+        }
         self.end_span(span, summary, SpanKind::Client, attributes, Outcome { end_ms, error: None }).end_ms
     }
 
@@ -251,7 +266,7 @@ impl RequestSimulator<'_, '_> {
 
     fn start_span(&mut self, pod: Pod, parent_id: &[u8], start_ms: f64) -> ActiveSpan {
         let context = SpanContext { trace_id: self.trace_id.clone(), span_id: self.random.id() };
-        ActiveSpan { pod, context, parent_id: parent_id.to_vec(), start_ms }
+        ActiveSpan { pod, context, parent_id: parent_id.to_vec(), start_ms, events: Vec::new() }
     }
 
     /// Records a span, and returns `outcome`.
@@ -275,6 +290,7 @@ impl RequestSimulator<'_, '_> {
             start_time_unix_nano: self.batch.unix_ns(span.start_ms),
             end_time_unix_nano: self.batch.unix_ns(outcome.end_ms),
             attributes,
+            events: span.events,
             status,
             ..Span::default()
         };

@@ -1,12 +1,19 @@
 //! One run of the shop: its fault, its deployments and the resulting state of each pod.
 
 use crate::fault::{Culprit, Fault, FaultKind, PodCondition, Regression};
+use crate::incident::Incident;
 use crate::random::Random;
-use crate::topology::{ADS, Pod, SERVICES, Service};
+use crate::topology::{ADS, CATALOG, EMAIL, PAYMENT, Pod, SERVICES, Service};
 use crate::traffic::DailyTraffic;
 
 /// The time between the replacements of two pods in a rolling update.
 const ROLLOUT_INTERVAL_MS: f64 = 20_000.0;
+/// The `deployment.environment.name` of the showcase.
+pub const SHOWCASE_ENVIRONMENT: &str = "demo";
+const SHOWCASE_SEED: u64 = 1;
+/// The showcase's incident starts at 13:00 on the shop's simulated clock, so that traffic is steady around it.
+const SHOWCASE_MINUTE_OF_DAY: u32 = 13 * 60;
+const SHOWCASE_HARMLESS_DEPLOYMENT_MS: f64 = -9.0 * 60_000.0;
 
 /// The way in which a deployment replaces the pods of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,9 +33,9 @@ impl Rollout {
 
 /// An update of a service to a new version.
 #[derive(Clone, Debug)]
-struct Deployment {
-    service: &'static Service,
-    start_ms: f64,
+pub(crate) struct Deployment {
+    pub(crate) service: &'static Service,
+    pub(crate) start_ms: f64,
     rollout: Rollout,
 }
 
@@ -39,8 +46,11 @@ pub struct Scenario {
     pub(crate) environment: String,
     pub(crate) incident_start_ms: i64,
     fault: Option<Fault>,
-    deployments: Vec<Deployment>,
+    pub(crate) deployments: Vec<Deployment>,
     pub(crate) traffic: Option<DailyTraffic>,
+    /// Enables the details that only `tricord demo` has. Other scenarios must keep their data, because the
+    /// accuracy of the analyses is measured on it.
+    pub(crate) is_showcase: bool,
 }
 
 impl Scenario {
@@ -67,6 +77,7 @@ impl Scenario {
             fault,
             deployments,
             traffic: None,
+            is_showcase: false,
         }
     }
 
@@ -88,6 +99,18 @@ impl Scenario {
         }
     }
 
+    /// Creates the scenario of `tricord demo`, whose `incident` starts at `start_ms` (Unix milliseconds).
+    pub(crate) fn showcase(incident: Incident, start_ms: i64) -> Self {
+        let (fault, rollout) = (incident.fault(), Rollout::Rolling);
+        let mut deployments =
+            vec![Deployment { service: &CATALOG, start_ms: SHOWCASE_HARMLESS_DEPLOYMENT_MS, rollout }];
+        if let Some(Fault { kind: FaultKind::BadDeployment, service, .. }) = fault {
+            deployments.push(Deployment { service, start_ms: 0.0, rollout });
+        }
+        let base = Self::new(SHOWCASE_SEED, SHOWCASE_ENVIRONMENT, start_ms, None);
+        Self { fault, deployments, is_showcase: true, ..base }.with_daily_traffic(SHOWCASE_MINUTE_OF_DAY)
+    }
+
     /// Adds a daily traffic pattern, in which the incident starts `minute_of_day` minutes after midnight.
     /// Requests, CPU usage and latency double between 08:00 and 08:20, and fall again between 18:00 and 20:00.
     #[must_use]
@@ -105,6 +128,19 @@ impl Scenario {
     #[must_use]
     pub fn culprit(&self) -> Option<Culprit> {
         self.fault.as_ref().map(Fault::culprit)
+    }
+
+    /// Returns all services that send telemetry.
+    pub(crate) fn services(&self) -> Vec<&'static Service> {
+        SERVICES.into_iter().chain(self.is_showcase.then_some(&EMAIL)).collect()
+    }
+
+    /// Returns the `service.version` of a pod.
+    pub(crate) fn version(&self, pod: Pod) -> String {
+        if self.is_showcase && *pod.service == PAYMENT {
+            return if pod.is_updated { "2.4.0" } else { "2.3.1" }.to_owned();
+        }
+        format!("1.{}.0", pod.service.name.len() + usize::from(pod.is_updated))
     }
 
     /// Returns the time at which a deployment replaces a service's pod, if it ever does.

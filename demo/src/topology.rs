@@ -2,6 +2,7 @@
 
 use Step::{Calls, Query};
 
+pub(crate) const NAMESPACE: &str = "shop";
 pub(crate) const NODES: [&str; 3] = ["node-a", "node-b", "node-c"];
 /// The values of the business attribute `customer.region`.
 pub(crate) const REGIONS: [&str; 4] = ["europe", "north-america", "south-america", "asia"];
@@ -49,16 +50,18 @@ impl Service {
 }
 
 pub(crate) const FRONTEND: Service = Service::new("frontend", 3, LogFormat::Json);
-const CATALOG: Service = Service::new("catalog", 3, LogFormat::Logfmt).with_database("postgresql");
-const RECOMMENDATION: Service = Service::new("recommendation", 2, LogFormat::Text);
+pub(crate) const CATALOG: Service = Service::new("catalog", 3, LogFormat::Logfmt).with_database("postgresql");
+pub(crate) const RECOMMENDATION: Service = Service::new("recommendation", 2, LogFormat::Text);
 const CART: Service = Service::new("cart", 2, LogFormat::Otlp).with_database("redis");
-const CHECKOUT: Service = Service::new("checkout", 2, LogFormat::Otlp).with_database("postgresql");
-const PAYMENT: Service = Service::new("payment", 3, LogFormat::Json).with_database("postgresql");
-const INVENTORY: Service = Service::new("inventory", 2, LogFormat::Text).with_database("mysql");
-const SHIPPING: Service = Service::new("shipping", 2, LogFormat::Logfmt);
+pub(crate) const CHECKOUT: Service = Service::new("checkout", 2, LogFormat::Otlp).with_database("postgresql");
+pub(crate) const PAYMENT: Service = Service::new("payment", 3, LogFormat::Json).with_database("postgresql");
+pub(crate) const INVENTORY: Service = Service::new("inventory", 2, LogFormat::Text).with_database("mysql");
+pub(crate) const SHIPPING: Service = Service::new("shipping", 2, LogFormat::Logfmt);
 const CURRENCY: Service = Service::new("currency", 2, LogFormat::Otlp);
 /// The permanently noisy service.
 pub(crate) const ADS: Service = Service::new("ads", 2, LogFormat::Text);
+/// The consumer of the order queue. It exists only in the showcase, so it is not in [`SERVICES`].
+pub(crate) const EMAIL: Service = Service::new("email", 2, LogFormat::Otlp);
 
 pub(crate) const SERVICES: [&Service; 10] = [
     &FRONTEND,
@@ -85,10 +88,6 @@ pub(crate) struct Pod {
 impl Pod {
     pub(crate) fn node(self) -> &'static str {
         self.service.node(self.index)
-    }
-
-    pub(crate) fn version(self) -> String {
-        format!("1.{}.0", self.service.name.len() + usize::from(self.is_updated))
     }
 }
 
