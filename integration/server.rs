@@ -1,5 +1,6 @@
 //! Tests of startup, settings, memory use and self-monitoring of a process.
 
+mod demo;
 mod manual;
 pub(crate) mod memory;
 mod self_monitoring;

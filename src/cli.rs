@@ -8,6 +8,7 @@ mod check_log_rules;
 mod check_web_config;
 mod client;
 mod cluster;
+mod demo;
 mod flags;
 mod generate;
 mod investigate;
@@ -16,6 +17,7 @@ mod local_cluster;
 mod logs;
 mod os;
 mod query;
+mod remote_write;
 mod rules;
 mod services;
 mod stderr;
@@ -38,6 +40,7 @@ use crate::server::{self, ProcessRole};
 const EXAMPLES: &str = "\
 Examples:
   tricord                                   run all roles in one process, with data in ./tricord-data
+  tricord demo                              explore a simulated shop with an incident in the web UI
   tricord --data-dir /srv/tricord --retention 90d
   tricord --config tricord.yaml             read settings from a file (see `tricord config`)
   TRICORD_LOG=debug tricord                 every setting also has an environment variable
@@ -83,6 +86,7 @@ pub(crate) enum CliCommand {
     Proxy(ParentArguments),
     /// Runs a member of the metadata group, which tracks the data nodes and the shard map
     Metadata(ParentArguments),
+    Demo(demo::DemoArguments),
     LocalCluster(local_cluster::LocalClusterArguments),
     Cluster(cluster::ClusterArguments),
     Tenant(tenant::TenantArguments),
@@ -207,6 +211,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
             let settings = overrides.load_settings()?;
             web_config::load_rpc_tls(&settings.rpc_tls)?;
             tenant::run(arguments.command, &settings).await?;
+        }
+        CliCommand::Demo(arguments) => {
+            os::exit_with_parent(arguments.parent.pid)?;
+            demo::run(&arguments, overrides, os::shutdown_on_signals()?).await?;
         }
         CliCommand::LocalCluster(arguments) => {
             os::exit_with_parent(arguments.parent.pid)?;

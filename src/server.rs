@@ -375,10 +375,14 @@ fn start_proxy(process: &ProcessContext, cluster: &ClusterHandle) -> Result<Prox
     Ok(proxy)
 }
 
-/// Waits up to 30 seconds for all shards to have a primary, then prints the startup banner.
+/// Waits up to 30 seconds for all shards to have a primary, then prints the startup banner or notifies
+/// [`ProcessContext::on_ready`].
 async fn print_banner(process: &ProcessContext, cluster: &ClusterHandle, address: &NodeAddress) {
     if let Err(error) = cluster.wait_ready(Duration::from_secs(30)).await {
         tracing::warn!(%error, "some shards have no primary yet; see /health/ready");
+    }
+    if let Some(on_ready) = &process.on_ready {
+        return on_ready.notify_one();
     }
     let settings = &process.settings;
     banner::print(

@@ -54,6 +54,11 @@ impl ClientOptions {
         self.build_api_client(parse_base_url(url)?)
     }
 
+    /// Returns the value of `--url`.
+    pub(crate) fn url(&self) -> Option<&str> {
+        self.url.as_deref()
+    }
+
     /// Returns the value of `--tenant`.
     pub(crate) fn tenant(&self) -> Option<&str> {
         self.tenant.as_deref()
@@ -226,6 +231,30 @@ impl ApiClient {
             ("X-Prometheus-Remote-Write-Version", "0.1.0"),
         ];
         self.send_request(&url, self.http.post(&url).body(body), &headers).await
+    }
+
+    /// Sends `body` to a path below the server's root. The caller reads the response and handles error
+    /// statuses.
+    pub(crate) async fn send_body(
+        &self,
+        method: reqwest::Method,
+        path: &str,
+        content_type: &str,
+        body: Vec<u8>,
+    ) -> Result<reqwest::Response> {
+        let url = format!("{}{path}", self.root_url());
+        self.send_request(&url, self.http.request(method, &url).body(body), &[("Content-Type", content_type)])
+            .await
+    }
+
+    /// Returns the URL of a screen of the web UI for this client's tenant, without credentials.
+    pub(crate) fn screen_url(&self, screen: &str) -> Result<reqwest::Url> {
+        let url = strip_credentials(&format!("{}/ui/{screen}", self.root_url()));
+        let mut url: reqwest::Url = url.parse().context("invalid server URL")?;
+        if let Some(tenant) = &self.tenant {
+            url.query_pairs_mut().append_pair("tenant", tenant);
+        }
+        Ok(url)
     }
 
     /// Returns a client for another tenant, or for several tenants separated by `|`.

@@ -44,12 +44,16 @@ const TENANT_COMMANDS: [(&str, &[&str]); 7] = [
     ("revoke", &["metadata", "rpc_listen"]),
 ];
 
+/// The settings that the help of `tricord demo` lists.
+const DEMO_SETTINGS: [&str; 2] = ["http_listen", "log"];
+
 /// Adds the flags for settings to `root`, which must already have all subcommands.
 pub(super) fn add_flags(root: Command) -> Command {
     let mut root = with_all_settings(root, None);
     for (name, section) in ROLE_COMMANDS {
         root = root.mut_subcommand(name, |command| with_all_settings(command, section));
     }
+    root = root.mut_subcommand("demo", with_demo_flags);
     let config_flag =
         config_file_flag().help("Settings file of the server, used to find its address if --url is not set");
     for name in ["query", "logs", "services", "investigate"] {
@@ -64,6 +68,21 @@ pub(super) fn add_flags(root: Command) -> Command {
     root.mut_subcommand("rules", |rules| rules.mut_subcommand("backfill", |command| command.arg(config_flag)))
         .mut_subcommand("cluster", |cluster| with_listed_settings(cluster, &CLUSTER_COMMANDS))
         .mut_subcommand("tenant", |tenant| with_listed_settings(tenant, &TENANT_COMMANDS))
+}
+
+/// Adds a flag for every setting to `tricord demo`. The demo ignores the environment, so that it never writes
+/// to a real server or its data directory by accident.
+fn with_demo_flags(command: Command) -> Command {
+    let flags = settings::all().iter().map(|setting| match DEMO_SETTINGS.contains(&setting.path.as_str()) {
+        true => setting_flag(setting).help(match setting.path.as_str() {
+            "log" => "Log level filter [default: warn]",
+            _ => "HTTP listen address [default: 127.0.0.1:7300, or a free port if that is in use]",
+        }),
+        false => setting_flag(setting).hide(true),
+    });
+    command.args_override_self(true).arg(config_file_flag().hide(true)).args(flags).mut_arg("url", |url| {
+        url.env(None::<&'static str>).help("Send the data to this server instead of starting one")
+    })
 }
 
 /// Adds flags for the listed settings to each subcommand of `group`.

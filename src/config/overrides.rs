@@ -61,6 +61,19 @@ impl CliOverrides {
         })
     }
 
+    /// Loads the settings from these flags and from `defaults`, which are flag values by setting path. Ignores
+    /// the file and the environment.
+    pub(crate) fn load_flags_with_defaults(&self, defaults: &[(&str, &str)]) -> Result<Settings> {
+        let defaults = defaults.iter().map(|(path, value)| ((*path).to_owned(), (*value).to_owned()));
+        let flags = defaults.chain(self.flags.clone()).collect();
+        settings::load(&SettingsSources { file: None, environment: &|_| None, flags })
+    }
+
+    /// Returns the paths of the settings that have a flag on the command line.
+    pub(crate) fn flag_paths(&self) -> impl Iterator<Item = &str> {
+        self.flags.keys().map(String::as_str)
+    }
+
     fn from_single_command(command: &Command, matches: &ArgMatches) -> Self {
         if !accepts_argument(command, "config") {
             return Self::default();

@@ -10,6 +10,7 @@ use axum::Router;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
+use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tricord_auth::Authenticator;
 use tricord_http_server::HealthChecks;
@@ -43,6 +44,8 @@ pub(crate) struct ProcessContext {
     pub(crate) frontend_shutdown: Shutdown,
     /// Stops storage and the RPC server, after the frontend has stopped.
     pub(crate) backend_shutdown: Shutdown,
+    /// If set, a single process notifies this when it is ready, instead of printing its banner.
+    pub(crate) on_ready: Option<Arc<Notify>>,
     /// Named steps, such as flushing the data node, that run in order between the frontend and backend
     /// shutdowns.
     close_steps: VecDeque<(String, CloseFuture)>,
@@ -77,6 +80,7 @@ impl ProcessContext {
             health: HealthChecks::new(),
             frontend_shutdown: Shutdown::new(),
             backend_shutdown: Shutdown::new(),
+            on_ready: None,
             close_steps: VecDeque::new(),
             frontend_tasks: JoinSet::new(),
             backend_tasks: JoinSet::new(),

@@ -6,7 +6,6 @@ mod files;
 mod order;
 mod progress;
 mod remote;
-mod remote_write;
 mod response;
 mod server_info;
 #[cfg(test)]

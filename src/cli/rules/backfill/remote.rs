@@ -9,9 +9,9 @@ use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_runtime::Backoff;
 
 use super::progress::BackfillProgress;
-use super::remote_write;
 use super::response::{self, EvaluationResult};
 use crate::cli::client::ApiClient;
+use crate::cli::remote_write;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);

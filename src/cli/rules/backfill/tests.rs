@@ -57,8 +57,9 @@ fn matrix_response(series: &str) -> Response {
 }
 
 async fn handle_write(State(server): State<Arc<MockServer>>, body: Bytes) -> StatusCode {
-    let samples =
-        remote_write::decode_request(&body).into_iter().map(|(name, t_ms, bits)| ((name, t_ms), bits));
+    let samples = crate::cli::remote_write::decode_request(&body)
+        .into_iter()
+        .map(|(name, t_ms, bits)| ((name, t_ms), bits));
     server.written.lock().extend(samples);
     StatusCode::NO_CONTENT
 }

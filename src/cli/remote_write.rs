@@ -1,4 +1,4 @@
-//! Encodes results for remote write: a `prometheus.WriteRequest` in a Snappy block.
+//! Encodes remote write requests: a `prometheus.WriteRequest` in a Snappy block.
 
 use std::collections::BTreeMap;
 
@@ -7,34 +7,70 @@ use prost::Message;
 use tricord_model::{Labels, SampleValue};
 
 #[derive(Clone, PartialEq, Message)]
-struct WriteRequest {
+pub(super) struct WriteRequest {
     #[prost(message, repeated, tag = "1")]
-    series: Vec<TimeSeries>,
+    pub(super) series: Vec<TimeSeries>,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) metadata: Vec<ProtoMetadata>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct TimeSeries {
+pub(super) struct TimeSeries {
     #[prost(message, repeated, tag = "1")]
-    labels: Vec<ProtoLabel>,
+    pub(super) labels: Vec<ProtoLabel>,
     #[prost(message, repeated, tag = "2")]
-    samples: Vec<ProtoSample>,
+    pub(super) samples: Vec<ProtoSample>,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) exemplars: Vec<ProtoExemplar>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ProtoLabel {
+pub(super) struct ProtoLabel {
     #[prost(string, tag = "1")]
-    name: String,
+    pub(super) name: String,
     #[prost(string, tag = "2")]
-    value: String,
+    pub(super) value: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
-struct ProtoSample {
+pub(super) struct ProtoSample {
     // Optional, because protobuf would otherwise omit -0 as the default value.
     #[prost(double, optional, tag = "1")]
-    value: Option<f64>,
+    pub(super) value: Option<f64>,
     #[prost(int64, tag = "2")]
-    t_ms: i64,
+    pub(super) t_ms: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ProtoExemplar {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) labels: Vec<ProtoLabel>,
+    #[prost(double, tag = "2")]
+    pub(super) value: f64,
+    #[prost(int64, tag = "3")]
+    pub(super) t_ms: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct ProtoMetadata {
+    /// A value of `prometheus.MetricMetadata.MetricType`.
+    #[prost(int32, tag = "1")]
+    pub(super) metric_type: i32,
+    #[prost(string, tag = "2")]
+    pub(super) family: String,
+    #[prost(string, tag = "4")]
+    pub(super) help: String,
+    #[prost(string, tag = "5")]
+    pub(super) unit: String,
+}
+
+impl WriteRequest {
+    /// Returns the request body.
+    pub(super) fn to_body(&self) -> Result<Vec<u8>> {
+        snap::raw::Encoder::new()
+            .compress_vec(&self.encode_to_vec())
+            .context("cannot compress the remote write request")
+    }
 }
 
 /// Encodes samples as a remote write request body. The samples of each series must be in timestamp order.
@@ -47,13 +83,12 @@ pub(super) fn encode_request(samples: &[(Labels, tricord_model::Sample)]) -> Res
         }
     }
     let label = |(name, value): (&str, &str)| ProtoLabel { name: name.to_owned(), value: value.to_owned() };
-    let series = series
-        .into_iter()
-        .map(|(labels, samples)| TimeSeries { labels: labels.iter().map(label).collect(), samples });
-    let request = WriteRequest { series: series.collect() };
-    snap::raw::Encoder::new()
-        .compress_vec(&request.encode_to_vec())
-        .context("cannot compress the remote write request")
+    let series = series.into_iter().map(|(labels, samples)| TimeSeries {
+        labels: labels.iter().map(label).collect(),
+        samples,
+        exemplars: Vec::new(),
+    });
+    WriteRequest { series: series.collect(), metadata: Vec::new() }.to_body()
 }
 
 /// Decodes a request body into the metric name, timestamp and value bits of each sample.

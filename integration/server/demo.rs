@@ -1,0 +1,126 @@
+//! Tests of `tricord demo`.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::{Value, json};
+use tricord_runtime::now_ms;
+use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const FRONTEND_CALLS: &str =
+    r#"traces_spanmetrics_calls_total{service="frontend", span_kind="SPAN_KIND_SERVER"}"#;
+
+/// Starts the demo with its temporary files in `dir`, and waits until it prints `url`.
+async fn start_demo(dir: &Path, flags: &[&str], url: &str) -> Result<TestProcess> {
+    let mut args = vec![format!("TMPDIR={}", dir.display()), BINARY.to_owned(), "demo".to_owned()];
+    args.extend(flags.iter().map(|flag| (*flag).to_owned()));
+    let process = TestProcess::start("demo", Path::new("env"), &args, &dir.join("demo.log"))?;
+    eventually(START_TIMEOUT, || async {
+        let log = process.log();
+        ensure!(log.lines().any(|line| line == url), "no {url} in {log}");
+        Ok(())
+    })
+    .await?;
+    Ok(process)
+}
+
+async fn get(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+    Ok(client.get(path, parameters).await?.success()?.json()?["data"].clone())
+}
+
+async fn check_alert(client: &TestClient) -> Result<()> {
+    let alerts = get(client, "/api/v1/alerts", &[]).await?;
+    let mut list = alerts["alerts"].as_array().into_iter().flatten();
+    let alert = list.find(|alert| alert["labels"]["service"] == "frontend").context("no frontend alert")?;
+    let active_at: jiff::Timestamp = alert["activeAt"].as_str().context("no activeAt")?.parse()?;
+    let age_minutes = (now_ms() - active_at.as_millisecond()) / 60_000;
+    ensure!(alert["state"] == "firing" && (6..=14).contains(&age_minutes), "{alert}");
+    Ok(())
+}
+
+async fn check_cause(client: &TestClient) -> Result<()> {
+    let causes = get(client, "/api/v1/causes", &[("service", "frontend")]).await?;
+    let first = &causes["causes"][0];
+    ensure!(first["service"] == "payment" && first["change"]["version"] == "2.4.0", "{causes}");
+
+    let parameters = [
+        ("signal", "traces"),
+        ("selection", "{ status = error }"),
+        ("baseline", r#"{ resource.service.name = "payment" && kind = server }"#),
+    ];
+    let comparison = client.api("/api/v1/compare", &parameters).await?;
+    let mut values = [0_usize, 1].map(|index| comparison["findings"][index]["value"].as_str());
+    values.sort_unstable();
+    ensure!(values == [Some("2.4.0"), Some("amex")], "{comparison}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn default_scenario_leads_from_an_alert_to_the_deployment() -> Result<()> {
+    let (dir, [port]) = (tempfile::tempdir()?, free_ports::<1>()?);
+    let address = format!("127.0.0.1:{port}");
+    let url = format!("http://{address}/ui/overview");
+    let mut demo = start_demo(dir.path(), &["--http-listen", &address], &url).await?;
+    let client = TestClient::new(&address);
+    check_alert(&client).await?;
+    check_cause(&client).await?;
+    assert_eq!(client.value(r#"tricord_demo_info{scenario="bad-deployment"}"#, None).await?, 1.0);
+
+    // Six days ago, the same time of day was about twice as busy as the night before it.
+    let rate = |offset: &str| format!("sum(rate({FRONTEND_CALLS}[1h] offset {offset}))");
+    let ratio = client.value(&format!("{} / {}", rate("6d"), rate("6d10h")), None).await?;
+    ensure!((1.6..2.5).contains(&ratio), "{ratio}");
+
+    ensure!(std::fs::read_dir(dir.path())?.count() == 2, "expected the log and the data directory");
+    let status = demo.terminate(START_TIMEOUT).await?;
+    ensure!(status.is_some_and(|status| status.success()), "{}", demo.log());
+    ensure!(std::fs::read_dir(dir.path())?.count() == 1, "the data directory was not removed");
+    Ok(())
+}
+
+/// Waits until the server has generated span metrics from all spans that it has received so far.
+async fn wait_for_span_metrics(client: &TestClient) -> Result<()> {
+    let time_ns = (now_ms() * 1_000_000).to_string();
+    let span = json!({
+        "traceId": "5b8efff798038103d269b633813fc60c", "spanId": "eee19b7ec3c1b174", "name": "probe",
+        "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
+    });
+    let body = json!({"resourceSpans": [{"scopeSpans": [{"spans": [span]}]}]}).to_string();
+    client.post("/v1/traces", &[("Content-Type", "application/json")], body).await?.success()?;
+    let query = r#"traces_spanmetrics_calls_total{span_name="probe"} == 1"#;
+    eventually(START_TIMEOUT, || client.value(query, None)).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn healthy_scenario_on_an_existing_server_has_steady_rates_and_no_cause() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--querier-span-metrics-interval=1s"]).start().await?;
+    let flags = ["--scenario", "healthy", "--url", server.http(), "--tenant", "demo"];
+    let url = format!("http://{}/ui/overview?tenant=demo", server.http());
+    let started_s = now_ms() / 1_000;
+    let _demo = start_demo(server.dir(), &flags, &url).await?;
+    let client = server.client().with_tenant("demo");
+
+    assert_eq!(get(&client, "/api/v1/alerts", &[]).await?["alerts"], json!([]));
+    assert_eq!(client.value("count(service:requests:rate5m offset 30m)", None).await?, 11.0);
+    let causes = get(&client, "/api/v1/causes", &[("service", "frontend")]).await?;
+    ensure!(causes["verdict"] == "inconclusive", "{causes}");
+
+    wait_for_span_metrics(&client).await?;
+    let live_sample = format!("timestamp(tricord_demo_info) > {}", started_s + 10);
+    eventually(Duration::from_secs(60), || client.value(&live_sample, None)).await?;
+    // The frontend receives 2 requests per second during the day.
+    for function in ["min_over_time", "max_over_time"] {
+        let rate =
+            client.value(&format!("{function}(sum(rate({FRONTEND_CALLS}[5m]))[50m:5s])"), None).await?;
+        ensure!((1.7..2.3).contains(&rate), "{function}: {rate}");
+    }
+
+    let second_run = tokio::process::Command::new(BINARY).arg("demo").args(flags).kill_on_drop(true).output();
+    let output = tokio::time::timeout(START_TIMEOUT, second_run).await??;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(!output.status.success() && error.contains("already has the data of a demo"), "{error}");
+    Ok(())
+}
