@@ -10,6 +10,7 @@ mod correlation;
 mod faults;
 mod layering;
 mod logs;
+mod mcp;
 mod metrics;
 mod rules;
 mod security;

@@ -14,6 +14,7 @@ mod investigate;
 mod json_response;
 mod local_cluster;
 mod logs;
+mod mcp;
 mod os;
 mod query;
 mod rules;
@@ -91,6 +92,7 @@ pub(crate) enum CliCommand {
     Services(services::ServicesArguments),
     Investigate(investigate::InvestigateArguments),
     Changes(Box<changes::ChangesArguments>),
+    Mcp(mcp::McpArguments),
     Check(check::CheckArguments),
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
@@ -183,6 +185,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Changes(arguments) => {
             init_command_logging()?;
             return changes::run(&arguments, overrides).await;
+        }
+        CliCommand::Mcp(arguments) => {
+            init_command_logging()?;
+            mcp::run(&arguments, overrides).await?;
         }
         CliCommand::Config { page: true } => table::print(&settings::reference_doc())?,
         CliCommand::Config { page: false } => {

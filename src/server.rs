@@ -8,6 +8,7 @@ mod banner;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
+mod mcp;
 mod normalize_path;
 mod not_found;
 pub(crate) mod process;
@@ -266,6 +267,7 @@ async fn start_roles(
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
             None => proxy.router(),
         };
+        routes = routes.merge(mcp::routes(process, query_routes.clone()));
         routes = routes.merge(query_routes).merge(trace_sampling::routes(trace_rules));
     }
     heartbeat::start(process, cluster.clone(), address.clone(), ingester.clone());

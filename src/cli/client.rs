@@ -259,6 +259,18 @@ impl ApiClient {
         self.send_form(&format!("{}/api/v1/logs/export", self.root_url()), form, &[]).await
     }
 
+    /// Sends a GET request for a percent-encoded path and query. The caller reads the body and handles error
+    /// statuses.
+    pub(crate) async fn get_raw(&self, path_and_query: &str) -> Result<reqwest::Response> {
+        let request = self.http.get(format!("{}{path_and_query}", self.root_url()));
+        self.send_request(self.root_url(), request, &[]).await
+    }
+
+    /// Returns the URL of the server without credentials.
+    pub(crate) fn display_url(&self) -> String {
+        strip_credentials(self.root_url())
+    }
+
     /// Returns the base URL without the API prefix that the user may have included.
     fn root_url(&self) -> &str {
         let apis = ["/loki", "/prometheus", "/tempo"];

@@ -52,7 +52,7 @@ pub(super) fn add_flags(root: Command) -> Command {
     }
     let config_flag =
         config_file_flag().help("Settings file of the server, used to find its address if --url is not set");
-    for name in ["query", "logs", "services", "investigate"] {
+    for name in ["query", "logs", "services", "investigate", "mcp"] {
         root = root.mut_subcommand(name, |command| command.arg(config_flag.clone()));
     }
     root = root.mut_subcommand("changes", |mut changes| {

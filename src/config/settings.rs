@@ -75,8 +75,8 @@ pub struct Settings {
     /// Reloaded on change.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) alerting_config: PathBuf,
-    /// URL at which users reach Tricord, used for links in alerts. Defaults to the HTTP address of the
-    /// process.
+    /// URL at which users reach Tricord, used for links in alerts and MCP results. Defaults to the HTTP
+    /// address of the process.
     #[schemars(extend("x-value" = "URL"))]
     pub(crate) external_url: String,
     /// Listen address for internal gRPC on data nodes and metadata members.

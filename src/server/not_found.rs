@@ -5,7 +5,7 @@ use axum::response::Response;
 
 use crate::server::role::ProcessRole;
 
-const QUERY_PATH_PREFIXES: [&str; 4] = ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/"];
+const QUERY_PATH_PREFIXES: [&str; 5] = ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/", "/mcp"];
 
 /// Returns the response for an unknown path.
 pub(crate) async fn not_found(role: ProcessRole, request: Request) -> Response {

@@ -103,9 +103,10 @@ fn with_moved_targets(filter: &str) -> String {
 fn parse_filter(filter: &str) -> Result<EnvFilter, LogFilterError> {
     // These crates are silenced unless the filter names them. openraft logs every election step at info
     // level, and several errors per second while a member is unreachable, which the metadata service already
-    // logs once. The certificate verifier's messages are repeated in the errors that it returns.
+    // logs once. The certificate verifier's messages are repeated in the errors that it returns. rmcp logs
+    // several lines for every MCP request.
     let noisy_crates =
-        ["openraft", "rustls_platform_verifier"].into_iter().filter(|name| !filter.contains(name));
+        ["openraft", "rmcp", "rustls_platform_verifier"].into_iter().filter(|name| !filter.contains(name));
     let directives =
         noisy_crates.fold(with_moved_targets(filter), |filter, name| format!("{name}=off,{filter}"));
     EnvFilter::builder()

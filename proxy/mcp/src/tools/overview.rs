@@ -1,0 +1,201 @@
+//! The `overview` tool: alerts, unhealthy services and recent changes.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use super::{END, ENVIRONMENT, ToolDefinition, summarize_change};
+use crate::api::{ApiSession, RequestTarget};
+use crate::arguments::{Arguments, Parameter};
+use crate::error::Error;
+use crate::json::{humanize, items, pick, text};
+use crate::output::ToolOutput;
+use crate::time::{HOUR_MS, MINUTE_MS, TimeRange};
+
+pub(super) static TOOL: ToolDefinition = ToolDefinition {
+    name: "overview",
+    description: "Start here. Lists the active alerts, the services with more errors or latency than in the \
+                  previous hour, the other services, and recent deployments and other changes.",
+    parameters: &[Parameter::text("start", "now-15m (default), RFC 3339 or Unix time"), END, ENVIRONMENT],
+    examples: &[r#"{"start": "now-30m"}"#],
+    run: |arguments, api| Box::pin(run(arguments, api)),
+};
+
+/// The fields that identify a service.
+const IDENTITY: [&str; 3] = ["service", "namespace", "environment"];
+/// An error ratio that is unhealthy even if the baseline has it too.
+const HIGH_ERROR_RATIO: f64 = 0.05;
+/// Fewer errors or requests than these are too few to rate a service.
+const MIN_ERRORS: f64 = 3.0;
+const MIN_REQUESTS: f64 = 20.0;
+
+async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
+    let (range, environment) = (arguments.range(15 * MINUTE_MS)?, arguments.text("environment"));
+    let baseline_range = TimeRange { start_ms: range.start_ms - HOUR_MS, end_ms: range.start_ms };
+    let request = |path: &'static str, range: TimeRange| {
+        RequestTarget::new(path).param("environment", environment).range(range)
+    };
+    // The requests run in sequence, so that a call needs no more query slots than one query.
+    let current = api.get(request("/api/v1/services", range)).await?;
+    let baseline = api.get(request("/api/v1/services", baseline_range)).await?;
+    let (unhealthy, others) = rate_services(items(&current["services"]), items(&baseline["services"]), range);
+    let changes_range = TimeRange { end_ms: range.end_ms, ..baseline_range };
+    let changes = api.get(request("/api/v1/changes", changes_range)).await?;
+    let changes: Vec<Value> = items(&changes["changes"]).iter().map(summarize_change).collect();
+    let alerts = match api.get(RequestTarget::new("/api/v1/alerts")).await {
+        Ok(response) => summarize_alerts(items(&response["alerts"])),
+        Err(error) => {
+            api.warn(format!("cannot list the alerts: {error}"));
+            Vec::new()
+        }
+    };
+    let hint = if unhealthy.is_empty() && alerts.is_empty() {
+        "No alert is active and no service is unhealthy. Use discover and query to look further."
+    } else {
+        "Call find_root_cause for an unhealthy service, or correlate with the labels of an alert. A change alone \
+         is not evidence of a cause. Alerts are the current ones, regardless of the time range."
+    };
+    let data = json!({"alerts": alerts, "unhealthy_services": unhealthy, "other_services": others, "changes": changes});
+    Ok(ToolOutput::new(
+        range,
+        humanize(data),
+        RequestTarget::new("/ui/overview").param("env", environment),
+        hint,
+    ))
+}
+
+/// Returns the alerts, with the firing ones first.
+fn summarize_alerts(alerts: &[Value]) -> Vec<Value> {
+    let summarize = |alert: &Value| {
+        let mut summary = pick(alert, &["labels", "state"]);
+        summary["active_since"] = alert["activeAt"].clone();
+        if let Some(annotation) =
+            alert["annotations"].get("summary").or(alert["annotations"].get("description"))
+        {
+            summary["summary"] = annotation.clone();
+        }
+        summary
+    };
+    let mut summaries: Vec<Value> = alerts.iter().map(summarize).collect();
+    summaries.sort_by_key(|alert| alert["state"] != "firing");
+    summaries
+}
+
+/// The traffic of a service in one period. All fields are zero if it had none.
+#[derive(Clone, Copy, Debug, Default)]
+struct ServiceTraffic {
+    requests: f64,
+    errors: f64,
+    error_ratio: f64,
+    p95_seconds: f64,
+}
+
+impl ServiceTraffic {
+    fn from_response(service: &Value) -> Self {
+        let number = |value: &Value| value.as_f64().unwrap_or(0.0);
+        Self {
+            requests: number(&service["requests"]),
+            errors: number(&service["errors"]),
+            error_ratio: number(&service["error_ratio"]),
+            p95_seconds: number(&service["latency_seconds"]["p95"]),
+        }
+    }
+
+    /// Returns how this traffic is worse than `baseline`, which covers one hour. The factor and margin for errors
+    /// are those of deployment verdicts.
+    fn symptoms(self, baseline: Self, range: TimeRange) -> Vec<&'static str> {
+        let raised_ratio = (baseline.error_ratio * 1.5).max(baseline.error_ratio + 0.005);
+        let has_errors = self.errors >= MIN_ERRORS && self.error_ratio >= raised_ratio.min(HIGH_ERROR_RATIO);
+        let is_slow = self.requests.min(baseline.requests) >= MIN_REQUESTS
+            && self.p95_seconds >= (baseline.p95_seconds * 2.0).max(baseline.p95_seconds + 0.01);
+        let expected_requests = baseline.requests * range.duration_ms() as f64 / HOUR_MS as f64;
+        let is_silent = self.requests == 0.0 && expected_requests >= MIN_REQUESTS;
+        let symptoms = [("errors", has_errors), ("latency", is_slow), ("no_requests", is_silent)];
+        symptoms.into_iter().filter_map(|(name, is_present)| is_present.then_some(name)).collect()
+    }
+
+    fn add_to(self, summary: &mut Value) {
+        if self.requests > 0.0 {
+            summary["requests"] = Value::from(self.requests);
+            summary["error_ratio"] = Value::from(self.error_ratio);
+            summary["p95_ms"] = Value::from(self.p95_seconds * 1000.0);
+        }
+    }
+}
+
+/// Returns the unhealthy services, sorted by the number of errors above the baseline, and the other services,
+/// sorted by the number of requests.
+fn rate_services(current: &[Value], baseline: &[Value], range: TimeRange) -> (Vec<Value>, Vec<Value>) {
+    let mut services: BTreeMap<[&str; 3], (Value, [ServiceTraffic; 2])> = BTreeMap::new();
+    for (period, list) in [current, baseline].into_iter().enumerate() {
+        for service in list {
+            let entry = services.entry(IDENTITY.map(|name| text(&service[name])));
+            let (_, traffic) = entry.or_insert_with(|| (pick(service, &IDENTITY), Default::default()));
+            traffic[period] = ServiceTraffic::from_response(service);
+        }
+    }
+    let (mut unhealthy, mut others) = (Vec::new(), Vec::new());
+    for (mut summary, [now, before]) in services.into_values() {
+        now.add_to(&mut summary);
+        let symptoms = now.symptoms(before, range);
+        if symptoms.is_empty() {
+            others.push((now.requests, summary));
+            continue;
+        }
+        summary["symptoms"] = Value::from(symptoms);
+        summary["previous_hour"] = json!({});
+        before.add_to(&mut summary["previous_hour"]);
+        unhealthy.push(((now.errors - before.error_ratio * now.requests).max(0.0), summary));
+    }
+    (sort_by_rank(unhealthy), sort_by_rank(others))
+}
+
+fn sort_by_rank(mut ranked: Vec<(f64, Value)>) -> Vec<Value> {
+    ranked.sort_by(|left, right| right.0.total_cmp(&left.0));
+    ranked.into_iter().map(|(_, summary)| summary).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn service(name: &str, errors: u32, p95: f64) -> Value {
+        let ratio = f64::from(errors) / 1000.0;
+        json!({"service": name, "requests": 1000, "errors": errors, "error_ratio": ratio, "latency_seconds": {"p95": p95}})
+    }
+
+    #[test]
+    fn rates_services_against_the_previous_hour() {
+        let baseline = [
+            service("broken", 500, 0.1),
+            service("failing", 1, 0.1),
+            service("gone", 0, 0.1),
+            service("noisy", 30, 0.1),
+            service("slow", 0, 0.1),
+        ];
+        let current = [
+            service("broken", 510, 0.1),
+            service("failing", 40, 0.1),
+            json!({"service": "logs-only"}),
+            service("noisy", 35, 0.1),
+            service("slow", 0, 0.3),
+        ];
+        let (unhealthy, others) =
+            rate_services(&current, &baseline, TimeRange { start_ms: 0, end_ms: HOUR_MS });
+        let rows = |list: &[Value]| {
+            Value::Array(
+                list.iter().map(|service| json!([service["service"], service["symptoms"][0]])).collect(),
+            )
+        };
+        assert_eq!(
+            rows(&unhealthy),
+            json!([
+                ["failing", "errors"],
+                ["broken", "errors"],
+                ["gone", "no_requests"],
+                ["slow", "latency"]
+            ])
+        );
+        assert_eq!(rows(&others), json!([["noisy", null], ["logs-only", null]]));
+    }
+}

@@ -1,0 +1,172 @@
+//! The `query` tool: runs PromQL, LogQL or TraceQL and summarizes the result.
+
+mod logs;
+mod series;
+mod traces;
+
+use serde_json::{Value, json};
+use tricord_model::parse_duration_ms;
+use tricord_traceql::ast::Body;
+
+use super::{END, LANGUAGE, START, ToolDefinition, query_screen};
+use crate::api::{ApiSession, RequestTarget};
+use crate::arguments::{Arguments, Parameter, ParameterType};
+use crate::error::Error;
+use crate::json::items;
+use crate::output::ToolOutput;
+use crate::time::{HOUR_MS, TimeRange, format_seconds};
+
+pub(super) static TOOL: ToolDefinition = ToolDefinition {
+    name: "query",
+    description: "Runs a PromQL, LogQL or TraceQL query. Returns series as min, max, avg, last and a few points; \
+                  logs as patterns with counts and examples; and the newest traces as summaries.",
+    parameters: &[
+        LANGUAGE,
+        QUERY,
+        START,
+        END,
+        STEP,
+        Parameter::new("instant", ParameterType::Flag, "For series: return one value, evaluated at end"),
+        Parameter::new("raw", ParameterType::Flag, "For logs: return the newest lines with all labels"),
+        Parameter::new("limit", ParameterType::Count(1, 200), "Number of traces or raw lines. Default 10"),
+    ],
+    examples: EXAMPLES,
+    run: |arguments, api| Box::pin(run(arguments, api)),
+};
+
+pub(super) const QUERY: Parameter = Parameter::text(
+    "query",
+    "Such as sum by (job) (rate(m_total[5m])), {service_name=\"a\"} |= \"error\" or { status = error }",
+)
+.required();
+pub(super) const STEP: Parameter =
+    Parameter::text("step", "Resolution of series. Default: 1/60 of the range");
+pub(super) const EXAMPLES: &[&str] = &[
+    r#"{"language": "promql", "query": "sum by (job) (rate(http_requests_total{code=~\"5..\"}[5m]))"}"#,
+    r#"{"language": "logql", "query": "{service_name=\"shop\"} |= \"error\" | json | status >= 500"}"#,
+    r#"{"language": "traceql", "query": "{ resource.service.name = \"shop\" && status = error }"}"#,
+];
+
+const DEFAULT_STEPS: u64 = 60;
+const DEFAULT_LIMIT: usize = 10;
+/// Maximum number of series that a PromQL query returns. The API warns if there are more.
+const MAX_SERIES: usize = 1000;
+
+const SERIES_HINT: &str = "Series are sorted by their maximum. The statistics cover the evaluated steps, so set a \
+                           shorter step to see short spikes.";
+const EMPTY_HINT: &str =
+    "Nothing matched. Check the names and values with discover, or widen the time range.";
+
+/// The data of a result, and its hint.
+type QuerySummary = (Value, &'static str);
+
+async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
+    let (language, range) = (arguments.text("language"), arguments.range(HOUR_MS)?);
+    let (data, hint) = match language {
+        "promql" => run_promql(arguments, api, range).await?,
+        "logql" => run_logql(arguments, api, range).await?,
+        _ => run_traceql(arguments, api, range).await?,
+    };
+    let has_results =
+        data.as_object().is_some_and(|fields| fields.values().any(|list| !items(list).is_empty()));
+    let screen = query_screen(language, arguments.text("query"));
+    Ok(ToolOutput::new(range, data, screen, if has_results { hint } else { EMPTY_HINT }))
+}
+
+async fn run_promql(
+    arguments: &Arguments,
+    api: &ApiSession,
+    range: TimeRange,
+) -> Result<QuerySummary, Error> {
+    let request = if arguments.flag("instant") {
+        instant_request("/api/v1/query", arguments, range)
+    } else {
+        range_request("/api/v1/query_range", arguments, range)?
+    };
+    let response = api.get(request.param("limit", MAX_SERIES)).await?;
+    Ok((json!({"series": series::summarize_prometheus(&response)}), SERIES_HINT))
+}
+
+async fn run_logql(arguments: &Arguments, api: &ApiSession, range: TimeRange) -> Result<QuerySummary, Error> {
+    let is_raw = arguments.flag("raw");
+    let limit = if is_raw { arguments.count("limit").unwrap_or(DEFAULT_LIMIT) } else { logs::SAMPLED_LINES };
+    let request = if arguments.flag("instant") {
+        instant_request("/loki/api/v1/query", arguments, range)
+    } else {
+        // One more line shows whether the limit cut off the result.
+        range_request("/loki/api/v1/query_range", arguments, range)?.param("limit", limit + 1)
+    };
+    let response = api.get(request).await?;
+    if response["resultType"] != "streams" {
+        return Ok((json!({"series": series::summarize_prometheus(&response)}), SERIES_HINT));
+    }
+    let mut lines = logs::read_lines(&response);
+    let has_older_lines = lines.len() > limit;
+    lines.truncate(limit);
+    let (mut data, hint) = if is_raw {
+        (logs::list_lines(&lines), "Lines are newest first. To read older lines, set end to the last time.")
+    } else {
+        let hint = "Patterns count all matching lines, with errors first; <_> is a wildcard. other_lines are recent \
+                    lines that fit no pattern. Set raw for all labels, or pass a trace_id to get_trace.";
+        (logs::summarize_patterns(api, arguments.text("query"), range, &lines).await?, hint)
+    };
+    data["has_older_lines"] = Value::from(has_older_lines);
+    Ok((data, hint))
+}
+
+async fn run_traceql(
+    arguments: &Arguments,
+    api: &ApiSession,
+    range: TimeRange,
+) -> Result<QuerySummary, Error> {
+    // The search reports the error of an invalid query.
+    let is_metrics = tricord_traceql::parse(arguments.text("query"))
+        .is_ok_and(|query| matches!(query.body, Body::Series(_)));
+    if is_metrics {
+        let path = if arguments.flag("instant") {
+            "/tempo/api/metrics/query"
+        } else {
+            "/tempo/api/metrics/query_range"
+        };
+        let response = api.get(range_request(path, arguments, range)?).await?;
+        if let Some(message) = response["message"].as_str() {
+            api.warn(message.to_owned());
+        }
+        return Ok((json!({"series": series::summarize_tempo(&response)}), SERIES_HINT));
+    }
+    let limit = arguments.count("limit").unwrap_or(DEFAULT_LIMIT);
+    let request = RequestTarget::new("/tempo/api/search").param("q", arguments.text("query")).range(range);
+    let response = api.get(request.param("limit", limit + 1).param("spss", traces::SPANS_PER_SET)).await?;
+    let found = items(&response["traces"]);
+    let summaries: Vec<Value> = found.iter().take(limit).map(traces::summarize_trace).collect();
+    let hint = "Traces are newest first. Pass a trace_id to get_trace. To count spans, append \
+                `| count_over_time()` and set instant.";
+    Ok((json!({"traces": summaries, "has_older_traces": found.len() > limit}), hint))
+}
+
+fn instant_request(path: &'static str, arguments: &Arguments, range: TimeRange) -> RequestTarget {
+    RequestTarget::new(path)
+        .param("query", arguments.text("query"))
+        .param("time", format_seconds(range.end_ms))
+}
+
+/// Returns a request with the query, the time range and the step.
+pub(super) fn range_request(
+    path: &'static str,
+    arguments: &Arguments,
+    mut range: TimeRange,
+) -> Result<RequestTarget, Error> {
+    let step_ms = match arguments.text("step") {
+        "" => Some(range.duration_ms().unsigned_abs().div_ceil(DEFAULT_STEPS * 1000) * 1000),
+        text => parse_duration_ms(text).or_else(|| parse_duration_ms(&format!("{text}s"))),
+    };
+    let Some(step_ms) = step_ms.and_then(|ms| i64::try_from(ms).ok()).filter(|ms| *ms > 0) else {
+        return Err(Error::InvalidArgument("invalid step: expected a duration such as 30s or 5m".to_owned()));
+    };
+    if arguments.text("language") == "promql" {
+        // PromQL counts steps from the start. Move the start so that the last step has the newest data.
+        range.start_ms += range.duration_ms() % step_ms;
+    }
+    let request = RequestTarget::new(path).param("query", arguments.text("query"));
+    Ok(request.range(range).param("step", format_seconds(step_ms)))
+}
