@@ -10,6 +10,7 @@ mod browser_policy;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
+mod mcp;
 mod normalize_path;
 mod not_found;
 pub(crate) mod process;
@@ -278,6 +279,7 @@ async fn start_roles(
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
             None => proxy.router(),
         };
+        routes = routes.merge(mcp::routes(process, query_routes.clone()));
         routes = routes.merge(query_routes).merge(trace_sampling::routes(trace_rules));
         let ui_routes = tricord_ui::routes(tricord_proxy::not_found);
         routes = routes.merge(ui_routes.method_not_allowed_fallback(tricord_proxy::method_not_allowed));
