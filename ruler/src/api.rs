@@ -3,6 +3,7 @@
 
 mod configuration;
 mod graph;
+mod incidents;
 mod peers;
 mod state;
 
@@ -19,16 +20,20 @@ use serde_json::{Value, json};
 use tricord_model::Tenant;
 
 use crate::context::RulerContext;
+use crate::enrichment::AlertEnricher;
 pub use configuration::ApiFlavor;
 pub(crate) use configuration::configuration_routes;
+pub(crate) use incidents::add_incidents;
 
 /// Returns the routes of the Prometheus rules, alerts and Alertmanagers API.
-pub(crate) fn state_routes(context: Arc<RulerContext>) -> Router {
+pub(crate) fn state_routes(context: Arc<RulerContext>, enricher: Arc<AlertEnricher>) -> Router {
+    let alerts: Router =
+        Router::new().route("/alerts", get(list_alerts)).with_state((Arc::clone(&context), enricher));
     Router::new()
         .route("/rules", get(list_rules))
-        .route("/alerts", get(list_alerts))
         .route("/alertmanagers", get(list_alertmanagers))
         .with_state(context)
+        .merge(alerts)
 }
 
 /// Adds `/graph` and the configuration API at the paths of Mimir and of older Loki versions.
@@ -88,13 +93,24 @@ async fn list_rules(
 }
 
 async fn list_alerts(
-    State(context): State<Arc<RulerContext>>,
+    State((context, enricher)): State<(Arc<RulerContext>, Arc<AlertEnricher>)>,
     headers: HeaderMap,
+    parameters: QueryParams,
 ) -> Result<Response, ApiError> {
+    let Query(parameters) = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
+    let includes_incidents = match parameters.iter().find(|(name, _)| name == "incidents") {
+        Some((name, value)) => state::parse_bool(name, value).map_err(ApiError::bad_request)?,
+        None => false,
+    };
+    let tenants = request_tenants(&headers)?;
     let alerting_only = [("type".to_owned(), "alert".to_owned())];
-    let listing =
-        state::collect_groups(&context, &request_tenants(&headers)?, &alerting_only, &headers).await?;
-    Ok(success_response(&json!({ "alerts": state::render_alerts(&listing.groups) }), &listing.warnings))
+    let listing = state::collect_groups(&context, &tenants, &alerting_only, &headers).await?;
+    let mut alerts = state::render_alerts(&listing.groups);
+    if includes_incidents {
+        let tenants: Vec<Tenant> = tenants.into_iter().collect();
+        add_incidents(&enricher, &tenants, &mut alerts, tricord_runtime::now_ms()).await;
+    }
+    Ok(success_response(&json!({ "alerts": alerts }), &listing.warnings))
 }
 
 async fn list_alertmanagers(State(context): State<Arc<RulerContext>>) -> Response {

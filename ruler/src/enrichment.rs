@@ -7,6 +7,7 @@
 //! No alert waits for root cause analysis. Incident labels are fixed with the first notification, so the
 //! analysis for an alert with a `for` duration starts while the alert is still pending.
 
+mod alert_scope;
 mod enriched_alert;
 mod enricher;
 mod hints;
@@ -26,6 +27,7 @@ use tricord_rules::{AlertState, EvaluationSettings, GroupState};
 
 use crate::evaluation::GroupEvaluator;
 use crate::incidents::{AlertIdentity, Incident, ResolvedService, ServiceChange, ServiceId, ServiceTopology};
+pub(crate) use alert_scope::{ActiveAlert, AlertScope};
 use enriched_alert::EnrichedAlert;
 pub(crate) use enricher::AlertEnricher;
 use hints::{HintAnnotations, join_lines};
@@ -49,7 +51,7 @@ const MIN_ANALYSIS_LEAD_MS: i64 = 30_000;
 /// Maximum number of pending alerts per group whose services are analyzed.
 const MAX_PENDING_ALERTS: usize = 1000;
 /// How long a firing alert is analyzed. Afterwards, the default baseline overlaps the incident.
-const ANALYSIS_PERIOD_MS: i64 = 30 * MINUTE_MS;
+pub(crate) const ANALYSIS_PERIOD_MS: i64 = 30 * MINUTE_MS;
 /// How long the result of an analysis describes the current state. This is the length of its window.
 const MAX_ANALYSIS_AGE_MS: i64 = 5 * MINUTE_MS;
 

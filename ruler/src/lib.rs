@@ -97,7 +97,7 @@ impl Ruler {
     /// Returns the routes `/rules`, `/alerts` and `/alertmanagers`, relative to `/api/v1` of the Prometheus
     /// API.
     pub fn state_routes(&self) -> Router {
-        api::state_routes(self.context.clone())
+        api::state_routes(self.context.clone(), self.enricher.clone())
     }
 
     /// Returns the routes that list and change rule groups, relative to the `…/rules` prefix.

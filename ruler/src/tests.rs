@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use serde_json::json;
 use tricord_alertmanager::{AlertSender, Notification, QueueOptions};
 use tricord_model::{Labels, Sample, SeriesPoints, Tenant};
 use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
@@ -404,6 +405,34 @@ async fn ranking_for_a_pending_alert_decides_the_incident() {
     let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("mail", "symptom"));
     assert_eq!(annotations["incident_evidence"], "mail is slow");
+}
+
+#[tokio::test]
+async fn listed_alerts_get_their_service_and_current_incident() {
+    let service = ServiceAnnotations {
+        service: "shop".to_owned(),
+        owner: "Shop team".to_owned(),
+        ..ServiceAnnotations::default()
+    };
+    let (ruler, backend, ..) =
+        ruler_with(&Config { services: vec![service], ..Config::default() }, DOWN_ALERT_GROUP);
+    let tenants = [Tenant::default()];
+    let active_at = tricord_model::format_timestamp(now_ms());
+    let mut alerts = [
+        json!({ "labels": { "alertname": "Down", "job": "shop" }, "annotations": {}, "activeAt": active_at }),
+        json!({ "labels": { "alertname": "Watchdog" }, "annotations": {}, "activeAt": active_at }),
+    ];
+    api::add_incidents(&ruler.enricher, &tenants, &mut alerts, now_ms()).await;
+    assert_eq!(alerts[0]["service"], json!({ "service": "shop" }));
+    assert_eq!(alerts[0]["annotations"], json!({ "owner": "Shop team" }));
+    assert_eq!(alerts[0]["incident"]["cause"], json!({ "service": "bank" }));
+    assert_eq!(alerts[0]["incident"]["role"], "symptom");
+    assert_eq!(alerts[1]["incident"], json!({ "id": "Watchdog" }));
+    assert!(alerts[1]["service"].is_null());
+    // The first request starts an analysis, and a later request uses its result.
+    eventually("the analysis", || backend.has_ranked.load(Ordering::Relaxed)).await;
+    api::add_incidents(&ruler.enricher, &tenants, &mut alerts, now_ms()).await;
+    assert_eq!(alerts[0]["incident"]["id"], "mail");
 }
 
 #[tokio::test]

@@ -86,6 +86,8 @@ pub(super) struct RulesFilter {
     excludes_alerts: bool,
     /// Whether to add each group's `phase` and `queryOffset`. This is a Tricord extension.
     includes_schedule: bool,
+    /// Whether to add each rule's `language`. This is a Tricord extension.
+    includes_language: bool,
     limit: usize,
     next_token: String,
 }
@@ -123,6 +125,10 @@ impl RulesFilter {
                 }
                 "schedule" => {
                     filter.includes_schedule = parse_bool(name, value)?;
+                    continue;
+                }
+                "language" => {
+                    filter.includes_language = parse_bool(name, value)?;
                     continue;
                 }
                 "group_limit" => {
@@ -232,6 +238,9 @@ impl RulesFilter {
             "lastEvaluation": last_evaluation_time(&stats),
             "type": if rule.alerting().is_some() { "alerting" } else { "recording" },
         });
+        if self.includes_language {
+            rendered["language"] = json!(rule.expression.language().as_str());
+        }
         if let Some(error) = error {
             rendered["lastError"] = json!(error);
         }
@@ -287,7 +296,7 @@ fn render_alert((labels, alert): (&Labels, &Alert)) -> Value {
     rendered
 }
 
-fn parse_bool(name: &str, value: &str) -> Result<bool, String> {
+pub(super) fn parse_bool(name: &str, value: &str) -> Result<bool, String> {
     match value {
         "true" | "1" | "t" => Ok(true),
         "false" | "0" | "f" | "" => Ok(false),
@@ -383,6 +392,12 @@ mod tests {
         let phase = group["phase"].as_f64().unwrap();
         assert!((0.0..30.0).contains(&phase) && group["queryOffset"] == 5, "{group}");
         assert!(request("").unwrap()["groups"][0]["phase"].is_null());
+    }
+
+    #[test]
+    fn language_is_included_only_on_request() {
+        assert_eq!(request("language=true").unwrap()["groups"][0]["rules"][0]["language"], "promql");
+        assert!(request("").unwrap()["groups"][0]["rules"][0]["language"].is_null());
     }
 
     #[test]

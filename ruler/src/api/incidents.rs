@@ -1,0 +1,61 @@
+//! Adds the service and the incident to the alerts of `GET /api/v1/alerts?incidents=true`.
+
+use serde_json::{Map, Value, json};
+use tricord_model::{Labels, Tenant, format_timestamp};
+
+use crate::enrichment::{ANALYSIS_PERIOD_MS, ActiveAlert, AlertEnricher, AlertScope};
+use crate::incidents::ServiceId;
+
+/// Extends rendered alerts, which may come from a peer.
+pub(crate) async fn add_incidents(
+    enricher: &AlertEnricher,
+    tenants: &[Tenant],
+    alerts: &mut [Value],
+    now_ms: i64,
+) {
+    // RFC 3339 timestamps in UTC sort chronologically, to within a second.
+    let recent_since = format_timestamp(now_ms.saturating_sub(ANALYSIS_PERIOD_MS));
+    let active: Vec<ActiveAlert> = alerts.iter().map(|alert| parse_alert(alert, &recent_since)).collect();
+    let scopes = enricher.find_scopes(tenants, &active, now_ms).await;
+    for (alert, scope) in alerts.iter_mut().zip(scopes) {
+        if let Some(alert) = alert.as_object_mut() {
+            add_scope(alert, scope);
+        }
+    }
+}
+
+fn parse_alert(alert: &Value, recent_since: &str) -> ActiveAlert {
+    let labels = alert["labels"].as_object().into_iter().flatten();
+    let pairs = labels.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)));
+    ActiveAlert {
+        labels: Labels::from_pairs(pairs),
+        is_recent: alert["activeAt"].as_str().is_some_and(|active_at| active_at >= recent_since),
+    }
+}
+
+fn add_scope(alert: &mut Map<String, Value>, AlertScope { service, incident, annotations }: AlertScope) {
+    if let Some(existing) = alert.get_mut("annotations").and_then(Value::as_object_mut) {
+        for (name, text) in annotations {
+            existing.entry(name).or_insert(Value::String(text));
+        }
+    }
+    if let Some(service) = service {
+        alert.insert("service".to_owned(), render_service(&service));
+    }
+    let mut rendered = json!({ "id": incident.id });
+    if let Some(role) = incident.role {
+        rendered["role"] = json!(role.as_str());
+    }
+    if let Some(cause) = incident.cause {
+        rendered["cause"] = render_service(&cause.service.selector);
+        rendered["evidence"] = json!(cause.evidence);
+    }
+    alert.insert("incident".to_owned(), rendered);
+}
+
+/// Renders a service as the correlation APIs do, without the empty fields.
+fn render_service(id: &ServiceId) -> Value {
+    let fields = [("service", &id.name), ("namespace", &id.namespace), ("environment", &id.environment)];
+    let known = fields.into_iter().filter(|(_, value)| !value.is_empty());
+    Value::Object(known.map(|(name, value)| (name.to_owned(), json!(value))).collect())
+}
