@@ -1,0 +1,16 @@
+// Runs the walks that need `tricord demo`. They share one demo, because starting it takes several seconds.
+
+import { after } from "node:test";
+import { closeBrowser } from "./support/browser";
+import { startDemo, type TestServer } from "./support/server";
+
+const WALKS: readonly ((server: TestServer) => void)[] = [
+  // Each module in walks/demo exports a function that registers its tests.
+];
+
+const server = await startDemo();
+after(async () => {
+  await closeBrowser();
+  await server.stop();
+});
+for (const register of WALKS) register(server);
