@@ -22,12 +22,12 @@ export interface ApiQuery<T> {
   retry(): void;
 }
 
-/** Sends `request`, unless it is undefined, and sends it again on every refresh. */
-export function useApi<T>(request: ApiRequest | undefined): ApiQuery<T> {
+/** Sends `request`, unless it is undefined, and sends it again on every refresh. `load` reads the response. */
+export function useApi<T>(request: ApiRequest | undefined, load = fetchApi<T>): ApiQuery<T> {
   const tenant = useTenant();
   const query = useQuery({
     queryKey: [tenant, request, useRefreshTimeMs()],
-    queryFn: ({ signal }) => fetchApi<T>(request as ApiRequest, { tenant, signal }),
+    queryFn: ({ signal }) => load(request as ApiRequest, { tenant, signal }),
     enabled: request !== undefined,
     placeholderData: keepPreviousData,
     // Comparing a large response with the previous one costs more than rendering it.
