@@ -1,0 +1,102 @@
+// The rules and alerts of the ruler, and the grouping of alerts into incidents.
+
+import type { Labels } from "../lib/format";
+import type { ServiceId } from "./catalog";
+import type { ApiRequest } from "./client";
+import type { QueryLanguage } from "./series";
+
+export type AlertState = "firing" | "pending";
+
+export interface Alert {
+  labels: Labels;
+  annotations: Labels;
+  state: AlertState;
+  /** When the alert's condition became true, in RFC 3339. */
+  activeAt: string;
+  value: string;
+  /** Present only in the response to `ALERTS_REQUEST`, as is `incident`. */
+  service?: ServiceId;
+  incident?: { id: string; role?: "cause" | "symptom"; cause?: ServiceId; evidence?: string };
+}
+
+export interface AlertsData {
+  alerts: Alert[];
+}
+
+export interface Rule {
+  type: "alerting" | "recording";
+  name: string;
+  query: string;
+  language: QueryLanguage;
+  labels: Labels;
+  annotations?: Labels;
+  health: "ok" | "err" | "unknown";
+  lastError?: string;
+  lastEvaluation: string;
+  /** In seconds. */
+  evaluationTime: number;
+  state?: AlertState | "inactive" | "unknown";
+  alerts?: Alert[] | null;
+}
+
+export interface RulesData {
+  groups: { name: string; file: string; rules: Rule[] }[];
+}
+
+/** The firing alerts that one fault causes. */
+export interface Incident {
+  id: string;
+  cause?: ServiceId;
+  /** The most severe first. */
+  alerts: Alert[];
+}
+
+/** Lists the pending and firing alerts with their services and incidents. */
+export const ALERTS_REQUEST: ApiRequest = { path: "/api/v1/alerts", params: { incidents: "true" } };
+
+const SEVERITIES = ["critical", "page", "error", "warning"];
+
+export function alertName(labels: Labels): string {
+  return labels.alertname ?? "Alert";
+}
+
+/** Returns a string that identifies a label set regardless of its order. */
+export function labelsKey(labels: Labels): string {
+  return JSON.stringify(Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1)));
+}
+
+/** Returns the alert's own description, or else the labels that distinguish it from the rule's other alerts. */
+export function describeAlert({ labels, annotations }: Pick<Alert, "labels" | "annotations">): string {
+  const { alertname: _name, severity: _severity, ...others } = labels;
+  const pairs = Object.entries(others).map(([name, value]) => `${name}=${value}`);
+  return annotations.summary || annotations.description || annotations.message || pairs.join(", ");
+}
+
+function severityRank({ labels }: Alert): number {
+  const index = SEVERITIES.indexOf(labels.severity ?? "");
+  return index < 0 ? SEVERITIES.length : index;
+}
+
+/** Orders firing alerts before pending ones, then by severity, then the newest first. */
+export function compareAlerts(a: Alert, b: Alert): number {
+  return (
+    Number(b.state === "firing") - Number(a.state === "firing") ||
+    severityRank(a) - severityRank(b) ||
+    Date.parse(b.activeAt) - Date.parse(a.activeAt)
+  );
+}
+
+/** Groups the firing alerts. An alert without an environment belongs to every environment. */
+export function groupByIncident(alerts: readonly Alert[], environment = ""): Incident[] {
+  const incidents = new Map<string, Incident>();
+  for (const alert of alerts.filter(({ state }) => state === "firing").sort(compareAlerts)) {
+    if (environment && (alert.service?.environment ?? environment) !== environment) continue;
+    // As in notifications, a rule's own `incident` label takes precedence.
+    const id = alert.labels.incident ?? alert.incident?.id ?? alertName(alert.labels);
+    const incident = incidents.get(id) ?? { id, alerts: [] };
+    incident.cause ??= alert.incident?.cause;
+    incident.alerts.push(alert);
+    incidents.set(id, incident);
+  }
+  return [...incidents.values()];
+}
