@@ -1,10 +1,23 @@
 // A heatmap of counts by time and value.
 
-import type { ReactElement } from "react";
+import { type ReactElement, useMemo } from "react";
 import type { SeriesPoint } from "../api/series";
-import type { ValueFormatter } from "../lib/format";
-import type { TimeRange } from "../lib/time";
+import { resolveColor } from "../lib/colors";
+import { formatNumber, type ValueFormatter } from "../lib/format";
+import { type TimeRange, toDurationLiteral } from "../lib/time";
+import { setTimeRange } from "../state/timeRange";
+import { clamp } from "./axes";
+import { TooltipRow } from "./ChartTooltip";
+import { alignPoints, columnRange, createGrid, type GridCell, type GridValues, valueExtent } from "./grid";
+import { boxStyle, Plot } from "./Plot";
+import type { PlotDrawing } from "./PlotCanvas";
 import type { ChartMarker } from "./TimeChart";
+
+const ROW_LABEL_SPACING = 22;
+/** The height that the time axis, the markers and the color scale take. */
+const FRAME_HEIGHT = 60;
+/** The opacity of the smallest count. The gradient of the color scale in charts.css starts with it too. */
+const MIN_OPACITY = 0.16;
 
 /** One row of cells: the counts of the values above `lower` and up to `upper`. */
 export interface HeatmapRow {
@@ -25,6 +38,7 @@ export interface HeatmapProps {
   rows: readonly HeatmapRow[];
   range: TimeRange;
   stepMs: number;
+  /** The height, including the color scale. */
   height?: number;
   /** Formats the bounds of the rows. */
   formatValue?: ValueFormatter;
@@ -34,6 +48,143 @@ export interface HeatmapProps {
   onSelect?(selection: HeatmapSelection): void;
 }
 
-export function Heatmap({ label, height = 160 }: HeatmapProps): ReactElement {
-  return <div role="img" aria-label={label} style={{ height }} />;
+interface HeatmapDrawing extends PlotDrawing {
+  counts: GridValues[];
+  /** The counts at the ends of the logarithmic color scale. */
+  extent: [low: number, high: number];
+}
+
+function drawHeatmap(
+  rows: readonly HeatmapRow[],
+  range: TimeRange,
+  stepMs: number,
+  height: number,
+  format: ValueFormatter,
+): HeatmapDrawing {
+  const grid = createGrid(rows, range, stepMs, true);
+  const counts = rows.map(({ points }) =>
+    alignPoints(
+      grid,
+      points.filter(([, count]) => count > 0),
+    ),
+  );
+  const [low, high] = valueExtent(counts);
+  const stride = Math.ceil(
+    (rows.length * ROW_LABEL_SPACING) / Math.max(ROW_LABEL_SPACING, height - FRAME_HEIGHT),
+  );
+  const ticks = [...rows.slice(0, 1).map(({ lower }) => lower), ...rows.map(({ upper }) => upper)]
+    .map((bound, value) => ({ value, label: format(bound) }))
+    .filter(({ value }) => value % stride === 0);
+  return {
+    grid,
+    axis: { min: 0, max: Math.max(1, rows.length), ticks },
+    counts,
+    extent: [low, high],
+    drawCells(context, fillCell) {
+      context.fillStyle = resolveColor("--accent");
+      counts.forEach((values, row) => {
+        values.forEach((count, column) => {
+          if (count === null) return;
+          const level = high > low ? Math.log(count / low) / Math.log(high / low) : 1;
+          context.globalAlpha = MIN_OPACITY + (1 - MIN_OPACITY) * level;
+          fillCell(column, row, row + 1);
+        });
+      });
+    },
+  };
+}
+
+/** Returns the edges of the rows of two cells, and of the rows between them. */
+function rowEdges(from: GridCell, to: GridCell): [low: number, high: number] {
+  return [Math.min(from.row, to.row), Math.max(from.row, to.row) + 1];
+}
+
+export function Heatmap(props: HeatmapProps): ReactElement {
+  const { label, rows, stepMs, height = 160, formatValue = formatNumber, selection, onSelect } = props;
+  const { startMs, endMs } = props.range;
+  const drawing = useMemo(
+    () => drawHeatmap(rows, { startMs, endMs }, stepMs, height, formatValue),
+    [rows, startMs, endMs, stepMs, height, formatValue],
+  );
+  function toSelection(from: GridCell, to: GridCell): HeatmapSelection {
+    const [low, high] = rowEdges(from, to);
+    const bounds = { lower: rows[low]?.lower ?? 0, upper: rows[high - 1]?.upper ?? 0 };
+    return { ...columnRange(drawing.grid, from.column, to.column), ...bounds };
+  }
+  function describe(from: GridCell, to: GridCell): ReactElement {
+    const { lower, upper } = toSelection(from, to);
+    const total = drawing.counts
+      .slice(...rowEdges(from, to))
+      .flatMap((values) =>
+        values.slice(Math.min(from.column, to.column), Math.max(from.column, to.column) + 1),
+      )
+      .reduce((sum: number, count) => sum + (count ?? 0), 0);
+    return (
+      <TooltipRow
+        name={`${formatValue(lower)} – ${formatValue(upper)}`}
+        value={formatNumber(total)}
+        isActive
+      />
+    );
+  }
+  const canSelect = onSelect !== undefined && rows.length > 0;
+  return (
+    <div className="chart" style={{ height }}>
+      <Plot
+        label={label}
+        drawing={drawing}
+        markers={props.markers}
+        valueAt={({ row }) => row + 0.5}
+        rowAt={(_, value) => clamp(Math.floor(value), 0, rows.length - 1)}
+        rowAbove={({ row }, offset) => clamp(row + offset, 0, rows.length - 1)}
+        selectedValues={(from, to) => (canSelect || from === to ? rowEdges(from, to) : [0, drawing.axis.max])}
+        onAction={canSelect ? (cell) => onSelect(toSelection(cell, cell)) : undefined}
+        onSelect={(from, to) => (canSelect ? onSelect : setTimeRange)(toSelection(from, to))}
+        renderTooltip={(cursor) =>
+          rows.length > 0 && (canSelect || !cursor.anchor) && describe(cursor.anchor ?? cursor, cursor)
+        }
+      >
+        {selection && <SelectionBox drawing={drawing} rows={rows} selection={selection} />}
+      </Plot>
+      <ColorScale extent={drawing.extent} stepMs={stepMs} />
+    </div>
+  );
+}
+
+function SelectionBox(props: {
+  drawing: PlotDrawing;
+  rows: readonly HeatmapRow[];
+  selection: HeatmapSelection;
+}): ReactElement {
+  const { drawing, rows, selection } = props;
+  // Comparing the middle of each row tolerates bounds that were rounded for a URL or a query.
+  const rowsBelow = (bound: number): number =>
+    rows.filter(({ lower, upper }) => (lower + upper) / 2 <= bound).length;
+  return (
+    <div
+      className="chart-selection"
+      style={boxStyle(drawing, selection, [rowsBelow(selection.lower), rowsBelow(selection.upper)])}
+    />
+  );
+}
+
+function ColorScale({
+  extent: [low, high],
+  stepMs,
+}: {
+  extent: [number, number];
+  stepMs: number;
+}): ReactElement {
+  return (
+    <div className="chart-scale">
+      {low <= high && (
+        <>
+          <span className="truncate">Count per {toDurationLiteral(stepMs)}, log scale</span>
+          <span className="numeric">{formatNumber(low < high ? low : 0)}</span>
+          <span className="chart-gradient" />
+          <span className="numeric">{formatNumber(high)}</span>
+        </>
+      )}
+    </div>
+  );
 }

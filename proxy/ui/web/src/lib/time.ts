@@ -92,7 +92,7 @@ export function isTimeZone(name: string): boolean {
   }
 }
 
-function zoneOffsetMs(timeMs: number, timeZone: string): number {
+export function zoneOffsetMs(timeMs: number, timeZone: string): number {
   const wallClockMs = Date.parse(`${formatDateTime(timeMs, timeZone).replace(" ", "T")}Z`);
   return wallClockMs - Math.floor(timeMs / 1000) * 1000;
 }
