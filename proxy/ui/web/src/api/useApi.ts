@@ -24,9 +24,22 @@ export interface ApiQuery<T> {
 
 /** Sends `request`, unless it is undefined, and sends it again on every refresh. `load` reads the response. */
 export function useApi<T>(request: ApiRequest | undefined, load = fetchApi<T>): ApiQuery<T> {
+  return useRequest(request, load, useRefreshTimeMs());
+}
+
+/** Like `useApi`, but ignores refreshes. Use it for an expensive analysis of a fixed period. */
+export function useApiOnce<T>(request: ApiRequest | undefined): ApiQuery<T> {
+  return useRequest(request, fetchApi<T>, 0);
+}
+
+function useRequest<T>(
+  request: ApiRequest | undefined,
+  load: typeof fetchApi<T>,
+  refreshTimeMs: number,
+): ApiQuery<T> {
   const tenant = useTenant();
   const query = useQuery({
-    queryKey: [tenant, request, useRefreshTimeMs()],
+    queryKey: [tenant, request, refreshTimeMs],
     queryFn: ({ signal }) => load(request as ApiRequest, { tenant, signal }),
     enabled: request !== undefined,
     placeholderData: keepPreviousData,
