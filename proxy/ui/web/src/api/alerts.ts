@@ -35,6 +35,8 @@ export interface Rule {
   lastEvaluation: string;
   /** In seconds. */
   evaluationTime: number;
+  /** The `for` duration, in seconds. */
+  duration?: number;
   state?: AlertState | "inactive" | "unknown";
   alerts?: Alert[] | null;
 }

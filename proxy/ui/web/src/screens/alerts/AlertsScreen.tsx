@@ -1,8 +1,132 @@
-// The alerts screen.
+// The active alerts and all rules, with one filter for both.
 
-import type { ReactElement } from "react";
+import { BellPlus } from "lucide-react";
+import { type ReactElement, useMemo } from "react";
+import { ALERTS_REQUEST, type AlertsData, type RulesData } from "../../api/alerts";
+import { curlSessionFlags, requestUrl } from "../../api/client";
+import { useApi } from "../../api/useApi";
+import { CopyButton } from "../../components/Button";
+import { SearchInput, SegmentedControl } from "../../components/inputs";
+import { QueryPanel } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
+import { EmptyState } from "../../components/status";
+import { quoteShell } from "../../lib/escape";
+import { formatCount } from "../../lib/format";
+import { useIdentity, useTenant } from "../../state/session";
+import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { AlertTable } from "./AlertTable";
+import { filterRows, STATE_FILTERS, toAlertRows, toRuleRows } from "./filter";
+import { RuleDetails, RuleTable } from "./RuleTable";
+import "./AlertsScreen.css";
+
+const RULES_REQUEST = { path: "/api/v1/rules", params: { exclude_alerts: "true", language: "true" } };
+const STATE_LABELS = { all: "All", firing: "Firing", pending: "Pending", error: "Rule errors" };
+const STATE_OPTIONS = STATE_FILTERS.map((value) => ({ value, label: STATE_LABELS[value] }));
+const EXAMPLE_GROUP = `name: availability
+rules:
+- alert: TargetDown
+  expr: up == 0
+  for: 5m`;
+
+function describeCount(shown: number, total: number): string {
+  return total === 0
+    ? ""
+    : shown === total
+      ? formatCount(total)
+      : `${formatCount(shown)} of ${formatCount(total)}`;
+}
 
 export default function AlertsScreen(): ReactElement {
-  return <Screen title="Alerts">{null}</Screen>;
+  const [text, state, ruleKey] = [
+    useParam("filter"),
+    useChoiceParam("state", STATE_FILTERS),
+    useParam("rule"),
+  ];
+  const [alertsQuery, rulesQuery] = [useApi<AlertsData>(ALERTS_REQUEST), useApi<RulesData>(RULES_REQUEST)];
+  const [alertList, groups] = [alertsQuery.response?.data.alerts, rulesQuery.response?.data.groups];
+  const allAlerts = useMemo(() => toAlertRows(alertList ?? []), [alertList]);
+  const allRules = useMemo(() => toRuleRows(groups ?? []), [groups]);
+  const alerts = useMemo(() => filterRows(allAlerts, text, state), [allAlerts, text, state]);
+  const rules = useMemo(() => filterRows(allRules, text, state), [allRules, text, state]);
+  const selectedRule = allRules.find(({ key }) => key === ruleKey);
+  const hasNoRules = groups?.length === 0;
+  return (
+    <Screen title="Alerts">
+      {!hasNoRules && (
+        <div className="alerts-filters row wrap">
+          <SearchInput
+            label="Filter by name, label or expression"
+            value={text}
+            onChange={(filter) => setParams({ filter }, { replace: true })}
+          />
+          <SegmentedControl
+            label="State"
+            options={STATE_OPTIONS}
+            value={state}
+            onChange={(value) => setParams({ state: value === "all" ? undefined : value })}
+          />
+        </div>
+      )}
+      {!hasNoRules && state !== "error" && (
+        <QueryPanel
+          title="Active alerts"
+          note={describeCount(alerts.length, allAlerts.length)}
+          query={alertsQuery}
+          skeletonHeight={72}
+          isFlush
+        >
+          {() =>
+            alerts.length > 0 ? (
+              <AlertTable alerts={alerts} />
+            ) : (
+              <EmptyState
+                title={allAlerts.length > 0 ? "No alerts match" : "No alerts are firing or pending"}
+              />
+            )
+          }
+        </QueryPanel>
+      )}
+      <QueryPanel
+        title="Rules"
+        note={describeCount(rules.length, allRules.length)}
+        query={rulesQuery}
+        className="fill"
+        isFlush
+      >
+        {() => {
+          if (hasNoRules) return <NoRules />;
+          return rules.length > 0 ? <RuleTable rules={rules} /> : <EmptyState title="No rules match" />;
+        }}
+      </QueryPanel>
+      {selectedRule && <RuleDetails rule={selectedRule} />}
+    </Screen>
+  );
+}
+
+function NoRules(): ReactElement {
+  const [tenant, { features }] = [useTenant(), useIdentity()];
+  if (!features.rules) {
+    return <EmptyState title="Rules are unavailable">This server runs without a ruler.</EmptyState>;
+  }
+  const url = quoteShell(requestUrl({ path: "/prometheus/config/v1/rules/example" }));
+  const command = [
+    `curl ${url}`,
+    ...curlSessionFlags(tenant),
+    `--data-binary ${quoteShell(EXAMPLE_GROUP)}`,
+  ].join(" \\\n  ");
+  return (
+    <EmptyState
+      icon={BellPlus}
+      title="No rules yet"
+      action={
+        <div className="alerts-example">
+          <pre className="alerts-code">{command}</pre>
+          <CopyButton label="Copy command" getText={() => command} />
+        </div>
+      }
+    >
+      Load Prometheus rule files with <code>--rule-files</code>, or add a rule group through the API, which
+      needs the admin permission.
+    </EmptyState>
+  );
 }

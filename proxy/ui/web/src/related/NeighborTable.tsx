@@ -1,0 +1,73 @@
+// The amount of related data for each relation and signal. Each count links to its query.
+
+import type { ReactElement } from "react";
+import type { Signal } from "../api/catalog";
+import { Link } from "../components/Link";
+import { formatCount, NO_VALUE, pluralize } from "../lib/format";
+import { suggestedQueryHref } from "../state/links";
+import { groupNeighbors, type Neighbor, type Relation } from "./report";
+
+const RELATION_LABELS: Record<Relation, string> = {
+  id: "Same ID",
+  trace: "Trace",
+  instance: "Instance",
+  pod: "Pod",
+  service: "Service",
+  node: "Node",
+  callee: "Callee",
+  caller: "Caller",
+};
+
+const COLUMNS: readonly { signal: Signal; header: string }[] = [
+  { signal: "logs", header: "Log lines" },
+  { signal: "traces", header: "Spans" },
+  { signal: "metrics", header: "Series" },
+];
+
+export function NeighborTable({ neighbors }: { neighbors: readonly Neighbor[] }): ReactElement {
+  return (
+    <table className="related-neighbors" aria-label="Related data">
+      <thead>
+        <tr className="secondary">
+          <th>Relation</th>
+          {COLUMNS.map(({ header }) => (
+            <th key={header} className="numeric">
+              {header}
+            </th>
+          ))}
+        </tr>
+      </thead>
+      <tbody>
+        {groupNeighbors(neighbors).map(({ relation, target, neighbors }) => (
+          <tr key={`${relation}/${target}`}>
+            <th scope="row" className="truncate" title={target}>
+              <span className="related-relation secondary">{RELATION_LABELS[relation]}</span> {target}
+            </th>
+            {COLUMNS.map(({ signal, header }) => {
+              const matches = neighbors.filter((neighbor) => neighbor.signal === signal);
+              return (
+                <td key={signal} className="numeric">
+                  {matches.length === 0 && <span className="secondary">{NO_VALUE}</span>}
+                  {matches.map((neighbor) => (
+                    <NeighborLink key={neighbor.query} neighbor={neighbor} noun={header.toLowerCase()} />
+                  ))}
+                </td>
+              );
+            })}
+          </tr>
+        ))}
+      </tbody>
+    </table>
+  );
+}
+
+function NeighborLink({ neighbor, noun }: { neighbor: Neighbor; noun: string }): ReactElement {
+  const { count, errors, target, query } = neighbor;
+  return (
+    <Link href={() => suggestedQueryHref(neighbor)} title={query}>
+      {errors !== undefined && <span className="secondary text-error">{pluralize(errors, "error")} in </span>}
+      {formatCount(count)}
+      <span className="visually-hidden">{` ${noun} of ${target}`}</span>
+    </Link>
+  );
+}

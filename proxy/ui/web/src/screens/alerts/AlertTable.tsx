@@ -1,0 +1,98 @@
+// The table of pending and firing alerts.
+
+import { Network } from "lucide-react";
+import type { ReactElement } from "react";
+import { alertName, describeAlert } from "../../api/alerts";
+import { parseSampleValue } from "../../api/series";
+import { IconButton } from "../../components/Button";
+import { DataTable, type TableColumn } from "../../components/DataTable";
+import { Link } from "../../components/Link";
+import { ServiceName } from "../../components/status";
+import { formatLabels, formatNumber, NO_VALUE } from "../../lib/format";
+import { formatElapsed } from "../../lib/time";
+import { openRelated } from "../../related/relatedLink";
+import { investigateAlertHref } from "../../state/links";
+import { openHref } from "../../state/url";
+import { AlertBadge } from "./AlertBadge";
+import type { AlertRow } from "./filter";
+
+const MAX_HEIGHT = 13 * 28;
+
+function serviceColumn(header: string, name: (alert: AlertRow) => string | undefined): TableColumn<AlertRow> {
+  function render(alert: AlertRow): ReactElement | string {
+    const service = name(alert);
+    return service ? <ServiceName name={service} /> : NO_VALUE;
+  }
+  return { header, width: "minmax(88px, 1fr)", render, sortValue: name, isOptional: true };
+}
+
+const COLUMNS: readonly TableColumn<AlertRow>[] = [
+  {
+    header: "State",
+    width: "84px",
+    render: ({ state }) => <AlertBadge state={state} />,
+    sortValue: ({ state }) => state,
+  },
+  {
+    header: "Alert",
+    width: "minmax(96px, 2fr)",
+    render: ({ labels }) => (
+      <Link href={() => investigateAlertHref(labels)} title={formatLabels(labels)} tabIndex={-1}>
+        {alertName(labels)}
+      </Link>
+    ),
+    sortValue: ({ labels }) => alertName(labels),
+  },
+  { header: "Summary", width: "minmax(96px, 3fr)", render: describeAlert, isOptional: true },
+  {
+    header: "Severity",
+    width: "64px",
+    render: ({ labels }) => labels.severity ?? NO_VALUE,
+    sortValue: ({ labels }) => labels.severity,
+    isOptional: true,
+  },
+  serviceColumn("Service", ({ service }) => service?.service),
+  serviceColumn("Likely cause", ({ incident }) => incident?.cause?.service),
+  {
+    header: "Value",
+    width: "64px",
+    render: ({ value }) => formatNumber(parseSampleValue(value)),
+    sortValue: ({ value }) => parseSampleValue(value),
+    isNumeric: true,
+    isOptional: true,
+  },
+  {
+    header: "Active for",
+    width: "68px",
+    render: ({ activeAt }) => formatElapsed(Date.now() - Date.parse(activeAt)),
+    sortValue: ({ activeAt }) => -Date.parse(activeAt),
+    isNumeric: true,
+  },
+  {
+    header: "Related",
+    width: "48px",
+    render: ({ labels }) => (
+      <IconButton
+        icon={Network}
+        label={`Related to ${alertName(labels)}`}
+        isSmall
+        onPress={() => openRelated({ alert: labels })}
+      />
+    ),
+    isNumeric: true,
+  },
+];
+
+export function AlertTable({ alerts }: { alerts: readonly AlertRow[] }): ReactElement {
+  return (
+    <DataTable
+      label="Active alerts"
+      columns={COLUMNS}
+      rows={alerts}
+      rowKey={({ key }) => key}
+      sortParam="alertSort"
+      maxHeight={MAX_HEIGHT}
+      onRowAction={({ labels }) => openHref(investigateAlertHref(labels))}
+    />
+  );
+}

@@ -1,0 +1,135 @@
+// The table of rules, and the details of the selected rule.
+
+import { CircleAlert } from "lucide-react";
+import type { ReactElement } from "react";
+import { LANGUAGE_SCREENS } from "../../api/series";
+import { DataTable, type TableColumn } from "../../components/DataTable";
+import { Link } from "../../components/Link";
+import { PropertyList } from "../../components/PropertyList";
+import { SidePanel } from "../../components/SidePanel";
+import { Badge, Notice } from "../../components/status";
+import { clip, formatOptional, formatSeconds } from "../../lib/format";
+import { formatElapsed } from "../../lib/time";
+import { screenHref, setParams, useParam } from "../../state/url";
+import { AlertBadge } from "./AlertBadge";
+import type { RuleRow } from "./filter";
+
+const MAX_CELL_LENGTH = 300;
+
+function expressionHref({ language = "promql", query }: RuleRow): string {
+  return screenHref(LANGUAGE_SCREENS[language], { q: query });
+}
+
+/** Returns undefined for a rule that has never been evaluated, whose timestamp is in the year 1. */
+function evaluationAgeMs({ lastEvaluation }: RuleRow): number | undefined {
+  const timeMs = Date.parse(lastEvaluation);
+  return timeMs > 0 ? Date.now() - timeMs : undefined;
+}
+
+function RuleState({ rule: { health, state } }: { rule: RuleRow }): ReactElement {
+  if (health === "err") {
+    return (
+      <Badge tone="error" icon={CircleAlert}>
+        Error
+      </Badge>
+    );
+  }
+  if (state === "firing" || state === "pending") return <AlertBadge state={state} />;
+  return <Badge>{health === "ok" ? "OK" : "Unknown"}</Badge>;
+}
+
+const COLUMNS: readonly TableColumn<RuleRow>[] = [
+  { header: "State", width: "84px", render: (rule) => <RuleState rule={rule} /> },
+  { header: "Rule", width: "minmax(96px, 2fr)", render: ({ name }) => name, sortValue: ({ name }) => name },
+  {
+    header: "Expression or error",
+    width: "minmax(96px, 4fr)",
+    render: (rule) =>
+      rule.lastError ? (
+        <span className="text-error">{clip(rule.lastError, MAX_CELL_LENGTH)}</span>
+      ) : (
+        <Link className="alerts-expression mono" href={() => expressionHref(rule)} tabIndex={-1}>
+          {clip(rule.query, MAX_CELL_LENGTH)}
+        </Link>
+      ),
+  },
+  {
+    header: "Type",
+    width: "64px",
+    render: ({ type }) => type,
+    sortValue: ({ type }) => type,
+    isOptional: true,
+  },
+  {
+    header: "Group",
+    width: "minmax(80px, 1fr)",
+    render: ({ group }) => group,
+    sortValue: ({ group }) => group,
+    isOptional: true,
+  },
+  {
+    header: "Evaluated",
+    width: "80px",
+    render: (rule) => formatOptional(evaluationAgeMs(rule), (ageMs) => `${formatElapsed(ageMs)} ago`),
+    sortValue: evaluationAgeMs,
+    isNumeric: true,
+    isOptional: true,
+  },
+  {
+    header: "Duration",
+    width: "68px",
+    render: ({ evaluationTime }) => formatOptional(evaluationTime || undefined, formatSeconds),
+    sortValue: ({ evaluationTime }) => evaluationTime,
+    isNumeric: true,
+    isOptional: true,
+  },
+];
+
+export function RuleTable({ rules }: { rules: readonly RuleRow[] }): ReactElement {
+  const selectedKey = useParam("rule");
+  return (
+    <DataTable
+      label="Rules"
+      columns={COLUMNS}
+      rows={rules}
+      rowKey={({ key }) => key}
+      sortParam="ruleSort"
+      isRowSelected={({ key }) => key === selectedKey}
+      onRowAction={({ key }) => setParams({ rule: key, related: undefined })}
+    />
+  );
+}
+
+export function RuleDetails({ rule }: { rule: RuleRow }): ReactElement {
+  const { type, file, group, duration, labels, annotations = {} } = rule;
+  const sections = {
+    Definition: { type, file, group, ...(duration && { for: formatSeconds(duration) }) },
+    Labels: labels,
+    Annotations: annotations,
+  };
+  return (
+    <SidePanel
+      label="Rule"
+      title={rule.name}
+      actions={<RuleState rule={rule} />}
+      onClose={() => setParams({ rule: undefined })}
+    >
+      {rule.lastError && <Notice tone="error">{rule.lastError}</Notice>}
+      <section className="alerts-section">
+        <div className="row">
+          <h3 className="fill">Expression</h3>
+          <Link href={() => expressionHref(rule)}>Open query</Link>
+        </div>
+        <pre className="alerts-code">{rule.query}</pre>
+      </section>
+      {Object.entries(sections)
+        .filter(([, properties]) => Object.keys(properties).length > 0)
+        .map(([title, properties]) => (
+          <section key={title} className="alerts-section">
+            <h3>{title}</h3>
+            <PropertyList properties={Object.entries(properties)} />
+          </section>
+        ))}
+    </SidePanel>
+  );
+}
