@@ -14,11 +14,14 @@ interface PropertyListProps {
   properties: readonly (readonly [name: string, value: string])[];
   /** Adds buttons that include or exclude a value. */
   onFilter?(name: string, value: string, isExcluded: boolean): void;
+  /** Restricts the filter buttons to some properties. */
+  canFilter?(name: string): boolean;
   /** Returns a replacement for the text of a value, such as a link, or undefined. */
   renderValue?(name: string, value: string): ReactNode;
 }
 
-export function PropertyList({ properties, onFilter, renderValue }: PropertyListProps): ReactElement {
+export function PropertyList(props: PropertyListProps): ReactElement {
+  const { properties, onFilter, canFilter, renderValue } = props;
   return (
     <dl className="property-list mono">
       {properties.map(([name, value]) => (
@@ -28,7 +31,7 @@ export function PropertyList({ properties, onFilter, renderValue }: PropertyList
             {renderValue?.(name, value) ??
               (toHttpUrl(value) ? <ExternalLink url={value} /> : clip(value, MAX_VALUE_LENGTH))}
             <span className="property-actions">
-              {onFilter && (
+              {onFilter && canFilter?.(name) !== false && (
                 <FilterButtons subject={name} onFilter={(isExcluded) => onFilter(name, value, isExcluded)} />
               )}
               <CopyButton label={`Copy ${name}`} getText={() => value} isIconOnly isSmall />
