@@ -1,8 +1,103 @@
-// The trace screen.
+// The trace screen: loads a trace and its analysis, or asks for a trace ID.
 
-import type { ReactElement } from "react";
+import { ChartNoAxesGantt, type LucideIcon } from "lucide-react";
+import { type ReactElement, type ReactNode, useState } from "react";
+import { ApiError, type ApiRequest, type ApiResponse, fetchApi, type RequestOptions } from "../../api/client";
+import { useApi } from "../../api/useApi";
+import { Button } from "../../components/Button";
+import { SearchInput } from "../../components/inputs";
+import { Link } from "../../components/Link";
+import { QueryPanel } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
+import { EmptyState } from "../../components/status";
+import { traceHref } from "../../state/links";
+import { refresh } from "../../state/timeRange";
+import { openHref, screenHref, useParam } from "../../state/url";
+import { ANALYSIS_LIMIT, type TraceAnalysis } from "./analysis";
+import { normalizeTraceId, type OtlpTrace } from "./otlp";
+import { TraceView } from "./TraceView";
+import "./TraceScreen.css";
 
 export default function TraceScreen(): ReactElement {
-  return <Screen title="Trace">{null}</Screen>;
+  const text = useParam("id");
+  const id = normalizeTraceId(text);
+  // The key discards the previous trace, so that it is never combined with the analysis of the next one.
+  if (id) return <TraceLoader key={id} id={id} />;
+  return text ? (
+    <TraceIdPrompt key={text} title="Invalid trace ID">
+      A trace ID has up to 32 hexadecimal digits, and not all of them are zero.
+    </TraceIdPrompt>
+  ) : (
+    <TraceIdPrompt title="Open a trace" icon={ChartNoAxesGantt}>
+      Paste a trace ID from a log line or a response header.
+    </TraceIdPrompt>
+  );
+}
+
+/** Drops the warnings that the legend (long lists) or the trace's own response (omitted spans) already shows. */
+async function fetchAnalysis(
+  request: ApiRequest,
+  options: RequestOptions,
+): Promise<ApiResponse<TraceAnalysis>> {
+  const response = await fetchApi<TraceAnalysis>(request, options);
+  return { ...response, warnings: response.warnings.filter((text) => /shard/i.test(text)) };
+}
+
+function TraceLoader({ id }: { id: string }): ReactElement {
+  const spans = useApi<OtlpTrace>({ path: `/tempo/api/traces/${id}` });
+  const analysis = useApi(
+    { path: `/api/v1/traces/${id}/analysis`, params: { limit: ANALYSIS_LIMIT } },
+    fetchAnalysis,
+  );
+  if (spans.error instanceof ApiError && spans.error.status === 404) {
+    return (
+      <TraceIdPrompt title="Trace not found">
+        Its spans may not have arrived yet, may have been dropped by sampling or retention, or may belong to
+        another tenant.
+      </TraceIdPrompt>
+    );
+  }
+  // The analysis moves spans and chooses the selected one, so the waterfall waits for it.
+  if (spans.response && (analysis.response || analysis.error)) {
+    return <TraceView id={id} otlp={spans.response.data} spansQuery={spans} analysisQuery={analysis} />;
+  }
+  return (
+    <Screen title="Trace">
+      <QueryPanel
+        title="Spans"
+        query={{ ...spans, response: undefined, isLoading: !spans.error }}
+        supportingQueries={[analysis]}
+        skeletonHeight={480}
+      >
+        {() => null}
+      </QueryPanel>
+    </Screen>
+  );
+}
+
+function TraceIdPrompt(props: { title: string; icon?: LucideIcon; children: ReactNode }): ReactElement {
+  const [text, setText] = useState(useParam("id"));
+  function open(): void {
+    openHref(traceHref(text.trim()));
+    // Submitting the same ID again checks whether the trace has arrived.
+    refresh();
+  }
+  const form = (
+    <>
+      <SearchInput label="Trace ID" value={text} onChange={setText} onSubmit={open} />
+      <Button variant="primary" onPress={open}>
+        Open
+      </Button>
+      <Link className="button default" href={() => screenHref("traces")}>
+        Search traces
+      </Link>
+    </>
+  );
+  return (
+    <Screen title="Trace">
+      <div className="panel fill trace-prompt">
+        <EmptyState {...props} action={form} />
+      </div>
+    </Screen>
+  );
 }

@@ -1,0 +1,51 @@
+// Explains the marks that occur in the waterfall.
+
+import { CircleAlert, ClockAlert } from "lucide-react";
+import { memo, type ReactElement } from "react";
+import { formatCount } from "../../lib/format";
+import { ANALYSIS_LIMIT } from "./analysis";
+import { findNetworkGaps } from "./timeline";
+import type { Interval, Span, Trace } from "./trace";
+
+interface LegendProps {
+  trace: Trace;
+  criticalPath: ReadonlyMap<Span, Interval[]>;
+}
+
+export const Legend = memo(function Legend({ trace: { spans }, criticalPath }: LegendProps): ReactElement {
+  const pathLimit = criticalPath.size < ANALYSIS_LIMIT ? "" : ` (top ${formatCount(ANALYSIS_LIMIT)} spans)`;
+  return (
+    <ul className="trace-legend secondary" aria-label="Legend">
+      {criticalPath.size > 0 && (
+        <li>
+          <span className="trace-critical" />
+          Critical path: determines the duration{pathLimit}
+        </li>
+      )}
+      {spans.some((span) => findNetworkGaps(span).length > 0) && (
+        <li>
+          <span className="trace-gap" />
+          Network gap: request or response in transit
+        </li>
+      )}
+      {spans.some(({ isFailed }) => isFailed) && (
+        <li>
+          <CircleAlert className="text-error" />
+          Failed
+        </li>
+      )}
+      {spans.some(({ otlp }) => !otlp) && (
+        <li>
+          <span className="trace-missing" />
+          Missing span: position estimated
+        </li>
+      )}
+      {spans.some(({ shiftNs }) => shiftNs !== 0) && (
+        <li>
+          <ClockAlert className="text-warning" />
+          Moved to correct clock skew
+        </li>
+      )}
+    </ul>
+  );
+});

@@ -1,0 +1,81 @@
+// The totals of a trace, and the findings of its analysis.
+
+import { CircleAlert, Timer, TriangleAlert } from "lucide-react";
+import { type ReactElement, useMemo } from "react";
+import { CopyButton } from "../../components/Button";
+import { Link } from "../../components/Link";
+import { Badge, ServiceName } from "../../components/status";
+import { pluralize } from "../../lib/format";
+import { formatDateTime, nanosToMs } from "../../lib/time";
+import { useTimeZone } from "../../state/timeRange";
+import { currentHref } from "../../state/url";
+import { formatNanos, listFindings, type TraceAnalysis } from "./analysis";
+import type { Trace } from "./trace";
+
+const FINDING_ICONS = { error: CircleAlert, warning: TriangleAlert, neutral: Timer };
+
+function count({ spans }: Trace): { spans: number; services: number; errors: number } {
+  const received = spans.filter(({ otlp }) => otlp);
+  return {
+    spans: received.length,
+    services: new Set(received.map(({ service }) => service)).size,
+    errors: received.filter(({ isFailed }) => isFailed).length,
+  };
+}
+
+export function TraceFacts({ id, trace }: { id: string; trace: Trace }): ReactElement {
+  const { spans, services, errors } = useMemo(() => count(trace), [trace]);
+  const timeZone = useTimeZone();
+  return (
+    <>
+      {errors > 0 && (
+        <Badge tone="error" icon={CircleAlert}>
+          {pluralize(errors, "error")}
+        </Badge>
+      )}
+      <ul className="trace-facts">
+        <li>
+          <strong>{formatNanos(trace.durationNs)}</strong>
+        </li>
+        <li>{pluralize(spans, "span")}</li>
+        <li>{pluralize(services, "service")}</li>
+        <li>{formatDateTime(nanosToMs(trace.startUnixNanos), timeZone, true)}</li>
+      </ul>
+      <span className="row">
+        <code className="secondary truncate">{id}</code>
+        <CopyButton label="Copy trace ID" getText={() => id} isIconOnly />
+      </span>
+    </>
+  );
+}
+
+export function Findings(props: { analysis: TraceAnalysis; selectedKey: string | undefined }): ReactElement {
+  const findings = useMemo(() => listFindings(props.analysis), [props.analysis]);
+  return (
+    <ul className="trace-findings" aria-label="Findings">
+      {findings.map(({ title, tone, span, detail }) => {
+        const Icon = FINDING_ICONS[tone];
+        return (
+          <li key={title} className={`tone-${tone}`}>
+            <Link
+              href={() => currentHref({ span: span.span_id, search: "", zoom: "" })}
+              aria-current={span.span_id === props.selectedKey || undefined}
+            >
+              <span className="row">
+                <span className="trace-finding-title row">
+                  <Icon />
+                  {title}
+                </span>
+                {span.service && <ServiceName name={span.service} />}
+                <strong className="truncate">{span.name}</strong>
+              </span>
+              <span className="secondary truncate" title={detail}>
+                {detail}
+              </span>
+            </Link>
+          </li>
+        );
+      })}
+    </ul>
+  );
+}

@@ -1,0 +1,135 @@
+// One row of the waterfall.
+
+import { ChevronDown, ChevronRight, CircleAlert, ClockAlert } from "lucide-react";
+import type { ReactElement } from "react";
+import { summarizeLog } from "../../api/logs";
+import { LogLevelLabel } from "../../components/LogLevel";
+import { Swatch } from "../../components/status";
+import { cssColor, serviceColor } from "../../lib/colors";
+import { formatCount } from "../../lib/format";
+import { formatNanos } from "./analysis";
+import type { LogRow, Row } from "./rows";
+import { findNetworkGaps, mergeIntervals, overlaps, toPercent, toPosition } from "./timeline";
+import { durationNs, type Interval, type Span } from "./trace";
+import type { RowTree } from "./useRowTree";
+
+export const ROW_HEIGHT = 22;
+/** Deeper rows show their depth as a number instead, so that their names stay readable. */
+const MAX_INDENT_DEPTH = 10;
+/** Marks that are closer than this part of the view are drawn as one, which bounds their number. */
+const MIN_GAP_RATIO = 1 / 400;
+
+interface WaterfallRowProps {
+  row: Row;
+  index: number;
+  tree: RowTree;
+  view: Interval;
+  criticalPath: ReadonlyMap<Span, Interval[]>;
+}
+
+export function rowElementId(index: number): string {
+  return `trace-row-${index}`;
+}
+
+export function WaterfallRow(props: WaterfallRowProps): ReactElement {
+  const { row, index, tree } = props;
+  const isExpanded = row.hasChildren ? tree.isExpanded(row) : undefined;
+  const isContext = tree.matches && !tree.matches.has(row);
+  const style = {
+    height: ROW_HEIGHT,
+    "--depth": Math.min(row.depth, MAX_INDENT_DEPTH),
+    "--service": cssColor(serviceColor(row.span.service)),
+  };
+  return (
+    <div
+      id={rowElementId(index)}
+      className={`trace-row ${row.type === "log" ? "" : "trace-columns"} ${isContext ? "trace-context" : ""}`}
+      style={style}
+      role="treeitem"
+      tabIndex={-1}
+      data-index={index}
+      aria-level={row.depth + 1}
+      aria-posinset={row.position}
+      aria-setsize={row.siblingCount}
+      aria-expanded={isExpanded}
+      aria-selected={row === tree.selected}
+    >
+      {row.type === "log" ? (
+        <LogLine row={row} />
+      ) : (
+        <>
+          <SpanName row={row} isExpanded={isExpanded} />
+          <SpanBar {...props} />
+        </>
+      )}
+    </div>
+  );
+}
+
+function LogLine({ row }: { row: LogRow }): ReactElement {
+  const { level, message, details } = summarizeLog(row.record);
+  return (
+    <div className="trace-name trace-log">
+      <span className="trace-chevron" />
+      <LogLevelLabel level={level} />
+      <code className="fill truncate">
+        {message} <span className="secondary">{details}</span>
+      </code>
+      <span className="secondary numeric">at {formatNanos(row.timeNs)}</span>
+    </div>
+  );
+}
+
+function SpanName({ row, isExpanded }: { row: Row; isExpanded: boolean | undefined }): ReactElement {
+  const { service, name, otlp, isFailed, shiftNs } = row.span;
+  const Chevron = isExpanded ? ChevronDown : ChevronRight;
+  // Repeating the parent's service would only take space from the name.
+  const isSameService =
+    row.parent?.span.service === service && row.parent.type === "span" && row.depth <= MAX_INDENT_DEPTH;
+  return (
+    <div className="trace-name" title={`${service} ${name}`}>
+      <span className="trace-chevron">{row.hasChildren && <Chevron />}</span>
+      {row.depth > MAX_INDENT_DEPTH && (
+        <span className="trace-count" title="Depth" aria-hidden>
+          ↳{formatCount(row.depth)}
+        </span>
+      )}
+      {otlp ? <Swatch color={serviceColor(service)} /> : <span className="trace-missing" />}
+      {otlp && (
+        <span className={isSameService ? "visually-hidden" : "trace-service truncate"}>{service}</span>
+      )}
+      <span className={`truncate ${isFailed ? "text-error" : otlp ? "" : "text-warning"}`}>{name}</span>
+      {row.type === "group" && <span className="trace-count">×{formatCount(row.members.length)}</span>}
+      {isFailed && <CircleAlert className="text-error" role="img" aria-label="Failed" />}
+      {shiftNs !== 0 && <ClockAlert className="text-warning" role="img" aria-label="Clock corrected" />}
+    </div>
+  );
+}
+
+function SpanBar({ row, view, criticalPath }: WaterfallRowProps): ReactElement {
+  const { span } = row;
+  const [spans, whole] = row.type === "group" ? [row.members, row.interval] : [[span], span];
+  const critical = spans.flatMap((member) => criticalPath.get(member) ?? []);
+  const barClass = span.otlp ? `trace-bar ${span.isFailed ? "trace-failed" : ""}` : "trace-missing";
+  const direction = whole.endNs < view.startNs ? "← " : whole.startNs > view.endNs ? "→ " : "";
+  return (
+    <div className="trace-track">
+      <Marks className={barClass} intervals={spans} view={view} />
+      {row.type === "span" && <Marks className="trace-gap" intervals={findNetworkGaps(span)} view={view} />}
+      <Marks className="trace-critical" intervals={critical} view={view} />
+      {/* The track has a margin on its right, so the label fits after any bar. */}
+      <span className="trace-duration" style={{ left: `${toPercent(whole.endNs, view)}%` }}>
+        {direction}
+        {formatNanos(durationNs(whole))}
+      </span>
+    </div>
+  );
+}
+
+function Marks(props: { className: string; intervals: readonly Interval[]; view: Interval }): ReactElement[] {
+  const { className, intervals, view } = props;
+  const visible = intervals.filter((interval) => overlaps(interval, view));
+  return mergeIntervals(visible, durationNs(view) * MIN_GAP_RATIO).map((interval) => (
+    <span key={interval.startNs} className={className} style={toPosition(interval, view)} />
+  ));
+}

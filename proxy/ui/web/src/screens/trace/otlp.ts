@@ -1,0 +1,76 @@
+// A trace in OTLP JSON, as `/tempo/api/traces/{id}` returns it. IDs are hex, and 64-bit integers are strings.
+
+export interface OtlpValue {
+  stringValue?: string;
+  boolValue?: boolean;
+  intValue?: string;
+  doubleValue?: number | null;
+  bytesValue?: string;
+  arrayValue?: { values?: OtlpValue[] };
+  kvlistValue?: { values?: OtlpAttribute[] };
+}
+
+export interface OtlpAttribute {
+  key: string;
+  value?: OtlpValue | null;
+}
+
+export interface OtlpEvent {
+  name: string;
+  timeUnixNano: string;
+  attributes?: OtlpAttribute[];
+}
+
+export interface OtlpSpan {
+  spanId: string;
+  parentSpanId?: string;
+  name: string;
+  kind?: number;
+  startTimeUnixNano: string;
+  endTimeUnixNano: string;
+  status?: { code?: number; message?: string };
+  attributes?: OtlpAttribute[];
+  events?: OtlpEvent[];
+  links?: { traceId: string; spanId: string; attributes?: OtlpAttribute[] }[];
+}
+
+export interface OtlpTrace {
+  batches: {
+    resource: { attributes?: OtlpAttribute[] };
+    scopeSpans: { scope?: { name?: string; version?: string }; spans: OtlpSpan[] }[];
+  }[];
+}
+
+export const SPAN_KINDS = ["unspecified", "internal", "server", "client", "producer", "consumer"] as const;
+export const SPAN_STATUSES = ["unset", "ok", "error"] as const;
+
+/** Returns the ID as 32 lowercase hex digits, or undefined if `text` is not a trace ID. */
+export function normalizeTraceId(text: string): string | undefined {
+  const digits = text.trim().toLowerCase();
+  return /^(?!0+$)[\da-f]{1,32}$/.test(digits) ? digits.padStart(32, "0") : undefined;
+}
+
+/** Returns a value that a TraceQL filter can compare exactly, or undefined. */
+export function toScalar(value: OtlpAttribute["value"]): string | number | boolean | undefined {
+  const integer = Number(value?.intValue);
+  if (Number.isSafeInteger(integer)) return integer;
+  return value?.stringValue ?? value?.boolValue ?? value?.doubleValue ?? undefined;
+}
+
+/** Formats a value. Strings get quotes only inside arrays and maps. */
+export function formatValue(value: OtlpAttribute["value"], isNested = false): string {
+  if (value?.arrayValue)
+    return `[${(value.arrayValue.values ?? []).map((item) => formatValue(item, true)).join(", ")}]`;
+  if (value?.kvlistValue) {
+    const pairs = (value.kvlistValue.values ?? []).map(
+      (pair) => `${pair.key}: ${formatValue(pair.value, true)}`,
+    );
+    return `{${pairs.join(", ")}}`;
+  }
+  if (isNested && value?.stringValue !== undefined) return JSON.stringify(value.stringValue);
+  return String(value?.intValue ?? value?.bytesValue ?? toScalar(value) ?? "");
+}
+
+export function findAttribute(attributes: readonly OtlpAttribute[] | undefined, key: string): string {
+  return formatValue(attributes?.find((attribute) => attribute.key === key)?.value);
+}

@@ -1,0 +1,234 @@
+// Tests the span tree, the rows and the timeline.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { LogRecord } from "../../api/logs";
+import { listFindings, type TraceAnalysis } from "./analysis";
+import { formatValue, normalizeTraceId, type OtlpSpan, toScalar } from "./otlp";
+import { buildRows, listVisibleRows, type Row, searchRows } from "./rows";
+import { chooseTicks, findCriticalPath, findNetworkGaps, parseZoom } from "./timeline";
+import { buildTrace, type Interval, type Span, type Trace } from "./trace";
+
+/** 2026-05-01T10:00:00Z, which a number cannot represent to the nanosecond. */
+const BASE_NANOS = 1_777_629_600_000_000_000n;
+const FAILED = { status: { code: 2 } };
+
+type TestSpan = [
+  id: string,
+  parent: string,
+  start?: number,
+  end?: number,
+  rest?: Partial<OtlpSpan> & { service?: string },
+];
+
+function toTrace(spans: readonly TestSpan[], analysis?: TraceAnalysis): Trace {
+  const otlp = spans.map(([spanId, parentSpanId, start = 0, end = 100, rest]) => ({
+    spanId,
+    parentSpanId,
+    name: spanId,
+    service: "shop",
+    startTimeUnixNano: String(BASE_NANOS + BigInt(start)),
+    endTimeUnixNano: String(BASE_NANOS + BigInt(end)),
+    ...rest,
+  }));
+  const batches = [...new Set(otlp.map(({ service }) => service))].map((stringValue) => ({
+    resource: { attributes: [{ key: "service.name", value: { stringValue } }] },
+    scopeSpans: [{ spans: otlp.filter(({ service }) => service === stringValue) }],
+  }));
+  return buildTrace({ batches }, analysis);
+}
+
+function toAnalysis(fields: Partial<TraceAnalysis>): TraceAnalysis {
+  const critical_path = { steps: [], operations: [] };
+  const lists = {
+    error_chain: [],
+    failures: [],
+    call_gaps: [],
+    lost_spans: [],
+    asynchronous: [],
+    clock_shifts: [],
+  };
+  return {
+    duration_ns: 100,
+    root: null,
+    critical_path,
+    own_time: { spans: [] },
+    other_roots: [],
+    ...lists,
+    ...fields,
+  };
+}
+
+function outline(rows: readonly Row[]): string[] {
+  const label = (row: Row): string =>
+    row.type === "log"
+      ? row.record.line
+      : row.span.name + (row.type === "group" ? ` ×${row.members.length}` : "");
+  return rows.map((row) => "-".repeat(row.depth) + label(row));
+}
+
+function toPairs(intervals: readonly Interval[] = []): number[][] {
+  return intervals.map(({ startNs, endNs }) => [startNs, endNs]);
+}
+
+test("times are exact and relative to the earliest span", () => {
+  const trace = toTrace([
+    ["b", "a", 3, 4],
+    ["a", "", 1, 8],
+    ["backward", "a", 6, 2],
+  ]);
+  assert.deepEqual(toPairs(trace.spans), [
+    [0, 7],
+    [2, 3],
+    [5, 5],
+  ]);
+  assert.equal(trace.startUnixNanos, BASE_NANOS + 1n);
+});
+
+test("cycles, duplicate IDs and several roots keep every span", () => {
+  const trace = toTrace([
+    ["a", "b"],
+    ["b", "a"],
+    ["self", "self"],
+    ["c", ""],
+    ["c", "c"],
+  ]);
+  const rows = buildRows(trace, []);
+  assert.deepEqual(outline(rows), ["a", "-b", "self", "c", "-c"]);
+  assert.equal(new Set(rows.map(({ key }) => key)).size, 5);
+});
+
+test("a chain of 50,000 spans is built and searched", () => {
+  const chain = Array.from(
+    { length: 50_000 },
+    (_, index): TestSpan => [`s${index}`, index ? `s${index - 1}` : ""],
+  );
+  const rows = buildRows(toTrace(chain.reverse()), []);
+  assert.equal(rows.at(-1)?.depth, 49_999);
+  assert.equal(searchRows(rows, "s49999").rows.length, 50_000);
+});
+
+test("a missing parent covers its children and is placed where the analysis assumes", () => {
+  const analysis = toAnalysis({ lost_spans: [{ span_id: "lost", assumed_parent_id: "root" }] });
+  const trace = toTrace(
+    [
+      ["root", ""],
+      ["a", "lost", 10, 20],
+      ["b", "lost", 30, 40],
+    ],
+    analysis,
+  );
+  assert.deepEqual(outline(buildRows(trace, [])), ["root", "-Missing span", "--a", "--b"]);
+  assert.deepEqual(toPairs(trace.mainSpan?.children), [[10, 40]]);
+});
+
+test("a clock correction also moves the descendants that the analysis does not list", () => {
+  const analysis = toAnalysis({ asynchronous: [{ span_id: "server", service: "cart", shifted_ns: 510 }] });
+  const cart = { service: "cart" };
+  const trace = toTrace(
+    [
+      ["client", ""],
+      ["server", "client", -500, -420, cart],
+      ["query", "server", -490, -480, cart],
+    ],
+    analysis,
+  );
+  assert.deepEqual(toPairs(trace.spans), [
+    [0, 100],
+    [10, 90],
+    [20, 30],
+  ]);
+});
+
+test("repeated siblings are folded, except those with a failure", () => {
+  const queries = Array.from(
+    { length: 7 },
+    (_, index): TestSpan => [`q${index}`, "root", index, 50, { name: "SELECT", ...(index === 2 && FAILED) }],
+  );
+  const rows = buildRows(toTrace([["root", ""], ...queries, ["retry", "q4", 5, 6, FAILED]]), []);
+  const visible = listVisibleRows(rows, ({ type }) => type === "span");
+  assert.deepEqual(outline(visible), ["root", "-SELECT ×5", "-SELECT", "-SELECT", "--retry"]);
+});
+
+test("a log line belongs to the span with its ID, or else to the running span of its service", () => {
+  const id = "00000000000000aa";
+  const log = (line: string, service_name: string, metadata = {}): LogRecord => ({
+    timestamp: "2026-05-01T10:00:00.000000015Z",
+    labels: { service_name },
+    metadata,
+    line,
+    cursor: line,
+  });
+  const records = [log("by ID", "shop", { span_id: id }), log("by time", "shop"), log("unrelated", "proxy")];
+  const rows = buildRows(
+    toTrace([
+      ["root", ""],
+      ["early", "root", 10, 20],
+      [id, "root", 50, 60],
+    ]),
+    records,
+  );
+  assert.deepEqual(outline(rows), ["root", "-unrelated", "-early", "--by time", `-${id}`, "--by ID"]);
+});
+
+test("a search keeps the matches and their ancestors", () => {
+  const attributes = [{ key: "card", value: { stringValue: "Amex" } }];
+  const rows = buildRows(
+    toTrace([
+      ["root", ""],
+      ["a", "root"],
+      ["b", "root", 0, 9, { attributes }],
+      ["c", "b"],
+    ]),
+    [],
+  );
+  const found = searchRows(rows, "SHOP card=amex");
+  assert.deepEqual([outline(found.rows), outline([...found.matches])], [["root", "-b"], ["-b"]]);
+});
+
+test("the critical path and the network gaps exclude the time of children", () => {
+  const steps = [{ span_id: "client" }, { span_id: "server" }];
+  const analysis = toAnalysis({ critical_path: { steps, operations: [] } });
+  const trace = toTrace(
+    [
+      ["client", "", 0, 100, { kind: 3 }],
+      ["server", "client", 10, 150, { kind: 2 }],
+    ],
+    analysis,
+  );
+  assert.deepEqual([...findCriticalPath(trace, analysis).values()].map(toPairs), [[[0, 10]], [[10, 100]]]);
+  assert.deepEqual(
+    trace.spans.map((span: Span) => toPairs(findNetworkGaps(span))),
+    [[[0, 10]], []],
+  );
+});
+
+test("many short calls are a finding if they outweigh the slowest span", () => {
+  const span = { span_id: "q", service: "cart", name: "SELECT" };
+  const titles = (self_ns: number): string[] => {
+    const critical_path = { steps: [span], operations: [{ ...span, spans: 30, self_ns }] };
+    const analysis = toAnalysis({ critical_path, own_time: { spans: [{ span_id: "root", own_ns: 20 }] } });
+    return listFindings(analysis).map(({ title }) => title);
+  };
+  assert.deepEqual(titles(80), ["Largest self time", "Repeated operation"]);
+  assert.deepEqual(titles(10), ["Largest self time"]);
+});
+
+test("ticks stay distinct at any zoom, and an invalid zoom shows the whole trace", () => {
+  const labels = (zoom: string): string[] => chooseTicks(parseZoom(zoom, 2e9), 2).map(({ label }) => label);
+  assert.deepEqual(labels("1200000000-1200200000"), ["1.2 s", "1.2001 s", "1.2002 s"]);
+  for (const zoom of ["", "9-3", "x", "3000000000-4000000000"])
+    assert.deepEqual(labels(zoom), ["0", "1 s", "2 s"]);
+});
+
+test("trace IDs are padded or rejected", () => {
+  assert.equal(normalizeTraceId(" AB "), "ab".padStart(32, "0"));
+  for (const text of ["", "000", "xyz", "a".repeat(33)]) assert.equal(normalizeTraceId(text), undefined);
+});
+
+test("large integers and arrays are shown exactly, but offer no filter", () => {
+  const large = { intValue: "9007199254740993" };
+  const array = { arrayValue: { values: [{ stringValue: "a" }, { boolValue: false }, large] } };
+  assert.equal(formatValue(array), '["a", false, 9007199254740993]');
+  assert.deepEqual([large, array, { intValue: "0" }].map(toScalar), [undefined, undefined, 0]);
+});
