@@ -62,7 +62,7 @@ function roundUp(value: number): number {
 /** Returns an axis that covers `low` to `high`, with ticks that are round in the unit that `format` prints. */
 export function valueAxis(low: number, high: number, intervals: number, format: ValueFormatter): ValueAxis {
   // The axis includes zero, unless that would flatten the data to a line.
-  const isNarrow = low < high && low > 0.9 * high;
+  const isNarrow = low < high && low > 0.9 * high && high < MAX_MAGNITUDE;
   const from = isNarrow ? low : clamp(low, -MAX_MAGNITUDE, 0);
   const top = isNarrow ? high : clamp(high, 0, MAX_MAGNITUDE);
   const to = top - from > 1 / MAX_MAGNITUDE ? top : 1;

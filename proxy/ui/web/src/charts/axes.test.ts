@@ -1,0 +1,49 @@
+// Tests the ticks of the axes and the placement of marker labels.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { formatBytes, formatCount, formatNumber, formatSeconds, type ValueFormatter } from "../lib/format";
+import { placeLabels, timeTicks, valueAxis } from "./axes";
+
+function checkValues(low: number, high: number, format: ValueFormatter, expected: string): void {
+  assert.equal(valueAxis(low, high, 4, format).ticks.map(({ label }) => label).join(", "), expected);
+}
+
+function checkTimes(start: string, end: string, timeZone: string, expected: string): void {
+  const ticks = timeTicks({ startMs: Date.parse(start), endMs: Date.parse(end) }, 4, timeZone);
+  assert.equal(ticks.map(({ label }) => label).join(", "), expected);
+}
+
+test("value ticks are round in the displayed unit", () => {
+  checkValues(3, 17, formatNumber, "0, 5, 10, 15, 20");
+  checkValues(-7, 4, formatNumber, "-10, -5, 0, 5");
+  checkValues(1e8, 3e8, formatBytes, "0 B, 100 MiB, 200 MiB, 300 MiB");
+  checkValues(10, 170, formatSeconds, "0 s, 1 min, 2 min, 3 min");
+});
+
+test("value ticks never repeat a label", () => {
+  checkValues(0, 1, formatCount, "0, 1");
+  checkValues(1_000_000, 1_000_010, formatNumber, "1M, 1.01M");
+});
+
+test("empty, constant and extreme data get a finite axis", () => {
+  checkValues(Number.POSITIVE_INFINITY, Number.NEGATIVE_INFINITY, formatNumber, "0, 0.5, 1");
+  checkValues(5, 5, formatNumber, "0, 2, 4, 6");
+  for (const high of [Number.MAX_VALUE, Number.MIN_VALUE]) {
+    for (const low of [-high, 0.95 * high]) {
+      const { min, max } = valueAxis(low, high, 4, formatNumber);
+      assert.ok(Number.isFinite(max - min) && max > min, `${low} to ${high}`);
+    }
+  }
+});
+
+test("time ticks are round on the clock of the time zone", () => {
+  checkTimes("2026-05-01T17:00Z", "2026-05-01T20:00Z", "Asia/Kolkata", "23:00, May 2, 01:00");
+  checkTimes("2026-05-01T13:00:05Z", "2026-05-01T13:00:35Z", "UTC", "13:00:10, 13:00:20, 13:00:30");
+  checkTimes("2026-03-27T12:00Z", "2026-03-31T12:00Z", "Europe/Berlin", "Mar 28, Mar 29, Mar 30, Mar 31");
+});
+
+test("a marker label moves to the free side of its line, or is omitted", () => {
+  const labels = [200, 190, 180, 390].map((x) => ({ x, width: 50 }));
+  assert.deepEqual(placeLabels(labels, 400), ["right", "left", undefined, "left"]);
+});
