@@ -6,7 +6,12 @@ import { formatBytes, formatCount, formatNumber, formatSeconds, type ValueFormat
 import { placeLabels, timeTicks, valueAxis } from "./axes";
 
 function checkValues(low: number, high: number, format: ValueFormatter, expected: string): void {
-  assert.equal(valueAxis(low, high, 4, format).ticks.map(({ label }) => label).join(", "), expected);
+  assert.equal(
+    valueAxis(low, high, 4, format)
+      .ticks.map(({ label }) => label)
+      .join(", "),
+    expected,
+  );
 }
 
 function checkTimes(start: string, end: string, timeZone: string, expected: string): void {

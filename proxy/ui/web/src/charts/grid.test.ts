@@ -8,7 +8,13 @@ import { alignPoints, columnAt, columnRange, createGrid, isolatedColumns, stackV
 const RANGE = { startMs: 1000, endMs: 7000 };
 
 test("missing and infinite values are gaps, and a point between gaps is isolated", () => {
-  const points: SeriesPoint[] = [[1000, 1], [2000, 2], [4000, 0], [5000, Number.POSITIVE_INFINITY], [9000, 9]];
+  const points: SeriesPoint[] = [
+    [1000, 1],
+    [2000, 2],
+    [4000, 0],
+    [5000, Number.POSITIVE_INFINITY],
+    [9000, 9],
+  ];
   const values = alignPoints(createGrid([{ points }], RANGE, 1000, false), points);
   assert.deepEqual(values, [1, 2, null, 0, null, null, null]);
   assert.deepEqual(isolatedColumns(values), [3]);
@@ -16,10 +22,24 @@ test("missing and infinite values are gaps, and a point between gaps is isolated
 
 test("a bin covers the step that ends at its time", () => {
   const grid = createGrid([{ points: [[2500, 1]] }], RANGE, 1000, true);
-  assert.deepEqual(columnRange(grid, columnAt(grid, 3600), columnAt(grid, 1600)), { startMs: 1500, endMs: 4500 });
+  assert.deepEqual(columnRange(grid, columnAt(grid, 3600), columnAt(grid, 1600)), {
+    startMs: 1500,
+    endMs: 4500,
+  });
   assert.equal(columnRange(grid, 0, grid.columns - 1).endMs, 7500);
 });
 
 test("bars stack across gaps", () => {
-  assert.deepEqual(stackValues([[1, 1], [null, 2], [4, 0]]), [[1, 1], [null, 3], [5, null]]);
+  assert.deepEqual(
+    stackValues([
+      [1, 1],
+      [null, 2],
+      [4, 0],
+    ]),
+    [
+      [1, 1],
+      [null, 3],
+      [5, null],
+    ],
+  );
 });

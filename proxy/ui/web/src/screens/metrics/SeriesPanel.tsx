@@ -1,0 +1,257 @@
+// The result of a metric query in any language, as a graph with its legend, a table or a heatmap.
+
+import { ChartColumn } from "lucide-react";
+import { type ReactElement, type ReactNode, useMemo } from "react";
+import type { QueryLanguage, RangeQueryData } from "../../api/series";
+import { useChangeMarkers } from "../../charts/changeMarkers";
+import { TimeChart } from "../../charts/TimeChart";
+import { Button, Toggle } from "../../components/Button";
+import { SegmentedControl } from "../../components/inputs";
+import { QueryPanel } from "../../components/Panel";
+import { EmptyState, NoResults } from "../../components/status";
+import { formatCount } from "../../lib/format";
+import { openRelated } from "../../related/relatedLink";
+import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { HeatmapPanel } from "./HeatmapPanel";
+import { LegendTable } from "./LegendTable";
+import { describeLabels, findService, type LegendRow } from "./legend";
+import { type PanelOption, panelParam } from "./panelParams";
+import { findHistogram, findSelectors } from "./promql";
+import { inferUnit, unitFormatter } from "./units";
+import { isObservationQuery, useOverlays } from "./useOverlays";
+import { type LoadedSeries, type SeriesSource, useSeries } from "./useSeries";
+import "./metrics.css";
+
+const SERIES_LIMITS = ["100", "500", "1000"] as const;
+const VIEWS = [
+  { value: "graph", label: "Graph" },
+  { value: "table", label: "Table" },
+  { value: "heatmap", label: "Heatmap" },
+] as const;
+const SIZES = {
+  full: { chart: 360, heatmap: 480, legend: undefined, table: undefined },
+  compact: { chart: 200, heatmap: 280, legend: 154, table: 322 },
+};
+
+interface SeriesPanelProps {
+  language: QueryLanguage;
+  query: string;
+  /** The position among several panels, each of which has its own URL parameters. */
+  index?: number;
+  /** Leaves room for other panels, instead of taking the remaining height of the screen. */
+  isCompact?: boolean;
+  /** Further controls in the header. */
+  actions?: ReactNode;
+}
+
+function setOption(option: PanelOption, index: number, value: string | undefined): void {
+  setParams({ [panelParam(option, index)]: value });
+}
+
+function hasOnlyHistograms(data: RangeQueryData | undefined): boolean {
+  return !!data && "result" in data && data.result.length > 0 && data.result.every(({ values }) => !values);
+}
+
+export function SeriesPanel({
+  language,
+  query,
+  index = 0,
+  isCompact = false,
+  actions,
+}: SeriesPanelProps): ReactElement {
+  const limit = Number(useChoiceParam(panelParam("series_limit", index), SERIES_LIMITS));
+  const series = useSeries(language, query, limit);
+  const isNative = hasOnlyHistograms(series.result.response?.data);
+  const histogram =
+    language === "promql" ? (isNative ? findSelectors(query)[0] : findHistogram(query)) : undefined;
+  const views = VIEWS.filter(({ value }) => value !== "heatmap" || histogram);
+  const chosen = useParam(panelParam("chart", index));
+  const view = views.find(({ value }) => value === chosen)?.value ?? "graph";
+  const viewControl = (
+    <SegmentedControl
+      label="View"
+      options={views}
+      value={view}
+      onChange={(value) => setOption("chart", index, value)}
+    />
+  );
+  const title = isCompact ? `Query ${index + 1}` : "Result";
+  if (view === "heatmap" && histogram) {
+    const height = SIZES[isCompact ? "compact" : "full"].heatmap;
+    return <HeatmapPanel title={title} selector={histogram} height={height} actions={viewControl} />;
+  }
+  return (
+    <ValuesPanel {...{ title, series, index, isCompact, actions, viewControl }} isGraph={view === "graph"} />
+  );
+}
+
+interface ValuesPanelProps {
+  title: string;
+  series: LoadedSeries;
+  index: number;
+  isCompact: boolean;
+  isGraph: boolean;
+  actions: ReactNode;
+  viewControl: ReactNode;
+}
+
+/** The graph and the table, which show the same response. */
+function ValuesPanel({
+  title,
+  series,
+  index,
+  isCompact,
+  isGraph,
+  actions,
+  viewControl,
+}: ValuesPanelProps): ReactElement {
+  const { source, result, legend } = series;
+  const { language, query, range, stepMs } = source;
+  const sizes = SIZES[isCompact ? "compact" : "full"];
+  const formatValue = unitFormatter(inferUnit(language, query));
+  const isolatedKey = useParam(panelParam("series", index));
+  const isolated = legend.rows.find(({ key }) => key === isolatedKey);
+  const shown = useMemo(() => (isolated ? [isolated] : legend.rows), [isolated, legend]);
+  const [options, toggles] = useOverlayToggles(query, index, isGraph && language === "promql");
+  const { dots, band, hint, queries } = useOverlays(source, shown, options);
+  const markers = useChangeMarkers(range);
+  const toggleIsolated = (row: LegendRow): void =>
+    setOption("series", index, row === isolated ? undefined : row.key);
+  const content = (
+    <>
+      {isGraph && (
+        <div className="metrics-graph">
+          <TimeChart
+            label="Graph"
+            series={shown}
+            height={sizes.chart}
+            onPointAction={(row, timeMs) => openRelatedData(source, shown[row], timeMs)}
+            {...{ range, stepMs, formatValue, markers, dots, band }}
+          />
+        </div>
+      )}
+      <LegendCaption series={series} index={index} hint={hint} isIsolated={isGraph && !!isolated} />
+      <LegendTable
+        {...{ legend, formatValue }}
+        sortParam={panelParam("series_sort", index)}
+        hasLabelColumns={!isGraph}
+        maxHeight={isGraph ? sizes.legend : sizes.table}
+        isolated={isGraph ? isolated : undefined}
+        onRowAction={isGraph ? toggleIsolated : (row) => openRelatedData(source, row, row.points.at(-1)?.[0])}
+      />
+    </>
+  );
+  return (
+    <QueryPanel
+      title={title}
+      note={legend.rows.length > 0 && series.summary}
+      className={isCompact || result.error ? "" : "fill metrics-panel"}
+      isFlush
+      query={result}
+      supportingQueries={queries}
+      skeletonHeight={sizes.chart}
+      actions={
+        <>
+          {legend.rows.length > 0 && actions}
+          {legend.rows.length > 0 && toggles}
+          {viewControl}
+        </>
+      }
+    >
+      {(data) =>
+        legend.rows.length === 0 || hasOnlyHistograms(data) ? <NoValues data={data} index={index} /> : content
+      }
+    </QueryPanel>
+  );
+}
+
+function useOverlayToggles(
+  query: string,
+  index: number,
+  isAvailable: boolean,
+): [{ hasExemplars: boolean; hasUsualRange: boolean }, ReactNode] {
+  const exemplars = useParam(panelParam("exemplars", index));
+  const usual = useParam(panelParam("usual", index));
+  const hasExemplars = isAvailable && (exemplars ? exemplars === "on" : isObservationQuery(query));
+  const hasUsualRange = isAvailable && usual === "on";
+  const toggles = isAvailable && (
+    <>
+      <Toggle
+        isSelected={hasExemplars}
+        onChange={(isOn) => setOption("exemplars", index, isOn ? "on" : "off")}
+      >
+        Exemplars
+      </Toggle>
+      <Toggle
+        isSelected={hasUsualRange}
+        onChange={(isOn) => setOption("usual", index, isOn ? "on" : undefined)}
+      >
+        Show usual range
+      </Toggle>
+    </>
+  );
+  return [{ hasExemplars, hasUsualRange }, toggles];
+}
+
+function openRelatedData(
+  { language, query }: SeriesSource,
+  row: LegendRow | undefined,
+  timeMs?: number,
+): void {
+  // An aggregation drops the labels that the query matches, although they still describe its result.
+  const matched =
+    language === "traceql" ? {} : findSelectors(query).find(({ labels }) => Object.keys(labels)[0])?.labels;
+  const labels = { ...matched, ...row?.labels };
+  const service = language === "traceql" && findService(labels);
+  openRelated(
+    language === "logql" ? { log: labels, timeMs } : { series: service ? { service } : labels, timeMs },
+  );
+}
+
+function NoValues({ data, index }: { data: RangeQueryData; index: number }): ReactElement {
+  if (!hasOnlyHistograms(data))
+    return <NoResults title="No data">The query returned no series in this time range.</NoResults>;
+  const action = <Button onPress={() => setOption("chart", index, "heatmap")}>Show heatmap</Button>;
+  return (
+    <EmptyState icon={ChartColumn} title="The result has native histograms" action={action}>
+      To draw lines, use <code>histogram_quantile</code> or <code>histogram_count</code>.
+    </EmptyState>
+  );
+}
+
+/** States the labels that the legend omits, and offers the series that are not shown. */
+function LegendCaption(props: {
+  series: LoadedSeries;
+  index: number;
+  hint?: string;
+  isIsolated: boolean;
+}): ReactNode {
+  const { series, index, hint, isIsolated } = props;
+  const shared =
+    Object.keys(series.legend.sharedLabels).length > 0 && describeLabels(series.legend.sharedLabels);
+  const nextLimit = SERIES_LIMITS.find((limit) => Number(limit) > series.source.limit);
+  if (!shared && !hint && !isIsolated && !series.isTruncated) return null;
+  return (
+    <div className="metrics-caption row secondary">
+      <span className="fill truncate">
+        {shared && (
+          <>
+            All series: <code title={shared}>{shared}</code>
+          </>
+        )}
+      </span>
+      <span role="status">{hint}</span>
+      {isIsolated && (
+        <Button variant="quiet" onPress={() => setOption("series", index, undefined)}>
+          Show all series
+        </Button>
+      )}
+      {series.isTruncated && !nextLimit && "Narrow or aggregate the query to see the other series."}
+      {series.isTruncated && nextLimit && (
+        <Button variant="quiet" onPress={() => setOption("series_limit", index, nextLimit)}>
+          Show up to {formatCount(Number(nextLimit))} series
+        </Button>
+      )}
+    </div>
+  );
+}

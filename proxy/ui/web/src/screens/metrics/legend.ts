@@ -1,0 +1,72 @@
+// Names the series of a result by the labels in which they differ, and summarizes their values.
+
+import type { SeriesPoint, TimeSeries } from "../../api/series";
+import { type ColorToken, seriesColor, serviceColor } from "../../lib/colors";
+import { formatLabels, type Labels } from "../../lib/format";
+
+const SERVICE_LABELS = ["service", "service_name", "resource.service.name"];
+
+export interface LegendRow extends TimeSeries {
+  /** Identifies the series in the URL. */
+  key: string;
+  name: string;
+  color: ColorToken;
+  last?: number;
+  min?: number;
+  mean?: number;
+  max?: number;
+}
+
+export interface Legend {
+  rows: LegendRow[];
+  /** The labels that all series have in common, if there are several series. */
+  sharedLabels: Labels;
+  /** The names of the other labels. */
+  distinctNames: string[];
+}
+
+export function labelValue(labels: Labels, name: string): string | undefined {
+  return Object.hasOwn(labels, name) ? labels[name] : undefined;
+}
+
+export function findService(labels: Labels): string | undefined {
+  return SERVICE_LABELS.map((name) => labels[name]).find(Boolean);
+}
+
+export function seriesKey(labels: Labels): string {
+  return formatLabels(Object.fromEntries(Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1))));
+}
+
+function summarize(points: readonly SeriesPoint[]): Pick<LegendRow, "last" | "min" | "mean" | "max"> {
+  const values = points.map((point) => point[1]).filter((value) => !Number.isNaN(value));
+  if (values.length === 0) return {};
+  const mean = values.reduce((sum, value) => sum + value) / values.length;
+  return { last: values.at(-1), min: Math.min(...values), mean, max: Math.max(...values) };
+}
+
+/** `fallbackName` names a series without labels. */
+export function buildLegend(series: readonly TimeSeries[], fallbackName: string): Legend {
+  const isShared = ([name, value]: [string, string]): boolean =>
+    series.length > 1 && series.every(({ labels }) => labelValue(labels, name) === value);
+  const sharedLabels = Object.fromEntries(Object.entries(series[0]?.labels ?? {}).filter(isShared));
+  const allNames = new Set(series.flatMap(({ labels }) => Object.keys(labels)));
+  const distinctNames = [...allNames].filter((name) => !Object.hasOwn(sharedLabels, name)).sort();
+  const rows = series.map(({ labels, points }, index) => {
+    const own = Object.entries(labels).filter(([name]) => !Object.hasOwn(sharedLabels, name));
+    const service = distinctNames.length === 1 ? findService(Object.fromEntries(own)) : undefined;
+    return {
+      labels,
+      points,
+      key: seriesKey(labels),
+      name: own.length === 0 && series.length === 1 ? fallbackName : describeLabels(Object.fromEntries(own)),
+      color: service ? serviceColor(service) : seriesColor(index),
+      ...summarize(points),
+    };
+  });
+  return { rows, sharedLabels, distinctNames };
+}
+
+/** Formats labels without the braces, unless they follow a metric name or are empty. */
+export function describeLabels(labels: Labels): string {
+  return formatLabels(labels).replace(/^\{(.+)\}$/s, "$1");
+}

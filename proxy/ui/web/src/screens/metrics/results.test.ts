@@ -1,0 +1,75 @@
+// Tests how responses become a legend, a heatmap and overlays.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { TimeSeries } from "../../api/series";
+import { type HistogramSeries, toHeatmapRows } from "./buckets";
+import { buildLegend } from "./legend";
+import { type ExemplarSeries, selectExemplars, usualRange } from "./overlays";
+
+function series(labels: Record<string, string>, ...values: number[]): TimeSeries {
+  return { labels, points: values.map((value, index) => [index, value]) };
+}
+
+test("the legend omits shared labels and ignores NaN", () => {
+  const result = [
+    series({ __name__: "up", job: "a", pod: "1" }, 4, 2, Number.NaN),
+    series({ __name__: "up", job: "a" }),
+  ];
+  const { rows, sharedLabels } = buildLegend(result, "query");
+  assert.deepEqual(sharedLabels, { __name__: "up", job: "a" });
+  assert.deepEqual(
+    rows.map(({ name, last, min, mean, max }) => [name, last, min, mean, max]),
+    [
+      ['pod="1"', 2, 2, 3, 4],
+      ["{}", undefined, undefined, undefined, undefined],
+    ],
+  );
+  assert.equal(buildLegend([series({})], "query").rows[0]?.name, "query");
+});
+
+test("cumulative buckets become counts in numeric order", () => {
+  const bucket = (le: string, count: string): HistogramSeries => ({ metric: { le }, values: [[1, count]] });
+  assert.deepEqual(toHeatmapRows([bucket("+Inf", "9"), bucket("10", "7"), bucket("2", "3")]), [
+    { lower: 0, upper: 2, points: [[1000, 3]] },
+    { lower: 2, upper: 10, points: [[1000, 4]] },
+    { lower: 10, upper: Number.POSITIVE_INFINITY, points: [[1000, 2]] },
+  ]);
+});
+
+test("many native buckets are merged without losing observations", () => {
+  const buckets = Array.from({ length: 100 }, (_, index): [number, string, string, string] => [
+    0,
+    `${index}`,
+    `${index + 1}`,
+    "2",
+  ]);
+  const rows = toHeatmapRows([{ metric: {}, histograms: [[1, { buckets }]] }]);
+  assert.deepEqual(rows[0], { lower: 0, upper: 3, points: [[1000, 6]] });
+  assert.deepEqual(rows.at(-1), { lower: 99, upper: 100, points: [[1000, 2]] });
+});
+
+test("of close exemplars, the largest one of a shown series remains", () => {
+  const exemplar = (job: string, value: string): ExemplarSeries => ({
+    seriesLabels: { job, le: "1" },
+    exemplars: [{ labels: { traceID: job + value }, value, timestamp: 1 }],
+  });
+  const data = [exemplar("a", "2"), exemplar("a", "1"), exemplar("b", "3")];
+  const selected = selectExemplars(data, [series({ job: "a" })], { startMs: 0, endMs: 60_000 });
+  assert.deepEqual(
+    selected.map(({ traceId }) => traceId),
+    ["a2"],
+  );
+});
+
+test("the usual range belongs to the same labels and stays above zero", () => {
+  const [medians, deviations] = [
+    [series({ job: "b" }, 99), series({ job: "a" }, 10)],
+    [series({ job: "a" }, 3)],
+  ];
+  assert.deepEqual(usualRange(series({ __name__: "up", job: "a" }, 1), medians, deviations), {
+    lower: [[0, 0]],
+    upper: [[0, 22]],
+  });
+  assert.equal(usualRange(series({ job: "c" }, 1), medians, deviations), undefined);
+});
