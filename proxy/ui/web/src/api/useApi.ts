@@ -22,12 +22,25 @@ export interface ApiQuery<T> {
   retry(): void;
 }
 
-/** Sends `request`, unless it is undefined, and sends it again on every refresh. */
-export function useApi<T>(request: ApiRequest | undefined): ApiQuery<T> {
+/** Sends `request`, unless it is undefined, and sends it again on every refresh. `load` reads the response. */
+export function useApi<T>(request: ApiRequest | undefined, load = fetchApi<T>): ApiQuery<T> {
+  return useRequest(request, load, useRefreshTimeMs());
+}
+
+/** Like `useApi`, but ignores refreshes. Use it for an expensive analysis of a fixed period. */
+export function useApiOnce<T>(request: ApiRequest | undefined): ApiQuery<T> {
+  return useRequest(request, fetchApi<T>, 0);
+}
+
+function useRequest<T>(
+  request: ApiRequest | undefined,
+  load: typeof fetchApi<T>,
+  refreshTimeMs: number,
+): ApiQuery<T> {
   const tenant = useTenant();
   const query = useQuery({
-    queryKey: [tenant, request, useRefreshTimeMs()],
-    queryFn: ({ signal }) => fetchApi<T>(request as ApiRequest, { tenant, signal }),
+    queryKey: [tenant, request, refreshTimeMs],
+    queryFn: ({ signal }) => load(request as ApiRequest, { tenant, signal }),
     enabled: request !== undefined,
     placeholderData: keepPreviousData,
     // Comparing a large response with the previous one costs more than rendering it.
