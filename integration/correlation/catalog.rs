@@ -154,6 +154,34 @@ async fn service_map_counts_the_first_calls_and_separates_environments() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn service_map_of_imported_spans_comes_from_a_sample() -> Result<()> {
+    let (server, time_s) = (SingleProcess::start(BINARY).await?, data_time_s());
+    let client = server.client();
+    write_shop(&client, time_s).await?;
+    // The window ends before the spans arrived.
+    let (start, end) = ((time_s - 60).to_string(), (time_s + 30).to_string());
+    let parameters = |environment: &'static str| {
+        [("start", start.as_str()), ("end", end.as_str()), ("environment", environment)]
+    };
+
+    let body = client.get("/api/v1/service_map", &parameters("prod")).await?.success()?.json()?;
+    let service = |name: &str| json!({ "environment": "prod", "namespace": "shop", "service": name });
+    ensure!(
+        body["data"]["edges"] == json!([{ "client": service("web"), "server": service("cart") }]),
+        "{body}"
+    );
+    ensure!(body["data"]["sampled_traces"] == 10, "{body}");
+    ensure!(body["warnings"].to_string().contains("a sample of 10 traces"), "{body}");
+
+    let without_calls = client.api("/api/v1/service_map", &parameters("test")).await?;
+    ensure!(
+        without_calls["edges"] == json!([]) && without_calls["sampled_traces"].is_null(),
+        "{without_calls}"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn cluster_returns_the_same_bytes_as_a_single_process() -> Result<()> {
     let single = SingleProcess::start(BINARY).await?;
     let topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };

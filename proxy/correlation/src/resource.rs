@@ -3,13 +3,16 @@
 use std::fmt;
 
 use serde::Serialize;
-use tricord_model::{escape_regexp, protobuf};
+use tricord_model::{Labels, Signal, SpanRecord, escape_regexp, identity_names, protobuf};
 use tricord_promql::format::quote;
 use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_attributes};
 
 /// Resource attributes that name the environment: the current one, then its deprecated predecessor.
 pub(crate) const ENVIRONMENT_ATTRIBUTES: [&str; 2] =
     ["deployment.environment.name", "deployment.environment"];
+
+/// The field number of `attributes` in an OTLP resource.
+const RESOURCE_ATTRIBUTES: u32 = 1;
 
 /// Identifies a service. Services with equal names in different namespaces or environments are unrelated.
 /// An empty field means that the telemetry or the request does not specify it.
@@ -115,8 +118,19 @@ impl From<ResourceIdentity> for ResourceId {
 impl ResourceId {
     /// Reads the identity from an encoded OTLP resource.
     pub(crate) fn from_otlp(resource: &[u8]) -> Self {
-        resolve_attributes(|key| protobuf::attribute_text(resource, 1, key)).into()
+        resolve_attributes(|key| protobuf::attribute_text(resource, RESOURCE_ATTRIBUTES, key)).into()
     }
+}
+
+/// Returns the attributes of a span's resource that the catalog keeps.
+pub(crate) fn resource_labels(span: &SpanRecord) -> Labels {
+    let attributes: Vec<_> = identity_names(Signal::Traces)
+        .iter()
+        .filter_map(|name| {
+            Some((*name, protobuf::attribute_text(&span.resource, RESOURCE_ATTRIBUTES, name)?))
+        })
+        .collect();
+    Labels::from_pairs(attributes.iter().map(|(name, value)| (*name, &**value)))
 }
 
 #[cfg(test)]

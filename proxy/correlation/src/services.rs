@@ -1,5 +1,6 @@
 //! Views of the resource catalog: the list of resources, the list of services and the service map.
 
+mod call_sample;
 mod edges;
 mod map;
 mod traffic;
@@ -14,6 +15,7 @@ use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 use crate::period::{Period, serialize_seconds};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
+pub(crate) use call_sample::sample_calls;
 pub(crate) use edges::{ServiceEdge, query_request_counters, resolve_edges};
 pub use map::{ServiceMap, build_service_map};
 use traffic::ServiceTraffic;

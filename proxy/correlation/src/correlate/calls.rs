@@ -1,25 +1,20 @@
 //! The calls between the services of one environment.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
-use tricord_model::{Signal, SpanRecord, TraceId, protobuf};
+use tricord_model::Signal;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{build_selectors, format_span_condition, resolve_labels};
+use tricord_proxy_engine::catalog::build_selectors;
 
-use super::example::resource_labels;
 use super::neighbor::Relation;
 use super::scope::EnvironmentScope;
 use crate::period::Period;
 use crate::resource::ServiceId;
-use crate::services::ServiceEdge;
+use crate::services::{ServiceEdge, sample_calls};
 use crate::session::CorrelationSession;
 
 /// The number of traces that are read if the service graph has no calls of a service.
 const SAMPLE_TRACES: u32 = 30;
-/// Larger traces are excluded from the sample.
-const MAX_SAMPLE_TRACE_SPANS: u32 = 2_000;
-/// The field number of `parent_span_id` in an OTLP span.
-const SPAN_PARENT_ID: u32 = 4;
 
 /// The number of requests by client and server.
 #[derive(Debug, Default)]
@@ -45,16 +40,8 @@ impl CallGraph {
         let alternatives = build_selectors(scope.entries, Signal::Traces, |entry| {
             services.iter().any(|service| scope.is_in_service(&entry.resource, service))
         });
-        if alternatives.is_empty() {
-            return Ok(graph);
-        }
-        let query = format!("{{ {} }}", format_span_condition(&alternatives));
-        let result = session.search_traces(&query, period, SAMPLE_TRACES).await;
-        let mut traces = session.skip_over_limit("callers and callees", result)?.unwrap_or_default();
-        traces.retain(|trace| trace.spans <= MAX_SAMPLE_TRACE_SPANS);
-        let ids: Vec<TraceId> = traces.iter().map(|trace| TraceId(trace.trace_id)).collect();
-        let calls = session.load_traces(ids, |_, spans| Ok(list_calls(spans))).await?;
-        for (client, server) in calls.into_iter().flatten() {
+        let sample = sample_calls(session, &alternatives, period, SAMPLE_TRACES).await?;
+        for (client, server) in sample.calls {
             graph.add(scope, &client, &server, 1.0);
         }
         Ok(graph)
@@ -87,22 +74,4 @@ impl CallGraph {
         peers.sort_by(|a, b| b.1.total_cmp(&a.1));
         peers.into_iter().map(|(peer, _)| peer.clone()).collect()
     }
-}
-
-/// Returns the client and the server of each span whose parent is in another service.
-fn list_calls(spans: &[SpanRecord]) -> Vec<(ServiceId, ServiceId)> {
-    let mut services: HashMap<&[u8], ServiceId> = HashMap::new();
-    let mut resources: HashMap<&[u8], &[u8]> = HashMap::new();
-    for span in spans {
-        services
-            .entry(&span.resource[..])
-            .or_insert_with(|| ServiceId::from(&resolve_labels(Signal::Traces, &resource_labels(span))));
-        resources.insert(&span.span_id[..], &span.resource[..]);
-    }
-    let to_call = |span: &SpanRecord| {
-        let parent = *resources.get(protobuf::bytes(&span.span, SPAN_PARENT_ID))?;
-        let (client, server) = (services.get(parent)?, services.get(&span.resource[..])?);
-        (client != server).then(|| (client.clone(), server.clone()))
-    };
-    spans.iter().filter_map(to_call).collect()
 }

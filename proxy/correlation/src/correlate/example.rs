@@ -3,19 +3,19 @@
 use serde::Serialize;
 use tricord_fragment::log::{LineLabels, LogLine};
 use tricord_model::logs::DETECTED_LEVEL;
-use tricord_model::{Labels, Signal, SpanRecord, TraceId, identity_names, protobuf};
+use tricord_model::{Labels, Signal, SpanRecord, TraceId, protobuf};
 use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_labels};
 
 use super::TraceReference;
 use crate::log_fields::LogFields;
 use crate::period::NANOS_PER_MS;
+use crate::resource::resource_labels;
 use crate::source_links::{CodeLocations, SourceLink};
 
 /// Log lines and status messages are truncated to this many characters.
 const MAX_TEXT_CHARS: usize = 2_000;
 
 /// Protobuf field numbers in OTLP messages.
-const RESOURCE_ATTRIBUTES: u32 = 1;
 const SPAN_NAME: u32 = 5;
 const SPAN_STATUS: u32 = 15;
 const STATUS_MESSAGE: u32 = 2;
@@ -111,17 +111,6 @@ fn truncate(text: &str) -> String {
 
 pub(super) fn is_failed(span: &SpanRecord) -> bool {
     protobuf::number(protobuf::bytes(&span.span, SPAN_STATUS), STATUS_CODE) == STATUS_CODE_ERROR
-}
-
-/// Returns the attributes of a span's resource that the catalog keeps.
-pub(super) fn resource_labels(span: &SpanRecord) -> Labels {
-    let attributes: Vec<_> = identity_names(Signal::Traces)
-        .iter()
-        .filter_map(|name| {
-            Some((*name, protobuf::attribute_text(&span.resource, RESOURCE_ATTRIBUTES, name)?))
-        })
-        .collect();
-    Labels::from_pairs(attributes.iter().map(|(name, value)| (*name, &**value)))
 }
 
 /// Combines the metadata and the stream labels of a log record. Stream labels take precedence.

@@ -8,13 +8,14 @@ use tricord_proxy_engine::catalog::{
     CatalogEntry, ResourceIdentity, add_label_aliases, find_resources, resolve_labels,
 };
 
-use super::example::{Example, find_trace_reference, flatten_labels, is_failed, resource_labels};
+use super::example::{Example, find_trace_reference, flatten_labels, is_failed};
 use super::id_search::IdSearch;
 use super::neighbor::{Neighbor, Relation, run_all};
 use super::scope::EnvironmentScope;
 use super::{CorrelateRequest, StartingPoint, TraceReference};
 use crate::log_fields::LogFields;
 use crate::period::{NANOS_PER_MS, Period};
+use crate::resource::resource_labels;
 use crate::session::CorrelationSession;
 
 /// A trace's neighbors cover at most this long before and after its focus span.

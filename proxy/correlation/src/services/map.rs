@@ -2,16 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use futures::FutureExt;
 use futures::future::try_join;
 use serde::Serialize;
+use tricord_model::Signal;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
 use super::edges::{DATABASE, MESSAGING_SYSTEM, ServiceEdge, query_counters, resolve_edges};
 use super::traffic::{self, RequestStats};
-use super::{CatalogRequest, ServiceDetails, group_by_service};
+use super::{CatalogRequest, ServiceDetails, group_by_service, sample_calls};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
+
+/// The number of traces that are read if the service graph has no calls in the window.
+const SAMPLE_TRACES: u32 = 100;
 
 /// If several kinds apply to a node, the first one is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -41,8 +47,9 @@ struct MapEdge {
     server: ServiceId,
     #[serde(skip_serializing_if = "String::is_empty")]
     connection_type: String,
+    /// Absent if the edge comes from a sample of traces.
     #[serde(flatten)]
-    stats: RequestStats,
+    stats: Option<RequestStats>,
 }
 
 /// A graph of calls. Both ends of every edge are in `services`.
@@ -51,6 +58,9 @@ pub struct ServiceMap {
     window: Period,
     services: Vec<MapNode>,
     edges: Vec<MapEdge>,
+    /// The number of traces that the edges come from. Absent if they come from the service graph.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sampled_traces: Option<usize>,
 }
 
 /// Returns the services that the request selects, their edges, and the other ends of those edges.
@@ -65,7 +75,11 @@ pub async fn build_service_map(
     let window = request.window;
     let (entries, counters) =
         try_join(session.list_resources(window), query_counters(session, window)).await?;
-    let mut edges = resolve_edges(&entries, &counters);
+    let edges = resolve_edges(&entries, &counters);
+    let (mut edges, sampled_traces) = match edges.is_empty() {
+        true => sample_edges(session, request, &entries).boxed().await?,
+        false => (edges, None),
+    };
     edges.retain(|edge| request.accepts_service(&edge.client) || request.accepts_service(&edge.server));
     request.truncate(session, "edges", &mut edges);
 
@@ -86,12 +100,45 @@ pub async fn build_service_map(
         ..window
     };
     let edges = edges.into_iter().map(|edge| MapEdge {
-        stats: RequestStats::new(edge.requests, edge.errors, shared_period(&edge)),
+        stats: sampled_traces
+            .is_none()
+            .then(|| RequestStats::new(edge.requests, edge.errors, shared_period(&edge))),
         client: edge.client,
         server: edge.server,
         connection_type: edge.connection_type,
     });
-    Ok(ServiceMap { window, services: services.collect(), edges: edges.collect() })
+    Ok(ServiceMap { window, services: services.collect(), edges: edges.collect(), sampled_traces })
+}
+
+/// Returns the edges in the newest traces of the selected services, without counts, and the number of those
+/// traces if they contain any call.
+async fn sample_edges(
+    session: &CorrelationSession<'_>,
+    request: &CatalogRequest,
+    entries: &[CatalogEntry],
+) -> Result<(Vec<ServiceEdge>, Option<usize>), Error> {
+    let selectors = build_selectors(entries, Signal::Traces, |entry| {
+        request.accepts_service(&ServiceId::from(&entry.resource))
+    });
+    let sample = sample_calls(session, &selectors, request.window, SAMPLE_TRACES).await?;
+    let mut calls = BTreeSet::from_iter(sample.calls);
+    calls.retain(|(client, server)| !client.name.is_empty() && !server.name.is_empty());
+    if calls.is_empty() {
+        return Ok((Vec::new(), None));
+    }
+    session.warn(format!(
+        "the service graph has no calls in this window, so the edges come from a sample of {} traces; they \
+         have no request rates and may be incomplete",
+        sample.traces
+    ));
+    let edges = calls.into_iter().map(|(client, server)| ServiceEdge {
+        client,
+        server,
+        connection_type: String::new(),
+        requests: 0.0,
+        errors: 0.0,
+    });
+    Ok((edges.collect(), Some(sample.traces)))
 }
 
 /// Returns the kind of each `selected` service and of both ends of each edge.
