@@ -269,8 +269,8 @@ async fn start_roles(
         false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
-        routes = routes.merge(whoami::routes(&process.settings, &cluster, otlp_ports));
         let proxy = start_proxy(process, &cluster)?;
+        routes = routes.merge(whoami::routes(&process.settings, proxy.clone(), otlp_ports));
         if let Some(is_replayed) = replay_check {
             proxy.set_replay_check(is_replayed);
         }

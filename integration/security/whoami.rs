@@ -107,7 +107,11 @@ async fn proxy_reports_no_ingestion_and_responds_without_metadata() -> Result<()
     check_fields(&fetch_identity(&proxy).await?, &json!({"features": features, "otlp": null}))?;
 
     cluster.kill("metadata-1").await?;
-    let body = proxy.get(WHOAMI_PATH, &[]).await?.success()?.json()?;
-    ensure!(body["warnings"][0].as_str().is_some_and(|text| text.contains("incomplete")), "{body}");
-    check_fields(&body["data"], &json!({"tenants": ["default"], "default_tenant": "default"}))
+    // The tenant list is cached for a second.
+    eventually(TIMEOUT, || async {
+        let body = proxy.get(WHOAMI_PATH, &[]).await?.success()?.json()?;
+        ensure!(body["warnings"][0].as_str().is_some_and(|text| text.contains("incomplete")), "{body}");
+        check_fields(&body["data"], &json!({"tenants": ["default"], "default_tenant": "default"}))
+    })
+    .await
 }

@@ -4,7 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tricord_metadata_client::ClusterHandle;
+use tricord_metadata_client::{ClusterHandle, TenantUse};
 use tricord_model::{LimitOverrides, Tenant};
 use tricord_proxy_engine::scatter::ScatterExecutor;
 use tricord_proxy_engine::{Engine, EngineSettings, Error};
@@ -138,6 +138,14 @@ impl Proxy {
     /// Returns the cache of the cluster status that the metadata group reports.
     pub(crate) fn cluster_status(&self) -> &ClusterStatusCache {
         &self.0.status
+    }
+
+    /// Returns the usage of each tenant, summed over all processes and cached for up to one second.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the metadata service does not respond within three seconds.
+    pub async fn tenant_usage(&self) -> Result<Arc<[TenantUse]>, Error> {
+        self.0.status.tenant_usage().await
     }
 
     /// Returns the ingestion limits of `tenant` in the settings of this process.

@@ -11,10 +11,11 @@ use axum::routing::get;
 use axum::{Extension, Json, Router};
 use serde::Serialize;
 use serde_json::json;
+use tokio::time::timeout;
 use tricord_auth::{ClientIdentity, WHOAMI_PATH};
 use tricord_ingester::IngesterListeners;
-use tricord_metadata_client::ClusterHandle;
 use tricord_model::Tenant;
+use tricord_proxy::Proxy;
 
 use crate::config::Settings;
 
@@ -41,34 +42,35 @@ impl OtlpPorts {
 
 #[derive(Clone)]
 struct WhoamiState {
-    cluster: ClusterHandle,
+    proxy: Proxy,
     has_admin_api: bool,
     /// `None` if the process has no ingester.
     otlp: Option<OtlpPorts>,
 }
 
 /// Returns the route for a process with a proxy.
-pub(super) fn routes(settings: &Settings, cluster: &ClusterHandle, otlp: Option<OtlpPorts>) -> Router {
-    let state =
-        WhoamiState { cluster: cluster.clone(), has_admin_api: settings.proxy.enable_admin_api, otlp };
-    Router::new().route(WHOAMI_PATH, get(whoami)).with_state(state)
+pub(super) fn routes(settings: &Settings, proxy: Proxy, otlp: Option<OtlpPorts>) -> Router {
+    let state = WhoamiState { proxy, has_admin_api: settings.proxy.enable_admin_api, otlp };
+    let routes: Router = Router::new().route(WHOAMI_PATH, get(whoami)).with_state(state);
+    routes.method_not_allowed_fallback(tricord_proxy::method_not_allowed)
 }
 
 async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<ClientIdentity>) -> Response {
     let (mut tenants, mut warnings) = (client.tenants, Vec::new());
     let mut active: BTreeSet<String> = BTreeSet::new();
-    if client.has_all_tenants {
-        match state.cluster.status(STATUS_TIMEOUT).await {
-            Ok(status) => active.extend(status.tenants.into_iter().map(|usage| usage.tenant)),
-            Err(error) => warnings.push(format!("the tenant list is incomplete: {error}")),
+    if client.can_list_tenants {
+        match timeout(STATUS_TIMEOUT, state.proxy.tenant_usage()).await {
+            Ok(Ok(reports)) => active.extend(reports.iter().map(|usage| usage.tenant.clone())),
+            Ok(Err(error)) => warnings.push(format!("the tenant list is incomplete: {error}")),
+            Err(_) => warnings.push("the tenant list is incomplete: metadata request timed out".to_owned()),
         }
         // This removes the internal tenants of snapshots and tag tables.
         active.retain(|name| Tenant::new(name).is_ok());
         tenants.extend(active.iter().cloned());
-        tenants.extend(state.cluster.map().limits.keys().cloned());
+        tenants.extend(state.proxy.scatter().cluster().map().limits.keys().cloned());
         tenants.insert(Tenant::DEFAULT.to_owned());
     }
-    let default_tenant = match client.has_all_tenants {
+    let default_tenant = match client.can_list_tenants {
         true => preferred_tenant(&active),
         false => preferred_tenant(&tenants).or(tenants.first()),
     };

@@ -21,6 +21,8 @@ pub struct ClientIdentity {
     pub tenants: BTreeSet<String>,
     /// Whether the client may access every tenant.
     pub has_all_tenants: bool,
+    /// Whether the client may learn the names of all tenants. Permission to write to them is not sufficient.
+    pub can_list_tenants: bool,
     /// The permissions that the client has for at least one tenant.
     pub rights: BTreeSet<Permission>,
 }
@@ -35,6 +37,8 @@ impl ClientIdentity {
         for grant in grants {
             identity.tenants.extend(grant.tenants.iter().cloned());
             identity.rights.extend(grant.rights.iter().copied());
+            identity.can_list_tenants |= grant.tenants.contains(ALL_TENANTS)
+                && (grant.rights.contains(&Permission::Read) || grant.rights.contains(&Permission::Admin));
         }
         identity.has_all_tenants = identity.tenants.remove(ALL_TENANTS);
         identity
@@ -47,6 +51,7 @@ impl ClientIdentity {
             name,
             tenants: BTreeSet::new(),
             has_all_tenants: true,
+            can_list_tenants: true,
             rights: BTreeSet::from([Permission::Read, Permission::Write, Permission::Admin]),
         }
     }
@@ -55,4 +60,22 @@ impl ClientIdentity {
 /// Returns whether a request needs a [`ClientIdentity`] instead of authorization.
 pub(crate) fn is_whoami(request: &Request) -> bool {
     request.uri().path() == WHOAMI_PATH
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn listing_tenants_requires_read_or_admin_for_all_of_them() {
+        for (grants, expected) in [
+            ("[{tenants: ['*'], rights: [read]}]", true),
+            ("[{tenants: ['*'], rights: [admin]}]", true),
+            ("[{tenants: ['*'], rights: [write]}]", false),
+            ("[{tenants: ['*'], rights: [write]}, {tenants: [shop], rights: [read, admin]}]", false),
+        ] {
+            let parsed: Vec<Permissions> = serde_yaml_ng::from_str(grants).unwrap();
+            assert_eq!(ClientIdentity::from_grants(None, &parsed).can_list_tenants, expected, "{grants}");
+        }
+    }
 }

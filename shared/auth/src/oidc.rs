@@ -463,6 +463,7 @@ mod tests {
             is_authenticated: true,
             tenants: BTreeSet::from(["shop".to_owned()]),
             has_all_tenants: true,
+            can_list_tenants: true,
             rights: BTreeSet::from([Permission::Read, Permission::Write]),
         };
         assert_eq!(request.extensions().get::<ClientIdentity>(), Some(&expected));

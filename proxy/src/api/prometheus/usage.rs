@@ -21,7 +21,7 @@ pub(super) async fn tenant_usage(
 ) -> Result<JsonReply, ErrorReply> {
     let tenants = read_tenants(&headers)?;
     let tenant = tenants.single()?;
-    let reports = proxy.cluster_status().tenant_usage().await?;
+    let reports = proxy.tenant_usage().await?;
     let idle = TenantUse::default();
     let usage = reports.iter().find(|usage| usage.tenant == tenant.as_str()).unwrap_or(&idle);
     Ok(JsonReply::json(&render_usage(&proxy, tenant, usage)))
@@ -29,7 +29,7 @@ pub(super) async fn tenant_usage(
 
 /// `GET /admin/usage`
 pub(super) async fn all_tenants_usage(State(proxy): State<Proxy>) -> Result<JsonReply, ErrorReply> {
-    let reports = proxy.cluster_status().tenant_usage().await?;
+    let reports = proxy.tenant_usage().await?;
     let (map, idle) = (proxy.scatter().cluster().map(), TenantUse::default());
     // Include the tenants that have overrides but no recent activity.
     let mut by_name: BTreeMap<&str, &TenantUse> =
