@@ -4,6 +4,8 @@ use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 use tricord_testkit::{HttpResponse, SingleProcess, TestClient};
 
+use crate::security::browsers::send;
+
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// Returns the overview page and the nonce in its content security policy.
@@ -60,11 +62,21 @@ async fn unknown_paths_and_methods_get_the_usual_errors() -> Result<()> {
         ("GET", "/ui/assets/unknown.js", 404, "not_found"),
         ("POST", "/ui/overview", 405, "bad_data"),
         ("POST", "/ui/cluster", 405, "bad_data"),
+        ("POST", "/api/v1/whoami", 405, "bad_data"),
     ] {
         let response = server.client().request(method, path, "").await?;
         ensure!(response.status == status, "{method} {path}: {}", response.status);
         ensure!(response.json()?["errorType"] == error_type, "{method} {path}: {}", response.text());
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn screen_with_a_trailing_slash_redirects_to_the_screen() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let response = send(server.http(), "GET", "/ui/logs/?tenant=shop", &[]).await?;
+    ensure!(response.status == 307, "{}", response.status);
+    ensure!(response.headers["location"] == "../logs?tenant=shop", "{:?}", response.headers);
     Ok(())
 }
 

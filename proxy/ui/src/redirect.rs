@@ -29,7 +29,8 @@ fn is_from_browser(request: &Request) -> bool {
         && accept.is_some_and(|accept| accept.contains("text/html"))
 }
 
-fn redirect(target: &str, query: Option<&str>) -> Response {
+/// Redirects to the relative `target`, and keeps the query.
+pub(crate) fn redirect(target: &str, query: Option<&str>) -> Response {
     let location = query.map_or_else(|| target.to_owned(), |query| format!("{target}?{query}"));
     let headers = [
         (header::LOCATION, location.as_str()),

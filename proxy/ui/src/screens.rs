@@ -1,11 +1,13 @@
 //! Serves the HTML page of the screens under a strict content security policy.
 
 use axum::Router;
+use axum::extract::OriginalUri;
 use axum::http::header;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
 use crate::bundle::Bundle;
+use crate::redirect::redirect;
 
 /// The paths of the screens below `/ui/`. The router in `web/src` must have the same list.
 pub(crate) const SCREENS: [&str; 11] = [
@@ -28,8 +30,15 @@ const UNAVAILABLE_HTML: &str = include_str!("screens/unavailable.html");
 
 pub(crate) fn routes(bundle: Bundle) -> Router {
     let page = bundle.index_html.unwrap_or(UNAVAILABLE_HTML);
-    SCREENS.iter().fold(Router::new(), |router, screen| {
-        router.route(&format!("/ui/{screen}"), get(move || async move { render(page) }))
+    SCREENS.into_iter().fold(Router::new(), |router, screen| {
+        let handler = move |OriginalUri(uri): OriginalUri| async move {
+            // The server ignores a trailing slash, but the browser would resolve relative URLs below it.
+            if uri.path().ends_with('/') {
+                return redirect(&format!("../{screen}"), uri.query());
+            }
+            render(page)
+        };
+        router.route(&format!("/ui/{screen}"), get(handler))
     })
 }
 
