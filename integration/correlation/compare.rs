@@ -142,6 +142,9 @@ async fn check_findings(signal: &str, selection: &str, prefix: &str) -> Result<(
         json!([name("pod"), "pod-0", 13, [{"attribute": name("pod_ip"), "value": "10.0.0.0"}]]),
     ];
     assert_eq!(findings.iter().map(summarize).collect::<Vec<_>>(), expected);
+    let condition =
+        if signal == "traces" { r#"span.product = "lamp \"XL\"""# } else { r#"product="lamp \"XL\"""# };
+    assert_eq!(findings[0]["condition"], condition);
     for finding in findings {
         let query = finding["query"].as_str().context("no query")?;
         assert_eq!(finding["selection_count"], fixture.count(signal, query).await?, "{query}");

@@ -90,6 +90,8 @@ struct Finding {
     score: f64,
     selection_count: u64,
     baseline_count: u64,
+    /// The TraceQL condition or the LogQL label filter that selects the value.
+    condition: String,
     /// The selection, restricted to the value.
     query: String,
 }
@@ -224,6 +226,7 @@ impl Comparison<'_> {
                 score: leader.score,
                 selection_count: leader.selection_count,
                 baseline_count: leader.baseline_count,
+                condition: self.source.condition(&leader),
                 query: self.source.query(Population::Selection, &[&leader]),
             });
         }

@@ -114,14 +114,9 @@ impl LogSource {
             Population::Selection => self.selection.to_string(),
             Population::Scope => self.scope.to_string(),
         };
-        for Candidate { attribute, value, .. } in values.iter().copied() {
-            query += &match value {
-                ValueSet::Exact(_) => format!(" | {attribute}={}", quote(&value.to_string())),
-                ValueSet::Bucket(exponent) => {
-                    let (lower, upper) = bucket_bounds(*exponent);
-                    format!(" | {attribute}>={lower} | {attribute}<{upper}")
-                }
-            };
+        for candidate in values.iter().copied() {
+            query.push_str(" | ");
+            query.push_str(&format_condition(candidate));
         }
         query
     }
@@ -166,6 +161,18 @@ pub(super) async fn count(
 ) -> Result<u64, Error> {
     let query = format!("sum(count_over_time({query} | drop {ERROR_LABELS} [{}ms]))", period.duration_ms());
     Ok(session.evaluate_logql(&query, period).await?.iter().map(line_count).sum())
+}
+
+/// Returns the label filter that selects a value, without the leading pipe.
+pub(super) fn format_condition(candidate: &Candidate) -> String {
+    let Candidate { attribute, value, .. } = candidate;
+    match value {
+        ValueSet::Exact(_) => format!("{attribute}={}", quote(&value.to_string())),
+        ValueSet::Bucket(exponent) => {
+            let (lower, upper) = bucket_bounds(*exponent);
+            format!("{attribute}>={lower} and {attribute}<{upper}")
+        }
+    }
 }
 
 fn line_count(series: &MetricSeries) -> u64 {
@@ -233,6 +240,20 @@ mod tests {
         check(selection, None, [selection, r#"{a="1"} | json"#]);
         check(selection, Some(r#"{a="1"} |= "x""#), [selection, r#"{a="1"} |= "x" | json"#]);
         check(r#"{a="1"} | json"#, Some(r#"{c="3"}"#), [r#"{c="3", a="1"} | json"#, r#"{c="3"} | json"#]);
+    }
+
+    #[test]
+    fn range_is_one_label_filter() {
+        let candidate = Candidate {
+            attribute: "size".to_owned(),
+            value: ValueSet::Bucket(10),
+            selection_count: 5,
+            baseline_count: 0,
+            score: 1.0,
+        };
+        let condition = format_condition(&candidate);
+        assert_eq!(condition, "size>=1024 and size<2048");
+        tricord_logql::parse(&format!(r#"{{a="1"}} | {condition}"#)).unwrap();
     }
 
     #[test]

@@ -50,6 +50,14 @@ impl Source {
         }
     }
 
+    /// Returns the TraceQL condition or the LogQL label filter that selects a value.
+    pub(super) fn condition(&self, candidate: &Candidate) -> String {
+        match self {
+            Self::Spans(_) => spans::format_condition(candidate),
+            Self::Logs(_) => logs::format_condition(candidate),
+        }
+    }
+
     /// Returns whether the selection filters on `attribute`, in which case it trivially differs from the
     /// baseline.
     pub(super) fn is_filtered_on(&self, attribute: &str, selected_values: &ValueCounts) -> bool {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
-use tricord_traceql::ast::{Attribute, Body, Expr, Intrinsic, Scope, Spans, Stage};
+use tricord_traceql::ast::{Attribute, Body, Expr, Intrinsic, Op, Scope, Spans, Stage};
 use tricord_traceql::referenced_attributes::stage_attributes;
 use tricord_traceql::value::Value;
 
@@ -70,7 +70,7 @@ impl SpanSource {
             Population::Selection => (self.pipeline.as_str(), self.selection.as_ref()),
             Population::Scope => ("", None),
         };
-        let filters = self.scope.iter().chain(selection).map(|filter| format!("({filter})"));
+        let filters = self.scope.iter().chain(selection).map(|filter| format_operand(filter, Op::And));
         let conditions: Vec<String> = filters.chain(values.iter().copied().map(format_condition)).collect();
         match conditions.is_empty() {
             true => format!("{pipeline}{{}}"),
@@ -115,7 +115,20 @@ fn format_attribute(label: &str) -> String {
     quoted.unwrap_or_else(|| label.to_owned())
 }
 
-fn format_condition(candidate: &Candidate) -> String {
+/// Formats an operand of `parent`, which is `&&` or `||`. Unlike `Display`, it adds no parentheses to comparisons.
+fn format_operand(operand: &Expr, parent: Op) -> String {
+    match operand {
+        Expr::Binary(op @ (Op::And | Op::Or), left, right) => {
+            let chain = format!("{} {op} {}", format_operand(left, *op), format_operand(right, *op));
+            // Both operators have the same precedence.
+            if *op == parent { chain } else { format!("({chain})") }
+        }
+        _ => operand.to_string(),
+    }
+}
+
+/// Returns the condition that selects a value.
+pub(super) fn format_condition(candidate: &Candidate) -> String {
     let attribute = format_attribute(&candidate.attribute);
     match &candidate.value {
         ValueSet::Exact(Value::Text(text)) => format!("{attribute} = {}", quote(text)),
@@ -181,11 +194,18 @@ mod tests {
     #[test]
     fn queries_combine_scope_selection_and_value() {
         let text = || ValueSet::Exact(Value::text("x\"y"));
-        let expected = r#"{ (kind = server) && (status = error) && span.a = "x\"y" }"#;
+        let expected = r#"{ kind = server && status = error && span.a = "x\"y" }"#;
         check("{status=error}", Some("{kind=server}"), "span.a", text(), expected);
         check("{}", None, "span.a\"b", text(), r#"{ span."a\"b" = "x\"y" }"#);
         let expected = "{ kind = client } > { status = error } | { span.a >= 0.5 && span.a < 1 }";
         check("{kind=client} > {status=error}", None, "span.a", ValueSet::Bucket(-1), expected);
+    }
+
+    #[test]
+    fn parentheses_remain_only_between_different_operators() {
+        let (selection, scope) = ("{ .a = 1 || (.b = 2 && .c != nil) }", "{ (.d > 1) && (.e < 2) }");
+        let expected = "{ .d > 1 && .e < 2 && (.a = 1 || (.b = 2 && .c != nil)) && span.f = 3 }";
+        check(selection, Some(scope), "span.f", ValueSet::Exact(Value::Int(3)), expected);
     }
 
     #[test]
