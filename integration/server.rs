@@ -1,6 +1,6 @@
 //! Tests of startup, settings, memory use, self-monitoring and the web UI of a process.
 
-mod demo;
+pub(crate) mod demo;
 mod manual;
 pub(crate) mod memory;
 mod self_monitoring;

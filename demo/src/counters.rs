@@ -32,6 +32,9 @@ pub struct MetricFamily {
     pub(crate) labels: &'static [&'static str],
     /// The upper bounds of a histogram's buckets.
     pub(crate) bounds: &'static [f64],
+    /// Whether the metric is part of the coarse history. This applies to all its series, so that their sums are
+    /// continuous.
+    pub(crate) has_coarse_history: bool,
 }
 
 /// A request that a histogram counted.
@@ -67,19 +70,11 @@ struct Counts {
     buckets: [u64; MAX_BOUNDS],
 }
 
-/// Determines when a label set has samples.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Lifetime {
-    /// The pod that exports the label set. Its samples end with the pod.
-    pub(crate) pod: Option<Pod>,
-    /// Whether the label set is part of the coarse history.
-    pub(crate) has_coarse_history: bool,
-}
-
 struct LabelSet {
     family: &'static MetricFamily,
     labels: Vec<(&'static str, String)>,
-    lifetime: Lifetime,
+    /// The pod that exports the label set. Its samples end with the pod.
+    pod: Option<Pod>,
     /// `None` until the first increment.
     totals: Option<Counts>,
     was_sampled: bool,
@@ -101,15 +96,16 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Adds `amount` to a counter. `values` are the values of the family's labels.
+    /// Adds `amount` to a counter. `values` are the values of the family's labels. `pod` is the exporter,
+    /// or `None` for a metric that the server would generate.
     pub(crate) fn add(
         &mut self,
         family: &'static MetricFamily,
         values: &[&str],
-        lifetime: Lifetime,
+        pod: Option<Pod>,
         amount: u64,
     ) {
-        self.label_set(family, values, lifetime).totals.get_or_insert_default().count += amount;
+        self.label_set(family, values, pod).totals.get_or_insert_default().count += amount;
     }
 
     /// Adds a request to a histogram.
@@ -117,10 +113,10 @@ impl Counters {
         &mut self,
         family: &'static MetricFamily,
         values: &[&str],
-        lifetime: Lifetime,
+        pod: Option<Pod>,
         request: Exemplar,
     ) {
-        let set = self.label_set(family, values, lifetime);
+        let set = self.label_set(family, values, pod);
         let totals = set.totals.get_or_insert_default();
         totals.count += 1;
         totals.sum += request.seconds;
@@ -136,7 +132,7 @@ impl Counters {
         &mut self,
         family: &'static MetricFamily,
         values: &[&str],
-        lifetime: Lifetime,
+        pod: Option<Pod>,
     ) -> &mut LabelSet {
         let mut key = values.join("\n");
         key.push_str(family.name);
@@ -146,7 +142,7 @@ impl Counters {
             self.sets.push(LabelSet {
                 family,
                 labels: pairs.map(|(name, value)| (*name, (*value).to_owned())).collect(),
-                lifetime,
+                pod,
                 totals: None,
                 was_sampled: false,
                 slowest: None,
@@ -162,7 +158,7 @@ impl Counters {
         let take = |(index, set): (usize, &mut LabelSet)| {
             set.slowest = None;
             let totals = set.totals.take()?;
-            set.lifetime.has_coarse_history.then_some((index, totals))
+            set.family.has_coarse_history.then_some((index, totals))
         };
         Increments(self.sets.iter_mut().enumerate().filter_map(take).collect())
     }
@@ -182,7 +178,7 @@ impl Counters {
     /// Samples the totals at `time_ms`, except those of pods that are not running. A new label set also gets
     /// a zero at `previous_ms`, so that `rate` includes its first increments.
     pub(crate) fn sample(&mut self, previous_ms: i64, time_ms: i64, is_running: impl Fn(Pod) -> bool) {
-        for set in self.sets.iter_mut().filter(|set| set.lifetime.pod.is_none_or(&is_running)) {
+        for set in self.sets.iter_mut().filter(|set| set.pod.is_none_or(&is_running)) {
             let Some(totals) = set.totals else { continue };
             if !std::mem::replace(&mut set.was_sampled, true) {
                 set.samples.push((previous_ms, Counts::default()));

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 
 use crate::batch::TelemetryBatch;
-use crate::counters::{Counters, Exemplar, Lifetime, MetricFamily, MetricType};
+use crate::counters::{Counters, Exemplar, MetricFamily, MetricType};
 use crate::scenario::{SHOWCASE_ENVIRONMENT, Scenario};
 use crate::topology::{NAMESPACE, Pod};
 
@@ -39,13 +39,25 @@ const fn family(
     bounds: &'static [f64],
 ) -> MetricFamily {
     let metric_type = if bounds.is_empty() { MetricType::Counter } else { MetricType::Histogram };
-    MetricFamily { name, metric_type, help, trace_id_label: "traceID", labels, bounds }
+    MetricFamily {
+        name,
+        metric_type,
+        help,
+        trace_id_label: "traceID",
+        labels,
+        bounds,
+        has_coarse_history: false,
+    }
 }
 
-static CALLS: MetricFamily =
-    family("traces_spanmetrics_calls_total", "Spans by service, name, kind and status", SPAN_LABELS, &[]);
-static LATENCY: MetricFamily =
-    family("traces_spanmetrics_latency", "Duration of spans", SPAN_LABELS, SPAN_BOUNDS);
+static CALLS: MetricFamily = MetricFamily {
+    has_coarse_history: true,
+    ..family("traces_spanmetrics_calls_total", "Spans by service, name, kind and status", SPAN_LABELS, &[])
+};
+static LATENCY: MetricFamily = MetricFamily {
+    has_coarse_history: true,
+    ..family("traces_spanmetrics_latency", "Duration of spans", SPAN_LABELS, SPAN_BOUNDS)
+};
 static REQUESTS: MetricFamily =
     family("traces_service_graph_request_total", "Requests from one service to another", EDGE_LABELS, &[]);
 static FAILED_REQUESTS: MetricFamily = family(
@@ -67,6 +79,7 @@ static SERVER_SECONDS: MetricFamily = family(
     EDGE_BOUNDS,
 );
 static HTTP_DURATION: MetricFamily = MetricFamily {
+    has_coarse_history: true,
     trace_id_label: "trace_id",
     ..family(
         "http_server_request_duration_seconds",
@@ -135,43 +148,39 @@ fn count_span(counters: &mut Counters, pod: Pod, span: &Span) {
     let status = if is_failed(span) { StatusCode::Error } else { StatusCode::Unset };
     let (kind, status) = (span.kind().as_str_name(), status.as_str_name());
     let values = [pod.service.name, span.name.as_str(), kind, status, NAMESPACE, SHOWCASE_ENVIRONMENT];
-    counters.add(&CALLS, &values, Lifetime { pod: None, has_coarse_history: is_request(span) }, 1);
-    // Histograms make up most of the coarse history, so it omits those of the rare failures.
-    let lifetime = Lifetime { pod: None, has_coarse_history: is_request(span) && !is_failed(span) };
-    counters.observe(&LATENCY, &values, lifetime, to_exemplar(span));
+    counters.add(&CALLS, &values, None, 1);
+    counters.observe(&LATENCY, &values, None, to_exemplar(span));
 }
 
 fn count_call(counters: &mut Counters, client: CallEnd<'_>, server: CallEnd<'_>, connection: &str) {
-    let (environment, lifetime) = (SHOWCASE_ENVIRONMENT, Lifetime::default());
+    let environment = SHOWCASE_ENVIRONMENT;
     let values =
         [client.name, client.namespace, server.name, server.namespace, connection, environment, environment];
     let has_failed = client.span.into_iter().chain(server.span).any(is_failed);
-    counters.add(&REQUESTS, &values, lifetime, 1);
-    counters.add(&FAILED_REQUESTS, &values, lifetime, u64::from(has_failed));
+    counters.add(&REQUESTS, &values, None, 1);
+    counters.add(&FAILED_REQUESTS, &values, None, u64::from(has_failed));
     for (histogram, span) in [(&CLIENT_SECONDS, client.span), (&SERVER_SECONDS, server.span)] {
         if let Some(span) = span {
-            counters.observe(histogram, &values, lifetime, to_exemplar(span));
+            counters.observe(histogram, &values, None, to_exemplar(span));
         }
     }
 }
 
 fn count_application_request(counters: &mut Counters, pod: Pod, [job, instance]: [&str; 2], span: &Span) {
-    let lifetime = Lifetime { pod: Some(pod), has_coarse_history: false };
     let (status_code, outcome) = if is_failed(span) { ("500", "failure") } else { ("200", "success") };
     if let Some((method, route)) = span.name.split_once(' ') {
-        let lifetime = Lifetime { has_coarse_history: !is_failed(span), ..lifetime };
         let values = [job, instance, method, route, status_code];
-        counters.observe(&HTTP_DURATION, &values, lifetime, to_exemplar(span));
+        counters.observe(&HTTP_DURATION, &values, Some(pod), to_exemplar(span));
     } else {
         counters.observe(
             &RPC_DURATION,
             &[job, instance, span.name.as_str(), outcome],
-            lifetime,
+            Some(pod),
             to_exemplar(span),
         );
     }
     if let Some(card_type) = text_value(span, "payment.card_type") {
-        counters.add(&PAYMENTS, &[job, instance, card_type, outcome], lifetime, 1);
+        counters.add(&PAYMENTS, &[job, instance, card_type, outcome], Some(pod), 1);
     }
 }
 

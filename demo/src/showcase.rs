@@ -23,8 +23,9 @@ const HISTORY_START_MS: i64 = DETAIL_START_MS - 7 * 24 * HOUR_MS;
 const SAMPLE_INTERVAL_MS: i64 = background::EXPORT_INTERVAL_MS as i64;
 /// The longest interval at which every 5-minute range has two samples.
 const COARSE_INTERVAL_MS: i64 = 150_000;
-/// The time ranges of a batch, which keep it below the default burst limit of a tenant.
-const COARSE_BATCH_MS: i64 = 12 * HOUR_MS;
+/// The time ranges of a batch, which keep it below the default burst limit of a tenant. Also, the server
+/// writes `target_info` for at most two hours of an OTLP request.
+const COARSE_BATCH_MS: i64 = 2 * HOUR_MS;
 const DETAIL_BATCH_MS: i64 = 5 * MINUTE_MS;
 /// The length of a recorded slice of traffic. It divides [`COARSE_INTERVAL_MS`].
 const SLICE_MS: i64 = 30_000;
@@ -39,6 +40,7 @@ static DEMO_INFO: MetricFamily = MetricFamily {
     trace_id_label: "",
     labels: &[],
     bounds: &[],
+    has_coarse_history: false,
 };
 
 /// A change to record through the changes API.
@@ -211,6 +213,30 @@ mod tests {
     use super::*;
 
     const NOW_MS: i64 = 1_800_000_000_000;
+
+    #[test]
+    fn metrics_grow_at_the_same_rate_before_and_after_the_end_of_the_coarse_history() {
+        let mut showcase = Showcase::new(Incident::Healthy, NOW_MS);
+        let boundary_ms = showcase.detail_start_ms();
+        let times_ms = [boundary_ms - 10 * MINUTE_MS, boundary_ms, boundary_ms + 10 * MINUTE_MS];
+        // The sum of each metric's series at these times.
+        let mut sums: BTreeMap<String, [f64; 3]> = BTreeMap::new();
+        while let Some(batch) = showcase.next_batch(times_ms[2]) {
+            for series in batch.series.into_iter().filter(|series| series.family.has_coarse_history) {
+                let sum = sums.entry(series.labels[0].1.clone()).or_default();
+                for (time_ms, value) in series.samples {
+                    if let Some(index) = times_ms.iter().position(|other_ms| *other_ms == time_ms) {
+                        sum[index] += value;
+                    }
+                }
+            }
+        }
+        assert_eq!(sums.len(), 7, "{sums:?}");
+        for (name, [before, boundary, after]) in sums {
+            let ratio = (after - boundary) / (boundary - before);
+            assert!((0.8..1.25).contains(&ratio), "{name}: {ratio}");
+        }
+    }
 
     #[test]
     fn counters_continue_from_the_history_into_live_data() {

@@ -1,27 +1,16 @@
 //! Tests that the official Python client solves the demo's incident, over both transports and protocol revisions.
 
-use std::path::Path;
-
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use tricord_testkit::{START_TIMEOUT, TestProcess, eventually, free_ports};
 
 use super::BINARY;
 use crate::api::otel_sdk::run_script;
+use crate::server::demo::LocalDemo;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn solves_the_demo_incident_in_five_calls() -> Result<()> {
-    let (dir, [port]) = (tempfile::tempdir()?, free_ports::<1>()?);
-    let (address, temp_dir) = (format!("127.0.0.1:{port}"), format!("TMPDIR={}", dir.path().display()));
-    let args = [temp_dir.as_str(), BINARY, "demo", "--http-listen", address.as_str()].map(str::to_owned);
-    let demo = TestProcess::start("demo", Path::new("env"), &args, &dir.path().join("demo.log"))?;
-    let ready_line = format!("http://{address}/ui/overview");
-    eventually(START_TIMEOUT, || async {
-        ensure!(demo.log().lines().any(|line| line == ready_line), "the demo is not ready: {}", demo.log());
-        Ok(())
-    })
-    .await?;
-
+    let demo = LocalDemo::start(&[]).await?;
+    let address = &demo.address;
     let url = format!("http://{address}/mcp");
     for (mode, protocol) in [("auto", "2026-07-28"), ("legacy", "2025-11-25")] {
         for arguments in [vec![mode, url.as_str()], vec![mode, BINARY, "mcp", "--url", address.as_str()]] {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 use tricord_runtime::now_ms;
 use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
@@ -24,6 +25,26 @@ async fn start_demo(dir: &Path, flags: &[&str], url: &str) -> Result<TestProcess
     })
     .await?;
     Ok(process)
+}
+
+/// A demo with its own temporary server.
+pub(crate) struct LocalDemo {
+    process: TestProcess,
+    /// The HTTP listen address.
+    pub(crate) address: String,
+    dir: TempDir,
+}
+
+impl LocalDemo {
+    /// Starts the demo with additional `flags`, and waits until it is ready.
+    pub(crate) async fn start(flags: &[&str]) -> Result<Self> {
+        let (dir, [port]) = (tempfile::tempdir()?, free_ports::<1>()?);
+        let address = format!("127.0.0.1:{port}");
+        let mut all_flags = vec!["--http-listen", address.as_str()];
+        all_flags.extend_from_slice(flags);
+        let process = start_demo(dir.path(), &all_flags, &format!("http://{address}/ui/overview")).await?;
+        Ok(Self { process, address, dir })
+    }
 }
 
 async fn get(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
@@ -59,11 +80,8 @@ async fn check_cause(client: &TestClient) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn default_scenario_leads_from_an_alert_to_the_deployment() -> Result<()> {
-    let (dir, [port]) = (tempfile::tempdir()?, free_ports::<1>()?);
-    let address = format!("127.0.0.1:{port}");
-    let url = format!("http://{address}/ui/overview");
-    let mut demo = start_demo(dir.path(), &["--http-listen", &address], &url).await?;
-    let client = TestClient::new(&address);
+    let mut demo = LocalDemo::start(&[]).await?;
+    let client = TestClient::new(&demo.address);
     check_alert(&client).await?;
     check_cause(&client).await?;
     assert_eq!(client.value(r#"tricord_demo_info{scenario="bad-deployment"}"#, None).await?, 1.0);
@@ -72,11 +90,37 @@ async fn default_scenario_leads_from_an_alert_to_the_deployment() -> Result<()> 
     let rate = |offset: &str| format!("sum(rate({FRONTEND_CALLS}[1h] offset {offset}))");
     let ratio = client.value(&format!("{} / {}", rate("6d"), rate("6d10h")), None).await?;
     ensure!((1.6..2.5).contains(&ratio), "{ratio}");
+    assert_eq!(client.value("count_over_time(count(target_info)[1d:1h] offset 1d)", None).await?, 24.0);
 
-    ensure!(std::fs::read_dir(dir.path())?.count() == 2, "expected the log and the data directory");
-    let status = demo.terminate(START_TIMEOUT).await?;
-    ensure!(status.is_some_and(|status| status.success()), "{}", demo.log());
-    ensure!(std::fs::read_dir(dir.path())?.count() == 1, "the data directory was not removed");
+    ensure!(std::fs::read_dir(demo.dir.path())?.count() == 2, "expected the log and the data directory");
+    let status = demo.process.terminate(START_TIMEOUT).await?;
+    ensure!(status.is_some_and(|status| status.success()), "{}", demo.process.log());
+    ensure!(std::fs::read_dir(demo.dir.path())?.count() == 1, "the data directory was not removed");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn other_scenarios_fire_their_alerts_and_lead_to_their_causes() -> Result<()> {
+    for (scenario, expected_alerts, culprit) in [
+        ("slow-query", vec!["CheckoutLatencyHigh"], "inventory"),
+        ("memory-leak", vec!["MemoryUsageHigh"], "recommendation"),
+        ("cpu-regression", vec!["CheckoutLatencyHigh"], "payment"),
+        ("network-delay", vec!["CheckoutLatencyHigh"], "shipping"),
+        ("outage", vec!["CheckoutErrorRatioHigh", "FrontendErrorRatioHigh"], "shipping"),
+    ] {
+        let demo = LocalDemo::start(&["--scenario", scenario]).await?;
+        let client = TestClient::new(&demo.address);
+        let (alerts, mut names) = (get(&client, "/api/v1/alerts", &[]).await?, Vec::new());
+        for alert in alerts["alerts"].as_array().context("no alerts")? {
+            ensure!(alert["state"] == "firing", "{scenario}: {alert}");
+            names.push(alert["labels"]["alertname"].as_str().context("no alert name")?);
+            let service = alert["labels"]["service"].as_str().context("no service")?;
+            let causes = get(&client, "/api/v1/causes", &[("service", service)]).await?;
+            ensure!(causes["causes"][0]["service"] == culprit, "{scenario}: {causes}");
+        }
+        names.sort_unstable();
+        assert_eq!(names, expected_alerts, "{scenario}");
+    }
     Ok(())
 }
 
