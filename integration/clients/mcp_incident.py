@@ -59,11 +59,13 @@ async def investigate(tools: ToolCaller) -> Json:
     trace_id = found["traces"][-1]["trace_id"]
 
     related = await tools.call("correlate", trace_id=trace_id, signals="logs")
-    lines = next(
-        neighbor["examples"]
+    # Lines with trace context and lines that only contain the ID are separate neighbors.
+    lines = [
+        line
         for neighbor in related["neighbors"]
         if neighbor["relation"] == "trace"
-    )
+        for line in neighbor.get("examples", [])
+    ]
     return {
         "firing_alerts": sum(a["state"] == "firing" for a in overview["alerts"]),
         "service": cause["service"],

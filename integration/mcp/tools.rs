@@ -62,6 +62,8 @@ fn cases() -> Vec<(&'static str, Value, &'static str, Value)> {
         ("query", raw_logs, "/lines/0/line", json!("order 299 was paid")),
         ("query", instant("logql", &log_count), "/series/0/value", json!(302)),
         ("query", query("traceql", "{ status = error }"), "/traces/0/trace_id", json!(TRACE_ID)),
+        ("query", query("traceql", "{ status = error }"), "/traces/0/examples/0/name", json!("pay")),
+        ("query", query("traceql", "{}"), "/traces/0/examples/0/attributes/service.name", json!("shop")),
         ("query", query("traceql", "{} | count_over_time()"), "/series/0/max", json!(1)),
         ("query", instant("traceql", "{} | count_over_time()"), "/series/0/value", json!(1)),
         ("get_trace", trace.clone(), "/error_chain/0/message", json!("declined")),

@@ -71,10 +71,12 @@ fn summarize_analysis(analysis: &Value, screen: RequestTarget) -> ToolOutput {
     let spans = slowest("critical_path.spans", &path["steps"], "self_ns");
     let operations = slowest("critical_path.operations", &path["operations"], "self_ns");
     data["critical_path"] = json!({"spans": spans, "operations": operations});
+    data["call_gaps"] = slowest("call_gaps", &analysis["call_gaps"], "total_ns");
     data["lost_spans"] = slowest("lost_spans", &analysis["lost_spans"], "duration_ns");
     let start_ms = text(&analysis["start"]).parse::<Timestamp>().map_or(0, Timestamp::as_millisecond);
     let range = TimeRange { start_ms, end_ms: start_ms + nanos_to_ms(&analysis["duration_ns"]) };
-    let hint = "error_chain starts at the span that failed first. critical_path is sorted by self time. Pass a \
+    let hint = "error_chain starts at the span that failed first. critical_path is sorted by self time. A gap \
+                is network or queue time between a client and its server; call_gaps names both. Pass a \
                 span_id for a span's attributes, or call correlate with the trace_id for its logs.";
     ToolOutput { range, data: humanize(data), screen, hint, omissions }
 }
@@ -126,11 +128,13 @@ mod tests {
         let analysis = json!({
             "start": "1970-01-01T00:00:01.5Z", "duration_ns": 55_000_000, "critical_path": {"steps": steps},
             "error_chain": [{"service": "web"}, {"service": "db"}],
+            "call_gaps": [{"to": "cache", "total_ns": 1_000_000}, {"to": "db", "total_ns": 9_000_000}],
         });
         let output = summarize_analysis(&analysis, RequestTarget::new("/ui/trace"));
         assert_eq!(output.range, TimeRange { start_ms: 1500, end_ms: 1555 });
         assert_eq!(output.data["error_chain"], json!([{"service": "db"}, {"service": "web"}]));
         assert_eq!(output.data["critical_path"]["spans"][0], json!({"self_ms": 10}));
+        assert_eq!(output.data["call_gaps"][0], json!({"to": "db", "total_ms": 9}));
         assert_eq!(output.omissions, Omissions::from([("critical_path.spans".to_owned(), 2)]));
     }
 }

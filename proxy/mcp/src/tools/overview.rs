@@ -28,6 +28,8 @@ const HIGH_ERROR_RATIO: f64 = 0.05;
 /// Fewer errors or requests than these are too few to rate a service.
 const MIN_ERRORS: f64 = 3.0;
 const MIN_REQUESTS: f64 = 20.0;
+/// A smaller increase in the number of errors, which has a Poisson distribution, counts as noise.
+const MIN_STANDARD_DEVIATIONS: f64 = 3.0;
 
 async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
     let (range, environment) = (arguments.range(15 * MINUTE_MS)?, arguments.text("environment"));
@@ -105,7 +107,12 @@ impl ServiceTraffic {
     /// are those of deployment verdicts.
     fn symptoms(self, baseline: Self, range: TimeRange) -> Vec<&'static str> {
         let raised_ratio = (baseline.error_ratio * 1.5).max(baseline.error_ratio + 0.005);
-        let has_errors = self.errors >= MIN_ERRORS && self.error_ratio >= raised_ratio.min(HIGH_ERROR_RATIO);
+        let expected_errors = baseline.error_ratio * self.requests;
+        let is_significant =
+            self.errors - expected_errors >= MIN_STANDARD_DEVIATIONS * expected_errors.sqrt();
+        let has_more_errors = is_significant && self.error_ratio >= raised_ratio;
+        let has_errors =
+            self.errors >= MIN_ERRORS && (has_more_errors || self.error_ratio >= HIGH_ERROR_RATIO);
         let is_slow = self.requests.min(baseline.requests) >= MIN_REQUESTS
             && self.p95_seconds >= (baseline.p95_seconds * 2.0).max(baseline.p95_seconds + 0.01);
         let expected_requests = baseline.requests * range.duration_ms() as f64 / HOUR_MS as f64;
@@ -169,6 +176,7 @@ mod tests {
         let baseline = [
             service("broken", 500, 0.1),
             service("failing", 1, 0.1),
+            service("flaky", 5, 0.1),
             service("gone", 0, 0.1),
             service("noisy", 30, 0.1),
             service("slow", 0, 0.1),
@@ -176,6 +184,7 @@ mod tests {
         let current = [
             service("broken", 510, 0.1),
             service("failing", 40, 0.1),
+            service("flaky", 11, 0.1),
             json!({"service": "logs-only"}),
             service("noisy", 35, 0.1),
             service("slow", 0, 0.3),
@@ -196,6 +205,6 @@ mod tests {
                 ["slow", "latency"]
             ])
         );
-        assert_eq!(rows(&others), json!([["noisy", null], ["logs-only", null]]));
+        assert_eq!(rows(&others), json!([["flaky", null], ["noisy", null], ["logs-only", null]]));
     }
 }

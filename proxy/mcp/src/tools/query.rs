@@ -120,9 +120,8 @@ async fn run_traceql(
     range: TimeRange,
 ) -> Result<QuerySummary, Error> {
     // The search reports the error of an invalid query.
-    let is_metrics = tricord_traceql::parse(arguments.text("query"))
-        .is_ok_and(|query| matches!(query.body, Body::Series(_)));
-    if is_metrics {
+    let parsed = tricord_traceql::parse(arguments.text("query")).ok();
+    if parsed.as_ref().is_some_and(|query| matches!(query.body, Body::Series(_))) {
         let path = if arguments.flag("instant") {
             "/tempo/api/metrics/query"
         } else {
@@ -135,7 +134,8 @@ async fn run_traceql(
         return Ok((json!({"series": series::summarize_tempo(&response)}), SERIES_HINT));
     }
     let limit = arguments.count("limit").unwrap_or(DEFAULT_LIMIT);
-    let request = RequestTarget::new("/tempo/api/search").param("q", arguments.text("query")).range(range);
+    let search = parsed.map_or_else(|| arguments.text("query").to_owned(), traces::select_span_identity);
+    let request = RequestTarget::new("/tempo/api/search").param("q", search.as_str()).range(range);
     let response = api.get(request.param("limit", limit + 1).param("spss", traces::SPANS_PER_SET)).await?;
     let found = items(&response["traces"]);
     let summaries: Vec<Value> = found.iter().take(limit).map(traces::summarize_trace).collect();

@@ -2,11 +2,22 @@
 
 use serde_json::{Value, json};
 use tricord_model::format_timestamp;
+use tricord_traceql::ast::{Attribute, Body, Intrinsic, Query, Scope, Stage};
 
 use crate::json::{attribute_object, items, nanos_to_ms, read_float, round};
 
 /// The number of matching spans that the search returns for each span set.
 pub(super) const SPANS_PER_SET: usize = 2;
+
+/// Returns the text of a search that also selects the name and the service of each span. Like Tempo, the API
+/// returns only the fields that a query refers to.
+pub(super) fn select_span_identity(mut query: Query) -> String {
+    if let Body::Spans(stages) = &mut query.body {
+        let service = Attribute::Named(Scope::Resource, "service.name".to_owned());
+        stages.push(Stage::Select(vec![Attribute::Intrinsic(Intrinsic::Name), service]));
+    }
+    query.to_string()
+}
 
 /// Summarizes a trace in Tempo's search response.
 pub(super) fn summarize_trace(trace: &Value) -> Value {
