@@ -23,12 +23,13 @@ endif
 TRICORD = $(CARGO_TARGET_DIR)/release/tricord
 CARGO_TEST = scripts/test.sh --cargo
 UI_NPM = TRICORD_BIN="$(abspath $(TRICORD))" npm --prefix proxy/ui/web
+RUFF = RUFF_NO_CACHE=true $(TRICORD_CACHE)/ruff/bin/ruff
 ARGS ?=
 
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-ui screenshots lint fmt package deploy-check deps test-deps ui-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build test test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-ui screenshots lint fmt package deploy-check deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -101,15 +102,18 @@ bench-ui: browser-deps build ## measures the web UI against its performance budg
 screenshots: browser-deps build ## regenerates the screenshots of the web UI
 	$(UI_NPM) run screenshots
 
-lint: ui-deps rocksdb ## checks formatting, clippy (warnings are errors), the web UI's types and lints, and the dependency policy (deny.toml)
+lint: ui-deps ruff-deps rocksdb ## checks formatting, clippy (warnings are errors), the web UI's types and lints, Python (ruff.toml), and the dependency policy (deny.toml)
 	cargo fmt --all --check
 	$(UI_NPM) run lint
+	$(RUFF) format --check
+	$(RUFF) check
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh
 
-fmt: ui-deps ## formats the code
+fmt: ui-deps ruff-deps ## formats the code
 	cargo fmt --all
 	$(UI_NPM) run format
+	$(RUFF) format
 
 deps:
 	@scripts/install-deps.sh build
@@ -127,6 +131,9 @@ test-deps:
 
 ui-deps:
 	@scripts/install-deps.sh ui
+
+ruff-deps:
+	@scripts/install-deps.sh ruff
 
 browser-deps:
 	@scripts/install-deps.sh ui browser

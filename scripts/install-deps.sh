@@ -2,8 +2,8 @@
 # Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, Node.js, …), `test` (prometheus, faketime, a
 # Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench`
 # (the servers that Tricord is compared with), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
-# web UI's development tools) and `browser` (Chromium and nginx). Some come from conda-forge, if micromamba is installed. Nothing is
-# changed if everything is present.
+# web UI's development tools), `browser` (Chromium and nginx) and `ruff` (the Python linter). Some come from conda-forge, if micromamba
+# is installed. Nothing is changed if everything is present.
 set -eu
 
 say() { echo "tricord: $*" >&2; }
@@ -58,6 +58,11 @@ browser_packages() {
     command -v nginx >/dev/null 2>&1 || want nginx-light
 }
 
+python_packages() {
+    command -v python3 >/dev/null 2>&1 || want python3
+    python3 -c 'import venv, ensurepip' >/dev/null 2>&1 || want python3-venv
+}
+
 test_packages() {
     command -v prometheus >/dev/null 2>&1 || want prometheus
     command -v prometheus-node-exporter >/dev/null 2>&1 || want prometheus-node-exporter
@@ -65,8 +70,7 @@ test_packages() {
     command -v prometheus-alertmanager >/dev/null 2>&1 || want prometheus-alertmanager
     ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || want faketime
     command -v curl >/dev/null 2>&1 || want curl
-    command -v python3 >/dev/null 2>&1 || want python3
-    python3 -c 'import venv, ensurepip' >/dev/null 2>&1 || want python3-venv
+    python_packages
     package_packages
     command -v mmdebstrap >/dev/null 2>&1 || want mmdebstrap
     command -v lintian >/dev/null 2>&1 || want lintian
@@ -114,13 +118,14 @@ disable_nginx() {
     $root update-rc.d nginx disable >&2
 }
 
+# python_environment NAME FILE: installs a requirements file into a virtual environment in the cache, if the file has changed.
 python_environment() {
-    venv="$TRICORD_CACHE/venv"
-    wanted="scripts/test-requirements.txt"
+    venv="$TRICORD_CACHE/$1"
+    wanted="$2"
     if [ -x "$venv/bin/python" ] && cmp -s "$wanted" "$venv/installed.txt"; then
         return 0
     fi
-    say "making a Python environment for the tests in $venv"
+    say "installing $wanted in $venv"
     mkdir -p "$TRICORD_CACHE"
     [ -x "$venv/bin/python" ] || python3 -m venv "$venv"
     "$venv/bin/pip" install --quiet --disable-pip-version-check --requirement "$wanted"
@@ -181,6 +186,7 @@ for part in "$@"; do
         package) package_packages ;;
         bench) bench_packages ;;
         ui) node_packages ;;
+        ruff) python_packages ;;
         browser) browser_packages ;;
         kube | s3 | nextest) ;;
         lint) lint_tools ;;
@@ -192,7 +198,8 @@ if build_needs_node; then
     case " $* " in *" build "*) need_node 18 "the web UI needs version 18 (TRICORD_UI_REQUIRED=0 builds without the UI)" ;; esac
 fi
 case " $* " in *" ui "*) ui_tools ;; esac
-case " $* " in *" test "*) python_environment ;; esac
+case " $* " in *" test "*) python_environment venv scripts/test-requirements.txt ;; esac
+case " $* " in *" ruff "*) python_environment ruff scripts/lint-requirements.txt ;; esac
 case " $* " in *" nextest "*) nextest ;; esac
 case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server etcd kubernetes-helm ;; esac
 case " $* " in *" s3 "*) conda_environment s3 minio minio-server ;; esac
