@@ -67,7 +67,7 @@ pub(super) async fn run(
     let work = async {
         target.ensure_no_demo_data().await?;
         stderr::print(&setup::describe_writes(arguments.client.tenant()));
-        simulate(&target, arguments.scenario).await
+        simulate(&target, arguments).await
     };
     tokio::select! {
         result = work => result,
@@ -80,14 +80,15 @@ async fn run_locally(arguments: &DemoArguments, overrides: &CliOverrides, shutdo
     let target = Target::new(&arguments.client, &server.url(), None)?;
     let work = async {
         target.ensure_no_demo_data().await?;
-        simulate(&target, arguments.scenario).await
+        simulate(&target, arguments).await
     };
     stderr::print("Loading a simulated shop. Press Ctrl-C to stop.\n");
     server.run_with(work, shutdown).await
 }
 
 /// Sends the history and then live data. Returns only if a request fails permanently.
-async fn simulate(target: &Target, incident: Incident) -> Result<()> {
+async fn simulate(target: &Target, arguments: &DemoArguments) -> Result<()> {
+    let incident = arguments.scenario;
     // Whole seconds give the changes the same times as the first data of the new versions.
     let start_ms = (now_ms() - LIVE_DELAY_MS) / 1_000 * 1_000;
     let showcase = tokio::task::spawn_blocking(move || Showcase::new(incident, start_ms)).await?;
@@ -99,7 +100,12 @@ async fn simulate(target: &Target, incident: Incident) -> Result<()> {
         if has_rules {
             setup::wait_for_rules(target, start_ms, incident != Incident::Healthy).await;
         }
-        table::print(&format!("{}\n", target.api.screen_url("overview")?))
+        table::print(&format!("{}\n", target.api.screen_url("overview")?))?;
+        // A flush affects all tenants, so an existing server keeps its own schedule.
+        if arguments.client.url().is_none() {
+            setup::flush_history(target).await;
+        }
+        Ok(())
     };
     tokio::try_join!(announce, send_live_data(target, showcase))?;
     Ok(())

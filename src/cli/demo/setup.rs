@@ -56,6 +56,13 @@ pub(super) async fn record_changes(target: &Target, showcase: &Showcase) -> Resu
     Ok(())
 }
 
+/// Moves the history from memory to disk, which frees memory and speeds up trace searches.
+pub(super) async fn flush_history(target: &Target) {
+    if let Err(rejection) = target.call_api(Method::POST, "/api/v1/admin/flush", "text/plain", "").await {
+        tracing::debug!(reason = rejection.reason, "cannot flush the history");
+    }
+}
+
 pub(super) async fn upload_owners(target: &Target, showcase: &Showcase) -> Result<()> {
     let to_row = |service: &str| {
         let team = match service {
