@@ -266,7 +266,7 @@ mod tests {
         assert!(last_samples.values().any(|(time_ms, _)| *time_ms == NOW_MS + 105_000));
         assert!(!exemplars.is_empty());
         assert!(
-            exemplars.iter().all(|exemplar| trace_ids.contains(&exemplar.trace_id.to_be_bytes().to_vec()))
+            exemplars.iter().all(|exemplar| trace_ids.contains(exemplar.trace_id.to_be_bytes().as_slice()))
         );
     }
 }
