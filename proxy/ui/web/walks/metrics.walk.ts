@@ -1,0 +1,105 @@
+// Walks through the metrics screen: exploring without typing, isolating, zooming, and sharing a link.
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import type { Locator, Page } from "playwright-core";
+import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { startServer } from "./support/server";
+import { sendSamples } from "./support/telemetry";
+
+const server = await startServer();
+after(async () => {
+  await closeBrowser();
+  await server.stop();
+});
+
+const nowMs = Date.now();
+const minutes = Array.from({ length: 50 }, (_, minute) => minute);
+await sendSamples(server, [
+  ...minutes.flatMap((minute) => {
+    const timeMs = nowMs - (50 - minute) * 60_000;
+    return [
+      `queue_bytes{job="mail",queue="inbound"} ${1024 * (minute + 1)} ${timeMs}`,
+      `queue_bytes{job="mail",queue="outbound"} 512 ${timeMs}`,
+      `send_seconds_bucket{job="mail",le="0.5"} ${60 * minute} ${timeMs}`,
+      `send_seconds_bucket{job="mail",le="+Inf"} ${120 * minute} ${timeMs}`,
+    ];
+  }),
+  ...Array.from({ length: 130 }, (_, worker) => `worker_up{worker="${worker}"} 1 ${nowMs - 60_000}`),
+]);
+
+function graph(page: Page): Locator {
+  return page.getByRole("application", { name: "Graph" });
+}
+
+/** Returns the tooltip of the keyboard cursor after some keys. */
+async function readTooltip(page: Page, ...keys: string[]): Promise<string> {
+  await settle(page);
+  await page.mouse.move(0, 0);
+  await graph(page).focus();
+  for (const key of keys) await page.keyboard.press(key);
+  return page.getByRole("tooltip").innerText();
+}
+
+test("the browser charts a histogram without typing, and queries are added and removed", () =>
+  walk(`${server.url}/ui/metrics`, async (page) => {
+    await page.getByRole("row", { name: "send_seconds_bucket histogram" }).click();
+    await page.getByRole("row", { name: /histogram_quantile.* 500 ms/ }).waitFor();
+    await page.getByRole("button", { name: "Group by" }).click();
+    await page.getByRole("button", { name: "job" }).click();
+    await page.getByRole("row", { name: 'job="mail" 500 ms' }).waitFor();
+    await page.getByRole("radio", { name: "Heatmap" }).click();
+    await page.getByRole("application", { name: "Heatmap" }).hover();
+    await page.getByRole("tooltip").getByText("30", { exact: true }).waitFor();
+
+    await page.getByRole("button", { name: "Add query" }).click();
+    await page.getByRole("row", { name: "worker_up" }).click();
+    await page.getByText("100 of 130 series").waitFor();
+    await page.getByRole("button", { name: "Show up to 500 series" }).click();
+    await page.getByRole("button", { name: "Remove query 1" }).click();
+    await page.getByRole("region", { name: "Result" }).getByText("130 series", { exact: true }).waitFor();
+    await graph(page).waitFor();
+  }));
+
+test("Back undoes a drag zoom and the isolation of a series", () =>
+  walk(`${server.url}/ui/metrics?q=queue_bytes`, async (page) => {
+    await page.getByText('All series: queue_bytes{job="mail"}').waitFor();
+    await page.getByRole("row", { name: 'queue="inbound" 50 KiB 1 KiB' }).click();
+    assert.doesNotMatch(await readTooltip(page), /outbound/);
+    await assertAccessible(page);
+
+    const { x, y, width } = (await graph(page).boundingBox()) ?? assert.fail("the graph is not visible");
+    await page.mouse.move(x + width / 2, y + 50);
+    await page.mouse.down();
+    await page.mouse.move(x + width * 0.75, y + 50);
+    await page.mouse.up();
+    await page.getByRole("row", { name: /inbound" 3\d KiB 2\d KiB/ }).waitFor();
+
+    await page.goBack();
+    await page.getByRole("row", { name: 'queue="inbound" 50 KiB 1 KiB' }).waitFor();
+    await page.getByRole("button", { name: "Show all series" }).waitFor();
+    await page.goBack();
+    assert.match(await readTooltip(page, "ArrowDown"), /outbound/);
+    await page.keyboard.press("Enter");
+    await page.getByRole("complementary", { name: "Related" }).waitFor();
+    assert.match(new URL(page.url()).searchParams.get("related") ?? "", /outbound/);
+  }));
+
+test("a copied link shows identical data in another time zone", async () => {
+  const readData = async (page: Page): Promise<string[]> => [
+    await readTooltip(page, "PageUp", "PageUp"),
+    await page.getByRole("table", { name: "Series" }).innerText(),
+  ];
+  const [link, original] = await walk(
+    `${server.url}/ui/metrics?q=queue_bytes&from=now-30m`,
+    async (page) => {
+      const data = await readData(page);
+      await page.getByRole("button", { name: "Copy link" }).click();
+      return [await page.evaluate(() => navigator.clipboard.readText()), data] as const;
+    },
+    { timezoneId: "America/Los_Angeles" },
+  );
+  assert.doesNotMatch(link, /now/);
+  assert.match(original[0] ?? "", /inbound"\s+4\d KiB/);
+  assert.deepEqual(await walk(link, readData, { timezoneId: "Asia/Kolkata" }), original);
+});
