@@ -2,11 +2,20 @@
 
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { ArrowDown, ArrowUp } from "lucide-react";
-import { type KeyboardEvent, type ReactElement, type ReactNode, useMemo, useRef, useState } from "react";
+import {
+  type KeyboardEvent,
+  type ReactElement,
+  type ReactNode,
+  useEffect,
+  useMemo,
+  useRef,
+  useState,
+} from "react";
 import { setParams, useParam } from "../state/url";
 import "./DataTable.css";
 
 const HEADER_HEIGHT = 28;
+const END_MARGIN_ROWS = 100;
 const collator = new Intl.Collator("en", { numeric: true });
 
 export interface TableColumn<Row> {
@@ -31,7 +40,13 @@ interface DataTableProps<Row> {
   sortParam: string;
   /** Called on a click or on Enter. */
   onRowAction?(row: Row): void;
+  /** Called when an arrow key moves to a row. */
+  onRowStep?(row: Row): void;
+  /** Called while the visible rows are near the last one, so that more can be loaded. */
+  onEndReached?(): void;
   isRowSelected?(row: Row): boolean;
+  /** Wraps long text, which makes `rowHeight` a minimum. */
+  isWrapping?: boolean;
   rowHeight?: number;
   /** Without a maximum, the table takes the height of a `fill` panel. */
   maxHeight?: number;
@@ -63,6 +78,7 @@ function cellClass<Row>({ isNumeric, isOptional }: TableColumn<Row>): string {
 
 export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
   const { label, columns, rowKey, sortParam, onRowAction, isRowSelected, rowHeight = 28, maxHeight } = props;
+  const { onRowStep, onEndReached, isWrapping } = props;
   const scroller = useRef<HTMLDivElement>(null);
   const sort = useParam(sortParam);
   const rows = useMemo(() => sortRows(props.rows, columns, sort), [props.rows, columns, sort]);
@@ -77,6 +93,8 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
   });
   const items = virtualizer.getVirtualItems();
   const tabStop = items.some(({ index }) => index === activeIndex) ? activeIndex : items[0]?.index;
+  const isNearEnd = (items.at(-1)?.index ?? 0) >= rows.length - END_MARGIN_ROWS;
+  useEffect(() => (isNearEnd ? onEndReached?.() : undefined), [isNearEnd, onEndReached]);
 
   function onRowKeyDown(event: KeyboardEvent<HTMLElement>, row: Row): void {
     if (event.target !== event.currentTarget) return;
@@ -85,6 +103,8 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
     if (event.key === "Enter") onRowAction?.(row);
     else if (neighbor instanceof HTMLElement) neighbor.focus();
     else return;
+    const steppedRow = neighbor instanceof HTMLElement ? rows[Number(neighbor.dataset.index)] : undefined;
+    if (steppedRow) onRowStep?.(steppedRow);
     event.preventDefault();
   }
 
@@ -96,7 +116,7 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
     "--row-height": `${rowHeight}px`,
   };
   return (
-    <div ref={scroller} className="data-table" style={style}>
+    <div ref={scroller} className={`data-table ${isWrapping ? "wrapping" : ""}`} style={style}>
       <table
         aria-label={label}
         aria-rowcount={rows.length + 1}
@@ -115,6 +135,8 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
             return (
               <tr
                 key={rowKey(row)}
+                ref={isWrapping ? virtualizer.measureElement : undefined}
+                data-index={index}
                 className={`${onRowAction ? "actionable" : ""} ${isRowSelected?.(row) ? "selected" : ""}`}
                 aria-rowindex={index + 2}
                 tabIndex={index === tabStop ? 0 : -1}

@@ -100,7 +100,11 @@ export function QueryPanel<T>(props: Omit<PanelProps, "children"> & QueryResultP
 }
 
 /** The duration of a request, and a menu with Explain and "Copy as curl". */
-export function RequestMenu({ query: { request, response } }: { query: ApiQuery<unknown> }): ReactNode {
+export function RequestMenu({
+  query: { request, response },
+}: {
+  query: Pick<ApiQuery<unknown>, "request" | "response">;
+}): ReactNode {
   const tenant = useTenant();
   const [isExplaining, setIsExplaining] = useState(false);
   if (!request) return null;
