@@ -1,8 +1,99 @@
-// The logs screen.
+// The logs screen: a LogQL query with its volume, fields and lines.
 
-import type { ReactElement } from "react";
+import { Radio, Scale } from "lucide-react";
+import { type ReactElement, useState } from "react";
+import type { LogRecord } from "../../api/logs";
+import { Button, Toggle } from "../../components/Button";
+import { SegmentedControl } from "../../components/inputs";
 import { Screen } from "../../components/Screen";
+import { QueryEditor } from "../../editor/QueryEditor";
+import { isMetricQuery } from "../../query/filters";
+import { refresh, useRefreshTimeMs } from "../../state/timeRange";
+import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { SeriesPanel } from "../metrics/SeriesPanel";
+import { FieldSidebar } from "./FieldSidebar";
+import { LinePanel } from "./LinePanel";
+import { LinesPanel } from "./LinesPanel";
+import { LogComparison } from "./LogComparison";
+import { DEFAULT_QUERY } from "./logQueries";
+import { PatternsPanel } from "./PatternsPanel";
+import { TailPanel } from "./TailPanel";
+import { VolumePanel } from "./VolumePanel";
+import { showQuery } from "./viewState";
+import "./LogsScreen.css";
+
+const VIEWS = [
+  { value: "lines", label: "Lines" },
+  { value: "patterns", label: "Patterns" },
+] as const;
+
+function setLive(isLive: boolean): void {
+  setParams({ live: isLive ? 1 : undefined });
+  // After a tail, a relative range includes the lines that the tail has shown.
+  if (!isLive) refresh();
+}
 
 export default function LogsScreen(): ReactElement {
-  return <Screen title="Logs">{null}</Screen>;
+  const query = useParam("q").trim() || DEFAULT_QUERY;
+  const isLive = useParam("live") !== "";
+  const isMetric = isMetricQuery("logql", query);
+  return (
+    <Screen title="Logs">
+      <QueryEditor language="logql" label="LogQL query" value={query} onRun={(text) => showQuery(text)}>
+        {!isMetric && (
+          <>
+            <Button icon={Scale} onPress={() => setParams({ compare: "errors", line: undefined })}>
+              Compare
+            </Button>
+            <Toggle icon={Radio} isSelected={isLive} onChange={setLive}>
+              Live tail
+            </Toggle>
+          </>
+        )}
+      </QueryEditor>
+      {isMetric ? (
+        <SeriesPanel language="logql" query={query} />
+      ) : (
+        <LogResults query={query} isLive={isLive} />
+      )}
+    </Screen>
+  );
+}
+
+function LogResults({ query, isLive }: { query: string; isLive: boolean }): ReactElement {
+  const view = useChoiceParam("view", ["lines", "patterns"]);
+  const [cursor, refreshTimeMs] = [useParam("line"), useRefreshTimeMs()];
+  const isComparing = useParam("compare") !== "";
+  const [opened, setOpened] = useState<LogRecord>();
+  function open(record: LogRecord): void {
+    setOpened(record);
+    // Back closes the panel instead of stepping through every line that it has shown.
+    setParams({ line: record.cursor }, { replace: cursor !== "" });
+  }
+  const viewSwitch = (
+    <SegmentedControl
+      label="View"
+      options={VIEWS}
+      value={view}
+      onChange={(value) => setParams({ view: value === "lines" ? undefined : value })}
+    />
+  );
+  return (
+    <div className="logs-layout fill">
+      <div className="stack">
+        {isLive ? (
+          <TailPanel key={`${refreshTimeMs} ${query}`} query={query} onOpen={open} />
+        ) : (
+          <>
+            <VolumePanel query={query} />
+            {view === "lines" && <LinesPanel query={query} viewSwitch={viewSwitch} onOpen={open} />}
+            {view === "patterns" && <PatternsPanel query={query} viewSwitch={viewSwitch} />}
+          </>
+        )}
+      </div>
+      <FieldSidebar query={query} />
+      {isComparing && <LogComparison query={query} />}
+      {cursor && <LinePanel query={query} cursor={cursor} opened={opened} />}
+    </div>
+  );
 }

@@ -1,0 +1,90 @@
+// Downloads the newest lines that match the query.
+
+import { Download } from "lucide-react";
+import { type ReactElement, useEffect, useState } from "react";
+import type { ApiResponse, RequestOptions } from "../../api/client";
+import { fetchLogPage, type LogPage, logsRequest, nanosParams } from "../../api/logExport";
+import { Button } from "../../components/Button";
+import { ActionMenu, ModalDialog } from "../../components/Overlay";
+import { Notice, type Tone } from "../../components/status";
+import { downloadFile } from "../../lib/browser";
+import { formatCount, pluralize } from "../../lib/format";
+import type { TimeRange } from "../../lib/time";
+import { useTenant } from "../../state/session";
+import { useTimeRange } from "../../state/timeRange";
+import { EXPORT_FORMATS, type ExportFormat } from "./exportFormats";
+import { joinPages, MAX_LINES, nextPageCursor } from "./useLogPages";
+
+const PAGE_LINES = 10_000;
+
+interface ExportJob {
+  query: string;
+  range: TimeRange;
+  format: ExportFormat;
+}
+
+interface ExportStatus {
+  tone: Tone;
+  text: string;
+}
+
+async function download(
+  { query, range, format }: ExportJob,
+  options: RequestOptions,
+  report: (status: ExportStatus) => void,
+): Promise<void> {
+  const pages: ApiResponse<LogPage>[] = [];
+  let [cursor, count]: [string | undefined, number] = [undefined, 0];
+  do {
+    report({
+      tone: "neutral",
+      text: `Loaded ${formatCount(count)} of at most ${formatCount(MAX_LINES)} lines…`,
+    });
+    const limit = Math.min(PAGE_LINES, MAX_LINES - count);
+    const page = await fetchLogPage(logsRequest(query, limit, { ...nanosParams(range), cursor }), options);
+    pages.push(page);
+    count += page.data.records.length;
+    cursor = nextPageCursor(pages);
+  } while (cursor);
+  const { data, warnings } = joinPages(pages);
+  const rows = data.records.reverse().map((record) => `${format.formatRecord(record)}\n`);
+  downloadFile(`logs.${format.extension}`, new Blob([format.header ?? "", ...rows]));
+  if (!data.isComplete) warnings.push("Older lines are omitted. Use the export API to get all lines.");
+  const text = [`Exported ${pluralize(count, "line")}, oldest first.`, ...warnings].join("\n");
+  report({ tone: warnings.length > 0 ? "warning" : "ok", text });
+}
+
+export function ExportMenu({ query }: { query: string }): ReactElement {
+  const range = useTimeRange();
+  const [job, setJob] = useState<ExportJob>();
+  return (
+    <>
+      <ActionMenu
+        trigger={<Button icon={Download}>Export</Button>}
+        actions={EXPORT_FORMATS.map((format) => ({
+          label: format.label,
+          run: () => setJob({ query, range, format }),
+        }))}
+      />
+      {job && (
+        <ModalDialog title="Export" onClose={() => setJob(undefined)}>
+          <ExportProgress job={job} />
+        </ModalDialog>
+      )}
+    </>
+  );
+}
+
+/** Runs a download while it is rendered. */
+function ExportProgress({ job }: { job: ExportJob }): ReactElement {
+  const tenant = useTenant();
+  const [status, setStatus] = useState<ExportStatus>();
+  useEffect(() => {
+    const controller = new AbortController();
+    download(job, { tenant, signal: controller.signal }, setStatus).catch((error: Error) =>
+      setStatus({ tone: "error", text: error.message }),
+    );
+    return () => controller.abort();
+  }, [job, tenant]);
+  return <Notice tone={status?.tone}>{status?.text}</Notice>;
+}

@@ -1,0 +1,120 @@
+// The fields of the matching lines. The server counts their values over the whole time range.
+
+import { ChevronDown, ChevronRight } from "lucide-react";
+import { type ReactElement, useState } from "react";
+import { useApi } from "../../api/useApi";
+import { SearchInput } from "../../components/inputs";
+import { Panel, QueryResult } from "../../components/Panel";
+import { FilterButtons } from "../../components/PropertyList";
+import { clip, formatCount, formatNumber, type Labels } from "../../lib/format";
+import { msToNanos } from "../../lib/time";
+import { useTimeRange } from "../../state/timeRange";
+import { addFieldFilter, type QueryField, topValuesQuery } from "./logQueries";
+import { useFields } from "./useFields";
+import { showQuery, useFieldChoice } from "./viewState";
+
+const INITIAL_VALUES = 8;
+const MAX_VALUES = 100;
+const MAX_VALUE_LENGTH = 200;
+
+interface VectorData {
+  result: { metric: Labels; value: [number, string] }[];
+}
+
+export function FieldSidebar({ query }: { query: string }): ReactElement {
+  const { fields, labels, detected } = useFields(query);
+  const [expanded, toggleExpanded] = useFieldChoice("expand");
+  const [search, setSearch] = useState("");
+  const matching = fields.filter(({ name }) => name.toLowerCase().includes(search.toLowerCase()));
+  const groups = [
+    { title: "Stream labels", members: matching.filter(({ source }) => source === "stream") },
+    { title: "Detected fields", members: matching.filter(({ source }) => source !== "stream") },
+  ].filter(({ members }) => members.length > 0);
+  return (
+    <Panel title="Fields" className="logs-fields" isFlush>
+      <SearchInput label="Find a field" value={search} onChange={setSearch} />
+      <QueryResult query={detected} supportingQueries={[labels]}>
+        {() => (
+          <div className="logs-field-groups">
+            {groups.length === 0 && <p className="secondary">No field has this name.</p>}
+            {groups.map(({ title, members }) => (
+              <div key={title}>
+                <h3 className="secondary">{title}</h3>
+                {members.map((field) => {
+                  const isExpanded = expanded.includes(field.name);
+                  return (
+                    <div key={field.name}>
+                      <button
+                        type="button"
+                        className="logs-field row"
+                        aria-expanded={isExpanded}
+                        title={field.name}
+                        onClick={() => toggleExpanded(field.name)}
+                      >
+                        {isExpanded ? <ChevronDown /> : <ChevronRight />}
+                        <span className="truncate">{field.name}</span>
+                      </button>
+                      {isExpanded && <FieldValues query={query} field={field} />}
+                    </div>
+                  );
+                })}
+              </div>
+            ))}
+          </div>
+        )}
+      </QueryResult>
+    </Panel>
+  );
+}
+
+function FieldValues({ query, field }: { query: string; field: QueryField }): ReactElement {
+  const { startMs, endMs } = useTimeRange();
+  const [limit, setLimit] = useState(INITIAL_VALUES);
+  const counts = useApi<VectorData>({
+    path: "/loki/api/v1/query",
+    params: { query: topValuesQuery(query, field, endMs - startMs, MAX_VALUES + 1), time: msToNanos(endMs) },
+  });
+  const values = (counts.response?.data.result ?? [])
+    .map(({ metric, value }) => ({ value: Object.values(metric)[0] ?? "", count: Number(value[1]) }))
+    .sort((a, b) => b.count - a.count);
+  return (
+    <QueryResult query={counts} skeletonHeight={44}>
+      {() => (
+        <ul className="logs-values" aria-label={`Values of ${field.name}`}>
+          {values.slice(0, limit).map(({ value, count }) => (
+            <li key={value} className="logs-value row">
+              <span
+                className="logs-value-bar"
+                style={{ width: `${(100 * count) / (values[0]?.count ?? 1)}%` }}
+              />
+              <span className="fill truncate" title={clip(value, MAX_VALUE_LENGTH)}>
+                {clip(value, MAX_VALUE_LENGTH)}
+              </span>
+              <span className="logs-value-actions">
+                <FilterButtons
+                  subject={clip(value, MAX_VALUE_LENGTH)}
+                  onFilter={(isExcluded) => showQuery(addFieldFilter(query, field, value, isExcluded))}
+                />
+              </span>
+              <span className="secondary numeric" title={formatCount(count)}>
+                {formatNumber(count)}
+              </span>
+            </li>
+          ))}
+          {values.length === 0 && <li className="secondary">No values</li>}
+          {values.length > limit && (
+            <li className="secondary">
+              {limit === MAX_VALUES ? (
+                `The ${MAX_VALUES} most frequent values`
+              ) : (
+                <button type="button" className="logs-more" onClick={() => setLimit(MAX_VALUES)}>
+                  Show {Math.min(values.length, MAX_VALUES) - limit} more
+                </button>
+              )}
+            </li>
+          )}
+        </ul>
+      )}
+    </QueryResult>
+  );
+}

@@ -1,0 +1,56 @@
+// The lines before and after a line in its stream, regardless of the query's filters.
+
+import type { ReactElement } from "react";
+import { logsRequest, useLogPage } from "../../api/logExport";
+import { type LogRecord, summarizeLog } from "../../api/logs";
+import { Button } from "../../components/Button";
+import { LogLevelLabel } from "../../components/LogLevel";
+import { QueryResult } from "../../components/Panel";
+import { formatClock, msToNanos } from "../../lib/time";
+import { useTimeZone } from "../../state/timeRange";
+import { setParams, useChoiceParam } from "../../state/url";
+import { LogMessage } from "./LogTable";
+import { recordStreamQuery } from "./logQueries";
+
+/** The choices for the number of lines on each side. */
+const LINE_COUNTS = ["10", "50", "200"] as const;
+const SEARCH_WINDOW_MS = 86_400_000;
+
+export function SurroundingLines({ record }: { record: LogRecord }): ReactElement {
+  const timeZone = useTimeZone();
+  const count = useChoiceParam("context", LINE_COUNTS);
+  const nextCount = LINE_COUNTS[LINE_COUNTS.indexOf(count) + 1];
+  const [query, { cursor }, { timeMs }] = [recordStreamQuery(record), record, summarizeLog(record)];
+  const [start, end] = [Math.max(0, timeMs - SEARCH_WINDOW_MS), timeMs + SEARCH_WINDOW_MS].map(msToNanos);
+  const older = useLogPage(logsRequest(query, Number(count), { cursor, start }));
+  const newer = useLogPage(logsRequest(query, Number(count), { cursor, end, direction: "forward" }));
+  const newerPage = newer.response?.data;
+  return (
+    <QueryResult
+      query={{ ...older, isLoading: older.isLoading || newer.isLoading }}
+      supportingQueries={[newer]}
+    >
+      {(olderPage) => (
+        <div className="logs-section">
+          <div className="row">
+            <span className="fill secondary">All lines of this stream, newest first</span>
+            {nextCount && (olderPage.nextCursor || newerPage?.nextCursor) && (
+              <Button onPress={() => setParams({ context: nextCount }, { replace: true })}>
+                Show {nextCount} on each side
+              </Button>
+            )}
+          </div>
+          <ol className="logs-context mono" aria-label="Surrounding lines">
+            {[...(newerPage?.records.toReversed() ?? []), record, ...olderPage.records].map((line) => (
+              <li key={line.cursor} aria-current={line === record}>
+                <span className="secondary">{formatClock(summarizeLog(line).timeMs, timeZone, true)}</span>
+                <LogLevelLabel level={summarizeLog(line).level} />
+                <LogMessage record={line} />
+              </li>
+            ))}
+          </ol>
+        </div>
+      )}
+    </QueryResult>
+  );
+}

@@ -1,0 +1,69 @@
+// Loads the lines of a query page by page, newest first.
+
+import { keepPreviousData, useInfiniteQuery } from "@tanstack/react-query";
+import { useMemo } from "react";
+import type { ApiResponse } from "../../api/client";
+import { fetchLogPage, type LogPage, logsRequest, nanosParams } from "../../api/logExport";
+import type { LogRecord } from "../../api/logs";
+import type { ApiQuery } from "../../api/useApi";
+import { useTenant } from "../../state/session";
+import { useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
+
+const PAGE_LINES = 1000;
+/** The most lines and characters that the table or a download holds. */
+export const MAX_LINES = 100_000;
+const MAX_CHARACTERS = 100_000_000;
+
+/** Returns the cursor for the page after `pages`, unless they are complete or have reached a limit. */
+export function nextPageCursor(pages: readonly ApiResponse<LogPage>[]): string | undefined {
+  const lines = pages.reduce((sum, { data }) => sum + data.records.length, 0);
+  const characters = pages.reduce((sum, { data }) => sum + data.size, 0);
+  return lines < MAX_LINES && characters < MAX_CHARACTERS ? pages.at(-1)?.data.nextCursor : undefined;
+}
+
+export interface LoadedLines {
+  records: LogRecord[];
+  /** Whether all matching lines are loaded. */
+  isComplete: boolean;
+}
+
+/** Joins pages. The duration is that of the last page. */
+export function joinPages(pages: readonly ApiResponse<LogPage>[]): ApiResponse<LoadedLines> {
+  const records = ([] as LogRecord[]).concat(...pages.map(({ data }) => data.records));
+  return {
+    data: { records, isComplete: !pages.at(-1)?.data.nextCursor },
+    warnings: [...new Set(pages.flatMap(({ warnings }) => warnings))],
+    durationMs: pages.at(-1)?.durationMs ?? 0,
+  };
+}
+
+export interface LogPages extends ApiQuery<LoadedLines> {
+  hasNextPage: boolean;
+  loadNextPage(): void;
+}
+
+export function useLogPages(query: string): LogPages {
+  const [tenant, range] = [useTenant(), nanosParams(useTimeRange())];
+  const request = logsRequest(query, PAGE_LINES, range);
+  const result = useInfiniteQuery({
+    queryKey: [tenant, "pages", request, useRefreshTimeMs()],
+    queryFn: ({ pageParam: cursor, signal }) =>
+      fetchLogPage(logsRequest(query, PAGE_LINES, { ...range, cursor }), { tenant, signal }),
+    initialPageParam: "",
+    getNextPageParam: (_last, pages) => nextPageCursor(pages),
+    placeholderData: keepPreviousData,
+    structuralSharing: false,
+  });
+  const pages = result.data?.pages;
+  return {
+    request,
+    response: useMemo(() => pages && joinPages(pages), [pages]),
+    error: result.error ?? undefined,
+    isLoading: result.isFetching && !result.isFetchingNextPage,
+    retry: () => void (result.isFetchNextPageError ? result.fetchNextPage() : result.refetch()),
+    hasNextPage: result.hasNextPage,
+    loadNextPage() {
+      if (result.hasNextPage && !result.isFetching && !result.error) result.fetchNextPage();
+    },
+  };
+}
