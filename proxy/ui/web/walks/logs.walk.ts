@@ -1,0 +1,128 @@
+// Walks through the logs screen: paging, long lines, filters, permalinks, export and the live tail.
+
+import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
+import { after, before, test } from "node:test";
+import type { Locator, Page } from "playwright-core";
+import { msToNanos } from "../src/lib/time";
+import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { poll, startServer, type TestServer } from "./support/server";
+import { sendLogs } from "./support/telemetry";
+
+const TRACE_ID = "5b8efff798038103d269b633813fc60c";
+const ORDERS = 2500;
+let server: TestServer;
+
+function logsUrl(query: string): string {
+  return `${server.url}/ui/logs?${new URLSearchParams({ q: query })}`;
+}
+
+function rows(page: Page): Locator {
+  return page.getByRole("table", { name: "Log lines" }).locator("tbody").getByRole("row");
+}
+
+before(async () => {
+  server = await startServer();
+  const nanos = msToNanos(Date.now() - 60_000);
+  // All lines have the same timestamp, so only cursors can tell them apart.
+  const orders = Array.from({ length: ORDERS }, (_, order) => {
+    const fields =
+      order % 100 === 50
+        ? { level: "error", card: "amex", trace_id: TRACE_ID }
+        : { level: "info", card: "visa" };
+    return [nanos, JSON.stringify({ msg: `order ${order} charged`, ...fields })] as const;
+  });
+  await sendLogs(server, { service_name: "payment" }, orders);
+  await sendLogs(server, { service_name: "dump" }, [
+    [msToNanos(Date.now() - 120_000), `${"data ".repeat(200_000)}end`],
+  ]);
+});
+
+after(async () => {
+  await closeBrowser();
+  await server.stop();
+});
+
+test("shows recent lines without a query, and pages through all of them", () =>
+  walk(`${server.url}/ui/logs`, async (page) => {
+    await page.getByText("Newest 1,000 lines, scroll for more").waitFor();
+    const line25 = await rows(page).nth(24).boundingBox();
+    assert.ok(line25 && line25.y + line25.height < 888, "25 lines are visible");
+    await assertAccessible(page);
+    await rows(page).first().hover();
+    await poll("the last page", async () => {
+      await page.mouse.wheel(0, 100_000);
+      return page.getByText("order 0 charged").isVisible();
+    });
+    await page.getByText("2,501 lines", { exact: true }).waitFor();
+  }));
+
+test("clips a line of 1 MB, and copies all of it", () =>
+  walk(`${logsUrl('{service_name="dump"}')}&wrap=1`, async (page) => {
+    assert.ok((await rows(page).innerText()).length < 2100);
+    await rows(page).click();
+    await page.getByText("First 50,000 of 1,000,003 characters").waitFor();
+    await page.getByRole("button", { name: "Copy the whole line" }).click();
+    await poll("the copy", () =>
+      page.evaluate(async () => (await navigator.clipboard.readText()).endsWith("end")),
+    );
+  }));
+
+test("filters by a field and by a pattern, exports the result, and goes back", () =>
+  walk(logsUrl('{service_name="payment"}'), async (page) => {
+    await page.getByRole("button", { name: "card", exact: true }).click();
+    const amex = page
+      .getByRole("list", { name: "Values of card" })
+      .getByRole("listitem")
+      .filter({ hasText: "amex" });
+    assert.match(await amex.innerText(), /amex\s+25$/);
+    await amex.hover();
+    await amex.getByRole("button", { name: "Include amex" }).click();
+    await page.getByText("25 lines", { exact: true }).waitFor();
+    assert.equal(new URL(page.url()).searchParams.get("q"), '{service_name="payment"} | json | card="amex"');
+
+    const download = page.waitForEvent("download");
+    await page.getByRole("button", { name: "Export" }).click();
+    await page.getByRole("menuitem", { name: "CSV" }).click();
+    const csv = readFileSync(await (await download).path(), "utf8")
+      .trim()
+      .split("\n");
+    assert.equal(csv.length, 26);
+    assert.match(csv[1] ?? "", /"error","payment",.*order 50 charged/);
+    await page.getByRole("button", { name: "Close" }).click();
+
+    await page.goBack();
+    await page.getByText("Newest 1,000 lines").waitFor();
+    await page.getByRole("radio", { name: "Patterns" }).click();
+    await page.getByRole("table", { name: "Log patterns" }).getByText("amex").click();
+    await page.getByText("25 lines", { exact: true }).waitFor();
+  }));
+
+test("opens a line by keyboard, and its permalink shows the surrounding lines", () =>
+  walk(logsUrl('{service_name="payment"} |= "amex"'), async (page) => {
+    const panel = page.getByRole("complementary", { name: "Log line" });
+    await rows(page).first().press("Enter");
+    await panel.getByText("order 2450 charged", { exact: true }).waitFor();
+    await page.keyboard.press("ArrowDown");
+    await panel.getByText("order 2350 charged", { exact: true }).waitFor();
+    assert.match(
+      String(await panel.getByRole("link", { name: "Open trace" }).getAttribute("href")),
+      RegExp(TRACE_ID),
+    );
+    await assertAccessible(page);
+    await panel.getByRole("button", { name: "Copy link to this line" }).click();
+    await page.goto(
+      await poll("the link", () =>
+        page.evaluate(() =>
+          navigator.clipboard.readText().then((text) => (text.includes("line=") ? text : "")),
+        ),
+      ),
+    );
+    await panel.getByRole("radio", { name: "Surrounding lines" }).click();
+    await settle(page);
+    const texts = await panel.getByRole("listitem").allInnerTexts();
+    assert.deepEqual(
+      texts.map((text) => Number(/order (\d+)/.exec(text)?.[1])),
+      Array.from({ length: 21 }, (_, index) => 2360 - index),
+    );
+  }));
