@@ -94,7 +94,7 @@ test("filters by a field and by a pattern, exports the result, and goes back", (
     await page.goBack();
     await page.getByText("Newest 1,000 lines").waitFor();
     await page.getByRole("radio", { name: "Patterns" }).click();
-    await page.getByRole("table", { name: "Log patterns" }).getByText("amex").click();
+    await page.getByRole("table", { name: "Log patterns" }).getByText("trace_id").click();
     await page.getByText("25 lines", { exact: true }).waitFor();
   }));
 

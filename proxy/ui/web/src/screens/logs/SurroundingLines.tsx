@@ -15,8 +15,34 @@ import { recordStreamQuery } from "./logQueries";
 /** The choices for the number of lines on each side. */
 const LINE_COUNTS = ["10", "50", "200"] as const;
 const SEARCH_WINDOW_MS = 86_400_000;
+const MAX_SIMULTANEOUS_LINES = 10_000;
 
+/**
+ * A cursor numbers the lines with the same timestamp that match the query. The line therefore has to be found again
+ * among the unfiltered lines of its stream.
+ */
 export function SurroundingLines({ record }: { record: LogRecord }): ReactElement {
+  const [start = "0", stream, ordinal] = record.cursor.split("_");
+  const params = { start, end: String(BigInt(start) + 1n), direction: "forward" };
+  const simultaneous = useLogPage(logsRequest(recordStreamQuery(record), MAX_SIMULTANEOUS_LINES, params));
+  return (
+    <QueryResult query={simultaneous}>
+      {({ records }) => {
+        const candidates = records
+          .filter(({ cursor }) => cursor.includes(`_${stream}_`))
+          .slice(Number(ordinal));
+        // The text differs if the query rewrites it.
+        return (
+          <LineContext
+            record={candidates.find(({ line }) => line === record.line) ?? candidates[0] ?? record}
+          />
+        );
+      }}
+    </QueryResult>
+  );
+}
+
+function LineContext({ record }: { record: LogRecord }): ReactElement {
   const timeZone = useTimeZone();
   const count = useChoiceParam("context", LINE_COUNTS);
   const nextCount = LINE_COUNTS[LINE_COUNTS.indexOf(count) + 1];
