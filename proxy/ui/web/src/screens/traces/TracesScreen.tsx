@@ -1,8 +1,42 @@
-// The traces screen.
+// The trace search screen.
 
-import type { ReactElement } from "react";
+import { type ReactElement, useEffect } from "react";
 import { Screen } from "../../components/Screen";
+import { QueryEditor } from "../../editor/QueryEditor";
+import { isMetricQuery } from "../../query/filters";
+import { traceHref } from "../../state/links";
+import { useEnvironment } from "../../state/session";
+import { openHref, setParams, useParam } from "../../state/url";
+import { SeriesPanel } from "../metrics/SeriesPanel";
+import { defaultQuery } from "./spanQuery";
+import { TraceSearch } from "./TraceSearch";
+import "./traces.css";
+
+function setQuery(query: string): void {
+  setParams({ q: query, limit: undefined });
+}
 
 export default function TracesScreen(): ReactElement {
-  return <Screen title="Traces">{null}</Screen>;
+  const environment = useEnvironment();
+  const query = useParam("q").trim() || defaultQuery(environment);
+  const isTraceId = /^[0-9a-f]{16,32}$/i.test(query);
+  useEffect(() => {
+    if (isTraceId) openHref(traceHref(query), { replace: true });
+  }, [isTraceId, query]);
+  return (
+    <Screen title="Traces">
+      <QueryEditor
+        language="traceql"
+        label="TraceQL query"
+        placeholder="TraceQL query or trace ID"
+        value={query}
+        onRun={setQuery}
+      />
+      {isMetricQuery("traceql", query) ? (
+        <SeriesPanel language="traceql" query={query} />
+      ) : (
+        !isTraceId && <TraceSearch query={query} onChange={setQuery} />
+      )}
+    </Screen>
+  );
 }

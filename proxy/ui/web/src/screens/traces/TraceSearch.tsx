@@ -1,0 +1,160 @@
+// The filters, charts, results and comparison of a span query.
+
+import { Scale, X } from "lucide-react";
+import type { ReactElement } from "react";
+import { secondsParams } from "../../api/series";
+import { type ApiQuery, useApi } from "../../api/useApi";
+import type { HeatmapSelection } from "../../charts/Heatmap";
+import { ComparePanel } from "../../compare/ComparePanel";
+import { Button } from "../../components/Button";
+import { QueryPanel } from "../../components/Panel";
+import { SidePanel } from "../../components/SidePanel";
+import { Badge, NoResults } from "../../components/status";
+import { formatCount, formatSeconds, pluralize } from "../../lib/format";
+import { formatClock } from "../../lib/time";
+import { addSpanCondition, addSpanFilter } from "../../query/filters";
+import { useTimeRange, useTimeZone } from "../../state/timeRange";
+import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { QuickFilters } from "./QuickFilters";
+import { SpanCharts } from "./SpanCharts";
+import { appendStage, comparisonQueries, ERROR_CONDITION, setQuickFilter } from "./spanQuery";
+import { durationCondition, formatBox, parseBox } from "./spanSeries";
+import { SORT_PARAM, TraceTable } from "./TraceTable";
+import { SELECT_STAGE, type SearchData } from "./traceRows";
+
+const LIMITS = ["100", "500", "2000"] as const;
+const SPANS_PER_TRACE = 8;
+
+interface TraceSearchProps {
+  query: string;
+  onChange(query: string): void;
+}
+
+/** The parameter `box` selects a box on the heatmap. `compare` compares that box, or else the failed spans. */
+export function TraceSearch({ query, onChange }: TraceSearchProps): ReactElement {
+  const range = useTimeRange();
+  const box = parseBox(useParam("box"));
+  const isComparing = useParam("compare") !== "";
+  const limit = useChoiceParam("limit", LIMITS);
+  const condition = box ? durationCondition(box) : isComparing ? ERROR_CONDITION : "";
+  const search = useApi<SearchData>({
+    path: "/tempo/api/search",
+    params: {
+      q: appendStage(condition ? addSpanCondition(query, condition) : query, SELECT_STAGE),
+      ...secondsParams(box ?? range),
+      limit,
+      spss: SPANS_PER_TRACE,
+    },
+  });
+  // The charts would only repeat the error or the empty result of the search.
+  const hasCharts = !search.error && (condition !== "" || search.response?.data.traces.length !== 0);
+  return (
+    <>
+      <div className="row wrap traces-filters">
+        <QuickFilters query={query} onChange={onChange} />
+        <span className="fill" />
+        <Button icon={Scale} onPress={() => setParams({ compare: 1, box: undefined })}>
+          Compare errors
+        </Button>
+      </div>
+      {hasCharts && (
+        <SpanCharts
+          query={query}
+          box={box}
+          onSelect={(box) => setParams({ compare: 1, box: formatBox(box) })}
+        />
+      )}
+      <Results search={search} limit={limit} box={box} isComparing={isComparing} />
+      {isComparing && (
+        <SidePanel
+          label="Compare"
+          title={box ? "Compare the selected spans" : "Compare failed spans"}
+          onClose={() => setParams({ compare: undefined })}
+        >
+          <ComparePanel
+            params={{
+              signal: "traces",
+              // With only errors in the baseline, nothing would be left to compare failed spans with.
+              ...comparisonQueries(box ? query : setQuickFilter(query, "errors"), condition),
+              ...secondsParams(box ?? range),
+              baseline_start: range.startMs / 1000,
+              baseline_end: range.endMs / 1000,
+            }}
+            onFilter={(attribute, value, isExcluded) =>
+              onChange(addSpanFilter(query, { attribute, value, isExcluded }))
+            }
+            onCondition={(added) => onChange(addSpanCondition(query, added))}
+          />
+        </SidePanel>
+      )}
+    </>
+  );
+}
+
+interface ResultsProps {
+  search: ApiQuery<SearchData>;
+  limit: (typeof LIMITS)[number];
+  box: HeatmapSelection | undefined;
+  isComparing: boolean;
+}
+
+function Results({ search, limit, box, isComparing }: ResultsProps): ReactElement {
+  const isSorted = useParam(SORT_PARAM) !== "";
+  const count = search.response?.data.traces.length ?? 0;
+  // While more traces are loading, the response still has the previous limit.
+  const isTruncated = search.isLoading
+    ? LIMITS.some((other) => Number(other) === count)
+    : count === Number(limit);
+  const nextLimit = LIMITS[LIMITS.indexOf(limit) + 1];
+  const note = isTruncated
+    ? `The newest ${formatCount(count)}${isSorted ? ". Sorting orders only these traces." : ""}`
+    : pluralize(count, "trace");
+  const actions = (
+    <>
+      {box && <BoxActions box={box} isComparing={isComparing} />}
+      {isTruncated && nextLimit && (
+        <Button variant="quiet" onPress={() => setParams({ limit: nextLimit }, { replace: true })}>
+          Load more
+        </Button>
+      )}
+    </>
+  );
+  return (
+    <QueryPanel
+      title={box ? "Selected traces" : isComparing ? "Traces with failed spans" : "Traces"}
+      note={count > 0 && note}
+      actions={actions}
+      query={search}
+      className={search.error ? "" : "fill"}
+      isFlush
+    >
+      {({ traces }) =>
+        traces.length > 0 ? (
+          <TraceTable traces={traces} />
+        ) : (
+          <NoResults title="No traces found">No span matches the query in this time range.</NoResults>
+        )
+      }
+    </QueryPanel>
+  );
+}
+
+function BoxActions({ box, isComparing }: { box: HeatmapSelection; isComparing: boolean }): ReactElement {
+  const timeZone = useTimeZone();
+  return (
+    <>
+      <Badge tone="accent">
+        Spans of {formatSeconds(box.lower)} to {formatSeconds(box.upper)},{" "}
+        {formatClock(box.startMs, timeZone)} to {formatClock(box.endMs, timeZone)}
+      </Badge>
+      {!isComparing && (
+        <Button variant="quiet" icon={Scale} onPress={() => setParams({ compare: 1 })}>
+          Compare
+        </Button>
+      )}
+      <Button variant="quiet" icon={X} onPress={() => setParams({ box: undefined, compare: undefined })}>
+        Clear selection
+      </Button>
+    </>
+  );
+}

@@ -1,0 +1,104 @@
+// Reads and replaces the conditions of a TraceQL span query, and derives the screen's other queries from it.
+
+import { quote } from "../../lib/escape";
+import { addSpanCondition } from "../../query/filters";
+import {
+  applyEdits,
+  replaceTokens,
+  splitTokens,
+  type Token,
+  tokenize,
+  tokensInside,
+} from "../../query/tokens";
+
+export const ERROR_CONDITION = "status = error";
+
+/** The conditions that the quick filters control. Each pattern captures the value. */
+const FILTER_PATTERNS = {
+  service: /^(?:resource)?\.service\.name = (["`].*)$/s,
+  operation: /^(?:span:)?name = (["`].*)$/s,
+  errors: /^(?:span:)?status = (error)$/,
+  minDuration: /^(?:span:)?duration >=? (\d\S*)$/,
+};
+
+export type QuickFilter = keyof typeof FILTER_PATTERNS;
+
+/** A `{ … }` and the operands of its `&&`. */
+interface SpanFilterTokens {
+  tokens: Token[];
+  conditions: Token[][];
+}
+
+/** Returns the query that matches all spans of an environment, or of all environments. */
+export function defaultQuery(environment: string): string {
+  const conditions = ["deployment.environment.name", "deployment.environment"].map(
+    (name) => `resource.${name} = ${quote(environment)}`,
+  );
+  return environment ? `{ ${conditions.join(" || ")} }` : "{}";
+}
+
+function splitHints(query: string): { pipeline: Token[]; hints: Token[] } {
+  const [pipeline = [], hints = []] = splitTokens(tokenize("traceql", query), "with");
+  return { pipeline, hints: tokensInside(hints, 0) };
+}
+
+function sourceText(query: string, tokens: readonly Token[]): string {
+  return query.slice(tokens[0]?.from ?? 0, tokens.at(-1)?.to ?? 0);
+}
+
+/** Returns the filters that every span of the result passes, such as the second one of `{ … } >> { … }`. */
+function findResultFilters(query: string): SpanFilterTokens[] {
+  return splitTokens(splitHints(query).pipeline, "|").flatMap((stage) => {
+    const isUnion = stage.some(({ text, depth }) => depth === 0 && /^(\|\||&)/.test(text));
+    if (isUnion || stage.at(-1)?.text !== "}") return [];
+    const brace = stage.findLastIndex(({ text }) => text === "{");
+    const body = tokensInside(stage, brace);
+    const conditions = splitTokens(body, "||").length > 1 ? [body] : splitTokens(body, "&&");
+    return { tokens: stage.slice(brace), conditions };
+  });
+}
+
+function matchFilter(filter: QuickFilter, condition: readonly Token[]): string | undefined {
+  if (condition.length !== 3) return undefined;
+  return FILTER_PATTERNS[filter].exec(condition.map(({ text }) => text).join(" "))?.[1];
+}
+
+/** Returns the literal that a quick filter has in the query, or an empty string. */
+export function readQuickFilter(query: string, filter: QuickFilter): string {
+  const conditions = findResultFilters(query).flatMap(({ conditions }) => conditions);
+  return conditions.map((condition) => matchFilter(filter, condition)).find(Boolean) ?? "";
+}
+
+/** Removes the condition of a quick filter, and adds `condition` if it is not empty. */
+export function setQuickFilter(query: string, filter: QuickFilter, condition = ""): string {
+  const edits = findResultFilters(query).flatMap(({ tokens, conditions }) => {
+    const kept = conditions.filter((other) => !matchFilter(filter, other));
+    const body = kept.map((other) => sourceText(query, other)).join(" && ");
+    return kept.length < conditions.length ? replaceTokens(tokens, body ? `{ ${body} }` : "{}") : [];
+  });
+  const rest = applyEdits(query, edits);
+  return condition ? addSpanCondition(rest, condition) : rest;
+}
+
+/** Appends a stage to the pipeline. It must precede the hints and any final comment. */
+export function appendStage(query: string, stage: string, hint = ""): string {
+  const { pipeline, hints } = splitHints(query);
+  const allHints = [sourceText(query, hints), hint].filter(Boolean).join(", ");
+  return `${sourceText(query, pipeline) || "{}"} | ${stage}${allHints && ` with(${allHints})`}`;
+}
+
+/**
+ * Returns the queries that compare the spans that meet `condition` with the query's other spans. The baseline must be
+ * one span filter, so it omits structural operators and aggregates.
+ */
+export function comparisonQueries(query: string, condition: string): { selection: string; baseline: string } {
+  const filters = findResultFilters(query);
+  const isOneFilter = filters[0]?.tokens.length === splitHints(query).pipeline.length;
+  return {
+    // The server applies the baseline's filter to the selection too.
+    selection: addSpanCondition(isOneFilter ? "{}" : query, condition),
+    baseline: filters
+      .flatMap(({ conditions }) => conditions)
+      .reduce((result, other) => addSpanCondition(result, sourceText(query, other)), "{}"),
+  };
+}
