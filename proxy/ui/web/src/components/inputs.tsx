@@ -34,24 +34,30 @@ interface ChoiceProps<T extends string> {
 
 export function Select<T extends string>(props: ChoiceProps<T> & { icon?: LucideIcon }): ReactElement {
   const { label, options, value, onChange, icon: Icon } = props;
-  const index = options.findIndex((option) => option.value === value);
-  function select(key: unknown): void {
-    const option = options[Number(key)];
+  // An ID must not be empty, and must stay the same when the options change.
+  const toId = (optionValue: T): string => `=${optionValue}`;
+  function select(id: unknown): void {
+    const option = options.find((option) => toId(option.value) === id);
     if (option) onChange(option.value);
   }
   return (
-    <AriaSelect className="select" aria-label={label} value={index} onChange={select}>
+    <AriaSelect className="select" aria-label={label} value={toId(value)} onChange={select}>
       <Button className="button default">
         {Icon && <Icon />}
-        <span className="truncate">{options[index]?.label ?? value}</span>
+        <span className="truncate">{options.find((option) => option.value === value)?.label ?? value}</span>
         <ChevronDown />
       </Button>
       <Popover className="popover" placement="bottom start" offset={4}>
         <ListBox className="option-list">
-          {options.map((option, position) => (
-            <ListBoxItem key={option.value} id={position} className="option" textValue={option.label}>
+          {options.map((option) => (
+            <ListBoxItem
+              key={option.value}
+              id={toId(option.value)}
+              className="option"
+              textValue={option.label}
+            >
               <span className="fill truncate">{option.label}</span>
-              {position === index && <Check />}
+              {option.value === value && <Check />}
             </ListBoxItem>
           ))}
         </ListBox>
