@@ -1,11 +1,13 @@
 // Runs the walks that need `tricord demo`. They share one demo, because starting it takes several seconds.
 
 import { after } from "node:test";
+import { serviceWalks } from "./demo/services";
 import { closeBrowser } from "./support/browser";
 import { startDemo, type TestServer } from "./support/server";
 
 const WALKS: readonly ((server: TestServer) => void)[] = [
   // Each module in walks/demo exports a function that registers its tests.
+  serviceWalks,
 ];
 
 const server = await startDemo();

@@ -4,15 +4,12 @@ import type { TimeRange } from "../lib/time";
 import { useEnvironment } from "../state/session";
 import type { Params } from "../state/url";
 import { type QueryLanguage, secondsParams } from "./series";
+import { type ServiceId, serviceKey } from "./serviceId";
 import { type ApiQuery, useApi } from "./useApi";
 
 export type Signal = "metrics" | "logs" | "traces";
 
-export interface ServiceId {
-  service: string;
-  namespace?: string;
-  environment?: string;
-}
+export { type ServiceId, serviceKey };
 
 export interface CatalogService extends ServiceId {
   signals: Signal[];
@@ -50,11 +47,6 @@ export interface ServiceChange extends ServiceId {
 /** Returns the API parameters that select a service. */
 export function serviceParams({ service, namespace, environment }: ServiceId): Params {
   return { service, namespace, environment };
-}
-
-/** Returns a string that identifies a service, for use as a key. */
-export function serviceKey({ service, namespace = "", environment = "" }: ServiceId): string {
-  return JSON.stringify([environment, namespace, service]);
 }
 
 /** Loads the services of the selected environment. */

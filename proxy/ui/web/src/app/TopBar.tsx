@@ -1,15 +1,17 @@
 // The top bar: the screen's name, and the tenant, environment and time range that all screens share.
 
-import { Building2, ChevronDown, ChevronRight, Layers, Link2, RefreshCw } from "lucide-react";
+import { Building2, ChevronDown, ChevronRight, FlaskConical, Layers, Link2, RefreshCw } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { Form } from "react-aria-components";
 import type { CatalogService } from "../api/catalog";
+import { useIsDemo } from "../api/demo";
 import { secondsParams } from "../api/series";
 import { useApi } from "../api/useApi";
 import { Button, CopyButton, IconButton } from "../components/Button";
 import { Select, TextField } from "../components/inputs";
 import { Link } from "../components/Link";
 import { PopoverDialog } from "../components/Overlay";
+import { Badge } from "../components/status";
 import { useEnvironment, useIdentity, useTenant } from "../state/session";
 import { rangeParams, refresh, useTimeRange, useTimeZone } from "../state/timeRange";
 import { currentHref, screenHref, setParams } from "../state/url";
@@ -19,6 +21,7 @@ import { TimePicker } from "./TimePicker";
 export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
   const [tenant, range, tz] = [useTenant(), useTimeRange(), useTimeZone()];
   const { parent } = screen;
+  const isDemo = useIsDemo();
   const permalink = (): string =>
     new URL(currentHref({ ...rangeParams(range), tenant, tz }), location.href).href;
   return (
@@ -31,6 +34,11 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
           </>
         )}
         <strong className="truncate">{screen.label}</strong>
+        {isDemo && (
+          <Badge tone="warning" icon={FlaskConical}>
+            Simulated data
+          </Badge>
+        )}
       </div>
       <TenantSelector />
       {screen.hasEnvironment && <EnvironmentSelector key={tenant} />}

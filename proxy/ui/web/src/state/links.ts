@@ -30,3 +30,8 @@ export function suggestedQueryHref({ language, query, start, end }: SuggestedQue
   const range = rangeParams({ startMs: start * 1000, endMs: end * 1000 });
   return screenHref(LANGUAGE_SCREENS[language], { q: query, ...range });
 }
+
+/** Returns a link to the map of a service's callers and callees. */
+export function mapHref(id: ServiceId): string {
+  return screenHref("map", { service: id.service, ...scopeParams(id) });
+}

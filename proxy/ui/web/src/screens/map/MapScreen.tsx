@@ -1,8 +1,124 @@
-// The service map screen.
+// The service map: all services, or the callers and callees of one.
 
+import { Waypoints } from "lucide-react";
 import type { ReactElement } from "react";
+import { type ServiceId, serviceKey } from "../../api/catalog";
+import { secondsParams } from "../../api/series";
+import type { MapNode, ServiceMap } from "../../api/serviceMap";
+import { useApi } from "../../api/useApi";
+import { Button } from "../../components/Button";
+import { Link } from "../../components/Link";
+import { QueryPanel } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
+import { NoResults, Notice } from "../../components/status";
+import { pluralize } from "../../lib/format";
+import { useEnvironment } from "../../state/session";
+import { useTimeRange } from "../../state/timeRange";
+import { screenHref, setParams, useParam } from "../../state/url";
+import { findService } from "../services/findService";
+import { compareWorstFirst } from "../services/health";
+import { MAX_EDGES, MAX_NODES, selectEdges, selectNeighborhood } from "./graph";
+import { MapGraph } from "./MapGraph";
+import { NodePanel } from "./NodePanel";
+import "./map.css";
+
+interface MapView extends ServiceMap {
+  /** The service whose neighborhood is shown. */
+  center?: MapNode;
+  omitted: number;
+}
+
+function selectView(map: ServiceMap, wanted: ServiceId): MapView {
+  if (!wanted.service && map.services.length <= MAX_NODES) {
+    const edges = selectEdges(map.edges, MAX_EDGES);
+    return { services: map.services, edges, omitted: map.edges.length - edges.length };
+  }
+  const [center] = (wanted.service ? findService(map.services, wanted) : [...map.services]).sort(
+    compareWorstFirst,
+  );
+  return center ? { ...selectNeighborhood(map, center), center } : { services: [], edges: [], omitted: 0 };
+}
 
 export default function MapScreen(): ReactElement {
-  return <Screen title="Service map">{null}</Screen>;
+  const wanted = {
+    service: useParam("service"),
+    namespace: useParam("namespace"),
+    environment: useEnvironment(),
+  };
+  const [from, to] = [useParam("from"), useParam("to")];
+  return (
+    <Screen title="Service map">
+      {/* The key starts a new layout for another selection, instead of keeping the previous positions. */}
+      <MapPanel key={[serviceKey(wanted), from, to].join()} wanted={wanted} />
+    </Screen>
+  );
+}
+
+function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
+  const selected = useParam("node");
+  const query = useApi<ServiceMap>({
+    path: "/api/v1/service_map",
+    params: { ...wanted, ...secondsParams(useTimeRange()) },
+  });
+  const map = query.response?.data ?? { services: [], edges: [] };
+  const view = selectView(map, wanted);
+  const node = view.services.find((candidate) => serviceKey(candidate) === selected);
+  const note = [
+    pluralize(view.services.length, "node"),
+    pluralize(view.edges.length, "connection"),
+    view.omitted > 0 && `${pluralize(view.omitted, "quieter connection")} hidden`,
+  ];
+  const showAll = (): void => setParams({ service: undefined, namespace: undefined, node: undefined });
+  return (
+    <QueryPanel
+      title={view.center ? `Neighbors of ${view.center.service}` : "All services"}
+      note={view.services.length > 0 && note.filter(Boolean).join(" · ")}
+      actions={wanted.service && <Button onPress={showAll}>Show all services</Button>}
+      className="fill"
+      isFlush
+      query={query}
+    >
+      {() =>
+        view.services.length === 0 ? (
+          <NoResults icon={Waypoints} title="No services in this time range">
+            The map shows the calls between services that send spans.
+          </NoResults>
+        ) : (
+          <>
+            <MapNotice map={map} isAutomatic={!!view.center && !wanted.service} />
+            <MapGraph
+              key={view.center && serviceKey(view.center)}
+              map={view}
+              selected={selected}
+              onSelect={(key) => setParams({ node: key })}
+            />
+            {node && <NodePanel node={node} map={map} />}
+          </>
+        )
+      }
+    </QueryPanel>
+  );
+}
+
+function MapNotice({ map, isAutomatic }: { map: ServiceMap; isAutomatic: boolean }): ReactElement | false {
+  const listLink = (
+    <Link className="button default" href={() => screenHref("services")}>
+      Choose a service
+    </Link>
+  );
+  if (isAutomatic) {
+    return (
+      <Notice action={listLink}>
+        {pluralize(map.services.length, "node")} do not fit on one map, so it shows the neighbors of the worst
+        service.
+      </Notice>
+    );
+  }
+  return (
+    map.edges.length === 0 && (
+      <Notice>
+        No calls in this time range. Calls come from spans, and count at the time when the spans arrive.
+      </Notice>
+    )
+  );
 }

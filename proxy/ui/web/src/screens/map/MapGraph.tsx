@@ -1,0 +1,132 @@
+// Draws the nodes and edges of the service map.
+
+import { Box, CircleAlert, CircleHelp, Database, Globe, Inbox } from "lucide-react";
+import { type ReactElement, type ReactNode, useState } from "react";
+import { serviceKey } from "../../api/catalog";
+import type { MapEdge, MapNode, ServiceMap } from "../../api/serviceMap";
+import { cssColor, serviceColor } from "../../lib/colors";
+import { formatPercent, formatRate } from "../../lib/format";
+import { hasNotableErrors } from "../services/health";
+import { ERRORS, MeasureValue, RATE } from "../services/measures";
+import { formatScope } from "../services/ServiceLink";
+import { edgeKey, layOut, type MapLayout, NODE_SIZE, type Point, routeEdge } from "./graph";
+import { PanZoom } from "./PanZoom";
+
+const NODE_KINDS = {
+  service: { icon: Box, label: "Service" },
+  database: { icon: Database, label: "Database" },
+  queue: { icon: Inbox, label: "Queue" },
+  virtual: { icon: Globe, label: "External" },
+  ambiguous: { icon: CircleHelp, label: "Ambiguous name" },
+};
+
+interface MapGraphProps {
+  map: ServiceMap;
+  /** The `serviceKey` of the selected node. */
+  selected: string;
+  onSelect(key: string): void;
+}
+
+export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactElement {
+  // Only a new node changes the layout, so that a refresh does not move the nodes when a rare call comes or goes.
+  const [layout, setLayout] = useState(() => layOut(map));
+  if (map.services.some((node) => !layout.nodes.has(serviceKey(node)))) setLayout(layOut(map));
+  const [hovered, setHovered] = useState("");
+  const active = hovered || selected;
+  const placed = map.services.flatMap((node) => {
+    const center = layout.nodes.get(serviceKey(node));
+    return center ? { node, center, key: serviceKey(node) } : [];
+  });
+  // The Tab key follows the reading order.
+  placed.sort((a, b) => a.center.x - b.center.x || a.center.y - b.center.y);
+  return (
+    <PanZoom size={layout}>
+      <svg className="map-edges" width={layout.width} height={layout.height} aria-hidden>
+        {["map-arrow", "map-arrow-failing"].map((id) => (
+          <marker
+            key={id}
+            id={id}
+            markerUnits="userSpaceOnUse"
+            markerWidth="7"
+            markerHeight="8"
+            refX="7"
+            refY="4"
+            orient="auto"
+          >
+            <path d="M0,0L7,4L0,8z" />
+          </marker>
+        ))}
+        {map.edges.map((edge) => (
+          <Edge key={edgeKey(edge)} edge={edge} layout={layout} active={active} />
+        ))}
+      </svg>
+      {placed.map(({ node, center, key }) => (
+        <button
+          key={key}
+          type="button"
+          className={`map-node ${hasNotableErrors(node) ? "failing" : ""}`}
+          style={nodeBounds(center)}
+          title={`${node.service} ${formatScope(node)}`}
+          aria-pressed={key === selected}
+          onClick={() => onSelect(key)}
+          onPointerEnter={() => setHovered(key)}
+          onPointerLeave={() => setHovered("")}
+        >
+          <NodeContent node={node} />
+        </button>
+      ))}
+    </PanZoom>
+  );
+}
+
+function nodeBounds({ x, y }: Point): Record<string, number> {
+  return { ...NODE_SIZE, left: x - NODE_SIZE.width / 2, top: y - NODE_SIZE.height / 2 };
+}
+
+function NodeContent({ node }: { node: MapNode }): ReactElement {
+  const { icon: Icon, label } = NODE_KINDS[node.kind];
+  return (
+    <>
+      <span className="row">
+        <Icon style={{ color: cssColor(node.signals ? serviceColor(node.service) : "--secondary") }} />
+        <strong className="fill truncate">{node.service}</strong>
+        {hasNotableErrors(node) && <CircleAlert className="text-error" />}
+      </span>
+      <span className="secondary truncate">
+        {node.request_rate === undefined ? (
+          label
+        ) : (
+          <>
+            <MeasureValue measure={RATE} stats={node} /> · <MeasureValue measure={ERRORS} stats={node} />{" "}
+            errors
+          </>
+        )}
+      </span>
+    </>
+  );
+}
+
+function Edge({ edge, layout, active }: { edge: MapEdge; layout: MapLayout; active: string }): ReactNode {
+  const route = routeEdge(edge, layout);
+  if (!route) return null;
+  const isFailing = hasNotableErrors(edge);
+  const isDimmed = layout.nodes.has(active) && ![edge.client, edge.server].map(serviceKey).includes(active);
+  const { x, y } = route.label;
+  return (
+    <g className={`map-edge ${isFailing ? "failing" : ""} ${isDimmed ? "dimmed" : ""}`}>
+      <path
+        d={route.path}
+        strokeDasharray={edge.connection_type === "messaging_system" ? "4 3" : undefined}
+        markerEnd={`url(#map-arrow${isFailing ? "-failing" : ""})`}
+      />
+      <text x={x} y={y - 5}>
+        {formatRate(edge.request_rate)}
+      </text>
+      {edge.errors > 0 && (
+        <text className="map-edge-errors" x={x} y={y + 13}>
+          {formatPercent(edge.error_ratio)} err
+        </text>
+      )}
+    </g>
+  );
+}

@@ -1,0 +1,50 @@
+// The recent changes of all services, with the verdicts of the newest deployments.
+
+import { History } from "lucide-react";
+import type { ReactElement } from "react";
+import { type ServiceChange, useChanges } from "../../api/catalog";
+import { Link } from "../../components/Link";
+import { QueryPanel } from "../../components/Panel";
+import { Badge, EmptyState, ServiceName } from "../../components/status";
+import { serviceHref } from "../../state/links";
+import { useTimeRange } from "../../state/timeRange";
+import { Age, ChangeSummary, changeKey } from "../services/ChangeSummary";
+import { selectRated, useVerdict, VerdictBadge } from "../services/verdict";
+
+export function ChangesPanel(): ReactElement {
+  const query = useChanges(useTimeRange());
+  const changes = query.response?.data.changes ?? [];
+  const rated = selectRated(changes);
+  return (
+    <QueryPanel title="Recent changes" query={query} skeletonHeight={88} isFlush>
+      {() =>
+        changes.length === 0 ? (
+          <EmptyState icon={History} title="No changes in this time range" />
+        ) : (
+          <div className="overview-changes">
+            {changes.map((change) => (
+              <ChangeLink key={changeKey(change)} change={change} isRated={rated.includes(change)} />
+            ))}
+          </div>
+        )
+      }
+    </QueryPanel>
+  );
+}
+
+function ChangeLink({ change, isRated }: { change: ServiceChange; isRated: boolean }): ReactElement {
+  const { response, error, isLoading } = useVerdict(isRated ? change : undefined);
+  const report = response?.data;
+  return (
+    <Link href={() => serviceHref(change, { version: change.version })} aria-busy={isLoading}>
+      <ServiceName name={change.service} />
+      <ChangeSummary change={change} />
+      {report && <VerdictBadge report={report} />}
+      {error && <Badge tone="warning">No verdict</Badge>}
+      <span className="fill truncate secondary verdict-sentence" title={error?.message ?? report?.summary}>
+        {report?.summary}
+      </span>
+      <Age time={change.time} />
+    </Link>
+  );
+}

@@ -1,0 +1,112 @@
+// A tour of the demo's incident, from the alert to the deployment.
+
+import { Check, X } from "lucide-react";
+import type { ReactElement, ReactNode } from "react";
+import { ALERTS_REQUEST, type AlertsData, groupByIncident } from "../../api/alerts";
+import { useChanges } from "../../api/catalog";
+import { useApi, useApiOnce } from "../../api/useApi";
+import { IconButton } from "../../components/Button";
+import { Link } from "../../components/Link";
+import { Panel } from "../../components/Panel";
+import { createPersistentStore, useStore } from "../../lib/store";
+import { addLogFilter } from "../../query/filters";
+import type { CorrelateReport } from "../../related/report";
+import { investigateAlertHref, investigateServiceHref, serviceHref, traceHref } from "../../state/links";
+import { useTimeRange } from "../../state/timeRange";
+import { screenHref } from "../../state/url";
+import { serviceLabels } from "../services/serviceQueries";
+import { isDeployment } from "../services/verdict";
+
+const isDismissed = createPersistentStore("localStorage", "tricord.tour.dismissed");
+/** The digits of the steps that the user has opened. */
+const visitedSteps = createPersistentStore("sessionStorage", "tricord.tour.visited");
+
+interface TourStep {
+  title: string;
+  hint: string;
+  href(): string;
+}
+
+/** Returns steps that follow the current incident. Without one, they lead to the newest deployment. */
+function useTourSteps(): TourStep[] {
+  const alerts = useApi<AlertsData>(ALERTS_REQUEST).response?.data.alerts;
+  const deployments = useChanges(useTimeRange()).response?.data.changes.filter(isDeployment);
+  const [incident] = groupByIncident(alerts ?? []);
+  const alert = incident?.alerts[0];
+  const suspect = alerts && (incident?.cause ?? alert?.service ?? deployments?.[0]);
+  const deployment = deployments?.find(({ service }) => service === suspect?.service) ?? deployments?.[0];
+  const { response } = useApiOnce<CorrelateReport>(
+    suspect && {
+      path: "/api/v1/correlate",
+      params: { series: JSON.stringify(serviceLabels(suspect)), signals: "logs,traces", limit: 1 },
+    },
+  );
+  const own = response?.data.neighbors.filter(({ relation }) => relation === "service") ?? [];
+  const span = own.flatMap(({ examples = [] }) => examples).find((example) => "span_id" in example);
+  const logs = own.find(({ signal }) => signal === "logs");
+  const errorFilter = {
+    name: "detected_level",
+    value: "error",
+    isExcluded: false,
+    source: "metadata",
+  } as const;
+  const fallbackCause = (): string => (suspect ? investigateServiceHref(suspect) : screenHref("services"));
+  return [
+    { title: "See the alerts", hint: "What fires, and since when", href: () => screenHref("alerts") },
+    {
+      title: "Find the cause",
+      hint: "Ranked, with evidence",
+      href: () => (alert ? investigateAlertHref(alert.labels) : fallbackCause()),
+    },
+    {
+      title: "Open a trace",
+      hint: "Where a request went wrong",
+      href: () => (span ? traceHref(span.trace_id, span.span_id) : screenHref("traces")),
+    },
+    {
+      title: "Read the log lines",
+      hint: "What the service reported",
+      href: () =>
+        screenHref("logs", { q: logs?.errors ? addLogFilter(logs.query, errorFilter) : logs?.query }),
+    },
+    {
+      title: "Check the deployment",
+      hint: "Its verdict and the reasons",
+      href: () =>
+        deployment ? serviceHref(deployment, { version: deployment.version }) : screenHref("services"),
+    },
+  ];
+}
+
+export function DemoChecklist(): ReactNode {
+  return !useStore(isDismissed) && <TourPanel />;
+}
+
+function TourPanel(): ReactElement {
+  const visited = useStore(visitedSteps);
+  const steps = useTourSteps();
+  return (
+    <Panel
+      title="Tour of the demo"
+      note="A simulated shop sends this data"
+      actions={<IconButton icon={X} label="Dismiss the tour" onPress={() => isDismissed.set("true")} />}
+    >
+      <ol className="overview-tour">
+        {steps.map(({ title, hint, href }, index) => {
+          const isDone = visited.includes(String(index));
+          return (
+            <li key={title}>
+              <Link href={href} onClick={() => isDone || visitedSteps.set(`${visited}${index}`)}>
+                <span className={`overview-tour-mark tone-${isDone ? "ok" : "accent"}`}>
+                  {isDone ? <Check role="img" aria-label="Done" /> : index + 1}
+                </span>
+                <span className="truncate">{title}</span>
+                <span className="secondary truncate">{hint}</span>
+              </Link>
+            </li>
+          );
+        })}
+      </ol>
+    </Panel>
+  );
+}

@@ -1,0 +1,148 @@
+// Instructions for sending data, with an indicator for each signal.
+
+import { ArrowRight, CircleCheck, CircleDashed } from "lucide-react";
+import { type ReactElement, useEffect } from "react";
+import { requestUrl } from "../../api/client";
+import { authorization } from "../../api/credentials";
+import { Button, CopyButton } from "../../components/Button";
+import { SegmentedControl } from "../../components/inputs";
+import { Link } from "../../components/Link";
+import { Panel, QueryResult } from "../../components/Panel";
+import { PropertyList } from "../../components/PropertyList";
+import { Screen } from "../../components/Screen";
+import { Notice } from "../../components/status";
+import { quote } from "../../lib/escape";
+import { type Identity, useIdentity, useTenant } from "../../state/session";
+import { refresh } from "../../state/timeRange";
+import { screenHref, setParams, useChoiceParam } from "../../state/url";
+import { metricHref, streamHref } from "./Sources";
+import { SNIPPETS } from "./snippets";
+import type { StoredSignals } from "./storedSignals";
+
+const POLL_INTERVAL_MS = 2000;
+const SENDERS = ["curl", "sdk", "collector", "prometheus", "alloy"] as const;
+const RECENT = { from: "now-5m", to: undefined };
+
+const SIGNALS = [
+  { signal: "metrics", label: "Metrics", action: "Chart", href: (name: string) => metricHref(name, RECENT) },
+  { signal: "logs", label: "Logs", action: "Read", href: streamHref },
+  {
+    signal: "traces",
+    label: "Traces",
+    action: "Search",
+    href: (name: string) => screenHref("traces", { q: name && `{ resource.service.name = ${quote(name)} }` }),
+  },
+] as const;
+
+export function Setup({ signals, onClose }: { signals: StoredSignals; onClose(): void }): ReactElement {
+  const tenant = useTenant();
+  const hasData = Object.values(signals).some(({ example }) => example !== undefined);
+  return (
+    <Screen title="Send data to Tricord">
+      <div className="overview-setup stack">
+        <div className="row wrap">
+          <div className="overview-setup-title">
+            <h2>Send data to Tricord</h2>
+            <p className="secondary">
+              The tenant <strong>{tenant}</strong> {hasData ? "has data" : "has no data yet"}. Tricord accepts
+              metrics, logs and traces from the clients that you already use.
+            </p>
+          </div>
+          {hasData && (
+            <Button variant="primary" icon={ArrowRight} onPress={onClose}>
+              Open the overview
+            </Button>
+          )}
+        </div>
+        <SignalIndicators signals={signals} />
+        <SnippetPanel />
+        <Notice>
+          To look around first, run <code>tricord demo</code>. It starts a separate server with a simulated
+          shop and an incident in progress.
+        </Notice>
+      </div>
+    </Screen>
+  );
+}
+
+function SignalIndicators({ signals }: { signals: StoredSignals }): ReactElement {
+  const all = Object.values(signals);
+  const isWaiting =
+    all.some(({ example }) => example === undefined) && all.every(({ query }) => !query.isLoading);
+  useEffect(() => {
+    const timer = isWaiting ? setInterval(() => document.hidden || refresh(), POLL_INTERVAL_MS) : undefined;
+    return () => clearInterval(timer);
+  }, [isWaiting]);
+  return (
+    <div className="overview-signals" aria-live="polite">
+      {SIGNALS.map(({ signal, label, action, href }) => {
+        const { query, example } = signals[signal];
+        return (
+          <Panel key={signal} title={label}>
+            <QueryResult query={query} skeletonHeight={20}>
+              {() =>
+                example === undefined ? (
+                  <span className="row secondary">
+                    <CircleDashed />
+                    Waiting for data
+                  </span>
+                ) : (
+                  <span className="row">
+                    <CircleCheck className="text-ok" role="img" aria-label="Received" />
+                    <Link className="truncate" href={() => href(example)}>
+                      {action} {example}
+                    </Link>
+                  </span>
+                )
+              }
+            </QueryResult>
+          </Panel>
+        );
+      })}
+    </div>
+  );
+}
+
+/** Returns the addresses that accept writes. The HTTP port also accepts OTLP, even behind a path prefix. */
+function listEndpoints(url: string, { otlp }: Identity): [string, string][] {
+  const endpoints: [string, string][] = [["HTTP, including OTLP", url]];
+  if (otlp) endpoints.push(["OTLP over gRPC", `${location.hostname}:${otlp.grpc_port}`]);
+  return endpoints;
+}
+
+function SnippetPanel(): ReactElement {
+  const [identity, tenant, sender] = [useIdentity(), useTenant(), useChoiceParam("sender", SENDERS)];
+  const { features, authenticated, rights } = identity;
+  const url = features.ingestion
+    ? requestUrl({ path: "/" }).slice(0, -1)
+    : `${location.protocol}//INGESTER:7300`;
+  const scheme = authorization.get().startsWith("Basic") ? "Basic" : "Bearer";
+  const { description, render } = SNIPPETS[sender];
+  const text = render({ url, tenant, scheme: authenticated ? scheme : undefined });
+  return (
+    <Panel title="Configure a client">
+      <SegmentedControl
+        label="Client"
+        options={SENDERS.map((value) => ({ value, label: SNIPPETS[value].label }))}
+        value={sender}
+        onChange={(value) => setParams({ sender: value }, { replace: true })}
+      />
+      {!features.ingestion && (
+        <Notice>This proxy accepts no writes. Replace INGESTER with the address of the ingesters.</Notice>
+      )}
+      {!rights.includes("write") && (
+        <Notice tone="warning">
+          Your credentials cannot write. Use credentials with the write permission.
+        </Notice>
+      )}
+      <div className="row">
+        <p className="fill">
+          {description} {authenticated && "Supply your credentials for the names in capitals."}
+        </p>
+        <CopyButton label="Copy" getText={() => text} />
+      </div>
+      <pre className="overview-snippet">{text}</pre>
+      <PropertyList properties={listEndpoints(url, identity)} renderValue={(_, value) => value} />
+    </Panel>
+  );
+}

@@ -1,0 +1,47 @@
+// Finds out which signals a tenant has ever sent, regardless of the selected time range.
+
+import { type ApiQuery, useApi } from "../../api/useApi";
+import { useRefreshTimeMs } from "../../state/timeRange";
+import { SAMPLE_METRIC } from "./snippets";
+
+/** Data may be this far in the future. */
+const MAX_CLOCK_SKEW_SECONDS = 600;
+
+export interface StoredSignal {
+  query: ApiQuery<unknown>;
+  /** The name of a metric, or of a service with logs or spans. It is undefined if the signal has no data. */
+  example: string | undefined;
+}
+
+export type StoredSignals = Record<"metrics" | "logs" | "traces", StoredSignal>;
+
+/** Returns the `start` and `end` parameters that cover all stored data. */
+export function useAllTimeParams(): { start: number; end: number } {
+  return { start: 1, end: Math.ceil(useRefreshTimeMs() / 1000) + MAX_CLOCK_SKEW_SECONDS };
+}
+
+export function useStoredSignals(isEnabled: boolean): StoredSignals {
+  const params = useAllTimeParams();
+  const request = (path: string): { path: string; params: typeof params } | undefined =>
+    isEnabled ? { path, params } : undefined;
+  const metrics = useApi<string[]>(request("/api/v1/label/__name__/values"));
+  const logs = useApi<string[] | { status: string }>(request("/loki/api/v1/label/service_name/values"));
+  const traces = useApi<{ resources: { service?: string; signals: string[] }[] }>(
+    request("/api/v1/resources"),
+  );
+  const [names, streams] = [metrics.response?.data, logs.response?.data];
+  const traced = traces.response?.data.resources.find(({ signals }) => signals.includes("traces"));
+  return {
+    metrics: { query: metrics, example: names?.includes(SAMPLE_METRIC) ? SAMPLE_METRIC : names?.[0] },
+    logs: { query: logs, example: Array.isArray(streams) ? streams[0] : undefined },
+    traces: { query: traces, example: traced && (traced.service ?? "") },
+  };
+}
+
+/** Returns true only if complete responses show that there is no data. */
+export function isTenantEmpty(signals: StoredSignals): boolean {
+  return Object.values(signals).every(
+    ({ query, example }) =>
+      example === undefined && !query.isLoading && query.response?.warnings.length === 0,
+  );
+}

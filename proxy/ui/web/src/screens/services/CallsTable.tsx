@@ -1,0 +1,57 @@
+// The callers or the callees of a service.
+
+import type { ReactElement } from "react";
+import { type ServiceId, serviceKey } from "../../api/catalog";
+import type { MapEdge } from "../../api/serviceMap";
+import { DataTable, type TableColumn } from "../../components/DataTable";
+import { Badge } from "../../components/status";
+import { serviceHref } from "../../state/links";
+import { openHref } from "../../state/url";
+import { compareWorstFirst } from "./health";
+import { ERRORS, measureColumn, RATE } from "./measures";
+import { ServiceLink } from "./ServiceLink";
+
+export const CALL_DIRECTIONS = [
+  { title: "Callers", header: "Caller", own: "server", peer: "client" },
+  { title: "Callees", header: "Callee", own: "client", peer: "server" },
+] as const;
+
+const CONNECTION_LABELS = { database: "database", messaging_system: "queue", virtual_node: "external" };
+
+interface CallsTableProps {
+  service: ServiceId;
+  edges: readonly MapEdge[];
+  direction: (typeof CALL_DIRECTIONS)[number];
+}
+
+export function CallsTable({ service, edges, direction }: CallsTableProps): ReactElement {
+  const { title, header, own, peer } = direction;
+  const rows = edges.filter((edge) => serviceKey(edge[own]) === serviceKey(service)).sort(compareWorstFirst);
+  if (rows.length === 0)
+    return <p className="secondary service-no-calls">No {title.toLowerCase()} in this time range.</p>;
+  const columns: TableColumn<MapEdge>[] = [
+    {
+      header,
+      width: "minmax(96px, 1fr)",
+      sortValue: (edge) => edge[peer].service,
+      render: (edge) => (
+        <span className="row">
+          <ServiceLink id={edge[peer]} />
+          {edge.connection_type && <Badge>{CONNECTION_LABELS[edge.connection_type]}</Badge>}
+        </span>
+      ),
+    },
+    ...[RATE, ERRORS].map(measureColumn),
+  ];
+  return (
+    <DataTable
+      label={title}
+      columns={columns}
+      rows={rows}
+      rowKey={(edge) => `${serviceKey(edge[peer])}${edge.connection_type}`}
+      sortParam={`sort${title}`}
+      maxHeight={308}
+      onRowAction={(edge) => openHref(serviceHref(edge[peer]))}
+    />
+  );
+}

@@ -1,0 +1,111 @@
+// The processes and pods of a service.
+
+import type { ReactElement } from "react";
+import { type ServiceId, serviceKey, serviceParams } from "../../api/catalog";
+import { secondsParams } from "../../api/series";
+import { useApi } from "../../api/useApi";
+import { DataTable, type TableColumn } from "../../components/DataTable";
+import { QueryPanel } from "../../components/Panel";
+import { EmptyState } from "../../components/status";
+import { NO_VALUE } from "../../lib/format";
+import { openRelated } from "../../related/relatedLink";
+import { useTimeRange } from "../../state/timeRange";
+import { useParam } from "../../state/url";
+import { Age } from "./ChangeSummary";
+import { serviceLabels } from "./serviceQueries";
+
+interface CatalogResource extends ServiceId {
+  instance?: string;
+  pod?: string;
+  node?: string;
+  version?: string;
+  last_seen: number;
+}
+
+function instanceName({ pod, instance }: CatalogResource): string {
+  return pod ?? instance ?? "";
+}
+
+/** Merges the resources of each pod or instance, newest first. Signals report different fields of a process. */
+function toInstances(resources: readonly CatalogResource[], service: ServiceId): CatalogResource[] {
+  const instances = new Map<string, CatalogResource>();
+  for (const resource of [...resources].sort((a, b) => a.last_seen - b.last_seen)) {
+    const name = instanceName(resource);
+    if (name && serviceKey(resource) === serviceKey(service))
+      instances.set(name, { ...instances.get(name), ...resource });
+  }
+  // Whole minutes keep running instances from changing places on every refresh.
+  const newest = [...instances.values()].reduce((time, { last_seen }) => Math.max(time, last_seen), 0);
+  const idleMinutes = ({ last_seen }: CatalogResource): number => Math.floor((newest - last_seen) / 60);
+  return [...instances.values()].sort(
+    (a, b) => idleMinutes(a) - idleMinutes(b) || instanceName(a).localeCompare(instanceName(b)),
+  );
+}
+
+function textColumn(
+  header: string,
+  width: string,
+  read: (row: CatalogResource) => string | undefined,
+): TableColumn<CatalogResource> {
+  return {
+    header,
+    width,
+    sortValue: read,
+    render: (row) => <span title={read(row)}>{read(row) ?? NO_VALUE}</span>,
+  };
+}
+
+const COLUMNS: TableColumn<CatalogResource>[] = [
+  textColumn("Instance", "minmax(96px, 2fr)", instanceName),
+  { ...textColumn("Node", "minmax(64px, 1fr)", ({ node }) => node), isOptional: true },
+  textColumn("Version", "68px", ({ version }) => version),
+  {
+    header: "Last seen",
+    width: "80px",
+    isNumeric: true,
+    sortValue: ({ last_seen }) => last_seen,
+    render: ({ last_seen }) => <Age time={last_seen} />,
+  },
+];
+
+function showRelated(resource: CatalogResource): void {
+  const { instance, pod, last_seen } = resource;
+  const process = { ...(instance && { service_instance_id: instance }), ...(pod && { k8s_pod_name: pod }) };
+  openRelated({ series: { ...serviceLabels(resource), ...process }, timeMs: last_seen * 1000 });
+}
+
+export function InstancesPanel({ service }: { service: ServiceId }): ReactElement {
+  const version = useParam("version");
+  const query = useApi<{ resources: CatalogResource[] }>({
+    path: "/api/v1/resources",
+    params: { ...serviceParams(service), ...secondsParams(useTimeRange()) },
+  });
+  const instances = toInstances(query.response?.data.resources ?? [], service);
+  return (
+    <QueryPanel
+      title="Instances"
+      note={instances.length > 0 && "Select one for its related data"}
+      isFlush
+      query={query}
+    >
+      {() =>
+        instances.length === 0 ? (
+          <EmptyState title="No instances">
+            The data of this service names no instance, pod or host.
+          </EmptyState>
+        ) : (
+          <DataTable
+            label="Instances"
+            columns={COLUMNS}
+            rows={instances}
+            rowKey={instanceName}
+            sortParam="sortInstances"
+            maxHeight={308}
+            isRowSelected={(instance) => instance.version === version}
+            onRowAction={showRelated}
+          />
+        )
+      }
+    </QueryPanel>
+  );
+}

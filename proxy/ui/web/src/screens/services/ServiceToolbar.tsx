@@ -1,0 +1,133 @@
+// The tags of a service, and the links to its data.
+
+import { ChartLine, ChartNoAxesGantt, ChevronDown, Logs, ScanSearch, Waypoints } from "lucide-react";
+import type { ReactElement, ReactNode } from "react";
+import { LANGUAGE_SCREENS, type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/series";
+import type { MapNode } from "../../api/serviceMap";
+import { useApi } from "../../api/useApi";
+import { Button } from "../../components/Button";
+import { ExternalLink, Link } from "../../components/Link";
+import { ActionMenu } from "../../components/Overlay";
+import { Badge } from "../../components/status";
+import { toHttpUrl } from "../../lib/escape";
+import { clip } from "../../lib/format";
+import type { Neighbor } from "../../related/report";
+import { investigateServiceHref, mapHref } from "../../state/links";
+import { openHref, screenHref } from "../../state/url";
+import { groupValue, hasSpans } from "./traffic";
+
+/** TraceQL groups by at most five attributes, and needs one of them for the service. */
+const MAX_TAGS = 4;
+const TAG_STEP_MS = 300_000;
+
+const SIGNAL_LINKS = [
+  { signal: "logs", label: "Logs", icon: Logs },
+  { signal: "traces", label: "Traces", icon: ChartNoAxesGantt },
+  { signal: "metrics", label: "Metrics", icon: ChartLine },
+] as const;
+
+export function ServiceToolbar({
+  service,
+  queries,
+}: {
+  service: MapNode;
+  queries: Neighbor[];
+}): ReactElement {
+  return (
+    <>
+      {service.kind !== "service" && <Badge>{service.kind}</Badge>}
+      {service.namespace && <Badge>namespace: {service.namespace}</Badge>}
+      {service.environment && <Badge>environment: {service.environment}</Badge>}
+      <ServiceTags source={queries.find(({ signal }) => signal === "traces") ?? queries[0]} />
+      <div className="row wrap service-actions">
+        {SIGNAL_LINKS.map((link) => (
+          <SignalLink
+            key={link.signal}
+            link={link}
+            queries={queries.filter(({ signal }) => signal === link.signal)}
+          />
+        ))}
+        <Link className="button default" href={() => mapHref(service)}>
+          <Waypoints />
+          Map
+        </Link>
+        {hasSpans(service) && (
+          <Link className="button primary" href={() => investigateServiceHref(service)}>
+            <ScanSearch />
+            Investigate
+          </Link>
+        )}
+      </div>
+    </>
+  );
+}
+
+/** A link, or a menu if the signal identifies the service by different labels. */
+function SignalLink({
+  link,
+  queries,
+}: {
+  link: (typeof SIGNAL_LINKS)[number];
+  queries: Neighbor[];
+}): ReactNode {
+  const href = ({ language, query }: Neighbor): string =>
+    screenHref(LANGUAGE_SCREENS[language], { q: query });
+  const [first, second] = queries;
+  if (first && !second) {
+    return (
+      <Link className="button default" href={() => href(first)}>
+        <link.icon />
+        {link.label}
+      </Link>
+    );
+  }
+  return (
+    <ActionMenu
+      trigger={
+        <Button icon={link.icon} isDisabled={!first}>
+          {link.label}
+          {first && <ChevronDown />}
+        </Button>
+      }
+      actions={queries.map((item) => ({ label: clip(item.query, 120), run: () => openHref(href(item)) }))}
+    />
+  );
+}
+
+function groupByTags({ language, query }: Neighbor, tags: readonly string[]): string {
+  if (language === "promql") return `group by (${tags}) (${query})`;
+  if (language === "logql") return `sum by (${tags}) (count_over_time(${query} [${TAG_STEP_MS}ms]))`;
+  return `${query} | count_over_time() by (${tags.map((tag) => `resource.${tag}`)}) with (exemplars=false)`;
+}
+
+/** Shows the values that the tag tables assign to the data of `source`, with the owner first. */
+function ServiceTags({ source }: { source: Neighbor | undefined }): ReactNode {
+  const tables = useApi<{ key: string[]; tags: string[] }[]>({ path: "/api/v1/tags" }).response?.data;
+  const isOwner = (tag: string): number => Number(tag === "tag_team" || tag === "tag_owner");
+  const tags = (tables ?? [])
+    .flatMap((table) => (table.key.includes("service") || table.key.includes("namespace") ? table.tags : []))
+    .sort((a, b) => isOwner(b) - isOwner(a))
+    .slice(0, MAX_TAGS);
+  const { response } = useApi<RangeQueryData>(
+    source && tags.length > 0
+      ? rangeQueryRequest(
+          source.language,
+          groupByTags(source, tags),
+          { startMs: source.start * 1000, endMs: source.end * 1000 + TAG_STEP_MS },
+          TAG_STEP_MS,
+        )
+      : undefined,
+  );
+  const series = toTimeSeries(response?.data ?? {});
+  return tags.map((tag) => {
+    const values = series.flatMap(({ labels }) => labels[tag] || groupValue(labels, `resource.${tag}`) || []);
+    const [name, text] = [tag.slice("tag_".length), [...new Set(values)].join(", ")];
+    return (
+      text && (
+        <Badge key={tag} tone="accent">
+          {toHttpUrl(text) ? <ExternalLink url={text}>{name}</ExternalLink> : `${name}: ${clip(text, 60)}`}
+        </Badge>
+      )
+    );
+  });
+}

@@ -1,0 +1,202 @@
+// The table of services, worst first, with the rate, error ratio and latency of their requests.
+
+import { BellRing, Crosshair } from "lucide-react";
+import { type ReactElement, type ReactNode, useMemo } from "react";
+import { ALERTS_REQUEST, type AlertsData, groupByIncident } from "../../api/alerts";
+import { type CatalogService, serviceKey, useServices } from "../../api/catalog";
+import { secondsParams } from "../../api/series";
+import { type ApiQuery, useApi } from "../../api/useApi";
+import { Sparkline } from "../../charts/Sparkline";
+import { DataTable, type TableColumn } from "../../components/DataTable";
+import { QueryPanel } from "../../components/Panel";
+import { Badge, EmptyState, NoResults } from "../../components/status";
+import { formatCount, NO_VALUE, pluralize } from "../../lib/format";
+import { chooseStepMs, type TimeRange } from "../../lib/time";
+import { serviceHref } from "../../state/links";
+import { useTimeRange } from "../../state/timeRange";
+import { openHref } from "../../state/url";
+import { type RankedService, rankServices } from "./health";
+import { ERRORS, MEASURES, type Measure, MeasureValue, measureColumn } from "./measures";
+import { formatScope, ServiceLink } from "./ServiceLink";
+import {
+  findSharedNames,
+  hasSpans,
+  IDENTITY_ATTRIBUTES,
+  NO_TRAFFIC,
+  namesCondition,
+  SERVICE_NAME,
+  type TrafficSeries,
+} from "./traffic";
+import { useTraffic } from "./useTraffic";
+
+/** Limits the size of the sparkline queries and of their responses. */
+const MAX_SPARKLINE_SERVICES = 100;
+const SPARKLINE_POINTS = 60;
+
+interface ServiceTrends {
+  range: TimeRange;
+  stepMs: number;
+  queries: ApiQuery<unknown>[];
+  find(service: CatalogService): TrafficSeries;
+}
+
+/** Loads sparklines with two queries, and with two more if several services have the same name. */
+function useServiceTrends(services: readonly CatalogService[]): ServiceTrends {
+  const range = useTimeRange();
+  const stepMs = chooseStepMs(range, SPARKLINE_POINTS);
+  // A name may also occur outside the selected environment. Without a selection, this is the table's request.
+  const catalog = useApi<{ services: CatalogService[] }>({
+    path: "/api/v1/services",
+    params: { ...secondsParams(range), environment: "" },
+  });
+  const all = catalog.response?.data.services;
+  const shared = useMemo(() => findSharedNames(all ?? []), [all]);
+  const names = all ? services.map(({ service }) => service) : [];
+  const condition = (isShared: boolean): string | undefined =>
+    namesCondition(names.filter((name) => shared.has(name) === isShared));
+  const byName = useTraffic(condition(false), [SERVICE_NAME], stepMs);
+  const byIdentity = useTraffic(condition(true), IDENTITY_ATTRIBUTES, stepMs);
+  return {
+    range,
+    stepMs,
+    queries: [catalog, byName.rate, byName.p95, byIdentity.rate, byIdentity.p95],
+    find: (id) =>
+      (hasSpans(id) &&
+        (byIdentity.byService.get(serviceKey(id)) ??
+          byName.byService.get(serviceKey({ service: id.service })))) ||
+      NO_TRAFFIC,
+  };
+}
+
+function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<CatalogService> {
+  function render(service: CatalogService): ReactElement {
+    const points = trends.find(service)[measure.series];
+    const isClean = measure === ERRORS && !service.errors;
+    return (
+      <div className="service-trend">
+        <MeasureValue measure={measure} stats={service} />
+        <Sparkline
+          points={points}
+          range={trends.range}
+          stepMs={trends.stepMs}
+          color={isClean ? "--neutral-fill" : measure.color}
+          minPeak={measure.minPeak}
+        />
+      </div>
+    );
+  }
+  return { ...measureColumn(measure), width: "var(--service-trend-width)", isNumeric: false, render };
+}
+
+function textColumn(
+  header: string,
+  width: string,
+  read: (row: CatalogService) => string,
+): TableColumn<CatalogService> {
+  const render = (row: CatalogService): ReactElement => (
+    <span className="secondary">{read(row) || NO_VALUE}</span>
+  );
+  return { header, width, isOptional: true, sortValue: read, render };
+}
+
+function NameCell({ service }: { service: RankedService }): ReactElement {
+  return (
+    <span className="service-name-cell">
+      <ServiceLink id={service} />
+      {service.status === "cause" && (
+        <Badge tone="error" icon={Crosshair}>
+          Likely cause
+        </Badge>
+      )}
+      {service.status === "firing" && (
+        <Badge tone="error" icon={BellRing}>
+          Firing
+        </Badge>
+      )}
+    </span>
+  );
+}
+
+function serviceColumns(
+  services: readonly CatalogService[],
+  trends: ServiceTrends,
+): TableColumn<RankedService>[] {
+  const hasScopes = new Set(services.map(formatScope)).size > 1;
+  const hasVersions = services.some(({ versions }) => versions?.length);
+  return [
+    {
+      header: "Service",
+      width: "minmax(96px, 1.4fr)",
+      sortValue: ({ service }) => service,
+      render: (service) => <NameCell service={service} />,
+    },
+    ...(hasScopes ? [textColumn("Scope", "minmax(64px, 0.8fr)", formatScope)] : []),
+    ...(services.some(hasSpans)
+      ? MEASURES.map((measure) => trendColumn(measure, trends))
+      : [textColumn("Signals", "1fr", ({ signals }) => signals.join(", "))]),
+    ...(hasVersions ? [textColumn("Version", "72px", ({ versions }) => versions?.at(-1) ?? "")] : []),
+    {
+      header: "Instances",
+      width: "72px",
+      isNumeric: true,
+      isOptional: true,
+      sortValue: ({ instances }) => instances,
+      render: ({ instances }) => (instances > 0 ? formatCount(instances) : NO_VALUE),
+    },
+  ];
+}
+
+interface ServicesPanelProps {
+  /** Text that the name, namespace or environment must contain. */
+  filter?: string;
+  actions?: ReactNode;
+  /** Without a maximum, the panel takes the remaining height of the screen. */
+  maxHeight?: number;
+}
+
+export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanelProps): ReactElement {
+  const query = useServices(useTimeRange());
+  const services = query.response?.data.services;
+  const alerts = useApi<AlertsData>(ALERTS_REQUEST).response?.data.alerts;
+  const sorted = useMemo(
+    () => rankServices(services ?? [], groupByIncident(alerts ?? [])),
+    [services, alerts],
+  );
+  const text = filter.trim().toLowerCase();
+  const rows = sorted.filter((id) => `${id.service} ${formatScope(id)}`.toLowerCase().includes(text));
+  const traced = rows.filter(hasSpans);
+  const trends = useServiceTrends(traced.slice(0, MAX_SPARKLINE_SERVICES));
+  const note = [
+    `${text ? `${formatCount(rows.length)} of ` : ""}${pluralize(sorted.length, "service")}`,
+    traced.length > 0 && "numbers cover the whole time range",
+    traced.length > MAX_SPARKLINE_SERVICES && `sparklines for the worst ${MAX_SPARKLINE_SERVICES}`,
+  ];
+  return (
+    <QueryPanel
+      title="Services"
+      note={sorted.length > 0 && note.filter(Boolean).join(" · ")}
+      className={`service-list ${maxHeight ? "" : "fill"}`}
+      isFlush
+      actions={actions}
+      query={query}
+      supportingQueries={trends.queries}
+    >
+      {() => {
+        if (sorted.length === 0) return <NoResults title="No services in this time range" />;
+        if (rows.length === 0) return <EmptyState title="No service matches the filter" />;
+        return (
+          <DataTable
+            label="Services"
+            columns={serviceColumns(sorted, trends)}
+            rows={rows}
+            rowKey={serviceKey}
+            sortParam="sort"
+            rowHeight={40}
+            maxHeight={maxHeight}
+            onRowAction={(service) => openHref(serviceHref(service))}
+          />
+        );
+      }}
+    </QueryPanel>
+  );
+}

@@ -1,0 +1,72 @@
+// Charts of the rate, error ratio and latency of one service, with its changes.
+
+import { type ReactElement, useMemo } from "react";
+import type { ServiceId } from "../../api/catalog";
+import type { MapNode } from "../../api/serviceMap";
+import { useChangeMarkers } from "../../charts/changeMarkers";
+import { type ChartMarker, TimeChart } from "../../charts/TimeChart";
+import { QueryPanel } from "../../components/Panel";
+import { formatOptional } from "../../lib/format";
+import { chooseStepMs } from "../../lib/time";
+import { openRelated } from "../../related/relatedLink";
+import { useTimeRange } from "../../state/timeRange";
+import { LATENCY, MEASURES, type Measure } from "./measures";
+import { serviceLabels } from "./serviceQueries";
+import { SERVICE_NAME } from "./traffic";
+import { type TrafficResult, useTraffic } from "./useTraffic";
+
+const CHART_POINTS = 120;
+
+/** @param props.condition Selects the spans of the service. */
+export function TrafficCharts({ service, condition }: { service: MapNode; condition: string }): ReactElement {
+  const range = useTimeRange();
+  const stepMs = chooseStepMs(range, CHART_POINTS);
+  const traffic = useTraffic(condition, [SERVICE_NAME], stepMs);
+  const markers = useChangeMarkers(range, service);
+  return (
+    <div className="columns">
+      {MEASURES.map((measure) => (
+        <QueryPanel
+          key={measure.series}
+          title={measure.title}
+          note={`${formatOptional(measure.read(service), measure.format)} overall`}
+          query={measure === LATENCY ? traffic.p95 : traffic.rate}
+          skeletonHeight={160}
+        >
+          {() => <MeasureChart {...{ service, measure, traffic, stepMs, markers }} />}
+        </QueryPanel>
+      ))}
+    </div>
+  );
+}
+
+interface MeasureChartProps {
+  service: ServiceId;
+  measure: Measure;
+  traffic: TrafficResult;
+  stepMs: number;
+  markers: readonly ChartMarker[];
+}
+
+function MeasureChart({ service, measure, traffic, stepMs, markers }: MeasureChartProps): ReactElement {
+  const series = useMemo(
+    () =>
+      [...traffic.byService.values()].map((all) => ({
+        name: measure.title,
+        color: measure.color,
+        points: all[measure.series],
+      })),
+    [traffic.byService, measure],
+  );
+  return (
+    <TimeChart
+      label={measure.title}
+      series={series}
+      range={useTimeRange()}
+      stepMs={stepMs}
+      formatValue={measure.format}
+      markers={markers}
+      onPointAction={(_, timeMs) => openRelated({ series: serviceLabels(service), timeMs })}
+    />
+  );
+}

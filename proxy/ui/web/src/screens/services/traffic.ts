@@ -1,0 +1,130 @@
+// The TraceQL queries for the requests of services, and their conversion to rate, error and latency series.
+//
+// The queries select the same spans as /api/v1/services, and use the spans' own times. They are served from
+// roll-ups unless they need a service's namespace or environment.
+
+import type { CatalogService, ServiceId } from "../../api/catalog";
+import type { SeriesPoint, TimeSeries } from "../../api/series";
+import { escapeRegex, quote } from "../../lib/escape";
+import type { Labels } from "../../lib/format";
+
+export const SERVICE_NAME = "resource.service.name";
+const NAMESPACE = "resource.service.namespace";
+const ENVIRONMENT = "resource.deployment.environment.name";
+const LEGACY_ENVIRONMENT = "resource.deployment.environment";
+/** The attributes that tell services with the same name apart. */
+export const IDENTITY_ATTRIBUTES = [SERVICE_NAME, NAMESPACE, ENVIRONMENT, LEGACY_ENVIRONMENT];
+
+export interface TrafficSeries {
+  rate: SeriesPoint[];
+  errorRatio: SeriesPoint[];
+  p95: SeriesPoint[];
+}
+
+export const NO_TRAFFIC: TrafficSeries = { rate: [], errorRatio: [], p95: [] };
+
+export function hasSpans({ signals }: Partial<CatalogService>): boolean {
+  return signals?.includes("traces") ?? false;
+}
+
+/** Returns the names that the spans of several services have. */
+export function findSharedNames(services: readonly (ServiceId & Partial<CatalogService>)[]): Set<string> {
+  const [seen, shared] = [new Set<string>(), new Set<string>()];
+  for (const { service } of services.filter(hasSpans)) (seen.has(service) ? shared : seen).add(service);
+  return shared;
+}
+
+/** Returns the condition for the spans of the named services, or undefined if there are none. */
+export function namesCondition(names: readonly string[]): string | undefined {
+  const pattern = [...new Set(names)].sort().map(escapeRegex).join("|");
+  return names.length > 0 ? `${SERVICE_NAME} =~ ${quote(pattern)}` : undefined;
+}
+
+/** Returns the condition for the spans of one service. */
+export function serviceCondition(id: ServiceId, isNameShared: boolean): string {
+  const equals = (attribute: string, value?: string): string =>
+    `${attribute} = ${value ? quote(value) : "nil"}`;
+  const name = equals(SERVICE_NAME, id.service);
+  if (!isNameShared) return name;
+  const legacy = `${equals(ENVIRONMENT)} && ${equals(LEGACY_ENVIRONMENT, id.environment)}`;
+  const environment = id.environment ? `(${equals(ENVIRONMENT, id.environment)} || (${legacy}))` : legacy;
+  return `${name} && ${equals(NAMESPACE, id.namespace)} && ${environment}`;
+}
+
+/** Returns the query for the spans through which requests enter a service. */
+export function requestSpans(condition: string): string {
+  return `{ ${condition} && (kind = server || kind = consumer || nestedSetParent < 0) }`;
+}
+
+export function trafficQueries(condition: string, groupBy: readonly string[]): { rate: string; p95: string } {
+  const query = (metric: string, attributes: readonly string[]): string =>
+    `${requestSpans(condition)} | ${metric} by (${attributes.join(", ")}) with (exemplars=false)`;
+  return {
+    rate: query("rate()", [...groupBy, "status"]),
+    p95: query("quantile_over_time(duration, 0.95)", groupBy),
+  };
+}
+
+/** Returns a label of a TraceQL series. The server reports a missing attribute as `nil`. */
+export function groupValue(labels: Labels, attribute: string): string | undefined {
+  return labels[attribute] === "nil" ? undefined : labels[attribute];
+}
+
+export function toServiceId(labels: Labels): ServiceId {
+  return {
+    service: labels[SERVICE_NAME] ?? "",
+    namespace: groupValue(labels, NAMESPACE),
+    environment: groupValue(labels, ENVIRONMENT) ?? groupValue(labels, LEGACY_ENVIRONMENT),
+  };
+}
+
+interface TrafficStep {
+  rate: number;
+  errorRate: number;
+  p95?: number;
+}
+
+/** Combines the results of `trafficQueries` for each key. Steps without requests have no ratio or latency. */
+export function groupTraffic(
+  results: { rate: readonly TimeSeries[]; p95: readonly TimeSeries[] },
+  toKey: (labels: Labels) => string,
+  endMs: number,
+): Map<string, TrafficSeries> {
+  const groups = new Map<string, Map<number, TrafficStep>>();
+  for (const { labels, points } of results.rate) {
+    const steps = groups.get(toKey(labels)) ?? new Map<number, TrafficStep>();
+    groups.set(toKey(labels), steps);
+    for (const [timeMs, value] of points) {
+      const { rate = 0, errorRate = 0 } = steps.get(timeMs) ?? {};
+      steps.set(timeMs, {
+        rate: rate + value,
+        errorRate: errorRate + (labels.status === "error" ? value : 0),
+      });
+    }
+  }
+  for (const { labels, points } of results.p95) {
+    const steps = groups.get(toKey(labels));
+    for (const [timeMs, value] of points) {
+      const step = steps?.get(timeMs);
+      // Quantiles cannot be merged, so a service with several groups shows the slowest.
+      if (step && value > 0) step.p95 = Math.max(step.p95 ?? 0, value);
+    }
+  }
+  return new Map([...groups].map(([key, steps]) => [key, toTrafficSeries([...steps], endMs)]));
+}
+
+function toTrafficSeries(allSteps: readonly [number, TrafficStep][], endMs: number): TrafficSeries {
+  // The step that is still in progress would look like a drop in traffic. Only a new service shows it.
+  const complete = allSteps.filter(([timeMs]) => timeMs <= endMs);
+  const steps = complete.some(([, { rate }]) => rate > 0) ? complete : allSteps;
+  const series = (read: (step: TrafficStep) => number | undefined): SeriesPoint[] =>
+    steps.flatMap(([timeMs, step]): SeriesPoint[] => {
+      const value = read(step);
+      return value === undefined ? [] : [[Math.min(timeMs, endMs), value]];
+    });
+  return {
+    rate: series(({ rate }) => rate),
+    errorRatio: series(({ rate, errorRate }) => (rate > 0 ? errorRate / rate : undefined)),
+    p95: series(({ p95 }) => p95),
+  };
+}
