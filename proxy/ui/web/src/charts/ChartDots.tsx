@@ -29,7 +29,7 @@ export function ChartDots(props: { dots: readonly ChartDot[]; drawing: PlotDrawi
       {dots.map(({ timeMs, value, label, href, x, y }, index) => (
         <Link
           key={`${timeMs} ${value} ${href}`}
-          className="chart-dot"
+          className={`chart-dot ${y < 0 ? "above" : ""}`}
           style={positionStyle(x, y)}
           href={href}
           aria-label={label}

@@ -16,8 +16,9 @@ import type { ChartMarker } from "./TimeChart";
 const ROW_LABEL_SPACING = 22;
 /** The height that the time axis, the markers and the color scale take. */
 const FRAME_HEIGHT = 60;
-/** The opacity of the smallest count. The gradient of the color scale in charts.css starts with it too. */
 const MIN_OPACITY = 0.16;
+/** The fractions of the greatest count that the color scale shows. */
+const SCALE_LEVELS = [0, 0.1, 0.5, 1];
 
 /** One row of cells: the counts of the values above `lower` and up to `upper`. */
 export interface HeatmapRow {
@@ -50,8 +51,12 @@ export interface HeatmapProps {
 
 interface HeatmapDrawing extends PlotDrawing {
   counts: GridValues[];
-  /** The counts at the ends of the logarithmic color scale. */
-  extent: [low: number, high: number];
+  maxCount: number;
+}
+
+function countOpacity(count: number, maxCount: number): number {
+  // The square root keeps both the peak and the tail of a distribution readable.
+  return MIN_OPACITY + (1 - MIN_OPACITY) * Math.sqrt(count / maxCount);
 }
 
 function drawHeatmap(
@@ -68,7 +73,7 @@ function drawHeatmap(
       points.filter(([, count]) => count > 0),
     ),
   );
-  const [low, high] = valueExtent(counts);
+  const [, maxCount] = valueExtent(counts);
   const stride = Math.ceil(
     (rows.length * ROW_LABEL_SPACING) / Math.max(ROW_LABEL_SPACING, height - FRAME_HEIGHT),
   );
@@ -79,14 +84,13 @@ function drawHeatmap(
     grid,
     axis: { min: 0, max: Math.max(1, rows.length), ticks },
     counts,
-    extent: [low, high],
+    maxCount,
     drawCells(context, fillCell) {
       context.fillStyle = resolveColor("--accent");
       counts.forEach((values, row) => {
         values.forEach((count, column) => {
           if (count === null) return;
-          const level = high > low ? Math.log(count / low) / Math.log(high / low) : 1;
-          context.globalAlpha = MIN_OPACITY + (1 - MIN_OPACITY) * level;
+          context.globalAlpha = countOpacity(count, maxCount);
           fillCell(column, row, row + 1);
         });
       });
@@ -146,7 +150,7 @@ export function Heatmap(props: HeatmapProps): ReactElement {
       >
         {selection && <SelectionBox drawing={drawing} rows={rows} selection={selection} />}
       </Plot>
-      <ColorScale extent={drawing.extent} stepMs={stepMs} />
+      <ColorScale maxCount={drawing.maxCount} stepMs={stepMs} />
     </div>
   );
 }
@@ -168,21 +172,18 @@ function SelectionBox(props: {
   );
 }
 
-function ColorScale({
-  extent: [low, high],
-  stepMs,
-}: {
-  extent: [number, number];
-  stepMs: number;
-}): ReactElement {
+function ColorScale({ maxCount, stepMs }: { maxCount: number; stepMs: number }): ReactElement {
   return (
     <div className="chart-scale">
-      {low <= high && (
+      {maxCount > 0 && (
         <>
-          <span className="truncate">Count per {toDurationLiteral(stepMs)}, log scale</span>
-          <span className="numeric">{formatNumber(low < high ? low : 0)}</span>
-          <span className="chart-gradient" />
-          <span className="numeric">{formatNumber(high)}</span>
+          <span className="truncate">Count per {toDurationLiteral(stepMs)}</span>
+          {SCALE_LEVELS.map((level) => (
+            <span key={level} className="chart-scale-step numeric">
+              <span className="swatch" style={{ opacity: countOpacity(level * maxCount, maxCount) }} />
+              {level === 0 ? "> 0" : formatNumber(level * maxCount)}
+            </span>
+          ))}
         </>
       )}
     </div>

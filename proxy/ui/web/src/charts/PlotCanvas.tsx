@@ -15,8 +15,8 @@ const TIME_TICK_SPACING = 80;
 /** The distances from the edges of the canvas to the plot area, in pixels. */
 export type PlotInsets = Record<"top" | "right" | "bottom" | "left", number>;
 
-/** Fills one column between two values. */
-export type CellPainter = (column: number, low: number, high: number) => void;
+/** Fills one column between two values. A gap separates it from the next column, if there is room. */
+export type CellPainter = (column: number, low: number, high: number, hasGap?: boolean) => void;
 
 /** The contents of a canvas. Colors must be given as functions, because they depend on the theme. */
 export interface PlotDrawing {
@@ -48,11 +48,11 @@ function drawCells(plot: uPlot, { grid, drawCells }: PlotDrawing): void {
   context.beginPath();
   context.rect(area.left, area.top, area.width, area.height);
   context.clip();
-  drawCells?.(context, (column, low, high) => {
+  drawCells?.(context, (column, low, high, hasGap) => {
     const [left, right] = [edge(columnTime(grid, column - 1), "x"), edge(columnTime(grid, column), "x")];
     // A small value stays visible next to large ones.
     const height = Math.max(1, edge(low, "y") - edge(high, "y"));
-    context.fillRect(left, edge(low, "y") - height, Math.max(1, right - left - gap), height);
+    context.fillRect(left, edge(low, "y") - height, Math.max(1, right - left - (hasGap ? gap : 0)), height);
   });
   context.restore();
 }

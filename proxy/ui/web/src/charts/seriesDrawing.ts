@@ -9,6 +9,8 @@ import type { PlotDrawing } from "./PlotCanvas";
 import type { ChartSeries, TimeChartProps } from "./TimeChart";
 
 const VALUE_TICK_SPACING = 36;
+/** The value axis grows by at most this factor to include dots. */
+const DOT_HEADROOM = 1.25;
 
 export interface SeriesDrawing extends PlotDrawing {
   /** The values of each series. */
@@ -55,7 +57,7 @@ export function drawSeries(props: Omit<TimeChartProps, "label"> & { height: numb
   const [lowestDot, highestDot] = valueExtent([dots.map(({ value }) => value)]);
   const axis = valueAxis(
     grid.isBinned ? Math.min(0, low) : Math.min(low, Math.max(0, lowestDot)),
-    Math.max(high, Math.min(highestDot, 2 * high)),
+    Math.max(high, Math.min(highestDot, DOT_HEADROOM * high)),
     Math.max(3, Math.floor((height - 20) / VALUE_TICK_SPACING)),
     formatValue,
   );
@@ -86,7 +88,7 @@ function barPainter(
     series.forEach(({ color }, row) => {
       context.fillStyle = resolveColor(color);
       tops[row]?.forEach((top, column) => {
-        if (top !== null) fillCell(column, top - (values[row]?.[column] ?? 0), top);
+        if (top !== null) fillCell(column, top - (values[row]?.[column] ?? 0), top, true);
       });
     });
   };

@@ -63,7 +63,7 @@ export function LegendTable({
     const statistics = Object.entries(STATISTICS).map(
       ([header, field]): TableColumn<LegendRow> => ({
         header,
-        width: "80px",
+        width: "84px",
         isNumeric: true,
         isOptional: field !== "last",
         sortValue: (row) => row[field],

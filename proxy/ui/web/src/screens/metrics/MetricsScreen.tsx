@@ -35,6 +35,11 @@ function QuerySection({ queries, index }: { queries: readonly string[]; index: n
     if (text === query && !isBrowsing) return;
     setParams({ q: queries.with(index, text), [panelParam("series", index)]: undefined, browse: undefined });
   }
+  function add(): void {
+    setParams({ q: [...queries, ""] });
+    // The new editor can be below the visible panels.
+    requestAnimationFrame(() => document.querySelector(".screen")?.scrollIntoView({ block: "end" }));
+  }
   function remove(): void {
     setParams({ ...removeQueryParams(new URLSearchParams(location.search), index), browse: undefined });
   }
@@ -62,7 +67,7 @@ function QuerySection({ queries, index }: { queries: readonly string[]; index: n
             variant="default"
             label="Add query"
             isDisabled={queries.length >= MAX_QUERIES || queries.includes("")}
-            onPress={() => setParams({ q: [...queries, ""] })}
+            onPress={add}
           />
         )}
         {hasOthers && (

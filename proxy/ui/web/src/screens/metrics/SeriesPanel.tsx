@@ -9,28 +9,28 @@ import { Button, Toggle } from "../../components/Button";
 import { SegmentedControl } from "../../components/inputs";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, NoResults } from "../../components/status";
-import { formatCount } from "../../lib/format";
+import { useElementSize } from "../../lib/useElementSize";
 import { openRelated } from "../../related/relatedLink";
-import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { useChoiceParam, useParam } from "../../state/url";
 import { HeatmapPanel } from "./HeatmapPanel";
+import { LegendCaption } from "./LegendCaption";
 import { LegendTable } from "./LegendTable";
-import { describeLabels, findService, type LegendRow } from "./legend";
-import { type PanelOption, panelParam } from "./panelParams";
+import { findService, type LegendRow } from "./legend";
+import { panelParam, setOption } from "./panelParams";
 import { findHistogram, findSelectors } from "./promql";
 import { inferUnit, unitFormatter } from "./units";
 import { isObservationQuery, useOverlays } from "./useOverlays";
-import { type LoadedSeries, type SeriesSource, useSeries } from "./useSeries";
+import { type LoadedSeries, SERIES_LIMITS, type SeriesSource, useSeries } from "./useSeries";
 import "./metrics.css";
 
-const SERIES_LIMITS = ["100", "500", "1000"] as const;
 const VIEWS = [
   { value: "graph", label: "Graph" },
   { value: "table", label: "Table" },
   { value: "heatmap", label: "Heatmap" },
 ] as const;
 const SIZES = {
-  full: { chart: 360, heatmap: 480, legend: undefined, table: undefined },
-  compact: { chart: 200, heatmap: 280, legend: 154, table: 322 },
+  full: { chart: 360, legend: undefined, table: undefined },
+  compact: { chart: 200, legend: 154, table: 322 },
 };
 
 interface SeriesPanelProps {
@@ -42,10 +42,6 @@ interface SeriesPanelProps {
   isCompact?: boolean;
   /** Further controls in the header. */
   actions?: ReactNode;
-}
-
-function setOption(option: PanelOption, index: number, value: string | undefined): void {
-  setParams({ [panelParam(option, index)]: value });
 }
 
 function hasOnlyHistograms(data: RangeQueryData | undefined): boolean {
@@ -77,8 +73,7 @@ export function SeriesPanel({
   );
   const title = isCompact ? `Query ${index + 1}` : "Result";
   if (view === "heatmap" && histogram) {
-    const height = SIZES[isCompact ? "compact" : "full"].heatmap;
-    return <HeatmapPanel title={title} selector={histogram} height={height} actions={viewControl} />;
+    return <HeatmapPanel title={title} selector={histogram} isCompact={isCompact} actions={viewControl} />;
   }
   return (
     <ValuesPanel {...{ title, series, index, isCompact, actions, viewControl }} isGraph={view === "graph"} />
@@ -113,24 +108,31 @@ function ValuesPanel({
   const isolated = legend.rows.find(({ key }) => key === isolatedKey);
   const shown = useMemo(() => (isolated ? [isolated] : legend.rows), [isolated, legend]);
   const [options, toggles] = useOverlayToggles(query, index, isGraph && language === "promql");
-  const { dots, band, hint, queries } = useOverlays(source, shown, options);
+  const overlays = useOverlays(source, shown, options);
+  const [graphRef, graphSize] = useElementSize();
   const markers = useChangeMarkers(range);
   const toggleIsolated = (row: LegendRow): void =>
     setOption("series", index, row === isolated ? undefined : row.key);
   const content = (
     <>
       {isGraph && (
-        <div className="metrics-graph">
+        <div ref={graphRef} className="metrics-graph" style={{ flexBasis: sizes.chart }}>
           <TimeChart
             label="Graph"
             series={shown}
-            height={sizes.chart}
+            height={graphSize.height || sizes.chart}
             onPointAction={(row, timeMs) => openRelatedData(source, shown[row], timeMs)}
-            {...{ range, stepMs, formatValue, markers, dots, band }}
+            {...{ range, stepMs, formatValue, markers, dots: overlays.dots, band: overlays.band }}
           />
         </div>
       )}
-      <LegendCaption series={series} index={index} hint={hint} isIsolated={isGraph && !!isolated} />
+      <LegendCaption
+        series={series}
+        index={index}
+        overlays={overlays}
+        isGraph={isGraph}
+        isolated={isolated}
+      />
       <LegendTable
         {...{ legend, formatValue }}
         sortParam={panelParam("series_sort", index)}
@@ -148,7 +150,7 @@ function ValuesPanel({
       className={isCompact || result.error ? "" : "fill metrics-panel"}
       isFlush
       query={result}
-      supportingQueries={queries}
+      supportingQueries={overlays.queries}
       skeletonHeight={sizes.chart}
       actions={
         <>
@@ -216,42 +218,5 @@ function NoValues({ data, index }: { data: RangeQueryData; index: number }): Rea
     <EmptyState icon={ChartColumn} title="The result has native histograms" action={action}>
       To draw lines, use <code>histogram_quantile</code> or <code>histogram_count</code>.
     </EmptyState>
-  );
-}
-
-/** States the labels that the legend omits, and offers the series that are not shown. */
-function LegendCaption(props: {
-  series: LoadedSeries;
-  index: number;
-  hint?: string;
-  isIsolated: boolean;
-}): ReactNode {
-  const { series, index, hint, isIsolated } = props;
-  const shared =
-    Object.keys(series.legend.sharedLabels).length > 0 && describeLabels(series.legend.sharedLabels);
-  const nextLimit = SERIES_LIMITS.find((limit) => Number(limit) > series.source.limit);
-  if (!shared && !hint && !isIsolated && !series.isTruncated) return null;
-  return (
-    <div className="metrics-caption row secondary">
-      <span className="fill truncate">
-        {shared && (
-          <>
-            All series: <code title={shared}>{shared}</code>
-          </>
-        )}
-      </span>
-      <span role="status">{hint}</span>
-      {isIsolated && (
-        <Button variant="quiet" onPress={() => setOption("series", index, undefined)}>
-          Show all series
-        </Button>
-      )}
-      {series.isTruncated && !nextLimit && "Narrow or aggregate the query to see the other series."}
-      {series.isTruncated && nextLimit && (
-        <Button variant="quiet" onPress={() => setOption("series_limit", index, nextLimit)}>
-          Show up to {formatCount(Number(nextLimit))} series
-        </Button>
-      )}
-    </div>
   );
 }

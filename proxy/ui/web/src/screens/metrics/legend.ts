@@ -44,6 +44,19 @@ function summarize(points: readonly SeriesPoint[]): Pick<LegendRow, "last" | "mi
   return { last: values.at(-1), min: Math.min(...values), mean, max: Math.max(...values) };
 }
 
+/** Returns the color of each series' service. If an earlier series has that color, an unused one replaces it. */
+function serviceColors(series: readonly TimeSeries[]): (ColorToken | undefined)[] {
+  const wanted = series
+    .map(({ labels }) => findService(labels))
+    .map((name) => (name ? serviceColor(name) : undefined));
+  const unused = [...new Set(series.map((_, index) => seriesColor(index)))].filter(
+    (color) => !wanted.includes(color),
+  );
+  return wanted.map((color, index) =>
+    color && wanted.indexOf(color) === index ? color : (unused.shift() ?? color),
+  );
+}
+
 /** `fallbackName` names a series without labels. */
 export function buildLegend(series: readonly TimeSeries[], fallbackName: string): Legend {
   const isShared = ([name, value]: [string, string]): boolean =>
@@ -51,15 +64,16 @@ export function buildLegend(series: readonly TimeSeries[], fallbackName: string)
   const sharedLabels = Object.fromEntries(Object.entries(series[0]?.labels ?? {}).filter(isShared));
   const allNames = new Set(series.flatMap(({ labels }) => Object.keys(labels)));
   const distinctNames = [...allNames].filter((name) => !Object.hasOwn(sharedLabels, name)).sort();
+  const colors = series.length === 1 || distinctNames.length === 1 ? serviceColors(series) : [];
   const rows = series.map(({ labels, points }, index) => {
     const own = Object.entries(labels).filter(([name]) => !Object.hasOwn(sharedLabels, name));
-    const service = distinctNames.length === 1 ? findService(Object.fromEntries(own)) : undefined;
+
     return {
       labels,
       points,
       key: seriesKey(labels),
       name: own.length === 0 && series.length === 1 ? fallbackName : describeLabels(Object.fromEntries(own)),
-      color: service ? serviceColor(service) : seriesColor(index),
+      color: colors[index] ?? seriesColor(index),
       ...summarize(points),
     };
   });

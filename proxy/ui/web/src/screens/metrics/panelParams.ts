@@ -1,6 +1,6 @@
 // The URL parameters of the series panels. Those of the second and later panels end in the panel's number.
 
-import type { Params } from "../../state/url";
+import { type Params, setParams } from "../../state/url";
 
 const PANEL_OPTIONS = ["chart", "series", "series_limit", "series_sort", "usual", "exemplars"] as const;
 
@@ -8,6 +8,10 @@ export type PanelOption = (typeof PANEL_OPTIONS)[number];
 
 export function panelParam(option: PanelOption, index: number): string {
   return index === 0 ? option : `${option}${index + 1}`;
+}
+
+export function setOption(option: PanelOption, index: number, value: string | undefined): void {
+  setParams({ [panelParam(option, index)]: value });
 }
 
 /** Returns the parameters that remove a query, and that keep the options of later queries with them. */

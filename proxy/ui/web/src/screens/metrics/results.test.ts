@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { TimeSeries } from "../../api/series";
+import { serviceColor } from "../../lib/colors";
 import { type HistogramSeries, toHeatmapRows } from "./buckets";
 import { buildLegend } from "./legend";
 import { type ExemplarSeries, selectExemplars, usualRange } from "./overlays";
@@ -28,6 +29,13 @@ test("the legend omits shared labels and ignores NaN", () => {
   assert.equal(buildLegend([series({})], "query").rows[0]?.name, "query");
 });
 
+test("services keep their colors, unless two would share one", () => {
+  assert.equal(serviceColor("ads"), serviceColor("cart"));
+  const [ads, cart] = buildLegend([series({ service: "ads" }), series({ service: "cart" })], "").rows;
+  assert.equal(ads?.color, serviceColor("ads"));
+  assert.notEqual(cart?.color, ads?.color);
+});
+
 test("cumulative buckets become counts in numeric order", () => {
   const bucket = (le: string, count: string): HistogramSeries => ({ metric: { le }, values: [[1, count]] });
   assert.deepEqual(toHeatmapRows([bucket("+Inf", "9"), bucket("10", "7"), bucket("2", "3")]), [
@@ -49,16 +57,16 @@ test("many native buckets are merged without losing observations", () => {
   assert.deepEqual(rows.at(-1), { lower: 99, upper: 100, points: [[1000, 2]] });
 });
 
-test("of close exemplars, the largest one of a shown series remains", () => {
+test("of close exemplars, the largest typical one and the largest outlier of the shown series remain", () => {
   const exemplar = (job: string, value: string): ExemplarSeries => ({
     seriesLabels: { job, le: "1" },
     exemplars: [{ labels: { traceID: job + value }, value, timestamp: 1 }],
   });
-  const data = [exemplar("a", "2"), exemplar("a", "1"), exemplar("b", "3")];
-  const selected = selectExemplars(data, [series({ job: "a" })], { startMs: 0, endMs: 60_000 });
+  const data = [exemplar("a", "2"), exemplar("a", "1"), exemplar("b", "3"), exemplar("a", "9")];
+  const selected = selectExemplars(data, [series({ job: "a" })], { startMs: 0, endMs: 60_000 }, 5);
   assert.deepEqual(
     selected.map(({ traceId }) => traceId),
-    ["a2"],
+    ["a2", "a9"],
   );
 });
 

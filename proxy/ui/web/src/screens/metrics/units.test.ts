@@ -17,6 +17,7 @@ const CASES: readonly [QueryLanguage, string, Unit][] = [
   ["promql", "rate(a_seconds_sum[5m]) / rate(a_seconds_count[5m])", "seconds"],
   ["promql", 'rate(a_total{code="500"}[5m]) / rate(a_total[5m]) > 0.05', "ratio"],
   ["promql", "rate(rows_total[5m]) / rate(queries_total[5m])", "number"],
+  ["promql", "service:errors:ratio5m", "ratio"],
   ["promql", "memory_bytes / 1024", "number"],
   ["promql", "100 * used_bytes / size_bytes", "number"],
   ["promql", "count by (job) (memory_bytes)", "number"],

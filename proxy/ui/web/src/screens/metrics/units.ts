@@ -34,6 +34,8 @@ const RATE_FUNCTIONS = /\b(i?rate|deriv)\b/;
 function unitOfName(metric: string): Unit {
   const name = metric.replace(/_(total|sum|bucket)$/, "");
   if (/(timestamp|(start|boot)_time|node_time)_seconds$/.test(name)) return "number";
+  // The name of a recording rule ends with its operations.
+  if (/:ratio\w*$/.test(name)) return "ratio";
   // The latency of span metrics is in seconds, although its name has no unit.
   if (name === "traces_spanmetrics_latency") return "seconds";
   return (

@@ -1,10 +1,11 @@
 // Loads the exemplars and the usual range of a PromQL query.
 
 import { useMemo } from "react";
-import { type MatrixData, secondsParams, type TimeSeries, toTimeSeries } from "../../api/series";
+import { type MatrixData, secondsParams, toTimeSeries } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import type { ChartDot } from "../../charts/TimeChart";
 import { traceHref } from "../../state/links";
+import type { LegendRow } from "./legend";
 import { type ExemplarSeries, selectExemplars, type UsualRange, usualRange } from "./overlays";
 import { findSelectors, seasonalQuery } from "./promql";
 import { observationFormatter } from "./units";
@@ -25,7 +26,7 @@ export function isObservationQuery(query: string): boolean {
 
 export function useOverlays(
   source: SeriesSource,
-  shown: readonly TimeSeries[],
+  shown: readonly LegendRow[],
   options: { hasExemplars: boolean; hasUsualRange: boolean },
 ): GraphOverlays {
   const { query, range } = source;
@@ -37,12 +38,16 @@ export function useOverlays(
   const exemplarData = exemplars.response?.data;
   const dots = useMemo(() => {
     const format = observationFormatter(findSelectors(query)[0]?.name ?? "");
-    return selectExemplars(exemplarData ?? [], shown, range).map(({ timeMs, value, traceId, spanId }) => ({
-      timeMs,
-      value: isObservationQuery(query) ? value : 0,
-      label: `Exemplar of ${format(value)}: open trace ${traceId.slice(0, 8)}`,
-      href: traceHref(traceId, spanId),
-    }));
+    const isOnScale = isObservationQuery(query);
+    const outlierValue = isOnScale ? Math.max(...shown.map(({ max = 0 }) => max)) : Number.POSITIVE_INFINITY;
+    return selectExemplars(exemplarData ?? [], shown, range, outlierValue).map(
+      ({ timeMs, value, traceId, spanId }) => ({
+        timeMs,
+        value: isOnScale ? value : 0,
+        label: `Exemplar of ${format(value)}: open trace ${traceId.slice(0, 8)}`,
+        href: traceHref(traceId, spanId),
+      }),
+    );
   }, [exemplarData, shown, range, query]);
 
   const single = options.hasUsualRange && shown.length === 1 ? shown[0] : undefined;

@@ -10,6 +10,8 @@ import { useTimeRange } from "../../state/timeRange";
 import { buildLegend, type Legend } from "./legend";
 import { seriesCountQuery } from "./promql";
 
+/** The numbers of series that the user can choose to load. */
+export const SERIES_LIMITS = ["100", "500", "1000"] as const;
 /** The warning with which the Prometheus API reports that `limit` has cut the result. */
 const TRUNCATION_WARNING = "results truncated due to limit";
 /** A LogQL or TraceQL point usually counts the events of its step, so it needs longer steps. */
