@@ -53,7 +53,7 @@ function row(page: Page, name: RegExp, state: { selected?: boolean; expanded?: b
 
 test("a trace opens at its failed span, with log lines, details and filters", () =>
   walk(`${server.url}/ui/trace?id=${CHECKOUT_ID}`, async (page) => {
-    await row(page, /payment Charge Failed/, { selected: true }).waitFor();
+    await row(page, /Charge Failed payment/, { selected: true }).waitFor();
     assert.equal(await row(page, /card rejected/).getAttribute("aria-level"), "3");
     assert.equal(await row(page, /giving up/).getAttribute("aria-level"), "3");
     await page.getByRole("link", { name: /First failure payment Charge declined/ }).waitFor();
@@ -63,8 +63,11 @@ test("a trace opens at its failed span, with log lines, details and filters", ()
     await page.waitForURL((url) => url.searchParams.get("q") === '{ span."card type" = "a\\"mex" }');
     await page.goBack();
     await page.getByRole("main").getByRole("link", { name: "Logs" }).click();
-    await page.getByText("card rejected").waitFor();
-    assert.match(page.url(), /\/ui\/logs\?/);
+    await page.waitForURL(/\/ui\/logs\?/);
+    assert.equal(
+      new URL(page.url()).searchParams.get("q"),
+      `{service_name=~".+"} | trace_id="${CHECKOUT_ID}"`,
+    );
   }));
 
 test("folding, the keyboard, the search and the zoom keep their state in the URL", () =>

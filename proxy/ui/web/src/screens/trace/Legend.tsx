@@ -1,6 +1,6 @@
 // Explains the marks that occur in the waterfall.
 
-import { CircleAlert, ClockAlert } from "lucide-react";
+import { CircleAlert, Clock } from "lucide-react";
 import { memo, type ReactElement } from "react";
 import { formatCount } from "../../lib/format";
 import { ANALYSIS_LIMIT } from "./analysis";
@@ -13,19 +13,19 @@ interface LegendProps {
 }
 
 export const Legend = memo(function Legend({ trace: { spans }, criticalPath }: LegendProps): ReactElement {
-  const pathLimit = criticalPath.size < ANALYSIS_LIMIT ? "" : ` (top ${formatCount(ANALYSIS_LIMIT)} spans)`;
+  const pathLimit = criticalPath.size < ANALYSIS_LIMIT ? "" : `, top ${formatCount(ANALYSIS_LIMIT)} spans`;
   return (
     <ul className="trace-legend secondary" aria-label="Legend">
       {criticalPath.size > 0 && (
         <li>
           <span className="trace-critical" />
-          Critical path: determines the duration{pathLimit}
+          Critical path (sets the duration){pathLimit}
         </li>
       )}
       {spans.some((span) => findNetworkGaps(span).length > 0) && (
         <li>
           <span className="trace-gap" />
-          Network gap: request or response in transit
+          Network gap (in transit)
         </li>
       )}
       {spans.some(({ isFailed }) => isFailed) && (
@@ -37,13 +37,13 @@ export const Legend = memo(function Legend({ trace: { spans }, criticalPath }: L
       {spans.some(({ otlp }) => !otlp) && (
         <li>
           <span className="trace-missing" />
-          Missing span: position estimated
+          Missing span (estimated)
         </li>
       )}
       {spans.some(({ shiftNs }) => shiftNs !== 0) && (
         <li>
-          <ClockAlert className="text-warning" />
-          Moved to correct clock skew
+          <Clock className="text-warning" />
+          Clock skew corrected
         </li>
       )}
     </ul>

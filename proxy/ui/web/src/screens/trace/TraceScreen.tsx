@@ -64,7 +64,7 @@ function TraceLoader({ id }: { id: string }): ReactElement {
   return (
     <Screen title="Trace">
       <QueryPanel
-        title="Spans"
+        title="Waterfall"
         query={{ ...spans, response: undefined, isLoading: !spans.error }}
         supportingQueries={[analysis]}
         skeletonHeight={480}

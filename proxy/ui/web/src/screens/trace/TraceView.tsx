@@ -57,7 +57,7 @@ export function TraceView({ id, otlp, spansQuery, analysisQuery }: TraceViewProp
       {analysis && <Findings analysis={analysis} selectedKey={tree.selected?.key} />}
       <div className="trace-body fill">
         <QueryPanel
-          title="Spans"
+          title="Waterfall"
           note={describeRows(tree, logs)}
           actions={<Controls tree={tree} hasLogs={hasLogs} hasDetails={hasDetails} />}
           className="trace-spans fill"
@@ -89,7 +89,7 @@ export function TraceView({ id, otlp, spansQuery, analysisQuery }: TraceViewProp
 
 function describeRows({ matches }: RowTree, { records, isTruncated, queries }: TraceLogs): ReactElement {
   const isLoading = queries.some((query) => query.isLoading);
-  const logCount = `with ${isTruncated ? "the first " : ""}${pluralize(records.length, "log line")}`;
+  const logCount = `${isTruncated ? "Limited to " : ""}${pluralize(records.length, "log line")}`;
   return (
     <span role="status" aria-busy={isLoading}>
       {matches ? pluralize(matches.size, "match", "matches") : records.length > 0 && logCount}

@@ -91,7 +91,7 @@ export function Waterfall({ tree, view, criticalPath }: WaterfallProps): ReactEl
   return (
     <>
       <div className="trace-ruler trace-columns secondary" aria-hidden>
-        <span>Service and operation</span>
+        <span>Operation and service</span>
         <div ref={rulerRef} className="trace-track">
           {ticks.map(({ timeNs, label }) => (
             <span key={timeNs} className="trace-tick" style={{ left: `${toPercent(timeNs, view)}%` }}>

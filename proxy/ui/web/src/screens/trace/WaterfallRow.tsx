@@ -1,6 +1,6 @@
 // One row of the waterfall.
 
-import { ChevronDown, ChevronRight, CircleAlert, ClockAlert } from "lucide-react";
+import { ChevronDown, ChevronRight, CircleAlert, Clock } from "lucide-react";
 import type { ReactElement } from "react";
 import { summarizeLog } from "../../api/logs";
 import { LogLevelLabel } from "../../components/LogLevel";
@@ -83,11 +83,8 @@ function LogLine({ row }: { row: LogRow }): ReactElement {
 function SpanName({ row, isExpanded }: { row: Row; isExpanded: boolean | undefined }): ReactElement {
   const { service, name, otlp, isFailed, shiftNs } = row.span;
   const Chevron = isExpanded ? ChevronDown : ChevronRight;
-  // Repeating the parent's service would only take space from the name.
-  const isSameService =
-    row.parent?.span.service === service && row.parent.type === "span" && row.depth <= MAX_INDENT_DEPTH;
   return (
-    <div className="trace-name" title={`${service} ${name}`}>
+    <div className="trace-name" title={`${name}\n${service}`}>
       <span className="trace-chevron">{row.hasChildren && <Chevron />}</span>
       {row.depth > MAX_INDENT_DEPTH && (
         <span className="trace-count" title="Depth" aria-hidden>
@@ -95,13 +92,11 @@ function SpanName({ row, isExpanded }: { row: Row; isExpanded: boolean | undefin
         </span>
       )}
       {otlp ? <Swatch color={serviceColor(service)} /> : <span className="trace-missing" />}
-      {otlp && (
-        <span className={isSameService ? "visually-hidden" : "trace-service truncate"}>{service}</span>
-      )}
-      <span className={`truncate ${isFailed ? "text-error" : otlp ? "" : "text-warning"}`}>{name}</span>
+      <span className={`trace-operation truncate ${otlp ? "" : "text-warning"}`}>{name}</span>
       {row.type === "group" && <span className="trace-count">×{formatCount(row.members.length)}</span>}
       {isFailed && <CircleAlert className="text-error" role="img" aria-label="Failed" />}
-      {shiftNs !== 0 && <ClockAlert className="text-warning" role="img" aria-label="Clock corrected" />}
+      {shiftNs !== 0 && <Clock className="text-warning" role="img" aria-label="Clock corrected" />}
+      <span className="trace-service secondary truncate">{service}</span>
     </div>
   );
 }
