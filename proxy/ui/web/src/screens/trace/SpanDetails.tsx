@@ -140,7 +140,7 @@ function ListSection<T>(props: {
   );
 }
 
-/** Shows text such as a stack trace. Wrapped lines are indented, so that each frame stands out. */
+/** Shows text such as a stack trace. Long lines wrap between the parts of a name, and are indented. */
 export function CodeBlock({ text }: { text: string }): ReactElement {
   return (
     <div className="trace-code">
@@ -148,7 +148,10 @@ export function CodeBlock({ text }: { text: string }): ReactElement {
         {clip(text.trimEnd(), MAX_TEXT_LENGTH)
           .split("\n")
           .map((line, index) => (
-            <span key={index}>{`${line}\n`}</span>
+            <span key={index}>
+              {line.split(/(?=[.(/])/).flatMap((part, position) => [part, <wbr key={position} />])}
+              {"\n"}
+            </span>
           ))}
       </pre>
       <CopyButton label="Copy text" getText={() => text} isIconOnly isSmall />

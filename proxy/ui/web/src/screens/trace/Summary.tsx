@@ -49,7 +49,13 @@ export function TraceFacts({ id, trace }: { id: string; trace: Trace }): ReactEl
   );
 }
 
-export function Findings(props: { analysis: TraceAnalysis; selectedKey: string | undefined }): ReactElement {
+interface FindingsProps {
+  analysis: TraceAnalysis;
+  selectedKey: string | undefined;
+  onOpen(): void;
+}
+
+export function Findings(props: FindingsProps): ReactElement {
   const findings = useMemo(() => listFindings(props.analysis), [props.analysis]);
   return (
     <ul className="trace-findings" aria-label="Findings">
@@ -59,6 +65,7 @@ export function Findings(props: { analysis: TraceAnalysis; selectedKey: string |
           <li key={title} className={`tone-${tone}`}>
             <Link
               href={() => currentHref({ span: span.span_id, search: "", zoom: "" })}
+              onClick={props.onOpen}
               aria-current={span.span_id === props.selectedKey || undefined}
             >
               <span className="row">

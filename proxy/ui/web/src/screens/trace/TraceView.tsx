@@ -1,15 +1,16 @@
 // A loaded trace. The details are docked beside the waterfall, so they cover neither the bars nor the summary.
 
 import { ChevronsDownUp, ChevronsUpDown, Logs, PanelRight } from "lucide-react";
-import { type ReactElement, useMemo, useRef } from "react";
+import { type ReactElement, useMemo, useRef, useState } from "react";
 import type { ApiQuery } from "../../api/useApi";
 import { IconButton, Toggle } from "../../components/Button";
-import { SearchInput } from "../../components/inputs";
+import { SearchInput, Select } from "../../components/inputs";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
+import { Notice } from "../../components/status";
 import { useShortcut } from "../../lib/browser";
-import { pluralize } from "../../lib/format";
+import { formatCount, pluralize } from "../../lib/format";
 import { setParams, useParam } from "../../state/url";
 import { findFirstFailure, type TraceAnalysis } from "./analysis";
 import { Legend } from "./Legend";
@@ -21,7 +22,7 @@ import { Findings, TraceFacts } from "./Summary";
 import { findCriticalPath, parseZoom } from "./timeline";
 import { buildTrace } from "./trace";
 import { type RowTree, useRowTree } from "./useRowTree";
-import { type TraceLogs, useTraceLogs } from "./useTraceLogs";
+import { LOG_MODES, type TraceLogs, useTraceLogs } from "./useTraceLogs";
 import { Waterfall } from "./Waterfall";
 
 interface TraceViewProps {
@@ -36,8 +37,10 @@ export function TraceView({ id, otlp, spansQuery, analysisQuery }: TraceViewProp
   const trace = useMemo(() => buildTrace(otlp, analysis), [otlp, analysis]);
   const criticalPath = useMemo(() => findCriticalPath(trace, analysis), [trace, analysis]);
   const logs = useTraceLogs(id, trace);
-  const [hasLogs, hasDetails] = [useParam("logs") !== "hidden", useParam("details") !== "hidden"];
-  const rows = useMemo(() => buildRows(trace, hasLogs ? logs.records : []), [trace, hasLogs, logs.records]);
+  const hasDetails = useParam("details") !== "hidden";
+  const rows = useMemo(() => buildRows(trace, logs.records), [trace, logs.records]);
+  const [wantedId] = useParam("span").toLowerCase().split(".");
+  const [revealCount, setRevealCount] = useState(0);
   const failedId = analysis
     ? findFirstFailure(analysis)?.span_id
     : trace.spans.findLast((span) => span.isFailed)?.id;
@@ -54,12 +57,21 @@ export function TraceView({ id, otlp, spansQuery, analysisQuery }: TraceViewProp
   );
   return (
     <Screen title={trace.mainSpan?.name ?? "Trace"} hasHeading toolbar={toolbar}>
-      {analysis && <Findings analysis={analysis} selectedKey={tree.selected?.key} />}
+      {analysis && (
+        <Findings
+          analysis={analysis}
+          selectedKey={tree.selected?.key}
+          onOpen={() => setRevealCount(revealCount + 1)}
+        />
+      )}
+      {wantedId && !trace.byKey.has(wantedId) && (
+        <Notice tone="warning">The linked span is not in this trace. It may not have arrived yet.</Notice>
+      )}
       <div className="trace-body fill">
         <QueryPanel
           title="Waterfall"
           note={describeRows(tree, logs)}
-          actions={<Controls tree={tree} hasLogs={hasLogs} hasDetails={hasDetails} />}
+          actions={<Controls tree={tree} logs={logs} hasDetails={hasDetails} />}
           className="trace-spans fill"
           isFlush
           query={spansQuery}
@@ -68,7 +80,7 @@ export function TraceView({ id, otlp, spansQuery, analysisQuery }: TraceViewProp
           {() => (
             <>
               <Minimap trace={trace} rows={rows} view={view} selected={tree.selected} />
-              <Waterfall tree={tree} view={view} criticalPath={criticalPath} />
+              <Waterfall revealCount={revealCount} tree={tree} view={view} criticalPath={criticalPath} />
               <Legend trace={trace} criticalPath={criticalPath} />
             </>
           )}
@@ -87,29 +99,24 @@ export function TraceView({ id, otlp, spansQuery, analysisQuery }: TraceViewProp
   );
 }
 
-function describeRows({ matches }: RowTree, { records, isTruncated, queries }: TraceLogs): ReactElement {
+function describeRows(
+  { matches }: RowTree,
+  { records, count, isTruncated, queries }: TraceLogs,
+): ReactElement {
   const isLoading = queries.some((query) => query.isLoading);
-  const logCount = `${isTruncated ? "Limited to " : ""}${pluralize(records.length, "log line")}`;
+  const shown = records.length < count ? `${formatCount(records.length)} of ` : "";
+  const logCount = `${shown}${isTruncated ? "the first " : ""}${pluralize(count, "log line")}`;
   return (
     <span role="status" aria-busy={isLoading}>
-      {matches ? pluralize(matches.size, "match", "matches") : records.length > 0 && logCount}
+      {matches ? pluralize(matches.size, "match", "matches") : count > 0 && logCount}
     </span>
   );
 }
 
-function Controls({
-  tree,
-  hasLogs,
-  hasDetails,
-}: {
-  tree: RowTree;
-  hasLogs: boolean;
-  hasDetails: boolean;
-}): ReactElement {
+function Controls(props: { tree: RowTree; logs: TraceLogs; hasDetails: boolean }): ReactElement {
+  const { tree, logs, hasDetails } = props;
   const searchInput = useRef<HTMLInputElement>(null);
   useShortcut("/", () => searchInput.current?.focus());
-  const setShown = (name: string, isShown: boolean): void =>
-    setParams({ [name]: isShown ? "" : "hidden" }, { replace: true });
   return (
     <>
       <SearchInput
@@ -125,10 +132,17 @@ function Controls({
         isDisabled={!!tree.matches}
         onPress={() => tree.setAllCollapsed(!tree.isAllCollapsed)}
       />
-      <Toggle isSelected={hasLogs} onChange={(isShown) => setShown("logs", isShown)}>
-        Log lines
-      </Toggle>
-      <Toggle icon={PanelRight} isSelected={hasDetails} onChange={(isShown) => setShown("details", isShown)}>
+      <Select
+        label="Log lines"
+        options={LOG_MODES}
+        value={logs.mode}
+        onChange={(mode) => setParams({ logs: mode })}
+      />
+      <Toggle
+        icon={PanelRight}
+        isSelected={hasDetails}
+        onChange={(isShown) => setParams({ details: isShown ? "" : "hidden" }, { replace: true })}
+      >
         Details
       </Toggle>
     </>

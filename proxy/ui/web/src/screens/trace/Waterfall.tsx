@@ -18,6 +18,8 @@ interface WaterfallProps {
   tree: RowTree;
   view: Interval;
   criticalPath: ReadonlyMap<Span, Interval[]>;
+  /** A change scrolls back to the selected row. */
+  revealCount: number;
 }
 
 /** Implements the keys of the ARIA tree pattern. `index` is that of the selected row, or -1 if it is hidden. */
@@ -60,7 +62,7 @@ function handleClick({ target, currentTarget }: MouseEvent<HTMLElement>, tree: R
   else tree.select(row);
 }
 
-export function Waterfall({ tree, view, criticalPath }: WaterfallProps): ReactElement {
+export function Waterfall({ tree, view, criticalPath, revealCount }: WaterfallProps): ReactElement {
   const { rows, selected } = tree;
   const scroller = useRef<HTMLDivElement>(null);
   const [rulerRef, { width }] = useElementSize();
@@ -76,7 +78,10 @@ export function Waterfall({ tree, view, criticalPath }: WaterfallProps): ReactEl
   });
   const items = virtualizer.getVirtualItems();
   const selectedIndex = selected ? rows.indexOf(selected) : -1;
-  useEffect(() => virtualizer.scrollToIndex(Math.max(0, selectedIndex)), [virtualizer, selectedIndex]);
+  useEffect(
+    () => virtualizer.scrollToIndex(Math.max(0, selectedIndex)),
+    [virtualizer, selectedIndex, revealCount],
+  );
 
   if (rows.length === 0) {
     return (

@@ -17,7 +17,11 @@ export const ROW_HEIGHT = 22;
 /** Deeper rows show their depth as a number instead, so that their names stay readable. */
 const MAX_INDENT_DEPTH = 10;
 /** Marks that are closer than this part of the view are drawn as one, which bounds their number. */
-const MIN_GAP_RATIO = 1 / 400;
+const MERGE_RATIO = 1 / 400;
+/** A network gap below this part of the view is too narrow for its pattern. */
+const MIN_NETWORK_GAP_RATIO = 1 / 100;
+/** The IDs in a log line repeat what the position of its row shows. */
+const LOGGED_ID = /(trace|span)[_.]?id[=:] ?[\da-f]{16,32}[ ,]*/gi;
 
 interface WaterfallRowProps {
   row: Row;
@@ -73,7 +77,7 @@ function LogLine({ row }: { row: LogRow }): ReactElement {
       <span className="trace-chevron" />
       <LogLevelLabel level={level} />
       <code className="fill truncate">
-        {message} <span className="secondary">{details}</span>
+        {message.replace(LOGGED_ID, "")} <span className="secondary">{details}</span>
       </code>
       <span className="secondary numeric">at {formatNanos(row.timeNs)}</span>
     </div>
@@ -105,12 +109,14 @@ function SpanBar({ row, view, criticalPath }: WaterfallRowProps): ReactElement {
   const { span } = row;
   const [spans, whole] = row.type === "group" ? [row.members, row.interval] : [[span], span];
   const critical = spans.flatMap((member) => criticalPath.get(member) ?? []);
+  const isWide = (gap: Interval): boolean => durationNs(gap) >= durationNs(view) * MIN_NETWORK_GAP_RATIO;
+  const gaps = row.type === "span" ? findNetworkGaps(span).filter(isWide) : [];
   const barClass = span.otlp ? `trace-bar ${span.isFailed ? "trace-failed" : ""}` : "trace-missing";
   const direction = whole.endNs < view.startNs ? "← " : whole.startNs > view.endNs ? "→ " : "";
   return (
     <div className="trace-track">
       <Marks className={barClass} intervals={spans} view={view} />
-      {row.type === "span" && <Marks className="trace-gap" intervals={findNetworkGaps(span)} view={view} />}
+      <Marks className="trace-gap" intervals={gaps} view={view} />
       <Marks className="trace-critical" intervals={critical} view={view} />
       {/* The track has a margin on its right, so the label fits after any bar. */}
       <span className="trace-duration" style={{ left: `${toPercent(whole.endNs, view)}%` }}>
@@ -124,7 +130,7 @@ function SpanBar({ row, view, criticalPath }: WaterfallRowProps): ReactElement {
 function Marks(props: { className: string; intervals: readonly Interval[]; view: Interval }): ReactElement[] {
   const { className, intervals, view } = props;
   const visible = intervals.filter((interval) => overlaps(interval, view));
-  return mergeIntervals(visible, durationNs(view) * MIN_GAP_RATIO).map((interval) => (
+  return mergeIntervals(visible, durationNs(view) * MERGE_RATIO).map((interval) => (
     <span key={interval.startNs} className={className} style={toPosition(interval, view)} />
   ));
 }

@@ -28,16 +28,21 @@ export interface FailedSpan extends SpanSummary {
   source_links?: SourceLink[];
 }
 
+interface SelfTime extends SpanSummary {
+  own_ns: number;
+}
+
 export interface TraceAnalysis {
   duration_ns: number;
   root: SpanSummary | null;
   critical_path: {
+    duration_ns: number;
     steps: SpanSummary[];
     operations: { service?: string; name?: string; spans: number; self_ns: number }[];
   };
   error_chain: FailedSpan[];
   failures: { count: number; first: FailedSpan }[];
-  own_time: { spans: (SpanSummary & { own_ns: number })[] };
+  own_time: { spans: SelfTime[] };
   call_gaps: { from: string; to: string; kind: string; total_ns: number; longest: { span_id: string } }[];
   lost_spans: (SpanSummary & { assumed_parent_id?: string })[];
   asynchronous: SpanSummary[];
@@ -104,9 +109,16 @@ function findFailures(analysis: TraceAnalysis): Finding[] {
   return findings;
 }
 
+/** Prefers the critical path, because a span that merely runs alongside it does not delay the trace. */
+function findSlowestSpan({ critical_path, own_time, duration_ns }: TraceAnalysis): SelfTime | undefined {
+  const ids = new Set(critical_path.steps.map(({ span_id }) => span_id));
+  const isMostlyAsynchronous = 2 * critical_path.duration_ns < duration_ns;
+  return own_time.spans.find(({ span_id }) => isMostlyAsynchronous || ids.has(span_id)) ?? own_time.spans[0];
+}
+
 function findSlowParts(analysis: TraceAnalysis): Finding[] {
   const findings: Finding[] = [];
-  const [slowest] = analysis.own_time.spans;
+  const slowest = findSlowestSpan(analysis);
   if (slowest) {
     const detail = describeShare(slowest.own_ns, analysis);
     findings.push({ title: "Largest self time", tone: "neutral", span: slowest, detail });

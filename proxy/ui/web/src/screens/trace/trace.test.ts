@@ -39,7 +39,7 @@ function toTrace(spans: readonly TestSpan[], analysis?: TraceAnalysis): Trace {
 }
 
 function toAnalysis(fields: Partial<TraceAnalysis>): TraceAnalysis {
-  const critical_path = { steps: [], operations: [] };
+  const critical_path = { duration_ns: 100, steps: [], operations: [] };
   const lists = {
     error_chain: [],
     failures: [],
@@ -188,7 +188,7 @@ test("a search keeps the matches and their ancestors", () => {
 
 test("the critical path and the network gaps exclude the time of children", () => {
   const steps = [{ span_id: "client" }, { span_id: "server" }];
-  const analysis = toAnalysis({ critical_path: { steps, operations: [] } });
+  const analysis = toAnalysis({ critical_path: { duration_ns: 100, steps, operations: [] } });
   const trace = toTrace(
     [
       ["client", "", 0, 100, { kind: 3 }],
@@ -206,12 +206,26 @@ test("the critical path and the network gaps exclude the time of children", () =
 test("many short calls are a finding if they outweigh the slowest span", () => {
   const span = { span_id: "q", service: "cart", name: "SELECT" };
   const titles = (self_ns: number): string[] => {
-    const critical_path = { steps: [span], operations: [{ ...span, spans: 30, self_ns }] };
+    const critical_path = { duration_ns: 100, steps: [span], operations: [{ ...span, spans: 30, self_ns }] };
     const analysis = toAnalysis({ critical_path, own_time: { spans: [{ span_id: "root", own_ns: 20 }] } });
     return listFindings(analysis).map(({ title }) => title);
   };
   assert.deepEqual(titles(80), ["Largest self time", "Repeated operation"]);
   assert.deepEqual(titles(10), ["Largest self time"]);
+});
+
+test("the largest self time is on the critical path, unless most of the trace is asynchronous", () => {
+  const own_time = {
+    spans: [
+      { span_id: "parallel", own_ns: 90 },
+      { span_id: "step", own_ns: 20 },
+    ],
+  };
+  const slowest = (duration_ns: number): string | undefined => {
+    const critical_path = { duration_ns, steps: [{ span_id: "step" }], operations: [] };
+    return listFindings(toAnalysis({ critical_path, own_time }))[0]?.span.span_id;
+  };
+  assert.deepEqual([slowest(100), slowest(20)], ["step", "parallel"]);
 });
 
 test("ticks stay distinct at any zoom, and an invalid zoom shows the whole trace", () => {

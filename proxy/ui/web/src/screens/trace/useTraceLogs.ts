@@ -2,22 +2,33 @@
 
 import { useMemo } from "react";
 import { type LogPage, logsRequest, nanosParams, useLogPage } from "../../api/logExport";
-import type { LogRecord } from "../../api/logs";
+import { type LogRecord, summarizeLog } from "../../api/logs";
 import type { ApiQuery } from "../../api/useApi";
 import { nanosToMs, type TimeRange } from "../../lib/time";
 import { rangeParams } from "../../state/timeRange";
-import { screenHref } from "../../state/url";
+import { screenHref, useParam } from "../../state/url";
 import type { Trace } from "./trace";
 
 const ALL_STREAMS = '{service_name=~".+"}';
 const MAX_LINES_PER_QUERY = 500;
 /** Covers clock skew, and log shippers that assign their own timestamps. */
 const MARGIN_MS = 120_000;
+/** With more lines than this, only warnings and errors are shown at first, so that the spans stay visible. */
+const MAX_UNFILTERED_LINES = 20;
+
+export const LOG_MODES = [
+  { value: "all", label: "All log lines" },
+  { value: "problems", label: "Warnings and errors" },
+  { value: "none", label: "No log lines" },
+] as const;
 
 export interface TraceLogs {
   queries: ApiQuery<LogPage>[];
-  /** The lines in order of time. */
+  mode: (typeof LOG_MODES)[number]["value"];
+  /** The lines that the mode shows, in order of time. */
   records: LogRecord[];
+  /** The number of lines in all modes. */
+  count: number;
   isTruncated: boolean;
   /** Returns a link to the lines on the Logs screen. */
   href(): string;
@@ -27,6 +38,10 @@ export interface TraceLogs {
 export function rangeAround(trace: Trace, marginMs: number): TimeRange {
   const startMs = nanosToMs(trace.startUnixNanos);
   return { startMs: Math.max(0, startMs - marginMs), endMs: startMs + trace.durationNs / 1e6 + marginMs };
+}
+
+function isProblem(record: LogRecord): boolean {
+  return ["fatal", "error", "warn"].includes(summarizeLog(record).level);
 }
 
 /** @param traceId 32 hex digits. */
@@ -41,18 +56,24 @@ export function useTraceLogs(traceId: string, trace: Trace): TraceLogs {
     logsRequest(`${textQuery} | trace_id!="${traceId}"`, MAX_LINES_PER_QUERY, params),
   );
   const [metadataPage, textPage] = [inMetadata.response?.data, inText.response?.data];
+  const count = (metadataPage?.records.length ?? 0) + (textPage?.records.length ?? 0);
+  const chosen = useParam("logs");
+  const defaultMode = count > MAX_UNFILTERED_LINES ? "problems" : "all";
+  const mode = LOG_MODES.find(({ value }) => value === chosen)?.value ?? defaultMode;
   const records = useMemo(
     () =>
-      [...(metadataPage?.records ?? []), ...(textPage?.records ?? [])].sort((a, b) =>
-        a.timestamp.localeCompare(b.timestamp),
-      ),
-    [metadataPage, textPage],
+      [...(metadataPage?.records ?? []), ...(textPage?.records ?? [])]
+        .filter((record) => mode === "all" || (mode === "problems" && isProblem(record)))
+        .sort((a, b) => a.timestamp.localeCompare(b.timestamp)),
+    [metadataPage, textPage, mode],
   );
   // No efficient query finds both kinds of lines, so the link opens the more common kind.
-  const query = 2 * (textPage?.records.length ?? 0) > records.length ? textQuery : metadataQuery;
+  const query = 2 * (textPage?.records.length ?? 0) > count ? textQuery : metadataQuery;
   return {
     queries: [inMetadata, inText],
+    mode,
     records,
+    count,
     isTruncated: !!(metadataPage?.nextCursor ?? textPage?.nextCursor),
     href: () => screenHref("logs", { q: query, ...rangeParams(range) }),
   };
