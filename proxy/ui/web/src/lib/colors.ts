@@ -11,7 +11,8 @@ export function seriesColor(index: number): ColorToken {
 /** Returns the color of a service, which depends only on its name and so is the same on every screen. */
 export function serviceColor(name: string): ColorToken {
   let hash = 0;
-  for (const character of name) hash = (hash * 31 + character.charCodeAt(0)) >>> 0;
+  // This prime gives common names, such as frontend, checkout, cart and payment, different colors.
+  for (const character of name) hash = (hash * 31 + character.charCodeAt(0)) % 2969;
   return seriesColor(hash);
 }
 
