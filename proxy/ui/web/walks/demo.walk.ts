@@ -1,6 +1,7 @@
 // Runs the walks that need `tricord demo`. They share one demo, because starting it takes several seconds.
 
 import { after } from "node:test";
+import { investigateWalks } from "./demo/investigate";
 import { serviceWalks } from "./demo/services";
 import { closeBrowser } from "./support/browser";
 import { startDemo, type TestServer } from "./support/server";
@@ -8,6 +9,7 @@ import { startDemo, type TestServer } from "./support/server";
 const WALKS: readonly ((server: TestServer) => void)[] = [
   // Each module in walks/demo exports a function that registers its tests.
   serviceWalks,
+  investigateWalks,
 ];
 
 const server = await startDemo();

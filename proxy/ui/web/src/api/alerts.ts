@@ -27,7 +27,8 @@ export interface Rule {
   type: "alerting" | "recording";
   name: string;
   query: string;
-  language: QueryLanguage;
+  /** Present if the request has `language=true`. */
+  language?: QueryLanguage;
   labels: Labels;
   annotations?: Labels;
   health: "ok" | "err" | "unknown";

@@ -2,15 +2,9 @@
 
 import type { ServiceChange, ServiceId, Signal, SuggestedQuery } from "../api/catalog";
 import type { Labels } from "../lib/format";
+import type { SourceLink } from "../screens/trace/analysis";
 
 export type Relation = "id" | "trace" | "instance" | "pod" | "service" | "node" | "callee" | "caller";
-
-export interface SourceLink {
-  function?: string;
-  path: string;
-  line: number;
-  url: string;
-}
 
 interface RecordExample {
   time: number;

@@ -1,0 +1,58 @@
+// The changes on the call path of the service, with the verdicts of deployments.
+
+import type { ReactElement } from "react";
+import type { ServiceChange } from "../../api/catalog";
+import { Link } from "../../components/Link";
+import { Panel, QueryResult } from "../../components/Panel";
+import { EmptyState } from "../../components/status";
+import { formatCount } from "../../lib/format";
+import { formatClock } from "../../lib/time";
+import { serviceHref } from "../../state/links";
+import { useTimeZone } from "../../state/timeRange";
+import { isDeployment, useVerdict, VerdictBadge } from "../services/verdict";
+import { capitalize, describeChange } from "./analysis";
+import type { Analysis } from "./useAnalysis";
+
+const MAX_CHANGES = 3;
+
+export function ChangesPanel({ analysis: { changes, topCause } }: { analysis: Analysis }): ReactElement {
+  const note = changes.length > MAX_CHANGES && `${MAX_CHANGES} of ${formatCount(changes.length)}`;
+  return (
+    <Panel title="Changes on the call path" note={note} isFlush>
+      {changes.length === 0 && <EmptyState title="No changes in the preceding hour" />}
+      <ul className="investigate-changes">
+        {changes.slice(0, MAX_CHANGES).map((change) => (
+          <ChangeItem
+            key={JSON.stringify([change.service, change.kind, change.time])}
+            change={change}
+            isSuspected={change === topCause?.change}
+          />
+        ))}
+      </ul>
+    </Panel>
+  );
+}
+
+function ChangeItem({ change, isSuspected }: { change: ServiceChange; isSuspected: boolean }): ReactElement {
+  const query = useVerdict(isDeployment(change) ? change : undefined);
+  const { time, previous_version: previous, revision, description } = change;
+  const details = [
+    formatClock(time * 1000, useTimeZone()),
+    previous && `from ${previous}`,
+    revision?.slice(0, 7),
+  ];
+  return (
+    <li>
+      <div className="row">
+        <Link className="fill truncate" href={() => serviceHref(change)}>
+          {describeChange(change)}
+        </Link>
+        {query.response && <VerdictBadge report={query.response.data} />}
+      </div>
+      <p className="secondary">{[...details, description].filter(Boolean).join(" · ")}</p>
+      <QueryResult query={query} skeletonHeight={0}>
+        {({ verdict, summary }) => (isSuspected || verdict === "bad") && <p>{capitalize(summary)}</p>}
+      </QueryResult>
+    </li>
+  );
+}

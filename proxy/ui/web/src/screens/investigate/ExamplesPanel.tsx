@@ -1,0 +1,43 @@
+// Failing log lines and spans of the most likely cause.
+
+import type { ReactElement } from "react";
+import { useApiOnce } from "../../api/useApi";
+import { Link } from "../../components/Link";
+import { QueryPanel } from "../../components/Panel";
+import { EmptyState } from "../../components/status";
+import type { TimeRange } from "../../lib/time";
+import { Examples } from "../../related/Examples";
+import { relatedHref } from "../../related/relatedLink";
+import { type CorrelateReport, selectExamples } from "../../related/report";
+import type { Cause } from "./analysis";
+import { correlatePeriodParams, serviceLabels } from "./useAnalysis";
+
+export function ExamplesPanel({ cause, period }: { cause: Cause; period: TimeRange }): ReactElement {
+  const [series, timeParams] = [serviceLabels(cause), correlatePeriodParams(period)];
+  const query = useApiOnce<CorrelateReport>({
+    path: "/api/v1/correlate",
+    params: {
+      series: JSON.stringify(series),
+      ...timeParams,
+      environment: cause.environment,
+      signals: "logs,traces",
+      limit: 1,
+    },
+  });
+  return (
+    <QueryPanel
+      title={`Examples from ${cause.service}`}
+      actions={<Link href={() => relatedHref({ series, timeMs: timeParams.time * 1000 })}>More</Link>}
+      query={query}
+    >
+      {({ neighbors }) => {
+        const examples = [...selectExamples(neighbors, "logs"), ...selectExamples(neighbors, "traces")];
+        return examples.length > 0 ? (
+          <Examples examples={examples} />
+        ) : (
+          <EmptyState title="No log lines or spans in the analyzed period" />
+        );
+      }}
+    </QueryPanel>
+  );
+}

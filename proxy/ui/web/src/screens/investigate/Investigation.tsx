@@ -1,0 +1,162 @@
+// The investigation of one alert or service.
+
+import { Network } from "lucide-react";
+import type { ReactElement } from "react";
+import { alertName, describeAlert } from "../../api/alerts";
+import type { ServiceId } from "../../api/catalog";
+import { Button, CopyButton } from "../../components/Button";
+import { ExternalLink } from "../../components/Link";
+import { Panel } from "../../components/Panel";
+import { PropertyList } from "../../components/PropertyList";
+import { Screen } from "../../components/Screen";
+import { Badge } from "../../components/status";
+import type { Labels } from "../../lib/format";
+import { openRelated } from "../../related/relatedLink";
+import { suggestedQueryHref } from "../../state/links";
+import { useTenant } from "../../state/session";
+import { rangeParams, useTimeRange, useTimeZone } from "../../state/timeRange";
+import { currentHref } from "../../state/url";
+import { AlertBadge } from "../alerts/AlertBadge";
+import { CausesPanel } from "./CausesPanel";
+import { ChangesPanel } from "./ChangesPanel";
+import { ExamplesPanel } from "./ExamplesPanel";
+import { causeFact, type Fact, impactFact, onsetFact, ownerFact, symptomFact } from "./facts";
+import { ImpactPanel } from "./ImpactPanel";
+import { SymptomPanels } from "./SymptomPanels";
+import { toMarkdown } from "./summary";
+import { type AlertDetails, useAlert } from "./useAlert";
+import { type Analysis, serviceLabels, useAnalysis } from "./useAnalysis";
+import { useOwner } from "./useOwner";
+import { type SymptomChart, useSymptoms } from "./useSymptoms";
+import "./investigate.css";
+
+/** Exactly one of the two is set. */
+interface InvestigationProps {
+  labels?: Labels;
+  selected?: ServiceId;
+}
+
+export function Investigation({ labels, selected }: InvestigationProps): ReactElement {
+  const alert = useAlert(labels, useTimeRange());
+  const analysis = useAnalysis(alert, selected);
+  const { service, period, topCause } = analysis;
+  const charts = useSymptoms(alert, service);
+  const facts = useFacts(alert, analysis, charts);
+  const title = labels ? alertName(labels) : (selected?.service ?? "");
+  const origin = selected ? { series: serviceLabels(selected) } : { alert: labels ?? {} };
+  const toolbar = (
+    <>
+      {alert && <AlertStatus alert={alert} />}
+      <span className="fill" />
+      <div className="row">
+        <Button
+          icon={Network}
+          onPress={() => openRelated({ ...origin, timeMs: (period.startMs + period.endMs) / 2 })}
+        >
+          Related
+        </Button>
+        <CopySummary title={title} facts={facts} analysis={analysis} />
+      </div>
+    </>
+  );
+  return (
+    <Screen title={title} hasHeading toolbar={toolbar}>
+      <FactList facts={facts} />
+      <div className="investigate-layout">
+        <div className="stack">
+          <SymptomPanels charts={charts} alert={alert} analysis={analysis} />
+          <CausesPanel analysis={analysis} onsetMs={alert?.episode?.onsetMs} />
+          {alert && (
+            <Panel title="Annotations and labels">
+              <PropertyList properties={Object.entries({ ...alert.active?.annotations, ...alert.labels })} />
+            </Panel>
+          )}
+        </div>
+        <div className="stack">
+          {service && <ChangesPanel analysis={analysis} />}
+          {service && <ImpactPanel analysis={analysis} />}
+          {topCause && <ExamplesPanel cause={topCause} period={period} />}
+        </div>
+      </div>
+    </Screen>
+  );
+}
+
+function useFacts(
+  alert: AlertDetails | undefined,
+  analysis: Analysis,
+  charts: readonly SymptomChart[],
+): Fact[] {
+  const [range, timeZone] = [useTimeRange(), useTimeZone()];
+  const { service, period } = analysis;
+  const { owner, runbook } = useOwner(service, period.endMs);
+  // A resolved alert has no annotations, but those of its rule are usable unless they are templates.
+  const annotation = (name: string): string | undefined =>
+    [alert?.active?.annotations[name], alert?.rule?.annotations?.[name], alert?.labels[name]].find(
+      (text) => text && !text.includes("{{"),
+    );
+  const ownership = {
+    owner: annotation("owner") ?? owner ?? annotation("team"),
+    runbook: annotation("runbook_url") ?? annotation("runbook") ?? runbook,
+  };
+  const isActive = alert?.episode !== undefined && alert.episode.endMs === undefined;
+  return [
+    ...charts.map((chart) => symptomFact(chart, period, isActive)),
+    ...(alert ? [onsetFact(alert.episode, range.endMs, timeZone)] : []),
+    causeFact(analysis, timeZone),
+    impactFact(analysis),
+    ownerFact(ownership, service?.service),
+  ];
+}
+
+function AlertStatus({ alert: { labels, active, queries } }: { alert: AlertDetails }): ReactElement {
+  return (
+    <>
+      {queries[0]?.response && <AlertBadge state={active?.state ?? "resolved"} />}
+      {labels.severity && <Badge>{labels.severity}</Badge>}
+      {active && <span className="investigate-summary truncate">{describeAlert(active)}</span>}
+    </>
+  );
+}
+
+function FactList({ facts }: { facts: readonly Fact[] }): ReactElement {
+  return (
+    <dl className="investigate-facts panel">
+      {facts.map(({ label, value, detail, runbook }) => (
+        <div key={label}>
+          <dt className="secondary truncate">{label}</dt>
+          <dd className="investigate-fact-value truncate" title={value}>
+            {value}
+          </dd>
+          <dd className="secondary">
+            {runbook ? <ExternalLink url={runbook}>Runbook</ExternalLink> : detail}
+          </dd>
+        </div>
+      ))}
+    </dl>
+  );
+}
+
+function CopySummary(props: { title: string; facts: readonly Fact[]; analysis: Analysis }): ReactElement {
+  const { title, facts, analysis } = props;
+  const [range, timeZone, tenant] = [useTimeRange(), useTimeZone(), useTenant()];
+  function toAbsoluteUrl(href: string): string {
+    const url = new URL(href, location.href);
+    url.searchParams.set("tenant", tenant);
+    return url.href;
+  }
+  const getText = (): string =>
+    toMarkdown({
+      title,
+      url: toAbsoluteUrl(
+        currentHref({ ...rangeParams(range), at: analysis.period.endMs / 1000, related: undefined }),
+      ),
+      facts: [...facts, { label: "Time zone", value: timeZone }],
+      causes: analysis.causes.response?.data.causes,
+      warnings: [
+        ...new Set([analysis.causes, analysis.impact].flatMap(({ response }) => response?.warnings ?? [])),
+      ],
+      queryUrl: (query) => toAbsoluteUrl(suggestedQueryHref(query)),
+    });
+  return <CopyButton label="Copy summary" getText={getText} />;
+}

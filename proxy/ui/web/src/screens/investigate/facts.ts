@@ -1,0 +1,84 @@
+// The answers at the top of an investigation: how bad, since when, what changed, who is affected, who owns it.
+
+import { formatCount, formatOptional, formatPercent, NO_VALUE, pluralize } from "../../lib/format";
+import { formatClock, formatDateTime, formatElapsed, type TimeRange } from "../../lib/time";
+import { type AlertEpisode, describeCause } from "./analysis";
+import type { Analysis } from "./useAnalysis";
+import type { Ownership } from "./useOwner";
+import type { SymptomChart } from "./useSymptoms";
+
+export interface Fact {
+  label: string;
+  value: string;
+  detail?: string;
+  runbook?: string;
+}
+
+export function formatPeriod({ startMs, endMs }: TimeRange, timeZone: string): string {
+  return `${formatClock(startMs, timeZone).slice(0, 5)} to ${formatClock(endMs, timeZone).slice(0, 5)}`;
+}
+
+/** States the latest value of an active alert, and otherwise the mean in the analyzed period. */
+export function symptomFact(chart: SymptomChart, period: TimeRange, isActive: boolean): Fact {
+  const { title, series, format, threshold } = chart;
+  const points = series[0]?.points.filter(([, value]) => Number.isFinite(value)) ?? [];
+  const inPeriod = points.filter(([timeMs]) => timeMs > period.startMs && timeMs <= period.endMs);
+  const values = (isActive ? points.slice(-1) : inPeriod).map(([, value]) => value);
+  const mean = values.reduce((sum, value) => sum + value, 0) / values.length;
+  const text = formatOptional(mean, format);
+  const [label, scope] = isActive ? ["Latest value", undefined] : [title, "Mean of the analyzed period"];
+  return {
+    label,
+    value: text,
+    detail: isActive && threshold !== undefined ? `Threshold ${format(threshold)}` : scope,
+  };
+}
+
+export function onsetFact(episode: AlertEpisode | undefined, nowMs: number, timeZone: string): Fact {
+  if (!episode) return { label: "Since", value: NO_VALUE, detail: "Not active in this time range" };
+  const duration = formatElapsed((episode.endMs ?? nowMs) - episode.onsetMs);
+  return {
+    label: episode.endMs === undefined ? "Active for" : "Was active for",
+    value: duration,
+    detail: `Since ${formatDateTime(episode.onsetMs, timeZone)}`,
+  };
+}
+
+export function causeFact({ causes, topCause }: Analysis, timeZone: string): Fact {
+  const label = "Likely cause";
+  if (!topCause) return { label, value: causes.response ? "None found" : NO_VALUE };
+  const { kind, change, service, peer, node, version, evidence } = topCause;
+  if (change) {
+    const detail = `Changed at ${formatClock(change.time * 1000, timeZone)}`;
+    return { label, value: version ? `${service} ${version}` : service, detail };
+  }
+  const detail =
+    kind === "service"
+      ? pluralize(evidence.length, "piece of evidence", "pieces of evidence")
+      : describeCause(topCause);
+  return { label, value: (kind === "node" ? node : peer) ?? service, detail };
+}
+
+export function impactFact({ impact, countsFailures }: Analysis): Fact {
+  const label = "Affected requests";
+  const report = impact.response?.data;
+  if (!report) return { label, value: NO_VALUE };
+  const { affected, total, share } = report.requests;
+  if (affected === 0) return { label, value: "None", detail: `No request failed in ${report.service}` };
+  return {
+    label,
+    value: formatPercent(share),
+    detail: countsFailures
+      ? `${formatCount(affected)} of ${formatCount(total)} failed in ${report.service}`
+      : `${pluralize(affected, "request")} reached ${report.service}`,
+  };
+}
+
+export function ownerFact({ owner, runbook }: Ownership, service: string | undefined): Fact {
+  return {
+    label: service ? `Owner of ${service}` : "Owner",
+    value: owner ?? NO_VALUE,
+    detail: owner || runbook ? undefined : "Not in annotations or tag tables",
+    runbook,
+  };
+}

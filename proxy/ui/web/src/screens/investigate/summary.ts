@@ -1,0 +1,50 @@
+// Writes an investigation as Markdown, for a chat message or a ticket.
+
+import type { SuggestedQuery } from "../../api/catalog";
+import { toHttpUrl } from "../../lib/escape";
+import { type Cause, describeCause, describeEvidence, observedEvidence } from "./analysis";
+import type { Fact } from "./facts";
+
+export interface InvestigationSummary {
+  title: string;
+  /** The absolute URL of the investigation. */
+  url: string;
+  facts: readonly Fact[];
+  /** Undefined if no analysis has finished. */
+  causes: readonly Cause[] | undefined;
+  warnings: readonly string[];
+  queryUrl(query: SuggestedQuery): string;
+}
+
+/** Keeps telemetry from adding formatting, links, mentions, HTML or lines. */
+function escapeMarkdown(text: string): string {
+  return text.replace(/\s+/g, " ").replace(/[\\`*_[\]<>|~#&@]|:(?=\/\/)/g, "\\$&");
+}
+
+function link(text: string, url: string): string {
+  const target = url.replace(/[()<>\\]/g, (character) => `%${character.charCodeAt(0).toString(16)}`);
+  return `[${escapeMarkdown(text)}](${target})`;
+}
+
+function factLine({ label, value, detail, runbook }: Fact): string {
+  const text = escapeMarkdown(detail ? `${value} (${detail})` : value);
+  const reference = runbook && (toHttpUrl(runbook) ? link("runbook", runbook) : escapeMarkdown(runbook));
+  return `- **${escapeMarkdown(label)}:** ${text}${reference ? `, ${reference}` : ""}`;
+}
+
+export function toMarkdown({ title, url, facts, causes, warnings, queryUrl }: InvestigationSummary): string {
+  const causeLines = causes?.flatMap((cause, index) => [
+    `${index + 1}. **${escapeMarkdown(describeCause(cause))}**`,
+    ...observedEvidence(cause).map(
+      (evidence) =>
+        `   - ${escapeMarkdown(describeEvidence(evidence, cause))} (${link("query", queryUrl(evidence))})`,
+    ),
+  ]);
+  const blocks = [
+    `## ${link(title, url)}`,
+    facts.map(factLine).join("\n"),
+    causeLines && `### Likely causes\n\n${causeLines.join("\n") || "Not enough evidence."}`,
+    ...warnings.map((warning) => `Warning: ${escapeMarkdown(warning)}`),
+  ];
+  return `${blocks.filter(Boolean).join("\n\n")}\n`;
+}

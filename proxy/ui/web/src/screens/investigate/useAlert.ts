@@ -1,0 +1,73 @@
+// Loads an alert's rule, its state and its history, also if the alert has since resolved.
+
+import {
+  ALERTS_REQUEST,
+  type Alert,
+  type AlertsData,
+  alertName,
+  labelsKey,
+  type Rule,
+  type RulesData,
+} from "../../api/alerts";
+import { type MatrixData, rangeQueryRequest, toTimeSeries } from "../../api/series";
+import { type ApiQuery, useApi } from "../../api/useApi";
+import { quote, quoteLabelName } from "../../lib/escape";
+import type { Labels } from "../../lib/format";
+import { chooseStepMs, type TimeRange, toDurationLiteral } from "../../lib/time";
+import type { AlertEpisode } from "./analysis";
+
+const HISTORY_POINTS = 240;
+
+export interface AlertDetails {
+  labels: Labels;
+  /** The alert, if it is pending or firing now. */
+  active?: Alert;
+  rule?: Rule;
+  episode?: AlertEpisode;
+  queries: ApiQuery<unknown>[];
+}
+
+/** Several rules can have the same name, typically with different severities. */
+function findRule(rules: readonly Rule[], labels: Labels): Rule | undefined {
+  const key = labelsKey(labels);
+  const hasLabels = (rule: Rule): boolean =>
+    Object.entries(rule.labels).every(([name, value]) => value.includes("{{") || labels[name] === value);
+  return (
+    rules.find(({ alerts }) => alerts?.some((alert) => labelsKey(alert.labels) === key)) ??
+    rules.find(hasLabels) ??
+    rules[0]
+  );
+}
+
+/** Returns a query for the time at which the alert became active, in Unix seconds. */
+function historyQuery(labels: Labels, stepMs: number): string {
+  const matchers = Object.entries(labels).map(([name, value]) => `${quoteLabelName(name)}=${quote(value)}`);
+  return `max(max_over_time(ALERTS_FOR_STATE{${matchers.join(", ")}}[${toDurationLiteral(stepMs)}]))`;
+}
+
+export function useAlert(labels: Labels | undefined, range: TimeRange): AlertDetails | undefined {
+  const alerts = useApi<AlertsData>(labels && ALERTS_REQUEST);
+  const rules = useApi<RulesData>(
+    labels && {
+      path: "/api/v1/rules",
+      params: { type: "alert", rule_name: alertName(labels), language: "true" },
+    },
+  );
+  const stepMs = chooseStepMs(range, HISTORY_POINTS);
+  const history = useApi<MatrixData>(
+    labels && rangeQueryRequest("promql", historyQuery(labels, stepMs), range, stepMs),
+  );
+  if (!labels) return undefined;
+  const key = labelsKey(labels);
+  const active = alerts.response?.data.alerts.find((alert) => labelsKey(alert.labels) === key);
+  const last = history.response && toTimeSeries(history.response.data)[0]?.points.at(-1);
+  const activeMs = Date.parse(active?.activeAt ?? "");
+  return {
+    labels,
+    active,
+    rule: findRule(rules.response?.data.groups.flatMap((group) => group.rules) ?? [], labels),
+    episode:
+      activeMs <= range.endMs ? { onsetMs: activeMs } : last && { onsetMs: last[1] * 1000, endMs: last[0] },
+    queries: [alerts, rules, history],
+  };
+}

@@ -1,0 +1,113 @@
+// Runs the analyses of an investigation. They cover a fixed period, so a refresh does not repeat them.
+
+import { useState } from "react";
+import { type ServiceChange, type ServiceId, serviceParams } from "../../api/catalog";
+import { type ApiQuery, useApiOnce } from "../../api/useApi";
+import { parseDuration, type TimeRange } from "../../lib/time";
+import { type CorrelateReport, commonService } from "../../related/report";
+import { useEnvironment } from "../../state/session";
+import { useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
+import { useChoiceParam, useParam } from "../../state/url";
+import {
+  baselineParams,
+  type Cause,
+  type CausesReport,
+  chooseAnalysisEndMs,
+  type ImpactReport,
+  periodParams,
+} from "./analysis";
+import type { AlertDetails } from "./useAlert";
+
+export const WINDOWS = ["5m", "2m", "15m", "30m"] as const;
+
+export interface Analysis {
+  period: TimeRange;
+  /** The service with the symptom. */
+  service?: ServiceId;
+  /** The changes on the service's call path, the suspected one first. */
+  changes: ServiceChange[];
+  topCause?: Cause;
+  /** Whether `impact` counts failed requests, rather than all requests that reach the service. */
+  countsFailures: boolean;
+  scope: ApiQuery<CorrelateReport>;
+  causes: ApiQuery<CausesReport>;
+  impact: ApiQuery<ImpactReport>;
+}
+
+export function hasSettled({ response, error }: ApiQuery<unknown>): boolean {
+  return response !== undefined || error !== undefined;
+}
+
+/** Returns the `time` and `window` with which `/api/v1/correlate` covers a period. */
+export function correlatePeriodParams({ startMs, endMs }: TimeRange): { time: number; window: string } {
+  return { time: (startMs + endMs) / 2000, window: `${(endMs - startMs) / 2000}s` };
+}
+
+export function serviceLabels({ service, namespace }: ServiceId): Record<string, string> {
+  return { service_name: service, ...(namespace && { service_namespace: namespace }) };
+}
+
+function usePeriod(alert: AlertDetails | undefined): TimeRange {
+  const range = useTimeRange();
+  const [openedMs] = useState(useRefreshTimeMs());
+  const windowMs = parseDuration(useChoiceParam("window", WINDOWS)) ?? 0;
+  const chosenMs = Number(useParam("at")) * 1000;
+  const fixedRange = { ...range, endMs: range.isRelative ? Math.min(range.endMs, openedMs) : range.endMs };
+  const isChosen = chosenMs > range.startMs && chosenMs <= range.endMs;
+  const exactEndMs = isChosen ? chosenMs : chooseAnalysisEndMs(fixedRange, windowMs, alert?.episode);
+  const endMs = Math.floor(exactEndMs / 1000) * 1000;
+  return { startMs: endMs - windowMs, endMs };
+}
+
+export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId | undefined): Analysis {
+  const [period, environment] = [usePeriod(alert), useEnvironment()];
+  const origin = selected
+    ? { series: JSON.stringify(serviceLabels(selected)) }
+    : { alert: JSON.stringify(alert?.labels) };
+  const isReady = alert?.queries.every(hasSettled) ?? true;
+  const scopeParams = {
+    ...origin,
+    ...correlatePeriodParams(period),
+    environment,
+    signals: "metrics",
+    limit: 1,
+  };
+  const scope = useApiOnce<CorrelateReport>(
+    isReady ? { path: "/api/v1/correlate", params: scopeParams } : undefined,
+  );
+  const report = scope.error ? undefined : scope.response?.data;
+  const service = report && (commonService(report.resources) ?? selected ?? alert?.active?.service);
+  const causes = useApiOnce<CausesReport>(
+    service && {
+      path: "/api/v1/causes",
+      params: {
+        ...serviceParams(service),
+        ...periodParams(period),
+        ...baselineParams(period, alert?.episode),
+      },
+    },
+  );
+  const topCause = causes.response?.data.causes[0];
+  // A service that is down sends no spans, so its impact is that of the service with the symptom.
+  const evidenceKind = topCause?.evidence[0]?.kind;
+  const culprit = evidenceKind === "silence" ? undefined : topCause;
+  const countsFailures = !culprit || evidenceKind === "errors";
+  const impact = useApiOnce<ImpactReport>(
+    service && hasSettled(causes)
+      ? {
+          path: "/api/v1/impact",
+          params: {
+            ...serviceParams(culprit ?? service),
+            ...periodParams(period),
+            failed: String(countsFailures),
+          },
+        }
+      : undefined,
+  );
+  const suspect = topCause?.change;
+  const others = (report?.changes ?? []).filter(
+    ({ service, time }) => service !== suspect?.service || time !== suspect.time,
+  );
+  const changes = suspect ? [suspect, ...others] : others;
+  return { period, service, changes, topCause, countsFailures, scope, causes, impact };
+}

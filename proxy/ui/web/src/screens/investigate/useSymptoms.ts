@@ -1,0 +1,83 @@
+// Loads the charts that show the symptom: an alert's expression, or the error ratio and latency of a service.
+
+import { useMemo } from "react";
+import type { ServiceId } from "../../api/catalog";
+import { type RangeQueryData, rangeQueryRequest, type TimeSeries, toTimeSeries } from "../../api/series";
+import { type ApiQuery, useApi } from "../../api/useApi";
+import type { ColorToken } from "../../lib/colors";
+import { formatPercent, formatSeconds } from "../../lib/format";
+import { chooseStepMs } from "../../lib/time";
+import { useTimeRange } from "../../state/timeRange";
+import { SERVICE_NAME, serviceCondition, type TrafficSeries, trafficQueries } from "../services/traffic";
+import { useTraffic } from "../services/useTraffic";
+import { type Symptom, selectAlertSeries, toSymptom } from "./symptom";
+import type { AlertDetails } from "./useAlert";
+
+const ALERT_POINTS = 240;
+/** Ratios and quantiles of spans are noisy in short steps. */
+const SERVICE_POINTS = 60;
+const MIN_STEP_MS = 15_000;
+
+export interface SymptomChart extends Symptom {
+  title: string;
+  stepMs: number;
+  color?: ColorToken;
+  series: readonly TimeSeries[];
+  result: ApiQuery<RangeQueryData>;
+}
+
+function useAlertChart(alert: AlertDetails | undefined): SymptomChart | undefined {
+  const range = useTimeRange();
+  const stepMs = chooseStepMs(range, ALERT_POINTS, MIN_STEP_MS);
+  const [labels, rule] = [alert?.labels, alert?.rule];
+  const symptom = rule && toSymptom(rule);
+  const result = useApi<RangeQueryData>(
+    symptom && rangeQueryRequest(symptom.language, symptom.query, range, stepMs),
+  );
+  const data = result.response?.data;
+  const series = useMemo(
+    () => (data && labels && rule ? selectAlertSeries(toTimeSeries(data), labels, rule) : []),
+    [data, labels, rule],
+  );
+  return symptom && { ...symptom, title: "Symptom", stepMs, series, result };
+}
+
+function useServiceCharts(service: ServiceId | undefined): SymptomChart[] {
+  const stepMs = chooseStepMs(useTimeRange(), SERVICE_POINTS, MIN_STEP_MS);
+  const condition = service && serviceCondition(service, Boolean(service.namespace || service.environment));
+  const { rate, p95, byService } = useTraffic(condition, [SERVICE_NAME], stepMs);
+  const series = useMemo(() => {
+    const select = (name: keyof TrafficSeries): TimeSeries[] =>
+      [...byService.values()].map((traffic) => ({ labels: {}, points: traffic[name] }));
+    return { errors: select("errorRatio"), latency: select("p95") };
+  }, [byService]);
+  if (!condition) return [];
+  const queries = trafficQueries(condition, [SERVICE_NAME]);
+  const common = { language: "traceql", stepMs } as const;
+  return [
+    {
+      ...common,
+      title: "Error ratio",
+      color: "--error",
+      query: queries.rate,
+      format: formatPercent,
+      series: series.errors,
+      result: rate,
+    },
+    {
+      ...common,
+      title: "p95 latency",
+      query: queries.p95,
+      format: formatSeconds,
+      series: series.latency,
+      result: p95,
+    },
+  ];
+}
+
+/** An alert whose rule no longer exists gets the charts of its service. */
+export function useSymptoms(alert: AlertDetails | undefined, service: ServiceId | undefined): SymptomChart[] {
+  const alertChart = useAlertChart(alert);
+  const serviceCharts = useServiceCharts(alertChart ? undefined : service);
+  return alertChart ? [alertChart] : serviceCharts;
+}

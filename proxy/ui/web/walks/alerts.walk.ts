@@ -1,0 +1,93 @@
+// Walks through alerts, rules, the Related panel, and investigations that have no cause to name.
+
+import assert from "node:assert/strict";
+import { after, test } from "node:test";
+import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { poll, startDemo, startServer } from "./support/server";
+import { post, sendSamples } from "./support/telemetry";
+
+const RULE_GROUP = `name: queues
+interval: 1s
+rules:
+- {alert: QueueFull, expr: 'max by (service, queue) (queue_length) > 5', annotations: {owner: Billing}}
+- {record: broken, expr: 'queue_length * on (service) queue_length'}
+`;
+
+const server = await startServer();
+after(async () => {
+  await closeBrowser();
+  await server.stop();
+});
+
+test("alerts and failing rules are listed, and Related keeps the scroll position", () =>
+  walk(
+    `${server.url}/ui/alerts`,
+    async (page) => {
+      await page.getByText("No rules yet").waitFor();
+      const series = Array.from({ length: 30 }, (_, queue) =>
+        ["production", "staging"].map(
+          (env) => `queue_length{service="mail",env="${env}",queue="${queue}"} 9`,
+        ),
+      );
+      await sendSamples(server, series.flat());
+      await post(server, "/prometheus/config/v1/rules/walk", "application/yaml", RULE_GROUP);
+      await poll("the evaluation", async () => {
+        const rules = await (await fetch(`${server.url}/api/v1/rules`)).text();
+        return rules.includes('"firing"') && rules.includes("lastError");
+      });
+      await page.reload();
+
+      const alerts = page.getByRole("table", { name: "Active alerts" });
+      await alerts.locator("..").evaluate((scroller) => scroller.scrollTo(0, 280));
+      await alerts
+        .locator('[aria-rowindex="16"]')
+        .getByRole("button", { name: /Related/ })
+        .click();
+      const related = page.getByRole("complementary", { name: "Related" });
+      await related.getByRole("button", { name: "staging" }).click();
+      await related.getByRole("link", { name: "30 series of mail" }).waitFor();
+      await assertAccessible(page);
+      await related.getByRole("button", { name: "Close" }).click();
+      assert.equal(await alerts.locator("..").evaluate((scroller) => scroller.scrollTop), 280);
+
+      await page.getByRole("searchbox").fill("queue=29");
+      await page.getByRole("region", { name: "Active alerts" }).getByText("1 of 30").waitFor();
+      await page.getByRole("searchbox").fill("");
+      await page.getByRole("radio", { name: "Rule errors" }).click();
+      await page.getByRole("cell", { name: "broken", exact: true }).click();
+      await page.getByRole("complementary", { name: "Rule" }).getByRole("alert").waitFor();
+    },
+    { expectsFailedRequests: true },
+  ));
+
+test("a resolved alert shows when it was active, also on a phone", async () => {
+  const target = { url: server.url, headers: { "X-Scope-OrgID": "history" } };
+  const onset = Math.floor(Date.now() / 60_000) * 60 - 1800;
+  const samples = [0, 300, 600].map(
+    (offset) => `ALERTS_FOR_STATE{alertname="Gone",service="mail"} ${onset} ${(onset + offset) * 1000}`,
+  );
+  await sendSamples(target, samples);
+  const search = new URLSearchParams({ tenant: "history", alert: '{"alertname":"Gone","service":"mail"}' });
+  await walk(
+    `${server.url}/ui/investigate?${search}`,
+    async (page) => {
+      await page.getByText("Not firing").waitFor();
+      await page.getByText("10 min", { exact: true }).waitFor();
+      await settle(page);
+      assert.ok(await page.getByRole("main").evaluate((main) => main.scrollWidth <= main.clientWidth));
+    },
+    { viewport: { width: 390, height: 800 } },
+  );
+});
+
+test("the healthy scenario names no cause", async (context) => {
+  const demo = await startDemo("--scenario", "healthy");
+  context.after(demo.stop);
+  await walk(`${demo.url}/ui/overview`, async (page) => {
+    await page.getByText("No alerts are firing").waitFor();
+    await page.goto(`${demo.url}/ui/investigate`);
+    await page.getByRole("link", { name: "frontend" }).click();
+    const causes = page.getByRole("region", { name: "Likely causes" });
+    await poll("the analysis", () => causes.getByText("differ clearly from the baseline").isVisible());
+  });
+});
