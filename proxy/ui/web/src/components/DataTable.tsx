@@ -26,6 +26,8 @@ export interface TableColumn<Row> {
   /** Makes the column sortable. Rows without a value come last. */
   sortValue?(row: Row): number | string | undefined;
   isNumeric?: boolean;
+  /** A class for the header and the cells. */
+  className?: string;
   /** Hides the column if the table is narrower than 640 px. */
   isOptional?: boolean;
 }
@@ -72,8 +74,8 @@ function sortRows<Row>(
     .map(({ row }) => row);
 }
 
-function cellClass<Row>({ isNumeric, isOptional }: TableColumn<Row>): string {
-  return `${isNumeric ? "numeric" : ""} ${isOptional ? "optional" : ""}`;
+function cellClass<Row>({ isNumeric, isOptional, className = "" }: TableColumn<Row>): string {
+  return `${className} ${isNumeric ? "numeric" : ""} ${isOptional ? "optional" : ""}`;
 }
 
 export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
