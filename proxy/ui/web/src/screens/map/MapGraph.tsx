@@ -1,7 +1,7 @@
 // Draws the nodes and edges of the service map.
 
 import { Box, CircleAlert, CircleHelp, Database, Globe, Inbox } from "lucide-react";
-import { type ReactElement, type ReactNode, useState } from "react";
+import { type ReactElement, useState } from "react";
 import { serviceKey } from "../../api/catalog";
 import type { MapEdge, MapNode, ServiceMap } from "../../api/serviceMap";
 import { cssColor, serviceColor } from "../../lib/colors";
@@ -9,7 +9,7 @@ import { formatPercent, formatRate } from "../../lib/format";
 import { hasNotableErrors } from "../services/health";
 import { ERRORS, MeasureValue, RATE } from "../services/measures";
 import { formatScope } from "../services/ServiceLink";
-import { edgeKey, layOut, type MapLayout, NODE_SIZE, type Point, routeEdge } from "./graph";
+import { type EdgeRoute, edgeKey, layOut, NODE_SIZE, type Point, routeEdges } from "./graph";
 import { PanZoom } from "./PanZoom";
 
 const NODE_KINDS = {
@@ -33,6 +33,11 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
   if (map.services.some((node) => !layout.nodes.has(serviceKey(node)))) setLayout(layOut(map));
   const [hovered, setHovered] = useState("");
   const active = hovered || selected;
+  const routes = routeEdges(map.edges, layout);
+  function edgeClass(edge: MapEdge): string {
+    const isDimmed = layout.nodes.has(active) && ![edge.client, edge.server].map(serviceKey).includes(active);
+    return `${hasNotableErrors(edge) ? "failing" : ""} ${isDimmed ? "dimmed" : ""}`;
+  }
   const placed = map.services.flatMap((node) => {
     const center = layout.nodes.get(serviceKey(node));
     return center ? { node, center, key: serviceKey(node) } : [];
@@ -56,10 +61,19 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
             <path d="M0,0L7,4L0,8z" />
           </marker>
         ))}
-        {map.edges.map((edge) => (
-          <Edge key={edgeKey(edge)} edge={edge} layout={layout} active={active} />
+        {routes.map(({ edge, path }) => (
+          <path
+            key={edgeKey(edge)}
+            className={`map-edge ${edgeClass(edge)}`}
+            d={path}
+            strokeDasharray={edge.connection_type === "messaging_system" ? "4 3" : undefined}
+            markerEnd={`url(#map-arrow${hasNotableErrors(edge) ? "-failing" : ""})`}
+          />
         ))}
       </svg>
+      {routes.map((route) => (
+        <EdgeLabel key={edgeKey(route.edge)} route={route} className={edgeClass(route.edge)} />
+      ))}
       {placed.map(({ node, center, key }) => (
         <button
           key={key}
@@ -106,27 +120,24 @@ function NodeContent({ node }: { node: MapNode }): ReactElement {
   );
 }
 
-function Edge({ edge, layout, active }: { edge: MapEdge; layout: MapLayout; active: string }): ReactNode {
-  const route = routeEdge(edge, layout);
-  if (!route) return null;
-  const isFailing = hasNotableErrors(edge);
-  const isDimmed = layout.nodes.has(active) && ![edge.client, edge.server].map(serviceKey).includes(active);
-  const { x, y } = route.label;
+/** The side panel lists the same numbers for assistive technology. */
+function EdgeLabel({
+  route: { edge, label },
+  className,
+}: {
+  route: EdgeRoute;
+  className: string;
+}): ReactElement {
+  const errors = `${formatPercent(edge.error_ratio)} errors`;
   return (
-    <g className={`map-edge ${isFailing ? "failing" : ""} ${isDimmed ? "dimmed" : ""}`}>
-      <path
-        d={route.path}
-        strokeDasharray={edge.connection_type === "messaging_system" ? "4 3" : undefined}
-        markerEnd={`url(#map-arrow${isFailing ? "-failing" : ""})`}
-      />
-      <text x={x} y={y - 5}>
-        {formatRate(edge.request_rate)}
-      </text>
-      {edge.errors > 0 && (
-        <text className="map-edge-errors" x={x} y={y + 13}>
-          {formatPercent(edge.error_ratio)} err
-        </text>
-      )}
-    </g>
+    <span
+      className={`map-label ${className}`}
+      style={{ left: label.x, top: label.y }}
+      title={errors}
+      aria-hidden
+    >
+      {formatRate(edge.request_rate)}
+      {hasNotableErrors(edge) && <span className="text-error">{errors}</span>}
+    </span>
   );
 }

@@ -17,6 +17,7 @@ import { useTimeRange } from "../../state/timeRange";
 import { screenHref, setParams, useParam } from "../../state/url";
 import { findService } from "../services/findService";
 import { compareWorstFirst } from "../services/health";
+import { hasSpans } from "../services/traffic";
 import { MAX_EDGES, MAX_NODES, selectEdges, selectNeighborhood } from "./graph";
 import { MapGraph } from "./MapGraph";
 import { NodePanel } from "./NodePanel";
@@ -29,13 +30,14 @@ interface MapView extends ServiceMap {
 }
 
 function selectView(map: ServiceMap, wanted: ServiceId): MapView {
-  if (!wanted.service && map.services.length <= MAX_NODES) {
+  // A service without spans or calls has nothing to show on a map.
+  const ends = new Set(map.edges.flatMap(({ client, server }) => [serviceKey(client), serviceKey(server)]));
+  const services = map.services.filter((node) => hasSpans(node) || ends.has(serviceKey(node)));
+  if (!wanted.service && services.length <= MAX_NODES) {
     const edges = selectEdges(map.edges, MAX_EDGES);
-    return { services: map.services, edges, omitted: map.edges.length - edges.length };
+    return { services, edges, omitted: map.edges.length - edges.length };
   }
-  const [center] = (wanted.service ? findService(map.services, wanted) : [...map.services]).sort(
-    compareWorstFirst,
-  );
+  const [center] = (wanted.service ? findService(map.services, wanted) : services).sort(compareWorstFirst);
   return center ? { ...selectNeighborhood(map, center), center } : { services: [], edges: [], omitted: 0 };
 }
 
@@ -63,9 +65,11 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
   const map = query.response?.data ?? { services: [], edges: [] };
   const view = selectView(map, wanted);
   const node = view.services.find((candidate) => serviceKey(candidate) === selected);
+  const withoutSpans = map.services.length - view.services.length;
   const note = [
     pluralize(view.services.length, "node"),
     pluralize(view.edges.length, "connection"),
+    !view.center && withoutSpans > 0 && `${pluralize(withoutSpans, "service")} without spans hidden`,
     view.omitted > 0 && `${pluralize(view.omitted, "quieter connection")} hidden`,
   ];
   const showAll = (): void => setParams({ service: undefined, namespace: undefined, node: undefined });
@@ -80,7 +84,7 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
     >
       {() =>
         view.services.length === 0 ? (
-          <NoResults icon={Waypoints} title="No services in this time range">
+          <NoResults icon={Waypoints} title="No spans in this time range">
             The map shows the calls between services that send spans.
           </NoResults>
         ) : (

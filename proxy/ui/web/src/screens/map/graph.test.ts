@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { MapEdge, ServiceMap } from "../../api/serviceMap";
-import { layOut, MAX_NODES, routeEdge, selectNeighborhood } from "./graph";
+import { layOut, MAX_NODES, routeEdges, selectNeighborhood } from "./graph";
 
 function call(client: string, server: string, errors = 0): MapEdge {
   const stats = { requests: 10, errors, request_rate: 1, error_ratio: errors / 10 };
@@ -31,6 +31,15 @@ test("the layout does not depend on the order of the response", () => {
 
 test("loops and calls that are newer than the layout have a path", () => {
   const layout = layOut(toMap([call("a", "b"), call("a", "a")]));
-  for (const edge of [call("a", "a"), call("b", "a")])
-    assert.match(routeEdge(edge, layout)?.path ?? "", /^M[-\d.,Cc ]+$/);
+  const routes = routeEdges([call("a", "a"), call("b", "a")], layout);
+  assert.deepEqual(
+    routes.map(({ path }) => /^M[-\d.,Cc ]+$/.test(path)),
+    [true, true],
+  );
+});
+
+test("the labels of crossing edges do not cover each other", () => {
+  const edges = [call("a", "c"), call("a", "d"), call("b", "c"), call("b", "d")];
+  const labels = routeEdges(edges, layOut(toMap(edges))).map(({ label }) => JSON.stringify(label));
+  assert.equal(new Set(labels).size, 4);
 });

@@ -7,8 +7,10 @@ import type { MapEdge, ServiceMap } from "../../api/serviceMap";
 /** Larger graphs are unreadable, and take too long to lay out. */
 export const MAX_NODES = 50;
 export const MAX_EDGES = 150;
-export const NODE_SIZE = { width: 168, height: 52 };
-const LABEL_SIZE = { width: 52, height: 28 };
+export const NODE_SIZE = { width: 176, height: 52 };
+const LABEL_SIZE = { width: 56, height: 24 };
+/** The places to try for the label of an edge, as fractions of its curve. */
+const LABEL_FRACTIONS = [0.5, 0.65, 0.35, 0.75, 0.25];
 
 export interface Point {
   x: number;
@@ -20,8 +22,8 @@ export interface MapLayout {
   height: number;
   /** The centers of the nodes by `serviceKey`. */
   nodes: Map<string, Point>;
-  /** The position of the label and the bends of each edge, by `edgeKey`. */
-  routes: Map<string, { label: Point; bends: Point[] }>;
+  /** The points at which each edge crosses a column of nodes, by `edgeKey`. */
+  crossings: Map<string, Point[]>;
 }
 
 export function edgeKey({ client, server, connection_type }: MapEdge): string {
@@ -51,48 +53,80 @@ export function selectNeighborhood(map: ServiceMap, center: ServiceId): ServiceM
 /** Returns the positions of a graph. They depend only on its structure, and not on its order or its traffic. */
 export function layOut({ services, edges }: ServiceMap): MapLayout {
   const graph = new Graph({ multigraph: true });
-  graph.setGraph({ rankdir: "LR", nodesep: 20, edgesep: 8, ranksep: 48 });
+  graph.setGraph({ rankdir: "LR", nodesep: 20, edgesep: 16, ranksep: 96 });
   const keys = services.map(serviceKey).sort();
   for (const key of keys) graph.setNode(key, { ...NODE_SIZE });
   const ends = edges
     .map((edge) => ({ v: serviceKey(edge.client), w: serviceKey(edge.server), name: edgeKey(edge) }))
     .filter(({ v, w }) => v !== w)
     .sort((a, b) => (a.name < b.name ? -1 : 1));
-  for (const edge of ends) graph.setEdge(edge, { ...LABEL_SIZE, labelpos: "c" });
+  for (const edge of ends) graph.setEdge(edge, {});
   layout(graph);
-  const routes = ends.map((edge) => {
-    const { x, y, points } = graph.edge(edge);
-    return [edge.name, { label: { x, y }, bends: points.slice(1, -1) }] as const;
+  const crossings = ends.map((edge) => {
+    // Dagre's inner points alternate between the gaps and the columns.
+    const points: Point[] = graph.edge(edge).points.slice(1, -1);
+    return [edge.name, points.filter((_, index) => index % 2 === 1)] as const;
   });
   const { width, height } = graph.graph();
-  return {
-    width,
-    height,
-    nodes: new Map(keys.map((key) => [key, graph.node(key)])),
-    routes: new Map(routes),
-  };
+  const nodes = new Map(keys.map((key) => [key, graph.node(key)]));
+  return { width, height, nodes, crossings: new Map(crossings) };
 }
 
-/** Returns the SVG path of an edge and the position of its label. An edge that is newer than the layout is direct. */
-export function routeEdge(
-  edge: MapEdge,
-  { nodes, routes }: MapLayout,
-): { path: string; label: Point } | undefined {
-  const [from, to] = [nodes.get(serviceKey(edge.client)), nodes.get(serviceKey(edge.server))];
-  if (!from || !to) return undefined;
-  if (from === to) {
-    const [x, y] = [from.x + NODE_SIZE.width / 4, from.y - NODE_SIZE.height / 2];
-    return { path: `M${x},${y}c0,-20 24,-20 24,0`, label: { x: x - 32, y: y - 10 } };
+export interface EdgeRoute {
+  edge: MapEdge;
+  /** An SVG path. */
+  path: string;
+  label: Point;
+}
+
+/** Returns the paths of the edges, with labels that avoid each other if possible. */
+export function routeEdges(edges: readonly MapEdge[], mapLayout: MapLayout): EdgeRoute[] {
+  const routes: EdgeRoute[] = [];
+  const isFree = ({ x, y }: Point): boolean =>
+    routes.every(
+      ({ label }) => Math.abs(label.x - x) > LABEL_SIZE.width || Math.abs(label.y - y) > LABEL_SIZE.height,
+    );
+  for (const edge of [...edges].sort((a, b) => (edgeKey(a) < edgeKey(b) ? -1 : 1))) {
+    const [from, to] = [edge.client, edge.server].map((id) => mapLayout.nodes.get(serviceKey(id)));
+    if (!from || !to) continue;
+    // An edge that is newer than the layout has no crossings, and runs directly.
+    const { path, labels } =
+      from === to ? traceLoop(from) : traceEdge(from, to, mapLayout.crossings.get(edgeKey(edge)));
+    routes.push({ edge, path, label: labels.find(isFree) ?? labels[0] ?? from });
   }
+  return routes;
+}
+
+interface EdgeShape {
+  path: string;
+  /** The possible places of the label, best first. */
+  labels: Point[];
+}
+
+function traceLoop(center: Point): EdgeShape {
+  const [x, y] = [center.x + NODE_SIZE.width / 4, center.y - NODE_SIZE.height / 2];
+  return { path: `M${x},${y}c0,-20 24,-20 24,0`, labels: [{ x: x - 32, y: y - 10 }] };
+}
+
+/** Runs straight through the columns of nodes, and curves in the gaps between them. */
+function traceEdge(from: Point, to: Point, crossings: readonly Point[] = []): EdgeShape {
   const side = (to.x < from.x ? -1 : 1) * (NODE_SIZE.width / 2);
-  const middle = { x: (from.x + to.x) / 2, y: (from.y + to.y) / 2 };
-  const { label = middle, bends = [] } = routes.get(edgeKey(edge)) ?? {};
-  let previous = { x: from.x + side, y: from.y };
-  let path = `M${previous.x},${previous.y}`;
-  for (const point of [...bends, { x: to.x - side, y: to.y }]) {
-    const x = (previous.x + point.x) / 2;
-    path += `C${x},${previous.y} ${x},${point.y} ${point.x},${point.y}`;
-    previous = point;
+  let start = { x: from.x + side, y: from.y };
+  let path = `M${start.x},${start.y}`;
+  const labels = [...crossings];
+  for (const point of [...crossings, to]) {
+    const end = { x: point.x - side, y: point.y };
+    const middleX = (start.x + end.x) / 2;
+    path += `C${middleX},${start.y} ${middleX},${end.y} ${end.x},${end.y}${point === to ? "" : `h${2 * side}`}`;
+    for (const t of LABEL_FRACTIONS) {
+      const x = bezier(t, start.x, middleX, middleX, end.x);
+      labels.push({ x, y: bezier(t, start.y, start.y, end.y, end.y) });
+    }
+    start = { x: point.x + side, y: point.y };
   }
-  return { path, label };
+  return { path, labels };
+}
+
+function bezier(t: number, a: number, b: number, c: number, d: number): number {
+  return (1 - t) ** 3 * a + 3 * (1 - t) ** 2 * t * b + 3 * (1 - t) * t ** 2 * c + t ** 3 * d;
 }

@@ -70,8 +70,8 @@ function useTourSteps(): TourStep[] {
         screenHref("logs", { q: logs?.errors ? addLogFilter(logs.query, errorFilter) : logs?.query }),
     },
     {
-      title: "Check the deployment",
-      hint: "Its verdict and the reasons",
+      title: "Check the change",
+      hint: "The deployment and its verdict",
       href: () =>
         deployment ? serviceHref(deployment, { version: deployment.version }) : screenHref("services"),
     },

@@ -85,7 +85,12 @@ function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<Catal
       </div>
     );
   }
-  return { ...measureColumn(measure), width: "var(--service-trend-width)", isNumeric: false, render };
+  return {
+    ...measureColumn(measure),
+    width: "minmax(64px, 1.5fr)",
+    className: "service-trend-column",
+    render,
+  };
 }
 
 function textColumn(
@@ -126,7 +131,7 @@ function serviceColumns(
   return [
     {
       header: "Service",
-      width: "minmax(96px, 1.4fr)",
+      width: "minmax(120px, 1.4fr)",
       sortValue: ({ service }) => service,
       render: (service) => <NameCell service={service} />,
     },
@@ -168,14 +173,14 @@ export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanel
   const trends = useServiceTrends(traced.slice(0, MAX_SPARKLINE_SERVICES));
   const note = [
     `${text ? `${formatCount(rows.length)} of ` : ""}${pluralize(sorted.length, "service")}`,
-    traced.length > 0 && "numbers cover the whole time range",
+    traced.length > 0 && "totals for the time range",
     traced.length > MAX_SPARKLINE_SERVICES && `sparklines for the worst ${MAX_SPARKLINE_SERVICES}`,
   ];
   return (
     <QueryPanel
       title="Services"
       note={sorted.length > 0 && note.filter(Boolean).join(" · ")}
-      className={`service-list ${maxHeight ? "" : "fill"}`}
+      className={maxHeight ? "" : "fill"}
       isFlush
       actions={actions}
       query={query}

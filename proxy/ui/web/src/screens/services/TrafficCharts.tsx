@@ -15,7 +15,7 @@ import { serviceLabels } from "./serviceQueries";
 import { SERVICE_NAME } from "./traffic";
 import { type TrafficResult, useTraffic } from "./useTraffic";
 
-const CHART_POINTS = 120;
+const CHART_POINTS = 90;
 
 /** @param props.condition Selects the spans of the service. */
 export function TrafficCharts({ service, condition }: { service: MapNode; condition: string }): ReactElement {

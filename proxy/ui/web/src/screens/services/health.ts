@@ -5,7 +5,7 @@ import type { CatalogService } from "../../api/catalog";
 import { serviceKey } from "../../api/serviceId";
 
 /** Most services fail now and then, so lower ratios are not highlighted. */
-const NOTABLE_ERROR_RATIO = 0.01;
+const NOTABLE_ERROR_RATIO = 0.02;
 
 export interface RequestStats {
   request_rate?: number;
