@@ -3,6 +3,7 @@
 import { after } from "node:test";
 import { investigateWalks } from "./demo/investigate";
 import { serviceWalks } from "./demo/services";
+import { traceSearchWalks } from "./demo/traces";
 import { closeBrowser } from "./support/browser";
 import { startDemo, type TestServer } from "./support/server";
 
@@ -10,6 +11,7 @@ const WALKS: readonly ((server: TestServer) => void)[] = [
   // Each module in walks/demo exports a function that registers its tests.
   serviceWalks,
   investigateWalks,
+  traceSearchWalks,
 ];
 
 const server = await startDemo();

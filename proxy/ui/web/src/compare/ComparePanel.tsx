@@ -16,7 +16,7 @@ import "./ComparePanel.css";
 
 /** The server reports a value only if the selection contains it this often. */
 const MIN_SELECTION_COUNT = 5;
-const MAX_FINDINGS = 20;
+const MAX_FINDINGS = 10;
 const MAX_VALUE_LENGTH = 200;
 
 const SIDES = [
@@ -40,8 +40,13 @@ export function ComparePanel({ params, ...handlers }: FilterHandlers & { params:
     path: "/api/v1/compare",
     params: { limit: MAX_FINDINGS, ...params },
   });
+  // `NoFindings` explains an empty side, which the server also reports as a warning.
+  const response = query.response && {
+    ...query.response,
+    warnings: query.response.warnings.filter((text) => !text.startsWith("nothing to compare")),
+  };
   return (
-    <QueryResult query={query} skeletonHeight={320}>
+    <QueryResult query={{ ...query, response }} skeletonHeight={320}>
       {(report) => (
         <div className="stack">
           <Legend report={report} />
@@ -79,27 +84,25 @@ function itemNoun({ language }: CompareReport): string {
 function Legend({ report }: { report: CompareReport }): ReactElement {
   const timeZone = useTimeZone();
   return (
-    <dl className="compare-legend">
+    <ul className="stack compare-legend">
       {SIDES.map(({ side, title, color }) => {
         const { query, total, start, end } = report[side];
         const format = end - start < 86_400 ? formatClock : formatDateTime;
         return (
-          <div key={side}>
-            <dt className="row">
+          <li key={side}>
+            <div className="row wrap">
               <Swatch color={color} />
               <strong>{title}</strong>
-            </dt>
-            <dd>
-              {pluralize(total, `${side === "baseline" ? "other " : ""}${itemNoun(report)}`)}{" "}
-              <span className="secondary">
-                from {format(start * 1000, timeZone)} to {format(end * 1000, timeZone)}
+              {pluralize(total, `${side === "baseline" ? "other " : ""}${itemNoun(report)}`)}
+              <span className="fill secondary numeric">
+                {format(start * 1000, timeZone)} to {format(end * 1000, timeZone)}
               </span>
-              <code className="secondary">{query}</code>
-            </dd>
-          </div>
+            </div>
+            <code className="secondary">{query}</code>
+          </li>
         );
       })}
-    </dl>
+    </ul>
   );
 }
 

@@ -29,6 +29,12 @@ async function findFaultyVersion(page: Page): Promise<void> {
   await settle(page);
   await page.getByRole("table", { name: "Traces" }).getByRole("link").first().click();
   assert.match(page.url(), /\/ui\/trace\?id=[0-9a-f]{32}&span=[0-9a-f]{16}$/);
+
+  const traceId = param(page, "id") ?? "";
+  await page.goBack();
+  await page.getByLabel("TraceQL query").fill(traceId);
+  await page.keyboard.press("Enter");
+  await page.waitForURL(`**/ui/trace?id=${traceId}`);
 }
 
 async function dragBoxAndGoBack(page: Page): Promise<void> {

@@ -8,7 +8,7 @@ import { useChangeMarkers } from "../../charts/changeMarkers";
 import { Heatmap, type HeatmapSelection } from "../../charts/Heatmap";
 import { type ChartSeries, TimeChart } from "../../charts/TimeChart";
 import { QueryPanel } from "../../components/Panel";
-import { Notice } from "../../components/status";
+import { EmptyState, Notice } from "../../components/status";
 import { formatRate, formatSeconds } from "../../lib/format";
 import { chooseStepMs } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
@@ -73,16 +73,20 @@ export function SpanCharts({ query, box, onSelect }: SpanChartsProps): ReactElem
         query={durations}
         skeletonHeight={CHART_HEIGHT}
       >
-        {() => (
-          <Heatmap
-            {...shared}
-            label="Span duration heatmap"
-            rows={rows}
-            formatValue={formatSeconds}
-            selection={box}
-            onSelect={onSelect}
-          />
-        )}
+        {() =>
+          rows.length === 0 ? (
+            <EmptyState title="No matching spans" />
+          ) : (
+            <Heatmap
+              {...shared}
+              label="Span duration heatmap"
+              rows={rows}
+              formatValue={formatSeconds}
+              selection={box}
+              onSelect={onSelect}
+            />
+          )
+        }
       </QueryPanel>
       {rateCharts.map(({ title, note, series }) => (
         <QueryPanel

@@ -9,7 +9,7 @@ import { ComparePanel } from "../../compare/ComparePanel";
 import { Button } from "../../components/Button";
 import { QueryPanel } from "../../components/Panel";
 import { SidePanel } from "../../components/SidePanel";
-import { Badge, NoResults } from "../../components/status";
+import { NoResults } from "../../components/status";
 import { formatCount, formatSeconds, pluralize } from "../../lib/format";
 import { formatClock } from "../../lib/time";
 import { addSpanCondition, addSpanFilter } from "../../query/filters";
@@ -17,7 +17,7 @@ import { useTimeRange, useTimeZone } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { QuickFilters } from "./QuickFilters";
 import { SpanCharts } from "./SpanCharts";
-import { appendStage, comparisonQueries, ERROR_CONDITION, setQuickFilter } from "./spanQuery";
+import { appendStage, comparisonQueries, ERROR_CONDITION, selectSpans, setQuickFilter } from "./spanQuery";
 import { durationCondition, formatBox, parseBox } from "./spanSeries";
 import { SORT_PARAM, TraceTable } from "./TraceTable";
 import { SELECT_STAGE, type SearchData } from "./traceRows";
@@ -40,7 +40,7 @@ export function TraceSearch({ query, onChange }: TraceSearchProps): ReactElement
   const search = useApi<SearchData>({
     path: "/tempo/api/search",
     params: {
-      q: appendStage(condition ? addSpanCondition(query, condition) : query, SELECT_STAGE),
+      q: appendStage(condition ? selectSpans(query, condition) : query, SELECT_STAGE),
       ...secondsParams(box ?? range),
       limit,
       spss: SPANS_PER_TRACE,
@@ -106,12 +106,24 @@ function Results({ search, limit, box, isComparing }: ResultsProps): ReactElemen
     ? LIMITS.some((other) => Number(other) === count)
     : count === Number(limit);
   const nextLimit = LIMITS[LIMITS.indexOf(limit) + 1];
-  const note = isTruncated
-    ? `The newest ${formatCount(count)}${isSorted ? ". Sorting orders only these traces." : ""}`
-    : pluralize(count, "trace");
+  const timeZone = useTimeZone();
+  const notes = [
+    count > 0 && (isTruncated ? `The newest ${formatCount(count)}` : pluralize(count, "trace")),
+    box && describeBox(box, timeZone),
+    isTruncated && isSorted && "Sorting orders only the loaded traces",
+  ];
   const actions = (
     <>
-      {box && <BoxActions box={box} isComparing={isComparing} />}
+      {box && !isComparing && (
+        <Button variant="quiet" icon={Scale} onPress={() => setParams({ compare: 1 })}>
+          Compare
+        </Button>
+      )}
+      {box && (
+        <Button variant="quiet" icon={X} onPress={() => setParams({ box: undefined, compare: undefined })}>
+          Clear selection
+        </Button>
+      )}
       {isTruncated && nextLimit && (
         <Button variant="quiet" onPress={() => setParams({ limit: nextLimit }, { replace: true })}>
           Load more
@@ -122,7 +134,7 @@ function Results({ search, limit, box, isComparing }: ResultsProps): ReactElemen
   return (
     <QueryPanel
       title={box ? "Selected traces" : isComparing ? "Traces with failed spans" : "Traces"}
-      note={count > 0 && note}
+      note={notes.filter(Boolean).join(" · ")}
       actions={actions}
       query={search}
       className={search.error ? "" : "fill"}
@@ -132,29 +144,18 @@ function Results({ search, limit, box, isComparing }: ResultsProps): ReactElemen
         traces.length > 0 ? (
           <TraceTable traces={traces} />
         ) : (
-          <NoResults title="No traces found">No span matches the query in this time range.</NoResults>
+          <NoResults title="No traces found">
+            {box
+              ? "The selected box contains no spans."
+              : `No ${isComparing ? "failed " : ""}span matches the query in this time range.`}
+          </NoResults>
         )
       }
     </QueryPanel>
   );
 }
 
-function BoxActions({ box, isComparing }: { box: HeatmapSelection; isComparing: boolean }): ReactElement {
-  const timeZone = useTimeZone();
-  return (
-    <>
-      <Badge tone="accent">
-        Spans of {formatSeconds(box.lower)} to {formatSeconds(box.upper)},{" "}
-        {formatClock(box.startMs, timeZone)} to {formatClock(box.endMs, timeZone)}
-      </Badge>
-      {!isComparing && (
-        <Button variant="quiet" icon={Scale} onPress={() => setParams({ compare: 1 })}>
-          Compare
-        </Button>
-      )}
-      <Button variant="quiet" icon={X} onPress={() => setParams({ box: undefined, compare: undefined })}>
-        Clear selection
-      </Button>
-    </>
-  );
+function describeBox({ lower, upper, startMs, endMs }: HeatmapSelection, timeZone: string): string {
+  const period = `${formatClock(startMs, timeZone)} and ${formatClock(endMs, timeZone)}`;
+  return `Spans of ${formatSeconds(lower)} to ${formatSeconds(upper)} between ${period}`;
 }

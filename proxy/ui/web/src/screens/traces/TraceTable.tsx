@@ -1,12 +1,11 @@
 // The table of the traces that a search has found.
 
-import { CircleAlert, Waypoints } from "lucide-react";
+import { CircleAlert, Network } from "lucide-react";
 import { type ReactElement, useMemo } from "react";
 import { IconButton } from "../../components/Button";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
-import { Badge, ServiceName, Swatch } from "../../components/status";
-import { serviceColor } from "../../lib/colors";
+import { Badge, ServiceName } from "../../components/status";
 import { formatCount, formatSeconds, NO_VALUE } from "../../lib/format";
 import { formatDateTime } from "../../lib/time";
 import { openRelated } from "../../related/relatedLink";
@@ -16,7 +15,6 @@ import { openHref } from "../../state/url";
 import { type SearchTrace, type TraceRow, toTraceRow } from "./traceRows";
 
 export const SORT_PARAM = "sort";
-const MAX_SWATCHES = 8;
 
 function rowHref({ id, match }: TraceRow): string {
   return traceHref(id, match?.id);
@@ -80,32 +78,24 @@ function traceColumns(timeZone: string, maxSeconds: number): TableColumn<TraceRo
         ),
       sortValue: ({ errorCount }) => errorCount,
     },
-  ];
-}
-
-/** Names the services if there is room for it, and otherwise shows their colors. */
-function servicesColumn(isWide: boolean): TableColumn<TraceRow> {
-  return {
-    header: "Services",
-    width: isWide ? "minmax(112px, 4fr)" : "112px",
-    isOptional: true,
-    render: ({ services }) => (
-      <span className="traces-services" title={services.join(", ")}>
-        <span className="numeric">{services.length}</span>
-        {isWide ? (
+    {
+      header: "Services",
+      width: "minmax(80px, 2.5fr)",
+      isOptional: true,
+      render: ({ services }) => (
+        <span className="row" title={services.join(", ")}>
+          <span className="numeric traces-service-count">{services.length}</span>
           <span className="secondary truncate">{services.join(", ")}</span>
-        ) : (
-          services.slice(0, MAX_SWATCHES).map((name) => <Swatch key={name} color={serviceColor(name)} />)
-        )}
-      </span>
-    ),
-    sortValue: ({ services }) => services.length,
-  };
+        </span>
+      ),
+      sortValue: ({ services }) => services.length,
+    },
+  ];
 }
 
 const MATCH_COLUMN: TableColumn<TraceRow> = {
   header: "Matched span",
-  width: "minmax(140px, 4fr)",
+  width: "minmax(140px, 4.5fr)",
   isOptional: true,
   render: ({ match, matchCount }) =>
     match ? (
@@ -128,8 +118,8 @@ const RELATED_COLUMN: TableColumn<TraceRow> = {
   isNumeric: true,
   render: ({ id, match, startMs }) => (
     <IconButton
-      icon={Waypoints}
-      label="Show related data"
+      icon={Network}
+      label={`Related to trace ${id.slice(0, 8)}`}
       isSmall
       onPress={() => openRelated({ trace_id: id, span_id: match?.id, timeMs: startMs })}
     />
@@ -143,7 +133,6 @@ export function TraceTable({ traces }: { traces: readonly SearchTrace[] }): Reac
     const hasMatches = rows.some(({ match }) => match);
     return [
       ...traceColumns(timeZone, Math.max(Number.MIN_VALUE, ...rows.map(({ seconds }) => seconds))),
-      servicesColumn(!hasMatches),
       ...(hasMatches ? [MATCH_COLUMN] : []),
       RELATED_COLUMN,
     ];

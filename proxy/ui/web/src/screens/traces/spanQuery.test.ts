@@ -27,13 +27,18 @@ test("an appended stage precedes hints and comments", () => {
   assert.equal(appendStage("{} with(a=1)", "rate()", "b=2"), "{} | rate() with(a=1, b=2)");
 });
 
+test("no stage is appended to an unfinished query", () => {
+  for (const query of ["{ status =", "{} >>", "{ (kind = server) "])
+    assert.equal(appendStage(query, "rate()"), query);
+});
+
 test("the baseline of a comparison is one span filter", () => {
   assert.deepEqual(comparisonQueries("{ .a = 1 || .b = 2 }", "status = error"), {
     selection: "{ status = error }",
     baseline: "{ (.a = 1 || .b = 2) }",
   });
-  assert.deepEqual(comparisonQueries("{ .a = 1 } >> { .b = 2 }", "status = error"), {
-    selection: "{ .a = 1 } >> { .b = 2 && status = error }",
+  assert.deepEqual(comparisonQueries("{ .a = 1 } >> { .b = 2 } | count() > 1", "status = error"), {
+    selection: "{ .a = 1 } >> { .b = 2 } | count() > 1 | { status = error }",
     baseline: "{ .b = 2 }",
   });
 });

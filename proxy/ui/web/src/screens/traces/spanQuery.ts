@@ -80,11 +80,25 @@ export function setQuickFilter(query: string, filter: QuickFilter, condition = "
   return condition ? addSpanCondition(rest, condition) : rest;
 }
 
-/** Appends a stage to the pipeline. It must precede the hints and any final comment. */
+/**
+ * Appends a stage to the pipeline, before the hints. An unfinished query stays unchanged, so that the server's error
+ * describes the text that the user sees.
+ */
 export function appendStage(query: string, stage: string, hint = ""): string {
   const { pipeline, hints } = splitHints(query);
+  const last = pipeline.at(-1);
+  if (last && (last.depth > 0 || (last.kind === "symbol" && !/[)}]/.test(last.text)))) return query;
   const allHints = [sourceText(query, hints), hint].filter(Boolean).join(", ");
-  return `${sourceText(query, pipeline) || "{}"} | ${stage}${allHints && ` with(${allHints})`}`;
+  return `${last ? query.slice(0, last.to) : "{}"} | ${stage}${allHints && ` with(${allHints})`}`;
+}
+
+function isOneFilter(query: string): boolean {
+  return findResultFilters(query)[0]?.tokens.length === splitHints(query).pipeline.length;
+}
+
+/** Narrows the result of a query. Unlike `addSpanCondition`, it leaves the input of aggregates unchanged. */
+export function selectSpans(query: string, condition: string): string {
+  return isOneFilter(query) ? addSpanCondition(query, condition) : appendStage(query, `{ ${condition} }`);
 }
 
 /**
@@ -92,12 +106,10 @@ export function appendStage(query: string, stage: string, hint = ""): string {
  * one span filter, so it omits structural operators and aggregates.
  */
 export function comparisonQueries(query: string, condition: string): { selection: string; baseline: string } {
-  const filters = findResultFilters(query);
-  const isOneFilter = filters[0]?.tokens.length === splitHints(query).pipeline.length;
   return {
     // The server applies the baseline's filter to the selection too.
-    selection: addSpanCondition(isOneFilter ? "{}" : query, condition),
-    baseline: filters
+    selection: selectSpans(isOneFilter(query) ? "{}" : query, condition),
+    baseline: findResultFilters(query)
       .flatMap(({ conditions }) => conditions)
       .reduce((result, other) => addSpanCondition(result, sourceText(query, other)), "{}"),
   };

@@ -3,7 +3,7 @@
 import { nanosToMs } from "../../lib/time";
 
 /** The stage that makes a search return the attributes that the rows need. */
-export const SELECT_STAGE = "select(resource.service.name, status)";
+export const SELECT_STAGE = "select(name, resource.service.name, status)";
 
 interface SearchSpan {
   spanID: string;
