@@ -13,6 +13,7 @@ import {
   ListBoxItem,
   Popover,
   SearchField,
+  SelectValue,
   type TextFieldProps,
   ToggleButton,
   ToggleButtonGroup,
@@ -44,7 +45,9 @@ export function Select<T extends string>(props: ChoiceProps<T> & { icon?: Lucide
     <AriaSelect className="select" aria-label={label} value={toId(value)} onChange={select}>
       <Button className="button default">
         {Icon && <Icon />}
-        <span className="truncate">{options.find((option) => option.value === value)?.label ?? value}</span>
+        <SelectValue className="truncate">
+          {options.find((option) => option.value === value)?.label ?? value}
+        </SelectValue>
         <ChevronDown />
       </Button>
       <Popover className="popover" placement="bottom start" offset={4}>
