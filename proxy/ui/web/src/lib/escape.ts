@@ -2,7 +2,8 @@
 
 /** Returns a string literal for PromQL, LogQL and TraceQL. JSON's escape sequences are valid in all three. */
 export function quote(text: string): string {
-  return JSON.stringify(text);
+  // The server rejects the escape sequence of an unpaired surrogate.
+  return JSON.stringify(text.replace(/\p{Surrogate}/gu, "\ufffd"));
 }
 
 /** Returns a regular expression that matches `text` literally. */
@@ -13,6 +14,11 @@ export function escapeRegex(text: string): string {
 /** Returns a PromQL label name, which needs quotes if it has other characters than the legacy ones. */
 export function quoteLabelName(name: string): string {
   return /^[a-zA-Z_]\w*$/.test(name) ? name : quote(name);
+}
+
+/** Returns a PromQL selector for a metric, which needs braces and quotes if its name is not a legacy one. */
+export function quoteMetricName(name: string): string {
+  return /^[a-zA-Z_:][\w:]*$/.test(name) ? name : `{${quote(name)}}`;
 }
 
 export function quoteShell(text: string): string {

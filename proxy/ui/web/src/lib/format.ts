@@ -23,13 +23,14 @@ function scale(value: number, base: number, units: readonly string[]): string {
 /** Formats `12.3k`. */
 export function formatNumber(value: number): string {
   const magnitude = Math.abs(value);
-  const isExtreme = Number.isFinite(value) && (magnitude >= 1e18 || (magnitude > 0 && magnitude < 1e-4));
+  const isExtreme = Number.isFinite(value) && (magnitude >= 999.5e15 || (magnitude > 0 && magnitude < 1e-4));
   return isExtreme ? value.toExponential(2) : scale(value, 1000, ["", "k", "M", "G", "T", "P"]);
 }
 
 /** Formats an exact count, such as `1,340`. */
 export function formatCount(value: number): string {
-  return Math.round(value).toLocaleString("en-US");
+  // Adding zero turns -0 into 0.
+  return (Math.round(value) + 0).toLocaleString("en-US");
 }
 
 /** Formats a count with its noun, such as `1 span` or `1,340 spans`. */
@@ -43,6 +44,8 @@ export function formatRate(perSecond: number): string {
 
 /** Formats a ratio between 0 and 1. */
 export function formatPercent(ratio: number): string {
+  if (!Number.isFinite(ratio)) return formatNumber(ratio);
+  if (ratio >= 0.9995 && ratio < 1) return ">99.9%";
   return ratio > 0 && ratio < 0.0001 ? "<0.01%" : `${threeDigits(ratio * 100)}%`;
 }
 
@@ -72,5 +75,5 @@ export function formatLabels({ __name__: name = "", ...labels }: Labels): string
 
 /** Shortens text to `maxLength` characters and marks the cut. */
 export function clip(text: string, maxLength: number): string {
-  return text.length > maxLength ? `${text.slice(0, maxLength)}…` : text;
+  return text.length > maxLength ? `${text.slice(0, maxLength).replace(/[\ud800-\udbff]$/, "")}…` : text;
 }

@@ -66,7 +66,9 @@ function parseUncheckedTime(text: string, nowMs: number, timeZone: string): numb
   }
   const [, date, clock = "00:00", offset] = DATE_TIME.exec(text) ?? [];
   const parsedMs = Date.parse(`${date}T${clock}${offset?.toUpperCase() ?? "Z"}`);
-  if (offset || Number.isNaN(parsedMs)) return parsedMs;
+  // `Date.parse` accepts a day such as February 30 and moves it to the next month.
+  if (Number.isNaN(parsedMs) || !new Date(`${date}`).toISOString().startsWith(`${date}`)) return Number.NaN;
+  if (offset || parsedMs < 0) return parsedMs;
   // The second lookup corrects the offset near a daylight saving transition.
   return parsedMs - zoneOffsetMs(parsedMs - zoneOffsetMs(parsedMs, timeZone), timeZone);
 }
