@@ -6,6 +6,8 @@ import type { ApiRequest } from "./client";
 
 export type QueryLanguage = "promql" | "logql" | "traceql";
 
+export const LANGUAGE_NAMES = { promql: "PromQL", logql: "LogQL", traceql: "TraceQL" } as const;
+
 /** The screen that runs the queries of each language. */
 export const LANGUAGE_SCREENS = { promql: "metrics", logql: "logs", traceql: "traces" } as const;
 
@@ -36,6 +38,12 @@ export type RangeQueryData = MatrixData | TraceMetricsData;
 /** Returns the `start` and `end` parameters in Unix seconds. */
 export function secondsParams({ startMs, endMs }: TimeRange): { start: number; end: number } {
   return { start: startMs / 1000, end: endMs / 1000 };
+}
+
+export const MAX_METRIC_NAMES = 10_000;
+
+export function metricNamesRequest(params?: ApiRequest["params"]): ApiRequest {
+  return { path: "/api/v1/label/__name__/values", params: { ...params, limit: MAX_METRIC_NAMES } };
 }
 
 export function rangeQueryRequest(

@@ -1,9 +1,15 @@
-// The editor for PromQL, LogQL and TraceQL.
+// The editor for PromQL, LogQL and TraceQL. CodeMirror loads lazily, so a screen's requests do not wait for it.
 
-import { type ReactElement, type ReactNode, useState } from "react";
-import type { QueryLanguage } from "../api/series";
+import { CircleAlert, Play } from "lucide-react";
+import { lazy, type ReactElement, type ReactNode, Suspense, useId, useRef, useState } from "react";
+import { LANGUAGE_NAMES, type QueryLanguage } from "../api/series";
 import { Button } from "../components/Button";
+import { useShortcut } from "../lib/browser";
 import { refresh } from "../state/timeRange";
+import { useQueryError } from "./useQueryError";
+import "./QueryEditor.css";
+
+const CodeInput = lazy(() => import("./CodeInput"));
 
 export interface QueryEditorProps {
   language: QueryLanguage;
@@ -19,26 +25,48 @@ export interface QueryEditorProps {
 }
 
 export function QueryEditor(props: QueryEditorProps): ReactElement {
-  return <Draft key={props.value} {...props} />;
-}
-
-function Draft({ label, value, placeholder, onRun, children }: QueryEditorProps): ReactElement {
-  const [draft, setDraft] = useState(value);
-  function run(): void {
-    onRun(draft);
+  const { language, label, value, placeholder = "", onRun, children } = props;
+  const [draft, setDraft] = useState({ base: value, text: value });
+  if (draft.base !== value) setDraft({ base: value, text: value });
+  const error = useQueryError(language, draft.text);
+  const errorId = useId();
+  const field = useRef<HTMLDivElement>(null);
+  useShortcut(
+    "/",
+    () => field.current?.querySelector<HTMLElement>("[role=textbox]")?.focus(),
+    () => document.querySelector(".editor-field") === field.current,
+  );
+  function run(text: string): void {
+    onRun(text);
     refresh();
   }
+  const staticText = (
+    <div className={`editor-static ${draft.text ? "" : "secondary truncate"}`} aria-busy>
+      {draft.text || placeholder}
+    </div>
+  );
   return (
-    <div className="row">
-      <input
-        className="input mono fill"
-        aria-label={label}
-        placeholder={placeholder}
-        value={draft}
-        onChange={(event) => setDraft(event.target.value)}
-        onKeyDown={(event) => event.key === "Enter" && run()}
-      />
-      <Button variant="primary" onPress={run}>
+    <div className="editor">
+      <div ref={field} className={`editor-field ${error ? "invalid" : ""}`}>
+        <span className="editor-language">{LANGUAGE_NAMES[language]}</span>
+        <Suspense fallback={staticText}>
+          <CodeInput
+            {...{ language, label, placeholder, error, errorId }}
+            text={draft.text}
+            onChange={(text) => setDraft({ base: value, text })}
+            onRun={run}
+          />
+        </Suspense>
+        <div id={errorId} aria-live="polite">
+          {error && (
+            <div className="editor-error">
+              <CircleAlert />
+              {error.message}
+            </div>
+          )}
+        </div>
+      </div>
+      <Button variant="primary" icon={Play} onPress={() => run(draft.text)}>
         Run
       </Button>
       {children}

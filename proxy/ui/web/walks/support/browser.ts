@@ -48,7 +48,10 @@ export async function walk<T>(
   context.on("weberror", (error) => problems.push(String(error.error().stack)));
   context.on("dialog", (dialog) => problems.push(`dialog: ${dialog.message()}`));
   context.on("console", (message) => {
-    const isExpected = options.expectsFailedRequests && message.text().startsWith("Failed to load resource");
+    // The editor validates drafts, and the server responds to an unfinished one with status 400.
+    const isDraft = message.location().url.includes("/format_query?") && message.text().includes("400");
+    const isExpected =
+      (options.expectsFailedRequests || isDraft) && message.text().startsWith("Failed to load resource");
     if (message.type() === "error" && !isExpected)
       problems.push(`${message.text()} (${message.location().url})`);
   });

@@ -1,0 +1,62 @@
+// Tests of what LogQL and TraceQL suggest at the cursor, which `§` marks.
+
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import type { ApiRequest } from "../../api/client";
+import { readCursor } from "./cursor";
+import * as logql from "./logql";
+import * as traceql from "./traceql";
+
+/** The responses by the end of the path and the query parameter. */
+const RESPONSES: Record<string, unknown> = {
+  "labels ": ["app"],
+  'label/env/values {app="a"}': ['pr"od'],
+  'detected_fields {app="a"} | json': { fields: [{ label: "status" }] },
+  'detected_field/status/values {app="a"} | json': { values: ["500"] },
+  "tags ": { scopes: [{ name: "span", tags: ["http.route", "a b"] }] },
+  "tag/span.code/values { .a = 1 && }": { tagValues: [{ type: "int", value: "500" }] },
+  "tag/name/values ": { tagValues: [{ type: "string", value: "GET /" }] },
+};
+
+async function lookup<T>({ path, params }: ApiRequest): Promise<T> {
+  return RESPONSES[`${path.replace(/^.*\/(v1|search)\//, "")} ${params?.query ?? params?.q ?? ""}`] as T;
+}
+
+async function check(language: "logql" | "traceql", cases: [string, string | undefined][]): Promise<void> {
+  for (const [text, expected] of cases) {
+    const cursor = readCursor(language, text.replace("§", ""), text.indexOf("§"));
+    const suggestions = await { logql, traceql }[language].suggest(cursor, lookup);
+    const inserted = suggestions.map(({ label, insert = label }) => insert);
+    assert.ok(expected ? inserted.includes(expected) : inserted.length === 0, `${text}: ${inserted}`);
+  }
+}
+
+test("LogQL suggestions depend on the cursor", () =>
+  check("logql", [
+    ["{§}", "app"],
+    ['{app="a", env="p§"}', '"pr\\"od"'],
+    ['{app="a"§}', undefined],
+    ['{app="a"} | js§', "json"],
+    ['{app="a"} | json | st§', "status"],
+    ['{app="a"} | json | status=§', '"500"'],
+    ['{app="a"} | json != "§"', undefined],
+    ['{app="a"} |= "{ | §"', undefined],
+    ['rate({app="a"} | json | unwrap §', "status"],
+    ['sum(rate({app="a"} | json [5m])) by (§)', "status"],
+    ["sum(ra§", "rate()"],
+  ]));
+
+test("TraceQL suggestions depend on the cursor", () =>
+  check("traceql", [
+    ["{ § }", "resource."],
+    ["{ span.§ }", 'span."a b"'],
+    ["{ parent.§ }", "parent.span.http.route"],
+    ["{ .a = 1 && span:st§", "span:startTime"],
+    ["{ .a = 1 && span.code = § }", "500"],
+    ['{ name = "G§" }', '"GET /"'],
+    ["{ status = § }", "error"],
+    ["{ duration > § }", undefined],
+    ["{ some(§) }", "event"],
+    ["{} | ra§", "rate()"],
+    ["{} | rate() by(§)", "span.http.route"],
+  ]));

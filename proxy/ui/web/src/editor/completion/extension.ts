@@ -1,0 +1,80 @@
+// Connects the completion of each language to CodeMirror and to the server. A language loads on first use.
+
+import {
+  autocompletion,
+  type Completion,
+  type CompletionContext,
+  type CompletionResult,
+  pickedCompletion,
+} from "@codemirror/autocomplete";
+import type { Extension } from "@codemirror/state";
+import { type ApiRequest, fetchApi } from "../../api/client";
+import type { QueryLanguage } from "../../api/series";
+import { queryClient } from "../../api/useApi";
+import type { TimeRange } from "../../lib/time";
+import { isClosedString, type Lookup, readCursor, type Suggestion } from "./cursor";
+
+const CACHE_TTL_MS = 60_000;
+
+export function createLookup(tenant: string, { startMs, endMs }: TimeRange): Lookup {
+  // Whole minutes let a relative range reuse responses after a refresh.
+  const range = { start: Math.floor(startMs / 60_000) * 60, end: Math.ceil(endMs / 60_000) * 60 };
+  return <T>({ path, params }: ApiRequest) => {
+    const request = { path, params: { ...params, ...range } };
+    const response = queryClient.fetchQuery({
+      queryKey: [tenant, request],
+      queryFn: ({ signal }) => fetchApi<T>(request, { tenant, signal }),
+      staleTime: CACHE_TTL_MS,
+      gcTime: CACHE_TTL_MS,
+    });
+    // The query's own result reports an unavailable server.
+    return response.then(({ data }) => data).catch(() => undefined);
+  };
+}
+
+export function queryCompletion(language: QueryLanguage, getLookup: () => Lookup): Extension {
+  return autocompletion({
+    override: [(context) => complete(language, context, getLookup())],
+    // Enter runs the query unless the user has selected a suggestion.
+    selectOnOpen: false,
+    interactionDelay: 0,
+    icons: false,
+    activateOnCompletion: ({ detail }) => detail === "scope",
+  });
+}
+
+async function complete(
+  language: QueryLanguage,
+  context: CompletionContext,
+  lookup: Lookup,
+): Promise<CompletionResult | null> {
+  if (language === "promql") return (await import("./promql")).complete(context, lookup);
+  const cursor = readCursor(language, String(context.state.doc), context.pos);
+  const { word } = cursor;
+  if (word?.kind === "comment") return null;
+  const { suggest } = await (language === "logql" ? import("./logql") : import("./traceql"));
+  return {
+    from: word ? word.from + Number(word.kind === "string") : context.pos,
+    options: (await suggest(cursor, lookup)).map((suggestion) => toCompletion(language, suggestion)),
+    validFor: word && /^\w+$/,
+  };
+}
+
+function toCompletion(language: QueryLanguage, { label, detail, insert = label }: Suggestion): Completion {
+  return {
+    label,
+    detail,
+    // A suggestion replaces the whole word, including the quotes of a string.
+    apply(view, completion, _from, position) {
+      const { word } = readCursor(language, String(view.state.doc), position);
+      const from = word?.from ?? position;
+      const to = word && (word.kind !== "string" || isClosedString(word)) ? word.to : position;
+      view.dispatch({
+        changes: { from, to, insert },
+        selection: { anchor: from + insert.length - Number(insert.endsWith("()")) },
+        annotations: pickedCompletion.of(completion),
+        userEvent: "input.complete",
+      });
+    },
+  };
+}
