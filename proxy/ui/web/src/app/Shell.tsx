@@ -5,6 +5,7 @@ import { Focusable } from "react-aria-components";
 import { Link } from "../components/Link";
 import { WithTooltip } from "../components/Overlay";
 import { WORKSPACE_ID } from "../components/SidePanel";
+import { GlobalDialogs } from "../palette/dialogs";
 import { useTenant } from "../state/session";
 import { refresh, useTimeRange } from "../state/timeRange";
 import { type ScreenName, screenHref, useParam, useScreenName } from "../state/url";
@@ -35,6 +36,7 @@ export function Shell(): ReactElement {
       </button>
       <NavigationRail active={screen.parent ?? name} />
       <TopBar screen={screen} />
+      <GlobalDialogs />
       <div id={WORKSPACE_ID}>
         {/* The key discards the previous tenant's results instead of showing them dimmed. */}
         <main key={`${tenant}/${name}`} tabIndex={-1}>

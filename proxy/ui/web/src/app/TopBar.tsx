@@ -12,6 +12,7 @@ import { Select, TextField } from "../components/inputs";
 import { Link } from "../components/Link";
 import { PopoverDialog } from "../components/Overlay";
 import { Badge } from "../components/status";
+import { PaletteButton } from "../palette/dialogs";
 import { useEnvironment, useIdentity, useTenant } from "../state/session";
 import { rangeParams, refresh, useTimeRange, useTimeZone } from "../state/timeRange";
 import { currentHref, screenHref, setParams } from "../state/url";
@@ -40,6 +41,7 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
           </Badge>
         )}
       </div>
+      <PaletteButton />
       <TenantSelector />
       {screen.hasEnvironment && <EnvironmentSelector key={tenant} />}
       {screen.hasTimeRange && <TimePicker />}

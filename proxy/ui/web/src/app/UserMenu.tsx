@@ -1,12 +1,13 @@
 // The menu with the theme, the user's name and sign-out.
 
-import { LogOut, Settings } from "lucide-react";
+import { Keyboard, LogOut, Settings } from "lucide-react";
 import type { ReactElement } from "react";
 import { authorization, signOut } from "../api/credentials";
 import { Button, IconButton } from "../components/Button";
 import { SegmentedControl } from "../components/inputs";
 import { PopoverDialog } from "../components/Overlay";
 import { useStore } from "../lib/store";
+import { openDialog } from "../palette/dialogs";
 import { useIdentity } from "../state/session";
 import { themeOverride } from "../state/theme";
 
@@ -21,7 +22,7 @@ export function UserMenu(): ReactElement {
   const theme = useStore(themeOverride) || "system";
   return (
     <PopoverDialog label="Settings" trigger={<IconButton icon={Settings} label="Settings" />}>
-      {() => (
+      {(close) => (
         <div className="stack">
           {name && (
             <div>
@@ -35,6 +36,15 @@ export function UserMenu(): ReactElement {
             value={theme}
             onChange={(value) => themeOverride.set(value === "system" ? "" : value)}
           />
+          <Button
+            icon={Keyboard}
+            onPress={() => {
+              close();
+              openDialog.set("shortcuts");
+            }}
+          >
+            Keyboard shortcuts
+          </Button>
           {authorization.get() && (
             <Button icon={LogOut} onPress={signOut}>
               Sign out

@@ -1,0 +1,113 @@
+// The commands that the palette offers for a text.
+
+import { type LucideIcon, Waypoints } from "lucide-react";
+import { useServices } from "../api/catalog";
+import {
+  LANGUAGE_NAMES,
+  LANGUAGE_SCREENS,
+  MAX_METRIC_NAMES,
+  metricNamesRequest,
+  type QueryLanguage,
+  secondsParams,
+} from "../api/series";
+import { type ApiQuery, useApi } from "../api/useApi";
+import { NAVIGATION, SCREENS } from "../app/screens";
+import { escapeRegex, quote, quoteMetricName } from "../lib/escape";
+import { useDebounced } from "../lib/useDebounced";
+import { ALL_STREAMS_MATCHER } from "../query/logFilters";
+import { relatedHref } from "../related/relatedLink";
+import { serviceHref, traceHref } from "../state/links";
+import { useTimeRange } from "../state/timeRange";
+import { screenHref } from "../state/url";
+import { detectLanguages, findMatches, parseId, parseTraceId } from "./search";
+
+const MAX_MATCHES = 6;
+const SEARCH_DELAY_MS = 200;
+
+export interface Command {
+  label: string;
+  icon: LucideIcon;
+  href: string;
+  detail?: string;
+}
+
+export interface CommandGroup {
+  title: string;
+  commands: Command[];
+}
+
+function queryCommand(label: string, language: QueryLanguage, q: string, detail?: string): Command {
+  const screen = LANGUAGE_SCREENS[language];
+  return { label, detail, icon: SCREENS[screen].icon, href: screenHref(screen, { q }) };
+}
+
+function idCommands(text: string): Command[] {
+  const [traceId, id] = [parseTraceId(text), parseId(text)];
+  if (traceId)
+    return [{ label: "Open trace", detail: traceId, icon: SCREENS.trace.icon, href: traceHref(traceId) }];
+  return id ? [{ label: "Find related data", detail: id, icon: Waypoints, href: relatedHref({ id }) }] : [];
+}
+
+function queryCommands(text: string): Command[] {
+  const languages = parseTraceId(text) ? [] : detectLanguages(text);
+  const commands = languages.map((language) =>
+    queryCommand(`Run as ${LANGUAGE_NAMES[language]}`, language, text, text),
+  );
+  if (!text || (commands.length > 0 && /\W/.test(text))) return commands;
+  return [
+    queryCommand("Search logs", "logql", `{${ALL_STREAMS_MATCHER}} |= ${quote(text)}`, text),
+    ...commands,
+  ];
+}
+
+/** Loads all metric names, or only those that contain the first word of `text` if there are too many. */
+function useMetricNames(text: string): ApiQuery<string[]> {
+  const range = secondsParams(useTimeRange());
+  const word = useDebounced(text.split(/\s/)[0] ?? "", SEARCH_DELAY_MS);
+  const all = useApi<string[]>(metricNamesRequest(range));
+  const needsSearch = word && all.response?.data.length === MAX_METRIC_NAMES;
+  const selector = `{__name__=~${quote(`(?i).*${escapeRegex(word)}.*`)}}`;
+  const found = useApi<string[]>(
+    needsSearch ? metricNamesRequest({ ...range, "match[]": selector }) : undefined,
+  );
+  return needsSearch ? found : all;
+}
+
+export function useCommands(text: string): {
+  groups: CommandGroup[];
+  error: Error | undefined;
+  isLoading: boolean;
+} {
+  const catalog = useServices(useTimeRange());
+  const metrics = useMetricNames(text);
+  const screens = findMatches(NAVIGATION, (name) => SCREENS[name].label, text, NAVIGATION.length);
+  const services = findMatches(
+    catalog.response?.data.services ?? [],
+    ({ service }) => service,
+    text,
+    MAX_MATCHES,
+  );
+  const groups = Object.entries({
+    ID: idCommands(text),
+    Screens: screens.map((name) => ({
+      label: SCREENS[name].label,
+      icon: SCREENS[name].icon,
+      href: screenHref(name),
+    })),
+    Services: services.map((id) => ({
+      label: id.service,
+      detail: [id.namespace, id.environment].filter(Boolean).join(" · "),
+      icon: SCREENS.service.icon,
+      href: serviceHref(id),
+    })),
+    Metrics: findMatches((text && metrics.response?.data) || [], String, text, MAX_MATCHES).map((name) =>
+      queryCommand(name, "promql", quoteMetricName(name)),
+    ),
+    Query: queryCommands(text),
+  }).map(([title, commands]) => ({ title, commands }));
+  return {
+    groups: groups.filter(({ commands }) => commands.length > 0),
+    error: catalog.error ?? metrics.error,
+    isLoading: catalog.isLoading || metrics.isLoading,
+  };
+}
