@@ -54,6 +54,14 @@ async function readCount(page: Page, pattern: RegExp): Promise<number> {
   return Number(pattern.exec(text)?.[1]?.replaceAll(",", "") ?? 0);
 }
 
+/** Headless Chromium never hides a tab. */
+function setHidden(page: Page, isHidden: boolean): Promise<void> {
+  return page.evaluate((value) => {
+    Object.defineProperty(document, "hidden", { value, configurable: true });
+    document.dispatchEvent(new Event("visibilitychange"));
+  }, isHidden);
+}
+
 async function tail(page: Page, server: TestServer): Promise<void> {
   await page.getByLabel("API token").fill(TOKEN);
   await page.getByRole("button", { name: "Sign in" }).click();
@@ -87,6 +95,13 @@ async function tail(page: Page, server: TestServer): Promise<void> {
   written = await writeUntil(server, written, async () => (await received()) > beforeRestart);
   await table.getByText(`request ${written - 1} done`).waitFor();
   await poll(`exactly ${formatCount(written)} lines`, async () => (await received()) === written);
+
+  const closed = page.waitForEvent("requestfailed", (request) => request.url().includes("/logs/tail"));
+  await setHidden(page, true);
+  await closed;
+  const reopened = page.waitForResponse(/logs\/tail.*resume=/);
+  await setHidden(page, false);
+  await reopened;
 
   await page.mouse.move(box.x + 500, box.y + 104);
   await page.mouse.wheel(0, 200);

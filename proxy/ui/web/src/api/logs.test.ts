@@ -40,6 +40,10 @@ test("names the fields of a line as the parser stages do", () => {
   });
 });
 
+test("finds the fields in a line with free text", () => {
+  assert.equal(summarize("GET /cart status=200").fields.get("status")?.parser, "logfmt");
+});
+
 test("finds the trace ID in metadata, in fields and in text", () => {
   assert.equal(summarize("paid", { trace_id: TRACE_ID }).traceId, TRACE_ID);
   assert.equal(summarize(`{"traceId":"${TRACE_ID.toUpperCase()}"}`).traceId, TRACE_ID);

@@ -77,16 +77,14 @@ function flatten(value: unknown, path: string): [string, string][] {
   return Object.entries(value).flatMap(([key, member]) => flatten(member, path ? `${path}_${key}` : key));
 }
 
-function parseLine(line: string): { parser?: LineParser; pairs: [string, string][] } {
+function parseLine(line: string): { parser?: LineParser; pairs: [string, string][]; hasFreeText?: boolean } {
   if (line.length > MAX_PARSED_LENGTH) return { pairs: [] };
   if (line.startsWith("{")) return { parser: "json", pairs: flatten(parseJson(line), "") };
-  // Text with a few pairs in it is not logfmt. Showing only the pairs would lose the text.
-  if (line.replace(LOGFMT_PAIR, "").trim()) return { pairs: [] };
   const pairs = [...line.matchAll(LOGFMT_PAIR)].map(([, key = "", value = ""]): [string, string] => [
     key,
     String((value.startsWith('"') ? parseJson(value) : undefined) ?? value),
   ]);
-  return { parser: "logfmt", pairs };
+  return { parser: "logfmt", pairs, hasFreeText: line.replace(LOGFMT_PAIR, "").trim() !== "" };
 }
 
 function toLabelName(key: string): string {
@@ -111,7 +109,7 @@ function createSummary(record: LogRecord): LogSummary {
   for (const [source, labels = {}] of sources) {
     for (const [name, value] of Object.entries(labels)) fields.set(name, { name, value, source });
   }
-  const { parser, pairs: allPairs } = parseLine(record.line);
+  const { parser, pairs: allPairs, hasFreeText } = parseLine(record.line);
   const pairs = allPairs.slice(0, MAX_LINE_FIELDS).map(([key, value]) => [toLabelName(key), value] as const);
   for (const [label, value] of pairs) {
     if (fields.get(label)?.value === value) continue;
@@ -119,8 +117,10 @@ function createSummary(record: LogRecord): LogSummary {
     const name = isTaken ? `${label}_extracted` : label;
     if (!fields.has(name)) fields.set(name, { name, value, source: "parsed", parser });
   }
-  const messagePair = MESSAGE_FIELDS.map((field) => pairs.find(([name]) => name === field)).find(Boolean);
-  const rest = pairs
+  // Showing only the pairs of a line with free text would lose that text.
+  const shown = hasFreeText ? [] : pairs;
+  const messagePair = MESSAGE_FIELDS.map((field) => shown.find(([name]) => name === field)).find(Boolean);
+  const rest = shown
     .filter((pair) => pair !== messagePair && !REDUNDANT_FIELD.test(pair[0]))
     .map(([name, value]) => `${name}=${/\s/.test(value) ? `"${value}"` : value}`)
     .join(" ");

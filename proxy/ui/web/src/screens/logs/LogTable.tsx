@@ -36,7 +36,7 @@ function fieldColumn(name: string): TableColumn<LogRecord> {
   }
   if (name === SERVICE_FIELD) {
     const render = (record: LogRecord): ReactElement => <ServiceName name={value(record)} />;
-    return { header: "Service", width: "136px", isOptional: true, render };
+    return { header: "Service", width: "160px", isOptional: true, render };
   }
   return { header: name, width: "minmax(80px, 144px)", render: value };
 }

@@ -1,11 +1,14 @@
 // The logs screen: a LogQL query with its volume, fields and lines.
 
-import { Radio, Scale } from "lucide-react";
+import { CircleAlert, Radio, Scale } from "lucide-react";
 import { type ReactElement, useState } from "react";
+import { ApiError } from "../../api/client";
 import type { LogRecord } from "../../api/logs";
+import { useApi } from "../../api/useApi";
 import { Button, Toggle } from "../../components/Button";
 import { SegmentedControl } from "../../components/inputs";
 import { Screen } from "../../components/Screen";
+import { EmptyState } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
 import { isMetricQuery } from "../../query/filters";
 import { refresh, useRefreshTimeMs } from "../../state/timeRange";
@@ -65,10 +68,21 @@ function LogResults({ query, isLive }: { query: string; isLive: boolean }): Reac
   const [cursor, refreshTimeMs] = [useParam("line"), useRefreshTimeMs()];
   const isComparing = useParam("compare") !== "";
   const [opened, setOpened] = useState<LogRecord>();
+  const syntax = useApi({ path: "/loki/api/v1/format_query", params: { query } });
   function open(record: LogRecord): void {
     setOpened(record);
     // Back closes the panel instead of stepping through every line that it has shown.
     setParams({ line: record.cursor }, { replace: cursor !== "" });
+  }
+  // Otherwise every panel would report the error, some with positions in a query that the user has not written.
+  if (syntax.error instanceof ApiError && syntax.error.status === 400) {
+    return (
+      <div className="panel fill" role="alert">
+        <EmptyState icon={CircleAlert} title="Invalid query">
+          {syntax.error.message}
+        </EmptyState>
+      </div>
+    );
   }
   const viewSwitch = (
     <SegmentedControl

@@ -42,6 +42,10 @@ export function SurroundingLines({ record }: { record: LogRecord }): ReactElemen
   );
 }
 
+function reveal(element: HTMLElement | null): void {
+  element?.scrollIntoView({ block: "nearest" });
+}
+
 function LineContext({ record }: { record: LogRecord }): ReactElement {
   const timeZone = useTimeZone();
   const count = useChoiceParam("context", LINE_COUNTS);
@@ -66,9 +70,10 @@ function LineContext({ record }: { record: LogRecord }): ReactElement {
               </Button>
             )}
           </div>
-          <ol className="logs-context mono" aria-label="Surrounding lines">
+          {/* The key reveals the line again when more lines appear above it. */}
+          <ol key={newerPage?.records.length} className="logs-context mono" aria-label="Surrounding lines">
             {[...(newerPage?.records.toReversed() ?? []), record, ...olderPage.records].map((line) => (
-              <li key={line.cursor} aria-current={line === record}>
+              <li key={line.cursor} ref={line === record ? reveal : undefined} aria-current={line === record}>
                 <span className="secondary">{formatClock(summarizeLog(line).timeMs, timeZone, true)}</span>
                 <LogLevelLabel level={summarizeLog(line).level} />
                 <LogMessage record={line} />

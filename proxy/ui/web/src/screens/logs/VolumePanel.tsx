@@ -17,7 +17,7 @@ import { countByQuery, LEVEL_FIELD } from "./logQueries";
 import { showQuery } from "./viewState";
 
 const MAX_BARS = 120;
-const CHART_HEIGHT = 80;
+const CHART_HEIGHT = 96;
 
 /** Returns one series per level. The most severe comes first, so that its bars start at the axis. */
 function toLevelSeries(data: MatrixData): ChartSeries[] {
@@ -65,17 +65,23 @@ export function VolumePanel({ query }: { query: string }): ReactElement {
       query={volume}
       skeletonHeight={CHART_HEIGHT}
     >
-      {() => (
-        <TimeChart
-          label="Log volume by level"
-          kind="bars"
-          series={series}
-          range={range}
-          stepMs={stepMs}
-          markers={markers}
-          height={CHART_HEIGHT}
-        />
-      )}
+      {() =>
+        series.length === 0 ? (
+          <p className="logs-no-volume secondary" style={{ height: CHART_HEIGHT }}>
+            No lines in this time range
+          </p>
+        ) : (
+          <TimeChart
+            label="Log volume by level"
+            kind="bars"
+            series={series}
+            range={range}
+            stepMs={stepMs}
+            markers={markers}
+            height={CHART_HEIGHT}
+          />
+        )
+      }
     </QueryPanel>
   );
 }

@@ -20,6 +20,11 @@ test("counts a field with all of its parsers, and ignores their errors", () => {
   );
 });
 
+test("counts a field that is named like a keyword", () => {
+  const query = topValuesQuery('{a="b"}', { name: "offset", source: "metadata", parsers: [] }, 1000, 5);
+  assert.match(query, /sum by \(offset_\)/);
+});
+
 test("escapes the labels of a stream", () => {
   const record = { timestamp: "", labels: { a: 'x"}', b: "y" }, line: "", cursor: "" };
   assert.equal(recordStreamQuery(record), '{a="x\\"}", b="y"}');

@@ -67,5 +67,9 @@ export function countByQuery(query: string, label: string, windowMs: number): st
 
 /** Returns a metric query for the `limit` most frequent values of a field. */
 export function topValuesQuery(query: string, field: QueryField, windowMs: number, limit: number): string {
-  return `topk(${limit}, ${countByQuery(addFieldFilter(query, field, "", true), field.name, windowMs)})`;
+  const lines = addFieldFilter(query, field, "", true);
+  // The filter copies a field that is named like a keyword, such as `offset`, to a valid label.
+  const copy = `${field.name}_`;
+  const label = lines.includes(`label_format ${copy}=`) ? copy : field.name;
+  return `topk(${limit}, ${countByQuery(lines, label, windowMs)})`;
 }
