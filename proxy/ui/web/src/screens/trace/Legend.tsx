@@ -4,15 +4,22 @@ import { CircleAlert, Clock } from "lucide-react";
 import { memo, type ReactElement } from "react";
 import { formatCount } from "../../lib/format";
 import { ANALYSIS_LIMIT } from "./analysis";
+import type { Row } from "./rows";
 import { findNetworkGaps } from "./timeline";
 import type { Interval, Span, Trace } from "./trace";
+import { MAX_INDENT_DEPTH } from "./WaterfallRow";
 
 interface LegendProps {
   trace: Trace;
+  rows: readonly Row[];
   criticalPath: ReadonlyMap<Span, Interval[]>;
 }
 
-export const Legend = memo(function Legend({ trace: { spans }, criticalPath }: LegendProps): ReactElement {
+export const Legend = memo(function Legend({
+  trace: { spans },
+  rows,
+  criticalPath,
+}: LegendProps): ReactElement {
   const pathLimit = criticalPath.size < ANALYSIS_LIMIT ? "" : `, top ${formatCount(ANALYSIS_LIMIT)} spans`;
   return (
     <ul className="trace-legend secondary" aria-label="Legend">
@@ -44,6 +51,11 @@ export const Legend = memo(function Legend({ trace: { spans }, criticalPath }: L
         <li>
           <Clock className="text-warning" />
           Clock skew corrected
+        </li>
+      )}
+      {rows.some(({ type, depth }) => type !== "log" && depth > MAX_INDENT_DEPTH) && (
+        <li>
+          <span className="trace-count">↳</span>Depth
         </li>
       )}
     </ul>

@@ -81,7 +81,7 @@ export function TraceView({ id, otlp, spansQuery, analysisQuery }: TraceViewProp
             <>
               <Minimap trace={trace} rows={rows} view={view} selected={tree.selected} />
               <Waterfall revealCount={revealCount} tree={tree} view={view} criticalPath={criticalPath} />
-              <Legend trace={trace} criticalPath={criticalPath} />
+              <Legend trace={trace} rows={rows} criticalPath={criticalPath} />
             </>
           )}
         </QueryPanel>

@@ -15,7 +15,7 @@ import type { RowTree } from "./useRowTree";
 
 export const ROW_HEIGHT = 22;
 /** Deeper rows show their depth as a number instead, so that their names stay readable. */
-const MAX_INDENT_DEPTH = 10;
+export const MAX_INDENT_DEPTH = 10;
 /** Marks that are closer than this part of the view are drawn as one, which bounds their number. */
 const MERGE_RATIO = 1 / 400;
 /** A network gap below this part of the view is too narrow for its pattern. */
@@ -100,7 +100,11 @@ function SpanName({ row, isExpanded }: { row: Row; isExpanded: boolean | undefin
       {row.type === "group" && <span className="trace-count">×{formatCount(row.members.length)}</span>}
       {isFailed && <CircleAlert className="text-error" role="img" aria-label="Failed" />}
       {shiftNs !== 0 && <Clock className="text-warning" role="img" aria-label="Clock corrected" />}
-      <span className="trace-service secondary truncate">{service}</span>
+      <span
+        className={`trace-service secondary ${row.parent?.span.service === service ? "" : "trace-new-service"}`}
+      >
+        <span className="truncate">{service}</span>
+      </span>
     </div>
   );
 }

@@ -4,8 +4,8 @@ import { formatPercent, formatSeconds, pluralize } from "../../lib/format";
 
 /** The length of each list in the analysis. This is the server's maximum. */
 export const ANALYSIS_LIMIT = 1000;
-/** A call gap is a finding if it takes at least this part of the trace. */
-const MIN_GAP_RATIO = 0.1;
+/** A call gap or a repeated operation is a finding if it takes at least this part of the trace. */
+const MIN_FINDING_RATIO = 0.1;
 
 export interface SpanSummary {
   span_id: string;
@@ -118,6 +118,7 @@ function findSlowestSpan({ critical_path, own_time, duration_ns }: TraceAnalysis
 
 function findSlowParts(analysis: TraceAnalysis): Finding[] {
   const findings: Finding[] = [];
+  const minNs = MIN_FINDING_RATIO * analysis.duration_ns;
   const slowest = findSlowestSpan(analysis);
   if (slowest) {
     const detail = describeShare(slowest.own_ns, analysis);
@@ -128,12 +129,12 @@ function findSlowParts(analysis: TraceAnalysis): Finding[] {
   const step = analysis.critical_path.steps.find(
     ({ service, name }) => service === operation?.service && name === operation?.name,
   );
-  if (operation && step && operation.spans > 2 && operation.self_ns > (slowest?.own_ns ?? 0)) {
+  if (operation && step && operation.spans > 2 && operation.self_ns > Math.max(minNs, slowest?.own_ns ?? 0)) {
     const detail = `${pluralize(operation.spans, "call")} in ${describeShare(operation.self_ns, analysis)}`;
     findings.push({ title: "Repeated operation", tone: "neutral", span: step, detail });
   }
   const [gap] = analysis.call_gaps;
-  if (gap && gap.total_ns > MIN_GAP_RATIO * analysis.duration_ns) {
+  if (gap && gap.total_ns > minNs) {
     findings.push({
       title: gap.kind === "message" ? "Time in a queue" : "Network gap",
       tone: "neutral",
