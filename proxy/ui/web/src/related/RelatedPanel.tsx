@@ -15,6 +15,7 @@ import { SidePanel } from "../components/SidePanel";
 import { EmptyState } from "../components/status";
 import { pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
+import { changeKey } from "../screens/services/ChangeSummary";
 import { investigateAlertHref, investigateServiceHref, serviceHref } from "../state/links";
 import { useTimeZone } from "../state/timeRange";
 import { type Params, setParams, toSearchParams, useParam } from "../state/url";
@@ -113,7 +114,7 @@ function Report({ report }: { report: CorrelateReport }): ReactElement {
       {changes.length > 0 && (
         <Section title="Changes on the call path">
           {changes.map((change) => (
-            <ChangeRow key={JSON.stringify(change)} change={change} />
+            <ChangeRow key={changeKey(change)} change={change} />
           ))}
         </Section>
       )}

@@ -14,7 +14,7 @@ import { EnvironmentChoice } from "../../related/EnvironmentChoice";
 import { parseEnvironmentChoices } from "../../related/report";
 import { serviceHref } from "../../state/links";
 import { refresh, useTimeRange, useTimeZone } from "../../state/timeRange";
-import { screenHref, setParams, useChoiceParam } from "../../state/url";
+import { currentHref, screenHref, setParams, useChoiceParam, useParam } from "../../state/url";
 import {
   type Cause,
   type CausesReport,
@@ -44,6 +44,7 @@ export function CausesPanel({ analysis, onsetMs }: { analysis: Analysis; onsetMs
   return (
     <QueryPanel
       title={TITLE}
+      className="investigate-causes"
       note={report && `${describe(report.window)}, compared with ${describe(report.baseline)}`}
       actions={<PeriodControls />}
       query={causes}
@@ -133,6 +134,9 @@ function PeriodControls(): ReactElement {
 function CauseItem(props: { cause: Cause; rank: number; timeMs: number; markerMs: number }): ReactElement {
   const { cause, rank, timeMs, markerMs } = props;
   const { owner, runbook } = useOwner(cause, timeMs);
+  const showsAll = useParam("evidence") === "all" || rank === 1;
+  const allEvidence = observedEvidence(cause);
+  const shown = showsAll ? allEvidence : allEvidence.slice(0, 1);
   return (
     <li className="investigate-cause">
       <div className="row wrap">
@@ -146,6 +150,14 @@ function CauseItem(props: { cause: Cause; rank: number; timeMs: number; markerMs
         >
           Score {formatNumber(cause.score)}
         </span>
+        {rank > 1 && allEvidence.length > 1 && (
+          <Link
+            className="investigate-more"
+            href={() => currentHref({ evidence: showsAll ? undefined : "all" })}
+          >
+            {showsAll ? "Less evidence" : "More evidence"}
+          </Link>
+        )}
         <span className="fill" />
         <span className="row secondary">
           {owner && <span className="truncate">Owner: {owner}</span>}
@@ -153,7 +165,7 @@ function CauseItem(props: { cause: Cause; rank: number; timeMs: number; markerMs
         </span>
       </div>
       <ul>
-        {observedEvidence(cause).map((evidence) => (
+        {shown.map((evidence) => (
           <EvidenceRow
             key={evidence.kind}
             evidence={evidence}

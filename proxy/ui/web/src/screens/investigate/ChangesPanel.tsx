@@ -9,6 +9,7 @@ import { formatCount } from "../../lib/format";
 import { formatClock } from "../../lib/time";
 import { serviceHref } from "../../state/links";
 import { useTimeZone } from "../../state/timeRange";
+import { changeKey } from "../services/ChangeSummary";
 import { isDeployment, useVerdict, VerdictBadge } from "../services/verdict";
 import { capitalize, describeChange } from "./analysis";
 import type { Analysis } from "./useAnalysis";
@@ -22,11 +23,7 @@ export function ChangesPanel({ analysis: { changes, topCause } }: { analysis: An
       {changes.length === 0 && <EmptyState title="No changes in the preceding hour" />}
       <ul className="investigate-changes">
         {changes.slice(0, MAX_CHANGES).map((change) => (
-          <ChangeItem
-            key={JSON.stringify([change.service, change.kind, change.time])}
-            change={change}
-            isSuspected={change === topCause?.change}
-          />
+          <ChangeItem key={changeKey(change)} change={change} isSuspected={change === topCause?.change} />
         ))}
       </ul>
     </Panel>

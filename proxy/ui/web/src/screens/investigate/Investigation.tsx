@@ -66,11 +66,6 @@ export function Investigation({ labels, selected }: InvestigationProps): ReactEl
         <div className="stack">
           <SymptomPanels charts={charts} alert={alert} analysis={analysis} />
           <CausesPanel analysis={analysis} onsetMs={alert?.episode?.onsetMs} />
-          {alert && (
-            <Panel title="Annotations and labels">
-              <PropertyList properties={Object.entries({ ...alert.active?.annotations, ...alert.labels })} />
-            </Panel>
-          )}
         </div>
         <div className="stack">
           {service && <ChangesPanel analysis={analysis} />}
@@ -78,6 +73,11 @@ export function Investigation({ labels, selected }: InvestigationProps): ReactEl
           {topCause && <ExamplesPanel cause={topCause} period={period} />}
         </div>
       </div>
+      {alert && (
+        <Panel title="Annotations and labels">
+          <PropertyList properties={Object.entries({ ...alert.active?.annotations, ...alert.labels })} />
+        </Panel>
+      )}
     </Screen>
   );
 }
