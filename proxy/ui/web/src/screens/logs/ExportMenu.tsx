@@ -50,7 +50,10 @@ async function download(
   const rows = data.records.reverse().map((record) => `${format.formatRecord(record)}\n`);
   downloadFile(`logs.${format.extension}`, new Blob([format.header ?? "", ...rows]));
   if (!data.isComplete) warnings.push("Older lines are omitted. Use the export API to get all lines.");
-  const text = [`Exported ${pluralize(count, "line")}, oldest first.`, ...warnings].join("\n");
+  const text = [
+    `Exported ${data.isComplete ? "" : "the newest "}${pluralize(count, "line")}.`,
+    ...warnings,
+  ].join("\n");
   report({ tone: warnings.length > 0 ? "warning" : "ok", text });
 }
 

@@ -26,6 +26,8 @@ import { showQuery } from "./viewState";
 
 /** Laying out more text would block the page. */
 const MAX_SHOWN_LENGTH = 50_000;
+/** Longer metadata, such as a stack trace, identifies no resource and does not fit into a URL. */
+const MAX_RELATED_LENGTH = 128;
 const PERMALINK_MARGIN_MS = 60_000;
 const TABS = [
   { value: "details", label: "Details" },
@@ -77,7 +79,11 @@ export function LinePanel({ query, cursor, opened }: LinePanelProps): ReactEleme
 function LineActions({ record }: { record: LogRecord }): ReactElement {
   const [tenant, range] = [useTenant(), useTimeRange()];
   const { timeMs, traceId, spanId } = summarizeLog(record);
-  const log = { ...record.labels, ...(traceId && { trace_id: traceId, ...(spanId && { span_id: spanId }) }) };
+  const metadata = Object.entries(record.metadata ?? {}).filter(
+    ([, value]) => value.length <= MAX_RELATED_LENGTH,
+  );
+  const ids = traceId && { trace_id: traceId, ...(spanId && { span_id: spanId }) };
+  const log = { ...Object.fromEntries(metadata), ...record.labels, ...ids };
   function permalink(): string {
     // A line of the live tail is newer than the selected range.
     const isInRange = timeMs >= range.startMs && timeMs < range.endMs;
