@@ -25,14 +25,14 @@ async function findFaultyVersion(page: Page): Promise<void> {
 
   await page.getByRole("button", { name: "Include span.payment.card_type=amex" }).click();
   const query = '{ resource.service.name = "payment" && span.payment.card_type = "amex" }';
-  await page.getByLabel("TraceQL query").getByText(query).waitFor();
+  assert.equal(param(page, "q"), query);
   await settle(page);
   await page.getByRole("table", { name: "Traces" }).getByRole("link").first().click();
   assert.match(page.url(), /\/ui\/trace\?id=[0-9a-f]{32}&span=[0-9a-f]{16}$/);
 
   const traceId = param(page, "id") ?? "";
   await page.goBack();
-  await page.getByLabel("TraceQL query").fill(traceId);
+  await page.getByLabel("TraceQL query", { exact: true }).fill(traceId);
   await page.keyboard.press("Enter");
   await page.waitForURL(`**/ui/trace?id=${traceId}`);
 }
@@ -47,7 +47,7 @@ async function dragBoxAndGoBack(page: Page): Promise<void> {
   await page.mouse.move(bounds.x + bounds.width * 0.9, bounds.y + bounds.height * 0.6, { steps: 4 });
   await page.mouse.up();
   const compare = page.getByRole("complementary", { name: "Compare" });
-  await compare.getByText(/duration > .* && duration <= /).waitFor();
+  await compare.getByText(/duration > .*duration <= /).waitFor();
   await settle(page);
 
   const [startMs = 0, endMs = 0] = param(page, "box")?.split("_").map(Number) ?? [];

@@ -33,7 +33,7 @@ function traceColumns(timeZone: string, maxSeconds: number): TableColumn<TraceRo
     },
     {
       header: "Root span",
-      width: "minmax(140px, 3fr)",
+      width: "minmax(200px, 3fr)",
       render: (row) => (
         <span className="row traces-span">
           <ServiceName name={row.service} />
@@ -46,7 +46,7 @@ function traceColumns(timeZone: string, maxSeconds: number): TableColumn<TraceRo
     },
     {
       header: "Duration",
-      width: "minmax(96px, 1.5fr)",
+      width: "minmax(112px, 1.75fr)",
       isNumeric: true,
       render: ({ seconds }) => (
         <span className="traces-duration">
@@ -80,7 +80,7 @@ function traceColumns(timeZone: string, maxSeconds: number): TableColumn<TraceRo
     },
     {
       header: "Services",
-      width: "minmax(80px, 2.5fr)",
+      width: "minmax(80px, 2fr)",
       isOptional: true,
       render: ({ services }) => (
         <span className="row" title={services.join(", ")}>
@@ -95,7 +95,7 @@ function traceColumns(timeZone: string, maxSeconds: number): TableColumn<TraceRo
 
 const MATCH_COLUMN: TableColumn<TraceRow> = {
   header: "Matched span",
-  width: "minmax(140px, 4.5fr)",
+  width: "minmax(280px, 5fr)",
   isOptional: true,
   render: ({ match, matchCount }) =>
     match ? (

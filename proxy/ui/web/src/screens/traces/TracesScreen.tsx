@@ -3,6 +3,7 @@
 import { type ReactElement, useEffect } from "react";
 import { Screen } from "../../components/Screen";
 import { QueryEditor } from "../../editor/QueryEditor";
+import { parseTraceId } from "../../palette/search";
 import { isMetricQuery } from "../../query/filters";
 import { traceHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
@@ -19,10 +20,10 @@ function setQuery(query: string): void {
 export default function TracesScreen(): ReactElement {
   const environment = useEnvironment();
   const query = useParam("q").trim() || defaultQuery(environment);
-  const isTraceId = /^[0-9a-f]{16,32}$/i.test(query);
+  const traceId = parseTraceId(query);
   useEffect(() => {
-    if (isTraceId) openHref(traceHref(query), { replace: true });
-  }, [isTraceId, query]);
+    if (traceId) openHref(traceHref(traceId), { replace: true });
+  }, [traceId]);
   return (
     <Screen title="Traces">
       <QueryEditor
@@ -35,7 +36,7 @@ export default function TracesScreen(): ReactElement {
       {isMetricQuery("traceql", query) ? (
         <SeriesPanel language="traceql" query={query} />
       ) : (
-        !isTraceId && <TraceSearch query={query} onChange={setQuery} />
+        !traceId && <TraceSearch query={query} onChange={setQuery} />
       )}
     </Screen>
   );
