@@ -2,6 +2,7 @@
 
 import { after } from "node:test";
 import { investigateWalks } from "./demo/investigate";
+import { metricWalks } from "./demo/metrics";
 import { serviceWalks } from "./demo/services";
 import { traceSearchWalks } from "./demo/traces";
 import { closeBrowser } from "./support/browser";
@@ -12,6 +13,7 @@ const WALKS: readonly ((server: TestServer) => void)[] = [
   serviceWalks,
   investigateWalks,
   traceSearchWalks,
+  metricWalks,
 ];
 
 const server = await startDemo();

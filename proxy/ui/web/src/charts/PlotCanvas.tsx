@@ -7,10 +7,10 @@ import { resolveColor } from "../lib/colors";
 import type { ElementSize } from "../lib/useElementSize";
 import { useTheme } from "../state/theme";
 import { useTimeZone } from "../state/timeRange";
-import { type AxisTick, timeTicks, type ValueAxis } from "./axes";
+import { type AxisTick, CHARACTER_WIDTH, timeFraction, timeTicks, type ValueAxis } from "./axes";
 import { columnTime, type GridValues, type TimeGrid } from "./grid";
 
-const TIME_TICK_SPACING = 80;
+const TIME_TICK_SPACING = 68;
 
 /** The distances from the edges of the canvas to the plot area, in pixels. */
 export type PlotInsets = Record<"top" | "right" | "bottom" | "left", number>;
@@ -59,8 +59,12 @@ function drawCells(plot: uPlot, { grid, drawCells }: PlotDrawing): void {
 
 function plotOptions(drawing: PlotDrawing, insets: PlotInsets, timeZone: string): Partial<uPlot.Options> {
   const { grid, axis, lines = [], bands = [] } = drawing;
-  const getTimeTicks = ({ width }: uPlot): AxisTick[] =>
-    timeTicks(grid, (width - insets.left) / TIME_TICK_SPACING, timeZone);
+  function getTimeTicks(plot: uPlot): AxisTick[] {
+    const width = plot.width - insets.left - insets.right;
+    const fitsCanvas = ({ value, label }: AxisTick): boolean =>
+      (label.length * CHARACTER_WIDTH) / 2 <= (1 - timeFraction(grid, value)) * width + insets.right;
+    return timeTicks(grid, width / TIME_TICK_SPACING, timeZone).filter(fitsCanvas);
+  }
   return {
     padding: [insets.top, insets.right, 0, 0],
     // React renders the cursor, the selection and the legend.

@@ -3,7 +3,7 @@
 import type uPlot from "uplot";
 import { resolveColor } from "../lib/colors";
 import { formatNumber } from "../lib/format";
-import { valueAxis } from "./axes";
+import { clamp, valueAxis } from "./axes";
 import { alignPoints, createGrid, type GridValues, isolatedColumns, stackValues, valueExtent } from "./grid";
 import type { PlotDrawing } from "./PlotCanvas";
 import type { ChartSeries, TimeChartProps } from "./TimeChart";
@@ -58,7 +58,7 @@ export function drawSeries(props: Omit<TimeChartProps, "label"> & { height: numb
   const axis = valueAxis(
     grid.isBinned ? Math.min(0, low) : Math.min(low, Math.max(0, lowestDot)),
     Math.max(high, Math.min(highestDot, DOT_HEADROOM * high)),
-    Math.max(3, Math.floor((height - 20) / VALUE_TICK_SPACING)),
+    clamp(Math.floor((height - 20) / VALUE_TICK_SPACING), 3, 8),
     formatValue,
   );
   const drawing = { grid, axis, values, tops, bandEdges };

@@ -17,7 +17,7 @@ interface LegendCaptionProps {
 }
 
 function describeLegend({ series: { legend }, isGraph, isolated }: LegendCaptionProps): ReactNode {
-  if (isGraph && isolated)
+  if (isolated)
     return (
       <>
         Only <code title={isolated.key}>{describeLabels(isolated.labels)}</code>
@@ -37,7 +37,7 @@ function describeLegend({ series: { legend }, isGraph, isolated }: LegendCaption
 }
 
 export function LegendCaption(props: LegendCaptionProps): ReactElement {
-  const { series, index, overlays, isGraph, isolated } = props;
+  const { series, index, overlays, isolated } = props;
   const isLoading = overlays.queries.some((query) => query.isLoading);
   const nextLimit = SERIES_LIMITS.find((limit) => Number(limit) > series.source.limit);
   return (
@@ -46,7 +46,7 @@ export function LegendCaption(props: LegendCaptionProps): ReactElement {
       <span role="status" aria-busy={isLoading}>
         {isLoading ? "Loading…" : overlays.hint}
       </span>
-      {isGraph && isolated && (
+      {isolated && (
         <Button variant="quiet" onPress={() => setOption("series", index, undefined)}>
           Show all series
         </Button>

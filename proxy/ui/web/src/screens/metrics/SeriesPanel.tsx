@@ -19,7 +19,7 @@ import { findService, type LegendRow } from "./legend";
 import { panelParam, setOption } from "./panelParams";
 import { findHistogram, findSelectors } from "./promql";
 import { inferUnit, unitFormatter } from "./units";
-import { isObservationQuery, useOverlays } from "./useOverlays";
+import { type GraphOverlays, isObservationQuery, useOverlays } from "./useOverlays";
 import { type LoadedSeries, SERIES_LIMITS, type SeriesSource, useSeries } from "./useSeries";
 import "./metrics.css";
 
@@ -91,79 +91,82 @@ interface ValuesPanelProps {
 }
 
 /** The graph and the table, which show the same response. */
-function ValuesPanel({
-  title,
-  series,
-  index,
-  isCompact,
-  isGraph,
-  actions,
-  viewControl,
-}: ValuesPanelProps): ReactElement {
+function ValuesPanel({ title, actions, viewControl, ...props }: ValuesPanelProps): ReactElement {
+  const { series, index, isCompact, isGraph } = props;
   const { source, result, legend } = series;
-  const { language, query, range, stepMs } = source;
-  const sizes = SIZES[isCompact ? "compact" : "full"];
-  const formatValue = unitFormatter(inferUnit(language, query));
   const isolatedKey = useParam(panelParam("series", index));
-  const isolated = legend.rows.find(({ key }) => key === isolatedKey);
+  const isolated = isGraph ? legend.rows.find(({ key }) => key === isolatedKey) : undefined;
   const shown = useMemo(() => (isolated ? [isolated] : legend.rows), [isolated, legend]);
-  const [options, toggles] = useOverlayToggles(query, index, isGraph && language === "promql");
+  const [options, toggles] = useOverlayToggles(source.query, index, isGraph && source.language === "promql");
   const overlays = useOverlays(source, shown, options);
-  const [graphRef, graphSize] = useElementSize();
-  const markers = useChangeMarkers(range);
-  const toggleIsolated = (row: LegendRow): void =>
-    setOption("series", index, row === isolated ? undefined : row.key);
-  const content = (
-    <>
-      {isGraph && (
-        <div ref={graphRef} className="metrics-graph" style={{ flexBasis: sizes.chart }}>
-          <TimeChart
-            label="Graph"
-            series={shown}
-            height={graphSize.height || sizes.chart}
-            onPointAction={(row, timeMs) => openRelatedData(source, shown[row], timeMs)}
-            {...{ range, stepMs, formatValue, markers, dots: overlays.dots, band: overlays.band }}
-          />
-        </div>
-      )}
-      <LegendCaption
-        series={series}
-        index={index}
-        overlays={overlays}
-        isGraph={isGraph}
-        isolated={isolated}
-      />
-      <LegendTable
-        {...{ legend, formatValue }}
-        sortParam={panelParam("series_sort", index)}
-        hasLabelColumns={!isGraph}
-        maxHeight={isGraph ? sizes.legend : sizes.table}
-        isolated={isGraph ? isolated : undefined}
-        onRowAction={isGraph ? toggleIsolated : (row) => openRelatedData(source, row, row.points.at(-1)?.[0])}
-      />
-    </>
-  );
+  const hasValues = legend.rows.some(({ points }) => points.length > 0);
   return (
     <QueryPanel
       title={title}
-      note={legend.rows.length > 0 && series.summary}
+      note={hasValues && series.summary}
       className={isCompact || result.error ? "" : "fill metrics-panel"}
       isFlush
       query={result}
       supportingQueries={overlays.queries}
-      skeletonHeight={sizes.chart}
+      skeletonHeight={SIZES[isCompact ? "compact" : "full"].chart}
       actions={
         <>
-          {legend.rows.length > 0 && actions}
-          {legend.rows.length > 0 && toggles}
+          {hasValues && actions}
+          {hasValues && toggles}
           {viewControl}
         </>
       }
     >
       {(data) =>
-        legend.rows.length === 0 || hasOnlyHistograms(data) ? <NoValues data={data} index={index} /> : content
+        hasValues ? (
+          <Values {...props} {...{ isolated, shown, overlays }} />
+        ) : (
+          <NoValues data={data} index={index} />
+        )
       }
     </QueryPanel>
+  );
+}
+
+interface ValuesProps extends Omit<ValuesPanelProps, "title" | "actions" | "viewControl"> {
+  isolated: LegendRow | undefined;
+  shown: readonly LegendRow[];
+  overlays: GraphOverlays;
+}
+
+function Values({ series, index, isCompact, isGraph, isolated, shown, overlays }: ValuesProps): ReactElement {
+  const { source, legend } = series;
+  const { language, query, range, stepMs } = source;
+  const sizes = SIZES[isCompact ? "compact" : "full"];
+  const formatValue = unitFormatter(inferUnit(language, query));
+  const [graphRef, graphSize] = useElementSize();
+  const markers = useChangeMarkers(range);
+  const toggleIsolated = (row: LegendRow): void =>
+    setOption("series", index, row === isolated ? undefined : row.key);
+  return (
+    <>
+      {isGraph && (
+        <div ref={graphRef} className="metrics-graph" style={{ flexBasis: sizes.chart }}>
+          {graphSize.height > 0 && (
+            <TimeChart
+              label="Graph"
+              series={shown}
+              height={graphSize.height}
+              onPointAction={(row, timeMs) => openRelatedData(source, shown[row], timeMs)}
+              {...{ range, stepMs, formatValue, markers, dots: overlays.dots, band: overlays.band }}
+            />
+          )}
+        </div>
+      )}
+      <LegendCaption {...{ series, index, overlays, isGraph, isolated }} />
+      <LegendTable
+        {...{ legend, formatValue, isolated }}
+        sortParam={panelParam("series_sort", index)}
+        hasLabelColumns={!isGraph}
+        maxHeight={isGraph ? sizes.legend : sizes.table}
+        onRowAction={isGraph ? toggleIsolated : (row) => openRelatedData(source, row, row.points.at(-1)?.[0])}
+      />
+    </>
   );
 }
 
