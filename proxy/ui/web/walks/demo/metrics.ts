@@ -27,7 +27,7 @@ export function metricWalks(server: TestServer): void {
         await page.getByRole("main").getByRole("link", { name: "Logs", exact: true }).click();
         await page
           .getByRole("table", { name: "Log lines" })
-          .getByRole("row", { name: /payment/ })
+          .getByRole("row", { name: /failed/ })
           .first()
           .waitFor();
         const traceId = new URL(traceUrl).searchParams.get("id");

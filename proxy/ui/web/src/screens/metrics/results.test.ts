@@ -30,10 +30,14 @@ test("the legend omits shared labels and ignores NaN", () => {
 });
 
 test("services keep their colors, unless two would share one", () => {
-  assert.equal(serviceColor("ads"), serviceColor("cart"));
-  const [ads, cart] = buildLegend([series({ service: "ads" }), series({ service: "cart" })], "").rows;
-  assert.equal(ads?.color, serviceColor("ads"));
-  assert.notEqual(cart?.color, ads?.color);
+  const names = [..."abcdefghi"];
+  const pairs = names.flatMap((first, index) => names.slice(index + 1).map((second) => [first, second]));
+  // Nine names have eight colors, so at least one pair collides.
+  for (const [first = "", second = ""] of pairs) {
+    const [a, b] = buildLegend([series({ service: first }), series({ service: second })], "").rows;
+    assert.equal(a?.color, serviceColor(first));
+    assert.notEqual(b?.color, a?.color);
+  }
 });
 
 test("cumulative buckets become counts in numeric order", () => {
