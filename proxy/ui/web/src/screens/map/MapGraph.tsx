@@ -32,7 +32,7 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
   const [layout, setLayout] = useState(() => layOut(map));
   if (map.services.some((node) => !layout.nodes.has(serviceKey(node)))) setLayout(layOut(map));
   const [hovered, setHovered] = useState("");
-  const active = hovered || selected;
+  const active = selected || hovered;
   const routes = routeEdges(map.edges, layout);
   function edgeClass(edge: MapEdge): string {
     const isDimmed = layout.nodes.has(active) && ![edge.client, edge.server].map(serviceKey).includes(active);
@@ -45,7 +45,7 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
   // The Tab key follows the reading order.
   placed.sort((a, b) => a.center.x - b.center.x || a.center.y - b.center.y);
   return (
-    <PanZoom size={layout}>
+    <PanZoom size={layout} selected={layout.nodes.get(selected)}>
       <svg className="map-edges" width={layout.width} height={layout.height} aria-hidden>
         {["map-arrow", "map-arrow-failing"].map((id) => (
           <marker

@@ -12,15 +12,31 @@ import {
 } from "react";
 import { IconButton } from "../../components/Button";
 import { type ElementSize, useElementSize } from "../../lib/useElementSize";
-import { fitViewport, panViewport, revealInViewport, type Viewport, zoomViewport } from "./viewport";
+import type { Point } from "./graph";
+import {
+  avoidSidePanel,
+  fitViewport,
+  panViewport,
+  revealInViewport,
+  type Viewport,
+  zoomViewport,
+} from "./viewport";
 
 const ZOOM_STEP = 1.25;
 const PAN_STEP = 64;
 
-export function PanZoom({ size, children }: { size: ElementSize; children: ReactNode }): ReactElement {
+interface PanZoomProps {
+  size: ElementSize;
+  /** The point that the side panel describes. */
+  selected: Point | undefined;
+  children: ReactNode;
+}
+
+export function PanZoom({ size, selected, children }: PanZoomProps): ReactElement {
   const [frameRef, frame] = useElementSize();
   const [customView, setCustomView] = useState<Viewport>();
-  const fitted = fitViewport(size, frame);
+  const centered = fitViewport(size, frame);
+  const fitted = selected ? avoidSidePanel(centered, selected.x, frame) : centered;
   const view = customView ?? fitted;
   const update = (change: (old: Viewport) => Viewport): void => setCustomView((old) => change(old ?? fitted));
   const pan = (dx: number, dy: number): void => update((old) => panViewport(old, dx, dy));
@@ -53,10 +69,13 @@ export function PanZoom({ size, children }: { size: ElementSize; children: React
     zoom(Math.exp(-deltaY / 500), { x: clientX - left, y: clientY - top });
   }
   function onFocus({ target, currentTarget }: FocusEvent): void {
-    if (!customView || !target.matches(".map-content :focus-visible")) return;
-    setCustomView(
-      revealInViewport(view, target.getBoundingClientRect(), currentTarget.getBoundingClientRect()),
+    if (!target.matches(".map-content :focus-visible")) return;
+    const next = revealInViewport(
+      view,
+      target.getBoundingClientRect(),
+      currentTarget.getBoundingClientRect(),
     );
+    if (Math.abs(next.x - view.x) + Math.abs(next.y - view.y) > 1) setCustomView(next);
   }
 
   const transform = `translate(${view.x}px, ${view.y}px) scale(${view.scale})`;

@@ -67,9 +67,13 @@ export function layOut({ services, edges }: ServiceMap): MapLayout {
     const points: Point[] = graph.edge(edge).points.slice(1, -1);
     return [edge.name, points.filter((_, index) => index % 2 === 1)] as const;
   });
-  const { width, height } = graph.graph();
-  const nodes = new Map(keys.map((key) => [key, graph.node(key)]));
-  return { width, height, nodes, crossings: new Map(crossings) };
+  const nodes = new Map<string, Point>(keys.map((key) => [key, graph.node(key)]));
+  // Dagre's own height leaves out the edges that pass above or below all nodes.
+  const points = [...nodes.values(), ...crossings.flatMap(([, route]) => route)];
+  const top = Math.min(...points.map(({ y }) => y)) - NODE_SIZE.height / 2;
+  for (const point of points) point.y -= top;
+  const height = Math.max(...points.map(({ y }) => y)) + NODE_SIZE.height / 2;
+  return { width: graph.graph().width, height, nodes, crossings: new Map(crossings) };
 }
 
 export interface EdgeRoute {

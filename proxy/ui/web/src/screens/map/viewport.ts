@@ -20,6 +20,11 @@ export function fitViewport(content: ElementSize, frame: ElementSize): Viewport 
   };
 }
 
+/** Pans so that the side panel, at its initial width, does not cover the map point with the coordinate `x`. */
+export function avoidSidePanel(view: Viewport, x: number, frame: ElementSize): Viewport {
+  return panViewport(view, Math.min(0, frame.width * 0.45 - (view.x + x * view.scale)), 0);
+}
+
 export function panViewport({ x, y, scale }: Viewport, dx: number, dy: number): Viewport {
   return { x: x + dx, y: y + dy, scale };
 }

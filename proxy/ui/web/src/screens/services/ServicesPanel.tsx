@@ -15,7 +15,7 @@ import { chooseStepMs, type TimeRange } from "../../lib/time";
 import { serviceHref } from "../../state/links";
 import { useTimeRange } from "../../state/timeRange";
 import { openHref } from "../../state/url";
-import { type RankedService, rankServices } from "./health";
+import { hasNotableErrors, type RankedService, rankServices } from "./health";
 import { ERRORS, MEASURES, type Measure, MeasureValue, measureColumn } from "./measures";
 import { formatScope, ServiceLink } from "./ServiceLink";
 import {
@@ -68,10 +68,10 @@ function useServiceTrends(services: readonly CatalogService[]): ServiceTrends {
   };
 }
 
-function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<CatalogService> {
-  function render(service: CatalogService): ReactElement {
+function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<RankedService> {
+  function render(service: RankedService): ReactElement {
     const points = trends.find(service)[measure.series];
-    const isClean = measure === ERRORS && !service.errors;
+    const isQuiet = measure === ERRORS && !service.status && !hasNotableErrors(service);
     return (
       <div className="service-trend">
         <MeasureValue measure={measure} stats={service} />
@@ -79,7 +79,7 @@ function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<Catal
           points={points}
           range={trends.range}
           stepMs={trends.stepMs}
-          color={isClean ? "--neutral-fill" : measure.color}
+          color={isQuiet ? "--neutral-fill" : measure.color}
           minPeak={measure.minPeak}
         />
       </div>
@@ -173,7 +173,7 @@ export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanel
   const trends = useServiceTrends(traced.slice(0, MAX_SPARKLINE_SERVICES));
   const note = [
     `${text ? `${formatCount(rows.length)} of ` : ""}${pluralize(sorted.length, "service")}`,
-    traced.length > 0 && "totals for the time range",
+    traced.length > 0 && "worst first",
     traced.length > MAX_SPARKLINE_SERVICES && `sparklines for the worst ${MAX_SPARKLINE_SERVICES}`,
   ];
   return (
