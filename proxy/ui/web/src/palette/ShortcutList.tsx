@@ -23,6 +23,7 @@ const SHORTCUTS: Record<string, Record<string, string>> = {
     "Move through rows": "↑ ↓",
     "Open the row": "Enter",
     "Collapse or expand a span": "← →",
+    "Search the spans of a trace": "/",
   },
 };
 
