@@ -55,7 +55,7 @@ interface DataTableProps<Row> {
 }
 
 /** Sorts by the column whose header is `sort`, in descending order if the header has the prefix `-`. */
-function sortRows<Row>(
+export function sortRows<Row>(
   rows: readonly Row[],
   columns: readonly TableColumn<Row>[],
   sort: string,

@@ -16,7 +16,7 @@ import { useIdentity, useTenant } from "../../state/session";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { AlertTable } from "./AlertTable";
 import { filterRows, STATE_FILTERS, toAlertRows, toRuleRows } from "./filter";
-import { RuleDetails, RuleTable } from "./RuleTable";
+import { RuleDetails, RuleTable, useSortedRules } from "./RuleTable";
 import "./AlertsScreen.css";
 
 const RULES_REQUEST = { path: "/api/v1/rules", params: { exclude_alerts: "true", language: "true" } };
@@ -45,7 +45,7 @@ export default function AlertsScreen(): ReactElement {
   const [alertsQuery, rulesQuery] = [useApi<AlertsData>(ALERTS_REQUEST), useApi<RulesData>(RULES_REQUEST)];
   const [alertList, groups] = [alertsQuery.response?.data.alerts, rulesQuery.response?.data.groups];
   const allAlerts = useMemo(() => toAlertRows(alertList ?? []), [alertList]);
-  const allRules = useMemo(() => toRuleRows(groups ?? []), [groups]);
+  const allRules = useSortedRules(useMemo(() => toRuleRows(groups ?? []), [groups]));
   const alerts = useMemo(() => filterRows(allAlerts, text, state), [allAlerts, text, state]);
   const rules = useMemo(() => filterRows(allRules, text, state), [allRules, text, state]);
   const selectedRule = allRules.find(({ key }) => key === ruleKey);

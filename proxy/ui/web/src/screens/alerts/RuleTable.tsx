@@ -1,9 +1,9 @@
 // The table of rules, and the details of the selected rule.
 
 import { CircleAlert } from "lucide-react";
-import type { ReactElement } from "react";
+import { type ReactElement, useMemo } from "react";
 import { LANGUAGE_SCREENS } from "../../api/series";
-import { DataTable, type TableColumn } from "../../components/DataTable";
+import { DataTable, sortRows, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { PropertyList } from "../../components/PropertyList";
 import { SidePanel } from "../../components/SidePanel";
@@ -15,6 +15,7 @@ import { AlertBadge } from "./AlertBadge";
 import type { RuleRow } from "./filter";
 
 const MAX_CELL_LENGTH = 300;
+const SORT_PARAM = "ruleSort";
 
 function expressionHref({ language = "promql", query }: RuleRow): string {
   return screenHref(LANGUAGE_SCREENS[language], { q: query });
@@ -85,6 +86,12 @@ const COLUMNS: readonly TableColumn<RuleRow>[] = [
   },
 ];
 
+/** Sorts the rules before they are filtered. The table then sorts in linear time after each keystroke. */
+export function useSortedRules(rules: readonly RuleRow[]): readonly RuleRow[] {
+  const sort = useParam(SORT_PARAM);
+  return useMemo(() => sortRows(rules, COLUMNS, sort), [rules, sort]);
+}
+
 export function RuleTable({ rules }: { rules: readonly RuleRow[] }): ReactElement {
   const selectedKey = useParam("rule");
   return (
@@ -93,7 +100,7 @@ export function RuleTable({ rules }: { rules: readonly RuleRow[] }): ReactElemen
       columns={COLUMNS}
       rows={rules}
       rowKey={({ key }) => key}
-      sortParam="ruleSort"
+      sortParam={SORT_PARAM}
       isRowSelected={({ key }) => key === selectedKey}
       onRowAction={({ key }) => setParams({ rule: key, related: undefined })}
     />

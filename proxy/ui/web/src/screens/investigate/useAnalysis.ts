@@ -24,7 +24,7 @@ export interface Analysis {
   period: TimeRange;
   /** The service with the symptom. */
   service?: ServiceId;
-  /** The changes on the service's call path, the suspected one first. */
+  /** The changes on the service's call path, the suspected one first, and then the newest. */
   changes: ServiceChange[];
   topCause?: Cause;
   /** Whether `impact` counts failed requests, rather than all requests that reach the service. */
@@ -108,6 +108,7 @@ export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId
   const others = (report?.changes ?? []).filter(
     ({ service, time }) => service !== suspect?.service || time !== suspect.time,
   );
+  others.sort((a, b) => b.time - a.time);
   const changes = suspect ? [suspect, ...others] : others;
   return { period, service, changes, topCause, countsFailures, scope, causes, impact };
 }
