@@ -44,6 +44,8 @@ export function Investigation({ labels, selected }: InvestigationProps): ReactEl
   const facts = useFacts(alert, analysis, charts);
   const title = labels ? alertName(labels) : (selected?.service ?? "");
   const origin = selected ? { series: serviceLabels(selected) } : { alert: labels ?? {} };
+  // The heading shows the summary.
+  const { summary: _summary, ...annotations } = alert?.active?.annotations ?? {};
   const toolbar = (
     <>
       {alert && <AlertStatus alert={alert} />}
@@ -75,7 +77,7 @@ export function Investigation({ labels, selected }: InvestigationProps): ReactEl
       </div>
       {alert && (
         <Panel title="Annotations and labels">
-          <PropertyList properties={Object.entries({ ...alert.active?.annotations, ...alert.labels })} />
+          <PropertyList properties={Object.entries({ ...annotations, ...alert.labels })} />
         </Panel>
       )}
     </Screen>
@@ -114,7 +116,11 @@ function AlertStatus({ alert: { labels, active, queries } }: { alert: AlertDetai
     <>
       {queries[0]?.response && <AlertBadge state={active?.state ?? "resolved"} />}
       {labels.severity && <Badge>{labels.severity}</Badge>}
-      {active && <span className="investigate-summary truncate">{describeAlert(active)}</span>}
+      {active && (
+        <span className="investigate-summary truncate" title={describeAlert(active)}>
+          {describeAlert(active)}
+        </span>
+      )}
     </>
   );
 }
