@@ -23,6 +23,10 @@ export function serviceWalks(server: TestServer): void {
       assert.deepEqual(overflowing, []);
       await page.setViewportSize({ width: 1440, height: 900 });
 
+      await page.getByRole("link", { name: "Read the log lines" }).click();
+      assert.match(new URL(page.url()).searchParams.get("q") ?? "", /"payment".*detected_level/);
+      await page.goBack();
+      await page.getByRole("link", { name: "Done Read the log lines" }).waitFor();
       await page.getByRole("button", { name: "Dismiss the tour" }).click();
       await page.getByRole("region", { name: "Tour of the demo" }).waitFor({ state: "detached" });
       const changes = page.getByRole("region", { name: "Recent changes" });

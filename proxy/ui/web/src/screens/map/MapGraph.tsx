@@ -5,7 +5,7 @@ import { type ReactElement, useState } from "react";
 import { serviceKey } from "../../api/catalog";
 import type { MapEdge, MapNode, ServiceMap } from "../../api/serviceMap";
 import { cssColor, serviceColor } from "../../lib/colors";
-import { formatPercent, formatRate } from "../../lib/format";
+import { formatPercent } from "../../lib/format";
 import { hasNotableErrors } from "../services/health";
 import { ERRORS, MeasureValue, RATE } from "../services/measures";
 import { formatScope } from "../services/ServiceLink";
@@ -136,7 +136,7 @@ function EdgeLabel({
       title={errors}
       aria-hidden
     >
-      {formatRate(edge.request_rate)}
+      {RATE.format(edge.request_rate)}
       {hasNotableErrors(edge) && <span className="text-error">{errors}</span>}
     </span>
   );

@@ -1,7 +1,7 @@
 // The service map: all services, or the callers and callees of one.
 
 import { Waypoints } from "lucide-react";
-import type { ReactElement } from "react";
+import { type ReactElement, useState } from "react";
 import { type ServiceId, serviceKey } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
 import type { MapNode, ServiceMap } from "../../api/serviceMap";
@@ -29,7 +29,8 @@ interface MapView extends ServiceMap {
   omitted: number;
 }
 
-function selectView(map: ServiceMap, wanted: ServiceId): MapView {
+/** @param previousCenter The key of the service that was in the center before the refresh. It stays there. */
+function selectView(map: ServiceMap, wanted: ServiceId, previousCenter: string): MapView {
   // A service without spans or calls has nothing to show on a map.
   const ends = new Set(map.edges.flatMap(({ client, server }) => [serviceKey(client), serviceKey(server)]));
   const services = map.services.filter((node) => hasSpans(node) || ends.has(serviceKey(node)));
@@ -37,7 +38,8 @@ function selectView(map: ServiceMap, wanted: ServiceId): MapView {
     const edges = selectEdges(map.edges, MAX_EDGES);
     return { services, edges, omitted: map.edges.length - edges.length };
   }
-  const [center] = (wanted.service ? findService(map.services, wanted) : services).sort(compareWorstFirst);
+  const candidates = (wanted.service ? findService(map.services, wanted) : services).sort(compareWorstFirst);
+  const center = candidates.find((node) => serviceKey(node) === previousCenter) ?? candidates[0];
   return center ? { ...selectNeighborhood(map, center), center } : { services: [], edges: [], omitted: 0 };
 }
 
@@ -63,7 +65,9 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
     params: { ...wanted, ...secondsParams(useTimeRange()) },
   });
   const map = query.response?.data ?? { services: [], edges: [] };
-  const view = selectView(map, wanted);
+  const [centerKey, setCenterKey] = useState("");
+  const view = selectView(map, wanted, centerKey);
+  if (view.center && serviceKey(view.center) !== centerKey) setCenterKey(serviceKey(view.center));
   const node = view.services.find((candidate) => serviceKey(candidate) === selected);
   const withoutSpans = map.services.length - view.services.length;
   const note = [

@@ -28,14 +28,14 @@ interface TourStep {
 }
 
 /** Returns steps that follow the current incident. Without one, they lead to the newest deployment. */
-function useTourSteps(): TourStep[] {
+function useTourSteps(): { steps: TourStep[]; isLoading: boolean } {
   const alerts = useApi<AlertsData>(ALERTS_REQUEST).response?.data.alerts;
   const deployments = useChanges(useTimeRange()).response?.data.changes.filter(isDeployment);
   const [incident] = groupByIncident(alerts ?? []);
   const alert = incident?.alerts[0];
   const suspect = alerts && (incident?.cause ?? alert?.service ?? deployments?.[0]);
   const deployment = deployments?.find(({ service }) => service === suspect?.service) ?? deployments?.[0];
-  const { response } = useApiOnce<CorrelateReport>(
+  const { response, isLoading } = useApiOnce<CorrelateReport>(
     suspect && {
       path: "/api/v1/correlate",
       params: { series: JSON.stringify(serviceLabels(suspect)), signals: "logs,traces", limit: 1 },
@@ -51,7 +51,7 @@ function useTourSteps(): TourStep[] {
     source: "metadata",
   } as const;
   const fallbackCause = (): string => (suspect ? investigateServiceHref(suspect) : screenHref("services"));
-  return [
+  const steps = [
     { title: "See the alerts", hint: "What fires, and since when", href: () => screenHref("alerts") },
     {
       title: "Find the cause",
@@ -76,6 +76,7 @@ function useTourSteps(): TourStep[] {
         deployment ? serviceHref(deployment, { version: deployment.version }) : screenHref("services"),
     },
   ];
+  return { steps, isLoading };
 }
 
 export function DemoChecklist(): ReactNode {
@@ -84,14 +85,14 @@ export function DemoChecklist(): ReactNode {
 
 function TourPanel(): ReactElement {
   const visited = useStore(visitedSteps);
-  const steps = useTourSteps();
+  const { steps, isLoading } = useTourSteps();
   return (
     <Panel
       title="Tour of the demo"
       note="A simulated shop sends this data"
       actions={<IconButton icon={X} label="Dismiss the tour" onPress={() => isDismissed.set("true")} />}
     >
-      <ol className="overview-tour">
+      <ol className="overview-tour" aria-busy={isLoading}>
         {steps.map(({ title, hint, href }, index) => {
           const isDone = visited.includes(String(index));
           return (

@@ -1,8 +1,8 @@
 // Decides which services look unhealthy, and orders them.
 
 import type { Incident } from "../../api/alerts";
-import type { CatalogService } from "../../api/catalog";
-import { serviceKey } from "../../api/serviceId";
+import type { CatalogService, ServiceId } from "../../api/catalog";
+import { findService } from "./findService";
 
 /** Most services fail now and then, so lower ratios are not highlighted. */
 const NOTABLE_ERROR_RATIO = 0.02;
@@ -35,13 +35,17 @@ export function rankServices(
   services: readonly CatalogService[],
   incidents: readonly Incident[],
 ): RankedService[] {
-  const statuses = new Map<string, RankedService["status"]>();
-  for (const { service } of incidents.flatMap(({ alerts }) => alerts)) {
-    if (service) statuses.set(serviceKey(service), "firing");
+  const byName = new Map<string, CatalogService[]>();
+  for (const item of services) byName.set(item.service, [...(byName.get(item.service) ?? []), item]);
+  const statuses = new Map<CatalogService, RankedService["status"]>();
+  // An alert omits the namespace and the environment unless they are needed to identify its service.
+  function mark(id: ServiceId | undefined, status: RankedService["status"]): void {
+    for (const match of id ? findService(byName.get(id.service) ?? [], id) : []) statuses.set(match, status);
   }
-  for (const { cause } of incidents) if (cause) statuses.set(serviceKey(cause), "cause");
+  for (const { service } of incidents.flatMap(({ alerts }) => alerts)) mark(service, "firing");
+  for (const { cause } of incidents) mark(cause, "cause");
   const urgency = ({ status }: RankedService): number => (status === "cause" ? 2 : status ? 1 : 0);
   return services
-    .map((service) => ({ ...service, status: statuses.get(serviceKey(service)) }))
+    .map((service) => ({ ...service, status: statuses.get(service) }))
     .sort((a, b) => urgency(b) - urgency(a) || compareWorstFirst(a, b));
 }

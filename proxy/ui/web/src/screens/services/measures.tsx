@@ -4,6 +4,7 @@ import type { ReactElement } from "react";
 import type { TableColumn } from "../../components/DataTable";
 import type { ColorToken } from "../../lib/colors";
 import {
+  formatNumber,
   formatOptional,
   formatPercent,
   formatRate,
@@ -29,7 +30,8 @@ export const RATE: Measure = {
   title: "Request rate",
   series: "rate",
   color: "--series-0",
-  format: formatRate,
+  // Rare requests would have too many digits per second.
+  format: (rate) => (rate > 0 && rate < 0.01 ? `${formatNumber(rate * 3600)}/h` : formatRate(rate)),
   read: (stats) => stats.request_rate,
 };
 
