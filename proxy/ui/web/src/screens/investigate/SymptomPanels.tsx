@@ -17,7 +17,7 @@ import type { AlertDetails } from "./useAlert";
 import { type Analysis, serviceLabels } from "./useAnalysis";
 import type { SymptomChart } from "./useSymptoms";
 
-const CHART_HEIGHT = 180;
+const CHART_HEIGHT = 232;
 
 interface SymptomPanelsProps {
   charts: readonly SymptomChart[];

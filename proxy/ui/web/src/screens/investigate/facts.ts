@@ -64,7 +64,7 @@ export function impactFact({ impact, countsFailures }: Analysis): Fact {
   const report = impact.response?.data;
   if (!report) return { label, value: NO_VALUE };
   const { affected, total, share } = report.requests;
-  if (affected === 0) return { label, value: "None", detail: `No request failed in ${report.service}` };
+  if (affected === 0) return { label, value: "None found", detail: `In the traces of ${report.service}` };
   return {
     label,
     value: formatPercent(share),
