@@ -5,8 +5,7 @@ import type { ReactElement } from "react";
 import { useApi } from "../api/useApi";
 import { QueryResult, RequestMenu } from "../components/Panel";
 import { FilterButtons } from "../components/PropertyList";
-import { EmptyState, Swatch } from "../components/status";
-import { cssColor } from "../lib/colors";
+import { EmptyState, ShareBar, Swatch } from "../components/status";
 import { clip, formatCount, formatPercent, pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
 import { useTimeZone } from "../state/timeRange";
@@ -156,9 +155,7 @@ function Finding(props: FilterHandlers & { finding: CompareFinding; report: Comp
         const share = count / report[side].total;
         return (
           <div key={side} className="compare-share secondary">
-            <span className="compare-bar">
-              <span style={{ width: `${share * 100}%`, background: cssColor(color) }} />
-            </span>
+            <ShareBar share={share} color={color} />
             <span className="compare-percent numeric">{formatPercent(share)}</span> <span>of {side}</span>{" "}
             <span className="numeric">{formatCount(count)}</span>
           </div>

@@ -92,3 +92,12 @@ export function ServiceName({ name }: { name: string }): ReactElement {
     </span>
   );
 }
+
+/** A bar that is filled to `share`, a ratio between 0 and 1. Show the number next to it. */
+export function ShareBar({ share, color }: { share: number; color: ColorToken }): ReactElement {
+  return (
+    <span className="share-bar">
+      <span style={{ width: `${share * 100}%`, background: cssColor(color) }} />
+    </span>
+  );
+}

@@ -1,7 +1,7 @@
 // The Related panel: the logs, traces, metrics, alerts and changes around a starting point.
 
 import { BellRing, GitCommitHorizontal } from "lucide-react";
-import type { ReactElement, ReactNode } from "react";
+import type { ReactElement } from "react";
 import { alertName, labelsKey } from "../api/alerts";
 import type { ServiceChange } from "../api/catalog";
 import { ApiError } from "../api/client";
@@ -11,6 +11,7 @@ import { SegmentedControl } from "../components/inputs";
 import { Link } from "../components/Link";
 import { QueryResult, RequestMenu } from "../components/Panel";
 import { PropertyList } from "../components/PropertyList";
+import { Section } from "../components/Section";
 import { SidePanel } from "../components/SidePanel";
 import { EmptyState } from "../components/status";
 import { pluralize } from "../lib/format";
@@ -66,18 +67,6 @@ export default function RelatedPanel(): ReactElement {
   );
 }
 
-function Section(props: { title: string; note?: ReactNode; children: ReactNode }): ReactElement {
-  return (
-    <section className="related-section">
-      <div className="row">
-        <h3 className="fill">{props.title}</h3>
-        {props.note}
-      </div>
-      {props.children}
-    </section>
-  );
-}
-
 function Report({ report }: { report: CorrelateReport }): ReactElement {
   const { window, resources, neighbors, alerts, changes } = report;
   const timeZone = useTimeZone();
@@ -86,7 +75,7 @@ function Report({ report }: { report: CorrelateReport }): ReactElement {
   return (
     <div className="related-report">
       {resources.length > 0 && <Resource resources={resources} />}
-      <Section title="Data" note={<span className="secondary">{period}</span>}>
+      <Section title="Data" actions={<span className="secondary">{period}</span>}>
         {neighbors.length > 0 ? (
           <NeighborTable neighbors={neighbors} />
         ) : (
@@ -127,7 +116,7 @@ function Resource({ resources }: Pick<CorrelateReport, "resources">): ReactEleme
   return (
     <Section
       title={resources.length === 1 ? "Resource" : pluralize(resources.length, "resource")}
-      note={service && <Link href={() => investigateServiceHref(service)}>Investigate</Link>}
+      actions={service && <Link href={() => investigateServiceHref(service)}>Investigate</Link>}
     >
       <PropertyList
         properties={Object.entries(commonFields(resources))}

@@ -120,7 +120,7 @@ function NoRules(): ReactElement {
       title="No rules yet"
       action={
         <div className="alerts-example">
-          <pre className="alerts-code">{command}</pre>
+          <pre className="code-block">{command}</pre>
           <CopyButton label="Copy command" getText={() => command} />
         </div>
       }

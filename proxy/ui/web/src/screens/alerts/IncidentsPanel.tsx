@@ -49,7 +49,7 @@ export function IncidentsPanel(): ReactElement {
             <IncidentAlerts key={incident.id} incident={incident} />
           ))}
           {omitted > 0 && (
-            <Link className="incident-row" href={() => screenHref("alerts", { state: "firing" })}>
+            <Link className="incident-row list-row" href={() => screenHref("alerts", { state: "firing" })}>
               {pluralize(omitted, "more incident")}
             </Link>
           )}
@@ -65,7 +65,7 @@ function IncidentAlerts({ incident: { id, cause, alerts } }: { incident: Inciden
   return (
     <div className="incident">
       {cause && (
-        <h3 className="incident-row">
+        <h3 className="incident-row list-row">
           <span className="secondary">Likely cause</span>
           <ServiceName name={cause.service} />
         </h3>
@@ -73,7 +73,7 @@ function IncidentAlerts({ incident: { id, cause, alerts } }: { incident: Inciden
       {alerts.slice(0, MAX_ALERTS_PER_INCIDENT).map((alert) => (
         <Link
           key={labelsKey(alert.labels)}
-          className="incident-row"
+          className="incident-row list-row"
           href={() => investigateAlertHref(alert.labels)}
         >
           <BellRing className="text-error" />
@@ -83,7 +83,10 @@ function IncidentAlerts({ incident: { id, cause, alerts } }: { incident: Inciden
         </Link>
       ))}
       {omitted > 0 && (
-        <Link className="incident-row" href={() => screenHref("alerts", { state: "firing", filter: id })}>
+        <Link
+          className="incident-row list-row"
+          href={() => screenHref("alerts", { state: "firing", filter: id })}
+        >
           {pluralize(omitted, "more alert")}
         </Link>
       )}

@@ -6,6 +6,7 @@ import { LANGUAGE_SCREENS } from "../../api/series";
 import { DataTable, sortRows, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { PropertyList } from "../../components/PropertyList";
+import { Section } from "../../components/Section";
 import { SidePanel } from "../../components/SidePanel";
 import { Badge, Notice } from "../../components/status";
 import { clip, formatOptional, formatSeconds } from "../../lib/format";
@@ -122,20 +123,15 @@ export function RuleDetails({ rule }: { rule: RuleRow }): ReactElement {
       onClose={() => setParams({ rule: undefined })}
     >
       {rule.lastError && <Notice tone="error">{rule.lastError}</Notice>}
-      <section className="alerts-section">
-        <div className="row">
-          <h3 className="fill">Expression</h3>
-          <Link href={() => expressionHref(rule)}>Open query</Link>
-        </div>
-        <pre className="alerts-code">{rule.query}</pre>
-      </section>
+      <Section title="Expression" actions={<Link href={() => expressionHref(rule)}>Open query</Link>}>
+        <pre className="code-block">{rule.query}</pre>
+      </Section>
       {Object.entries(sections)
         .filter(([, properties]) => Object.keys(properties).length > 0)
         .map(([title, properties]) => (
-          <section key={title} className="alerts-section">
-            <h3>{title}</h3>
+          <Section key={title} title={title}>
             <PropertyList properties={Object.entries(properties)} />
-          </section>
+          </Section>
         ))}
     </SidePanel>
   );

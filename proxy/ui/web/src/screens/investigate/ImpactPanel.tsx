@@ -3,7 +3,8 @@
 import type { ReactElement, ReactNode } from "react";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
-import { EmptyState } from "../../components/status";
+import { EmptyState, ShareBar } from "../../components/status";
+import type { ColorToken } from "../../lib/colors";
 import { formatCount, formatPercent } from "../../lib/format";
 import { suggestedQueryHref } from "../../state/links";
 import type { AffectedShare, ImpactReport } from "./analysis";
@@ -13,6 +14,7 @@ const MAX_ROWS = 5;
 
 export function ImpactPanel({ analysis: { impact, countsFailures } }: { analysis: Analysis }): ReactElement {
   const service = impact.response?.data.service;
+  const color = countsFailures ? "--error" : "--series-0";
   return (
     <QueryPanel
       title="Impact"
@@ -24,9 +26,9 @@ export function ImpactPanel({ analysis: { impact, countsFailures } }: { analysis
         endpoints.length === 0 ? (
           <EmptyState title="No affected requests" />
         ) : (
-          <div className={`investigate-impact ${countsFailures ? "failures" : ""}`}>
-            <ShareList title="Endpoints" rows={endpoints} window={window} />
-            <ShareList title="Callers" rows={callers} window={window} />
+          <div className="investigate-impact">
+            <ShareList title="Endpoints" rows={endpoints} window={window} color={color} />
+            <ShareList title="Callers" rows={callers} window={window} color={color} />
           </div>
         )
       }
@@ -38,9 +40,10 @@ interface ShareListProps {
   title: string;
   rows: readonly (AffectedShare & { service: string; name?: string })[];
   window: ImpactReport["window"];
+  color: ColorToken;
 }
 
-function ShareList({ title, rows, window }: ShareListProps): ReactNode {
+function ShareList({ title, rows, window, color }: ShareListProps): ReactNode {
   if (rows.length === 0) return null;
   return (
     <>
@@ -57,9 +60,7 @@ function ShareList({ title, rows, window }: ShareListProps): ReactNode {
             {name ?? service}
           </Link>
           <span className="secondary numeric">{`${formatCount(affected)} of ${formatCount(total)}`}</span>
-          <span className="investigate-bar">
-            <span style={{ width: `${share * 100}%` }} />
-          </span>
+          <ShareBar share={share} color={color} />
           <span className="numeric">{formatPercent(share)}</span>
         </div>
       ))}

@@ -36,7 +36,11 @@ function ChangeLink({ change, isRated }: { change: ServiceChange; isRated: boole
   const { response, error, isLoading } = useVerdict(isRated ? change : undefined);
   const report = response?.data;
   return (
-    <Link href={() => serviceHref(change, { version: change.version })} aria-busy={isLoading}>
+    <Link
+      className="list-row"
+      href={() => serviceHref(change, { version: change.version })}
+      aria-busy={isLoading}
+    >
       <ServiceName name={change.service} />
       <ChangeSummary change={change} />
       {report && <VerdictBadge report={report} />}

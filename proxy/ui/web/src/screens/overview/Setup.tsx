@@ -141,7 +141,7 @@ function SnippetPanel(): ReactElement {
         </p>
         <CopyButton label="Copy" getText={() => text} />
       </div>
-      <pre className="overview-snippet">{text}</pre>
+      <pre className="code-block">{text}</pre>
       <PropertyList properties={listEndpoints(url, identity)} renderValue={(_, value) => value} />
     </Panel>
   );

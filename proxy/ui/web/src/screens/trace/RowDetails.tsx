@@ -6,6 +6,7 @@ import { summarizeLog } from "../../api/logs";
 import { IconButton } from "../../components/Button";
 import { Link } from "../../components/Link";
 import { PropertyList } from "../../components/PropertyList";
+import { Section } from "../../components/Section";
 import { useShortcut } from "../../lib/browser";
 import { clip, formatCount } from "../../lib/format";
 import { formatDateTime } from "../../lib/time";
@@ -14,7 +15,7 @@ import { useTimeZone } from "../../state/timeRange";
 import { currentHref, setParams, useParam } from "../../state/url";
 import { formatNanos, type TraceAnalysis } from "./analysis";
 import type { GroupRow, LogRow, Row } from "./rows";
-import { CodeBlock, Section, SpanDetails } from "./SpanDetails";
+import { CodeBlock, SpanDetails } from "./SpanDetails";
 import { durationNs, type Trace } from "./trace";
 
 const MAX_TITLE_LENGTH = 200;

@@ -4,6 +4,7 @@ import type { ReactElement, ReactNode } from "react";
 import { CopyButton } from "../../components/Button";
 import { ExternalLink, Link } from "../../components/Link";
 import { PropertyList } from "../../components/PropertyList";
+import { Section } from "../../components/Section";
 import { Notice } from "../../components/status";
 import { clip, formatCount, formatPercent } from "../../lib/format";
 import { formatDateTime, nanosToMs, type TimeRange } from "../../lib/time";
@@ -111,15 +112,6 @@ function SpanOverview({ span, otlp, trace }: { span: Span; otlp: OtlpSpan; trace
       properties={properties.filter(([, value]) => value)}
       renderValue={(name) => (name === "Service" ? <Link href={href}>{service}</Link> : undefined)}
     />
-  );
-}
-
-export function Section({ title, children }: { title: string; children: ReactNode }): ReactElement {
-  return (
-    <section className="trace-section">
-      <h3>{title}</h3>
-      {children}
-    </section>
   );
 }
 
