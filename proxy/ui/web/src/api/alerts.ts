@@ -1,9 +1,9 @@
 // The rules and alerts of the ruler, and the grouping of alerts into incidents.
 
 import type { Labels } from "../lib/format";
-import type { ServiceId } from "./catalog";
 import type { ApiRequest } from "./client";
 import type { QueryLanguage } from "./series";
+import type { ServiceId } from "./serviceId";
 
 export type AlertState = "firing" | "pending";
 

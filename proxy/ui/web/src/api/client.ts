@@ -77,7 +77,7 @@ async function readErrorMessage(response: Response): Promise<string> {
 }
 
 /** Returns the warnings about incomplete data that only the response headers report in some APIs. */
-export function readHeaderWarnings({ headers }: Response): string[] {
+function readHeaderWarnings({ headers }: Response): string[] {
   const messages = {
     "X-Tricord-Missing-Shards": (shards: string) => `Incomplete result: shards ${shards} are unavailable.`,
     "X-Tricord-Behind-Shards": (shards: string) => `Shards ${shards} may be missing recent writes.`,

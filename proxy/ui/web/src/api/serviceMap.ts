@@ -1,6 +1,7 @@
 // The response of /api/v1/service_map.
 
-import type { CatalogService, ServiceId } from "./catalog";
+import type { CatalogService } from "./catalog";
+import type { ServiceId } from "./serviceId";
 
 /** A service or another peer. Only the peers that send data have the fields of the catalog. */
 export interface MapNode extends ServiceId, Partial<Omit<CatalogService, keyof ServiceId>> {

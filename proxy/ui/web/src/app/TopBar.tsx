@@ -3,10 +3,9 @@
 import { Building2, ChevronDown, ChevronRight, FlaskConical, Layers, Link2, RefreshCw } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { Form } from "react-aria-components";
-import type { CatalogService } from "../api/catalog";
+import { useResources } from "../api/catalog";
 import { useIsDemo } from "../api/demo";
 import { secondsParams } from "../api/series";
-import { useApi } from "../api/useApi";
 import { Button, CopyButton, IconButton } from "../components/Button";
 import { Select, TextField } from "../components/inputs";
 import { Link } from "../components/Link";
@@ -107,10 +106,7 @@ function TenantSelector(): ReactElement {
 
 function EnvironmentSelector(): ReactNode {
   const selected = useEnvironment();
-  const { response } = useApi<{ resources: Partial<CatalogService>[] }>({
-    path: "/api/v1/resources",
-    params: secondsParams(useTimeRange()),
-  });
+  const { response } = useResources(secondsParams(useTimeRange()));
   const names = new Set([
     selected,
     ...(response?.data.resources.map(({ environment = "" }) => environment) ?? []),

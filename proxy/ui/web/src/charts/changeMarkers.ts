@@ -1,7 +1,8 @@
 // Marks changes on charts.
 
 import { useMemo } from "react";
-import { type ServiceChange, type ServiceId, useChanges } from "../api/catalog";
+import { type ServiceChange, useChanges } from "../api/changes";
+import type { ServiceId } from "../api/serviceId";
 import type { TimeRange } from "../lib/time";
 import type { ChartMarker } from "./TimeChart";
 

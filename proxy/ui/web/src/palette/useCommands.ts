@@ -10,6 +10,7 @@ import {
   type QueryLanguage,
   secondsParams,
 } from "../api/series";
+import { formatScope } from "../api/serviceId";
 import { type ApiQuery, useApi } from "../api/useApi";
 import { NAVIGATION, SCREENS } from "../app/screens";
 import { escapeRegex, quote, quoteMetricName } from "../lib/escape";
@@ -96,7 +97,7 @@ export function useCommands(text: string): {
     })),
     Services: services.map((id) => ({
       label: id.service,
-      detail: [id.namespace, id.environment].filter(Boolean).join(" · "),
+      detail: formatScope(id),
       icon: SCREENS.service.icon,
       href: serviceHref(id),
     })),

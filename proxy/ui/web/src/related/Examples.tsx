@@ -1,6 +1,7 @@
 // Example log lines and spans, with links to their traces and to the source code.
 
 import type { ReactElement } from "react";
+import type { LogExample, SpanExample } from "../api/correlate";
 import { summarizeLog } from "../api/logs";
 import { ExternalLink, Link } from "../components/Link";
 import { LogLevelLabel } from "../components/LogLevel";
@@ -8,7 +9,6 @@ import { clip, formatSeconds } from "../lib/format";
 import { formatClock } from "../lib/time";
 import { traceHref } from "../state/links";
 import { useTimeZone } from "../state/timeRange";
-import type { LogExample, SpanExample } from "./report";
 import "./related.css";
 
 const MAX_TEXT_LENGTH = 240;

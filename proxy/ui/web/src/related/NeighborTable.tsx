@@ -2,10 +2,10 @@
 
 import type { ReactElement } from "react";
 import type { Signal } from "../api/catalog";
+import { groupNeighbors, type Neighbor, type Relation } from "../api/correlate";
 import { Link } from "../components/Link";
 import { formatCount, NO_VALUE, pluralize } from "../lib/format";
 import { suggestedQueryHref } from "../state/links";
-import { groupNeighbors, type Neighbor, type Relation } from "./report";
 
 const RELATION_LABELS: Record<Relation, string> = {
   id: "Same ID",

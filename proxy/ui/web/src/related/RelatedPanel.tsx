@@ -3,8 +3,16 @@
 import { BellRing, GitCommitHorizontal } from "lucide-react";
 import type { ReactElement } from "react";
 import { alertName, labelsKey } from "../api/alerts";
-import type { ServiceChange } from "../api/catalog";
+import { changeKey, type ServiceChange } from "../api/changes";
 import { ApiError } from "../api/client";
+import {
+  type CorrelateReport,
+  commonFields,
+  commonService,
+  correlateRequest,
+  parseEnvironmentChoices,
+  selectExamples,
+} from "../api/correlate";
 import { useApiOnce } from "../api/useApi";
 import { toChangeMarker } from "../charts/changeMarkers";
 import { SegmentedControl } from "../components/inputs";
@@ -16,20 +24,12 @@ import { SidePanel } from "../components/SidePanel";
 import { EmptyState } from "../components/status";
 import { pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
-import { changeKey } from "../screens/services/ChangeSummary";
 import { investigateAlertHref, investigateServiceHref, serviceHref } from "../state/links";
 import { useTimeZone } from "../state/timeRange";
 import { type Params, setParams, toSearchParams, useParam } from "../state/url";
 import { EnvironmentChoice } from "./EnvironmentChoice";
 import { Examples } from "./Examples";
 import { NeighborTable } from "./NeighborTable";
-import {
-  type CorrelateReport,
-  commonFields,
-  commonService,
-  parseEnvironmentChoices,
-  selectExamples,
-} from "./report";
 import "./related.css";
 
 const DEFAULT_WINDOW = "2m";
@@ -37,10 +37,7 @@ const WINDOW_OPTIONS = [DEFAULT_WINDOW, "15m", "1h"].map((value) => ({ value, la
 
 export default function RelatedPanel(): ReactElement {
   const search = new URLSearchParams(useParam("related"));
-  const query = useApiOnce<CorrelateReport>({
-    path: "/api/v1/correlate",
-    params: Object.fromEntries(search),
-  });
+  const query = useApiOnce<CorrelateReport>(correlateRequest(Object.fromEntries(search)));
   const update = (params: Params): void => setParams({ related: String(toSearchParams(params, search)) });
   const choices = parseEnvironmentChoices(query.error?.message ?? "");
   let content = <QueryResult query={query}>{(report) => <Report report={report} />}</QueryResult>;
@@ -71,7 +68,7 @@ function Report({ report }: { report: CorrelateReport }): ReactElement {
   const { window, resources, neighbors, alerts, changes } = report;
   const timeZone = useTimeZone();
   const period = `${formatDateTime(window.start * 1000, timeZone)} to ${formatClock(window.end * 1000, timeZone)}`;
-  const examples = [...selectExamples(neighbors, "logs"), ...selectExamples(neighbors, "traces")];
+  const examples = selectExamples(neighbors);
   return (
     <div className="related-report">
       {resources.length > 0 && <Resource resources={resources} />}

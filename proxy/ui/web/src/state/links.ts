@@ -1,7 +1,8 @@
 // Links to the screens that show a service, a trace, an alert or the result of a query.
 
-import type { ServiceId, SuggestedQuery } from "../api/catalog";
+import type { SuggestedQuery } from "../api/catalog";
 import { LANGUAGE_SCREENS } from "../api/series";
+import type { ServiceId } from "../api/serviceId";
 import type { Labels } from "../lib/format";
 import { rangeParams } from "./timeRange";
 import { type Params, screenHref } from "./url";

@@ -2,7 +2,8 @@
 
 import { RefreshCw } from "lucide-react";
 import type { ReactElement } from "react";
-import { serviceKey } from "../../api/catalog";
+import { parseEnvironmentChoices } from "../../api/correlate";
+import { serviceKey } from "../../api/serviceId";
 import { IconButton } from "../../components/Button";
 import { Select } from "../../components/inputs";
 import { ExternalLink, Link } from "../../components/Link";
@@ -11,7 +12,6 @@ import { Badge, EmptyState } from "../../components/status";
 import { serviceColor } from "../../lib/colors";
 import { formatNumber, pluralize } from "../../lib/format";
 import { EnvironmentChoice } from "../../related/EnvironmentChoice";
-import { parseEnvironmentChoices } from "../../related/report";
 import { serviceHref } from "../../state/links";
 import { refresh, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { currentHref, screenHref, setParams, useChoiceParam, useParam } from "../../state/url";

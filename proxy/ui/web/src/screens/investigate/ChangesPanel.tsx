@@ -1,17 +1,16 @@
 // The changes on the call path of the service, with the verdicts of deployments.
 
 import type { ReactElement } from "react";
-import type { ServiceChange } from "../../api/catalog";
+import { changeKey, isDeployment, type ServiceChange, useVerdict } from "../../api/changes";
+import { VerdictBadge } from "../../components/changes";
 import { Link } from "../../components/Link";
 import { Panel, QueryResult } from "../../components/Panel";
 import { EmptyState } from "../../components/status";
-import { formatCount } from "../../lib/format";
+import { capitalize, formatCount } from "../../lib/format";
 import { formatClock } from "../../lib/time";
 import { serviceHref } from "../../state/links";
 import { useTimeZone } from "../../state/timeRange";
-import { changeKey } from "../services/ChangeSummary";
-import { isDeployment, useVerdict, VerdictBadge } from "../services/verdict";
-import { capitalize, describeChange } from "./analysis";
+import { describeChange } from "./analysis";
 import type { Analysis } from "./useAnalysis";
 
 const MAX_CHANGES = 3;

@@ -1,6 +1,14 @@
 // Failing log lines and spans of the most likely cause.
 
 import type { ReactElement } from "react";
+import {
+  type CorrelateReport,
+  correlatePeriodParams,
+  correlateRequest,
+  selectExamples,
+  serviceOriginParams,
+} from "../../api/correlate";
+import { serviceLabels } from "../../api/serviceId";
 import { useApiOnce } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
@@ -8,22 +16,13 @@ import { EmptyState } from "../../components/status";
 import type { TimeRange } from "../../lib/time";
 import { Examples } from "../../related/Examples";
 import { relatedHref } from "../../related/relatedLink";
-import { type CorrelateReport, selectExamples } from "../../related/report";
 import type { Cause } from "./analysis";
-import { correlatePeriodParams, serviceLabels } from "./useAnalysis";
 
 export function ExamplesPanel({ cause, period }: { cause: Cause; period: TimeRange }): ReactElement {
   const [series, timeParams] = [serviceLabels(cause), correlatePeriodParams(period)];
-  const query = useApiOnce<CorrelateReport>({
-    path: "/api/v1/correlate",
-    params: {
-      series: JSON.stringify(series),
-      ...timeParams,
-      environment: cause.environment,
-      signals: "logs,traces",
-      limit: 1,
-    },
-  });
+  const query = useApiOnce<CorrelateReport>(
+    correlateRequest({ ...serviceOriginParams(cause), ...timeParams, signals: "logs,traces", limit: 1 }),
+  );
   return (
     <QueryPanel
       title={`Examples from ${cause.service}`}
@@ -31,7 +30,7 @@ export function ExamplesPanel({ cause, period }: { cause: Cause; period: TimeRan
       query={query}
     >
       {({ neighbors }) => {
-        const examples = [...selectExamples(neighbors, "logs"), ...selectExamples(neighbors, "traces")];
+        const examples = selectExamples(neighbors);
         return examples.length > 0 ? (
           <Examples examples={examples} />
         ) : (

@@ -1,7 +1,8 @@
 // Selects the subject of an investigation: an alert, a service, or else a list of services to choose from.
 
 import { type ReactElement, useMemo } from "react";
-import { type CatalogService, serviceKey, useServices } from "../../api/catalog";
+import { type CatalogService, useServices } from "../../api/catalog";
+import { serviceKey } from "../../api/serviceId";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";

@@ -3,7 +3,7 @@
 import { Network } from "lucide-react";
 import type { ReactElement } from "react";
 import { alertName, describeAlert } from "../../api/alerts";
-import type { ServiceId } from "../../api/catalog";
+import { type ServiceId, serviceLabels } from "../../api/serviceId";
 import { Button, CopyButton } from "../../components/Button";
 import { ExternalLink } from "../../components/Link";
 import { Panel } from "../../components/Panel";
@@ -25,7 +25,7 @@ import { ImpactPanel } from "./ImpactPanel";
 import { SymptomPanels } from "./SymptomPanels";
 import { toMarkdown } from "./summary";
 import { type AlertDetails, useAlert } from "./useAlert";
-import { type Analysis, serviceLabels, useAnalysis } from "./useAnalysis";
+import { type Analysis, useAnalysis } from "./useAnalysis";
 import { useOwner } from "./useOwner";
 import { type SymptomChart, useSymptoms } from "./useSymptoms";
 import "./investigate.css";

@@ -2,6 +2,7 @@
 
 import { type ReactElement, useMemo } from "react";
 import { LANGUAGE_SCREENS } from "../../api/series";
+import { serviceLabels } from "../../api/serviceId";
 import type { ApiQuery } from "../../api/useApi";
 import { toChangeMarker } from "../../charts/changeMarkers";
 import { type ChartMarker, TimeChart } from "../../charts/TimeChart";
@@ -14,7 +15,7 @@ import { openRelated } from "../../related/relatedLink";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref } from "../../state/url";
 import type { AlertDetails } from "./useAlert";
-import { type Analysis, serviceLabels } from "./useAnalysis";
+import type { Analysis } from "./useAnalysis";
 import type { SymptomChart } from "./useSymptoms";
 
 const CHART_HEIGHT = 232;

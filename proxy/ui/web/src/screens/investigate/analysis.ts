@@ -1,6 +1,9 @@
 // The responses of the analysis APIs, and the period that they analyze.
 
-import type { ServiceChange, ServiceId, SuggestedQuery } from "../../api/catalog";
+import type { SuggestedQuery } from "../../api/catalog";
+import type { ServiceChange } from "../../api/changes";
+import type { ServiceId } from "../../api/serviceId";
+import { capitalize } from "../../lib/format";
 import { type TimeRange, toDurationLiteral } from "../../lib/time";
 import type { Params } from "../../state/url";
 
@@ -84,10 +87,6 @@ export function baselineParams(period: TimeRange, episode?: AlertEpisode): Param
 export function evidenceMetricQuery({ language, query }: SuggestedQuery, stepMs: number): string {
   if (language === "traceql") return `${query} | count_over_time()`;
   return language === "logql" ? `sum(count_over_time(${query} [${toDurationLiteral(stepMs)}]))` : query;
-}
-
-export function capitalize(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1);
 }
 
 export function describeChange({ kind, service, version }: ServiceChange): string {

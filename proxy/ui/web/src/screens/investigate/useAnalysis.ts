@@ -1,10 +1,17 @@
 // Runs the analyses of an investigation. They cover a fixed period, so a refresh does not repeat them.
 
 import { useState } from "react";
-import { type ServiceChange, type ServiceId, serviceParams } from "../../api/catalog";
+import type { ServiceChange } from "../../api/changes";
+import {
+  type CorrelateReport,
+  commonService,
+  correlatePeriodParams,
+  correlateRequest,
+  serviceOriginParams,
+} from "../../api/correlate";
+import { type ServiceId, serviceParams } from "../../api/serviceId";
 import { type ApiQuery, useApiOnce } from "../../api/useApi";
 import { parseDuration, type TimeRange } from "../../lib/time";
-import { type CorrelateReport, commonService } from "../../related/report";
 import { useEnvironment } from "../../state/session";
 import { useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
 import { useChoiceParam, useParam } from "../../state/url";
@@ -34,17 +41,8 @@ export interface Analysis {
   impact: ApiQuery<ImpactReport>;
 }
 
-export function hasSettled({ response, error }: ApiQuery<unknown>): boolean {
+function hasSettled({ response, error }: ApiQuery<unknown>): boolean {
   return response !== undefined || error !== undefined;
-}
-
-/** Returns the `time` and `window` with which `/api/v1/correlate` covers a period. */
-export function correlatePeriodParams({ startMs, endMs }: TimeRange): { time: number; window: string } {
-  return { time: (startMs + endMs) / 2000, window: `${(endMs - startMs) / 2000}s` };
-}
-
-export function serviceLabels({ service, namespace }: ServiceId): Record<string, string> {
-  return { service_name: service, ...(namespace && { service_namespace: namespace }) };
 }
 
 function usePeriod(alert: AlertDetails | undefined): TimeRange {
@@ -61,9 +59,7 @@ function usePeriod(alert: AlertDetails | undefined): TimeRange {
 
 export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId | undefined): Analysis {
   const [period, environment] = [usePeriod(alert), useEnvironment()];
-  const origin = selected
-    ? { series: JSON.stringify(serviceLabels(selected)) }
-    : { alert: JSON.stringify(alert?.labels) };
+  const origin = selected ? serviceOriginParams(selected) : { alert: JSON.stringify(alert?.labels) };
   const isReady = alert?.queries.every(hasSettled) ?? true;
   const scopeParams = {
     ...origin,
@@ -72,9 +68,7 @@ export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId
     signals: "metrics",
     limit: 1,
   };
-  const scope = useApiOnce<CorrelateReport>(
-    isReady ? { path: "/api/v1/correlate", params: scopeParams } : undefined,
-  );
+  const scope = useApiOnce<CorrelateReport>(isReady ? correlateRequest(scopeParams) : undefined);
   const report = scope.error ? undefined : scope.response?.data;
   const service = report && (commonService(report.resources) ?? selected ?? alert?.active?.service);
   const causes = useApiOnce<CausesReport>(

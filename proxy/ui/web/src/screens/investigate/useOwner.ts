@@ -1,6 +1,6 @@
 // Finds the owner and the runbook of a service in tag tables and resource attributes.
 
-import type { ServiceId } from "../../api/catalog";
+import type { ServiceId } from "../../api/serviceId";
 import { useApiOnce } from "../../api/useApi";
 import { escapeRegex, quote } from "../../lib/escape";
 import type { Labels } from "../../lib/format";

@@ -1,8 +1,8 @@
 // Loads the charts that show the symptom: an alert's expression, or the error ratio and latency of a service.
 
 import { useMemo } from "react";
-import type { ServiceId } from "../../api/catalog";
 import { type RangeQueryData, rangeQueryRequest, type TimeSeries, toTimeSeries } from "../../api/series";
+import type { ServiceId } from "../../api/serviceId";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import type { ColorToken } from "../../lib/colors";
 import { formatPercent, formatSeconds } from "../../lib/format";

@@ -2,13 +2,12 @@
 
 import { Box, CircleAlert, CircleHelp, Database, Globe, Inbox } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import { serviceKey } from "../../api/catalog";
+import { formatScope, serviceKey } from "../../api/serviceId";
 import type { MapEdge, MapNode, ServiceMap } from "../../api/serviceMap";
 import { cssColor, serviceColor } from "../../lib/colors";
 import { formatPercent } from "../../lib/format";
 import { hasNotableErrors } from "../services/health";
 import { ERRORS, MeasureValue, RATE } from "../services/measures";
-import { formatScope } from "../services/ServiceLink";
 import { type EdgeRoute, edgeKey, layOut, NODE_SIZE, type Point, routeEdges } from "./graph";
 import { PanZoom } from "./PanZoom";
 

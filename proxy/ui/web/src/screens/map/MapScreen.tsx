@@ -2,8 +2,8 @@
 
 import { Waypoints } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import { type ServiceId, serviceKey } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
+import { findService, type ServiceId, serviceKey } from "../../api/serviceId";
 import type { MapNode, ServiceMap } from "../../api/serviceMap";
 import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
@@ -15,7 +15,6 @@ import { pluralize } from "../../lib/format";
 import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref, setParams, useParam } from "../../state/url";
-import { findService } from "../services/findService";
 import { compareWorstFirst } from "../services/health";
 import { hasSpans } from "../services/traffic";
 import { MAX_EDGES, MAX_NODES, selectEdges, selectNeighborhood } from "./graph";

@@ -2,14 +2,15 @@
 
 import { History } from "lucide-react";
 import type { ReactElement } from "react";
-import { type ServiceChange, useChanges } from "../../api/catalog";
+import { changeKey, type ServiceChange, selectRated, useChanges, useVerdict } from "../../api/changes";
+import { Age } from "../../components/Age";
+import { ChangeSummary, VerdictBadge } from "../../components/changes";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { Badge, EmptyState, ServiceName } from "../../components/status";
+import { capitalize } from "../../lib/format";
 import { serviceHref } from "../../state/links";
 import { useTimeRange } from "../../state/timeRange";
-import { Age, ChangeSummary, changeKey } from "../services/ChangeSummary";
-import { selectRated, useVerdict, VerdictBadge } from "../services/verdict";
 
 export function ChangesPanel(): ReactElement {
   const query = useChanges(useTimeRange());
@@ -45,8 +46,8 @@ function ChangeLink({ change, isRated }: { change: ServiceChange; isRated: boole
       <ChangeSummary change={change} />
       {report && <VerdictBadge report={report} />}
       {error && <Badge tone="warning">No verdict</Badge>}
-      <span className="fill truncate secondary verdict-sentence" title={error?.message ?? report?.summary}>
-        {report?.summary}
+      <span className="fill truncate secondary overview-verdict" title={error?.message ?? report?.summary}>
+        {report && capitalize(report.summary)}
       </span>
       <Age time={change.time} />
     </Link>

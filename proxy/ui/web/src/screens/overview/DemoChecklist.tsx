@@ -3,19 +3,17 @@
 import { Check, X } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { ALERTS_REQUEST, type AlertsData, groupByIncident } from "../../api/alerts";
-import { useChanges } from "../../api/catalog";
+import { isDeployment, useChanges } from "../../api/changes";
+import { type CorrelateReport, correlateRequest, serviceOriginParams } from "../../api/correlate";
 import { useApi, useApiOnce } from "../../api/useApi";
 import { IconButton } from "../../components/Button";
 import { Link } from "../../components/Link";
 import { Panel } from "../../components/Panel";
 import { createPersistentStore, useStore } from "../../lib/store";
 import { addLogFilter } from "../../query/filters";
-import type { CorrelateReport } from "../../related/report";
 import { investigateAlertHref, investigateServiceHref, serviceHref, traceHref } from "../../state/links";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref } from "../../state/url";
-import { serviceLabels } from "../services/serviceQueries";
-import { isDeployment } from "../services/verdict";
 
 const isDismissed = createPersistentStore("localStorage", "tricord.tour.dismissed");
 /** The digits of the steps that the user has opened. */
@@ -36,10 +34,7 @@ function useTourSteps(): { steps: TourStep[]; isLoading: boolean } {
   const suspect = alerts && (incident?.cause ?? alert?.service ?? deployments?.[0]);
   const deployment = deployments?.find(({ service }) => service === suspect?.service) ?? deployments?.[0];
   const { response, isLoading } = useApiOnce<CorrelateReport>(
-    suspect && {
-      path: "/api/v1/correlate",
-      params: { series: JSON.stringify(serviceLabels(suspect)), signals: "logs,traces", limit: 1 },
-    },
+    suspect && correlateRequest({ ...serviceOriginParams(suspect), signals: "logs,traces", limit: 1 }),
   );
   const own = response?.data.neighbors.filter(({ relation }) => relation === "service") ?? [];
   const span = own.flatMap(({ examples = [] }) => examples).find((example) => "span_id" in example);

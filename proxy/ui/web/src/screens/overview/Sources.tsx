@@ -2,6 +2,7 @@
 
 import { History } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
+import { useResources } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
@@ -84,10 +85,7 @@ function NameList({ title, header, query, href }: NameListProps): ReactElement {
 
 function DataOutsideRange(): ReactElement {
   const [range, timeZone, environment] = [useTimeRange(), useTimeZone(), useEnvironment()];
-  const query = useApi<{ resources: { last_seen: number }[] }>({
-    path: "/api/v1/resources",
-    params: { ...useAllTimeParams(), environment },
-  });
+  const query = useResources({ ...useAllTimeParams(), environment });
   const title = "No data in this time range";
   return (
     <QueryPanel title="Services" query={query}>

@@ -1,5 +1,6 @@
 // Finds out which signals a tenant has ever sent, regardless of the selected time range.
 
+import { useResources } from "../../api/catalog";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { useRefreshTimeMs } from "../../state/timeRange";
 import { SAMPLE_METRIC } from "./snippets";
@@ -26,9 +27,7 @@ export function useStoredSignals(isEnabled: boolean): StoredSignals {
     isEnabled ? { path, params } : undefined;
   const metrics = useApi<string[]>(request("/api/v1/label/__name__/values"));
   const logs = useApi<string[] | { status: string }>(request("/loki/api/v1/label/service_name/values"));
-  const traces = useApi<{ resources: { service?: string; signals: string[] }[] }>(
-    request("/api/v1/resources"),
-  );
+  const traces = useResources(isEnabled ? params : undefined);
   const [names, streams] = [metrics.response?.data, logs.response?.data];
   const traced = traces.response?.data.resources.find(({ signals }) => signals.includes("traces"));
   return {

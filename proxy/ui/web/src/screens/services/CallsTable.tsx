@@ -1,7 +1,7 @@
 // The callers or the callees of a service.
 
 import type { ReactElement } from "react";
-import { type ServiceId, serviceKey } from "../../api/catalog";
+import { type ServiceId, serviceKey } from "../../api/serviceId";
 import type { MapEdge } from "../../api/serviceMap";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { Badge } from "../../components/status";

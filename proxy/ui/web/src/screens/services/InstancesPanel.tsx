@@ -1,9 +1,10 @@
 // The processes and pods of a service.
 
 import type { ReactElement } from "react";
-import { type ServiceId, serviceKey, serviceParams } from "../../api/catalog";
+import { type CatalogResource, useResources } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
-import { useApi } from "../../api/useApi";
+import { type ServiceId, serviceKey, serviceLabels, serviceParams } from "../../api/serviceId";
+import { Age } from "../../components/Age";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState } from "../../components/status";
@@ -11,16 +12,6 @@ import { NO_VALUE } from "../../lib/format";
 import { openRelated } from "../../related/relatedLink";
 import { useTimeRange } from "../../state/timeRange";
 import { useParam } from "../../state/url";
-import { Age } from "./ChangeSummary";
-import { serviceLabels } from "./serviceQueries";
-
-interface CatalogResource extends ServiceId {
-  instance?: string;
-  pod?: string;
-  node?: string;
-  version?: string;
-  last_seen: number;
-}
 
 function instanceName({ pod, instance }: CatalogResource): string {
   return pod ?? instance ?? "";
@@ -31,7 +22,7 @@ function toInstances(resources: readonly CatalogResource[], service: ServiceId):
   const instances = new Map<string, CatalogResource>();
   for (const resource of [...resources].sort((a, b) => a.last_seen - b.last_seen)) {
     const name = instanceName(resource);
-    if (name && serviceKey(resource) === serviceKey(service))
+    if (name && serviceKey({ ...resource, service: service.service }) === serviceKey(service))
       instances.set(name, { ...instances.get(name), ...resource });
   }
   // Whole minutes keep running instances from changing places on every refresh.
@@ -68,18 +59,14 @@ const COLUMNS: TableColumn<CatalogResource>[] = [
   },
 ];
 
-function showRelated(resource: CatalogResource): void {
-  const { instance, pod, last_seen } = resource;
+function showRelated(service: ServiceId, { instance, pod, last_seen }: CatalogResource): void {
   const process = { ...(instance && { service_instance_id: instance }), ...(pod && { k8s_pod_name: pod }) };
-  openRelated({ series: { ...serviceLabels(resource), ...process }, timeMs: last_seen * 1000 });
+  openRelated({ series: { ...serviceLabels(service), ...process }, timeMs: last_seen * 1000 });
 }
 
 export function InstancesPanel({ service }: { service: ServiceId }): ReactElement {
   const version = useParam("version");
-  const query = useApi<{ resources: CatalogResource[] }>({
-    path: "/api/v1/resources",
-    params: { ...serviceParams(service), ...secondsParams(useTimeRange()) },
-  });
+  const query = useResources({ ...serviceParams(service), ...secondsParams(useTimeRange()) });
   const instances = toInstances(query.response?.data.resources ?? [], service);
   return (
     <QueryPanel
@@ -102,7 +89,7 @@ export function InstancesPanel({ service }: { service: ServiceId }): ReactElemen
             sortParam="sortInstances"
             maxHeight={308}
             isRowSelected={(instance) => instance.version === version}
-            onRowAction={showRelated}
+            onRowAction={(instance) => showRelated(service, instance)}
           />
         )
       }

@@ -2,8 +2,8 @@
 
 import { Boxes } from "lucide-react";
 import type { ReactElement } from "react";
-import { serviceKey } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
+import { findService, formatScope, serviceKey } from "../../api/serviceId";
 import type { MapNode, ServiceMap } from "../../api/serviceMap";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
@@ -15,10 +15,8 @@ import { useEnvironment } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref, useParam } from "../../state/url";
 import { CALL_DIRECTIONS, CallsTable } from "./CallsTable";
-import { findService } from "./findService";
 import { InstancesPanel } from "./InstancesPanel";
 import { OperationsPanel } from "./OperationsPanel";
-import { formatScope } from "./ServiceLink";
 import { ServiceToolbar } from "./ServiceToolbar";
 import { useServiceQueries } from "./serviceQueries";
 import { TrafficCharts } from "./TrafficCharts";

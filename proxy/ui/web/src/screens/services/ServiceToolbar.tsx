@@ -2,6 +2,7 @@
 
 import { ChartLine, ChartNoAxesGantt, ChevronDown, Logs, ScanSearch, Waypoints } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
+import type { Neighbor } from "../../api/correlate";
 import { LANGUAGE_SCREENS, type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/series";
 import type { MapNode } from "../../api/serviceMap";
 import { useApi } from "../../api/useApi";
@@ -11,7 +12,6 @@ import { ActionMenu } from "../../components/Overlay";
 import { Badge } from "../../components/status";
 import { toHttpUrl } from "../../lib/escape";
 import { clip } from "../../lib/format";
-import type { Neighbor } from "../../related/report";
 import { investigateServiceHref, mapHref } from "../../state/links";
 import { openHref, screenHref } from "../../state/url";
 import { groupValue, hasSpans } from "./traffic";

@@ -3,8 +3,9 @@
 import { BellRing, Crosshair } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
 import { ALERTS_REQUEST, type AlertsData, groupByIncident } from "../../api/alerts";
-import { type CatalogService, serviceKey, useServices } from "../../api/catalog";
+import { type CatalogService, useServices } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
+import { formatScope, serviceKey } from "../../api/serviceId";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
 import { DataTable, type TableColumn } from "../../components/DataTable";
@@ -17,7 +18,7 @@ import { useTimeRange } from "../../state/timeRange";
 import { openHref } from "../../state/url";
 import { hasNotableErrors, type RankedService, rankServices } from "./health";
 import { ERRORS, MEASURES, type Measure, MeasureValue, measureColumn } from "./measures";
-import { formatScope, ServiceLink } from "./ServiceLink";
+import { ServiceLink } from "./ServiceLink";
 import {
   findSharedNames,
   hasSpans,

@@ -1,7 +1,7 @@
 // Charts of the rate, error ratio and latency of one service, with its changes.
 
 import { type ReactElement, useMemo } from "react";
-import type { ServiceId } from "../../api/catalog";
+import { type ServiceId, serviceLabels } from "../../api/serviceId";
 import type { MapNode } from "../../api/serviceMap";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import { type ChartMarker, TimeChart } from "../../charts/TimeChart";
@@ -11,7 +11,6 @@ import { chooseStepMs } from "../../lib/time";
 import { openRelated } from "../../related/relatedLink";
 import { useTimeRange } from "../../state/timeRange";
 import { LATENCY, MEASURES, type Measure } from "./measures";
-import { serviceLabels } from "./serviceQueries";
 import { SERVICE_NAME } from "./traffic";
 import { type TrafficResult, useTraffic } from "./useTraffic";
 

@@ -2,16 +2,25 @@
 
 import { ChevronDown, ChevronRight, CircleAlert, CircleCheck } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import { type ServiceChange, useChanges } from "../../api/catalog";
+import {
+  changeKey,
+  isDeployment,
+  type ServiceChange,
+  selectRated,
+  useChanges,
+  useVerdict,
+  type VerdictReport,
+} from "../../api/changes";
 import type { MapNode } from "../../api/serviceMap";
+import { Age } from "../../components/Age";
+import { ChangeSummary, VerdictBadge } from "../../components/changes";
 import { Link } from "../../components/Link";
 import { QueryPanel, QueryResult } from "../../components/Panel";
 import { NoResults } from "../../components/status";
+import { capitalize } from "../../lib/format";
 import { suggestedQueryHref } from "../../state/links";
 import { useTimeRange } from "../../state/timeRange";
 import { currentHref, useParam } from "../../state/url";
-import { Age, ChangeSummary, changeKey } from "./ChangeSummary";
-import { isDeployment, selectRated, useVerdict, VerdictBadge, type VerdictReport } from "./verdict";
 
 const METHODS = {
   versions: "Compared with the previous version, which kept running.",
@@ -98,11 +107,7 @@ function VerdictReasons({ report }: { report: VerdictReport }): ReactNode {
   return (
     <ul className="verdict-reasons">
       {/* The summary of a bad verdict repeats its first measurement. */}
-      {verdict !== "bad" && (
-        <li>
-          <span className="verdict-sentence">{summary}</span>
-        </li>
-      )}
+      {verdict !== "bad" && <li>{capitalize(summary)}</li>}
       {window &&
         baseline &&
         measurements.map(({ kind, regression, description, language, query }) => (
@@ -112,7 +117,7 @@ function VerdictReasons({ report }: { report: VerdictReport }): ReactNode {
             ) : (
               <CircleCheck className="text-ok" role="img" aria-label="No regression" />
             )}
-            <span className="fill verdict-sentence">{description}</span>
+            <span className="fill">{capitalize(description)}</span>
             <Link
               href={() => suggestedQueryHref({ language, query, start: baseline.start, end: window.end })}
             >

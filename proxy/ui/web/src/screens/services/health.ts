@@ -1,8 +1,8 @@
 // Decides which services look unhealthy, and orders them.
 
 import type { Incident } from "../../api/alerts";
-import type { CatalogService, ServiceId } from "../../api/catalog";
-import { findService } from "./findService";
+import type { CatalogService } from "../../api/catalog";
+import { findService, type ServiceId } from "../../api/serviceId";
 
 /** Most services fail now and then, so lower ratios are not highlighted. */
 const NOTABLE_ERROR_RATIO = 0.02;

@@ -3,8 +3,9 @@
 // The queries select the same spans as /api/v1/services, and use the spans' own times. They are served from
 // roll-ups unless they need a service's namespace or environment.
 
-import type { CatalogService, ServiceId } from "../../api/catalog";
+import type { CatalogService } from "../../api/catalog";
 import type { SeriesPoint, TimeSeries } from "../../api/series";
+import type { ServiceId } from "../../api/serviceId";
 import { escapeRegex, quote } from "../../lib/escape";
 import type { Labels } from "../../lib/format";
 

@@ -1,8 +1,8 @@
 // Loads the rate, error and latency series of services.
 
 import { useMemo } from "react";
-import { serviceKey } from "../../api/catalog";
 import { type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/series";
+import { serviceKey } from "../../api/serviceId";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { useTimeRange } from "../../state/timeRange";
 import { groupTraffic, type TrafficSeries, toServiceId, trafficQueries } from "./traffic";

@@ -1,6 +1,7 @@
 // The status, times, source links, events, attributes and links of a span.
 
 import type { ReactElement, ReactNode } from "react";
+import type { SourceLink } from "../../api/correlate";
 import { CopyButton } from "../../components/Button";
 import { ExternalLink, Link } from "../../components/Link";
 import { PropertyList } from "../../components/PropertyList";
@@ -12,7 +13,7 @@ import { addSpanFilter } from "../../query/filters";
 import { serviceHref, traceHref } from "../../state/links";
 import { rangeParams, useTimeZone } from "../../state/timeRange";
 import { openHref, screenHref } from "../../state/url";
-import { formatNanos, listFailedSpans, type SourceLink, type TraceAnalysis } from "./analysis";
+import { formatNanos, listFailedSpans, type TraceAnalysis } from "./analysis";
 import {
   findAttribute,
   formatValue,

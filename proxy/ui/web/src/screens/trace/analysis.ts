@@ -1,5 +1,6 @@
 // The response of `/api/v1/traces/{id}/analysis`, and the findings that summarize it.
 
+import type { SourceLink } from "../../api/correlate";
 import { formatPercent, formatSeconds, pluralize } from "../../lib/format";
 
 /** The length of each list in the analysis. This is the server's maximum. */
@@ -12,13 +13,6 @@ export interface SpanSummary {
   service?: string;
   name?: string;
   shifted_ns?: number;
-}
-
-export interface SourceLink {
-  function?: string;
-  path: string;
-  line: number;
-  url: string;
 }
 
 export interface FailedSpan extends SpanSummary {

@@ -1,10 +1,21 @@
-// The response of `/api/v1/correlate`. Times are Unix seconds.
+// The request and the response of `/api/v1/correlate`. Times are Unix seconds.
 
-import type { ServiceChange, ServiceId, Signal, SuggestedQuery } from "../api/catalog";
 import type { Labels } from "../lib/format";
-import type { SourceLink } from "../screens/trace/analysis";
+import type { TimeRange } from "../lib/time";
+import type { Params } from "../state/url";
+import type { Signal, SuggestedQuery } from "./catalog";
+import type { ServiceChange } from "./changes";
+import type { ApiRequest } from "./client";
+import { type ServiceId, serviceLabels } from "./serviceId";
 
 export type Relation = "id" | "trace" | "instance" | "pod" | "service" | "node" | "callee" | "caller";
+
+export interface SourceLink {
+  function?: string;
+  path: string;
+  line: number;
+  url: string;
+}
 
 interface RecordExample {
   time: number;
@@ -49,6 +60,20 @@ export interface NeighborGroup {
   neighbors: Neighbor[];
 }
 
+export function correlateRequest(params: Params): ApiRequest {
+  return { path: "/api/v1/correlate", params };
+}
+
+/** Returns the parameters that make a service the starting point. */
+export function serviceOriginParams(id: ServiceId): Params {
+  return { series: JSON.stringify(serviceLabels(id)), environment: id.environment };
+}
+
+/** Returns the `time` and `window` parameters that cover a period. */
+export function correlatePeriodParams({ startMs, endMs }: TimeRange): { time: number; window: string } {
+  return { time: (startMs + endMs) / 2000, window: `${(endMs - startMs) / 2000}s` };
+}
+
 /** Groups the neighbors of each target, in the server's order. */
 export function groupNeighbors(neighbors: readonly Neighbor[]): NeighborGroup[] {
   const groups = new Map<string, NeighborGroup>();
@@ -61,12 +86,14 @@ export function groupNeighbors(neighbors: readonly Neighbor[]): NeighborGroup[] 
   return [...groups.values()];
 }
 
-/** Returns the examples of the closest relation that has any, so that a record does not appear twice. */
-export function selectExamples(neighbors: readonly Neighbor[], signal: Signal): (LogExample | SpanExample)[] {
-  const candidates = neighbors.filter((neighbor) => neighbor.signal === signal && neighbor.examples);
-  return candidates
-    .filter(({ relation }) => relation === candidates[0]?.relation)
-    .flatMap(({ examples = [] }) => examples.filter((example) => "time" in example));
+/** Returns example log lines, then spans. Only the closest relation counts, so no record appears twice. */
+export function selectExamples(neighbors: readonly Neighbor[]): (LogExample | SpanExample)[] {
+  return ["logs", "traces"].flatMap((signal) => {
+    const candidates = neighbors.filter((neighbor) => neighbor.signal === signal && neighbor.examples);
+    return candidates
+      .filter(({ relation }) => relation === candidates[0]?.relation)
+      .flatMap(({ examples = [] }) => examples.filter((example) => "time" in example));
+  });
 }
 
 /** Returns the fields that all resources share. */

@@ -1,12 +1,12 @@
-// Loads and labels deployment verdicts.
+// The changes made to services, and the verdicts of deployments. Times are Unix seconds.
 
-import { CircleAlert, CircleCheck, CircleDashed } from "lucide-react";
-import type { ReactElement } from "react";
-import { type ServiceChange, serviceParams } from "../../api/catalog";
-import type { QueryLanguage } from "../../api/series";
-import { type ApiQuery, useApi, useApiOnce } from "../../api/useApi";
-import { Badge } from "../../components/status";
-import { useRefreshTimeMs } from "../../state/timeRange";
+import type { TimeRange } from "../lib/time";
+import { useEnvironment } from "../state/session";
+import { useRefreshTimeMs } from "../state/timeRange";
+import type { SuggestedQuery } from "./catalog";
+import { type QueryLanguage, secondsParams } from "./series";
+import { type ServiceId, serviceKey, serviceParams } from "./serviceId";
+import { type ApiQuery, useApi, useApiOnce } from "./useApi";
 
 /** Each verdict takes several queries, so a list rates only its newest deployments. */
 const MAX_RATED_DEPLOYMENTS = 3;
@@ -14,14 +14,20 @@ const MAX_RATED_DEPLOYMENTS = 3;
 /** The verdict of an older deployment no longer changes, so a refresh does not load it again. */
 const VERDICT_FINAL_AFTER_MS = 600_000;
 
-const VERDICTS = {
-  good: { tone: "ok", icon: CircleCheck, label: "Good" },
-  bad: { tone: "error", icon: CircleAlert, label: "Bad" },
-  not_enough_data: { tone: "neutral", icon: CircleDashed, label: "Not enough data" },
-} as const;
+export interface ServiceChange extends ServiceId {
+  time: number;
+  kind: string;
+  version?: string;
+  previous_version?: string;
+  image?: string;
+  revision?: string;
+  description: string;
+  sources: string[];
+  evidence?: SuggestedQuery;
+}
 
 export interface VerdictReport {
-  verdict: keyof typeof VERDICTS;
+  verdict: "good" | "bad" | "not_enough_data";
   summary: string;
   method?: "versions" | "before_after";
   window?: { start: number; end: number };
@@ -35,12 +41,23 @@ export interface VerdictReport {
   }[];
 }
 
+export function changeKey(change: ServiceChange): string {
+  return [serviceKey(change), change.time, change.kind, change.version, change.description].join();
+}
+
 export function isDeployment({ kind }: ServiceChange): boolean {
   return kind === "deployment" || kind === "rollback";
 }
 
 export function selectRated(changes: readonly ServiceChange[]): ServiceChange[] {
   return changes.filter(isDeployment).slice(0, MAX_RATED_DEPLOYMENTS);
+}
+
+/** Loads the changes of the selected environment or of one service, newest first. */
+export function useChanges(range: TimeRange, service?: ServiceId): ApiQuery<{ changes: ServiceChange[] }> {
+  const environment = useEnvironment();
+  const filter = service ? serviceParams(service) : { environment };
+  return useApi({ path: "/api/v1/changes", params: { ...secondsParams(range), ...filter } });
 }
 
 export function useVerdict(change: ServiceChange | undefined): ApiQuery<VerdictReport> {
@@ -50,9 +67,4 @@ export function useVerdict(change: ServiceChange | undefined): ApiQuery<VerdictR
   const final = useApiOnce<VerdictReport>(isFinal ? request : undefined);
   const preliminary = useApi<VerdictReport>(isFinal ? undefined : request);
   return isFinal ? final : preliminary;
-}
-
-export function VerdictBadge({ report }: { report: VerdictReport }): ReactElement {
-  const { label, ...style } = VERDICTS[report.verdict];
-  return <Badge {...style}>{label}</Badge>;
 }

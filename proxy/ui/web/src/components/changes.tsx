@@ -1,0 +1,29 @@
+// The summary of a change, and the verdict of a deployment.
+
+import { CircleAlert, CircleCheck, CircleDashed } from "lucide-react";
+import type { ReactElement } from "react";
+import type { ServiceChange, VerdictReport } from "../api/changes";
+import { Badge } from "./status";
+
+const VERDICTS = {
+  good: { tone: "ok", icon: CircleCheck, label: "Good" },
+  bad: { tone: "error", icon: CircleAlert, label: "Bad" },
+  not_enough_data: { tone: "neutral", icon: CircleDashed, label: "Not enough data" },
+} as const;
+
+export function ChangeSummary({ change }: { change: ServiceChange }): ReactElement {
+  const { kind, version, previous_version, description } = change;
+  const versions = [previous_version, version].filter(Boolean).join(" → ");
+  const prefix = kind === "deployment" ? "" : `${kind.replaceAll("_", " ")}: `;
+  return (
+    <span className="truncate" title={description}>
+      {prefix}
+      {version ? versions : description}
+    </span>
+  );
+}
+
+export function VerdictBadge({ report }: { report: VerdictReport }): ReactElement {
+  const { label, ...style } = VERDICTS[report.verdict];
+  return <Badge {...style}>{label}</Badge>;
+}
