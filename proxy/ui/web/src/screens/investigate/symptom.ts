@@ -11,7 +11,7 @@ import {
 } from "../../lib/format";
 import { parseDuration } from "../../lib/time";
 import { type Token, tokenize } from "../../query/tokens";
-import { inferUnit, unitFormatter } from "../metrics/units";
+import { inferUnit, unitFormatter } from "../../query/units";
 
 const COMPARISON = /^([<>]=?|[=!]=)$/;
 /** The template functions that reveal the unit of a rule's value. */

@@ -7,8 +7,8 @@ import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { PopoverDialog } from "../../components/Overlay";
 import { QueryResult } from "../../components/Panel";
+import { findSelectors, groupBy } from "../../query/promql";
 import { useTimeRange } from "../../state/timeRange";
-import { findSelectors, groupBy } from "./promql";
 
 const MAX_LABELS = 200;
 

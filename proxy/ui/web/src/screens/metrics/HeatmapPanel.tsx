@@ -9,10 +9,10 @@ import { QueryPanel } from "../../components/Panel";
 import { NoResults } from "../../components/status";
 import { chooseStepMs } from "../../lib/time";
 import { useElementSize } from "../../lib/useElementSize";
+import { bucketQuery, type MetricSelector } from "../../query/promql";
+import { observationFormatter } from "../../query/units";
 import { useTimeRange } from "../../state/timeRange";
 import { type HistogramSeries, toHeatmapRows } from "./buckets";
-import { bucketQuery, type MetricSelector } from "./promql";
-import { observationFormatter } from "./units";
 
 const MAX_COLUMNS = 120;
 const COMPACT_HEIGHT = 280;

@@ -8,10 +8,10 @@ import { SearchInput } from "../../components/inputs";
 import { QueryPanel } from "../../components/Panel";
 import { Badge, EmptyState, NoResults } from "../../components/status";
 import { formatCount, formatOptional, pluralize } from "../../lib/format";
+import { suggestQuery } from "../../query/promql";
 import { useTimeRange } from "../../state/timeRange";
 import { setParams, useParam } from "../../state/url";
 import { listMetrics, type MetricInfo, type MetricMetadata, searchMetrics } from "./metricList";
-import { suggestQuery } from "./promql";
 import { useLimitedApi } from "./useSeries";
 
 const MAX_METRICS = 50_000;

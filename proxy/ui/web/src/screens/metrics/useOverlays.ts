@@ -4,11 +4,11 @@ import { useMemo } from "react";
 import { type MatrixData, secondsParams, toTimeSeries } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import type { ChartDot } from "../../charts/TimeChart";
+import { findSelectors, seasonalQuery } from "../../query/promql";
+import { observationFormatter } from "../../query/units";
 import { traceHref } from "../../state/links";
 import type { LegendRow } from "./legend";
 import { type ExemplarSeries, selectExemplars, type UsualRange, usualRange } from "./overlays";
-import { findSelectors, seasonalQuery } from "./promql";
-import { observationFormatter } from "./units";
 import { type SeriesSource, seriesRequest, useLimitedApi } from "./useSeries";
 
 export interface GraphOverlays {

@@ -6,9 +6,9 @@ import { type QueryLanguage, type RangeQueryData, rangeQueryRequest, toTimeSerie
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { formatCount } from "../../lib/format";
 import { chooseStepMs, type TimeRange } from "../../lib/time";
+import { seriesCountQuery } from "../../query/promql";
 import { useTimeRange } from "../../state/timeRange";
 import { buildLegend, type Legend } from "./legend";
-import { seriesCountQuery } from "./promql";
 
 /** The numbers of series that the user can choose to load. */
 export const SERIES_LIMITS = ["100", "500", "1000"] as const;

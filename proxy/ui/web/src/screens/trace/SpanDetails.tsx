@@ -2,6 +2,15 @@
 
 import type { ReactElement, ReactNode } from "react";
 import type { SourceLink } from "../../api/correlate";
+import {
+  findAttribute,
+  formatValue,
+  type OtlpAttribute,
+  type OtlpEvent,
+  type OtlpSpan,
+  SPAN_STATUSES,
+  toScalar,
+} from "../../api/otlp";
 import { CopyButton } from "../../components/Button";
 import { ExternalLink, Link } from "../../components/Link";
 import { PropertyList } from "../../components/PropertyList";
@@ -14,15 +23,6 @@ import { serviceHref, traceHref } from "../../state/links";
 import { rangeParams, useTimeZone } from "../../state/timeRange";
 import { openHref, screenHref } from "../../state/url";
 import { formatNanos, listFailedSpans, type TraceAnalysis } from "./analysis";
-import {
-  findAttribute,
-  formatValue,
-  type OtlpAttribute,
-  type OtlpEvent,
-  type OtlpSpan,
-  SPAN_STATUSES,
-  toScalar,
-} from "./otlp";
 import { durationNs, type Span, type Trace } from "./trace";
 import { rangeAround } from "./useTraceLogs";
 

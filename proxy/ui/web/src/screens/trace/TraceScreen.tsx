@@ -3,6 +3,7 @@
 import { ChartNoAxesGantt, type LucideIcon } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
 import { ApiError, type ApiRequest, type ApiResponse, fetchApi, type RequestOptions } from "../../api/client";
+import { normalizeTraceId, type OtlpTrace } from "../../api/otlp";
 import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { SearchInput } from "../../components/inputs";
@@ -14,7 +15,6 @@ import { traceHref } from "../../state/links";
 import { refresh } from "../../state/timeRange";
 import { openHref, screenHref, useParam } from "../../state/url";
 import { ANALYSIS_LIMIT, type TraceAnalysis } from "./analysis";
-import { normalizeTraceId, type OtlpTrace } from "./otlp";
 import { TraceView } from "./TraceView";
 import "./TraceScreen.css";
 

@@ -2,6 +2,7 @@
 
 import { ChevronsDownUp, ChevronsUpDown, Logs, PanelRight } from "lucide-react";
 import { type ReactElement, useMemo, useRef, useState } from "react";
+import type { OtlpTrace } from "../../api/otlp";
 import type { ApiQuery } from "../../api/useApi";
 import { IconButton, Toggle } from "../../components/Button";
 import { SearchInput, Select } from "../../components/inputs";
@@ -15,7 +16,6 @@ import { setParams, useParam } from "../../state/url";
 import { findFirstFailure, type TraceAnalysis } from "./analysis";
 import { Legend } from "./Legend";
 import { Minimap } from "./Minimap";
-import type { OtlpTrace } from "./otlp";
 import { RowDetails } from "./RowDetails";
 import { buildRows } from "./rows";
 import { Findings, TraceFacts } from "./Summary";

@@ -1,7 +1,7 @@
 // The rows of the waterfall: spans, groups of repeated spans, and log lines.
 
 import { type LogRecord, summarizeLog } from "../../api/logs";
-import { formatValue } from "./otlp";
+import { formatValue } from "../../api/otlp";
 import { durationNs, extent, type Interval, type Span, type Trace } from "./trace";
 
 /** The number of siblings with the same service and name from which they are folded into one row. */

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LogRecord } from "../../api/logs";
+import { formatValue, normalizeTraceId, type OtlpSpan, toScalar } from "../../api/otlp";
 import { listFindings, type TraceAnalysis } from "./analysis";
-import { formatValue, normalizeTraceId, type OtlpSpan, toScalar } from "./otlp";
 import { buildRows, listVisibleRows, type Row, searchRows } from "./rows";
 import { chooseTicks, findCriticalPath, findNetworkGaps, parseZoom } from "./timeline";
 import { buildTrace, type Interval, type Span, type Trace } from "./trace";

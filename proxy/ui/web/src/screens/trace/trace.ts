@@ -1,6 +1,5 @@
 // Arranges the spans of a trace in a tree. Nothing here recurses, because a trace can be 50,000 spans deep.
 
-import { listSpans, type TraceAnalysis } from "./analysis";
 import {
   findAttribute,
   type OtlpAttribute,
@@ -8,7 +7,8 @@ import {
   type OtlpTrace,
   SPAN_KINDS,
   SPAN_STATUSES,
-} from "./otlp";
+} from "../../api/otlp";
+import { listSpans, type TraceAnalysis } from "./analysis";
 
 /** Nanoseconds since the start of the trace. */
 export interface Interval {

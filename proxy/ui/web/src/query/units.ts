@@ -1,6 +1,6 @@
 // Infers the unit of a query's result from its functions and from the naming conventions of metrics.
 
-import type { QueryLanguage } from "../../api/series";
+import type { QueryLanguage } from "../api/series";
 import {
   formatBytes,
   formatNumber,
@@ -8,9 +8,9 @@ import {
   formatRate,
   formatSeconds,
   type ValueFormatter,
-} from "../../lib/format";
-import { tokenize } from "../../query/tokens";
+} from "../lib/format";
 import { findSelectors } from "./promql";
+import { tokenize } from "./tokens";
 
 const FORMATTERS = {
   number: formatNumber,

@@ -1,8 +1,8 @@
 // Reads the selectors of a PromQL query, and derives other queries from it.
 
-import { quote, quoteLabelName } from "../../lib/escape";
-import type { Labels } from "../../lib/format";
-import { parseDuration, toDurationLiteral } from "../../lib/time";
+import { quote, quoteLabelName } from "../lib/escape";
+import type { Labels } from "../lib/format";
+import { parseDuration, toDurationLiteral } from "../lib/time";
 import {
   applyEdits,
   insertAfter,
@@ -12,7 +12,7 @@ import {
   tokenize,
   tokensInside,
   unquote,
-} from "../../query/tokens";
+} from "./tokens";
 
 const DEFAULT_WINDOW_MS = 300_000;
 const LABEL_LIST_KEYWORDS = /^(by|without|on|ignoring|group_left|group_right)$/i;

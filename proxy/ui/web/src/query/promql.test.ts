@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { listMetrics, searchMetrics } from "./metricList";
+import { listMetrics, searchMetrics } from "../screens/metrics/metricList";
 import { findHistogram, findSelectors, groupBy, seasonalQuery, suggestQuery } from "./promql";
 
 test("selectors are told apart from functions, keywords, label lists and strings", () => {

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { QueryLanguage } from "../../api/series";
+import type { QueryLanguage } from "../api/series";
 import { inferUnit, type Unit } from "./units";
 
 const CASES: readonly [QueryLanguage, string, Unit][] = [
