@@ -2,7 +2,7 @@
 
 import type { QueryLanguage } from "../api/series";
 import { type Token, tokenizeWithComments } from "../query/tokens";
-import { LOGQL_STAGES, OPERATOR_KEYWORDS, TRACEQL_INTRINSICS } from "../query/vocabulary";
+import { LABEL_LIST_KEYWORD, LOGQL_STAGES, OPERATOR_KEYWORDS, TRACEQL_INTRINSICS } from "../query/vocabulary";
 
 export interface StyledRange {
   from: number;
@@ -16,7 +16,7 @@ export function highlight(language: QueryLanguage, query: string): StyledRange[]
   const holdsLabels: boolean[] = [];
   return tokens.map((token, index) => {
     const { kind, text, from, to, depth } = token;
-    holdsLabels[depth + 1] = text === "{" || /^(by|without|on|ignoring)$/.test(tokens[index - 1]?.text ?? "");
+    holdsLabels[depth + 1] = text === "{" || LABEL_LIST_KEYWORD.test(tokens[index - 1]?.text ?? "");
     if (kind !== "name") return { from, to, style: kind === "attribute" ? "label" : kind };
     return { from, to, style: styleName(language, token, tokens[index + 1], holdsLabels[depth]) };
   });

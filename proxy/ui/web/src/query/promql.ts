@@ -1,6 +1,6 @@
 // Reads the selectors of a PromQL query, and derives other queries from it.
 
-import { quote, quoteLabelName } from "../lib/escape";
+import { quoteLabelName, quoteMetricName } from "../lib/escape";
 import type { Labels } from "../lib/format";
 import { parseDuration, toDurationLiteral } from "../lib/time";
 import {
@@ -13,9 +13,9 @@ import {
   tokensInside,
   unquote,
 } from "./tokens";
+import { LABEL_LIST_KEYWORD } from "./vocabulary";
 
 const DEFAULT_WINDOW_MS = 300_000;
-const LABEL_LIST_KEYWORDS = /^(by|without|on|ignoring|group_left|group_right)$/i;
 const OTHER_KEYWORDS = /^(and|or|unless|bool|offset|atan2|inf|nan)$/i;
 const AGGREGATIONS = /^(sum|avg|min|max|count|group|stddev|stdvar)$/i;
 
@@ -33,11 +33,11 @@ export interface MetricSelector {
 /** Returns whether the token at `index` opens a list of labels or a range, which contain no selectors. */
 function opensArguments(tokens: readonly Token[], index: number): boolean {
   const text = tokens[index]?.text;
-  return text === "[" || (text === "(" && LABEL_LIST_KEYWORDS.test(tokens[index - 1]?.text ?? ""));
+  return text === "[" || (text === "(" && LABEL_LIST_KEYWORD.test(tokens[index - 1]?.text ?? ""));
 }
 
 function isMetricName({ kind, text }: Token, next = ""): boolean {
-  const isKeyword = LABEL_LIST_KEYWORDS.test(text) || OTHER_KEYWORDS.test(text);
+  const isKeyword = LABEL_LIST_KEYWORD.test(text) || OTHER_KEYWORDS.test(text);
   return kind === "name" && !isKeyword && !/^(\(|by|without)$/i.test(next);
 }
 
@@ -127,13 +127,12 @@ export function groupBy(query: string, label: string): string {
 
 /** Returns a query that shows a metric in the way that suits its type. */
 export function suggestQuery(name: string, type: string): string {
-  const select = (metric: string): string =>
-    /^[a-zA-Z_:][\w:]*$/.test(metric) ? metric : `{${quote(metric)}}`;
-  const rate = (metric: string): string => `rate(${select(metric)}[${toDurationLiteral(DEFAULT_WINDOW_MS)}])`;
+  const rate = (metric: string): string =>
+    `rate(${quoteMetricName(metric)}[${toDurationLiteral(DEFAULT_WINDOW_MS)}])`;
   const isDistribution = type === "histogram" || type === "summary";
   if (isDistribution && name.endsWith("_sum"))
     return `sum(${rate(name)}) / sum(${rate(name.replace(/sum$/, "count"))})`;
   if (type === "counter" || (isDistribution && name.endsWith("_count"))) return rate(name);
-  if (type !== "histogram") return select(name);
+  if (type !== "histogram") return quoteMetricName(name);
   return `histogram_quantile(0.95, sum${name.endsWith("_bucket") ? " by (le) " : ""}(${rate(name)}))`;
 }

@@ -5,6 +5,7 @@ import {
   applyEdits,
   insertAfter,
   replaceTokens,
+  sourceText,
   splitTokens,
   type TextEdit,
   type Token,
@@ -53,7 +54,7 @@ export function addSpanFilter(query: string, filter: SpanFilter): string {
 export function addSpanCondition(query: string, condition: string): string {
   const text = tokenize("traceql", query).length > 0 ? query : `{} ${query}`.trim();
   return findConjuncts(tokenize("traceql", condition)).reduce((result, conjunct) => {
-    const source = condition.slice(conjunct[0]?.from, conjunct.at(-1)?.to);
+    const source = sourceText(condition, conjunct);
     const operand = hasDisjunction(conjunct) ? `(${source})` : source;
     const pipelines = findPipelines(tokenize("traceql", result));
     return applyEdits(
@@ -96,7 +97,7 @@ function editPipeline(pipeline: Token[], operand: string): TextEdit[] {
 }
 
 /** Returns whether all spans of a stage's result come from its last `{ … }`, as in `{ … } >> { … }`. */
-function returnsLastSpanset(stage: readonly Token[]): boolean {
+export function returnsLastSpanset(stage: readonly Token[]): boolean {
   const outer = stage.filter(({ depth }) => depth === stage[0]?.depth);
   return outer.at(-1)?.text === "}" && !outer.some(({ text }) => text === "||" || text.startsWith("&"));
 }
@@ -106,7 +107,7 @@ function hasDisjunction(expression: readonly Token[]): boolean {
 }
 
 /** `&&` does not bind tighter than `||`, so an expression with both stays in one piece. */
-function findConjuncts(expression: Token[]): Token[][] {
+export function findConjuncts(expression: Token[]): Token[][] {
   return hasDisjunction(expression) ? [expression] : splitTokens(expression, "&&");
 }
 

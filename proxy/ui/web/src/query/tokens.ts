@@ -88,6 +88,18 @@ export function splitTokens(tokens: readonly Token[], separator: string): Token[
   return parts.filter((part) => part.length > 0);
 }
 
+/** Removes the parentheses that enclose all other tokens. */
+export function stripParentheses(tokens: readonly Token[]): readonly Token[] {
+  const inner = tokens.slice(1, -1);
+  const isWrapped = tokens[0]?.text === "(" && inner.every(({ depth }) => depth > (tokens[0]?.depth ?? 0));
+  return isWrapped ? stripParentheses(inner) : tokens;
+}
+
+/** Returns the part of `query` from the first to the last of `tokens`. */
+export function sourceText(query: string, tokens: readonly Token[]): string {
+  return query.slice(tokens[0]?.from ?? 0, tokens.at(-1)?.to ?? 0);
+}
+
 /** Returns the value of a string token. Escape sequences that JSON does not have stay as they are. */
 export function unquote(literal: string): string {
   try {

@@ -13,6 +13,9 @@ export const OPERATOR_KEYWORDS = words(
   "and or unless by without on ignoring group_left group_right bool offset",
 );
 
+/** Matches the words that precede a list of labels, in LogQL as in PromQL. */
+export const LABEL_LIST_KEYWORD = /^(by|without|on|ignoring|group_left|group_right)$/i;
+
 export const LOGQL_FUNCTIONS = words(`
   rate rate_counter bytes_rate count_over_time bytes_over_time sum_over_time avg_over_time min_over_time
   max_over_time first_over_time last_over_time quantile_over_time stddev_over_time stdvar_over_time absent_over_time

@@ -2,7 +2,7 @@
 
 import { quote } from "../../lib/escape";
 import { splitTokens, type Token, tokensInside } from "../../query/tokens";
-import { LOGQL_FUNCTIONS, LOGQL_STAGES, OPERATOR_KEYWORDS } from "../../query/vocabulary";
+import { LABEL_LIST_KEYWORD, LOGQL_FUNCTIONS, LOGQL_STAGES, OPERATOR_KEYWORDS } from "../../query/vocabulary";
 import {
   type Cursor,
   type Lookup,
@@ -14,7 +14,6 @@ import {
 
 const API = "/loki/api/v1";
 const MATCH_OPERATOR = /^(=~?|![=~])$/;
-const GROUPING = /^(by|without|on|ignoring)$/;
 
 export async function suggest(cursor: Cursor, lookup: Lookup): Promise<Suggestion[]> {
   const { before, brackets, word } = cursor;
@@ -29,7 +28,7 @@ export async function suggest(cursor: Cursor, lookup: Lookup): Promise<Suggestio
   if (word?.kind === "string") return [];
   if (previous === "|")
     return [...toSuggestions(LOGQL_STAGES, "stage"), ...(await suggestFields(query, lookup))];
-  if (GROUPING.test(before[bracket - 1]?.text ?? "") || /^(unwrap|keep|drop)$/.test(previous)) {
+  if (LABEL_LIST_KEYWORD.test(before[bracket - 1]?.text ?? "") || /^(unwrap|keep|drop)$/.test(previous)) {
     return suggestFields(query, lookup);
   }
   if (!word && before.length > 0) return [];

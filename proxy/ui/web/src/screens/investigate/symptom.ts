@@ -10,7 +10,7 @@ import {
   type ValueFormatter,
 } from "../../lib/format";
 import { parseDuration } from "../../lib/time";
-import { type Token, tokenize } from "../../query/tokens";
+import { sourceText, stripParentheses, type Token, tokenize } from "../../query/tokens";
 import { inferUnit, unitFormatter } from "../../query/units";
 
 const COMPARISON = /^([<>]=?|[=!]=)$/;
@@ -43,12 +43,6 @@ function parseConstant(tokens: readonly Token[]): number | undefined {
   return Number.isFinite(product) ? product : undefined;
 }
 
-function stripParentheses(tokens: readonly Token[]): readonly Token[] {
-  const inner = tokens.slice(1, -1);
-  const isWrapped = tokens[0]?.text === "(" && inner.every(({ depth }) => depth > (tokens[0]?.depth ?? 0));
-  return isWrapped ? stripParentheses(inner) : tokens;
-}
-
 function splitComparison(language: QueryLanguage, all: readonly Token[]): [readonly Token[], number?] {
   const tokens = stripParentheses(all);
   const find = (pattern: RegExp): number =>
@@ -69,7 +63,7 @@ function splitComparison(language: QueryLanguage, all: readonly Token[]): [reado
 export function toSymptom(rule: Pick<Rule, "language" | "query" | "annotations">): Symptom {
   const { language = "promql", annotations = {} } = rule;
   const [tokens, threshold] = splitComparison(language, tokenize(language, rule.query));
-  const query = rule.query.slice(tokens[0]?.from, tokens.at(-1)?.to);
+  const query = sourceText(rule.query, tokens);
   const templates = Object.values(annotations).join("\n");
   const declared = TEMPLATE_FORMATS.find(([name]) => templates.includes(name))?.[1];
   return { language, query, threshold, format: declared ?? unitFormatter(inferUnit(language, query)) };

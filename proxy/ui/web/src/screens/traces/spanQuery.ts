@@ -2,9 +2,11 @@
 
 import { quote } from "../../lib/escape";
 import { addSpanCondition } from "../../query/filters";
+import { findConjuncts, returnsLastSpanset } from "../../query/spanFilters";
 import {
   applyEdits,
   replaceTokens,
+  sourceText,
   splitTokens,
   type Token,
   tokenize,
@@ -42,19 +44,12 @@ function splitHints(query: string): { pipeline: Token[]; hints: Token[] } {
   return { pipeline, hints: tokensInside(hints, 0) };
 }
 
-function sourceText(query: string, tokens: readonly Token[]): string {
-  return query.slice(tokens[0]?.from ?? 0, tokens.at(-1)?.to ?? 0);
-}
-
 /** Returns the filters that every span of the result passes, such as the second one of `{ … } >> { … }`. */
 function findResultFilters(query: string): SpanFilterTokens[] {
   return splitTokens(splitHints(query).pipeline, "|").flatMap((stage) => {
-    const isUnion = stage.some(({ text, depth }) => depth === 0 && /^(\|\||&)/.test(text));
-    if (isUnion || stage.at(-1)?.text !== "}") return [];
+    if (!returnsLastSpanset(stage)) return [];
     const brace = stage.findLastIndex(({ text }) => text === "{");
-    const body = tokensInside(stage, brace);
-    const conditions = splitTokens(body, "||").length > 1 ? [body] : splitTokens(body, "&&");
-    return { tokens: stage.slice(brace), conditions };
+    return { tokens: stage.slice(brace), conditions: findConjuncts(tokensInside(stage, brace)) };
   });
 }
 
