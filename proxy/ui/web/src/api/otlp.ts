@@ -1,4 +1,4 @@
-// A trace in OTLP JSON, as `/tempo/api/traces/{id}` returns it. IDs are hex, and 64-bit integers are strings.
+// Traces and attributes in OTLP JSON, as the Tempo API returns them. IDs are hex, and 64-bit integers are strings.
 
 export interface OtlpValue {
   stringValue?: string;
@@ -44,12 +44,6 @@ export interface OtlpTrace {
 export const SPAN_KINDS = ["unspecified", "internal", "server", "client", "producer", "consumer"] as const;
 export const SPAN_STATUSES = ["unset", "ok", "error"] as const;
 
-/** Returns the ID as 32 lowercase hex digits, or undefined if `text` is not a trace ID. */
-export function normalizeTraceId(text: string): string | undefined {
-  const digits = text.trim().toLowerCase();
-  return /^(?!0+$)[\da-f]{1,32}$/.test(digits) ? digits.padStart(32, "0") : undefined;
-}
-
 /** Returns a value that a TraceQL filter can compare exactly, or undefined. */
 export function toScalar(value: OtlpAttribute["value"]): string | number | boolean | undefined {
   const integer = Number(value?.intValue);
@@ -58,12 +52,12 @@ export function toScalar(value: OtlpAttribute["value"]): string | number | boole
 }
 
 /** Formats a value. Strings get quotes only inside arrays and maps. */
-export function formatValue(value: OtlpAttribute["value"], isNested = false): string {
+export function formatOtlpValue(value: OtlpAttribute["value"], isNested = false): string {
   if (value?.arrayValue)
-    return `[${(value.arrayValue.values ?? []).map((item) => formatValue(item, true)).join(", ")}]`;
+    return `[${(value.arrayValue.values ?? []).map((item) => formatOtlpValue(item, true)).join(", ")}]`;
   if (value?.kvlistValue) {
     const pairs = (value.kvlistValue.values ?? []).map(
-      (pair) => `${pair.key}: ${formatValue(pair.value, true)}`,
+      (pair) => `${pair.key}: ${formatOtlpValue(pair.value, true)}`,
     );
     return `{${pairs.join(", ")}}`;
   }
@@ -72,5 +66,5 @@ export function formatValue(value: OtlpAttribute["value"], isNested = false): st
 }
 
 export function findAttribute(attributes: readonly OtlpAttribute[] | undefined, key: string): string {
-  return formatValue(attributes?.find((attribute) => attribute.key === key)?.value);
+  return formatOtlpValue(attributes?.find((attribute) => attribute.key === key)?.value);
 }

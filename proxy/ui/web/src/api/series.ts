@@ -3,6 +3,7 @@
 import type { Labels } from "../lib/format";
 import { msToNanos, type TimeRange } from "../lib/time";
 import type { ApiRequest } from "./client";
+import { formatOtlpValue, type OtlpAttribute } from "./otlp";
 
 export type QueryLanguage = "promql" | "logql" | "traceql";
 
@@ -28,7 +29,7 @@ export interface MatrixData {
 /** The body of a TraceQL metrics query. Its JSON omits fields that are zero or empty. */
 export interface TraceMetricsData {
   series?: {
-    labels?: { key: string; value?: Record<string, unknown> }[];
+    labels?: OtlpAttribute[];
     samples?: { timestampMs: string; value?: number | string }[];
   }[];
 }
@@ -77,9 +78,7 @@ export function toTimeSeries(data: RangeQueryData): TimeSeries[] {
     }));
   }
   return (data.series ?? []).map(({ labels = [], samples = [] }) => ({
-    labels: Object.fromEntries(
-      labels.map(({ key, value = {} }) => [key, String(Object.values(value)[0] ?? "")]),
-    ),
+    labels: Object.fromEntries(labels.map(({ key, value }) => [key, formatOtlpValue(value)])),
     points: samples.map(({ timestampMs, value = 0 }) => [Number(timestampMs), Number(value)]),
   }));
 }

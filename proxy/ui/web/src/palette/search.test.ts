@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { detectLanguages, findMatches, parseId, parseTraceId } from "./search";
+import { detectLanguages, findMatches, parseId } from "./search";
 
 test("a query is offered in the languages that fit", () => {
   const cases = {
@@ -23,12 +23,6 @@ test("a query is offered in the languages that fit", () => {
 });
 
 test("IDs are recognized", () => {
-  const id = "5b8efff798038103d269b633813fc60c";
-  assert.deepEqual([id.toUpperCase(), `00-${id}-00f067aa0ba902b7-01`, "cafe"].map(parseTraceId), [
-    id,
-    id,
-    undefined,
-  ]);
   assert.deepEqual(['order.id = "A 17"', "a=b=c", "a == 1"].map(parseId), [
     "order.id=A 17",
     "a=b=c",

@@ -22,11 +22,6 @@ export function findMatches<T>(
     .map(({ item }) => item);
 }
 
-/** Returns the ID in a trace ID of 64 or 128 bits, or in a `traceparent` header. */
-export function parseTraceId(text: string): string | undefined {
-  return /^(?:00-)?([\da-f]{32}|[\da-f]{16})(?:-[\da-f]{16}-[\da-f]{2})?$/.exec(text.toLowerCase())?.[1];
-}
-
 /** Returns `name=value` without spaces around the sign and without quotes around the value. */
 export function parseId(text: string): string | undefined {
   const match = /^([\w.-]+)\s*=\s*(?:"([^"]+)"|([^\s"=~]\S*))$/.exec(text);

@@ -14,13 +14,14 @@ import { formatScope } from "../api/serviceId";
 import { type ApiQuery, useApi } from "../api/useApi";
 import { NAVIGATION, SCREENS } from "../app/screens";
 import { escapeRegex, quote, quoteMetricName } from "../lib/escape";
+import { parseTraceId } from "../lib/traceId";
 import { useDebounced } from "../lib/useDebounced";
 import { ALL_STREAMS_MATCHER } from "../query/logFilters";
 import { relatedHref } from "../related/relatedLink";
 import { serviceHref, traceHref } from "../state/links";
 import { useTimeRange } from "../state/timeRange";
 import { screenHref } from "../state/url";
-import { detectLanguages, findMatches, parseId, parseTraceId } from "./search";
+import { detectLanguages, findMatches, parseId } from "./search";
 
 const MAX_MATCHES = 6;
 const SEARCH_DELAY_MS = 200;

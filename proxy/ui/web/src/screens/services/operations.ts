@@ -1,9 +1,10 @@
 // Combines instant TraceQL results into one row for each operation of a service.
 
+import { findAttribute, type OtlpAttribute } from "../../api/otlp";
 import { compareWorstFirst, type RequestStats } from "./health";
 
 interface InstantSeries {
-  labels?: { key: string; value?: { stringValue?: string } }[];
+  labels?: OtlpAttribute[];
   value?: number;
 }
 
@@ -13,10 +14,6 @@ export interface InstantTraceMetrics {
 
 export interface Operation extends RequestStats {
   name: string;
-}
-
-function readLabel({ labels }: InstantSeries, name: string): string {
-  return labels?.find(({ key }) => key === name)?.value?.stringValue ?? "";
 }
 
 /**
@@ -31,17 +28,17 @@ export function toOperations(
   const sums = new Map<string, { all: number; failed: number }>();
   let total = 0;
   for (const series of rates.series ?? []) {
-    const [name, rate] = [readLabel(series, "name"), series.value ?? 0];
+    const [name, rate] = [findAttribute(series.labels, "name"), series.value ?? 0];
     const { all = 0, failed = 0 } = sums.get(name) ?? {};
     if (rate > 0)
       sums.set(name, {
         all: all + rate,
-        failed: failed + (readLabel(series, "status") === "error" ? rate : 0),
+        failed: failed + (findAttribute(series.labels, "status") === "error" ? rate : 0),
       });
     total += rate;
   }
   const latencies = new Map(
-    p95.series?.map((series) => [readLabel(series, "name"), { p95: series.value ?? 0 }]),
+    p95.series?.map((series) => [findAttribute(series.labels, "name"), { p95: series.value ?? 0 }]),
   );
   const operations = [...sums].map(([name, { all, failed }]) => ({
     name,

@@ -4,7 +4,7 @@ import type { ReactElement, ReactNode } from "react";
 import type { SourceLink } from "../../api/correlate";
 import {
   findAttribute,
-  formatValue,
+  formatOtlpValue,
   type OtlpAttribute,
   type OtlpEvent,
   type OtlpSpan,
@@ -206,12 +206,12 @@ function Attributes({ title, scope, attributes = [], range }: AttributesProps): 
       <PropertyList
         properties={keys
           .filter((key) => !stackKeys.includes(key))
-          .map((key) => [key, formatValue(values.get(key))])}
+          .map((key) => [key, formatOtlpValue(values.get(key))])}
         onFilter={search}
         canFilter={(key) => toScalar(values.get(key)) !== undefined}
       />
       {stackKeys.map((key) => (
-        <CodeBlock key={key} text={formatValue(values.get(key))} />
+        <CodeBlock key={key} text={formatOtlpValue(values.get(key))} />
       ))}
     </>
   );

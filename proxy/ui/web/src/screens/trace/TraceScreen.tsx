@@ -3,7 +3,7 @@
 import { ChartNoAxesGantt, type LucideIcon } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
 import { ApiError, type ApiRequest, type ApiResponse, fetchApi, type RequestOptions } from "../../api/client";
-import { normalizeTraceId, type OtlpTrace } from "../../api/otlp";
+import type { OtlpTrace } from "../../api/otlp";
 import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { SearchInput } from "../../components/inputs";
@@ -11,6 +11,7 @@ import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
+import { normalizeTraceId } from "../../lib/traceId";
 import { traceHref } from "../../state/links";
 import { refresh } from "../../state/timeRange";
 import { openHref, screenHref, useParam } from "../../state/url";

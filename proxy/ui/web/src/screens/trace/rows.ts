@@ -1,7 +1,7 @@
 // The rows of the waterfall: spans, groups of repeated spans, and log lines.
 
 import { type LogRecord, summarizeLog } from "../../api/logs";
-import { formatValue } from "../../api/otlp";
+import { formatOtlpValue } from "../../api/otlp";
 import { durationNs, extent, type Interval, type Span, type Trace } from "./trace";
 
 /** The number of siblings with the same service and name from which they are folded into one row. */
@@ -146,7 +146,7 @@ function searchText(row: Row): string {
   let text = searchTexts.get(row.span);
   if (text === undefined) {
     const attributes = [otlp, ...(otlp?.events ?? [])].flatMap((owner) => owner?.attributes ?? []);
-    const pairs = attributes.map(({ key, value }) => `${key}=${formatValue(value)}`);
+    const pairs = attributes.map(({ key, value }) => `${key}=${formatOtlpValue(value)}`);
     text = [service, name, id, isFailed ? "error" : "", otlp?.status?.message, ...pairs]
       .join("\n")
       .toLowerCase();

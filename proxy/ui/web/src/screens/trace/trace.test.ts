@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { LogRecord } from "../../api/logs";
-import { formatValue, normalizeTraceId, type OtlpSpan, toScalar } from "../../api/otlp";
+import { formatOtlpValue, type OtlpSpan, toScalar } from "../../api/otlp";
 import { listFindings, type TraceAnalysis } from "./analysis";
 import { buildRows, listVisibleRows, type Row, searchRows } from "./rows";
 import { chooseTicks, findCriticalPath, findNetworkGaps, parseZoom } from "./timeline";
@@ -235,14 +235,9 @@ test("ticks stay distinct at any zoom, and an invalid zoom shows the whole trace
     assert.deepEqual(labels(zoom), ["0", "1 s", "2 s"]);
 });
 
-test("trace IDs are padded or rejected", () => {
-  assert.equal(normalizeTraceId(" AB "), "ab".padStart(32, "0"));
-  for (const text of ["", "000", "xyz", "a".repeat(33)]) assert.equal(normalizeTraceId(text), undefined);
-});
-
 test("large integers and arrays are shown exactly, but offer no filter", () => {
   const large = { intValue: "9007199254740993" };
   const array = { arrayValue: { values: [{ stringValue: "a" }, { boolValue: false }, large] } };
-  assert.equal(formatValue(array), '["a", false, 9007199254740993]');
+  assert.equal(formatOtlpValue(array), '["a", false, 9007199254740993]');
   assert.deepEqual([large, array, { intValue: "0" }].map(toScalar), [undefined, undefined, 0]);
 });

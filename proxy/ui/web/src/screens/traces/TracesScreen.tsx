@@ -3,7 +3,7 @@
 import { type ReactElement, useEffect } from "react";
 import { Screen } from "../../components/Screen";
 import { QueryEditor } from "../../editor/QueryEditor";
-import { parseTraceId } from "../../palette/search";
+import { parseTraceId } from "../../lib/traceId";
 import { isMetricQuery } from "../../query/filters";
 import { traceHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";

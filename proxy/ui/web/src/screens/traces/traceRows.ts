@@ -1,5 +1,6 @@
 // Converts the response of a trace search to the rows of the results table.
 
+import { findAttribute, type OtlpAttribute } from "../../api/otlp";
 import { nanosToMs } from "../../lib/time";
 
 /** The stage that makes a search return the attributes that the rows need. */
@@ -9,7 +10,7 @@ interface SearchSpan {
   spanID: string;
   name: string;
   durationNanos: string;
-  attributes: { key: string; value: { stringValue?: string } }[];
+  attributes?: OtlpAttribute[];
 }
 
 export interface SearchTrace {
@@ -50,15 +51,13 @@ export interface TraceRow {
 }
 
 function toMatchedSpan({ spanID, name, durationNanos, attributes }: SearchSpan): MatchedSpan {
-  const attribute = (name: string): string =>
-    attributes.find(({ key }) => key === name)?.value.stringValue ?? "";
   const seconds = Number(durationNanos) / 1e9;
   return {
     id: spanID,
-    service: attribute("service.name"),
+    service: findAttribute(attributes, "service.name"),
     name,
     seconds,
-    isFailed: attribute("status") === "error",
+    isFailed: findAttribute(attributes, "status") === "error",
   };
 }
 
