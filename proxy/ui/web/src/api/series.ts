@@ -26,6 +26,11 @@ export interface MatrixData {
   result: { metric: Labels; values?: [number, string][] }[];
 }
 
+/** The `data` of a Prometheus or Loki instant query. */
+export interface VectorData {
+  result: { metric: Labels; value: [number, string] }[];
+}
+
 /** The body of a TraceQL metrics query. Its JSON omits fields that are zero or empty. */
 export interface TraceMetricsData {
   series?: {

@@ -32,6 +32,12 @@ export function useApiOnce<T>(request: ApiRequest | undefined): ApiQuery<T> {
   return useRequest(request, fetchApi<T>, 0);
 }
 
+/** Keeps only some warnings of a response. Use it if the caller presents the others in its own way. */
+export function filterWarnings<T>(query: ApiQuery<T>, shouldKeep: (warning: string) => boolean): ApiQuery<T> {
+  const { response } = query;
+  return { ...query, response: response && { ...response, warnings: response.warnings.filter(shouldKeep) } };
+}
+
 function useRequest<T>(
   request: ApiRequest | undefined,
   load: typeof fetchApi<T>,

@@ -5,7 +5,7 @@ import { createPortal } from "react-dom";
 import { Swatch } from "../components/status";
 import type { ColorToken } from "../lib/colors";
 import { clip } from "../lib/format";
-import { clamp } from "./axes";
+import { clamp } from "../lib/numbers";
 
 const [ANCHOR_GAP, VIEWPORT_MARGIN] = [14, 8];
 const MAX_NAME_LENGTH = 300;

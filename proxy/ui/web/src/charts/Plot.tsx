@@ -3,11 +3,12 @@
 import { type CSSProperties, type ReactElement, type ReactNode, useMemo } from "react";
 import { cssColor } from "../lib/colors";
 import { clip } from "../lib/format";
+import { clamp } from "../lib/numbers";
 import { useStore } from "../lib/store";
 import { formatClock, formatDateTime, type TimeRange } from "../lib/time";
 import { useElementSize } from "../lib/useElementSize";
 import { useTimeZone } from "../state/timeRange";
-import { CHARACTER_WIDTH, clamp, placeLabels, timeFraction, valueFraction } from "./axes";
+import { CHARACTER_WIDTH, placeLabels, timeFraction, valueFraction } from "./axes";
 import { ChartTooltip, positionStyle, TooltipRow } from "./ChartTooltip";
 import { columnRange, type GridCell } from "./grid";
 import { PlotCanvas, type PlotDrawing } from "./PlotCanvas";

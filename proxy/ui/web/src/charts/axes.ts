@@ -1,6 +1,7 @@
 // Chooses round ticks for the axes of charts, and places the labels of markers.
 
 import type { ValueFormatter } from "../lib/format";
+import { clamp, roundUp } from "../lib/numbers";
 import { chooseStepMs, formatDateTime, type TimeRange, zoneOffsetMs } from "../lib/time";
 
 const [MINUTE_MS, HOUR_MS, DAY_MS] = [60_000, 3_600_000, 86_400_000];
@@ -32,10 +33,6 @@ export function valueFraction({ min, max }: ValueAxis, value: number): number {
   return (max - value) / (max - min);
 }
 
-export function clamp(value: number, min: number, max: number): number {
-  return Math.max(min, Math.min(max, value));
-}
-
 /** Returns ticks that are round in `timeZone`. Midnight is labeled with the date. */
 export function timeTicks(range: TimeRange, maxTicks: number, timeZone: string): AxisTick[] {
   const wantedMs = chooseStepMs(range, Math.max(2, maxTicks));
@@ -51,12 +48,6 @@ export function timeTicks(range: TimeRange, maxTicks: number, timeZone: string):
     ticks.push({ value, label: clock === "00:00:00" ? date : clock.slice(0, stepMs < MINUTE_MS ? 8 : 5) });
   }
   return ticks;
-}
-
-/** Returns the smallest of 1, 2 and 5 times a power of ten that is at least `value`. */
-function roundUp(value: number): number {
-  const power = 10 ** Math.floor(Math.log10(value));
-  return power * ([1, 2, 5].find((factor) => factor * power >= value * 0.999) ?? 10);
 }
 
 /** Returns an axis that covers `low` to `high`, with ticks that are round in the unit that `format` prints. */

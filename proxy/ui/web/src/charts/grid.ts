@@ -1,8 +1,8 @@
 // Aligns series to evenly spaced columns, which drawing, the cursor and selections all use.
 
 import type { SeriesPoint } from "../api/series";
+import { clamp } from "../lib/numbers";
 import type { TimeRange } from "../lib/time";
-import { clamp } from "./axes";
 
 const MAX_COLUMNS = 12_000;
 

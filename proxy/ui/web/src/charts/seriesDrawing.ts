@@ -3,7 +3,8 @@
 import type uPlot from "uplot";
 import { resolveColor } from "../lib/colors";
 import { formatNumber } from "../lib/format";
-import { clamp, valueAxis } from "./axes";
+import { clamp } from "../lib/numbers";
+import { valueAxis } from "./axes";
 import { alignPoints, createGrid, type GridValues, isolatedColumns, stackValues, valueExtent } from "./grid";
 import type { PlotDrawing } from "./PlotCanvas";
 import type { ChartSeries, TimeChartProps } from "./TimeChart";

@@ -8,8 +8,8 @@ import {
   useRef,
   useState,
 } from "react";
+import { clamp } from "../lib/numbers";
 import { createStore } from "../lib/store";
-import { clamp } from "./axes";
 import { columnAt, columnRange, type GridCell } from "./grid";
 import type { PlotDrawing } from "./PlotCanvas";
 

@@ -2,7 +2,7 @@
 
 import { Equal, Scale } from "lucide-react";
 import type { ReactElement } from "react";
-import { useApi } from "../api/useApi";
+import { filterWarnings, useApi } from "../api/useApi";
 import { QueryResult, RequestMenu } from "../components/Panel";
 import { FilterButtons } from "../components/PropertyList";
 import { EmptyState, ShareBar, Swatch } from "../components/status";
@@ -40,12 +40,9 @@ export function ComparePanel({ params, ...handlers }: FilterHandlers & { params:
     params: { limit: MAX_FINDINGS, ...params },
   });
   // `NoFindings` explains an empty side, which the server also reports as a warning.
-  const response = query.response && {
-    ...query.response,
-    warnings: query.response.warnings.filter((text) => !text.startsWith("nothing to compare")),
-  };
+  const result = filterWarnings(query, (text) => !text.startsWith("nothing to compare"));
   return (
-    <QueryResult query={{ ...query, response }} skeletonHeight={320}>
+    <QueryResult query={result} skeletonHeight={320}>
       {(report) => (
         <div className="stack">
           <Legend report={report} />

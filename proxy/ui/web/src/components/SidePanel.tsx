@@ -11,6 +11,7 @@ import {
 } from "react";
 import { createPortal } from "react-dom";
 import { useShortcut } from "../lib/browser";
+import { clamp } from "../lib/numbers";
 import { createStore, useStore } from "../lib/store";
 import { IconButton } from "./Button";
 import "./Panel.css";
@@ -22,7 +23,7 @@ const [MIN_WIDTH_PERCENT, MAX_WIDTH_PERCENT] = [20, 90];
 const widthPercent = createStore(40);
 
 function setWidth(percent: number): void {
-  widthPercent.set(Math.round(Math.min(MAX_WIDTH_PERCENT, Math.max(MIN_WIDTH_PERCENT, percent)) * 10) / 10);
+  widthPercent.set(Math.round(clamp(percent, MIN_WIDTH_PERCENT, MAX_WIDTH_PERCENT) * 10) / 10);
 }
 
 function resizeWithPointer(event: PointerEvent): void {

@@ -2,11 +2,12 @@
 
 import { ChevronDown, ChevronRight } from "lucide-react";
 import { type ReactElement, useState } from "react";
+import type { VectorData } from "../../api/series";
 import { useApi } from "../../api/useApi";
 import { SearchInput } from "../../components/inputs";
 import { Panel, QueryResult } from "../../components/Panel";
 import { FilterButtons } from "../../components/PropertyList";
-import { clip, formatCount, formatNumber, type Labels } from "../../lib/format";
+import { clip, formatCount, formatNumber } from "../../lib/format";
 import { msToNanos } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
 import { addFieldFilter, type QueryField, topValuesQuery } from "./logQueries";
@@ -16,10 +17,6 @@ import { showQuery, useFieldChoice } from "./viewState";
 const INITIAL_VALUES = 8;
 const MAX_VALUES = 100;
 const MAX_VALUE_LENGTH = 200;
-
-interface VectorData {
-  result: { metric: Labels; value: [number, string] }[];
-}
 
 export function FieldSidebar({ query }: { query: string }): ReactElement {
   const { fields, labels, detected } = useFields(query);

@@ -2,8 +2,14 @@
 
 import { useMemo } from "react";
 import type { ApiRequest } from "../../api/client";
-import { type QueryLanguage, type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/series";
-import { type ApiQuery, useApi } from "../../api/useApi";
+import {
+  type QueryLanguage,
+  type RangeQueryData,
+  rangeQueryRequest,
+  toTimeSeries,
+  type VectorData,
+} from "../../api/series";
+import { type ApiQuery, filterWarnings, useApi } from "../../api/useApi";
 import { formatCount } from "../../lib/format";
 import { chooseStepMs, type TimeRange } from "../../lib/time";
 import { seriesCountQuery } from "../../query/promql";
@@ -46,15 +52,8 @@ export function seriesRequest({ language, query, range, stepMs, limit }: SeriesS
 /** Like `useApi`, but reports truncation by `limit` as a flag instead of a warning. */
 export function useLimitedApi<T>(request: ApiRequest | undefined): ApiQuery<T> & { isTruncated: boolean } {
   const query = useApi<T>(request);
-  const { response } = query;
-  return {
-    ...query,
-    response: response && {
-      ...response,
-      warnings: response.warnings.filter((text) => text !== TRUNCATION_WARNING),
-    },
-    isTruncated: response?.warnings.includes(TRUNCATION_WARNING) ?? false,
-  };
+  const isTruncated = query.response?.warnings.includes(TRUNCATION_WARNING) ?? false;
+  return { ...filterWarnings(query, (text) => text !== TRUNCATION_WARNING), isTruncated };
 }
 
 export function useSeries(language: QueryLanguage, query: string, limit: number): LoadedSeries {
@@ -67,7 +66,7 @@ export function useSeries(language: QueryLanguage, query: string, limit: number)
   const legend = useMemo(() => buildLegend(series.slice(0, limit), query), [series, limit, query]);
 
   const countQuery = seriesCountQuery(query, range.endMs - range.startMs, stepMs);
-  const counted = useApi<{ result: { value: [number, string] }[] }>(
+  const counted = useApi<VectorData>(
     result.isTruncated && !result.isLoading
       ? { path: "/api/v1/query", params: { query: countQuery, time: range.endMs / 1000 } }
       : undefined,

@@ -3,6 +3,7 @@
 import { type PointerEvent, type ReactElement, useEffect, useRef, useState } from "react";
 import { Button } from "../../components/Button";
 import { resolveColor, serviceColor } from "../../lib/colors";
+import { clamp } from "../../lib/numbers";
 import { useElementSize } from "../../lib/useElementSize";
 import { useTheme } from "../../state/theme";
 import { setParams } from "../../state/url";
@@ -65,9 +66,7 @@ export function Minimap({ trace, rows, view, selected }: MinimapProps): ReactEle
   const [drag, setDrag] = useState<[anchorNs: number, pointerNs: number]>();
   const dragged = drag && { startNs: Math.min(...drag), endNs: Math.max(...drag) };
   function pointerTimeNs({ clientX, currentTarget }: PointerEvent): number {
-    return (
-      Math.min(1, Math.max(0, (clientX - currentTarget.getBoundingClientRect().left) / width)) * whole.endNs
-    );
+    return clamp((clientX - currentTarget.getBoundingClientRect().left) / width, 0, 1) * whole.endNs;
   }
   function startDrag(event: PointerEvent): void {
     if (event.button !== 0) return;

@@ -17,6 +17,7 @@ import { PropertyList } from "../../components/PropertyList";
 import { Section } from "../../components/Section";
 import { Notice } from "../../components/status";
 import { clip, formatCount, formatPercent } from "../../lib/format";
+import { clamp } from "../../lib/numbers";
 import { formatDateTime, nanosToMs, type TimeRange } from "../../lib/time";
 import { addSpanFilter } from "../../query/filters";
 import { serviceHref, traceHref } from "../../state/links";
@@ -198,7 +199,7 @@ function Attributes({ title, scope, attributes = [], range }: AttributesProps): 
   const stackKeys = keys.filter((key) => key.endsWith(".stacktrace"));
   function search(key: string, _text: string, isExcluded: boolean): void {
     const filter = { attribute: `${scope}.${key}`, value: toScalar(values.get(key)) ?? "", isExcluded };
-    const endMs = Math.max(range.endMs - SEARCH_MARGIN_MS, Math.min(range.endMs, Date.now()));
+    const endMs = clamp(Date.now(), range.endMs - SEARCH_MARGIN_MS, range.endMs);
     openHref(screenHref("traces", { q: addSpanFilter("", filter), ...rangeParams({ ...range, endMs }) }));
   }
   const content = (

@@ -2,9 +2,9 @@
 
 import { ChartNoAxesGantt, type LucideIcon } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
-import { ApiError, type ApiRequest, type ApiResponse, fetchApi, type RequestOptions } from "../../api/client";
+import { ApiError } from "../../api/client";
 import type { OtlpTrace } from "../../api/otlp";
-import { useApi } from "../../api/useApi";
+import { filterWarnings, useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { SearchInput } from "../../components/inputs";
 import { Link } from "../../components/Link";
@@ -35,20 +35,12 @@ export default function TraceScreen(): ReactElement {
   );
 }
 
-/** Drops the warnings that the legend (long lists) or the trace's own response (omitted spans) already shows. */
-async function fetchAnalysis(
-  request: ApiRequest,
-  options: RequestOptions,
-): Promise<ApiResponse<TraceAnalysis>> {
-  const response = await fetchApi<TraceAnalysis>(request, options);
-  return { ...response, warnings: response.warnings.filter((text) => /shard/i.test(text)) };
-}
-
 function TraceLoader({ id }: { id: string }): ReactElement {
   const spans = useApi<OtlpTrace>({ path: `/tempo/api/traces/${id}` });
-  const analysis = useApi(
-    { path: `/api/v1/traces/${id}/analysis`, params: { limit: ANALYSIS_LIMIT } },
-    fetchAnalysis,
+  // The legend reports truncated lists, and the trace's own response reports omitted spans.
+  const analysis = filterWarnings(
+    useApi<TraceAnalysis>({ path: `/api/v1/traces/${id}/analysis`, params: { limit: ANALYSIS_LIMIT } }),
+    (text) => /shard/i.test(text),
   );
   if (spans.error instanceof ApiError && spans.error.status === 404) {
     return (

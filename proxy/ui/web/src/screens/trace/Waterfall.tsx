@@ -4,6 +4,7 @@ import { useVirtualizer } from "@tanstack/react-virtual";
 import { type KeyboardEvent, type MouseEvent, type ReactElement, useEffect, useRef } from "react";
 import { Button } from "../../components/Button";
 import { EmptyState } from "../../components/status";
+import { clamp } from "../../lib/numbers";
 import { useElementSize } from "../../lib/useElementSize";
 import { setParams } from "../../state/url";
 import { chooseTicks, toPercent } from "./timeline";
@@ -29,7 +30,7 @@ function handleKey(event: KeyboardEvent, tree: RowTree, index: number): void {
   const row = rows[index];
   const canToggle = !!row?.hasChildren && !tree.matches;
   function moveTo(target: number): void {
-    const next = rows[Math.min(rows.length - 1, Math.max(0, target))];
+    const next = rows[clamp(target, 0, rows.length - 1)];
     if (next) tree.select(next);
   }
   const actions: Record<string, () => void> = {

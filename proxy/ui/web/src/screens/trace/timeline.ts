@@ -1,5 +1,6 @@
 // The time axis of the waterfall, and the intervals that are marked on its bars.
 
+import { clamp, roundUp } from "../../lib/numbers";
 import { ANALYSIS_LIMIT, type TraceAnalysis } from "./analysis";
 import { durationNs, type Interval, type Span, type Trace } from "./trace";
 
@@ -22,7 +23,7 @@ export function formatZoom({ startNs, endNs }: Interval): string {
 
 /** Returns the position of a time in the view, clamped to between 0 and 100. */
 export function toPercent(timeNs: number, view: Interval): number {
-  return Math.min(100, Math.max(0, ((timeNs - view.startNs) / durationNs(view)) * 100));
+  return clamp((timeNs - view.startNs) / durationNs(view), 0, 1) * 100;
 }
 
 /** Returns the CSS position of the visible part of an interval. */
@@ -37,9 +38,7 @@ export function overlaps(a: Interval, b: Interval): boolean {
 
 /** Returns up to about `maxCount` round times, with enough digits to tell them apart. */
 export function chooseTicks(view: Interval, maxCount: number): { timeNs: number; label: string }[] {
-  const wantedNs = Math.max(1, durationNs(view) / Math.max(1, maxCount));
-  const power = 10 ** Math.floor(Math.log10(wantedNs));
-  const stepNs = power * ([1, 2, 5].find((factor) => factor * power >= wantedNs) ?? 10);
+  const stepNs = roundUp(Math.max(1, durationNs(view) / Math.max(1, maxCount)));
   const [unit, unitNs] = UNITS.find(([, size]) => view.endNs >= size) ?? ["ns", 1];
   const first = Math.ceil(view.startNs / stepNs);
   return Array.from({ length: Math.floor(view.endNs / stepNs) - first + 1 }, (_, index) => {
