@@ -2,7 +2,6 @@
 
 import type { TimeRange } from "../lib/time";
 import { useEnvironment } from "../state/session";
-import { useRefreshTimeMs } from "../state/timeRange";
 import type { SuggestedQuery } from "./catalog";
 import { type QueryLanguage, secondsParams } from "./series";
 import { type ServiceId, serviceKey, serviceParams } from "./serviceId";
@@ -63,8 +62,7 @@ export function useChanges(range: TimeRange, service?: ServiceId): ApiQuery<{ ch
 export function useVerdict(change: ServiceChange | undefined): ApiQuery<VerdictReport> {
   const params = change && { ...serviceParams(change), version: change.version, time: change.time };
   const request = params && { path: "/api/v1/changes/verdict", params };
-  const isFinal = useRefreshTimeMs() - (change?.time ?? 0) * 1000 > VERDICT_FINAL_AFTER_MS;
-  const final = useApiOnce<VerdictReport>(isFinal ? request : undefined);
-  const preliminary = useApi<VerdictReport>(isFinal ? undefined : request);
-  return isFinal ? final : preliminary;
+  const finalTimeMs = (change?.time ?? 0) * 1000 + VERDICT_FINAL_AFTER_MS;
+  // A good verdict covers the whole rated period. The measurements of a bad one can still change.
+  return useApiOnce(request, ({ verdict }, loadTimeMs) => verdict === "good" || loadTimeMs > finalTimeMs);
 }

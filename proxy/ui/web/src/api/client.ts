@@ -89,6 +89,10 @@ function readHeaderWarnings({ headers }: Response): string[] {
   });
 }
 
+export function isShardWarning(text: string): boolean {
+  return /shard/i.test(text);
+}
+
 export async function fetchApi<T>(request: ApiRequest, options: RequestOptions): Promise<ApiResponse<T>> {
   const startMs = performance.now();
   const response = await sendRequest(request, options);
@@ -101,7 +105,7 @@ export async function fetchApi<T>(request: ApiRequest, options: RequestOptions):
     // The body repeats the headers' warnings about shards in other words.
     warnings: [
       ...headerWarnings,
-      ...bodyWarnings.filter((text) => !headerWarnings[0] || !/shard/.test(text)),
+      ...bodyWarnings.filter((text) => !headerWarnings[0] || !isShardWarning(text)),
     ],
     durationMs: performance.now() - startMs,
   };

@@ -1,9 +1,9 @@
 // Recognizes the data of `tricord demo`.
 
-import { useApi } from "./useApi";
+import { useApiOnce } from "./useApi";
 
 /** Returns whether the tenant has simulated data. */
 export function useIsDemo(): boolean {
   const request = { path: "/api/v1/label/scenario/values", params: { "match[]": "tricord_demo_info" } };
-  return (useApi<string[]>(request).response?.data.length ?? 0) > 0;
+  return (useApiOnce<string[]>(request).response?.data.length ?? 0) > 0;
 }

@@ -1,9 +1,13 @@
 // Loads API responses into components, with caching per tenant and cancellation of superseded requests.
 
-import { keepPreviousData, QueryClient, useQuery } from "@tanstack/react-query";
+import { keepPreviousData, QueryClient, type UseQueryResult, useQuery } from "@tanstack/react-query";
+import { useEffect, useEffectEvent } from "react";
 import { useTenant } from "../state/session";
-import { useRefreshTimeMs } from "../state/timeRange";
-import { type ApiRequest, type ApiResponse, fetchApi } from "./client";
+import { onRefresh, useRefreshTimeMs } from "../state/timeRange";
+import { ApiError, type ApiRequest, type ApiResponse, fetchApi, isShardWarning } from "./client";
+
+/** Status 0 means that the server did not respond. */
+const UNAVAILABLE_STATUSES = [0, 502, 503];
 
 export const queryClient = new QueryClient({
   defaultOptions: {
@@ -24,12 +28,29 @@ export interface ApiQuery<T> {
 
 /** Sends `request`, unless it is undefined, and sends it again on every refresh. `load` reads the response. */
 export function useApi<T>(request: ApiRequest | undefined, load = fetchApi<T>): ApiQuery<T> {
-  return useRequest(request, load, useRefreshTimeMs());
+  return toApiQuery(request, useRequest(request, load, useRefreshTimeMs()));
 }
 
-/** Like `useApi`, but ignores refreshes. Use it for an expensive analysis of a fixed period. */
-export function useApiOnce<T>(request: ApiRequest | undefined): ApiQuery<T> {
-  return useRequest(request, fetchApi<T>, 0);
+/**
+ * Like `useApi`, for a result that is expensive or rarely changes. A refresh repeats the request only if the server
+ * or a shard was unavailable, or if `isFinal` returns false.
+ */
+export function useApiOnce<T>(
+  request: ApiRequest | undefined,
+  isFinal?: (data: T, loadTimeMs: number) => boolean,
+): ApiQuery<T> {
+  const query = useRequest(request, fetchApi<T>, 0);
+  const reloadIfNeeded = useEffectEvent(() => {
+    const { data: response, dataUpdatedAt, error, isFetching } = query;
+    if (!request || isFetching) return;
+    const needsReload = error
+      ? error instanceof ApiError && UNAVAILABLE_STATUSES.includes(error.status)
+      : response &&
+        (response.warnings.some(isShardWarning) || isFinal?.(response.data, dataUpdatedAt) === false);
+    if (needsReload) query.refetch();
+  });
+  useEffect(() => onRefresh(() => reloadIfNeeded()), []);
+  return toApiQuery(request, query);
 }
 
 /** Keeps only some warnings of a response. Use it if the caller presents the others in its own way. */
@@ -42,9 +63,9 @@ function useRequest<T>(
   request: ApiRequest | undefined,
   load: typeof fetchApi<T>,
   refreshTimeMs: number,
-): ApiQuery<T> {
+): UseQueryResult<ApiResponse<T>> {
   const tenant = useTenant();
-  const query = useQuery({
+  return useQuery({
     queryKey: [tenant, request, refreshTimeMs],
     queryFn: ({ signal }) => load(request as ApiRequest, { tenant, signal }),
     enabled: request !== undefined,
@@ -52,6 +73,9 @@ function useRequest<T>(
     // Comparing a large response with the previous one costs more than rendering it.
     structuralSharing: false,
   });
+}
+
+function toApiQuery<T>(request: ApiRequest | undefined, query: UseQueryResult<ApiResponse<T>>): ApiQuery<T> {
   return {
     request,
     response: request && query.data,

@@ -16,6 +16,9 @@ export function refresh(): void {
   refreshTime.set(Date.now());
 }
 
+/** Calls `listener` on every refresh, until the returned function is called. */
+export const onRefresh = refreshTime.subscribe;
+
 // A newly opened screen shows the present. This listener runs before those of the components, so they send their
 // requests only once.
 let refreshedPath = location.pathname;

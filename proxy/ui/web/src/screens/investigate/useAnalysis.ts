@@ -87,7 +87,7 @@ export function useAnalysis(alert: AlertDetails | undefined, selected: ServiceId
   const culprit = evidenceKind === "silence" ? undefined : topCause;
   const countsFailures = !culprit || evidenceKind === "errors";
   const impact = useApiOnce<ImpactReport>(
-    service && hasSettled(causes)
+    service && hasSettled(causes) && !causes.isLoading
       ? {
           path: "/api/v1/impact",
           params: {

@@ -3,14 +3,14 @@
 import { History } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { useResources } from "../../api/catalog";
-import { secondsParams } from "../../api/series";
+import { MAX_METRIC_NAMES, metricNamesRequest, secondsParams } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { DataTable } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, NoResults } from "../../components/status";
-import { quote, quoteLabelName } from "../../lib/escape";
+import { quote, quoteMetricName } from "../../lib/escape";
 import { formatCount } from "../../lib/format";
 import { formatDateTime } from "../../lib/time";
 import { useEnvironment } from "../../state/session";
@@ -19,7 +19,7 @@ import { openHref, type Params, screenHref } from "../../state/url";
 import { useAllTimeParams } from "./storedSignals";
 
 export function metricHref(name: string, params?: Params): string {
-  return screenHref("metrics", { q: quoteLabelName(name) === name ? name : `{${quote(name)}}`, ...params });
+  return screenHref("metrics", { q: quoteMetricName(name), ...params });
 }
 
 export function streamHref(name: string): string {
@@ -38,7 +38,7 @@ function toNames(data: unknown): string[] {
 export function Sources({ hasServices }: { hasServices: boolean }): ReactElement {
   const params = secondsParams(useTimeRange());
   const jobs = useApi({ path: "/api/v1/label/job/values", params });
-  const metrics = useApi({ path: "/api/v1/label/__name__/values", params });
+  const metrics = useApi(metricNamesRequest(params));
   const streams = useApi({ path: "/loki/api/v1/label/service_name/values", params });
   const isEmpty = ({ response }: ApiQuery<unknown>): boolean =>
     response?.warnings.length === 0 && toNames(response.data).length === 0;
@@ -63,7 +63,14 @@ function NameList({ title, header, query, href }: NameListProps): ReactElement {
   const names = toNames(query.response?.data);
   const render = (name: string): ReactNode => <Link href={() => href(name)}>{name}</Link>;
   return (
-    <QueryPanel title={title} note={names.length > 0 && formatCount(names.length)} isFlush query={query}>
+    <QueryPanel
+      title={title}
+      note={
+        names.length > 0 && `${names.length === MAX_METRIC_NAMES ? "First " : ""}${formatCount(names.length)}`
+      }
+      isFlush
+      query={query}
+    >
       {() =>
         names.length === 0 ? (
           <EmptyState title={`No ${title.toLowerCase()} in this time range`} />
@@ -91,7 +98,7 @@ function DataOutsideRange(): ReactElement {
     <QueryPanel title="Services" query={query}>
       {({ resources }) => {
         if (resources.length === 0) return <NoResults title={title} />;
-        const endMs = Math.max(...resources.map(({ last_seen }) => last_seen)) * 1000 + 1000;
+        const endMs = resources.reduce((time, { last_seen }) => Math.max(time, last_seen), 0) * 1000 + 1000;
         const show = (): void => setTimeRange({ startMs: endMs - (range.endMs - range.startMs), endMs });
         return (
           <EmptyState

@@ -1,6 +1,7 @@
 // Finds out which signals a tenant has ever sent, regardless of the selected time range.
 
 import { useResources } from "../../api/catalog";
+import { metricNamesRequest } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { useRefreshTimeMs } from "../../state/timeRange";
 import { SAMPLE_METRIC } from "./snippets";
@@ -23,10 +24,10 @@ export function useAllTimeParams(): { start: number; end: number } {
 
 export function useStoredSignals(isEnabled: boolean): StoredSignals {
   const params = useAllTimeParams();
-  const request = (path: string): { path: string; params: typeof params } | undefined =>
-    isEnabled ? { path, params } : undefined;
-  const metrics = useApi<string[]>(request("/api/v1/label/__name__/values"));
-  const logs = useApi<string[] | { status: string }>(request("/loki/api/v1/label/service_name/values"));
+  const metrics = useApi<string[]>(isEnabled ? metricNamesRequest(params) : undefined);
+  const logs = useApi<string[] | { status: string }>(
+    isEnabled ? { path: "/loki/api/v1/label/service_name/values", params } : undefined,
+  );
   const traces = useResources(isEnabled ? params : undefined);
   const [names, streams] = [metrics.response?.data, logs.response?.data];
   const traced = traces.response?.data.resources.find(({ signals }) => signals.includes("traces"));

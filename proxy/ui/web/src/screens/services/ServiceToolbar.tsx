@@ -5,7 +5,7 @@ import type { ReactElement, ReactNode } from "react";
 import type { Neighbor } from "../../api/correlate";
 import { LANGUAGE_SCREENS, type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/series";
 import type { MapNode } from "../../api/serviceMap";
-import { useApi } from "../../api/useApi";
+import { useApiOnce } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { ExternalLink, Link } from "../../components/Link";
 import { ActionMenu } from "../../components/Overlay";
@@ -102,13 +102,13 @@ function groupByTags({ language, query }: Neighbor, tags: readonly string[]): st
 
 /** Shows the values that the tag tables assign to the data of `source`, with the owner first. */
 function ServiceTags({ source }: { source: Neighbor | undefined }): ReactNode {
-  const tables = useApi<{ key: string[]; tags: string[] }[]>({ path: "/api/v1/tags" }).response?.data;
+  const tables = useApiOnce<{ key: string[]; tags: string[] }[]>({ path: "/api/v1/tags" }).response?.data;
   const isOwner = (tag: string): number => Number(tag === "tag_team" || tag === "tag_owner");
   const tags = (tables ?? [])
     .flatMap((table) => (table.key.includes("service") || table.key.includes("namespace") ? table.tags : []))
     .sort((a, b) => isOwner(b) - isOwner(a))
     .slice(0, MAX_TAGS);
-  const { response } = useApi<RangeQueryData>(
+  const { response } = useApiOnce<RangeQueryData>(
     source && tags.length > 0
       ? rangeQueryRequest(
           source.language,

@@ -170,7 +170,9 @@ export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanel
   );
   const text = filter.trim().toLowerCase();
   const rows = sorted.filter((id) => `${id.service} ${formatScope(id)}`.toLowerCase().includes(text));
-  const traced = rows.filter(hasSpans);
+  // If all services have sparklines, typing in the filter does not change the queries.
+  const allTraced = sorted.filter(hasSpans);
+  const traced = allTraced.length > MAX_SPARKLINE_SERVICES ? rows.filter(hasSpans) : allTraced;
   const trends = useServiceTrends(traced.slice(0, MAX_SPARKLINE_SERVICES));
   const note = [
     `${text ? `${formatCount(rows.length)} of ` : ""}${pluralize(sorted.length, "service")}`,

@@ -2,23 +2,31 @@
 
 import {
   type CorrelateReport,
+  correlatePeriodParams,
   correlateRequest,
   type Neighbor,
   serviceOriginParams,
 } from "../../api/correlate";
 import type { MapNode } from "../../api/serviceMap";
-import { type ApiQuery, useApi } from "../../api/useApi";
+import { type ApiQuery, useApiOnce } from "../../api/useApi";
 import { useTimeRange } from "../../state/timeRange";
 
 /** The server also counts the data of all callers and callees, so it only searches the service's last hour. */
-const MAX_SEARCH_SECONDS = 3600;
+const SEARCH_LENGTH_MS = 3_600_000;
+/** The end of the search is rounded up to this, so that most refreshes do not repeat it. */
+const SEARCH_ALIGNMENT_MS = 300_000;
 
 export function useServiceQueries(service: MapNode): { request: ApiQuery<unknown>; queries: Neighbor[] } {
-  const { startMs, endMs } = useTimeRange();
-  const end = Math.min(endMs / 1000, Math.ceil(service.last_seen ?? Number.POSITIVE_INFINITY));
-  const window = Math.ceil(Math.max(2, Math.min(end - startMs / 1000, MAX_SEARCH_SECONDS)) / 2);
-  const params = { ...serviceOriginParams(service), time: end - window, window, limit: 0 };
-  const request = useApi<CorrelateReport>(service.signals && correlateRequest(params));
+  const lastMs = Math.min(useTimeRange().endMs, (service.last_seen ?? Number.POSITIVE_INFINITY) * 1000);
+  const endMs = Math.ceil(lastMs / SEARCH_ALIGNMENT_MS) * SEARCH_ALIGNMENT_MS;
+  const params = {
+    ...serviceOriginParams(service),
+    ...correlatePeriodParams({ startMs: endMs - SEARCH_LENGTH_MS, endMs }),
+    // A signal that arrives later repeats the search.
+    signals: service.signals?.join(),
+    limit: 0,
+  };
+  const request = useApiOnce<CorrelateReport>(service.signals && correlateRequest(params));
   const queries = request.response?.data.neighbors.filter(({ relation }) => relation === "service") ?? [];
   return { request, queries };
 }
