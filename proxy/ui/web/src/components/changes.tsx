@@ -1,8 +1,10 @@
 // The summary of a change, and the verdict of a deployment.
 
 import { CircleAlert, CircleCheck, CircleDashed } from "lucide-react";
-import type { ReactElement } from "react";
+import type { ReactElement, ReactNode } from "react";
 import type { ServiceChange, VerdictReport } from "../api/changes";
+import { isShardWarning } from "../api/client";
+import type { ApiQuery } from "../api/useApi";
 import { Badge } from "./status";
 
 const VERDICTS = {
@@ -23,7 +25,9 @@ export function ChangeSummary({ change }: { change: ServiceChange }): ReactEleme
   );
 }
 
-export function VerdictBadge({ report }: { report: VerdictReport }): ReactElement {
-  const { label, ...style } = VERDICTS[report.verdict];
+export function VerdictBadge({ query: { response, error } }: { query: ApiQuery<VerdictReport> }): ReactNode {
+  if (!response) return error && <Badge tone="warning">No verdict</Badge>;
+  const { label, ...style } = VERDICTS[response.data.verdict];
+  if (response.warnings.some(isShardWarning)) return <Badge tone="warning">{label} (incomplete data)</Badge>;
   return <Badge {...style}>{label}</Badge>;
 }

@@ -43,7 +43,7 @@ function ChangeItem({ change, isSuspected }: { change: ServiceChange; isSuspecte
         <Link className="fill truncate" href={() => serviceHref(change)}>
           {describeChange(change)}
         </Link>
-        {query.response && <VerdictBadge report={query.response.data} />}
+        <VerdictBadge query={query} />
       </div>
       <p className="secondary">{[...details, description].filter(Boolean).join(" · ")}</p>
       <QueryResult query={query} skeletonHeight={0}>

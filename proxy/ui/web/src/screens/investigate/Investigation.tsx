@@ -91,7 +91,7 @@ function useFacts(
 ): Fact[] {
   const [range, timeZone] = [useTimeRange(), useTimeZone()];
   const { service, period } = analysis;
-  const { owner, runbook } = useOwner(service, period.endMs);
+  const { owner, runbook, query } = useOwner(service, period.endMs);
   // A resolved alert has no annotations, but those of its rule are usable unless they are templates.
   const annotation = (name: string): string | undefined =>
     [alert?.active?.annotations[name], alert?.rule?.annotations?.[name], alert?.labels[name]].find(
@@ -100,6 +100,7 @@ function useFacts(
   const ownership = {
     owner: annotation("owner") ?? owner ?? annotation("team"),
     runbook: annotation("runbook_url") ?? annotation("runbook") ?? runbook,
+    query,
   };
   const isActive = alert?.episode !== undefined && alert.episode.endMs === undefined;
   return [

@@ -74,11 +74,9 @@ export function impactFact({ impact, countsFailures }: Analysis): Fact {
   };
 }
 
-export function ownerFact({ owner, runbook }: Ownership, service: string | undefined): Fact {
-  return {
-    label: service ? `Owner of ${service}` : "Owner",
-    value: owner ?? NO_VALUE,
-    detail: owner || runbook ? undefined : "Not in annotations or tag tables",
-    runbook,
-  };
+export function ownerFact({ owner, runbook, query }: Ownership, service: string | undefined): Fact {
+  const label = service ? `Owner of ${service}` : "Owner";
+  if (owner || runbook || query.isLoading) return { label, value: owner ?? NO_VALUE, runbook };
+  const problem = query.error?.message ?? query.response?.warnings[0];
+  return { label, value: NO_VALUE, detail: problem ?? "Not in annotations or tag tables" };
 }

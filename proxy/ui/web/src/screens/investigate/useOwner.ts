@@ -1,7 +1,7 @@
 // Finds the owner and the runbook of a service in tag tables and resource attributes.
 
 import type { ServiceId } from "../../api/serviceId";
-import { useApiOnce } from "../../api/useApi";
+import { type ApiQuery, useApiOnce } from "../../api/useApi";
 import { escapeRegex, quote } from "../../lib/escape";
 import type { Labels } from "../../lib/format";
 
@@ -12,6 +12,8 @@ const RUNBOOK_LABELS = ["tag_runbook_url", "tag_runbook", "service_runbook_url",
 export interface Ownership {
   owner?: string;
   runbook?: string;
+  /** The state of the lookup. */
+  query: ApiQuery<unknown>;
 }
 
 /** Selects a few series of the service, to which the server joins the tags. */
@@ -35,5 +37,5 @@ export function useOwner(service: ServiceId | undefined, timeMs: number): Owners
   const series = query.response?.data.result ?? [];
   const find = (names: readonly string[]): string | undefined =>
     names.flatMap((name) => series.flatMap(({ metric }) => metric[name] ?? []))[0];
-  return { owner: find(OWNER_LABELS), runbook: find(RUNBOOK_LABELS) };
+  return { owner: find(OWNER_LABELS), runbook: find(RUNBOOK_LABELS), query };
 }

@@ -7,7 +7,7 @@ import { Age } from "../../components/Age";
 import { ChangeSummary, VerdictBadge } from "../../components/changes";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
-import { Badge, EmptyState, ServiceName } from "../../components/status";
+import { EmptyState, ServiceName } from "../../components/status";
 import { capitalize } from "../../lib/format";
 import { serviceHref } from "../../state/links";
 import { useTimeRange } from "../../state/timeRange";
@@ -34,20 +34,19 @@ export function ChangesPanel(): ReactElement {
 }
 
 function ChangeLink({ change, isRated }: { change: ServiceChange; isRated: boolean }): ReactElement {
-  const { response, error, isLoading } = useVerdict(isRated ? change : undefined);
-  const report = response?.data;
+  const query = useVerdict(isRated ? change : undefined);
+  const summary = query.error?.message ?? capitalize(query.response?.data.summary ?? "");
   return (
     <Link
       className="list-row"
       href={() => serviceHref(change, { version: change.version })}
-      aria-busy={isLoading}
+      aria-busy={query.isLoading}
     >
       <ServiceName name={change.service} />
       <ChangeSummary change={change} />
-      {report && <VerdictBadge report={report} />}
-      {error && <Badge tone="warning">No verdict</Badge>}
-      <span className="fill truncate secondary overview-verdict" title={error?.message ?? report?.summary}>
-        {report && capitalize(report.summary)}
+      <VerdictBadge query={query} />
+      <span className="fill truncate secondary overview-verdict" title={summary}>
+        {summary}
       </span>
       <Age time={change.time} />
     </Link>

@@ -102,13 +102,13 @@ function groupByTags({ language, query }: Neighbor, tags: readonly string[]): st
 
 /** Shows the values that the tag tables assign to the data of `source`, with the owner first. */
 function ServiceTags({ source }: { source: Neighbor | undefined }): ReactNode {
-  const tables = useApiOnce<{ key: string[]; tags: string[] }[]>({ path: "/api/v1/tags" }).response?.data;
+  const tables = useApiOnce<{ key: string[]; tags: string[] }[]>({ path: "/api/v1/tags" });
   const isOwner = (tag: string): number => Number(tag === "tag_team" || tag === "tag_owner");
-  const tags = (tables ?? [])
+  const tags = (tables.response?.data ?? [])
     .flatMap((table) => (table.key.includes("service") || table.key.includes("namespace") ? table.tags : []))
     .sort((a, b) => isOwner(b) - isOwner(a))
     .slice(0, MAX_TAGS);
-  const { response } = useApiOnce<RangeQueryData>(
+  const { response, error } = useApiOnce<RangeQueryData>(
     source && tags.length > 0
       ? rangeQueryRequest(
           source.language,
@@ -118,6 +118,7 @@ function ServiceTags({ source }: { source: Neighbor | undefined }): ReactNode {
         )
       : undefined,
   );
+  if (error ?? tables.error) return <Badge tone="warning">Tags are unavailable</Badge>;
   const series = toTimeSeries(response?.data ?? {});
   return tags.map((tag) => {
     const values = series.flatMap(({ labels }) => labels[tag] || groupValue(labels, `resource.${tag}`) || []);

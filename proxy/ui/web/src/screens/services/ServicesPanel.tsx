@@ -163,7 +163,8 @@ interface ServicesPanelProps {
 export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanelProps): ReactElement {
   const query = useServices(useTimeRange());
   const services = query.response?.data.services;
-  const alerts = useApi<AlertsData>(ALERTS_REQUEST).response?.data.alerts;
+  const alertsQuery = useApi<AlertsData>(ALERTS_REQUEST);
+  const alerts = alertsQuery.response?.data.alerts;
   const sorted = useMemo(
     () => rankServices(services ?? [], groupByIncident(alerts ?? [])),
     [services, alerts],
@@ -187,7 +188,7 @@ export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanel
       isFlush
       actions={actions}
       query={query}
-      supportingQueries={trends.queries}
+      supportingQueries={[alertsQuery, ...trends.queries]}
     >
       {() => {
         if (sorted.length === 0) return <NoResults title="No services in this time range" />;

@@ -86,7 +86,7 @@ function ChangeItem({ change, isRated, isOpen, isLinked }: ChangeItemProps): Rea
         ) : (
           <ChangeSummary change={change} />
         )}
-        {verdict.response && <VerdictBadge report={verdict.response.data} />}
+        <VerdictBadge query={verdict} />
         <span className="fill truncate secondary" title={description}>
           {version && description}
         </span>
