@@ -11,6 +11,7 @@ import {
   DEFAULT_FROM,
   LOCAL_TIME_ZONE,
   refresh,
+  toTimeParam,
   useTimeRange,
   useTimeZone,
   widenTimeRange,
@@ -88,11 +89,9 @@ function TimeRangeForm(props: {
   const validateEnd = (text: string): string | undefined =>
     validate(text) ??
     ((parse(text) ?? 0) <= (parse(from) ?? 0) ? "The end must be after the start." : undefined);
-  // An absolute time enters the URL in UTC, so that it means the same in every time zone.
+
   const toParam = (text: string): string =>
-    text.trim().startsWith("now")
-      ? text.trim()
-      : new Date(parse(text) ?? 0).toISOString().replace(".000Z", "Z");
+    text.trim().startsWith("now") ? text.trim() : toTimeParam(parse(text) ?? 0);
   const zones = [...new Set([LOCAL_TIME_ZONE, "UTC", timeZone])];
   return (
     <div className="time-range-form">

@@ -15,6 +15,8 @@ import { setParams, useParam } from "../state/url";
 import "./DataTable.css";
 
 const HEADER_HEIGHT = 28;
+/** The `maxHeight` of a table that shows ten rows. */
+export const TEN_ROWS_HEIGHT = HEADER_HEIGHT + 10 * 28;
 const END_MARGIN_ROWS = 100;
 const collator = new Intl.Collator("en", { numeric: true });
 

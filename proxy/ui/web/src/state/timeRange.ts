@@ -58,11 +58,16 @@ export function useTimeRange(): SelectedTimeRange {
   return useMemo(() => ({ startMs, endMs, isRelative, isInvalid }), [startMs, endMs, isRelative, isInvalid]);
 }
 
+/** Formats a time for the URL in UTC, so that it means the same in every time zone. */
+export function toTimeParam(timeMs: number): string {
+  return new Date(timeMs).toISOString().replace(".000Z", "Z");
+}
+
 /** Returns the URL parameters of an absolute range, widened to whole seconds. */
 export function rangeParams({ startMs, endMs }: TimeRange): Params {
-  const format = (seconds: number): string => new Date(seconds * 1000).toISOString().replace(".000Z", "Z");
   const start = Math.max(0, Math.floor(startMs / 1000));
-  return { from: format(start), to: format(Math.max(start + 1, Math.ceil(endMs / 1000))) };
+  const end = Math.max(start + 1, Math.ceil(endMs / 1000));
+  return { from: toTimeParam(start * 1000), to: toTimeParam(end * 1000) };
 }
 
 export function setTimeRange(range: TimeRange): void {

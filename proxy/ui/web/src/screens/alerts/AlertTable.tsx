@@ -5,6 +5,7 @@ import type { ReactElement } from "react";
 import { alertName, describeAlert } from "../../api/alerts";
 import { parseSampleValue } from "../../api/series";
 import { IconButton } from "../../components/Button";
+import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { ServiceName } from "../../components/status";
@@ -44,13 +45,7 @@ const COLUMNS: readonly TableColumn<AlertRow>[] = [
     sortValue: ({ labels }) => alertName(labels),
   },
   { header: "Summary", width: "minmax(96px, 3fr)", render: describeAlert, isOptional: true },
-  {
-    header: "Severity",
-    width: "64px",
-    render: ({ labels }) => labels.severity ?? NO_VALUE,
-    sortValue: ({ labels }) => labels.severity,
-    isOptional: true,
-  },
+  textColumn("Severity", "64px", ({ labels }) => labels.severity, { isOptional: true }),
   serviceColumn("Service", ({ service }) => service?.service),
   serviceColumn("Likely cause", ({ incident }) => incident?.cause?.service),
   {

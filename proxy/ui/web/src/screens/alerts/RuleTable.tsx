@@ -3,6 +3,7 @@
 import { CircleAlert } from "lucide-react";
 import { type ReactElement, useMemo } from "react";
 import { LANGUAGE_SCREENS } from "../../api/series";
+import { textColumn } from "../../components/columns";
 import { DataTable, sortRows, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { PropertyList } from "../../components/PropertyList";
@@ -42,7 +43,7 @@ function RuleState({ rule: { health, state } }: { rule: RuleRow }): ReactElement
 
 const COLUMNS: readonly TableColumn<RuleRow>[] = [
   { header: "State", width: "84px", render: (rule) => <RuleState rule={rule} /> },
-  { header: "Rule", width: "minmax(96px, 2fr)", render: ({ name }) => name, sortValue: ({ name }) => name },
+  textColumn("Rule", "minmax(96px, 2fr)", ({ name }) => name),
   {
     header: "Expression or error",
     width: "minmax(96px, 4fr)",
@@ -55,20 +56,8 @@ const COLUMNS: readonly TableColumn<RuleRow>[] = [
         </Link>
       ),
   },
-  {
-    header: "Type",
-    width: "64px",
-    render: ({ type }) => type,
-    sortValue: ({ type }) => type,
-    isOptional: true,
-  },
-  {
-    header: "Group",
-    width: "minmax(80px, 1fr)",
-    render: ({ group }) => group,
-    sortValue: ({ group }) => group,
-    isOptional: true,
-  },
+  textColumn("Type", "64px", ({ type }) => type, { isOptional: true }),
+  textColumn("Group", "minmax(80px, 1fr)", ({ group }) => group, { isOptional: true }),
   {
     header: "Evaluated",
     width: "80px",

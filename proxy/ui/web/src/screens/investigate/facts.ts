@@ -1,4 +1,4 @@
-// The answers at the top of an investigation: how bad, since when, what changed, who is affected, who owns it.
+// The facts at the top of an investigation: the symptom, its onset, the cause, the impact and the owner.
 
 import { formatCount, formatOptional, formatPercent, NO_VALUE, pluralize } from "../../lib/format";
 import { formatClock, formatDateTime, formatElapsed, type TimeRange } from "../../lib/time";

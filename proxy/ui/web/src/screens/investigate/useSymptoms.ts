@@ -5,10 +5,10 @@ import { type RangeQueryData, rangeQueryRequest, type TimeSeries, toTimeSeries }
 import type { ServiceId } from "../../api/serviceId";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import type { ColorToken } from "../../lib/colors";
-import { formatPercent, formatSeconds } from "../../lib/format";
 import { chooseStepMs } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
-import { SERVICE_NAME, serviceCondition, type TrafficSeries, trafficQueries } from "../services/traffic";
+import { ERRORS, LATENCY } from "../services/measures";
+import { SERVICE_NAME, serviceCondition, trafficQueries } from "../services/traffic";
 import { useTraffic } from "../services/useTraffic";
 import { type Symptom, selectAlertSeries, toSymptom } from "./symptom";
 import type { AlertDetails } from "./useAlert";
@@ -17,6 +17,7 @@ const ALERT_POINTS = 240;
 /** Ratios and quantiles of spans are noisy in short steps. */
 const SERVICE_POINTS = 60;
 const MIN_STEP_MS = 15_000;
+const SYMPTOM_MEASURES = [ERRORS, LATENCY];
 
 export interface SymptomChart extends Symptom {
   title: string;
@@ -46,33 +47,24 @@ function useServiceCharts(service: ServiceId | undefined): SymptomChart[] {
   const stepMs = chooseStepMs(useTimeRange(), SERVICE_POINTS, MIN_STEP_MS);
   const condition = service && serviceCondition(service, Boolean(service.namespace || service.environment));
   const { rate, p95, byService } = useTraffic(condition, [SERVICE_NAME], stepMs);
-  const series = useMemo(() => {
-    const select = (name: keyof TrafficSeries): TimeSeries[] =>
-      [...byService.values()].map((traffic) => ({ labels: {}, points: traffic[name] }));
-    return { errors: select("errorRatio"), latency: select("p95") };
-  }, [byService]);
+  const series = useMemo(
+    () =>
+      SYMPTOM_MEASURES.map((measure) =>
+        [...byService.values()].map((traffic) => ({ labels: {}, points: traffic[measure.series] })),
+      ),
+    [byService],
+  );
   if (!condition) return [];
   const queries = trafficQueries(condition, [SERVICE_NAME]);
-  const common = { language: "traceql", stepMs } as const;
-  return [
-    {
-      ...common,
-      title: "Error ratio",
-      color: "--error",
-      query: queries.rate,
-      format: formatPercent,
-      series: series.errors,
-      result: rate,
-    },
-    {
-      ...common,
-      title: "p95 latency",
-      query: queries.p95,
-      format: formatSeconds,
-      series: series.latency,
-      result: p95,
-    },
-  ];
+  return SYMPTOM_MEASURES.map((measure, index) => ({
+    language: "traceql",
+    stepMs,
+    title: measure.title,
+    color: measure.color,
+    format: measure.format,
+    series: series[index] ?? [],
+    ...(measure === LATENCY ? { query: queries.p95, result: p95 } : { query: queries.rate, result: rate }),
+  }));
 }
 
 /** An alert whose rule no longer exists gets the charts of its service. */

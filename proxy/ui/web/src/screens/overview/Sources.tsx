@@ -6,7 +6,7 @@ import { useResources } from "../../api/catalog";
 import { MAX_METRIC_NAMES, metricNamesRequest, secondsParams } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
-import { DataTable } from "../../components/DataTable";
+import { DataTable, TEN_ROWS_HEIGHT } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, NoResults } from "../../components/status";
@@ -81,7 +81,7 @@ function NameList({ title, header, query, href }: NameListProps): ReactElement {
             rows={names}
             rowKey={String}
             sortParam={`sort${title}`}
-            maxHeight={308}
+            maxHeight={TEN_ROWS_HEIGHT}
             onRowAction={(name) => openHref(href(name))}
           />
         )

@@ -3,7 +3,7 @@
 import type { ReactElement } from "react";
 import { type ServiceId, serviceKey } from "../../api/serviceId";
 import type { MapEdge } from "../../api/serviceMap";
-import { DataTable, type TableColumn } from "../../components/DataTable";
+import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
 import { Badge } from "../../components/status";
 import { serviceHref } from "../../state/links";
 import { openHref } from "../../state/url";
@@ -54,7 +54,7 @@ export function CallsTable({ service, edges, direction }: CallsTableProps): Reac
       rows={rows}
       rowKey={(edge) => `${serviceKey(edge[peer])}${edge.connection_type}`}
       sortParam={`sort${title}`}
-      maxHeight={308}
+      maxHeight={TEN_ROWS_HEIGHT}
       onRowAction={(edge) => openHref(serviceHref(edge[peer]))}
     />
   );

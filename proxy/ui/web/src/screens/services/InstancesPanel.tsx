@@ -5,10 +5,10 @@ import { type CatalogResource, useResources } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
 import { type ServiceId, serviceKey, serviceLabels, serviceParams } from "../../api/serviceId";
 import { Age } from "../../components/Age";
-import { DataTable, type TableColumn } from "../../components/DataTable";
+import { textColumn } from "../../components/columns";
+import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState } from "../../components/status";
-import { NO_VALUE } from "../../lib/format";
 import { openRelated } from "../../related/relatedLink";
 import { useTimeRange } from "../../state/timeRange";
 import { useParam } from "../../state/url";
@@ -33,22 +33,9 @@ function toInstances(resources: readonly CatalogResource[], service: ServiceId):
   );
 }
 
-function textColumn(
-  header: string,
-  width: string,
-  read: (row: CatalogResource) => string | undefined,
-): TableColumn<CatalogResource> {
-  return {
-    header,
-    width,
-    sortValue: read,
-    render: (row) => <span title={read(row)}>{read(row) ?? NO_VALUE}</span>,
-  };
-}
-
 const COLUMNS: TableColumn<CatalogResource>[] = [
   textColumn("Instance", "minmax(96px, 2fr)", instanceName),
-  { ...textColumn("Node", "minmax(64px, 1fr)", ({ node }) => node), isOptional: true },
+  textColumn("Node", "minmax(64px, 1fr)", ({ node }) => node, { isOptional: true }),
   textColumn("Version", "68px", ({ version }) => version),
   {
     header: "Last seen",
@@ -87,7 +74,7 @@ export function InstancesPanel({ service }: { service: ServiceId }): ReactElemen
             rows={instances}
             rowKey={instanceName}
             sortParam="sortInstances"
-            maxHeight={308}
+            maxHeight={TEN_ROWS_HEIGHT}
             isRowSelected={(instance) => instance.version === version}
             onRowAction={(instance) => showRelated(service, instance)}
           />

@@ -4,7 +4,7 @@ import { type ReactElement, useMemo } from "react";
 import { secondsParams } from "../../api/series";
 import type { MapNode } from "../../api/serviceMap";
 import { type ApiQuery, useApi } from "../../api/useApi";
-import { DataTable, type TableColumn } from "../../components/DataTable";
+import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { NoResults } from "../../components/status";
@@ -67,7 +67,7 @@ export function OperationsPanel({
             rows={operations}
             rowKey={({ name }) => name}
             sortParam="sortOperations"
-            maxHeight={308}
+            maxHeight={TEN_ROWS_HEIGHT}
             onRowAction={(operation) => openHref(href(operation))}
           />
         )

@@ -1,4 +1,4 @@
-// A link to a service, with the namespace and environment that tell it apart from others.
+// A link to a service. Its tooltip has the namespace and the environment.
 
 import type { ReactElement } from "react";
 import { formatScope, type ServiceId } from "../../api/serviceId";
@@ -7,9 +7,14 @@ import { ServiceName } from "../../components/status";
 import { serviceHref } from "../../state/links";
 import "./services.css";
 
-export function ServiceLink({ id, version }: { id: ServiceId; version?: string }): ReactElement {
+interface ServiceLinkProps {
+  id: ServiceId;
+  toHref?(id: ServiceId): string;
+}
+
+export function ServiceLink({ id, toHref = serviceHref }: ServiceLinkProps): ReactElement {
   return (
-    <Link className="service-link" href={() => serviceHref(id, { version })} title={formatScope(id)}>
+    <Link className="service-link" href={() => toHref(id)} title={formatScope(id)}>
       <ServiceName name={id.service} />
     </Link>
   );

@@ -5,9 +5,10 @@ import { type ReactElement, type ReactNode, useMemo } from "react";
 import { ALERTS_REQUEST, type AlertsData, groupByIncident } from "../../api/alerts";
 import { type CatalogService, useServices } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
-import { formatScope, serviceKey } from "../../api/serviceId";
+import { formatScope, type ServiceId, serviceKey } from "../../api/serviceId";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
+import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { QueryPanel } from "../../components/Panel";
 import { Badge, EmptyState, NoResults } from "../../components/status";
@@ -94,21 +95,24 @@ function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<Ranke
   };
 }
 
-function textColumn(
+function optionalColumn(
   header: string,
   width: string,
-  read: (row: CatalogService) => string,
+  read: (row: CatalogService) => string | undefined,
 ): TableColumn<CatalogService> {
-  const render = (row: CatalogService): ReactElement => (
-    <span className="secondary">{read(row) || NO_VALUE}</span>
-  );
-  return { header, width, isOptional: true, sortValue: read, render };
+  return textColumn(header, width, read, { isOptional: true });
 }
 
-function NameCell({ service }: { service: RankedService }): ReactElement {
+function NameCell({
+  service,
+  toHref,
+}: {
+  service: RankedService;
+  toHref(id: ServiceId): string;
+}): ReactElement {
   return (
     <span className="service-name-cell">
-      <ServiceLink id={service} />
+      <ServiceLink id={service} toHref={toHref} />
       {service.status === "cause" && (
         <Badge tone="error" icon={Crosshair}>
           Likely cause
@@ -126,6 +130,7 @@ function NameCell({ service }: { service: RankedService }): ReactElement {
 function serviceColumns(
   services: readonly CatalogService[],
   trends: ServiceTrends,
+  toHref: (id: ServiceId) => string,
 ): TableColumn<RankedService>[] {
   const hasScopes = new Set(services.map(formatScope)).size > 1;
   const hasVersions = services.some(({ versions }) => versions?.length);
@@ -134,13 +139,13 @@ function serviceColumns(
       header: "Service",
       width: "minmax(120px, 1.4fr)",
       sortValue: ({ service }) => service,
-      render: (service) => <NameCell service={service} />,
+      render: (service) => <NameCell service={service} toHref={toHref} />,
     },
-    ...(hasScopes ? [textColumn("Scope", "minmax(64px, 0.8fr)", formatScope)] : []),
+    ...(hasScopes ? [optionalColumn("Scope", "minmax(64px, 0.8fr)", formatScope)] : []),
     ...(services.some(hasSpans)
       ? MEASURES.map((measure) => trendColumn(measure, trends))
-      : [textColumn("Signals", "1fr", ({ signals }) => signals.join(", "))]),
-    ...(hasVersions ? [textColumn("Version", "72px", ({ versions }) => versions?.at(-1) ?? "")] : []),
+      : [optionalColumn("Signals", "1fr", ({ signals }) => signals.join(", "))]),
+    ...(hasVersions ? [optionalColumn("Version", "72px", ({ versions }) => versions?.at(-1))] : []),
     {
       header: "Instances",
       width: "72px",
@@ -153,6 +158,9 @@ function serviceColumns(
 }
 
 interface ServicesPanelProps {
+  title?: string;
+  /** Returns the link of a row. The default is the Service screen. */
+  toHref?(id: ServiceId): string;
   /** Text that the name, namespace or environment must contain. */
   filter?: string;
   actions?: ReactNode;
@@ -160,7 +168,8 @@ interface ServicesPanelProps {
   maxHeight?: number;
 }
 
-export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanelProps): ReactElement {
+export function ServicesPanel(props: ServicesPanelProps): ReactElement {
+  const { title = "Services", toHref = serviceHref, filter = "", actions, maxHeight } = props;
   const query = useServices(useTimeRange());
   const services = query.response?.data.services;
   const alertsQuery = useApi<AlertsData>(ALERTS_REQUEST);
@@ -182,7 +191,7 @@ export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanel
   ];
   return (
     <QueryPanel
-      title="Services"
+      title={title}
       note={sorted.length > 0 && note.filter(Boolean).join(" · ")}
       className={maxHeight ? "" : "fill"}
       isFlush
@@ -196,13 +205,13 @@ export function ServicesPanel({ filter = "", actions, maxHeight }: ServicesPanel
         return (
           <DataTable
             label="Services"
-            columns={serviceColumns(sorted, trends)}
+            columns={serviceColumns(sorted, trends, toHref)}
             rows={rows}
             rowKey={serviceKey}
             sortParam="sort"
             rowHeight={40}
             maxHeight={maxHeight}
-            onRowAction={(service) => openHref(serviceHref(service))}
+            onRowAction={(service) => openHref(toHref(service))}
           />
         );
       }}
