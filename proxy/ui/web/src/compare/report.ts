@@ -1,6 +1,7 @@
 // The response of `/api/v1/compare`, and the query conditions for its findings.
 
-import { tokenize } from "../query/tokens";
+import { negateSpanCondition } from "../query/spanFilters";
+import { sourceText, tokenize } from "../query/tokens";
 
 /** The selection or the baseline. Times are Unix seconds. */
 export interface ComparedPopulation {
@@ -35,7 +36,7 @@ export interface CompareReport {
 export interface FindingConditions {
   include: string;
   exclude: string;
-  isRange?: boolean;
+  isRange: boolean;
 }
 
 /**
@@ -50,15 +51,17 @@ export function typedConditions(
   if (tokens.at(-1)?.kind === "string") return undefined;
   const operator = tokens.findLastIndex(({ text }) => text === "=" || text === "<");
   const attribute = tokens[operator - 1]?.text;
+  const literal = sourceText(query, tokens.slice(operator + 1));
   const [, lower, upper] = /^\[(.+), (.+)\)$/.exec(value) ?? [];
-  if (!lower || !upper) {
-    const literal = query.slice(tokens[operator + 1]?.from, tokens.at(-1)?.to);
-    return { include: `${attribute} = ${literal}`, exclude: `${attribute} != ${literal}` };
-  }
-  const [and, or] = language === "traceql" ? ["&&", "||"] : ["and", "or"];
-  return {
-    include: `${attribute} >= ${lower} ${and} ${attribute} < ${upper}`,
-    exclude: `${attribute} < ${lower} ${or} ${attribute} >= ${upper}`,
-    isRange: true,
-  };
+  const isRange = lower !== undefined;
+  const and = language === "traceql" ? "&&" : "and";
+  const include = isRange
+    ? `${attribute} >= ${lower} ${and} ${attribute} < ${upper}`
+    : `${attribute} = ${literal}`;
+  if (language === "traceql") return { include, exclude: negateSpanCondition(include), isRange };
+  // LogQL has no negation, and a numeric comparison drops the lines without the label.
+  const outside = isRange
+    ? `${attribute} < ${lower} or ${attribute} >= ${upper}`
+    : `${attribute} != ${literal}`;
+  return { include, exclude: `${outside} or ${attribute} = ""`, isRange };
 }

@@ -86,22 +86,24 @@ test("a span condition restricts the returned spans", () => {
 
 test("a span filter quotes its attribute and its value as needed", () => {
   const cases: [string, string | number | boolean, string][] = [
-    ["span.http.route", '/"} \\', 'span.http.route != "/\\"} \\\\"'],
-    ['span.a b"}', true, 'span."a b\\"}" != true'],
-    ['resource."a b"', -1.5, 'resource."a b" != -1.5'],
-    ["5xx", 1e19, '."5xx" != 1e+19'],
-    ["status", "error", "status != error"],
-    ["span:kind", "x }", 'span:kind != "x }"'],
-    ["span.status", "error", 'span.status != "error"'],
-    ["duration", "1.5s", "duration != 1.5s"],
+    ["span.http.route", '/"} \\', 'span.http.route = "/\\"} \\\\"'],
+    ['span.a b"}', true, 'span."a b\\"}" = true'],
+    ['resource."a b"', -1.5, 'resource."a b" = -1.5'],
+    ["5xx", 1e19, '."5xx" = 1e+19'],
+    ["status", "error", "status = error"],
+    ["span:kind", "x }", 'span:kind = "x }"'],
+    ["span.status", "error", 'span.status = "error"'],
+    ["duration", "1.5s", "duration = 1.5s"],
   ];
   for (const [attribute, value, expected] of cases) {
     const included = addSpanFilter("{}", { attribute, value, isExcluded: false });
-    assert.equal(addSpanFilter(included, { attribute, value, isExcluded: true }), `{ ${expected} }`);
+    const excluded = addSpanFilter(included, { attribute, value, isExcluded: true });
+    assert.deepEqual([included, excluded], [`{ ${expected} }`, `{ !(${expected}) }`]);
+    assert.equal(addSpanFilter(excluded, { attribute, value, isExcluded: false }), included);
   }
 });
 
-test("metric queries are told apart from searches", () => {
+test("metric queries are distinguished from searches", () => {
   assert.ok(isMetricQuery("logql", '# note\n(sum(rate({a="b"}[1m])))'));
   assert.ok(isMetricQuery("traceql", "({} | rate()) * 2"));
   for (const query of ["", '({a="b"} |= "rate(")']) assert.ok(!isMetricQuery("logql", query));

@@ -7,6 +7,7 @@ import {
   replaceTokens,
   sourceText,
   splitTokens,
+  stripParentheses,
   type TextEdit,
   type Token,
   tokenize,
@@ -46,8 +47,13 @@ function formatValue({ attribute, value }: SpanFilter): string {
 
 /** Restricts a query to the spans with, or without, a value. It replaces an identical or opposite filter. */
 export function addSpanFilter(query: string, filter: SpanFilter): string {
-  const operator = filter.isExcluded ? "!=" : "=";
-  return addSpanCondition(query, `${formatAttribute(filter.attribute)} ${operator} ${formatValue(filter)}`);
+  const condition = `${formatAttribute(filter.attribute)} = ${formatValue(filter)}`;
+  return addSpanCondition(query, filter.isExcluded ? negateSpanCondition(condition) : condition);
+}
+
+/** Returns the condition for all other spans. Unlike `a != b`, `!(a = b)` also matches spans without `a`. */
+export function negateSpanCondition(condition: string): string {
+  return `!(${condition})`;
 }
 
 /** Restricts the spans that a query returns or aggregates to those that meet `condition`. */
@@ -111,9 +117,10 @@ export function findConjuncts(expression: Token[]): Token[][] {
   return hasDisjunction(expression) ? [expression] : splitTokens(expression, "&&");
 }
 
-/** Returns a key that is the same for identical conditions, and for `a = b` and `a != b`. */
+/** Returns a key that is the same for identical conditions, and for `a = b`, `a != b` and `!(a = b)`. */
 function conditionKey(condition: readonly Token[]): string {
-  const texts = condition.map(({ kind, text }) => (kind === "string" ? quote(unquote(text)) : text));
+  const positive = condition[0]?.text === "!" ? stripParentheses(condition.slice(1)) : condition;
+  const texts = positive.map(({ kind, text }) => (kind === "string" ? quote(unquote(text)) : text));
   if (texts[1] === "!=") texts[1] = "=";
   return texts.join(" ");
 }
