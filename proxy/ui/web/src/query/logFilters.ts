@@ -32,8 +32,7 @@ export function addLogFilter(query: string, filter: LogFilter): string {
   const first = tokenize("logql", query)[0];
   const text = !first || STAGE_START.test(first.text) ? `{} ${query}`.trim() : query;
   const tokens = tokenize("logql", text);
-  // The server replaces the same characters when it derives a label name from a field.
-  const name = filter.name.replace(/[^\p{L}\p{N}_]/gu, "_").replace(/^(?=\p{N}|$)/u, "_");
+  const name = toLabelName(filter.name);
   const isInSelector = filter.source === "stream" && !isKeyword(name);
   const edits = tokens.flatMap((token, index) => {
     const body = token.text === "{" ? tokensInside(tokens, index) : undefined;
@@ -45,6 +44,20 @@ export function addLogFilter(query: string, filter: LogFilter): string {
     ];
   });
   return applyEdits(text, edits);
+}
+
+/** Replaces the same characters as the server does when it derives a label name from a field. */
+function toLabelName(field: string): string {
+  return field.replace(/[^\p{L}\p{N}_]/gu, "_").replace(/^(?=\p{N}|$)/u, "_");
+}
+
+/**
+ * Returns the label that has a field's value after `addLogFilter`. LogQL cannot quote a label name, so a field that is
+ * named like a keyword is filtered through a copy.
+ */
+export function filteredLabel(field: string): string {
+  const name = toLabelName(field);
+  return isKeyword(name) ? `${name}_` : name;
 }
 
 function isKeyword(name: string): boolean {
@@ -111,9 +124,8 @@ function editPipeline(pipeline: Token[], filter: LogFilter): TextEdit[] {
     const rewrite = pipeline.findIndex(({ text }) => text === "line_format");
     edits.push(insertAfter(pipeline.at(rewrite < 0 ? -1 : rewrite - 2), ` | ${filter.parser}`));
   }
-  // LogQL cannot quote a label name, so a label that is named like a keyword is filtered through a copy.
-  const target = isKeyword(filter.name) ? { ...filter, name: `${filter.name}_` } : filter;
-  if (target !== filter && !pipeline.some(({ text }) => text === target.name)) {
+  const target = { ...filter, name: filteredLabel(filter.name) };
+  if (target.name !== filter.name && !pipeline.some(({ text }) => text === target.name)) {
     edits.push(insertAfter(pipeline.at(-1), ` | label_format ${target.name}="{{.${filter.name}}}"`));
   }
   const replaced = stages.filter(

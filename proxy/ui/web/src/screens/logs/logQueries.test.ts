@@ -29,3 +29,8 @@ test("escapes the labels of a stream", () => {
   const record = { timestamp: "", labels: { a: 'x"}', b: "y" }, line: "", cursor: "" };
   assert.equal(recordStreamQuery(record), '{a="x\\"}", b="y"}');
 });
+
+test("a field's name cannot change the query that counts its values", () => {
+  const query = topValuesQuery('{a="b"}', { name: "c) (d", source: "metadata", parsers: [] }, 60_000, 5);
+  assert.match(query, /^topk\(5, sum by \(c___d\) /);
+});

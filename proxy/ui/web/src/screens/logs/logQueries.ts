@@ -3,7 +3,7 @@
 import type { LineParser, LogField, LogRecord } from "../../api/logs";
 import { toDurationLiteral } from "../../lib/time";
 import { addLogFilter } from "../../query/filters";
-import { ALL_STREAMS_MATCHER } from "../../query/logFilters";
+import { ALL_STREAMS_MATCHER, filteredLabel } from "../../query/logFilters";
 import { tokenize } from "../../query/tokens";
 
 export const DEFAULT_QUERY = `{${ALL_STREAMS_MATCHER}}`;
@@ -68,8 +68,6 @@ export function countByQuery(query: string, label: string, windowMs: number): st
 /** Returns a metric query for the `limit` most frequent values of a field. */
 export function topValuesQuery(query: string, field: QueryField, windowMs: number, limit: number): string {
   const lines = addFieldFilter(query, field, "", true);
-  // The filter copies a field that is named like a keyword, such as `offset`, to a valid label.
-  const copy = `${field.name}_`;
-  const label = lines.includes(`label_format ${copy}=`) ? copy : field.name;
-  return `topk(${limit}, ${countByQuery(lines, label, windowMs)})`;
+
+  return `topk(${limit}, ${countByQuery(lines, filteredLabel(field.name), windowMs)})`;
 }
