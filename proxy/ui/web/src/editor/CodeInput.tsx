@@ -25,6 +25,8 @@ interface CodeInputProps {
   error: QueryError | undefined;
   /** The ID of the element that shows the error. */
   errorId: string;
+  /** Each increase focuses the editor, even if it happened before this module had loaded. */
+  focusCount: number;
   onChange(text: string): void;
   onRun(text: string): void;
 }
@@ -32,7 +34,7 @@ interface CodeInputProps {
 const propsCompartment = new Compartment();
 
 export default function CodeInput(props: CodeInputProps): ReactElement {
-  const { language, label, placeholder, text, error, errorId } = props;
+  const { language, label, placeholder, text, error, errorId, focusCount } = props;
   const host = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView>(undefined);
   const [tenant, range] = [useTenant(), useTimeRange()];
@@ -86,6 +88,9 @@ export default function CodeInput(props: CodeInputProps): ReactElement {
     view.current?.dispatch({ effects: propsCompartment.reconfigure(extensions) });
   }, [language, label, placeholder, error, errorId]);
 
+  useLayoutEffect(() => {
+    if (focusCount > 0) view.current?.focus();
+  }, [focusCount]);
   return <div ref={host} className="fill" />;
 }
 

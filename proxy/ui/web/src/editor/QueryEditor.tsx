@@ -31,9 +31,10 @@ export function QueryEditor(props: QueryEditorProps): ReactElement {
   const error = useQueryError(language, draft.text);
   const errorId = useId();
   const field = useRef<HTMLDivElement>(null);
+  const [focusCount, setFocusCount] = useState(0);
   useShortcut(
     "/",
-    () => field.current?.querySelector<HTMLElement>("[role=textbox]")?.focus(),
+    () => setFocusCount(focusCount + 1),
     () => document.querySelector(".editor-field") === field.current,
   );
   function run(text: string): void {
@@ -51,7 +52,7 @@ export function QueryEditor(props: QueryEditorProps): ReactElement {
         <span className="editor-language">{LANGUAGE_NAMES[language]}</span>
         <Suspense fallback={staticText}>
           <CodeInput
-            {...{ language, label, placeholder, error, errorId }}
+            {...{ language, label, placeholder, error, errorId, focusCount }}
             text={draft.text}
             onChange={(text) => setDraft({ base: value, text })}
             onRun={run}
