@@ -49,6 +49,8 @@ interface DataTableProps<Row> {
   /** Called while the visible rows are near the last one, so that more can be loaded. */
   onEndReached?(): void;
   isRowSelected?(row: Row): boolean;
+  /** Scrolls to the selected row when the table appears. */
+  startsAtSelection?: boolean;
   /** Wraps long text, which makes `rowHeight` a minimum. */
   isWrapping?: boolean;
   rowHeight?: number;
@@ -80,9 +82,25 @@ function cellClass<Row>({ isNumeric, isOptional, className = "" }: TableColumn<R
   return `${className} ${isNumeric ? "numeric" : ""} ${isOptional ? "optional" : ""}`;
 }
 
+function handleRowKey<Row>(
+  event: KeyboardEvent<HTMLElement>,
+  row: Row,
+  { rows, onRowAction, onRowStep }: DataTableProps<Row>,
+): void {
+  if (event.target !== event.currentTarget) return;
+  const { nextElementSibling, previousElementSibling } = event.currentTarget;
+  const neighbor = { ArrowDown: nextElementSibling, ArrowUp: previousElementSibling }[event.key];
+  if (event.key === "Enter") onRowAction?.(row);
+  else if (neighbor instanceof HTMLElement) neighbor.focus();
+  else return;
+  const steppedRow = neighbor instanceof HTMLElement ? rows[Number(neighbor.dataset.index)] : undefined;
+  if (steppedRow) onRowStep?.(steppedRow);
+  event.preventDefault();
+}
+
 export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
   const { label, columns, rowKey, sortParam, onRowAction, isRowSelected, rowHeight = 28, maxHeight } = props;
-  const { onRowStep, onEndReached, isWrapping } = props;
+  const { onEndReached, isWrapping } = props;
   const scroller = useRef<HTMLDivElement>(null);
   const sort = useParam(sortParam);
   const rows = useMemo(() => sortRows(props.rows, columns, sort), [props.rows, columns, sort]);
@@ -95,22 +113,16 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
     scrollPaddingStart: HEADER_HEIGHT,
     overscan: 8,
   });
+  const [startIndex] = useState(() =>
+    props.startsAtSelection && isRowSelected ? rows.findIndex(isRowSelected) : -1,
+  );
+  useEffect(() => {
+    if (startIndex > 0) virtualizer.scrollToIndex(startIndex, { align: "center" });
+  }, [virtualizer, startIndex]);
   const items = virtualizer.getVirtualItems();
   const tabStop = items.some(({ index }) => index === activeIndex) ? activeIndex : items[0]?.index;
   const isNearEnd = (items.at(-1)?.index ?? 0) >= rows.length - END_MARGIN_ROWS;
   useEffect(() => (isNearEnd ? onEndReached?.() : undefined), [isNearEnd, onEndReached]);
-
-  function onRowKeyDown(event: KeyboardEvent<HTMLElement>, row: Row): void {
-    if (event.target !== event.currentTarget) return;
-    const { nextElementSibling, previousElementSibling } = event.currentTarget;
-    const neighbor = { ArrowDown: nextElementSibling, ArrowUp: previousElementSibling }[event.key];
-    if (event.key === "Enter") onRowAction?.(row);
-    else if (neighbor instanceof HTMLElement) neighbor.focus();
-    else return;
-    const steppedRow = neighbor instanceof HTMLElement ? rows[Number(neighbor.dataset.index)] : undefined;
-    if (steppedRow) onRowStep?.(steppedRow);
-    event.preventDefault();
-  }
 
   const tracks = (shown: readonly TableColumn<Row>[]): string => shown.map(({ width }) => width).join(" ");
   const style = {
@@ -128,8 +140,8 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
       >
         <thead>
           <tr aria-rowindex={1}>
-            {columns.map((column) => (
-              <HeaderCell key={column.header} column={column} sort={sort} sortParam={sortParam} />
+            {columns.map((column, position) => (
+              <HeaderCell key={position} column={column} sort={sort} sortParam={sortParam} />
             ))}
           </tr>
         </thead>
@@ -146,10 +158,10 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
                 tabIndex={index === tabStop ? 0 : -1}
                 onFocus={() => setActiveIndex(index)}
                 onClick={() => getSelection()?.isCollapsed !== false && onRowAction?.(row)}
-                onKeyDown={(event) => onRowKeyDown(event, row)}
+                onKeyDown={(event) => handleRowKey(event, row, { ...props, rows })}
               >
-                {columns.map((column) => (
-                  <td key={column.header} className={cellClass(column)}>
+                {columns.map((column, position) => (
+                  <td key={position} className={cellClass(column)}>
                     {column.render(row)}
                   </td>
                 ))}

@@ -10,6 +10,7 @@ import { FilterButtons } from "../../components/PropertyList";
 import { clip, formatCount, formatNumber } from "../../lib/format";
 import { msToNanos } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
+import { setParams, useParam } from "../../state/url";
 import { addFieldFilter, type QueryField, topValuesQuery } from "./logQueries";
 import { useFields } from "./useFields";
 import { showQuery, useFieldChoice } from "./viewState";
@@ -21,7 +22,7 @@ const MAX_VALUE_LENGTH = 200;
 export function FieldSidebar({ query }: { query: string }): ReactElement {
   const { fields, labels, detected } = useFields(query);
   const [expanded, toggleExpanded] = useFieldChoice("expand");
-  const [search, setSearch] = useState("");
+  const search = useParam("field_search");
   const matching = fields.filter(({ name }) => name.toLowerCase().includes(search.toLowerCase()));
   const groups = [
     { title: "Stream labels", members: matching.filter(({ source }) => source === "stream") },
@@ -29,7 +30,11 @@ export function FieldSidebar({ query }: { query: string }): ReactElement {
   ].filter(({ members }) => members.length > 0);
   return (
     <Panel title="Fields" className="logs-fields" isFlush>
-      <SearchInput label="Find a field" value={search} onChange={setSearch} />
+      <SearchInput
+        label="Find a field"
+        value={search}
+        onChange={(value) => setParams({ field_search: value }, { replace: true })}
+      />
       <QueryResult query={detected} supportingQueries={[labels]}>
         {() => (
           <div className="logs-field-groups">

@@ -47,12 +47,13 @@ export function LinesPanel({ query, viewSwitch, onOpen }: LinesPanelProps): Reac
           </NoResults>
         ) : (
           <>
-            {/* Another result starts at its top. */}
+            {/* Another result starts at its top, or at the open line. */}
             <LogTable
               key={records[0]?.cursor}
               records={records}
               onOpen={onOpen}
               onEndReached={pages.loadNextPage}
+              startsAtSelection
             />
             {!isComplete && !pages.hasNextPage && !pages.isLoading && (
               <Notice>

@@ -61,9 +61,10 @@ interface LogTableProps {
   records: readonly LogRecord[];
   onOpen(record: LogRecord): void;
   onEndReached?(): void;
+  startsAtSelection?: boolean;
 }
 
-export function LogTable({ records, onOpen, onEndReached }: LogTableProps): ReactElement {
+export function LogTable({ records, onOpen, ...props }: LogTableProps): ReactElement {
   const [timeZone, openCursor, wrap] = [useTimeZone(), useParam("line"), useParam("wrap")];
   const [fields] = useFieldChoice("column");
   const toDay = (timeMs: number): string => formatDateTime(timeMs, timeZone).slice(0, 10);
@@ -83,7 +84,7 @@ export function LogTable({ records, onOpen, onEndReached }: LogTableProps): Reac
       isRowSelected={({ cursor }) => cursor === openCursor}
       onRowAction={onOpen}
       onRowStep={openCursor ? onOpen : undefined}
-      onEndReached={onEndReached}
+      {...props}
     />
   );
 }
