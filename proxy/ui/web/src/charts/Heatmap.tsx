@@ -73,7 +73,8 @@ function drawHeatmap(
       points.filter(([, count]) => count > 0),
     ),
   );
-  const [, maxCount] = valueExtent(counts);
+  // Counts that are derived from rates are fractional, but the color scale shows whole numbers.
+  const maxCount = Math.ceil(valueExtent(counts)[1]);
   const stride = Math.ceil(
     (rows.length * ROW_LABEL_SPACING) / Math.max(ROW_LABEL_SPACING, height - FRAME_HEIGHT),
   );
@@ -173,15 +174,16 @@ function SelectionBox(props: {
 }
 
 function ColorScale({ maxCount, stepMs }: { maxCount: number; stepMs: number }): ReactElement {
+  const counts = new Set(SCALE_LEVELS.map((level) => Math.round(level * maxCount)));
   return (
     <div className="chart-scale">
       {maxCount > 0 && (
         <>
           <span className="truncate">Count per {toDurationLiteral(stepMs)}</span>
-          {SCALE_LEVELS.map((level) => (
-            <span key={level} className="chart-scale-step numeric">
-              <span className="swatch" style={{ opacity: countOpacity(level * maxCount, maxCount) }} />
-              {level === 0 ? "> 0" : formatNumber(level * maxCount)}
+          {[...counts].map((count) => (
+            <span key={count} className="chart-scale-step numeric">
+              <span className="swatch" style={{ opacity: countOpacity(count, maxCount) }} />
+              {count === 0 ? "> 0" : formatNumber(count)}
             </span>
           ))}
         </>
