@@ -1,6 +1,6 @@
 // The side panel for one line. The `line` parameter of the URL is the line's cursor.
 
-import { ChartGantt, Link2, Waypoints } from "lucide-react";
+import { ChartNoAxesGantt, Link2, Network } from "lucide-react";
 import type { ReactElement } from "react";
 import type { ApiRequest } from "../../api/client";
 import { logsRequest, useLogPage } from "../../api/logExport";
@@ -94,12 +94,12 @@ function LineActions({ record }: { record: LogRecord }): ReactElement {
     <>
       {traceId && (
         <Link className="button default" href={() => traceHref(traceId, spanId)}>
-          <ChartGantt />
+          <ChartNoAxesGantt />
           Open trace
         </Link>
       )}
       <Link className="button default" href={() => relatedHref({ log, timeMs })}>
-        <Waypoints />
+        <Network />
         Related
       </Link>
       <CopyButton label="Copy link to this line" icon={Link2} isIconOnly getText={permalink} />

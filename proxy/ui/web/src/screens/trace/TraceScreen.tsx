@@ -1,4 +1,4 @@
-// The trace screen: loads a trace and its analysis, or asks for a trace ID.
+// The trace screen: loads a trace and its analysis, or prompts for a trace ID.
 
 import { ChartNoAxesGantt, type LucideIcon } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";

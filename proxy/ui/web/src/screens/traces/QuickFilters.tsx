@@ -12,6 +12,8 @@ import { unquote } from "../../query/tokens";
 import { useTimeRange } from "../../state/timeRange";
 import { ERROR_CONDITION, readQuickFilter, setQuickFilter } from "./spanQuery";
 
+/** The list is not virtualized. The query editor can select any other operation. */
+const MAX_OPERATIONS = 500;
 const MIN_DURATIONS = ["1ms", "10ms", "50ms", "100ms", "250ms", "500ms", "1s", "2s", "5s", "10s"];
 
 interface QuickFiltersProps {
@@ -40,7 +42,7 @@ export function QuickFilters({ query, onChange }: QuickFiltersProps): ReactEleme
   const services = catalog.filter(({ signals }) => signals.includes("traces")).map(({ service }) => service);
   const names = useApi<{ tagValues: { value: string }[] }>({
     path: "/tempo/api/v2/search/tag/name/values",
-    params: { q: `{${serviceCondition(service)}}`, ...secondsParams(range) },
+    params: { q: `{${serviceCondition(service)}}`, ...secondsParams(range), limit: MAX_OPERATIONS },
   });
   const operations = names.response?.data.tagValues.map(({ value }) => value) ?? [];
   return (
