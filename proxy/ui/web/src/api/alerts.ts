@@ -63,11 +63,6 @@ export function alertName(labels: Labels): string {
   return labels.alertname ?? "Alert";
 }
 
-/** Returns a string that identifies a label set regardless of its order. */
-export function labelsKey(labels: Labels): string {
-  return JSON.stringify(Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1)));
-}
-
 /** Returns the alert's own description, or else the labels that distinguish it from the rule's other alerts. */
 export function describeAlert({ labels, annotations }: Pick<Alert, "labels" | "annotations">): string {
   const { alertname: _name, severity: _severity, ...others } = labels;

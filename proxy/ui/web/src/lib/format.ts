@@ -73,6 +73,11 @@ export function formatLabels({ __name__: name = "", ...labels }: Labels): string
   return name && pairs.length === 0 ? name : `${name}{${pairs.join(", ")}}`;
 }
 
+/** Returns a string that identifies a label set regardless of its order. */
+export function labelsKey(labels: Labels): string {
+  return formatLabels(Object.fromEntries(Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1))));
+}
+
 /** Shortens text to `maxLength` characters and marks the cut. */
 export function clip(text: string, maxLength: number): string {
   return text.length > maxLength ? `${text.slice(0, maxLength).replace(/[\ud800-\udbff]$/, "")}…` : text;

@@ -2,7 +2,7 @@
 
 import { BellRing, GitCommitHorizontal } from "lucide-react";
 import type { ReactElement } from "react";
-import { alertName, labelsKey } from "../api/alerts";
+import { alertName } from "../api/alerts";
 import { changeKey, type ServiceChange } from "../api/changes";
 import { ApiError } from "../api/client";
 import {
@@ -22,7 +22,7 @@ import { PropertyList } from "../components/PropertyList";
 import { Section } from "../components/Section";
 import { SidePanel } from "../components/SidePanel";
 import { EmptyState } from "../components/status";
-import { pluralize } from "../lib/format";
+import { labelsKey, pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
 import { investigateAlertHref, investigateServiceHref, serviceHref } from "../state/links";
 import { useTimeZone } from "../state/timeRange";

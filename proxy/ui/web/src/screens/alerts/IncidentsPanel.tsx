@@ -9,13 +9,12 @@ import {
   describeAlert,
   groupByIncident,
   type Incident,
-  labelsKey,
 } from "../../api/alerts";
 import { useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, ServiceName } from "../../components/status";
-import { pluralize } from "../../lib/format";
+import { labelsKey, pluralize } from "../../lib/format";
 import { formatElapsed } from "../../lib/time";
 import { investigateAlertHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";

@@ -1,7 +1,8 @@
 // Filters alerts and rules. Their search text is prepared once, so that a keystroke only scans strings.
 
-import { type Alert, compareAlerts, labelsKey, type Rule, type RulesData } from "../../api/alerts";
+import { type Alert, compareAlerts, type Rule, type RulesData } from "../../api/alerts";
 import type { Labels } from "../../lib/format";
+import { labelsKey } from "../../lib/format";
 
 export const STATE_FILTERS = ["all", "firing", "pending", "error"] as const;
 export type StateFilter = (typeof STATE_FILTERS)[number];

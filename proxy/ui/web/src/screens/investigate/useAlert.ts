@@ -5,7 +5,6 @@ import {
   type Alert,
   type AlertsData,
   alertName,
-  labelsKey,
   type Rule,
   type RulesData,
 } from "../../api/alerts";
@@ -13,6 +12,7 @@ import { type MatrixData, rangeQueryRequest, toTimeSeries } from "../../api/seri
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { quote, quoteLabelName } from "../../lib/escape";
 import type { Labels } from "../../lib/format";
+import { labelsKey } from "../../lib/format";
 import { chooseStepMs, type TimeRange, toDurationLiteral } from "../../lib/time";
 import type { AlertEpisode } from "./analysis";
 

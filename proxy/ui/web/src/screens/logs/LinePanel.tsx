@@ -11,6 +11,7 @@ import { Link } from "../../components/Link";
 import { LogLevelLabel } from "../../components/LogLevel";
 import { QueryResult } from "../../components/Panel";
 import { PropertyList } from "../../components/PropertyList";
+import { Section } from "../../components/Section";
 import { SidePanel } from "../../components/SidePanel";
 import { EmptyState, ServiceName } from "../../components/status";
 import { clip, formatCount } from "../../lib/format";
@@ -144,33 +145,34 @@ function LineDetails({ query, record }: { query: string; record: LogRecord }): R
     const field = fields.get(name);
     if (field) showQuery(addLogFilter(query, { ...field, isExcluded }));
   }
-  return (
+  const textActions = (
     <>
-      <section className="logs-section">
-        <div className="row">
-          <h3>Text</h3>
-          <span className="fill secondary">
-            {line.length > MAX_SHOWN_LENGTH &&
-              `First ${formatCount(MAX_SHOWN_LENGTH)} of ${formatCount(line.length)} characters`}
-          </span>
-          <CopyButton label="Copy the whole line" isIconOnly isSmall getText={() => line} />
-        </div>
+      {line.length > MAX_SHOWN_LENGTH && (
+        <span className="secondary">
+          First {formatCount(MAX_SHOWN_LENGTH)} of {formatCount(line.length)} characters
+        </span>
+      )}
+      <CopyButton label="Copy the whole line" isIconOnly isSmall getText={() => line} />
+    </>
+  );
+  return (
+    <div className="stack logs-details">
+      <Section title="Text" actions={textActions}>
         {/* biome-ignore lint/a11y/noNoninteractiveTabindex: the keyboard must be able to scroll the text. */}
-        <pre className="logs-text" tabIndex={0}>
+        <pre className="code-block logs-text" tabIndex={0}>
           {clip(line, MAX_SHOWN_LENGTH)}
         </pre>
-      </section>
+      </Section>
       {FIELD_GROUPS.map(([source, title]) => {
         const members = [...fields.values()].filter((field) => field.source === source);
         return (
           members.length > 0 && (
-            <section key={source} className="logs-section">
-              <h3>{title}</h3>
+            <Section key={source} title={title}>
               <PropertyList properties={members.map(({ name, value }) => [name, value])} onFilter={filter} />
-            </section>
+            </Section>
           )
         );
       })}
-    </>
+    </div>
   );
 }

@@ -61,7 +61,7 @@ function LineContext({ record }: { record: LogRecord }): ReactElement {
       supportingQueries={[newer]}
     >
       {(olderPage) => (
-        <div className="logs-section">
+        <div className="section">
           <div className="row">
             <span className="fill secondary">All lines of this stream, newest first</span>
             {nextCount && (olderPage.nextCursor || newerPage?.nextCursor) && (

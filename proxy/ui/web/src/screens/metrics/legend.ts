@@ -2,7 +2,7 @@
 
 import type { SeriesPoint, TimeSeries } from "../../api/series";
 import { type ColorToken, seriesColor, serviceColor } from "../../lib/colors";
-import { formatLabels, type Labels } from "../../lib/format";
+import { formatLabels, type Labels, labelsKey } from "../../lib/format";
 
 const SERVICE_LABELS = ["service", "service_name", "resource.service.name"];
 
@@ -31,10 +31,6 @@ export function labelValue(labels: Labels, name: string): string | undefined {
 
 export function findService(labels: Labels): string | undefined {
   return SERVICE_LABELS.map((name) => labels[name]).find(Boolean);
-}
-
-export function seriesKey(labels: Labels): string {
-  return formatLabels(Object.fromEntries(Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1))));
 }
 
 function summarize(points: readonly SeriesPoint[]): Pick<LegendRow, "last" | "min" | "mean" | "max"> {
@@ -71,7 +67,7 @@ export function buildLegend(series: readonly TimeSeries[], fallbackName: string)
     return {
       labels,
       points,
-      key: seriesKey(labels),
+      key: labelsKey(labels),
       name: own.length === 0 && series.length === 1 ? fallbackName : describeLabels(Object.fromEntries(own)),
       color: colors[index] ?? seriesColor(index),
       ...summarize(points),

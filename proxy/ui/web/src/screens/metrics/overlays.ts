@@ -2,8 +2,9 @@
 
 import { parseSampleValue, type SeriesPoint, type TimeSeries } from "../../api/series";
 import type { Labels } from "../../lib/format";
+import { labelsKey } from "../../lib/format";
 import type { TimeRange } from "../../lib/time";
-import { labelValue, seriesKey } from "./legend";
+import { labelValue } from "./legend";
 
 /** The number of time slices that each show one exemplar. */
 const [TYPICAL_SLICES, OUTLIER_SLICES] = [36, 12];
@@ -67,9 +68,9 @@ export function usualRange(
   deviations: readonly TimeSeries[],
 ): UsualRange | undefined {
   // The seasonal functions drop the metric name.
-  const key = seriesKey({ ...series.labels, __name__: "" });
+  const key = labelsKey({ ...series.labels, __name__: "" });
   const pointsIn = (result: readonly TimeSeries[]): readonly SeriesPoint[] =>
-    result.find(({ labels }) => seriesKey(labels) === key)?.points ?? [];
+    result.find(({ labels }) => labelsKey(labels) === key)?.points ?? [];
   const [median, deviation] = [pointsIn(medians), new Map(pointsIn(deviations))];
   if (median.length === 0) return undefined;
   const floor = [...series.points, ...median].some(([, value]) => value < 0) ? Number.NEGATIVE_INFINITY : 0;
