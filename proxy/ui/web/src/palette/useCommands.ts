@@ -16,7 +16,7 @@ import { NAVIGATION, SCREENS } from "../app/screens";
 import { escapeRegex, quote, quoteMetricName } from "../lib/escape";
 import { parseTraceId } from "../lib/traceId";
 import { useDebounced } from "../lib/useDebounced";
-import { ALL_STREAMS_MATCHER } from "../query/logFilters";
+import { ALL_STREAMS } from "../query/logFilters";
 import { relatedHref } from "../related/relatedLink";
 import { serviceHref, traceHref } from "../state/links";
 import { useTimeRange } from "../state/timeRange";
@@ -56,10 +56,7 @@ function queryCommands(text: string): Command[] {
     queryCommand(`Run as ${LANGUAGE_NAMES[language]}`, language, text, text),
   );
   if (!text || (commands.length > 0 && /\W/.test(text))) return commands;
-  return [
-    queryCommand("Search logs", "logql", `{${ALL_STREAMS_MATCHER}} |= ${quote(text)}`, text),
-    ...commands,
-  ];
+  return [queryCommand("Search logs", "logql", `${ALL_STREAMS} |= ${quote(text)}`, text), ...commands];
 }
 
 /** Loads all metric names, or only those that contain the first word of `text` if there are too many. */

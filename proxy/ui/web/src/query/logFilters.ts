@@ -15,7 +15,8 @@ import {
 import { LOGQL_STAGES, OPERATOR_KEYWORDS } from "./vocabulary";
 
 /** A matcher for all streams. A selector needs one matcher that rejects the empty value. */
-export const ALL_STREAMS_MATCHER = 'service_name=~".+"';
+const ALL_STREAMS_MATCHER = 'service_name=~".+"';
+export const ALL_STREAMS = `{${ALL_STREAMS_MATCHER}}`;
 const STAGE_START = /^(\||[|!][=~>])$/;
 
 export interface LogFilter {

@@ -5,9 +5,9 @@ import type { LogRecord } from "../../api/logs";
 import { QueryPanel } from "../../components/Panel";
 import { NoResults, Notice } from "../../components/status";
 import { pluralize } from "../../lib/format";
+import { ALL_STREAMS } from "../../query/logFilters";
 import { ExportMenu } from "./ExportMenu";
 import { LogTable, LogTableOptions } from "./LogTable";
-import { DEFAULT_QUERY } from "./logQueries";
 import { useLogPages } from "./useLogPages";
 
 interface LinesPanelProps {
@@ -41,7 +41,7 @@ export function LinesPanel({ query, viewSwitch, onOpen }: LinesPanelProps): Reac
       {({ records, isComplete }) =>
         records.length === 0 ? (
           <NoResults title="No log lines">
-            {query === DEFAULT_QUERY
+            {query === ALL_STREAMS
               ? "This tenant has no logs in the selected time range."
               : "No line matches the query in the selected time range."}
           </NoResults>

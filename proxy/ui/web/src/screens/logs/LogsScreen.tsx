@@ -11,6 +11,7 @@ import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
 import { isMetricQuery } from "../../query/filters";
+import { ALL_STREAMS } from "../../query/logFilters";
 import { refresh, useRefreshTimeMs } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { SeriesPanel } from "../metrics/SeriesPanel";
@@ -18,7 +19,6 @@ import { FieldSidebar } from "./FieldSidebar";
 import { LinePanel } from "./LinePanel";
 import { LinesPanel } from "./LinesPanel";
 import { LogComparison } from "./LogComparison";
-import { DEFAULT_QUERY } from "./logQueries";
 import { PatternsPanel } from "./PatternsPanel";
 import { TailPanel } from "./TailPanel";
 import { VolumePanel } from "./VolumePanel";
@@ -37,7 +37,7 @@ function setLive(isLive: boolean): void {
 }
 
 export default function LogsScreen(): ReactElement {
-  const query = useParam("q").trim() || DEFAULT_QUERY;
+  const query = useParam("q").trim() || ALL_STREAMS;
   const isLive = useParam("live") !== "";
   const isMetric = isMetricQuery("logql", query);
   return (

@@ -3,10 +3,9 @@
 import type { LineParser, LogField, LogRecord } from "../../api/logs";
 import { toDurationLiteral } from "../../lib/time";
 import { addLogFilter } from "../../query/filters";
-import { ALL_STREAMS_MATCHER, filteredLabel } from "../../query/logFilters";
+import { filteredLabel } from "../../query/logFilters";
 import { tokenize } from "../../query/tokens";
 
-export const DEFAULT_QUERY = `{${ALL_STREAMS_MATCHER}}`;
 export const LEVEL_FIELD = "detected_level";
 export const SERVICE_FIELD = "service_name";
 

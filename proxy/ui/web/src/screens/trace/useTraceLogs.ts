@@ -5,11 +5,11 @@ import { type LogPage, logsRequest, nanosParams, useLogPage } from "../../api/lo
 import { type LogRecord, summarizeLog } from "../../api/logs";
 import type { ApiQuery } from "../../api/useApi";
 import { nanosToMs, type TimeRange } from "../../lib/time";
+import { ALL_STREAMS } from "../../query/logFilters";
 import { rangeParams } from "../../state/timeRange";
 import { screenHref, useParam } from "../../state/url";
 import type { Trace } from "./trace";
 
-const ALL_STREAMS = '{service_name=~".+"}';
 const MAX_LINES_PER_QUERY = 500;
 /** Covers clock skew, and log shippers that assign their own timestamps. */
 const MARGIN_MS = 120_000;
