@@ -12,10 +12,11 @@ export interface MapEdge {
   client: ServiceId;
   server: ServiceId;
   connection_type?: "database" | "messaging_system" | "virtual_node";
-  requests: number;
-  errors: number;
-  request_rate: number;
-  error_ratio: number;
+  /** The counts and rates are missing if the edges come from a sample of traces. */
+  requests?: number;
+  errors?: number;
+  request_rate?: number;
+  error_ratio?: number;
 }
 
 export interface ServiceMap {

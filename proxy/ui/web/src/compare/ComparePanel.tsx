@@ -58,7 +58,7 @@ export function ComparePanel({ params, ...handlers }: FilterHandlers & { params:
           ) : (
             <ol className="compare-findings" aria-label="Differences">
               {report.findings.map((finding) => (
-                <Finding key={finding.query} finding={finding} report={report} {...handlers} />
+                <Finding key={finding.condition} finding={finding} report={report} {...handlers} />
               ))}
             </ol>
           )}
@@ -129,7 +129,7 @@ function NoFindings({ report }: { report: CompareReport }): ReactElement {
 function Finding(props: FilterHandlers & { finding: CompareFinding; report: CompareReport }): ReactElement {
   const { finding, report, onFilter, onCondition } = props;
   const { attribute, value, together_with: companions } = finding;
-  const conditions = typedConditions(report.language, finding);
+  const conditions = typedConditions(report.language, finding.condition);
   const [operator, shownValue] = [conditions?.isRange ? " in " : "=", clip(value, MAX_VALUE_LENGTH) || '""'];
   function filter(isExcluded: boolean): void {
     if (conditions) onCondition?.(isExcluded ? conditions.exclude : conditions.include);

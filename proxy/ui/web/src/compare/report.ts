@@ -1,7 +1,9 @@
 // The response of `/api/v1/compare`, and the query conditions for its findings.
 
 import { negateSpanCondition } from "../query/spanFilters";
-import { sourceText, tokenize } from "../query/tokens";
+import { tokenize } from "../query/tokens";
+
+const LOGQL_NEGATIONS: Record<string, string> = { ">=": "<", "<": ">=", "=": "!=", " and ": " or " };
 
 /** The selection or the baseline. Times are Unix seconds. */
 export interface ComparedPopulation {
@@ -20,8 +22,8 @@ export interface CompareFinding extends AttributeValue {
   together_with: AttributeValue[];
   selection_count: number;
   baseline_count: number;
-  /** The selection's query, followed by the condition for the value. */
-  query: string;
+  /** A TraceQL condition or a LogQL label filter that selects the value. */
+  condition: string;
 }
 
 export interface CompareReport {
@@ -39,29 +41,16 @@ export interface FindingConditions {
   isRange: boolean;
 }
 
-/**
- * Returns the conditions for a number, a boolean, a keyword or a range, and undefined for a string. The finding's
- * `value` is always text, so only the end of its query shows the type.
- */
+/** Returns the conditions for a number, a boolean, a keyword or a range, and undefined for a string. */
 export function typedConditions(
   language: CompareReport["language"],
-  { query, value }: Pick<CompareFinding, "query" | "value">,
+  include: string,
 ): FindingConditions | undefined {
-  const tokens = tokenize(language, query).filter(({ text }) => text !== "}");
+  const tokens = tokenize(language, include);
   if (tokens.at(-1)?.kind === "string") return undefined;
-  const operator = tokens.findLastIndex(({ text }) => text === "=" || text === "<");
-  const attribute = tokens[operator - 1]?.text;
-  const literal = sourceText(query, tokens.slice(operator + 1));
-  const [, lower, upper] = /^\[(.+), (.+)\)$/.exec(value) ?? [];
-  const isRange = lower !== undefined;
-  const and = language === "traceql" ? "&&" : "and";
-  const include = isRange
-    ? `${attribute} >= ${lower} ${and} ${attribute} < ${upper}`
-    : `${attribute} = ${literal}`;
+  const isRange = tokens.some(({ text }) => text === "<");
   if (language === "traceql") return { include, exclude: negateSpanCondition(include), isRange };
   // LogQL has no negation, and a numeric comparison drops the lines without the label.
-  const outside = isRange
-    ? `${attribute} < ${lower} or ${attribute} >= ${upper}`
-    : `${attribute} != ${literal}`;
-  return { include, exclude: `${outside} or ${attribute} = ""`, isRange };
+  const outside = include.replace(/>=|<|=| and /g, (operator) => LOGQL_NEGATIONS[operator] ?? operator);
+  return { include, exclude: `${outside} or ${tokens[0]?.text}=""`, isRange };
 }

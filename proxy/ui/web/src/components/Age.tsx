@@ -9,7 +9,7 @@ export function Age({ time }: { time: number }): ReactElement {
   const [nowMs, timeZone] = [useRefreshTimeMs(), useTimeZone()];
   return (
     <span className="secondary numeric" title={formatDateTime(time * 1000, timeZone)}>
-      {formatElapsed(nowMs - time * 1000)} ago
+      {nowMs - time * 1000 < 1000 ? "now" : `${formatElapsed(nowMs - time * 1000)} ago`}
     </span>
   );
 }

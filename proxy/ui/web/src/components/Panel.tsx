@@ -112,7 +112,9 @@ export function RequestMenu({
   return (
     <span className="request-menu">
       {response && (
-        <span className="secondary numeric">{formatSeconds(Math.ceil(response.durationMs) / 1000)}</span>
+        <span className="secondary numeric" title="Duration of the request">
+          took {formatSeconds(Math.ceil(response.durationMs) / 1000)}
+        </span>
       )}
       <ActionMenu
         trigger={<IconButton icon={Ellipsis} label="Request options" />}

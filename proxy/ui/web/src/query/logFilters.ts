@@ -33,7 +33,7 @@ export function addLogFilter(query: string, filter: LogFilter): string {
   const first = tokenize("logql", query)[0];
   const text = !first || STAGE_START.test(first.text) ? `{} ${query}`.trim() : query;
   const tokens = tokenize("logql", text);
-  const name = toLabelName(filter.name);
+  const name = toIdentifier(filter.name);
   const isInSelector = filter.source === "stream" && !isKeyword(name);
   const edits = tokens.flatMap((token, index) => {
     const body = token.text === "{" ? tokensInside(tokens, index) : undefined;
@@ -48,7 +48,7 @@ export function addLogFilter(query: string, filter: LogFilter): string {
 }
 
 /** Replaces the same characters as the server does when it derives a label name from a field. */
-function toLabelName(field: string): string {
+function toIdentifier(field: string): string {
   return field.replace(/[^\p{L}\p{N}_]/gu, "_").replace(/^(?=\p{N}|$)/u, "_");
 }
 
@@ -57,7 +57,7 @@ function toLabelName(field: string): string {
  * named like a keyword is filtered through a copy.
  */
 export function filteredLabel(field: string): string {
-  const name = toLabelName(field);
+  const name = toIdentifier(field);
   return isKeyword(name) ? `${name}_` : name;
 }
 

@@ -1,7 +1,7 @@
 // Draws the nodes and edges of the service map.
 
 import { Box, CircleAlert, CircleHelp, Database, Globe, Inbox } from "lucide-react";
-import { type ReactElement, useState } from "react";
+import { type ReactElement, type ReactNode, useState } from "react";
 import { formatScope, serviceKey } from "../../api/serviceId";
 import type { MapEdge, MapNode, ServiceMap } from "../../api/serviceMap";
 import { cssColor, serviceColor } from "../../lib/colors";
@@ -33,10 +33,14 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
   const [hovered, setHovered] = useState("");
   const active = selected || hovered;
   const routes = routeEdges(map.edges, layout);
+  const isActive = ({ client, server }: MapEdge): boolean =>
+    [client, server].map(serviceKey).includes(active);
+  const hasActiveNode = layout.nodes.has(active);
   function edgeClass(edge: MapEdge): string {
-    const isDimmed = layout.nodes.has(active) && ![edge.client, edge.server].map(serviceKey).includes(active);
-    return `${hasNotableErrors(edge) ? "failing" : ""} ${isDimmed ? "dimmed" : ""}`;
+    return `${hasNotableErrors(edge) ? "failing" : ""} ${hasActiveNode && !isActive(edge) ? "dimmed" : ""}`;
   }
+  // Labels on all edges would cover each other and the edges.
+  const labeled = routes.filter(({ edge }) => (hasActiveNode ? isActive(edge) : hasNotableErrors(edge)));
   const placed = map.services.flatMap((node) => {
     const center = layout.nodes.get(serviceKey(node));
     return center ? { node, center, key: serviceKey(node) } : [];
@@ -70,8 +74,8 @@ export function MapGraph({ map, selected, onSelect }: MapGraphProps): ReactEleme
           />
         ))}
       </svg>
-      {routes.map((route) => (
-        <EdgeLabel key={edgeKey(route.edge)} route={route} className={edgeClass(route.edge)} />
+      {labeled.map((route) => (
+        <EdgeLabel key={edgeKey(route.edge)} {...route} />
       ))}
       {placed.map(({ node, center, key }) => (
         <button
@@ -120,23 +124,14 @@ function NodeContent({ node }: { node: MapNode }): ReactElement {
 }
 
 /** The side panel lists the same numbers for assistive technology. */
-function EdgeLabel({
-  route: { edge, label },
-  className,
-}: {
-  route: EdgeRoute;
-  className: string;
-}): ReactElement {
-  const errors = `${formatPercent(edge.error_ratio)} errors`;
+function EdgeLabel({ edge, label }: EdgeRoute): ReactNode {
+  if (edge.request_rate === undefined) return null;
   return (
-    <span
-      className={`map-label ${className}`}
-      style={{ left: label.x, top: label.y }}
-      title={errors}
-      aria-hidden
-    >
+    <span className="map-label" style={{ left: label.x, top: label.y }} aria-hidden>
       {RATE.format(edge.request_rate)}
-      {hasNotableErrors(edge) && <span className="text-error">{errors}</span>}
+      {hasNotableErrors(edge) && (
+        <span className="text-error">{formatPercent(edge.error_ratio ?? 0)} errors</span>
+      )}
     </span>
   );
 }

@@ -74,6 +74,7 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
     pluralize(view.edges.length, "connection"),
     !view.center && withoutSpans > 0 && `${pluralize(withoutSpans, "service")} without spans hidden`,
     view.omitted > 0 && `${pluralize(view.omitted, "quieter connection")} hidden`,
+    "Select a node for its calls",
   ];
   const showAll = (): void => setParams({ service: undefined, namespace: undefined, node: undefined });
   return (
@@ -113,18 +114,11 @@ function MapNotice({ map, isAutomatic }: { map: ServiceMap; isAutomatic: boolean
       Choose a service
     </Link>
   );
-  if (isAutomatic) {
-    return (
+  return (
+    isAutomatic && (
       <Notice action={listLink}>
         {pluralize(map.services.length, "node")} do not fit on one map, so it shows the neighbors of the worst
         service.
-      </Notice>
-    );
-  }
-  return (
-    map.edges.length === 0 && (
-      <Notice>
-        No calls in this time range. Calls come from spans, and count at the time when the spans arrive.
       </Notice>
     )
   );

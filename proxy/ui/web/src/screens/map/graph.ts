@@ -32,7 +32,9 @@ export function edgeKey({ client, server, connection_type }: MapEdge): string {
 
 /** Returns at most `limit` edges, preferring those with errors and then the busiest. */
 export function selectEdges(edges: readonly MapEdge[], limit: number): MapEdge[] {
-  return [...edges].sort((a, b) => b.errors - a.errors || b.requests - a.requests).slice(0, limit);
+  return [...edges]
+    .sort((a, b) => (b.errors ?? 0) - (a.errors ?? 0) || (b.requests ?? 0) - (a.requests ?? 0))
+    .slice(0, limit);
 }
 
 /** Returns a service with its callers and callees, and the number of calls that did not fit. */
@@ -53,7 +55,7 @@ export function selectNeighborhood(map: ServiceMap, center: ServiceId): ServiceM
 /** Returns the positions of a graph. They depend only on its structure, and not on its order or its traffic. */
 export function layOut({ services, edges }: ServiceMap): MapLayout {
   const graph = new Graph({ multigraph: true });
-  graph.setGraph({ rankdir: "LR", nodesep: 20, edgesep: 16, ranksep: 96 });
+  graph.setGraph({ rankdir: "LR", nodesep: 36, edgesep: 24, ranksep: 96 });
   const keys = services.map(serviceKey).sort();
   for (const key of keys) graph.setNode(key, { ...NODE_SIZE });
   const ends = edges

@@ -72,6 +72,7 @@ export function useOverlays(
     if (options.hasUsualRange && !single) return "Select a series below to see its usual range.";
     if (medianData && !band) return "No usual range: it needs data from the same time on previous days.";
     if (exemplarData && !exemplars.isLoading && dots.length === 0) return "No exemplars in this time range.";
+    if (dots.length > 0) return "Diamonds are exemplars that open a trace; arrowheads are above the axis.";
     return undefined;
   }
   return { dots, band, hint: findHint(), queries: [exemplars, medians, deviations] };

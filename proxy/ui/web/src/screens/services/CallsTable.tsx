@@ -28,11 +28,7 @@ export function CallsTable({ service, edges, direction }: CallsTableProps): Reac
   const { title, header, own, peer } = direction;
   const rows = edges.filter((edge) => serviceKey(edge[own]) === serviceKey(service)).sort(compareWorstFirst);
   if (rows.length === 0)
-    return (
-      <p className="secondary service-no-calls">
-        No {title.toLowerCase()} in this time range. Calls count when their spans arrive.
-      </p>
-    );
+    return <p className="secondary service-no-calls">No {title.toLowerCase()} in this time range.</p>;
   const columns: TableColumn<MapEdge>[] = [
     {
       header,
