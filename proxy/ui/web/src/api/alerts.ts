@@ -1,9 +1,9 @@
 // The rules and alerts of the ruler, and the grouping of alerts into incidents.
 
 import type { Labels } from "../lib/format";
-import type { ServiceId } from "./catalog";
 import type { ApiRequest } from "./client";
 import type { QueryLanguage } from "./series";
+import type { ServiceId } from "./serviceId";
 
 export type AlertState = "firing" | "pending";
 
@@ -27,7 +27,8 @@ export interface Rule {
   type: "alerting" | "recording";
   name: string;
   query: string;
-  language: QueryLanguage;
+  /** Present if the request has `language=true`. */
+  language?: QueryLanguage;
   labels: Labels;
   annotations?: Labels;
   health: "ok" | "err" | "unknown";
@@ -60,11 +61,6 @@ const SEVERITIES = ["critical", "page", "error", "warning"];
 
 export function alertName(labels: Labels): string {
   return labels.alertname ?? "Alert";
-}
-
-/** Returns a string that identifies a label set regardless of its order. */
-export function labelsKey(labels: Labels): string {
-  return JSON.stringify(Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1)));
 }
 
 /** Returns the alert's own description, or else the labels that distinguish it from the rule's other alerts. */

@@ -77,7 +77,7 @@ async function readErrorMessage(response: Response): Promise<string> {
 }
 
 /** Returns the warnings about incomplete data that only the response headers report in some APIs. */
-export function readHeaderWarnings({ headers }: Response): string[] {
+function readHeaderWarnings({ headers }: Response): string[] {
   const messages = {
     "X-Tricord-Missing-Shards": (shards: string) => `Incomplete result: shards ${shards} are unavailable.`,
     "X-Tricord-Behind-Shards": (shards: string) => `Shards ${shards} may be missing recent writes.`,
@@ -87,6 +87,10 @@ export function readHeaderWarnings({ headers }: Response): string[] {
     const value = headers.get(name);
     return value ? describe(value) : [];
   });
+}
+
+export function isShardWarning(text: string): boolean {
+  return /shard/i.test(text);
 }
 
 export async function fetchApi<T>(request: ApiRequest, options: RequestOptions): Promise<ApiResponse<T>> {
@@ -101,7 +105,7 @@ export async function fetchApi<T>(request: ApiRequest, options: RequestOptions):
     // The body repeats the headers' warnings about shards in other words.
     warnings: [
       ...headerWarnings,
-      ...bodyWarnings.filter((text) => !headerWarnings[0] || !/shard/.test(text)),
+      ...bodyWarnings.filter((text) => !headerWarnings[0] || !isShardWarning(text)),
     ],
     durationMs: performance.now() - startMs,
   };

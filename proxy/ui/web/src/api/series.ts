@@ -3,8 +3,11 @@
 import type { Labels } from "../lib/format";
 import { msToNanos, type TimeRange } from "../lib/time";
 import type { ApiRequest } from "./client";
+import { formatOtlpValue, type OtlpAttribute } from "./otlp";
 
 export type QueryLanguage = "promql" | "logql" | "traceql";
+
+export const LANGUAGE_NAMES = { promql: "PromQL", logql: "LogQL", traceql: "TraceQL" } as const;
 
 /** The screen that runs the queries of each language. */
 export const LANGUAGE_SCREENS = { promql: "metrics", logql: "logs", traceql: "traces" } as const;
@@ -23,10 +26,15 @@ export interface MatrixData {
   result: { metric: Labels; values?: [number, string][] }[];
 }
 
+/** The `data` of a Prometheus or Loki instant query. */
+export interface VectorData {
+  result: { metric: Labels; value: [number, string] }[];
+}
+
 /** The body of a TraceQL metrics query. Its JSON omits fields that are zero or empty. */
 export interface TraceMetricsData {
   series?: {
-    labels?: { key: string; value?: Record<string, unknown> }[];
+    labels?: OtlpAttribute[];
     samples?: { timestampMs: string; value?: number | string }[];
   }[];
 }
@@ -36,6 +44,12 @@ export type RangeQueryData = MatrixData | TraceMetricsData;
 /** Returns the `start` and `end` parameters in Unix seconds. */
 export function secondsParams({ startMs, endMs }: TimeRange): { start: number; end: number } {
   return { start: startMs / 1000, end: endMs / 1000 };
+}
+
+export const MAX_METRIC_NAMES = 10_000;
+
+export function metricNamesRequest(params?: ApiRequest["params"]): ApiRequest {
+  return { path: "/api/v1/label/__name__/values", params: { ...params, limit: MAX_METRIC_NAMES } };
 }
 
 export function rangeQueryRequest(
@@ -69,9 +83,7 @@ export function toTimeSeries(data: RangeQueryData): TimeSeries[] {
     }));
   }
   return (data.series ?? []).map(({ labels = [], samples = [] }) => ({
-    labels: Object.fromEntries(
-      labels.map(({ key, value = {} }) => [key, String(Object.values(value)[0] ?? "")]),
-    ),
+    labels: Object.fromEntries(labels.map(({ key, value }) => [key, formatOtlpValue(value)])),
     points: samples.map(({ timestampMs, value = 0 }) => [Number(timestampMs), Number(value)]),
   }));
 }

@@ -1,15 +1,17 @@
 // The top bar: the screen's name, and the tenant, environment and time range that all screens share.
 
-import { Building2, ChevronDown, ChevronRight, Layers, Link2, RefreshCw } from "lucide-react";
+import { Building2, ChevronDown, ChevronRight, FlaskConical, Layers, Link2, RefreshCw } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { Form } from "react-aria-components";
-import type { CatalogService } from "../api/catalog";
+import { useResources } from "../api/catalog";
+import { useIsDemo } from "../api/demo";
 import { secondsParams } from "../api/series";
-import { useApi } from "../api/useApi";
 import { Button, CopyButton, IconButton } from "../components/Button";
 import { Select, TextField } from "../components/inputs";
 import { Link } from "../components/Link";
 import { PopoverDialog } from "../components/Overlay";
+import { Badge } from "../components/status";
+import { PaletteButton } from "../palette/dialogs";
 import { useEnvironment, useIdentity, useTenant } from "../state/session";
 import { rangeParams, refresh, useTimeRange, useTimeZone } from "../state/timeRange";
 import { currentHref, screenHref, setParams } from "../state/url";
@@ -19,6 +21,7 @@ import { TimePicker } from "./TimePicker";
 export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
   const [tenant, range, tz] = [useTenant(), useTimeRange(), useTimeZone()];
   const { parent } = screen;
+  const isDemo = useIsDemo();
   const permalink = (): string =>
     new URL(currentHref({ ...rangeParams(range), tenant, tz }), location.href).href;
   return (
@@ -31,7 +34,13 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
           </>
         )}
         <strong className="truncate">{screen.label}</strong>
+        {isDemo && (
+          <Badge tone="warning" icon={FlaskConical}>
+            Simulated data
+          </Badge>
+        )}
       </div>
+      <PaletteButton />
       <TenantSelector />
       {screen.hasEnvironment && <EnvironmentSelector key={tenant} />}
       {screen.hasTimeRange && <TimePicker />}
@@ -97,10 +106,7 @@ function TenantSelector(): ReactElement {
 
 function EnvironmentSelector(): ReactNode {
   const selected = useEnvironment();
-  const { response } = useApi<{ resources: Partial<CatalogService>[] }>({
-    path: "/api/v1/resources",
-    params: secondsParams(useTimeRange()),
-  });
+  const { response } = useResources(secondsParams(useTimeRange()));
   const names = new Set([
     selected,
     ...(response?.data.resources.map(({ environment = "" }) => environment) ?? []),

@@ -7,16 +7,16 @@ import { resolveColor } from "../lib/colors";
 import type { ElementSize } from "../lib/useElementSize";
 import { useTheme } from "../state/theme";
 import { useTimeZone } from "../state/timeRange";
-import { type AxisTick, timeTicks, type ValueAxis } from "./axes";
+import { type AxisTick, CHARACTER_WIDTH, timeFraction, timeTicks, type ValueAxis } from "./axes";
 import { columnTime, type GridValues, type TimeGrid } from "./grid";
 
-const TIME_TICK_SPACING = 80;
+const TIME_TICK_SPACING = 68;
 
 /** The distances from the edges of the canvas to the plot area, in pixels. */
 export type PlotInsets = Record<"top" | "right" | "bottom" | "left", number>;
 
-/** Fills one column between two values. */
-export type CellPainter = (column: number, low: number, high: number) => void;
+/** Fills one column between two values. A gap separates it from the next column, if there is room. */
+export type CellPainter = (column: number, low: number, high: number, hasGap?: boolean) => void;
 
 /** The contents of a canvas. Colors must be given as functions, because they depend on the theme. */
 export interface PlotDrawing {
@@ -48,19 +48,23 @@ function drawCells(plot: uPlot, { grid, drawCells }: PlotDrawing): void {
   context.beginPath();
   context.rect(area.left, area.top, area.width, area.height);
   context.clip();
-  drawCells?.(context, (column, low, high) => {
+  drawCells?.(context, (column, low, high, hasGap) => {
     const [left, right] = [edge(columnTime(grid, column - 1), "x"), edge(columnTime(grid, column), "x")];
     // A small value stays visible next to large ones.
     const height = Math.max(1, edge(low, "y") - edge(high, "y"));
-    context.fillRect(left, edge(low, "y") - height, Math.max(1, right - left - gap), height);
+    context.fillRect(left, edge(low, "y") - height, Math.max(1, right - left - (hasGap ? gap : 0)), height);
   });
   context.restore();
 }
 
 function plotOptions(drawing: PlotDrawing, insets: PlotInsets, timeZone: string): Partial<uPlot.Options> {
   const { grid, axis, lines = [], bands = [] } = drawing;
-  const getTimeTicks = ({ width }: uPlot): AxisTick[] =>
-    timeTicks(grid, (width - insets.left) / TIME_TICK_SPACING, timeZone);
+  function getTimeTicks(plot: uPlot): AxisTick[] {
+    const width = plot.width - insets.left - insets.right;
+    const fitsCanvas = ({ value, label }: AxisTick): boolean =>
+      (label.length * CHARACTER_WIDTH) / 2 <= (1 - timeFraction(grid, value)) * width + insets.right;
+    return timeTicks(grid, width / TIME_TICK_SPACING, timeZone).filter(fitsCanvas);
+  }
   return {
     padding: [insets.top, insets.right, 0, 0],
     // React renders the cursor, the selection and the legend.

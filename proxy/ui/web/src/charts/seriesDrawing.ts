@@ -3,12 +3,15 @@
 import type uPlot from "uplot";
 import { resolveColor } from "../lib/colors";
 import { formatNumber } from "../lib/format";
+import { clamp } from "../lib/numbers";
 import { valueAxis } from "./axes";
 import { alignPoints, createGrid, type GridValues, isolatedColumns, stackValues, valueExtent } from "./grid";
 import type { PlotDrawing } from "./PlotCanvas";
 import type { ChartSeries, TimeChartProps } from "./TimeChart";
 
 const VALUE_TICK_SPACING = 36;
+/** The value axis grows by at most this factor to include dots. */
+const DOT_HEADROOM = 1.25;
 
 export interface SeriesDrawing extends PlotDrawing {
   /** The values of each series. */
@@ -55,8 +58,8 @@ export function drawSeries(props: Omit<TimeChartProps, "label"> & { height: numb
   const [lowestDot, highestDot] = valueExtent([dots.map(({ value }) => value)]);
   const axis = valueAxis(
     grid.isBinned ? Math.min(0, low) : Math.min(low, Math.max(0, lowestDot)),
-    Math.max(high, Math.min(highestDot, 2 * high)),
-    Math.max(3, Math.floor((height - 20) / VALUE_TICK_SPACING)),
+    Math.max(high, Math.min(highestDot, DOT_HEADROOM * high)),
+    clamp(Math.floor((height - 20) / VALUE_TICK_SPACING), 3, 8),
     formatValue,
   );
   const drawing = { grid, axis, values, tops, bandEdges };
@@ -86,7 +89,7 @@ function barPainter(
     series.forEach(({ color }, row) => {
       context.fillStyle = resolveColor(color);
       tops[row]?.forEach((top, column) => {
-        if (top !== null) fillCell(column, top - (values[row]?.[column] ?? 0), top);
+        if (top !== null) fillCell(column, top - (values[row]?.[column] ?? 0), top, true);
       });
     });
   };

@@ -2,11 +2,10 @@
 
 import { Equal, Scale } from "lucide-react";
 import type { ReactElement } from "react";
-import { useApi } from "../api/useApi";
+import { filterWarnings, useApi } from "../api/useApi";
 import { QueryResult, RequestMenu } from "../components/Panel";
 import { FilterButtons } from "../components/PropertyList";
-import { EmptyState, Swatch } from "../components/status";
-import { cssColor } from "../lib/colors";
+import { EmptyState, ShareBar, Swatch } from "../components/status";
 import { clip, formatCount, formatPercent, pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
 import { useTimeZone } from "../state/timeRange";
@@ -16,7 +15,7 @@ import "./ComparePanel.css";
 
 /** The server reports a value only if the selection contains it this often. */
 const MIN_SELECTION_COUNT = 5;
-const MAX_FINDINGS = 20;
+const MAX_FINDINGS = 10;
 const MAX_VALUE_LENGTH = 200;
 
 const SIDES = [
@@ -40,8 +39,10 @@ export function ComparePanel({ params, ...handlers }: FilterHandlers & { params:
     path: "/api/v1/compare",
     params: { limit: MAX_FINDINGS, ...params },
   });
+  // `NoFindings` explains an empty side, which the server also reports as a warning.
+  const result = filterWarnings(query, (text) => !text.startsWith("nothing to compare"));
   return (
-    <QueryResult query={query} skeletonHeight={320}>
+    <QueryResult query={result} skeletonHeight={320}>
       {(report) => (
         <div className="stack">
           <Legend report={report} />
@@ -57,7 +58,7 @@ export function ComparePanel({ params, ...handlers }: FilterHandlers & { params:
           ) : (
             <ol className="compare-findings" aria-label="Differences">
               {report.findings.map((finding) => (
-                <Finding key={finding.query} finding={finding} report={report} {...handlers} />
+                <Finding key={finding.condition} finding={finding} report={report} {...handlers} />
               ))}
             </ol>
           )}
@@ -79,27 +80,25 @@ function itemNoun({ language }: CompareReport): string {
 function Legend({ report }: { report: CompareReport }): ReactElement {
   const timeZone = useTimeZone();
   return (
-    <dl className="compare-legend">
+    <ul className="stack compare-legend">
       {SIDES.map(({ side, title, color }) => {
         const { query, total, start, end } = report[side];
         const format = end - start < 86_400 ? formatClock : formatDateTime;
         return (
-          <div key={side}>
-            <dt className="row">
+          <li key={side}>
+            <div className="row wrap">
               <Swatch color={color} />
               <strong>{title}</strong>
-            </dt>
-            <dd>
-              {pluralize(total, `${side === "baseline" ? "other " : ""}${itemNoun(report)}`)}{" "}
-              <span className="secondary">
-                from {format(start * 1000, timeZone)} to {format(end * 1000, timeZone)}
+              {pluralize(total, `${side === "baseline" ? "other " : ""}${itemNoun(report)}`)}
+              <span className="fill secondary numeric">
+                {format(start * 1000, timeZone)} to {format(end * 1000, timeZone)}
               </span>
-              <code className="secondary">{query}</code>
-            </dd>
-          </div>
+            </div>
+            <code className="secondary">{query}</code>
+          </li>
         );
       })}
-    </dl>
+    </ul>
   );
 }
 
@@ -130,7 +129,7 @@ function NoFindings({ report }: { report: CompareReport }): ReactElement {
 function Finding(props: FilterHandlers & { finding: CompareFinding; report: CompareReport }): ReactElement {
   const { finding, report, onFilter, onCondition } = props;
   const { attribute, value, together_with: companions } = finding;
-  const conditions = typedConditions(report.language, finding);
+  const conditions = typedConditions(report.language, finding.condition);
   const [operator, shownValue] = [conditions?.isRange ? " in " : "=", clip(value, MAX_VALUE_LENGTH) || '""'];
   function filter(isExcluded: boolean): void {
     if (conditions) onCondition?.(isExcluded ? conditions.exclude : conditions.include);
@@ -153,9 +152,7 @@ function Finding(props: FilterHandlers & { finding: CompareFinding; report: Comp
         const share = count / report[side].total;
         return (
           <div key={side} className="compare-share secondary">
-            <span className="compare-bar">
-              <span style={{ width: `${share * 100}%`, background: cssColor(color) }} />
-            </span>
+            <ShareBar share={share} color={color} />
             <span className="compare-percent numeric">{formatPercent(share)}</span> <span>of {side}</span>{" "}
             <span className="numeric">{formatCount(count)}</span>
           </div>

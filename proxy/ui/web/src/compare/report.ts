@@ -1,6 +1,9 @@
 // The response of `/api/v1/compare`, and the query conditions for its findings.
 
+import { negateSpanCondition } from "../query/spanFilters";
 import { tokenize } from "../query/tokens";
+
+const LOGQL_NEGATIONS: Record<string, string> = { ">=": "<", "<": ">=", "=": "!=", " and ": " or " };
 
 /** The selection or the baseline. Times are Unix seconds. */
 export interface ComparedPopulation {
@@ -19,8 +22,8 @@ export interface CompareFinding extends AttributeValue {
   together_with: AttributeValue[];
   selection_count: number;
   baseline_count: number;
-  /** The selection's query, followed by the condition for the value. */
-  query: string;
+  /** A TraceQL condition or a LogQL label filter that selects the value. */
+  condition: string;
 }
 
 export interface CompareReport {
@@ -35,30 +38,19 @@ export interface CompareReport {
 export interface FindingConditions {
   include: string;
   exclude: string;
-  isRange?: boolean;
+  isRange: boolean;
 }
 
-/**
- * Returns the conditions for a number, a boolean, a keyword or a range, and undefined for a string. The finding's
- * `value` is always text, so only the end of its query shows the type.
- */
+/** Returns the conditions for a number, a boolean, a keyword or a range, and undefined for a string. */
 export function typedConditions(
   language: CompareReport["language"],
-  { query, value }: Pick<CompareFinding, "query" | "value">,
+  include: string,
 ): FindingConditions | undefined {
-  const tokens = tokenize(language, query).filter(({ text }) => text !== "}");
+  const tokens = tokenize(language, include);
   if (tokens.at(-1)?.kind === "string") return undefined;
-  const operator = tokens.findLastIndex(({ text }) => text === "=" || text === "<");
-  const attribute = tokens[operator - 1]?.text;
-  const [, lower, upper] = /^\[(.+), (.+)\)$/.exec(value) ?? [];
-  if (!lower || !upper) {
-    const literal = query.slice(tokens[operator + 1]?.from, tokens.at(-1)?.to);
-    return { include: `${attribute} = ${literal}`, exclude: `${attribute} != ${literal}` };
-  }
-  const [and, or] = language === "traceql" ? ["&&", "||"] : ["and", "or"];
-  return {
-    include: `${attribute} >= ${lower} ${and} ${attribute} < ${upper}`,
-    exclude: `${attribute} < ${lower} ${or} ${attribute} >= ${upper}`,
-    isRange: true,
-  };
+  const isRange = tokens.some(({ text }) => text === "<");
+  if (language === "traceql") return { include, exclude: negateSpanCondition(include), isRange };
+  // LogQL has no negation, and a numeric comparison drops the lines without the label.
+  const outside = include.replace(/>=|<|=| and /g, (operator) => LOGQL_NEGATIONS[operator] ?? operator);
+  return { include, exclude: `${outside} or ${tokens[0]?.text}=""`, isRange };
 }

@@ -2,11 +2,22 @@
 
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { ArrowDown, ArrowUp } from "lucide-react";
-import { type KeyboardEvent, type ReactElement, type ReactNode, useMemo, useRef, useState } from "react";
+import {
+  type KeyboardEvent,
+  type ReactElement,
+  type ReactNode,
+  useEffect,
+  useMemo,
+  useRef,
+  useState,
+} from "react";
 import { setParams, useParam } from "../state/url";
 import "./DataTable.css";
 
 const HEADER_HEIGHT = 28;
+/** The `maxHeight` of a table that shows ten rows. */
+export const TEN_ROWS_HEIGHT = HEADER_HEIGHT + 10 * 28;
+const END_MARGIN_ROWS = 100;
 const collator = new Intl.Collator("en", { numeric: true });
 
 export interface TableColumn<Row> {
@@ -17,6 +28,8 @@ export interface TableColumn<Row> {
   /** Makes the column sortable. Rows without a value come last. */
   sortValue?(row: Row): number | string | undefined;
   isNumeric?: boolean;
+  /** A class for the header and the cells. */
+  className?: string;
   /** Hides the column if the table is narrower than 640 px. */
   isOptional?: boolean;
 }
@@ -31,14 +44,22 @@ interface DataTableProps<Row> {
   sortParam: string;
   /** Called on a click or on Enter. */
   onRowAction?(row: Row): void;
+  /** Called when an arrow key moves to a row. */
+  onRowStep?(row: Row): void;
+  /** Called while the visible rows are near the last one, so that more can be loaded. */
+  onEndReached?(): void;
   isRowSelected?(row: Row): boolean;
+  /** Scrolls to the selected row when the table appears. */
+  startsAtSelection?: boolean;
+  /** Wraps long text, which makes `rowHeight` a minimum. */
+  isWrapping?: boolean;
   rowHeight?: number;
   /** Without a maximum, the table takes the height of a `fill` panel. */
   maxHeight?: number;
 }
 
 /** Sorts by the column whose header is `sort`, in descending order if the header has the prefix `-`. */
-function sortRows<Row>(
+export function sortRows<Row>(
   rows: readonly Row[],
   columns: readonly TableColumn<Row>[],
   sort: string,
@@ -57,12 +78,29 @@ function sortRows<Row>(
     .map(({ row }) => row);
 }
 
-function cellClass<Row>({ isNumeric, isOptional }: TableColumn<Row>): string {
-  return `${isNumeric ? "numeric" : ""} ${isOptional ? "optional" : ""}`;
+function cellClass<Row>({ isNumeric, isOptional, className = "" }: TableColumn<Row>): string {
+  return `${className} ${isNumeric ? "numeric" : ""} ${isOptional ? "optional" : ""}`;
+}
+
+function handleRowKey<Row>(
+  event: KeyboardEvent<HTMLElement>,
+  row: Row,
+  { rows, onRowAction, onRowStep }: DataTableProps<Row>,
+): void {
+  if (event.target !== event.currentTarget) return;
+  const { nextElementSibling, previousElementSibling } = event.currentTarget;
+  const neighbor = { ArrowDown: nextElementSibling, ArrowUp: previousElementSibling }[event.key];
+  if (event.key === "Enter") onRowAction?.(row);
+  else if (neighbor instanceof HTMLElement) neighbor.focus();
+  else return;
+  const steppedRow = neighbor instanceof HTMLElement ? rows[Number(neighbor.dataset.index)] : undefined;
+  if (steppedRow) onRowStep?.(steppedRow);
+  event.preventDefault();
 }
 
 export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
   const { label, columns, rowKey, sortParam, onRowAction, isRowSelected, rowHeight = 28, maxHeight } = props;
+  const { onEndReached, isWrapping } = props;
   const scroller = useRef<HTMLDivElement>(null);
   const sort = useParam(sortParam);
   const rows = useMemo(() => sortRows(props.rows, columns, sort), [props.rows, columns, sort]);
@@ -75,18 +113,16 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
     scrollPaddingStart: HEADER_HEIGHT,
     overscan: 8,
   });
+  const [startIndex] = useState(() =>
+    props.startsAtSelection && isRowSelected ? rows.findIndex(isRowSelected) : -1,
+  );
+  useEffect(() => {
+    if (startIndex > 0) virtualizer.scrollToIndex(startIndex, { align: "center" });
+  }, [virtualizer, startIndex]);
   const items = virtualizer.getVirtualItems();
   const tabStop = items.some(({ index }) => index === activeIndex) ? activeIndex : items[0]?.index;
-
-  function onRowKeyDown(event: KeyboardEvent<HTMLElement>, row: Row): void {
-    if (event.target !== event.currentTarget) return;
-    const { nextElementSibling, previousElementSibling } = event.currentTarget;
-    const neighbor = { ArrowDown: nextElementSibling, ArrowUp: previousElementSibling }[event.key];
-    if (event.key === "Enter") onRowAction?.(row);
-    else if (neighbor instanceof HTMLElement) neighbor.focus();
-    else return;
-    event.preventDefault();
-  }
+  const isNearEnd = (items.at(-1)?.index ?? 0) >= rows.length - END_MARGIN_ROWS;
+  useEffect(() => (isNearEnd ? onEndReached?.() : undefined), [isNearEnd, onEndReached]);
 
   const tracks = (shown: readonly TableColumn<Row>[]): string => shown.map(({ width }) => width).join(" ");
   const style = {
@@ -96,7 +132,7 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
     "--row-height": `${rowHeight}px`,
   };
   return (
-    <div ref={scroller} className="data-table" style={style}>
+    <div ref={scroller} className={`data-table ${isWrapping ? "wrapping" : ""}`} style={style}>
       <table
         aria-label={label}
         aria-rowcount={rows.length + 1}
@@ -104,8 +140,8 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
       >
         <thead>
           <tr aria-rowindex={1}>
-            {columns.map((column) => (
-              <HeaderCell key={column.header} column={column} sort={sort} sortParam={sortParam} />
+            {columns.map((column, position) => (
+              <HeaderCell key={position} column={column} sort={sort} sortParam={sortParam} />
             ))}
           </tr>
         </thead>
@@ -115,15 +151,17 @@ export function DataTable<Row>(props: DataTableProps<Row>): ReactElement {
             return (
               <tr
                 key={rowKey(row)}
+                ref={isWrapping ? virtualizer.measureElement : undefined}
+                data-index={index}
                 className={`${onRowAction ? "actionable" : ""} ${isRowSelected?.(row) ? "selected" : ""}`}
                 aria-rowindex={index + 2}
                 tabIndex={index === tabStop ? 0 : -1}
                 onFocus={() => setActiveIndex(index)}
                 onClick={() => getSelection()?.isCollapsed !== false && onRowAction?.(row)}
-                onKeyDown={(event) => onRowKeyDown(event, row)}
+                onKeyDown={(event) => handleRowKey(event, row, { ...props, rows })}
               >
-                {columns.map((column) => (
-                  <td key={column.header} className={cellClass(column)}>
+                {columns.map((column, position) => (
+                  <td key={position} className={cellClass(column)}>
                     {column.render(row)}
                   </td>
                 ))}

@@ -100,7 +100,11 @@ export function QueryPanel<T>(props: Omit<PanelProps, "children"> & QueryResultP
 }
 
 /** The duration of a request, and a menu with Explain and "Copy as curl". */
-export function RequestMenu({ query: { request, response } }: { query: ApiQuery<unknown> }): ReactNode {
+export function RequestMenu({
+  query: { request, response },
+}: {
+  query: Pick<ApiQuery<unknown>, "request" | "response">;
+}): ReactNode {
   const tenant = useTenant();
   const [isExplaining, setIsExplaining] = useState(false);
   if (!request) return null;
@@ -108,7 +112,9 @@ export function RequestMenu({ query: { request, response } }: { query: ApiQuery<
   return (
     <span className="request-menu">
       {response && (
-        <span className="secondary numeric">{formatSeconds(Math.ceil(response.durationMs) / 1000)}</span>
+        <span className="secondary numeric" title="Duration of the request">
+          took {formatSeconds(Math.ceil(response.durationMs) / 1000)}
+        </span>
       )}
       <ActionMenu
         trigger={<IconButton icon={Ellipsis} label="Request options" />}

@@ -5,7 +5,9 @@ import {
   applyEdits,
   insertAfter,
   replaceTokens,
+  sourceText,
   splitTokens,
+  stripParentheses,
   type TextEdit,
   type Token,
   tokenize,
@@ -45,15 +47,20 @@ function formatValue({ attribute, value }: SpanFilter): string {
 
 /** Restricts a query to the spans with, or without, a value. It replaces an identical or opposite filter. */
 export function addSpanFilter(query: string, filter: SpanFilter): string {
-  const operator = filter.isExcluded ? "!=" : "=";
-  return addSpanCondition(query, `${formatAttribute(filter.attribute)} ${operator} ${formatValue(filter)}`);
+  const condition = `${formatAttribute(filter.attribute)} = ${formatValue(filter)}`;
+  return addSpanCondition(query, filter.isExcluded ? negateSpanCondition(condition) : condition);
+}
+
+/** Returns the condition for all other spans. Unlike `a != b`, `!(a = b)` also matches spans without `a`. */
+export function negateSpanCondition(condition: string): string {
+  return `!(${condition})`;
 }
 
 /** Restricts the spans that a query returns or aggregates to those that meet `condition`. */
 export function addSpanCondition(query: string, condition: string): string {
   const text = tokenize("traceql", query).length > 0 ? query : `{} ${query}`.trim();
   return findConjuncts(tokenize("traceql", condition)).reduce((result, conjunct) => {
-    const source = condition.slice(conjunct[0]?.from, conjunct.at(-1)?.to);
+    const source = sourceText(condition, conjunct);
     const operand = hasDisjunction(conjunct) ? `(${source})` : source;
     const pipelines = findPipelines(tokenize("traceql", result));
     return applyEdits(
@@ -96,7 +103,7 @@ function editPipeline(pipeline: Token[], operand: string): TextEdit[] {
 }
 
 /** Returns whether all spans of a stage's result come from its last `{ … }`, as in `{ … } >> { … }`. */
-function returnsLastSpanset(stage: readonly Token[]): boolean {
+export function returnsLastSpanset(stage: readonly Token[]): boolean {
   const outer = stage.filter(({ depth }) => depth === stage[0]?.depth);
   return outer.at(-1)?.text === "}" && !outer.some(({ text }) => text === "||" || text.startsWith("&"));
 }
@@ -106,13 +113,14 @@ function hasDisjunction(expression: readonly Token[]): boolean {
 }
 
 /** `&&` does not bind tighter than `||`, so an expression with both stays in one piece. */
-function findConjuncts(expression: Token[]): Token[][] {
+export function findConjuncts(expression: Token[]): Token[][] {
   return hasDisjunction(expression) ? [expression] : splitTokens(expression, "&&");
 }
 
-/** Returns a key that is the same for identical conditions, and for `a = b` and `a != b`. */
+/** Returns a key that is the same for identical conditions, and for `a = b`, `a != b` and `!(a = b)`. */
 function conditionKey(condition: readonly Token[]): string {
-  const texts = condition.map(({ kind, text }) => (kind === "string" ? quote(unquote(text)) : text));
+  const positive = condition[0]?.text === "!" ? stripParentheses(condition.slice(1)) : condition;
+  const texts = positive.map(({ kind, text }) => (kind === "string" ? quote(unquote(text)) : text));
   if (texts[1] === "!=") texts[1] = "=";
   return texts.join(" ");
 }

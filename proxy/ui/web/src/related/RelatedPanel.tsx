@@ -1,19 +1,28 @@
 // The Related panel: the logs, traces, metrics, alerts and changes around a starting point.
 
 import { BellRing, GitCommitHorizontal } from "lucide-react";
-import type { ReactElement, ReactNode } from "react";
-import { alertName, labelsKey } from "../api/alerts";
-import type { ServiceChange } from "../api/catalog";
+import type { ReactElement } from "react";
+import { alertName } from "../api/alerts";
+import { changeKey, type ServiceChange } from "../api/changes";
 import { ApiError } from "../api/client";
+import {
+  type CorrelateReport,
+  commonFields,
+  commonService,
+  correlateRequest,
+  parseEnvironmentChoices,
+  selectExamples,
+} from "../api/correlate";
 import { useApiOnce } from "../api/useApi";
 import { toChangeMarker } from "../charts/changeMarkers";
 import { SegmentedControl } from "../components/inputs";
 import { Link } from "../components/Link";
 import { QueryResult, RequestMenu } from "../components/Panel";
 import { PropertyList } from "../components/PropertyList";
+import { Section } from "../components/Section";
 import { SidePanel } from "../components/SidePanel";
 import { EmptyState } from "../components/status";
-import { pluralize } from "../lib/format";
+import { labelsKey, pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
 import { investigateAlertHref, investigateServiceHref, serviceHref } from "../state/links";
 import { useTimeZone } from "../state/timeRange";
@@ -21,13 +30,6 @@ import { type Params, setParams, toSearchParams, useParam } from "../state/url";
 import { EnvironmentChoice } from "./EnvironmentChoice";
 import { Examples } from "./Examples";
 import { NeighborTable } from "./NeighborTable";
-import {
-  type CorrelateReport,
-  commonFields,
-  commonService,
-  parseEnvironmentChoices,
-  selectExamples,
-} from "./report";
 import "./related.css";
 
 const DEFAULT_WINDOW = "2m";
@@ -35,10 +37,7 @@ const WINDOW_OPTIONS = [DEFAULT_WINDOW, "15m", "1h"].map((value) => ({ value, la
 
 export default function RelatedPanel(): ReactElement {
   const search = new URLSearchParams(useParam("related"));
-  const query = useApiOnce<CorrelateReport>({
-    path: "/api/v1/correlate",
-    params: Object.fromEntries(search),
-  });
+  const query = useApiOnce<CorrelateReport>(correlateRequest(Object.fromEntries(search)));
   const update = (params: Params): void => setParams({ related: String(toSearchParams(params, search)) });
   const choices = parseEnvironmentChoices(query.error?.message ?? "");
   let content = <QueryResult query={query}>{(report) => <Report report={report} />}</QueryResult>;
@@ -65,27 +64,15 @@ export default function RelatedPanel(): ReactElement {
   );
 }
 
-function Section(props: { title: string; note?: ReactNode; children: ReactNode }): ReactElement {
-  return (
-    <section className="related-section">
-      <div className="row">
-        <h3 className="fill">{props.title}</h3>
-        {props.note}
-      </div>
-      {props.children}
-    </section>
-  );
-}
-
 function Report({ report }: { report: CorrelateReport }): ReactElement {
   const { window, resources, neighbors, alerts, changes } = report;
   const timeZone = useTimeZone();
   const period = `${formatDateTime(window.start * 1000, timeZone)} to ${formatClock(window.end * 1000, timeZone)}`;
-  const examples = [...selectExamples(neighbors, "logs"), ...selectExamples(neighbors, "traces")];
+  const examples = selectExamples(neighbors);
   return (
     <div className="related-report">
       {resources.length > 0 && <Resource resources={resources} />}
-      <Section title="Data" note={<span className="secondary">{period}</span>}>
+      <Section title="Data" actions={<span className="secondary">{period}</span>}>
         {neighbors.length > 0 ? (
           <NeighborTable neighbors={neighbors} />
         ) : (
@@ -113,7 +100,7 @@ function Report({ report }: { report: CorrelateReport }): ReactElement {
       {changes.length > 0 && (
         <Section title="Changes on the call path">
           {changes.map((change) => (
-            <ChangeRow key={JSON.stringify(change)} change={change} />
+            <ChangeRow key={changeKey(change)} change={change} />
           ))}
         </Section>
       )}
@@ -126,7 +113,7 @@ function Resource({ resources }: Pick<CorrelateReport, "resources">): ReactEleme
   return (
     <Section
       title={resources.length === 1 ? "Resource" : pluralize(resources.length, "resource")}
-      note={service && <Link href={() => investigateServiceHref(service)}>Investigate</Link>}
+      actions={service && <Link href={() => investigateServiceHref(service)}>Investigate</Link>}
     >
       <PropertyList
         properties={Object.entries(commonFields(resources))}

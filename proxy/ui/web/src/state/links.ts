@@ -1,7 +1,8 @@
 // Links to the screens that show a service, a trace, an alert or the result of a query.
 
-import type { ServiceId, SuggestedQuery } from "../api/catalog";
+import type { SuggestedQuery } from "../api/catalog";
 import { LANGUAGE_SCREENS } from "../api/series";
+import type { ServiceId } from "../api/serviceId";
 import type { Labels } from "../lib/format";
 import { rangeParams } from "./timeRange";
 import { type Params, screenHref } from "./url";
@@ -29,4 +30,9 @@ export function traceHref(traceId: string, spanId?: string): string {
 export function suggestedQueryHref({ language, query, start, end }: SuggestedQuery): string {
   const range = rangeParams({ startMs: start * 1000, endMs: end * 1000 });
   return screenHref(LANGUAGE_SCREENS[language], { q: query, ...range });
+}
+
+/** Returns a link to the map of a service's callers and callees. */
+export function mapHref(id: ServiceId): string {
+  return screenHref("map", { service: id.service, ...scopeParams(id) });
 }

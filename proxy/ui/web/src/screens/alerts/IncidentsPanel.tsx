@@ -9,13 +9,12 @@ import {
   describeAlert,
   groupByIncident,
   type Incident,
-  labelsKey,
 } from "../../api/alerts";
 import { useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, ServiceName } from "../../components/status";
-import { pluralize } from "../../lib/format";
+import { labelsKey, pluralize } from "../../lib/format";
 import { formatElapsed } from "../../lib/time";
 import { investigateAlertHref } from "../../state/links";
 import { useEnvironment } from "../../state/session";
@@ -49,7 +48,7 @@ export function IncidentsPanel(): ReactElement {
             <IncidentAlerts key={incident.id} incident={incident} />
           ))}
           {omitted > 0 && (
-            <Link className="incident-row" href={() => screenHref("alerts", { state: "firing" })}>
+            <Link className="incident-row list-row" href={() => screenHref("alerts", { state: "firing" })}>
               {pluralize(omitted, "more incident")}
             </Link>
           )}
@@ -65,7 +64,7 @@ function IncidentAlerts({ incident: { id, cause, alerts } }: { incident: Inciden
   return (
     <div className="incident">
       {cause && (
-        <h3 className="incident-row">
+        <h3 className="incident-row list-row">
           <span className="secondary">Likely cause</span>
           <ServiceName name={cause.service} />
         </h3>
@@ -73,7 +72,7 @@ function IncidentAlerts({ incident: { id, cause, alerts } }: { incident: Inciden
       {alerts.slice(0, MAX_ALERTS_PER_INCIDENT).map((alert) => (
         <Link
           key={labelsKey(alert.labels)}
-          className="incident-row"
+          className="incident-row list-row"
           href={() => investigateAlertHref(alert.labels)}
         >
           <BellRing className="text-error" />
@@ -83,7 +82,10 @@ function IncidentAlerts({ incident: { id, cause, alerts } }: { incident: Inciden
         </Link>
       ))}
       {omitted > 0 && (
-        <Link className="incident-row" href={() => screenHref("alerts", { state: "firing", filter: id })}>
+        <Link
+          className="incident-row list-row"
+          href={() => screenHref("alerts", { state: "firing", filter: id })}
+        >
           {pluralize(omitted, "more alert")}
         </Link>
       )}

@@ -1,11 +1,13 @@
 // The table of rules, and the details of the selected rule.
 
 import { CircleAlert } from "lucide-react";
-import type { ReactElement } from "react";
+import { type ReactElement, useMemo } from "react";
 import { LANGUAGE_SCREENS } from "../../api/series";
-import { DataTable, type TableColumn } from "../../components/DataTable";
+import { textColumn } from "../../components/columns";
+import { DataTable, sortRows, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { PropertyList } from "../../components/PropertyList";
+import { Section } from "../../components/Section";
 import { SidePanel } from "../../components/SidePanel";
 import { Badge, Notice } from "../../components/status";
 import { clip, formatOptional, formatSeconds } from "../../lib/format";
@@ -15,6 +17,7 @@ import { AlertBadge } from "./AlertBadge";
 import type { RuleRow } from "./filter";
 
 const MAX_CELL_LENGTH = 300;
+const SORT_PARAM = "ruleSort";
 
 function expressionHref({ language = "promql", query }: RuleRow): string {
   return screenHref(LANGUAGE_SCREENS[language], { q: query });
@@ -40,7 +43,7 @@ function RuleState({ rule: { health, state } }: { rule: RuleRow }): ReactElement
 
 const COLUMNS: readonly TableColumn<RuleRow>[] = [
   { header: "State", width: "84px", render: (rule) => <RuleState rule={rule} /> },
-  { header: "Rule", width: "minmax(96px, 2fr)", render: ({ name }) => name, sortValue: ({ name }) => name },
+  textColumn("Rule", "minmax(96px, 2fr)", ({ name }) => name),
   {
     header: "Expression or error",
     width: "minmax(96px, 4fr)",
@@ -53,20 +56,8 @@ const COLUMNS: readonly TableColumn<RuleRow>[] = [
         </Link>
       ),
   },
-  {
-    header: "Type",
-    width: "64px",
-    render: ({ type }) => type,
-    sortValue: ({ type }) => type,
-    isOptional: true,
-  },
-  {
-    header: "Group",
-    width: "minmax(80px, 1fr)",
-    render: ({ group }) => group,
-    sortValue: ({ group }) => group,
-    isOptional: true,
-  },
+  textColumn("Type", "64px", ({ type }) => type, { isOptional: true }),
+  textColumn("Group", "minmax(80px, 1fr)", ({ group }) => group, { isOptional: true }),
   {
     header: "Evaluated",
     width: "80px",
@@ -85,6 +76,12 @@ const COLUMNS: readonly TableColumn<RuleRow>[] = [
   },
 ];
 
+/** Sorts the rules before they are filtered. The table then sorts in linear time after each keystroke. */
+export function useSortedRules(rules: readonly RuleRow[]): readonly RuleRow[] {
+  const sort = useParam(SORT_PARAM);
+  return useMemo(() => sortRows(rules, COLUMNS, sort), [rules, sort]);
+}
+
 export function RuleTable({ rules }: { rules: readonly RuleRow[] }): ReactElement {
   const selectedKey = useParam("rule");
   return (
@@ -93,7 +90,7 @@ export function RuleTable({ rules }: { rules: readonly RuleRow[] }): ReactElemen
       columns={COLUMNS}
       rows={rules}
       rowKey={({ key }) => key}
-      sortParam="ruleSort"
+      sortParam={SORT_PARAM}
       isRowSelected={({ key }) => key === selectedKey}
       onRowAction={({ key }) => setParams({ rule: key, related: undefined })}
     />
@@ -115,20 +112,15 @@ export function RuleDetails({ rule }: { rule: RuleRow }): ReactElement {
       onClose={() => setParams({ rule: undefined })}
     >
       {rule.lastError && <Notice tone="error">{rule.lastError}</Notice>}
-      <section className="alerts-section">
-        <div className="row">
-          <h3 className="fill">Expression</h3>
-          <Link href={() => expressionHref(rule)}>Open query</Link>
-        </div>
-        <pre className="alerts-code">{rule.query}</pre>
-      </section>
+      <Section title="Expression" actions={<Link href={() => expressionHref(rule)}>Open query</Link>}>
+        <pre className="code-block">{rule.query}</pre>
+      </Section>
       {Object.entries(sections)
         .filter(([, properties]) => Object.keys(properties).length > 0)
         .map(([title, properties]) => (
-          <section key={title} className="alerts-section">
-            <h3>{title}</h3>
+          <Section key={title} title={title}>
             <PropertyList properties={Object.entries(properties)} />
-          </section>
+          </Section>
         ))}
     </SidePanel>
   );

@@ -1,8 +1,39 @@
-// The investigate screen.
+// Selects the subject of an investigation: an alert, a service, or else a list of services to choose from.
 
-import type { ReactElement } from "react";
+import { type ReactElement, useMemo } from "react";
 import { Screen } from "../../components/Screen";
+import { Notice } from "../../components/status";
+import type { Labels } from "../../lib/format";
+import { investigateServiceHref } from "../../state/links";
+import { useEnvironment } from "../../state/session";
+import { useParam } from "../../state/url";
+import { ServicesPanel } from "../services/ServicesPanel";
+import { Investigation } from "./Investigation";
+
+function parseLabels(json: string): Labels | undefined {
+  try {
+    const labels = JSON.parse(json);
+    const isValid = labels.alertname && Object.values(labels).every((value) => typeof value === "string");
+    return isValid ? labels : undefined;
+  } catch {
+    return undefined;
+  }
+}
 
 export default function InvestigateScreen(): ReactElement {
-  return <Screen title="Investigate">{null}</Screen>;
+  const [alert, service, namespace] = [useParam("alert"), useParam("service"), useParam("namespace")];
+  const environment = useEnvironment();
+  const labels = useMemo(() => parseLabels(alert), [alert]);
+  // The key discards the results of the previous subject.
+  const key = JSON.stringify([alert, service, namespace, environment]);
+  if (labels) return <Investigation key={key} labels={labels} />;
+  if (service) return <Investigation key={key} selected={{ service, namespace, environment }} />;
+  return (
+    <Screen title="Investigate">
+      {alert && (
+        <Notice tone="error">The alert in this link is not a JSON object of labels with an alertname.</Notice>
+      )}
+      <ServicesPanel title="Choose the service to investigate" toHref={investigateServiceHref} />
+    </Screen>
+  );
 }

@@ -9,28 +9,28 @@ import { Button, Toggle } from "../../components/Button";
 import { SegmentedControl } from "../../components/inputs";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, NoResults } from "../../components/status";
-import { formatCount } from "../../lib/format";
+import { useElementSize } from "../../lib/useElementSize";
+import { findHistogram, findSelectors } from "../../query/promql";
+import { inferUnit, unitFormatter } from "../../query/units";
 import { openRelated } from "../../related/relatedLink";
-import { setParams, useChoiceParam, useParam } from "../../state/url";
+import { useChoiceParam, useParam } from "../../state/url";
 import { HeatmapPanel } from "./HeatmapPanel";
+import { LegendCaption } from "./LegendCaption";
 import { LegendTable } from "./LegendTable";
-import { describeLabels, findService, type LegendRow } from "./legend";
-import { type PanelOption, panelParam } from "./panelParams";
-import { findHistogram, findSelectors } from "./promql";
-import { inferUnit, unitFormatter } from "./units";
-import { isObservationQuery, useOverlays } from "./useOverlays";
-import { type LoadedSeries, type SeriesSource, useSeries } from "./useSeries";
+import { findService, type LegendRow } from "./legend";
+import { panelParam, setOption } from "./panelParams";
+import { type GraphOverlays, isObservationQuery, useOverlays } from "./useOverlays";
+import { type LoadedSeries, SERIES_LIMITS, type SeriesSource, useSeries } from "./useSeries";
 import "./metrics.css";
 
-const SERIES_LIMITS = ["100", "500", "1000"] as const;
 const VIEWS = [
   { value: "graph", label: "Graph" },
   { value: "table", label: "Table" },
   { value: "heatmap", label: "Heatmap" },
 ] as const;
 const SIZES = {
-  full: { chart: 360, heatmap: 480, legend: undefined, table: undefined },
-  compact: { chart: 200, heatmap: 280, legend: 154, table: 322 },
+  full: { chart: 360, legend: undefined, table: undefined },
+  compact: { chart: 200, legend: 154, table: 322 },
 };
 
 interface SeriesPanelProps {
@@ -42,10 +42,6 @@ interface SeriesPanelProps {
   isCompact?: boolean;
   /** Further controls in the header. */
   actions?: ReactNode;
-}
-
-function setOption(option: PanelOption, index: number, value: string | undefined): void {
-  setParams({ [panelParam(option, index)]: value });
 }
 
 function hasOnlyHistograms(data: RangeQueryData | undefined): boolean {
@@ -77,8 +73,7 @@ export function SeriesPanel({
   );
   const title = isCompact ? `Query ${index + 1}` : "Result";
   if (view === "heatmap" && histogram) {
-    const height = SIZES[isCompact ? "compact" : "full"].heatmap;
-    return <HeatmapPanel title={title} selector={histogram} height={height} actions={viewControl} />;
+    return <HeatmapPanel title={title} selector={histogram} isCompact={isCompact} actions={viewControl} />;
   }
   return (
     <ValuesPanel {...{ title, series, index, isCompact, actions, viewControl }} isGraph={view === "graph"} />
@@ -96,72 +91,82 @@ interface ValuesPanelProps {
 }
 
 /** The graph and the table, which show the same response. */
-function ValuesPanel({
-  title,
-  series,
-  index,
-  isCompact,
-  isGraph,
-  actions,
-  viewControl,
-}: ValuesPanelProps): ReactElement {
+function ValuesPanel({ title, actions, viewControl, ...props }: ValuesPanelProps): ReactElement {
+  const { series, index, isCompact, isGraph } = props;
   const { source, result, legend } = series;
-  const { language, query, range, stepMs } = source;
-  const sizes = SIZES[isCompact ? "compact" : "full"];
-  const formatValue = unitFormatter(inferUnit(language, query));
   const isolatedKey = useParam(panelParam("series", index));
-  const isolated = legend.rows.find(({ key }) => key === isolatedKey);
+  const isolated = isGraph ? legend.rows.find(({ key }) => key === isolatedKey) : undefined;
   const shown = useMemo(() => (isolated ? [isolated] : legend.rows), [isolated, legend]);
-  const [options, toggles] = useOverlayToggles(query, index, isGraph && language === "promql");
-  const { dots, band, hint, queries } = useOverlays(source, shown, options);
-  const markers = useChangeMarkers(range);
-  const toggleIsolated = (row: LegendRow): void =>
-    setOption("series", index, row === isolated ? undefined : row.key);
-  const content = (
-    <>
-      {isGraph && (
-        <div className="metrics-graph">
-          <TimeChart
-            label="Graph"
-            series={shown}
-            height={sizes.chart}
-            onPointAction={(row, timeMs) => openRelatedData(source, shown[row], timeMs)}
-            {...{ range, stepMs, formatValue, markers, dots, band }}
-          />
-        </div>
-      )}
-      <LegendCaption series={series} index={index} hint={hint} isIsolated={isGraph && !!isolated} />
-      <LegendTable
-        {...{ legend, formatValue }}
-        sortParam={panelParam("series_sort", index)}
-        hasLabelColumns={!isGraph}
-        maxHeight={isGraph ? sizes.legend : sizes.table}
-        isolated={isGraph ? isolated : undefined}
-        onRowAction={isGraph ? toggleIsolated : (row) => openRelatedData(source, row, row.points.at(-1)?.[0])}
-      />
-    </>
-  );
+  const [options, toggles] = useOverlayToggles(source.query, index, isGraph && source.language === "promql");
+  const overlays = useOverlays(source, shown, options);
+  const hasValues = legend.rows.some(({ points }) => points.length > 0);
   return (
     <QueryPanel
       title={title}
-      note={legend.rows.length > 0 && series.summary}
+      note={hasValues && series.summary}
       className={isCompact || result.error ? "" : "fill metrics-panel"}
       isFlush
       query={result}
-      supportingQueries={queries}
-      skeletonHeight={sizes.chart}
+      supportingQueries={overlays.queries}
+      skeletonHeight={SIZES[isCompact ? "compact" : "full"].chart}
       actions={
         <>
-          {legend.rows.length > 0 && actions}
-          {legend.rows.length > 0 && toggles}
+          {hasValues && actions}
+          {hasValues && toggles}
           {viewControl}
         </>
       }
     >
       {(data) =>
-        legend.rows.length === 0 || hasOnlyHistograms(data) ? <NoValues data={data} index={index} /> : content
+        hasValues ? (
+          <Values {...props} {...{ isolated, shown, overlays }} />
+        ) : (
+          <NoValues data={data} index={index} />
+        )
       }
     </QueryPanel>
+  );
+}
+
+interface ValuesProps extends Omit<ValuesPanelProps, "title" | "actions" | "viewControl"> {
+  isolated: LegendRow | undefined;
+  shown: readonly LegendRow[];
+  overlays: GraphOverlays;
+}
+
+function Values({ series, index, isCompact, isGraph, isolated, shown, overlays }: ValuesProps): ReactElement {
+  const { source, legend } = series;
+  const { language, query, range, stepMs } = source;
+  const sizes = SIZES[isCompact ? "compact" : "full"];
+  const formatValue = unitFormatter(inferUnit(language, query));
+  const [graphRef, graphSize] = useElementSize();
+  const markers = useChangeMarkers(range);
+  const toggleIsolated = (row: LegendRow): void =>
+    setOption("series", index, row === isolated ? undefined : row.key);
+  return (
+    <>
+      {isGraph && (
+        <div ref={graphRef} className="metrics-graph" style={{ flexBasis: sizes.chart }}>
+          {graphSize.height > 0 && (
+            <TimeChart
+              label="Graph"
+              series={shown}
+              height={graphSize.height}
+              onPointAction={(row, timeMs) => openRelatedData(source, shown[row], timeMs)}
+              {...{ range, stepMs, formatValue, markers, dots: overlays.dots, band: overlays.band }}
+            />
+          )}
+        </div>
+      )}
+      <LegendCaption {...{ series, index, overlays, isGraph, isolated }} />
+      <LegendTable
+        {...{ legend, formatValue, isolated }}
+        sortParam={panelParam("series_sort", index)}
+        hasLabelColumns={!isGraph}
+        maxHeight={isGraph ? sizes.legend : sizes.table}
+        onRowAction={isGraph ? toggleIsolated : (row) => openRelatedData(source, row, row.points.at(-1)?.[0])}
+      />
+    </>
   );
 }
 
@@ -216,42 +221,5 @@ function NoValues({ data, index }: { data: RangeQueryData; index: number }): Rea
     <EmptyState icon={ChartColumn} title="The result has native histograms" action={action}>
       To draw lines, use <code>histogram_quantile</code> or <code>histogram_count</code>.
     </EmptyState>
-  );
-}
-
-/** States the labels that the legend omits, and offers the series that are not shown. */
-function LegendCaption(props: {
-  series: LoadedSeries;
-  index: number;
-  hint?: string;
-  isIsolated: boolean;
-}): ReactNode {
-  const { series, index, hint, isIsolated } = props;
-  const shared =
-    Object.keys(series.legend.sharedLabels).length > 0 && describeLabels(series.legend.sharedLabels);
-  const nextLimit = SERIES_LIMITS.find((limit) => Number(limit) > series.source.limit);
-  if (!shared && !hint && !isIsolated && !series.isTruncated) return null;
-  return (
-    <div className="metrics-caption row secondary">
-      <span className="fill truncate">
-        {shared && (
-          <>
-            All series: <code title={shared}>{shared}</code>
-          </>
-        )}
-      </span>
-      <span role="status">{hint}</span>
-      {isIsolated && (
-        <Button variant="quiet" onPress={() => setOption("series", index, undefined)}>
-          Show all series
-        </Button>
-      )}
-      {series.isTruncated && !nextLimit && "Narrow or aggregate the query to see the other series."}
-      {series.isTruncated && nextLimit && (
-        <Button variant="quiet" onPress={() => setOption("series_limit", index, nextLimit)}>
-          Show up to {formatCount(Number(nextLimit))} series
-        </Button>
-      )}
-    </div>
   );
 }

@@ -2,7 +2,7 @@
 
 import type { SeriesPoint, TimeSeries } from "../../api/series";
 import { type ColorToken, seriesColor, serviceColor } from "../../lib/colors";
-import { formatLabels, type Labels } from "../../lib/format";
+import { formatLabels, type Labels, labelsKey } from "../../lib/format";
 
 const SERVICE_LABELS = ["service", "service_name", "resource.service.name"];
 
@@ -33,15 +33,24 @@ export function findService(labels: Labels): string | undefined {
   return SERVICE_LABELS.map((name) => labels[name]).find(Boolean);
 }
 
-export function seriesKey(labels: Labels): string {
-  return formatLabels(Object.fromEntries(Object.entries(labels).sort(([a], [b]) => (a < b ? -1 : 1))));
-}
-
 function summarize(points: readonly SeriesPoint[]): Pick<LegendRow, "last" | "min" | "mean" | "max"> {
   const values = points.map((point) => point[1]).filter((value) => !Number.isNaN(value));
   if (values.length === 0) return {};
   const mean = values.reduce((sum, value) => sum + value) / values.length;
   return { last: values.at(-1), min: Math.min(...values), mean, max: Math.max(...values) };
+}
+
+/** Returns the color of each series' service. If an earlier series has that color, an unused one replaces it. */
+function serviceColors(series: readonly TimeSeries[]): (ColorToken | undefined)[] {
+  const wanted = series
+    .map(({ labels }) => findService(labels))
+    .map((name) => (name ? serviceColor(name) : undefined));
+  const unused = [...new Set(series.map((_, index) => seriesColor(index)))].filter(
+    (color) => !wanted.includes(color),
+  );
+  return wanted.map((color, index) =>
+    color && wanted.indexOf(color) === index ? color : (unused.shift() ?? color),
+  );
 }
 
 /** `fallbackName` names a series without labels. */
@@ -51,15 +60,16 @@ export function buildLegend(series: readonly TimeSeries[], fallbackName: string)
   const sharedLabels = Object.fromEntries(Object.entries(series[0]?.labels ?? {}).filter(isShared));
   const allNames = new Set(series.flatMap(({ labels }) => Object.keys(labels)));
   const distinctNames = [...allNames].filter((name) => !Object.hasOwn(sharedLabels, name)).sort();
+  const colors = series.length === 1 || distinctNames.length === 1 ? serviceColors(series) : [];
   const rows = series.map(({ labels, points }, index) => {
     const own = Object.entries(labels).filter(([name]) => !Object.hasOwn(sharedLabels, name));
-    const service = distinctNames.length === 1 ? findService(Object.fromEntries(own)) : undefined;
+
     return {
       labels,
       points,
-      key: seriesKey(labels),
+      key: labelsKey(labels),
       name: own.length === 0 && series.length === 1 ? fallbackName : describeLabels(Object.fromEntries(own)),
-      color: service ? serviceColor(service) : seriesColor(index),
+      color: colors[index] ?? seriesColor(index),
       ...summarize(points),
     };
   });

@@ -1,13 +1,14 @@
 // Loads the exemplars and the usual range of a PromQL query.
 
 import { useMemo } from "react";
-import { type MatrixData, secondsParams, type TimeSeries, toTimeSeries } from "../../api/series";
+import { type MatrixData, secondsParams, toTimeSeries } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import type { ChartDot } from "../../charts/TimeChart";
+import { findSelectors, seasonalQuery } from "../../query/promql";
+import { observationFormatter } from "../../query/units";
 import { traceHref } from "../../state/links";
+import type { LegendRow } from "./legend";
 import { type ExemplarSeries, selectExemplars, type UsualRange, usualRange } from "./overlays";
-import { findSelectors, seasonalQuery } from "./promql";
-import { observationFormatter } from "./units";
 import { type SeriesSource, seriesRequest, useLimitedApi } from "./useSeries";
 
 export interface GraphOverlays {
@@ -25,7 +26,7 @@ export function isObservationQuery(query: string): boolean {
 
 export function useOverlays(
   source: SeriesSource,
-  shown: readonly TimeSeries[],
+  shown: readonly LegendRow[],
   options: { hasExemplars: boolean; hasUsualRange: boolean },
 ): GraphOverlays {
   const { query, range } = source;
@@ -37,12 +38,16 @@ export function useOverlays(
   const exemplarData = exemplars.response?.data;
   const dots = useMemo(() => {
     const format = observationFormatter(findSelectors(query)[0]?.name ?? "");
-    return selectExemplars(exemplarData ?? [], shown, range).map(({ timeMs, value, traceId, spanId }) => ({
-      timeMs,
-      value: isObservationQuery(query) ? value : 0,
-      label: `Exemplar of ${format(value)}: open trace ${traceId.slice(0, 8)}`,
-      href: traceHref(traceId, spanId),
-    }));
+    const isOnScale = isObservationQuery(query);
+    const outlierValue = isOnScale ? Math.max(...shown.map(({ max = 0 }) => max)) : Number.POSITIVE_INFINITY;
+    return selectExemplars(exemplarData ?? [], shown, range, outlierValue).map(
+      ({ timeMs, value, traceId, spanId }) => ({
+        timeMs,
+        value: isOnScale ? value : 0,
+        label: `Exemplar of ${format(value)}: open trace ${traceId.slice(0, 8)}`,
+        href: traceHref(traceId, spanId),
+      }),
+    );
   }, [exemplarData, shown, range, query]);
 
   const single = options.hasUsualRange && shown.length === 1 ? shown[0] : undefined;
@@ -67,6 +72,7 @@ export function useOverlays(
     if (options.hasUsualRange && !single) return "Select a series below to see its usual range.";
     if (medianData && !band) return "No usual range: it needs data from the same time on previous days.";
     if (exemplarData && !exemplars.isLoading && dots.length === 0) return "No exemplars in this time range.";
+    if (dots.length > 0) return "Diamonds are exemplars that open a trace; arrowheads are above the axis.";
     return undefined;
   }
   return { dots, band, hint: findHint(), queries: [exemplars, medians, deviations] };

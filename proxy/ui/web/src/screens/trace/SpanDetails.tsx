@@ -1,26 +1,29 @@
 // The status, times, source links, events, attributes and links of a span.
 
 import type { ReactElement, ReactNode } from "react";
-import { CopyButton } from "../../components/Button";
-import { ExternalLink, Link } from "../../components/Link";
-import { PropertyList } from "../../components/PropertyList";
-import { Notice } from "../../components/status";
-import { clip, formatCount, formatPercent } from "../../lib/format";
-import { formatDateTime, nanosToMs, type TimeRange } from "../../lib/time";
-import { addSpanFilter } from "../../query/filters";
-import { serviceHref, traceHref } from "../../state/links";
-import { rangeParams, useTimeZone } from "../../state/timeRange";
-import { openHref, screenHref } from "../../state/url";
-import { formatNanos, listFailedSpans, type SourceLink, type TraceAnalysis } from "./analysis";
+import type { SourceLink } from "../../api/correlate";
 import {
   findAttribute,
-  formatValue,
+  formatOtlpValue,
   type OtlpAttribute,
   type OtlpEvent,
   type OtlpSpan,
   SPAN_STATUSES,
   toScalar,
-} from "./otlp";
+} from "../../api/otlp";
+import { CopyButton } from "../../components/Button";
+import { ExternalLink, Link } from "../../components/Link";
+import { PropertyList } from "../../components/PropertyList";
+import { Section } from "../../components/Section";
+import { Notice } from "../../components/status";
+import { clip, formatCount, formatPercent } from "../../lib/format";
+import { clamp } from "../../lib/numbers";
+import { formatDateTime, nanosToMs, type TimeRange } from "../../lib/time";
+import { addSpanFilter } from "../../query/filters";
+import { serviceHref, traceHref } from "../../state/links";
+import { rangeParams, useTimeZone } from "../../state/timeRange";
+import { openHref, screenHref } from "../../state/url";
+import { formatNanos, listFailedSpans, type TraceAnalysis } from "./analysis";
 import { durationNs, type Span, type Trace } from "./trace";
 import { rangeAround } from "./useTraceLogs";
 
@@ -114,15 +117,6 @@ function SpanOverview({ span, otlp, trace }: { span: Span; otlp: OtlpSpan; trace
   );
 }
 
-export function Section({ title, children }: { title: string; children: ReactNode }): ReactElement {
-  return (
-    <section className="trace-section">
-      <h3>{title}</h3>
-      {children}
-    </section>
-  );
-}
-
 function ListSection<T>(props: {
   title: string;
   items: readonly T[] | undefined;
@@ -140,7 +134,7 @@ function ListSection<T>(props: {
   );
 }
 
-/** Shows text such as a stack trace. Wrapped lines are indented, so that each frame stands out. */
+/** Shows text such as a stack trace. Long lines wrap between the parts of a name, and are indented. */
 export function CodeBlock({ text }: { text: string }): ReactElement {
   return (
     <div className="trace-code">
@@ -148,7 +142,10 @@ export function CodeBlock({ text }: { text: string }): ReactElement {
         {clip(text.trimEnd(), MAX_TEXT_LENGTH)
           .split("\n")
           .map((line, index) => (
-            <span key={index}>{`${line}\n`}</span>
+            <span key={index}>
+              {line.split(/(?=[.(/])/).flatMap((part, position) => [part, <wbr key={position} />])}
+              {"\n"}
+            </span>
           ))}
       </pre>
       <CopyButton label="Copy text" getText={() => text} isIconOnly isSmall />
@@ -202,7 +199,7 @@ function Attributes({ title, scope, attributes = [], range }: AttributesProps): 
   const stackKeys = keys.filter((key) => key.endsWith(".stacktrace"));
   function search(key: string, _text: string, isExcluded: boolean): void {
     const filter = { attribute: `${scope}.${key}`, value: toScalar(values.get(key)) ?? "", isExcluded };
-    const endMs = Math.max(range.endMs - SEARCH_MARGIN_MS, Math.min(range.endMs, Date.now()));
+    const endMs = clamp(Date.now(), range.endMs - SEARCH_MARGIN_MS, range.endMs);
     openHref(screenHref("traces", { q: addSpanFilter("", filter), ...rangeParams({ ...range, endMs }) }));
   }
   const content = (
@@ -210,12 +207,12 @@ function Attributes({ title, scope, attributes = [], range }: AttributesProps): 
       <PropertyList
         properties={keys
           .filter((key) => !stackKeys.includes(key))
-          .map((key) => [key, formatValue(values.get(key))])}
+          .map((key) => [key, formatOtlpValue(values.get(key))])}
         onFilter={search}
         canFilter={(key) => toScalar(values.get(key)) !== undefined}
       />
       {stackKeys.map((key) => (
-        <CodeBlock key={key} text={formatValue(values.get(key))} />
+        <CodeBlock key={key} text={formatOtlpValue(values.get(key))} />
       ))}
     </>
   );

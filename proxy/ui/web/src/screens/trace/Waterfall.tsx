@@ -4,6 +4,7 @@ import { useVirtualizer } from "@tanstack/react-virtual";
 import { type KeyboardEvent, type MouseEvent, type ReactElement, useEffect, useRef } from "react";
 import { Button } from "../../components/Button";
 import { EmptyState } from "../../components/status";
+import { clamp } from "../../lib/numbers";
 import { useElementSize } from "../../lib/useElementSize";
 import { setParams } from "../../state/url";
 import { chooseTicks, toPercent } from "./timeline";
@@ -18,6 +19,8 @@ interface WaterfallProps {
   tree: RowTree;
   view: Interval;
   criticalPath: ReadonlyMap<Span, Interval[]>;
+  /** A change scrolls back to the selected row. */
+  revealCount: number;
 }
 
 /** Implements the keys of the ARIA tree pattern. `index` is that of the selected row, or -1 if it is hidden. */
@@ -27,7 +30,7 @@ function handleKey(event: KeyboardEvent, tree: RowTree, index: number): void {
   const row = rows[index];
   const canToggle = !!row?.hasChildren && !tree.matches;
   function moveTo(target: number): void {
-    const next = rows[Math.min(rows.length - 1, Math.max(0, target))];
+    const next = rows[clamp(target, 0, rows.length - 1)];
     if (next) tree.select(next);
   }
   const actions: Record<string, () => void> = {
@@ -60,7 +63,7 @@ function handleClick({ target, currentTarget }: MouseEvent<HTMLElement>, tree: R
   else tree.select(row);
 }
 
-export function Waterfall({ tree, view, criticalPath }: WaterfallProps): ReactElement {
+export function Waterfall({ tree, view, criticalPath, revealCount }: WaterfallProps): ReactElement {
   const { rows, selected } = tree;
   const scroller = useRef<HTMLDivElement>(null);
   const [rulerRef, { width }] = useElementSize();
@@ -76,7 +79,10 @@ export function Waterfall({ tree, view, criticalPath }: WaterfallProps): ReactEl
   });
   const items = virtualizer.getVirtualItems();
   const selectedIndex = selected ? rows.indexOf(selected) : -1;
-  useEffect(() => virtualizer.scrollToIndex(Math.max(0, selectedIndex)), [virtualizer, selectedIndex]);
+  useEffect(
+    () => virtualizer.scrollToIndex(Math.max(0, selectedIndex)),
+    [virtualizer, selectedIndex, revealCount],
+  );
 
   if (rows.length === 0) {
     return (
@@ -91,7 +97,7 @@ export function Waterfall({ tree, view, criticalPath }: WaterfallProps): ReactEl
   return (
     <>
       <div className="trace-ruler trace-columns secondary" aria-hidden>
-        <span>Service and operation</span>
+        <span>Operation and service</span>
         <div ref={rulerRef} className="trace-track">
           {ticks.map(({ timeNs, label }) => (
             <span key={timeNs} className="trace-tick" style={{ left: `${toPercent(timeNs, view)}%` }}>

@@ -1,6 +1,6 @@
 // One row of the waterfall.
 
-import { ChevronDown, ChevronRight, CircleAlert, ClockAlert } from "lucide-react";
+import { ChevronDown, ChevronRight, CircleAlert, Clock } from "lucide-react";
 import type { ReactElement } from "react";
 import { summarizeLog } from "../../api/logs";
 import { LogLevelLabel } from "../../components/LogLevel";
@@ -15,9 +15,13 @@ import type { RowTree } from "./useRowTree";
 
 export const ROW_HEIGHT = 22;
 /** Deeper rows show their depth as a number instead, so that their names stay readable. */
-const MAX_INDENT_DEPTH = 10;
+export const MAX_INDENT_DEPTH = 10;
 /** Marks that are closer than this part of the view are drawn as one, which bounds their number. */
-const MIN_GAP_RATIO = 1 / 400;
+const MERGE_RATIO = 1 / 400;
+/** A network gap below this part of the view is too narrow for its pattern. */
+const MIN_NETWORK_GAP_RATIO = 1 / 100;
+/** The IDs in a log line repeat what the position of its row shows. */
+const LOGGED_ID = /(trace|span)[_.]?id[=:] ?[\da-f]{16,32}[ ,]*/gi;
 
 interface WaterfallRowProps {
   row: Row;
@@ -73,7 +77,7 @@ function LogLine({ row }: { row: LogRow }): ReactElement {
       <span className="trace-chevron" />
       <LogLevelLabel level={level} />
       <code className="fill truncate">
-        {message} <span className="secondary">{details}</span>
+        {message.replace(LOGGED_ID, "")} <span className="secondary">{details}</span>
       </code>
       <span className="secondary numeric">at {formatNanos(row.timeNs)}</span>
     </div>
@@ -83,11 +87,8 @@ function LogLine({ row }: { row: LogRow }): ReactElement {
 function SpanName({ row, isExpanded }: { row: Row; isExpanded: boolean | undefined }): ReactElement {
   const { service, name, otlp, isFailed, shiftNs } = row.span;
   const Chevron = isExpanded ? ChevronDown : ChevronRight;
-  // Repeating the parent's service would only take space from the name.
-  const isSameService =
-    row.parent?.span.service === service && row.parent.type === "span" && row.depth <= MAX_INDENT_DEPTH;
   return (
-    <div className="trace-name" title={`${service} ${name}`}>
+    <div className="trace-name" title={`${name}\n${service}`}>
       <span className="trace-chevron">{row.hasChildren && <Chevron />}</span>
       {row.depth > MAX_INDENT_DEPTH && (
         <span className="trace-count" title="Depth" aria-hidden>
@@ -95,13 +96,15 @@ function SpanName({ row, isExpanded }: { row: Row; isExpanded: boolean | undefin
         </span>
       )}
       {otlp ? <Swatch color={serviceColor(service)} /> : <span className="trace-missing" />}
-      {otlp && (
-        <span className={isSameService ? "visually-hidden" : "trace-service truncate"}>{service}</span>
-      )}
-      <span className={`truncate ${isFailed ? "text-error" : otlp ? "" : "text-warning"}`}>{name}</span>
+      <span className={`trace-operation truncate ${otlp ? "" : "text-warning"}`}>{name}</span>
       {row.type === "group" && <span className="trace-count">×{formatCount(row.members.length)}</span>}
       {isFailed && <CircleAlert className="text-error" role="img" aria-label="Failed" />}
-      {shiftNs !== 0 && <ClockAlert className="text-warning" role="img" aria-label="Clock corrected" />}
+      {shiftNs !== 0 && <Clock className="text-warning" role="img" aria-label="Clock corrected" />}
+      <span
+        className={`trace-service secondary ${row.parent?.span.service === service ? "" : "trace-new-service"}`}
+      >
+        <span className="truncate">{service}</span>
+      </span>
     </div>
   );
 }
@@ -110,12 +113,14 @@ function SpanBar({ row, view, criticalPath }: WaterfallRowProps): ReactElement {
   const { span } = row;
   const [spans, whole] = row.type === "group" ? [row.members, row.interval] : [[span], span];
   const critical = spans.flatMap((member) => criticalPath.get(member) ?? []);
+  const isWide = (gap: Interval): boolean => durationNs(gap) >= durationNs(view) * MIN_NETWORK_GAP_RATIO;
+  const gaps = row.type === "span" ? findNetworkGaps(span).filter(isWide) : [];
   const barClass = span.otlp ? `trace-bar ${span.isFailed ? "trace-failed" : ""}` : "trace-missing";
   const direction = whole.endNs < view.startNs ? "← " : whole.startNs > view.endNs ? "→ " : "";
   return (
     <div className="trace-track">
       <Marks className={barClass} intervals={spans} view={view} />
-      {row.type === "span" && <Marks className="trace-gap" intervals={findNetworkGaps(span)} view={view} />}
+      <Marks className="trace-gap" intervals={gaps} view={view} />
       <Marks className="trace-critical" intervals={critical} view={view} />
       {/* The track has a margin on its right, so the label fits after any bar. */}
       <span className="trace-duration" style={{ left: `${toPercent(whole.endNs, view)}%` }}>
@@ -129,7 +134,7 @@ function SpanBar({ row, view, criticalPath }: WaterfallRowProps): ReactElement {
 function Marks(props: { className: string; intervals: readonly Interval[]; view: Interval }): ReactElement[] {
   const { className, intervals, view } = props;
   const visible = intervals.filter((interval) => overlaps(interval, view));
-  return mergeIntervals(visible, durationNs(view) * MIN_GAP_RATIO).map((interval) => (
+  return mergeIntervals(visible, durationNs(view) * MERGE_RATIO).map((interval) => (
     <span key={interval.startNs} className={className} style={toPosition(interval, view)} />
   ));
 }

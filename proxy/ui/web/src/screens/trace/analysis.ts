@@ -1,24 +1,18 @@
 // The response of `/api/v1/traces/{id}/analysis`, and the findings that summarize it.
 
+import type { SourceLink } from "../../api/correlate";
 import { formatPercent, formatSeconds, pluralize } from "../../lib/format";
 
 /** The length of each list in the analysis. This is the server's maximum. */
 export const ANALYSIS_LIMIT = 1000;
-/** A call gap is a finding if it takes at least this part of the trace. */
-const MIN_GAP_RATIO = 0.1;
+/** A call gap or a repeated operation is a finding if it takes at least this part of the trace. */
+const MIN_FINDING_RATIO = 0.1;
 
 export interface SpanSummary {
   span_id: string;
   service?: string;
   name?: string;
   shifted_ns?: number;
-}
-
-export interface SourceLink {
-  function?: string;
-  path: string;
-  line: number;
-  url: string;
 }
 
 export interface FailedSpan extends SpanSummary {
@@ -28,16 +22,21 @@ export interface FailedSpan extends SpanSummary {
   source_links?: SourceLink[];
 }
 
+interface SelfTime extends SpanSummary {
+  own_ns: number;
+}
+
 export interface TraceAnalysis {
   duration_ns: number;
   root: SpanSummary | null;
   critical_path: {
+    duration_ns: number;
     steps: SpanSummary[];
     operations: { service?: string; name?: string; spans: number; self_ns: number }[];
   };
   error_chain: FailedSpan[];
   failures: { count: number; first: FailedSpan }[];
-  own_time: { spans: (SpanSummary & { own_ns: number })[] };
+  own_time: { spans: SelfTime[] };
   call_gaps: { from: string; to: string; kind: string; total_ns: number; longest: { span_id: string } }[];
   lost_spans: (SpanSummary & { assumed_parent_id?: string })[];
   asynchronous: SpanSummary[];
@@ -104,9 +103,17 @@ function findFailures(analysis: TraceAnalysis): Finding[] {
   return findings;
 }
 
+/** Prefers the critical path, because a span that merely runs alongside it does not delay the trace. */
+function findSlowestSpan({ critical_path, own_time, duration_ns }: TraceAnalysis): SelfTime | undefined {
+  const ids = new Set(critical_path.steps.map(({ span_id }) => span_id));
+  const isMostlyAsynchronous = 2 * critical_path.duration_ns < duration_ns;
+  return own_time.spans.find(({ span_id }) => isMostlyAsynchronous || ids.has(span_id)) ?? own_time.spans[0];
+}
+
 function findSlowParts(analysis: TraceAnalysis): Finding[] {
   const findings: Finding[] = [];
-  const [slowest] = analysis.own_time.spans;
+  const minNs = MIN_FINDING_RATIO * analysis.duration_ns;
+  const slowest = findSlowestSpan(analysis);
   if (slowest) {
     const detail = describeShare(slowest.own_ns, analysis);
     findings.push({ title: "Largest self time", tone: "neutral", span: slowest, detail });
@@ -116,12 +123,12 @@ function findSlowParts(analysis: TraceAnalysis): Finding[] {
   const step = analysis.critical_path.steps.find(
     ({ service, name }) => service === operation?.service && name === operation?.name,
   );
-  if (operation && step && operation.spans > 2 && operation.self_ns > (slowest?.own_ns ?? 0)) {
+  if (operation && step && operation.spans > 2 && operation.self_ns > Math.max(minNs, slowest?.own_ns ?? 0)) {
     const detail = `${pluralize(operation.spans, "call")} in ${describeShare(operation.self_ns, analysis)}`;
     findings.push({ title: "Repeated operation", tone: "neutral", span: step, detail });
   }
   const [gap] = analysis.call_gaps;
-  if (gap && gap.total_ns > MIN_GAP_RATIO * analysis.duration_ns) {
+  if (gap && gap.total_ns > minNs) {
     findings.push({
       title: gap.kind === "message" ? "Time in a queue" : "Network gap",
       tone: "neutral",

@@ -1,6 +1,6 @@
 // Infers the unit of a query's result from its functions and from the naming conventions of metrics.
 
-import type { QueryLanguage } from "../../api/series";
+import type { QueryLanguage } from "../api/series";
 import {
   formatBytes,
   formatNumber,
@@ -8,9 +8,9 @@ import {
   formatRate,
   formatSeconds,
   type ValueFormatter,
-} from "../../lib/format";
-import { tokenize } from "../../query/tokens";
+} from "../lib/format";
 import { findSelectors } from "./promql";
+import { tokenize } from "./tokens";
 
 const FORMATTERS = {
   number: formatNumber,
@@ -34,6 +34,8 @@ const RATE_FUNCTIONS = /\b(i?rate|deriv)\b/;
 function unitOfName(metric: string): Unit {
   const name = metric.replace(/_(total|sum|bucket)$/, "");
   if (/(timestamp|(start|boot)_time|node_time)_seconds$/.test(name)) return "number";
+  // The name of a recording rule ends with its operations.
+  if (/:ratio\w*$/.test(name)) return "ratio";
   // The latency of span metrics is in seconds, although its name has no unit.
   if (name === "traces_spanmetrics_latency") return "seconds";
   return (

@@ -1,0 +1,220 @@
+// The table of services, worst first, with the rate, error ratio and latency of their requests.
+
+import { BellRing, Crosshair } from "lucide-react";
+import { type ReactElement, type ReactNode, useMemo } from "react";
+import { ALERTS_REQUEST, type AlertsData, groupByIncident } from "../../api/alerts";
+import { type CatalogService, useServices } from "../../api/catalog";
+import { secondsParams } from "../../api/series";
+import { formatScope, type ServiceId, serviceKey } from "../../api/serviceId";
+import { type ApiQuery, useApi } from "../../api/useApi";
+import { Sparkline } from "../../charts/Sparkline";
+import { textColumn } from "../../components/columns";
+import { DataTable, type TableColumn } from "../../components/DataTable";
+import { QueryPanel } from "../../components/Panel";
+import { Badge, EmptyState, NoResults } from "../../components/status";
+import { formatCount, NO_VALUE, pluralize } from "../../lib/format";
+import { chooseStepMs, type TimeRange } from "../../lib/time";
+import { serviceHref } from "../../state/links";
+import { useTimeRange } from "../../state/timeRange";
+import { openHref } from "../../state/url";
+import { hasNotableErrors, type RankedService, rankServices } from "./health";
+import { ERRORS, MEASURES, type Measure, MeasureValue, measureColumn } from "./measures";
+import { ServiceLink } from "./ServiceLink";
+import {
+  findSharedNames,
+  hasSpans,
+  IDENTITY_ATTRIBUTES,
+  NO_TRAFFIC,
+  namesCondition,
+  SERVICE_NAME,
+  type TrafficSeries,
+} from "./traffic";
+import { useTraffic } from "./useTraffic";
+
+/** Limits the size of the sparkline queries and of their responses. */
+const MAX_SPARKLINE_SERVICES = 100;
+const SPARKLINE_POINTS = 60;
+
+interface ServiceTrends {
+  range: TimeRange;
+  stepMs: number;
+  queries: ApiQuery<unknown>[];
+  find(service: CatalogService): TrafficSeries;
+}
+
+/** Loads sparklines with two queries, and with two more if several services have the same name. */
+function useServiceTrends(services: readonly CatalogService[]): ServiceTrends {
+  const range = useTimeRange();
+  const stepMs = chooseStepMs(range, SPARKLINE_POINTS);
+  // A name may also occur outside the selected environment. Without a selection, this is the table's request.
+  const catalog = useApi<{ services: CatalogService[] }>({
+    path: "/api/v1/services",
+    params: { ...secondsParams(range), environment: "" },
+  });
+  const all = catalog.response?.data.services;
+  const shared = useMemo(() => findSharedNames(all ?? []), [all]);
+  const names = all ? services.map(({ service }) => service) : [];
+  const condition = (isShared: boolean): string | undefined =>
+    namesCondition(names.filter((name) => shared.has(name) === isShared));
+  const byName = useTraffic(condition(false), [SERVICE_NAME], stepMs);
+  const byIdentity = useTraffic(condition(true), IDENTITY_ATTRIBUTES, stepMs);
+  return {
+    range,
+    stepMs,
+    queries: [catalog, byName.rate, byName.p95, byIdentity.rate, byIdentity.p95],
+    find: (id) =>
+      (hasSpans(id) &&
+        (byIdentity.byService.get(serviceKey(id)) ??
+          byName.byService.get(serviceKey({ service: id.service })))) ||
+      NO_TRAFFIC,
+  };
+}
+
+function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<RankedService> {
+  function render(service: RankedService): ReactElement {
+    const points = trends.find(service)[measure.series];
+    const isQuiet = measure === ERRORS && !service.status && !hasNotableErrors(service);
+    return (
+      <div className="service-trend">
+        <MeasureValue measure={measure} stats={service} />
+        <Sparkline
+          points={points}
+          range={trends.range}
+          stepMs={trends.stepMs}
+          color={isQuiet ? "--neutral-fill" : measure.color}
+          minPeak={measure.minPeak}
+        />
+      </div>
+    );
+  }
+  return {
+    ...measureColumn(measure),
+    width: "minmax(64px, 1.5fr)",
+    className: "service-trend-column",
+    render,
+  };
+}
+
+function optionalColumn(
+  header: string,
+  width: string,
+  read: (row: CatalogService) => string | undefined,
+): TableColumn<CatalogService> {
+  return textColumn(header, width, read, { isOptional: true });
+}
+
+function NameCell({
+  service,
+  toHref,
+}: {
+  service: RankedService;
+  toHref(id: ServiceId): string;
+}): ReactElement {
+  return (
+    <span className="service-name-cell">
+      <ServiceLink id={service} toHref={toHref} />
+      {service.status === "cause" && (
+        <Badge tone="error" icon={Crosshair}>
+          Likely cause
+        </Badge>
+      )}
+      {service.status === "firing" && (
+        <Badge tone="error" icon={BellRing}>
+          Firing
+        </Badge>
+      )}
+    </span>
+  );
+}
+
+function serviceColumns(
+  services: readonly CatalogService[],
+  trends: ServiceTrends,
+  toHref: (id: ServiceId) => string,
+): TableColumn<RankedService>[] {
+  const hasScopes = new Set(services.map(formatScope)).size > 1;
+  const hasVersions = services.some(({ versions }) => versions?.length);
+  return [
+    {
+      header: "Service",
+      width: "minmax(120px, 1.4fr)",
+      sortValue: ({ service }) => service,
+      render: (service) => <NameCell service={service} toHref={toHref} />,
+    },
+    ...(hasScopes ? [optionalColumn("Scope", "minmax(64px, 0.8fr)", formatScope)] : []),
+    ...(services.some(hasSpans)
+      ? MEASURES.map((measure) => trendColumn(measure, trends))
+      : [optionalColumn("Signals", "1fr", ({ signals }) => signals.join(", "))]),
+    ...(hasVersions ? [optionalColumn("Version", "72px", ({ versions }) => versions?.at(-1))] : []),
+    {
+      header: "Instances",
+      width: "72px",
+      isNumeric: true,
+      isOptional: true,
+      sortValue: ({ instances }) => instances,
+      render: ({ instances }) => (instances > 0 ? formatCount(instances) : NO_VALUE),
+    },
+  ];
+}
+
+interface ServicesPanelProps {
+  title?: string;
+  /** Returns the link of a row. The default is the Service screen. */
+  toHref?(id: ServiceId): string;
+  /** Text that the name, namespace or environment must contain. */
+  filter?: string;
+  actions?: ReactNode;
+  /** Without a maximum, the panel takes the remaining height of the screen. */
+  maxHeight?: number;
+}
+
+export function ServicesPanel(props: ServicesPanelProps): ReactElement {
+  const { title = "Services", toHref = serviceHref, filter = "", actions, maxHeight } = props;
+  const query = useServices(useTimeRange());
+  const services = query.response?.data.services;
+  const alertsQuery = useApi<AlertsData>(ALERTS_REQUEST);
+  const alerts = alertsQuery.response?.data.alerts;
+  const sorted = useMemo(
+    () => rankServices(services ?? [], groupByIncident(alerts ?? [])),
+    [services, alerts],
+  );
+  const text = filter.trim().toLowerCase();
+  const rows = sorted.filter((id) => `${id.service} ${formatScope(id)}`.toLowerCase().includes(text));
+  // If all services have sparklines, typing in the filter does not change the queries.
+  const allTraced = sorted.filter(hasSpans);
+  const traced = allTraced.length > MAX_SPARKLINE_SERVICES ? rows.filter(hasSpans) : allTraced;
+  const trends = useServiceTrends(traced.slice(0, MAX_SPARKLINE_SERVICES));
+  const note = [
+    `${text ? `${formatCount(rows.length)} of ` : ""}${pluralize(sorted.length, "service")}`,
+    traced.length > 0 && "worst first",
+    traced.length > MAX_SPARKLINE_SERVICES && `sparklines for the worst ${MAX_SPARKLINE_SERVICES}`,
+  ];
+  return (
+    <QueryPanel
+      title={title}
+      note={sorted.length > 0 && note.filter(Boolean).join(" · ")}
+      className={maxHeight ? "" : "fill"}
+      isFlush
+      actions={actions}
+      query={query}
+      supportingQueries={[alertsQuery, ...trends.queries]}
+    >
+      {() => {
+        if (sorted.length === 0) return <NoResults title="No services in this time range" />;
+        if (rows.length === 0) return <EmptyState title="No service matches the filter" />;
+        return (
+          <DataTable
+            label="Services"
+            columns={serviceColumns(sorted, trends, toHref)}
+            rows={rows}
+            rowKey={serviceKey}
+            sortParam="sort"
+            rowHeight={40}
+            maxHeight={maxHeight}
+            onRowAction={(service) => openHref(toHref(service))}
+          />
+        );
+      }}
+    </QueryPanel>
+  );
+}
