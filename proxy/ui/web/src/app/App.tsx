@@ -1,9 +1,10 @@
 // Identifies the user, and shows either the sign-in form or the application.
 
 import { useQuery } from "@tanstack/react-query";
-import { type ReactNode, useEffect } from "react";
+import { Lock } from "lucide-react";
+import { type ReactElement, type ReactNode, useEffect } from "react";
 import { fetchApi } from "../api/client";
-import { isSignInRequired } from "../api/credentials";
+import { isSignInRequired, signOut } from "../api/credentials";
 import { queryClient } from "../api/useApi";
 import { Button } from "../components/Button";
 import { EmptyState } from "../components/status";
@@ -24,6 +25,7 @@ function SignedInApp(): ReactNode {
     queryKey: ["whoami"],
     queryFn: ({ signal }) => fetchApi<Identity>({ path: "/api/v1/whoami" }, { signal }),
   });
+  if (data && !data.data.rights.includes("read")) return <NoAccess name={data.data.name} />;
   if (data) {
     return (
       <IdentityContext value={data.data}>
@@ -39,5 +41,20 @@ function SignedInApp(): ReactNode {
         </EmptyState>
       </main>
     )
+  );
+}
+
+function NoAccess({ name }: { name: string | null }): ReactElement {
+  return (
+    <main className="centered-page">
+      <EmptyState
+        icon={Lock}
+        title={`${name ?? "This credential"} cannot read any tenant`}
+        action={<Button onPress={signOut}>Sign out</Button>}
+      >
+        The web UI needs the read permission. Ask an administrator to grant it, or sign in with other
+        credentials.
+      </EmptyState>
+    </main>
   );
 }
