@@ -1,13 +1,13 @@
 // The frame around all screens: the navigation rail, the top bar and the Related panel.
 
-import { lazy, type ReactElement, Suspense, useEffect } from "react";
+import { lazy, type ReactElement, Suspense } from "react";
 import { Focusable } from "react-aria-components";
 import { Link } from "../components/Link";
 import { WithTooltip } from "../components/Overlay";
 import { WORKSPACE_ID } from "../components/SidePanel";
 import { GlobalDialogs } from "../palette/dialogs";
 import { useTenant } from "../state/session";
-import { refresh, useTimeRange } from "../state/timeRange";
+import { useAutoRefresh, useTimeRange } from "../state/timeRange";
 import { type ScreenName, screenHref, useParam, useScreenName } from "../state/url";
 import { ErrorBoundary } from "./ErrorBoundary";
 import { NAVIGATION, SCREENS } from "./screens";
@@ -15,7 +15,6 @@ import { TopBar } from "./TopBar";
 import { UserMenu } from "./UserMenu";
 import "./Shell.css";
 
-const REFRESH_INTERVAL_MS = 15_000;
 const RelatedPanel = lazy(() => import("../related/RelatedPanel"));
 
 export function Shell(): ReactElement {
@@ -50,20 +49,6 @@ export function Shell(): ReactElement {
       </div>
     </div>
   );
-}
-
-/** Refreshes periodically while the tab is visible. */
-function useAutoRefresh(isEnabled: boolean): void {
-  useEffect(() => {
-    if (!isEnabled) return;
-    const refreshIfVisible = (): void => (document.hidden ? undefined : refresh());
-    const timer = setInterval(refreshIfVisible, REFRESH_INTERVAL_MS);
-    document.addEventListener("visibilitychange", refreshIfVisible);
-    return () => {
-      clearInterval(timer);
-      document.removeEventListener("visibilitychange", refreshIfVisible);
-    };
-  }, [isEnabled]);
 }
 
 function NavigationRail({ active }: { active: ScreenName }): ReactElement {

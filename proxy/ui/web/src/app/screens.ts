@@ -112,7 +112,8 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     label: "Status",
     icon: Server,
     component: lazy(() => import("../screens/status/StatusScreen")),
-    isLive: true,
+    // Each tab has its own refresh interval.
+    isLive: false,
     hasTimeRange: false,
   },
 };

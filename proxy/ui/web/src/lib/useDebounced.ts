@@ -3,7 +3,7 @@
 import { useEffect, useState } from "react";
 
 /** Returns the last value that stayed unchanged for `delayMs`. */
-export function useDebounced(value: string, delayMs: number): string {
+export function useDebounced<T extends string | number>(value: T, delayMs: number): T {
   const [settled, setSettled] = useState(value);
   useEffect(() => {
     const timer = setTimeout(setSettled, delayMs, value);

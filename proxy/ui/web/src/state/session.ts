@@ -24,6 +24,12 @@ export function useIdentity(): Identity {
   return identity;
 }
 
+/** Returns whether the user may use the cluster-wide APIs. */
+export function useIsClusterAdmin(): boolean {
+  const { all_tenants, rights } = useIdentity();
+  return all_tenants && rights.includes("admin");
+}
+
 export function useTenant(): string {
   const defaultTenant = useIdentity().default_tenant;
   return useParam("tenant") || defaultTenant;

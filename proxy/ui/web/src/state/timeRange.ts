@@ -1,10 +1,11 @@
 // The selected time range and time zone.
 
-import { useMemo } from "react";
+import { useEffect, useMemo } from "react";
 import { createStore, useStore } from "../lib/store";
 import { isTimeZone, parseTime, type TimeRange, toDurationLiteral } from "../lib/time";
 import { type Params, setParams, useParam } from "./url";
 
+const REFRESH_INTERVAL_MS = 15_000;
 export const DEFAULT_FROM = "now-1h";
 export const LOCAL_TIME_ZONE = Intl.DateTimeFormat().resolvedOptions().timeZone;
 
@@ -27,6 +28,20 @@ for (const type of ["pushState", "popstate"]) {
     if (location.pathname !== refreshedPath) refresh();
     refreshedPath = location.pathname;
   });
+}
+
+/** Refreshes periodically while the tab is visible. */
+export function useAutoRefresh(isEnabled: boolean): void {
+  useEffect(() => {
+    if (!isEnabled) return;
+    const refreshIfVisible = (): void => (document.hidden ? undefined : refresh());
+    const timer = setInterval(refreshIfVisible, REFRESH_INTERVAL_MS);
+    document.addEventListener("visibilitychange", refreshIfVisible);
+    return () => {
+      clearInterval(timer);
+      document.removeEventListener("visibilitychange", refreshIfVisible);
+    };
+  }, [isEnabled]);
 }
 
 export function useRefreshTimeMs(): number {

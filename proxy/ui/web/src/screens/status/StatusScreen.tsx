@@ -1,8 +1,40 @@
-// The status screen.
+// The state of the cluster, and the usage, cardinality and rejected data of tenants.
 
 import type { ReactElement } from "react";
+import { SegmentedControl } from "../../components/inputs";
 import { Screen } from "../../components/Screen";
+import { useIsClusterAdmin } from "../../state/session";
+import { openHref, screenHref, useChoiceParam } from "../../state/url";
+import { CardinalityTab, GrowthPeriodSelect } from "./CardinalityTab";
+import { ClusterTab } from "./ClusterTab";
+import { RejectedTab } from "./RejectedTab";
+import { TenantsTab } from "./TenantsTab";
+import "./status.css";
+
+const TABS = {
+  cluster: { label: "Cluster", component: ClusterTab },
+  tenants: { label: "Tenants", component: TenantsTab },
+  cardinality: { label: "Cardinality", component: CardinalityTab },
+  rejected: { label: "Rejected data", component: RejectedTab },
+};
+const TAB_NAMES = Object.keys(TABS) as (keyof typeof TABS)[];
+const TAB_OPTIONS = TAB_NAMES.map((value) => ({ value, label: TABS[value].label }));
 
 export default function StatusScreen(): ReactElement {
-  return <Screen title="Status">{null}</Screen>;
+  const name = useChoiceParam("tab", [useIsClusterAdmin() ? "cluster" : "tenants", ...TAB_NAMES]);
+  const tab = TABS[name];
+  return (
+    <Screen title={`${tab.label} · Status`}>
+      <div className="status-tabs row wrap">
+        <SegmentedControl
+          label="Status view"
+          options={TAB_OPTIONS}
+          value={name}
+          onChange={(tab) => openHref(screenHref("status", { tab }))}
+        />
+        {name === "cardinality" && <GrowthPeriodSelect />}
+      </div>
+      <tab.component />
+    </Screen>
+  );
 }
