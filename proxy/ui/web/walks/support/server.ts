@@ -64,11 +64,15 @@ export class ManagedProcess {
   constructor(
     private readonly command: string,
     private readonly args: readonly string[],
+    private readonly user?: { uid: number; gid: number },
   ) {}
 
   start(): this {
     // The temporary files of a killed process are removed with this directory.
-    const child = spawn(this.command, this.args, { env: { ...process.env, TMPDIR: temporaryDirectory() } });
+    const child = spawn(this.command, this.args, {
+      ...this.user,
+      env: { ...process.env, TMPDIR: temporaryDirectory() },
+    });
     running.add(child.on("exit", () => running.delete(child)));
     for (const stream of [child.stdout, child.stderr]) {
       stream.on("data", (chunk) => {
