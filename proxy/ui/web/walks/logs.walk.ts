@@ -4,13 +4,10 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { after, before, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
-import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { ORDER_TRACE_ID, sendMegabyteLine, sendOrderLines } from "./support/largeData";
 import { poll, startServer, type TestServer } from "./support/server";
-import { sendLogs } from "./support/telemetry";
 
-const TRACE_ID = "5b8efff798038103d269b633813fc60c";
-const ORDERS = 2500;
 let server: TestServer;
 
 function logsUrl(query: string): string {
@@ -23,19 +20,8 @@ function rows(page: Page): Locator {
 
 before(async () => {
   server = await startServer();
-  const nanos = msToNanos(Date.now() - 60_000);
-  // All lines have the same timestamp, so only cursors can tell them apart.
-  const orders = Array.from({ length: ORDERS }, (_, order) => {
-    const fields =
-      order % 100 === 50
-        ? { level: "error", card: "amex", trace_id: TRACE_ID }
-        : { level: "info", card: "visa" };
-    return [nanos, JSON.stringify({ msg: `order ${order} charged`, ...fields })] as const;
-  });
-  await sendLogs(server, { service_name: "payment" }, orders);
-  await sendLogs(server, { service_name: "dump" }, [
-    [msToNanos(Date.now() - 120_000), `${"data ".repeat(200_000)}end`],
-  ]);
+  await sendOrderLines(server, 2500);
+  await sendMegabyteLine(server);
 });
 
 after(async () => {
@@ -107,7 +93,7 @@ test("opens a line by keyboard, and its permalink shows the surrounding lines", 
     await panel.getByText("order 2350 charged", { exact: true }).waitFor();
     assert.match(
       String(await panel.getByRole("link", { name: "Open trace" }).getAttribute("href")),
-      RegExp(TRACE_ID),
+      RegExp(ORDER_TRACE_ID),
     );
     await assertAccessible(page);
     await panel.getByRole("button", { name: "Copy link to this line" }).click();

@@ -5,8 +5,9 @@ import { after, test } from "node:test";
 import type { Locator, Page } from "playwright-core";
 import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, settle, walk } from "./support/browser";
+import { sendSpanChain } from "./support/largeData";
 import { startServer } from "./support/server";
-import { sendLogs, sendSpans, type TestSpan } from "./support/telemetry";
+import { sendLogs, sendSpans, spanId, type TestSpan } from "./support/telemetry";
 
 const [CHECKOUT_ID, LARGE_ID] = ["c".repeat(32), "d".repeat(32)];
 const START_MS = Date.now() - 60_000;
@@ -15,10 +16,6 @@ after(async () => {
   await closeBrowser();
   await server.stop();
 });
-
-function spanId(number: number): string {
-  return number.toString(16).padStart(16, "0");
-}
 
 function span(
   id: number,
@@ -44,6 +41,7 @@ await sendSpans(server, [
 ]);
 await sendLogs(server, { service_name: "payment" }, [
   [msToNanos(START_MS + 300), "card rejected", { trace_id: CHECKOUT_ID, span_id: spanId(3) }],
+  [msToNanos(START_MS + 305), "another request"],
   [msToNanos(START_MS + 310), `giving up on trace ${CHECKOUT_ID}`],
 ]);
 
@@ -63,11 +61,10 @@ test("a trace opens at its failed span, with log lines, details and filters", ()
     await page.waitForURL((url) => url.searchParams.get("q") === '{ span."card type" = "a\\"mex" }');
     await page.goBack();
     await page.getByRole("main").getByRole("link", { name: "Logs" }).click();
-    await page.waitForURL(/\/ui\/logs\?/);
-    assert.equal(
-      new URL(page.url()).searchParams.get("q"),
-      `{service_name=~".+"} | trace_id="${CHECKOUT_ID}"`,
-    );
+    const lines = page.getByRole("table", { name: "Log lines" });
+    for (const text of ["card rejected", "giving up"]) await lines.getByText(text).waitFor();
+    await page.getByText("2 lines", { exact: true }).waitFor();
+    assert.match(new URL(page.url()).searchParams.get("q") ?? "", /^\{service_name=~"payment"\}/);
   }));
 
 test("folding, the keyboard, the search and the zoom keep their state in the URL", () =>
@@ -100,10 +97,7 @@ test("folding, the keyboard, the search and the zoom keep their state in the URL
   }));
 
 test("a trace of 10,000 spans renders only its visible rows", async () => {
-  const chain = Array.from({ length: 10_000 }, (_, index) =>
-    span(index + 1, index, `step ${index}`, 0, { traceId: LARGE_ID }),
-  );
-  await sendSpans(server, chain);
+  await sendSpanChain(server, LARGE_ID, 10_000);
   await walk(`${server.url}/ui/trace?id=${LARGE_ID}`, async (page) => {
     await page.getByText("10,000 spans").waitFor();
     await page.getByRole("tree").press("End");

@@ -25,9 +25,14 @@ export function metricWalks(server: TestServer): void {
         await paymentSpan.waitFor();
         const traceUrl = page.url();
         await page.getByRole("main").getByRole("link", { name: "Logs", exact: true }).click();
-        await page
-          .getByRole("table", { name: "Log lines" })
-          .getByRole("row", { name: /failed/ })
+        // Payment has the trace ID in the text of its lines, and checkout has it in their metadata.
+        const lines = page.getByRole("table", { name: "Log lines" }).getByRole("row");
+        await lines
+          .filter({ hasText: /payment.*no fee schedule/ })
+          .first()
+          .waitFor();
+        await lines
+          .filter({ has: page.getByRole("cell", { name: "checkout", exact: true }) })
           .first()
           .waitFor();
         const traceId = new URL(traceUrl).searchParams.get("id");

@@ -24,6 +24,10 @@ export interface TestSpan {
   attributes?: TextMap;
 }
 
+export function spanId(number: number): string {
+  return number.toString(16).padStart(16, "0");
+}
+
 export async function post(
   { url, headers }: WriteTarget,
   path: string,

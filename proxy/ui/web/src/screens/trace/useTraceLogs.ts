@@ -4,6 +4,7 @@ import { useMemo } from "react";
 import { type LogPage, logsRequest, nanosParams, useLogPage } from "../../api/logExport";
 import { type LogRecord, summarizeLog } from "../../api/logs";
 import type { ApiQuery } from "../../api/useApi";
+import { escapeRegex, quote } from "../../lib/escape";
 import { nanosToMs, type TimeRange } from "../../lib/time";
 import { ALL_STREAMS } from "../../query/logFilters";
 import { rangeParams } from "../../state/timeRange";
@@ -44,19 +45,27 @@ function isProblem(record: LogRecord): boolean {
   return ["fatal", "error", "warn"].includes(summarizeLog(record).level);
 }
 
+/** Returns a stream selector for the services that wrote `records`. */
+function selectServices(records: readonly LogRecord[]): string {
+  const services = new Set(records.map(({ labels }) => labels.service_name ?? ""));
+  return `{service_name=~${quote([...services].sort().map(escapeRegex).join("|"))}}`;
+}
+
 /** @param traceId 32 hex digits. */
 export function useTraceLogs(traceId: string, trace: Trace): TraceLogs {
   const range = rangeAround(trace, MARGIN_MS);
   const params = { ...nanosParams(range), direction: "forward" };
   const metadataQuery = `${ALL_STREAMS} | trace_id="${traceId}"`;
   // Tracers with 64-bit IDs log only 16 digits.
-  const textQuery = `${ALL_STREAMS} |= "${traceId.replace(/^0{16}/, "")}"`;
+  const loggedId = traceId.replace(/^0{16}/, "");
+  const textQuery = `${ALL_STREAMS} |= "${loggedId}"`;
   const inMetadata = useLogPage(logsRequest(metadataQuery, MAX_LINES_PER_QUERY, params));
   const inText = useLogPage(
     logsRequest(`${textQuery} | trace_id!="${traceId}"`, MAX_LINES_PER_QUERY, params),
   );
   const [metadataPage, textPage] = [inMetadata.response?.data, inText.response?.data];
   const count = (metadataPage?.records.length ?? 0) + (textPage?.records.length ?? 0);
+  const isTruncated = !!(metadataPage?.nextCursor ?? textPage?.nextCursor);
   const chosen = useParam("logs");
   const defaultMode = count > MAX_UNFILTERED_LINES ? "problems" : "all";
   const mode = LOG_MODES.find(({ value }) => value === chosen)?.value ?? defaultMode;
@@ -67,14 +76,21 @@ export function useTraceLogs(traceId: string, trace: Trace): TraceLogs {
         .sort((a, b) => a.timestamp.localeCompare(b.timestamp)),
     [metadataPage, textPage, mode],
   );
-  // No efficient query finds both kinds of lines, so the link opens the more common kind.
-  const query = 2 * (textPage?.records.length ?? 0) > count ? textQuery : metadataQuery;
+  function linkQuery(): string {
+    if (!textPage?.records.length) return metadataQuery;
+    if (!metadataPage?.records.length) return textQuery;
+    // This pipeline reads every line of its streams, so it is limited to the services with lines of the trace.
+    const streams = isTruncated
+      ? ALL_STREAMS
+      : selectServices([...metadataPage.records, ...textPage.records]);
+    return `${streams} | regexp "(?P<trace_id_in_line>${loggedId})" | trace_id="${traceId}" or trace_id_in_line!=""`;
+  }
   return {
     queries: [inMetadata, inText],
     mode,
     records,
     count,
-    isTruncated: !!(metadataPage?.nextCursor ?? textPage?.nextCursor),
-    href: () => screenHref("logs", { q: query, ...rangeParams(range) }),
+    isTruncated,
+    href: () => screenHref("logs", { q: linkQuery(), ...rangeParams(range) }),
   };
 }
