@@ -72,14 +72,16 @@ export function rangeQueryRequest(
 
 /** Parses a sample value, including Prometheus's `+Inf` and `-Inf`. */
 export function parseSampleValue(text: string): number {
-  return text.endsWith("Inf") ? Number(`${text}inity`) : Number(text);
+  const value = Number(text);
+  return Number.isNaN(value) ? Number(text.replace("Inf", "Infinity")) : value;
 }
 
 export function toTimeSeries(data: RangeQueryData): TimeSeries[] {
   if ("result" in data) {
     return data.result.map(({ metric, values = [] }) => ({
       labels: metric ?? {},
-      points: values.map(([seconds, value]) => [Math.round(seconds * 1000), parseSampleValue(value)]),
+      // Destructuring would create an iterator for each point.
+      points: values.map((point) => [Math.round(point[0] * 1000), parseSampleValue(point[1])]),
     }));
   }
   return (data.series ?? []).map(({ labels = [], samples = [] }) => ({

@@ -12,6 +12,8 @@ import type { ChartSeries, TimeChartProps } from "./TimeChart";
 const VALUE_TICK_SPACING = 36;
 /** The value axis grows by at most this factor to include dots. */
 const DOT_HEADROOM = 1.25;
+/** More series get lines of 1 px, which a canvas draws much faster. */
+const MAX_THICK_LINES = 30;
 
 export interface SeriesDrawing extends PlotDrawing {
   /** The values of each series. */
@@ -22,12 +24,12 @@ export interface SeriesDrawing extends PlotDrawing {
   bandEdges: GridValues[];
 }
 
-function lineStyle({ color }: ChartSeries, values: GridValues): uPlot.Series {
+function lineStyle({ color }: ChartSeries, values: GridValues, width: number): uPlot.Series {
   const stroke = (): string => resolveColor(color);
   const isolated = isolatedColumns(values);
   return {
     stroke,
-    width: 1.5,
+    width,
     pxAlign: 0,
     points: { show: false, size: 4, width: 0, fill: stroke, filter: isolated.length > 0 ? isolated : null },
   };
@@ -73,7 +75,7 @@ export function drawSeries(props: Omit<TimeChartProps, "label"> & { height: numb
       })),
       ...series.map((line, row) => ({
         values: values[row] ?? [],
-        style: lineStyle(line, values[row] ?? []),
+        style: lineStyle(line, values[row] ?? [], series.length > MAX_THICK_LINES ? 1 : 1.5),
       })),
     ],
     bands: band ? [{ series: [1, 2], fill: () => `${resolveColor("--neutral-fill")}48` }] : [],

@@ -34,10 +34,17 @@ export function findService(labels: Labels): string | undefined {
 }
 
 function summarize(points: readonly SeriesPoint[]): Pick<LegendRow, "last" | "min" | "mean" | "max"> {
-  const values = points.map((point) => point[1]).filter((value) => !Number.isNaN(value));
-  if (values.length === 0) return {};
-  const mean = values.reduce((sum, value) => sum + value) / values.length;
-  return { last: values.at(-1), min: Math.min(...values), mean, max: Math.max(...values) };
+  const stats = { last: 0, min: Number.POSITIVE_INFINITY, max: Number.NEGATIVE_INFINITY };
+  let [sum, count] = [0, 0];
+  for (const { 1: value } of points) {
+    if (Number.isNaN(value)) continue;
+    stats.last = value;
+    stats.min = Math.min(stats.min, value);
+    stats.max = Math.max(stats.max, value);
+    sum += value;
+    count++;
+  }
+  return count === 0 ? {} : { ...stats, mean: sum / count };
 }
 
 /** Returns the color of each series' service. If an earlier series has that color, an unused one replaces it. */
