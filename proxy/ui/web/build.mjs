@@ -11,6 +11,20 @@ const SCRIPT = fileURLToPath(import.meta.url);
 const ROOT = dirname(SCRIPT);
 
 /**
+ * Replaces React Aria's translations with its English messages, because the rest of the UI is English.
+ * @type {import("esbuild").Plugin}
+ */
+const englishOnly = {
+  name: "english-only",
+  setup(plugin) {
+    plugin.onResolve({ filter: /\/intl\/(.+\/)?[a-z]{2}-[A-Z]{2}\.mjs$/ }, ({ path, resolveDir }) => ({
+      path: join(resolveDir, dirname(path), "en-US.mjs"),
+      sideEffects: false,
+    }));
+  },
+};
+
+/**
  * Returns the files of the UI by their path below /ui/.
  * @param {{ isDevelopment?: boolean }} [options]
  * @returns {Promise<Map<string, Uint8Array | string>>}
@@ -26,6 +40,7 @@ export async function bundle({ isDevelopment = false } = {}) {
     loader: { ".woff2": "file", ".svg": "file" },
     define: { "process.env.NODE_ENV": isDevelopment ? '"development"' : '"production"' },
     target: ["chrome111", "firefox121", "safari16.5"],
+    plugins: [englishOnly],
     format: "esm",
     bundle: true,
     splitting: true,
