@@ -28,6 +28,8 @@ export async function closeBrowser(): Promise<void> {
 export interface WalkOptions extends BrowserContextOptions {
   /** Whether the walk expects failed API requests, which Chromium logs as console errors. */
   expectsFailedRequests?: boolean;
+  /** Runs before the page opens its URL. */
+  prepare?(page: Page): Promise<unknown>;
 }
 
 /** Opens `url` in a new browser profile, runs `steps`, and fails if the page has reported a problem. */
@@ -63,6 +65,7 @@ export async function walk<T>(
     const page = await context.newPage();
     // tsx wraps named functions in this helper, also in the functions that a walk evaluates in the page.
     await page.addInitScript("globalThis.__name = (value) => value");
+    await options.prepare?.(page);
     await page.goto(url);
     const result = await steps(page);
     assert.deepEqual(problems, []);
