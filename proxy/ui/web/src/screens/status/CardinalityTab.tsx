@@ -4,7 +4,7 @@
 import { ChartLine, X } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { type ApiQuery, useApi } from "../../api/useApi";
-import { Button } from "../../components/Button";
+import { IconButton } from "../../components/Button";
 import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { Select } from "../../components/inputs";
@@ -12,7 +12,7 @@ import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState } from "../../components/status";
 import { quoteLabelName, quoteMetricName } from "../../lib/escape";
-import { clip, formatCount, pluralize } from "../../lib/format";
+import { formatCount, pluralize } from "../../lib/format";
 import { screenHref, setParams, useChoiceParam, useParam } from "../../state/url";
 import {
   type CountList,
@@ -30,7 +30,6 @@ import { numberColumn, RatioCell } from "./columns";
 const MAX_ROWS = 500;
 /** The server ranks ten times as many pairs on each shard. */
 const MAX_PAIRS = 100;
-const MAX_TITLE_NAME_LENGTH = 36;
 const GROWTH_PERIODS = ["1h", "6h", "1d", "7d"] as const;
 
 export function GrowthPeriodSelect(): ReactElement {
@@ -74,18 +73,16 @@ export function CardinalityTab(): ReactElement {
         hasGrowth
       />
       <CountPanel
-        title={metric ? `Labels of ${clip(metric, MAX_TITLE_NAME_LENGTH)}` : "Labels"}
+        title={metric ? `Labels of ${metric}` : "Labels"}
         actions={
           metric && (
             <>
               <ChartLink query={`count(${selector})`} />
-              <Button
-                variant="quiet"
+              <IconButton
                 icon={X}
+                label="Show the labels of all metrics"
                 onPress={() => setParams({ metric: undefined, label: undefined })}
-              >
-                All metrics
-              </Button>
+              />
             </>
           )
         }
