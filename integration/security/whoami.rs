@@ -77,7 +77,7 @@ async fn lists_known_tenants_without_authentication() -> Result<()> {
     let expected = json!({
         "name": null, "authenticated": false, "tenants": ["default"], "all_tenants": true,
         "default_tenant": "default", "rights": ["read", "write", "admin"],
-        "features": {"rules": true, "admin_api": true, "ingestion": true, "mcp": true},
+        "features": {"admin_api": true, "ingestion": true},
         "otlp": {"grpc_port": port(tricord.otlp_grpc())?, "http_port": port(tricord.otlp_http())?},
         "version": env!("CARGO_PKG_VERSION"),
     });
@@ -103,7 +103,7 @@ async fn proxy_reports_no_ingestion_and_responds_without_metadata() -> Result<()
     };
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let proxy = cluster.proxy()?;
-    let features = json!({"rules": true, "admin_api": false, "ingestion": false, "mcp": true});
+    let features = json!({"admin_api": false, "ingestion": false});
     check_fields(&fetch_identity(&proxy).await?, &json!({"features": features, "otlp": null}))?;
 
     cluster.kill("metadata-1").await?;

@@ -85,13 +85,7 @@ async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<C
         "all_tenants": client.has_all_tenants,
         "default_tenant": default_tenant.map_or(Tenant::DEFAULT, String::as_str),
         "rights": client.rights,
-        // Every proxy runs a ruler and an MCP server.
-        "features": {
-            "rules": true,
-            "admin_api": state.has_admin_api,
-            "ingestion": state.otlp.is_some(),
-            "mcp": true,
-        },
+        "features": { "admin_api": state.has_admin_api, "ingestion": state.otlp.is_some() },
         "otlp": state.otlp,
         "version": env!("CARGO_PKG_VERSION"),
     });

@@ -11,7 +11,7 @@ export interface Identity {
   all_tenants: boolean;
   default_tenant: string;
   rights: ("read" | "write" | "admin")[];
-  features: { rules: boolean; admin_api: boolean; ingestion: boolean; mcp: boolean };
+  features: { admin_api: boolean; ingestion: boolean };
   otlp: { grpc_port: number; http_port: number } | null;
   version: string;
 }

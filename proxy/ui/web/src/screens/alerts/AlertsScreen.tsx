@@ -12,7 +12,7 @@ import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
 import { quoteShell } from "../../lib/escape";
 import { formatCount } from "../../lib/format";
-import { useIdentity, useTenant } from "../../state/session";
+import { useTenant } from "../../state/session";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { AlertTable } from "./AlertTable";
 import { filterRows, STATE_FILTERS, toAlertRows, toRuleRows } from "./filter";
@@ -104,10 +104,7 @@ export default function AlertsScreen(): ReactElement {
 }
 
 function NoRules(): ReactElement {
-  const [tenant, { features }] = [useTenant(), useIdentity()];
-  if (!features.rules) {
-    return <EmptyState title="Rules are unavailable">This server runs without a ruler.</EmptyState>;
-  }
+  const tenant = useTenant();
   const url = quoteShell(requestUrl({ path: "/prometheus/config/v1/rules/example" }));
   const command = [
     `curl ${url}`,
