@@ -35,15 +35,13 @@ const FAILED_TRACES = `traces?q=${encodeURIComponent("{ status = error }")}&from
 const LATENCY =
   "histogram_quantile(0.95, sum by (le, service) (rate(traces_spanmetrics_latency_bucket[5m])))";
 
+const alertLinks = (page: Page): Locator => page.getByRole("main").locator('a[href^="investigate?"]');
 const rowsOf = (page: Page, name: string): Locator => page.getByRole("table", { name }).locator("tbody tr");
 
 const VIEWS = {
   overview: { path: "overview" },
   alerts: { path: "alerts" },
-  investigate: {
-    path: "overview",
-    clicks: (page) => [page.getByRole("main").locator('a[href^="investigate?"]')],
-  },
+  investigate: { path: "overview", clicks: (page) => [alertLinks(page)] },
   "investigate-service": { path: "investigate", clicks: (page) => [rowsOf(page, "Services")] },
   services: { path: "services" },
   service: { path: "services", clicks: (page) => [rowsOf(page, "Services").getByRole("link")] },
@@ -64,6 +62,13 @@ const VIEWS = {
   traces: { path: "traces" },
   compare: { path: "traces", clicks: (page) => [page.getByRole("button", { name: "Compare errors" })] },
   trace: {
+    path: "overview",
+    clicks: (page) => [
+      alertLinks(page),
+      page.getByRole("region", { name: "Examples" }).getByRole("link", { name: "Trace" }),
+    ],
+  },
+  "trace-from-search": {
     path: FAILED_TRACES,
     clicks: (page) => [rowsOf(page, "Traces").getByRole("link")],
   },
