@@ -16,7 +16,7 @@ async function sendInBatches(count: number, send: (numbers: number[]) => Promise
 
 /** Writes JSON lines of the service `payment`. One order in 100 fails. */
 export function sendOrderLines(target: WriteTarget, count: number): Promise<void> {
-  // All lines have the same timestamp, so only cursors can tell them apart.
+  // All lines have the same timestamp, so paging must rely on cursors.
   const nanos = msToNanos(Date.now() - 60_000);
   function toLine(order: number): [string, string] {
     const fields =
