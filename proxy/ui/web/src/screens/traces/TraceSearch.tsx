@@ -41,7 +41,8 @@ export function TraceSearch({ query, onChange }: TraceSearchProps): ReactElement
     path: "/tempo/api/search",
     params: {
       q: appendStage(condition ? selectSpans(query, condition) : query, SELECT_STAGE),
-      ...secondsParams(box ?? range),
+      // A search includes the whole second in which it ends, which is outside a box.
+      ...secondsParams(box ? { ...box, endMs: box.endMs - 1 } : range),
       limit,
       spss: SPANS_PER_TRACE,
     },
