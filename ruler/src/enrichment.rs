@@ -51,7 +51,7 @@ const MIN_ANALYSIS_LEAD_MS: i64 = 30_000;
 /// Maximum number of pending alerts per group whose services are analyzed.
 const MAX_PENDING_ALERTS: usize = 1000;
 /// How long a firing alert is analyzed. Afterwards, the default baseline overlaps the incident.
-pub(crate) const ANALYSIS_PERIOD_MS: i64 = 30 * MINUTE_MS;
+const ANALYSIS_PERIOD_MS: i64 = 30 * MINUTE_MS;
 /// How long the result of an analysis describes the current state. This is the length of its window.
 const MAX_ANALYSIS_AGE_MS: i64 = 5 * MINUTE_MS;
 

@@ -417,7 +417,7 @@ async fn listed_alerts_get_their_service_and_current_incident() {
     let (ruler, backend, ..) =
         ruler_with(&Config { services: vec![service], ..Config::default() }, DOWN_ALERT_GROUP);
     let tenants = [Tenant::default()];
-    let active_at = tricord_model::format_timestamp(now_ms());
+    let active_at = tricord_model::format_timestamp(now_ms() - 3_600_000);
     let mut alerts = [
         json!({ "labels": { "alertname": "Down", "job": "shop" }, "annotations": {}, "activeAt": active_at }),
         json!({ "labels": { "alertname": "Watchdog" }, "annotations": {}, "activeAt": active_at }),
@@ -425,14 +425,16 @@ async fn listed_alerts_get_their_service_and_current_incident() {
     api::add_incidents(&ruler.enricher, &tenants, &mut alerts, now_ms()).await;
     assert_eq!(alerts[0]["service"], json!({ "service": "shop" }));
     assert_eq!(alerts[0]["annotations"], json!({ "owner": "Shop team" }));
-    assert_eq!(alerts[0]["incident"]["cause"], json!({ "service": "bank" }));
-    assert_eq!(alerts[0]["incident"]["role"], "symptom");
+    // The failing calls lead to `bank`, which is not reported as the cause.
+    assert_eq!(alerts[0]["incident"], json!({ "id": "bank", "analyzing": true }));
     assert_eq!(alerts[1]["incident"], json!({ "id": "Watchdog" }));
     assert!(alerts[1]["service"].is_null());
     // The first request starts an analysis, and a later request uses its result.
     eventually("the analysis", || backend.has_ranked.load(Ordering::Relaxed)).await;
     api::add_incidents(&ruler.enricher, &tenants, &mut alerts, now_ms()).await;
-    assert_eq!(alerts[0]["incident"]["id"], "mail");
+    let cause = json!({ "service": "mail" });
+    let expected = json!({ "id": "mail", "role": "symptom", "cause": cause, "evidence": "mail is slow" });
+    assert_eq!(alerts[0]["incident"], expected);
 }
 
 #[tokio::test]

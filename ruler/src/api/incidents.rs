@@ -1,9 +1,10 @@
 //! Adds the service and the incident to the alerts of `GET /api/v1/alerts?incidents=true`.
 
+use jiff::Timestamp;
 use serde_json::{Map, Value, json};
-use tricord_model::{Labels, Tenant, format_timestamp};
+use tricord_model::{Labels, Tenant};
 
-use crate::enrichment::{ANALYSIS_PERIOD_MS, ActiveAlert, AlertEnricher, AlertScope};
+use crate::enrichment::{ActiveAlert, AlertEnricher, AlertScope};
 use crate::incidents::ServiceId;
 
 /// Extends rendered alerts, which may come from a peer.
@@ -13,9 +14,7 @@ pub(crate) async fn add_incidents(
     alerts: &mut [Value],
     now_ms: i64,
 ) {
-    // RFC 3339 timestamps in UTC sort chronologically, to within a second.
-    let recent_since = format_timestamp(now_ms.saturating_sub(ANALYSIS_PERIOD_MS));
-    let active: Vec<ActiveAlert> = alerts.iter().map(|alert| parse_alert(alert, &recent_since)).collect();
+    let active: Vec<ActiveAlert> = alerts.iter().map(parse_alert).collect();
     let scopes = enricher.find_scopes(tenants, &active, now_ms).await;
     for (alert, scope) in alerts.iter_mut().zip(scopes) {
         if let Some(alert) = alert.as_object_mut() {
@@ -24,16 +23,18 @@ pub(crate) async fn add_incidents(
     }
 }
 
-fn parse_alert(alert: &Value, recent_since: &str) -> ActiveAlert {
+fn parse_alert(alert: &Value) -> ActiveAlert {
     let labels = alert["labels"].as_object().into_iter().flatten();
     let pairs = labels.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?)));
+    let active_at = alert["activeAt"].as_str().and_then(|text| text.parse::<Timestamp>().ok());
     ActiveAlert {
         labels: Labels::from_pairs(pairs),
-        is_recent: alert["activeAt"].as_str().is_some_and(|active_at| active_at >= recent_since),
+        active_at_ms: active_at.map_or(0, Timestamp::as_millisecond),
     }
 }
 
-fn add_scope(alert: &mut Map<String, Value>, AlertScope { service, incident, annotations }: AlertScope) {
+fn add_scope(alert: &mut Map<String, Value>, scope: AlertScope) {
+    let AlertScope { service, incident, is_analyzing, annotations } = scope;
     if let Some(existing) = alert.get_mut("annotations").and_then(Value::as_object_mut) {
         for (name, text) in annotations {
             existing.entry(name).or_insert(Value::String(text));
@@ -43,6 +44,9 @@ fn add_scope(alert: &mut Map<String, Value>, AlertScope { service, incident, ann
         alert.insert("service".to_owned(), render_service(&service));
     }
     let mut rendered = json!({ "id": incident.id });
+    if is_analyzing {
+        rendered["analyzing"] = json!(true);
+    }
     if let Some(role) = incident.role {
         rendered["role"] = json!(role.as_str());
     }

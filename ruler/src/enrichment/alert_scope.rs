@@ -1,26 +1,33 @@
 //! Finds the current service and incident of active alerts for the HTTP API. Unlike the incident labels of
 //! notifications, the results are not stored, and they need neither an Alertmanager nor `rules.incidents`.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use tokio::time::Instant;
 use tricord_model::{Labels, Tenant};
 
 use super::enricher::AlertEnricher;
-use super::{ALERT_NAME_LABEL, ENRICHMENT_TIMEOUT, MAX_ANALYSIS_AGE_MS, TOPOLOGY_TIMEOUT};
+use super::{ALERT_NAME_LABEL, ENRICHMENT_TIMEOUT, MAX_ANALYSIS_AGE_MS, MINUTE_MS, TOPOLOGY_TIMEOUT};
 use crate::incidents::{Incident, ServiceId};
+
+/// An alert is analyzed at most this long after its onset. Later, the baseline would include the incident.
+const MAX_ANALYSIS_DELAY_MS: i64 = 25 * MINUTE_MS;
+/// Older alerts are not analyzed, which limits the cost of alerts that always fire.
+const MAX_ALERT_AGE_MS: i64 = 24 * 60 * MINUTE_MS;
 
 /// A pending or firing alert.
 pub(crate) struct ActiveAlert {
     pub(crate) labels: Labels,
-    /// Whether the alert is younger than [`super::ANALYSIS_PERIOD_MS`], so that its service is analyzed.
-    pub(crate) is_recent: bool,
+    pub(crate) active_at_ms: i64,
 }
 
 /// The service and the incident that an alert belongs to.
 pub(crate) struct AlertScope {
     pub(crate) service: Option<ServiceId>,
+    /// It has a cause only if a root cause analysis found one.
     pub(crate) incident: Incident,
+    /// Whether the analysis has no result yet but is running.
+    pub(crate) is_analyzing: bool,
     /// The annotations that `rules.services` configures for the service.
     pub(crate) annotations: Vec<(&'static str, String)>,
 }
@@ -41,29 +48,53 @@ impl AlertEnricher {
         let labels = alerts.iter().map(|alert| alert.labels.clone()).collect();
         let deadline = Instant::now() + ENRICHMENT_TIMEOUT;
         let mut identities = Self::identify_with_catalog(&topology, labels, deadline).await.into_iter();
-        let since_ms = now_ms.saturating_sub(MAX_ANALYSIS_AGE_MS);
-        let (mut scopes, mut to_analyze) = (Vec::new(), BTreeSet::new());
-        for ActiveAlert { labels, is_recent } in alerts {
-            let identity = identities.next().unwrap_or_else(|| self.backend.identify_alert(labels));
-            let name = labels.get(ALERT_NAME_LABEL).unwrap_or_default();
-            let Some(service) = topology.resolve(&identity) else {
+        let services: Vec<_> = alerts
+            .iter()
+            .map(|alert| identities.next().unwrap_or_else(|| self.backend.identify_alert(&alert.labels)))
+            .map(|identity| (topology.resolve(&identity), identity))
+            .collect();
+        // The newest alert of a service determines the time of its analysis.
+        let mut analysis_times = BTreeMap::new();
+        for (alert, (service, _)) in alerts.iter().zip(&services) {
+            let traced = service.as_ref().and_then(|service| topology.traced_service(service));
+            if let Some(traced) = traced.filter(|_| now_ms - alert.active_at_ms <= MAX_ALERT_AGE_MS) {
+                let time_ms = now_ms.min(alert.active_at_ms + MAX_ANALYSIS_DELAY_MS);
+                let latest_ms = analysis_times.entry(traced).or_insert(time_ms);
+                *latest_ms = time_ms.max(*latest_ms);
+            }
+        }
+        self.rankings.refresh_at(tenants, analysis_times.clone());
+        let mut scopes = Vec::new();
+        for (alert, (service, identity)) in alerts.iter().zip(services) {
+            let name = alert.labels.get(ALERT_NAME_LABEL).unwrap_or_default();
+            let Some(service) = service else {
                 let incident = Incident::named(&identity.environment, name);
-                scopes.push(AlertScope { service: None, incident, annotations: Vec::new() });
+                scopes.push(AlertScope {
+                    service: None,
+                    incident,
+                    is_analyzing: false,
+                    annotations: Vec::new(),
+                });
                 continue;
             };
             let traced = topology.traced_service(&service);
-            if *is_recent {
-                to_analyze.extend(traced.clone());
+            let ranked = traced.clone().and_then(|traced| {
+                let since_ms = analysis_times.get(&traced)? - MAX_ANALYSIS_AGE_MS;
+                self.rankings.latest(tenants, traced, since_ms)
+            });
+            let mut incident = topology.find_incident(name, &service, ranked.as_ref());
+            if ranked.is_none() {
+                // The failing calls are good enough for grouping, but they can lead to a service that always fails.
+                (incident.role, incident.cause) = (None, None);
             }
-            let ranked = traced.and_then(|traced| self.rankings.latest(tenants, traced, since_ms));
-            let incident = topology.find_incident(name, &service, ranked.as_ref());
+            let is_analyzing =
+                ranked.is_none() && traced.is_some_and(|traced| self.rankings.is_analyzing(tenants, traced));
             let annotations = self
                 .configured_annotations(&service.id.name)
                 .map(|(name, text)| (name, text.to_owned()))
                 .collect();
-            scopes.push(AlertScope { service: Some(service.selector), incident, annotations });
+            scopes.push(AlertScope { service: Some(service.selector), incident, is_analyzing, annotations });
         }
-        self.rankings.refresh(tenants, to_analyze, now_ms);
         scopes
     }
 }

@@ -34,8 +34,12 @@ struct CacheEntry<V> {
 impl<V> CacheEntry<V> {
     /// Returns whether the lookup started within `ttl` or is still running.
     fn is_fresh(&self, ttl: Duration) -> bool {
+        self.started.elapsed() < ttl || self.is_running()
+    }
+
+    fn is_running(&self) -> bool {
         // The channel is closed when the lookup ends.
-        self.started.elapsed() < ttl || self.result.has_changed().is_ok()
+        self.result.has_changed().is_ok()
     }
 
     fn latest(&self) -> Option<Arc<V>> {
@@ -77,6 +81,11 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
     /// Returns whether a lookup for `key` started within the TTL or is still running.
     pub(super) fn is_fresh(&self, key: &K) -> bool {
         self.entries.lock().get(key).is_some_and(|entry| entry.is_fresh(self.ttl))
+    }
+
+    /// Returns whether a lookup for `key` is running.
+    pub(super) fn is_running(&self, key: &K) -> bool {
+        self.entries.lock().get(key).is_some_and(CacheEntry::is_running)
     }
 
     /// Returns the last successful result for `key`, however old it is, without waiting.

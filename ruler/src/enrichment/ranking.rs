@@ -55,16 +55,33 @@ impl CauseRankings {
         analysis.cause.clone().filter(|_| analysis.time_ms >= since_ms)
     }
 
-    /// Starts an analysis of each service that has no recent one.
+    /// Returns whether an analysis of the service is running.
+    pub(super) fn is_analyzing(&self, tenants: &[Tenant], service: ServiceId) -> bool {
+        self.cache.is_running(&(tenants.to_vec(), service))
+    }
+
+    /// Starts an analysis of the present for each service that has no recent one.
     pub(super) fn refresh(&self, tenants: &[Tenant], services: BTreeSet<ServiceId>, now_ms: i64) {
-        let keys = services.into_iter().map(|service| (tenants.to_vec(), service));
-        for key in keys.filter(|key| !self.cache.is_fresh(key)).take(MAX_STARTED_ANALYSES) {
+        self.refresh_at(tenants, services.into_iter().map(|service| (service, now_ms)));
+    }
+
+    /// Like [`Self::refresh`], with a time for each service. An analysis of the same time is not repeated.
+    pub(super) fn refresh_at(
+        &self,
+        tenants: &[Tenant],
+        services: impl IntoIterator<Item = (ServiceId, i64)>,
+    ) {
+        let keys = services.into_iter().map(|(service, time_ms)| ((tenants.to_vec(), service), time_ms));
+        let due = keys.filter(|(key, time_ms)| {
+            !self.cache.is_fresh(key) && self.cache.latest(key).is_none_or(|done| done.time_ms != *time_ms)
+        });
+        for (key, time_ms) in due.take(MAX_STARTED_ANALYSES) {
             let (backend, permits) = (Arc::clone(&self.backend), Arc::clone(&self.permits));
             let (tenants, service) = key.clone();
             let analyze = async move {
                 let _permit = permits.acquire().await.ok()?;
-                match backend.find_cause(&tenants, &service, now_ms).await {
-                    Ok(cause) => Some(Analysis { time_ms: now_ms, cause }),
+                match backend.find_cause(&tenants, &service, time_ms).await {
+                    Ok(cause) => Some(Analysis { time_ms, cause }),
                     Err(error) => {
                         tracing::debug!(%service, %error, "root cause analysis for an alert failed");
                         None

@@ -1,7 +1,6 @@
 // The rules and alerts of the ruler, and the grouping of alerts into incidents.
 
 import type { Labels } from "../lib/format";
-import type { ApiRequest } from "./client";
 import type { QueryLanguage } from "./series";
 import type { ServiceId } from "./serviceId";
 
@@ -14,9 +13,15 @@ export interface Alert {
   /** When the alert's condition became true, in RFC 3339. */
   activeAt: string;
   value: string;
-  /** Present only in the response to `ALERTS_REQUEST`, as is `incident`. */
+  /** Present only in the response of `useAlerts`, as is `incident`. */
   service?: ServiceId;
-  incident?: { id: string; role?: "cause" | "symptom"; cause?: ServiceId; evidence?: string };
+  incident?: {
+    id: string;
+    role?: "cause" | "symptom";
+    cause?: ServiceId;
+    evidence?: string;
+    analyzing?: boolean;
+  };
 }
 
 export interface AlertsData {
@@ -53,9 +58,6 @@ export interface Incident {
   /** The most severe first. */
   alerts: Alert[];
 }
-
-/** Lists the pending and firing alerts with their services and incidents. */
-export const ALERTS_REQUEST: ApiRequest = { path: "/api/v1/alerts", params: { incidents: "true" } };
 
 const SEVERITIES = ["critical", "page", "error", "warning"];
 

@@ -81,6 +81,7 @@ function toApiQuery<T>(request: ApiRequest | undefined, query: UseQueryResult<Ap
     response: request && query.data,
     error: query.error ?? undefined,
     isLoading: query.isFetching,
-    retry: () => void query.refetch(),
+    // Several components can share a request, and must not cancel each other's reloads.
+    retry: () => void query.refetch({ cancelRefetch: false }),
   };
 }

@@ -9,6 +9,9 @@ export function serviceWalks(server: TestServer): void {
   test("the overview lists the faulty service first and leads to its bad deployment", () =>
     walk(`${server.url}/ui/overview`, async (page) => {
       await page.getByText("Simulated data").waitFor();
+      // The first cause shown must be right, although `ads` has the most failed calls.
+      const causes = page.getByRole("region", { name: "Firing alerts" }).getByRole("heading", { level: 3 });
+      assert.match(await causes.first().innerText(), /Likely cause\s+payment/);
       const firstRow = page.getByRole("table", { name: "Services" }).getByRole("row").nth(1);
       await firstRow.filter({ hasText: "payment" }).getByText("Likely cause").waitFor();
       await assertAccessible(page);

@@ -2,8 +2,9 @@
 
 import { BellPlus } from "lucide-react";
 import { type ReactElement, useMemo } from "react";
-import { ALERTS_REQUEST, type AlertsData, type RulesData } from "../../api/alerts";
+import type { RulesData } from "../../api/alerts";
 import { curlSessionFlags, requestUrl } from "../../api/client";
+import { useAlerts } from "../../api/useAlerts";
 import { useApi } from "../../api/useApi";
 import { CopyButton } from "../../components/Button";
 import { SearchInput, SegmentedControl } from "../../components/inputs";
@@ -42,7 +43,7 @@ export default function AlertsScreen(): ReactElement {
     useChoiceParam("state", STATE_FILTERS),
     useParam("rule"),
   ];
-  const [alertsQuery, rulesQuery] = [useApi<AlertsData>(ALERTS_REQUEST), useApi<RulesData>(RULES_REQUEST)];
+  const [alertsQuery, rulesQuery] = [useAlerts(), useApi<RulesData>(RULES_REQUEST)];
   const [alertList, groups] = [alertsQuery.response?.data.alerts, rulesQuery.response?.data.groups];
   const allAlerts = useMemo(() => toAlertRows(alertList ?? []), [alertList]);
   const allRules = useSortedRules(useMemo(() => toRuleRows(groups ?? []), [groups]));

@@ -2,15 +2,8 @@
 
 import { BellRing, CircleCheck } from "lucide-react";
 import type { ReactElement } from "react";
-import {
-  ALERTS_REQUEST,
-  type AlertsData,
-  alertName,
-  describeAlert,
-  groupByIncident,
-  type Incident,
-} from "../../api/alerts";
-import { useApi } from "../../api/useApi";
+import { alertName, describeAlert, groupByIncident, type Incident } from "../../api/alerts";
+import { useAlerts } from "../../api/useAlerts";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, ServiceName } from "../../components/status";
@@ -26,7 +19,7 @@ const MAX_INCIDENTS = 4;
 const MAX_ALERTS_PER_INCIDENT = 3;
 
 export function IncidentsPanel(): ReactElement {
-  const query = useApi<AlertsData>(ALERTS_REQUEST);
+  const query = useAlerts();
   const incidents = groupByIncident(query.response?.data.alerts ?? [], useEnvironment());
   const alertCount = incidents.reduce((sum, { alerts }) => sum + alerts.length, 0);
   const omitted = incidents.length - MAX_INCIDENTS;
@@ -68,6 +61,11 @@ function IncidentAlerts({ incident: { id, cause, alerts } }: { incident: Inciden
           <span className="secondary">Likely cause</span>
           <ServiceName name={cause.service} />
         </h3>
+      )}
+      {!cause && alerts.some(({ incident }) => incident?.analyzing) && (
+        <p className="incident-row list-row secondary" aria-busy>
+          Looking for the cause…
+        </p>
       )}
       {alerts.slice(0, MAX_ALERTS_PER_INCIDENT).map((alert) => (
         <Link

@@ -1,14 +1,8 @@
 // Loads an alert's rule, its state and its history, also if the alert has since resolved.
 
-import {
-  ALERTS_REQUEST,
-  type Alert,
-  type AlertsData,
-  alertName,
-  type Rule,
-  type RulesData,
-} from "../../api/alerts";
+import { type Alert, alertName, type Rule, type RulesData } from "../../api/alerts";
 import { type MatrixData, rangeQueryRequest, toTimeSeries } from "../../api/series";
+import { useAlerts } from "../../api/useAlerts";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { quote, quoteLabelName } from "../../lib/escape";
 import type { Labels } from "../../lib/format";
@@ -46,7 +40,7 @@ function historyQuery(labels: Labels, stepMs: number): string {
 }
 
 export function useAlert(labels: Labels | undefined, range: TimeRange): AlertDetails | undefined {
-  const alerts = useApi<AlertsData>(labels && ALERTS_REQUEST);
+  const alerts = useAlerts(labels !== undefined);
   const rules = useApi<RulesData>(
     labels && {
       path: "/api/v1/rules",

@@ -2,10 +2,11 @@
 
 import { Check, X } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import { ALERTS_REQUEST, type AlertsData, groupByIncident } from "../../api/alerts";
+import { groupByIncident } from "../../api/alerts";
 import { isDeployment, useChanges } from "../../api/changes";
 import { type CorrelateReport, correlateRequest, serviceOriginParams } from "../../api/correlate";
-import { useApi, useApiOnce } from "../../api/useApi";
+import { useAlerts } from "../../api/useAlerts";
+import { useApiOnce } from "../../api/useApi";
 import { IconButton } from "../../components/Button";
 import { Link } from "../../components/Link";
 import { Panel } from "../../components/Panel";
@@ -27,7 +28,7 @@ interface TourStep {
 
 /** Returns steps that follow the current incident. Without one, they lead to the newest deployment. */
 function useTourSteps(): { steps: TourStep[]; isLoading: boolean } {
-  const alerts = useApi<AlertsData>(ALERTS_REQUEST).response?.data.alerts;
+  const alerts = useAlerts().response?.data.alerts;
   const deployments = useChanges(useTimeRange()).response?.data.changes.filter(isDeployment);
   const [incident] = groupByIncident(alerts ?? []);
   const alert = incident?.alerts[0];

@@ -2,10 +2,11 @@
 
 import { BellRing, Crosshair } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
-import { ALERTS_REQUEST, type AlertsData, groupByIncident } from "../../api/alerts";
+import { groupByIncident } from "../../api/alerts";
 import { type CatalogService, useServices } from "../../api/catalog";
 import { secondsParams } from "../../api/series";
 import { formatScope, type ServiceId, serviceKey } from "../../api/serviceId";
+import { useAlerts } from "../../api/useAlerts";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
 import { textColumn } from "../../components/columns";
@@ -172,7 +173,7 @@ export function ServicesPanel(props: ServicesPanelProps): ReactElement {
   const { title = "Services", toHref = serviceHref, filter = "", actions, maxHeight } = props;
   const query = useServices(useTimeRange());
   const services = query.response?.data.services;
-  const alertsQuery = useApi<AlertsData>(ALERTS_REQUEST);
+  const alertsQuery = useAlerts();
   const alerts = alertsQuery.response?.data.alerts;
   const sorted = useMemo(
     () => rankServices(services ?? [], groupByIncident(alerts ?? [])),
