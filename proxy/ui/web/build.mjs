@@ -39,7 +39,7 @@ export async function bundle({ isDevelopment = false } = {}) {
     assetNames: "[name]-[hash]",
     loader: { ".woff2": "file", ".svg": "file" },
     define: { "process.env.NODE_ENV": isDevelopment ? '"development"' : '"production"' },
-    target: ["chrome111", "firefox121", "safari16.5"],
+    target: ["chrome117", "firefox124", "safari17.4"],
     plugins: [englishOnly],
     format: "esm",
     bundle: true,

@@ -5,7 +5,7 @@ import { type ReactElement, type ReactNode, useId, useState } from "react";
 import { type ApiRequest, toCurl } from "../api/client";
 import { type ApiQuery, useApi } from "../api/useApi";
 import { copyText } from "../lib/browser";
-import { formatSeconds } from "../lib/format";
+import { capitalize, formatSeconds } from "../lib/format";
 import { useTenant } from "../state/session";
 import { Button, IconButton } from "./Button";
 import { ActionMenu, ModalDialog } from "./Overlay";
@@ -69,10 +69,10 @@ export function QueryResult<T>(props: QueryResultProps<T>): ReactElement {
     <>
       {failed[0] && (
         <Notice tone="error" action={<Button onPress={retry}>Retry</Button>}>
-          {failed[0].error?.message}
+          {capitalize(failed[0].error?.message ?? "")}
         </Notice>
       )}
-      {warnings.size > 0 && <Notice tone="warning">{[...warnings].join("\n")}</Notice>}
+      {warnings.size > 0 && <Notice tone="warning">{[...warnings].map(capitalize).join("\n")}</Notice>}
       {query.response ? (
         <div className="query-result" aria-busy={query.isLoading}>
           {children(query.response.data)}

@@ -25,8 +25,17 @@ const COLUMNS: readonly { signal: Signal; header: string }[] = [
 ];
 
 export function NeighborTable({ neighbors }: { neighbors: readonly Neighbor[] }): ReactElement {
+  const groups = groupNeighbors(neighbors);
+  const hasSums = groups.some(
+    (group) => new Set(group.neighbors.map(({ signal }) => signal)).size < group.neighbors.length,
+  );
   return (
     <table className="related-neighbors" aria-label="Related data">
+      {hasSums && (
+        <caption className="secondary">
+          Counts joined by + have different labels, so each opens its own query.
+        </caption>
+      )}
       <thead>
         <tr className="secondary">
           <th>Relation</th>
@@ -38,7 +47,7 @@ export function NeighborTable({ neighbors }: { neighbors: readonly Neighbor[] })
         </tr>
       </thead>
       <tbody>
-        {groupNeighbors(neighbors).map(({ relation, target, neighbors }) => (
+        {groups.map(({ relation, target, neighbors }) => (
           <tr key={`${relation}/${target}`}>
             <th scope="row" className="truncate" title={target}>
               <span className="related-relation secondary">{RELATION_LABELS[relation]}</span> {target}

@@ -105,7 +105,7 @@ function useFacts(
   const isActive = alert?.episode !== undefined && alert.episode.endMs === undefined;
   return [
     ...charts.map((chart) => symptomFact(chart, period, isActive)),
-    ...(alert ? [onsetFact(alert.episode, range.endMs, timeZone)] : []),
+    ...(alert ? [onsetFact(alert, range.endMs, timeZone)] : []),
     causeFact(analysis, timeZone),
     impactFact(analysis),
     ownerFact(ownership, service?.service),

@@ -2,7 +2,8 @@
 
 import { formatCount, formatOptional, formatPercent, NO_VALUE, pluralize } from "../../lib/format";
 import { formatClock, formatDateTime, formatElapsed, type TimeRange } from "../../lib/time";
-import { type AlertEpisode, describeCause } from "./analysis";
+import { describeCause } from "./analysis";
+import type { AlertDetails } from "./useAlert";
 import type { Analysis } from "./useAnalysis";
 import type { Ownership } from "./useOwner";
 import type { SymptomChart } from "./useSymptoms";
@@ -34,8 +35,11 @@ export function symptomFact(chart: SymptomChart, period: TimeRange, isActive: bo
   };
 }
 
-export function onsetFact(episode: AlertEpisode | undefined, nowMs: number, timeZone: string): Fact {
-  if (!episode) return { label: "Since", value: NO_VALUE, detail: "Not active in this time range" };
+export function onsetFact({ episode, queries }: AlertDetails, nowMs: number, timeZone: string): Fact {
+  if (!episode) {
+    const isKnown = !queries.some(({ error, isLoading }) => error || isLoading);
+    return { label: "Since", value: NO_VALUE, detail: isKnown ? "Not active in this time range" : undefined };
+  }
   const duration = formatElapsed((episode.endMs ?? nowMs) - episode.onsetMs);
   return {
     label: episode.endMs === undefined ? "Active for" : "Was active for",
@@ -76,7 +80,7 @@ export function impactFact({ impact, countsFailures }: Analysis): Fact {
 
 export function ownerFact({ owner, runbook, query }: Ownership, service: string | undefined): Fact {
   const label = service ? `Owner of ${service}` : "Owner";
-  if (owner || runbook || query.isLoading) return { label, value: owner ?? NO_VALUE, runbook };
+  if (owner || runbook || query.isLoading || !service) return { label, value: owner ?? NO_VALUE, runbook };
   const problem = query.error?.message ?? query.response?.warnings[0];
   return { label, value: NO_VALUE, detail: problem ?? "Not in annotations or tag tables" };
 }

@@ -7,7 +7,7 @@ import { Button } from "../../components/Button";
 import { Link } from "../../components/Link";
 import { Panel, RequestMenu } from "../../components/Panel";
 import { Badge, EmptyState, Notice } from "../../components/status";
-import { formatCount, pluralize } from "../../lib/format";
+import { capitalize, formatCount, pluralize } from "../../lib/format";
 import { formatClock } from "../../lib/time";
 import { rangeParams, refresh, useTimeZone } from "../../state/timeRange";
 import { currentHref } from "../../state/url";
@@ -21,7 +21,7 @@ interface TailPanelProps {
 }
 
 export function TailPanel({ query, onOpen }: TailPanelProps): ReactElement {
-  const { snapshot, connection } = useLiveTail(query);
+  const { snapshot, connection, retryReason } = useLiveTail(query);
   // A paused table keeps showing this snapshot while the tail continues.
   const [paused, setPaused] = useState<TailSnapshot>();
   // Resuming replaces the table, which resets its scroll position and the text selection.
@@ -74,6 +74,7 @@ export function TailPanel({ query, onOpen }: TailPanelProps): ReactElement {
           {connection.message}
         </Notice>
       )}
+      {retryReason && <Notice tone="warning">{capitalize(retryReason)}</Notice>}
       {snapshot.warning && <Notice tone="warning">Incomplete result: {snapshot.warning}</Notice>}
       {snapshot.dropped && <DroppedNotice {...snapshot.dropped} />}
     </Panel>

@@ -22,6 +22,8 @@ interface TailSession {
   buffer: TailBuffer;
   signal: AbortSignal;
   onConnection(connection: TailConnection): void;
+  /** Receives the error that causes a reconnection, if the server sent one or is unreachable. */
+  onRetry(reason: string | undefined): void;
 }
 
 export function tailRequest(query: string, resume?: string): ApiRequest {
@@ -70,6 +72,7 @@ async function follow(session: TailSession): Promise<void> {
     if (session.signal.aborted || outcome === "duration") continue;
     if (isPermanent(outcome)) return session.onConnection(outcome);
     session.onConnection("reconnecting");
+    session.onRetry(outcome instanceof ApiError ? outcome.message : undefined);
     await new Promise((resolve) => setTimeout(resolve, backoffMs));
     backoffMs = Math.min(MAX_BACKOFF_MS, 2 * backoffMs);
   }
@@ -81,21 +84,26 @@ function subscribeToVisibility(listener: () => void): () => void {
 }
 
 /** Follows `query` while the tab is visible. The caller must remount for another query. */
-export function useLiveTail(query: string): { snapshot: TailSnapshot; connection: TailConnection } {
+export function useLiveTail(query: string): {
+  snapshot: TailSnapshot;
+  connection: TailConnection;
+  retryReason?: string;
+} {
   const tenant = useTenant();
   const isHidden = useSyncExternalStore(subscribeToVisibility, () => document.hidden);
   const [buffer] = useState(() => new TailBuffer());
   const [snapshot, setSnapshot] = useState(() => buffer.snapshot());
   const [connection, onConnection] = useState<TailConnection>("connecting");
+  const [retryReason, onRetry] = useState<string>();
   useEffect(() => {
     if (isHidden) return;
     const controller = new AbortController();
-    follow({ query, tenant, buffer, signal: controller.signal, onConnection });
+    follow({ query, tenant, buffer, signal: controller.signal, onConnection, onRetry });
     const timer = setInterval(() => setSnapshot(buffer.snapshot()), RENDER_INTERVAL_MS);
     return () => {
       controller.abort();
       clearInterval(timer);
     };
   }, [query, tenant, buffer, isHidden]);
-  return { snapshot, connection };
+  return { snapshot, connection, retryReason: connection === "reconnecting" ? retryReason : undefined };
 }
