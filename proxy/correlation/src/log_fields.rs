@@ -1,6 +1,9 @@
 //! The fields of one log record: its labels, its metadata, and the JSON or logfmt fields in its line.
 
 use serde_json::Value;
+use tricord_model::logs::DETECTED_LEVEL;
+
+use crate::resource::any_of;
 
 /// The values of `detected_level` that indicate an error.
 pub(crate) const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
@@ -8,6 +11,11 @@ pub(crate) const ERROR_LEVELS: [&str; 3] = ["error", "critical", "fatal"];
 const MAX_FIELDS: usize = 500;
 /// Fields with a longer name are ignored, which bounds the size of the names of nested JSON fields.
 const MAX_NAME_BYTES: usize = 200;
+
+/// Returns a LogQL stage that keeps the lines with an error level, or else the other lines.
+pub(crate) fn level_filter(is_error: bool) -> String {
+    format!("| {DETECTED_LEVEL}{}{}", if is_error { "=~" } else { "!~" }, any_of(ERROR_LEVELS))
+}
 
 /// Field names and values. Labels and metadata precede the fields of the line.
 #[derive(Debug, Default)]

@@ -7,8 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use tricord_promql::format::quote;
 
 use super::finding::{Evidence, EvidenceKind, Finding, format_proportion};
+use super::phrases::phrase_filter;
 use super::sample::{EventId, Observation, OperationKey, SampleComparison, SpanEvent};
 use crate::QueryLanguage;
+use crate::log_fields::level_filter;
 use crate::significance::{Proportion, fisher_surprise};
 
 /// The surprise at which a change is significant.
@@ -124,8 +126,9 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
     let sample = if change.has_appeared { &samples.window } else { &samples.baseline };
     let (event, operation) = (sample.events.get(&change.event)?, key.span_condition());
     let (kind, action, language, query) = match (event, change.has_appeared) {
-        (SpanEvent::Phrase { words: [first, second], line, .. }, has_appeared) => {
-            let query = format!("{} |= {} |= {}", key.service.log_selector(), quote(first), quote(second));
+        (SpanEvent::Phrase { words: [first, second], line, is_error }, has_appeared) => {
+            let filters = [phrase_filter(line, [first, second]), level_filter(*is_error)].join(" ");
+            let query = format!("{} {filters}", key.service.log_selector());
             match has_appeared {
                 true => (NewLog, format!("logs a new line like {line:?}"), Logql, query),
                 false => (MissingLog, format!("omits its usual line like {line:?}"), Logql, query),

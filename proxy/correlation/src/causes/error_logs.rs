@@ -9,7 +9,7 @@ use tricord_proxy_engine::Error;
 use super::finding::{Evidence, EvidenceKind, Finding, format_proportion, rate_increase_score};
 use super::sample::SampleComparison;
 use crate::QueryLanguage;
-use crate::log_fields::ERROR_LEVELS;
+use crate::log_fields::{ERROR_LEVELS, level_filter};
 use crate::period::Period;
 use crate::resource::{ServiceId, any_of};
 use crate::session::CorrelationSession;
@@ -70,7 +70,7 @@ pub(super) async fn detect(
                     format_proportion(before)
                 ),
                 language: QueryLanguage::Logql,
-                query: format!("{} | {DETECTED_LEVEL}=~{}", service.log_selector(), any_of(ERROR_LEVELS)),
+                query: format!("{} {}", service.log_selector(), level_filter(true)),
                 period: samples.window.period,
             };
             // Compress the score instead of clamping it, to keep the order among services.

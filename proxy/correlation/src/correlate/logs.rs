@@ -14,9 +14,8 @@ use super::example::Example;
 use super::groups::{ResourceGroup, select_groups};
 use super::id_search::IdSearch;
 use super::neighbor::{Neighbor, NeighborSearch, run_all};
-use crate::log_fields::ERROR_LEVELS;
+use crate::log_fields::{ERROR_LEVELS, level_filter};
 use crate::period::Period;
-use crate::resource::any_of;
 use crate::session::CorrelationSession;
 
 /// If an ID is in fewer lines than this, one query both counts and fetches them.
@@ -160,7 +159,7 @@ async fn add_examples(search: NeighborSearch<'_>, neighbor: &mut Neighbor) -> Re
     let errors = neighbor.errors.min(search.max_examples as u64);
     let others = (neighbor.count - neighbor.errors).min(search.max_examples as u64 - errors);
     let [error_query, other_query] =
-        ["=~", "!~"].map(|op| format!("{} | {DETECTED_LEVEL}{op}{}", neighbor.query, any_of(ERROR_LEVELS)));
+        [true, false].map(|is_error| format!("{} {}", neighbor.query, level_filter(is_error)));
     let (errors, others) = try_join(
         fetch_examples(search.session, error_query, neighbor.period, errors),
         fetch_examples(search.session, other_query, neighbor.period, others),
