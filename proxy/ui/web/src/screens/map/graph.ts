@@ -55,7 +55,9 @@ export function selectNeighborhood(map: ServiceMap, center: ServiceId): ServiceM
 /** Returns the positions of a graph. They depend only on its structure, and not on its order or its traffic. */
 export function layOut({ services, edges }: ServiceMap): MapLayout {
   const graph = new Graph({ multigraph: true });
-  graph.setGraph({ rankdir: "LR", nodesep: 36, edgesep: 24, ranksep: 96 });
+  // A large map is scaled down to fit, so tighter spacing keeps its text readable.
+  const spacing = services.length > 20 ? { nodesep: 8, edgesep: 6 } : { nodesep: 36, edgesep: 24 };
+  graph.setGraph({ rankdir: "LR", ranksep: 96, ...spacing });
   const keys = services.map(serviceKey).sort();
   for (const key of keys) graph.setNode(key, { ...NODE_SIZE });
   const ends = edges
