@@ -10,11 +10,15 @@ import { Button } from "../components/Button";
 import { EmptyState } from "../components/status";
 import { useStore } from "../lib/store";
 import { type Identity, IdentityContext } from "../state/session";
+import { useScreenName } from "../state/url";
 import { Shell } from "./Shell";
 import { SignIn } from "./SignIn";
+import { SCREENS, toScreenName } from "./screens";
 
 export function App(): ReactNode {
   const isSignedOut = useStore(isSignInRequired);
+  // The screen's code loads while the server identifies the user.
+  SCREENS[toScreenName(useScreenName())].component.preload();
   // The next user must not see the previous user's results.
   useEffect(() => (isSignedOut ? queryClient.clear() : undefined), [isSignedOut]);
   return isSignedOut ? <SignIn /> : <SignedInApp />;

@@ -1,4 +1,4 @@
-// Keeps the navigation usable if a screen fails to load or to render.
+// Shows an error instead of a blank page if a part of the UI fails to load or to render.
 
 import { CircleAlert } from "lucide-react";
 import { Component, type ReactNode } from "react";

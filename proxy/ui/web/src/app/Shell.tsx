@@ -1,25 +1,25 @@
 // The frame around all screens: the navigation rail, the top bar and the Related panel.
 
-import { lazy, type ReactElement, Suspense } from "react";
+import type { ReactElement } from "react";
 import { Focusable } from "react-aria-components";
 import { Link } from "../components/Link";
 import { WithTooltip } from "../components/Overlay";
 import { WORKSPACE_ID } from "../components/SidePanel";
+import { lazyComponent } from "../lib/lazyComponent";
 import { GlobalDialogs } from "../palette/dialogs";
 import { useTenant } from "../state/session";
 import { useAutoRefresh, useTimeRange } from "../state/timeRange";
 import { type ScreenName, screenHref, useParam, useScreenName } from "../state/url";
 import { ErrorBoundary } from "./ErrorBoundary";
-import { NAVIGATION, SCREENS } from "./screens";
+import { NAVIGATION, SCREENS, toScreenName } from "./screens";
 import { TopBar } from "./TopBar";
 import { UserMenu } from "./UserMenu";
 import "./Shell.css";
 
-const RelatedPanel = lazy(() => import("../related/RelatedPanel"));
+const RelatedPanel = lazyComponent(() => import("../related/RelatedPanel"));
 
 export function Shell(): ReactElement {
-  const pathSegment = useScreenName();
-  const name = Object.hasOwn(SCREENS, pathSegment) ? (pathSegment as ScreenName) : "overview";
+  const name = toScreenName(useScreenName());
   const screen = SCREENS[name];
   const [tenant, related] = [useTenant(), useParam("related")];
   const { isRelative } = useTimeRange();
@@ -40,10 +40,8 @@ export function Shell(): ReactElement {
         {/* The key discards the previous tenant's results instead of showing them dimmed. */}
         <main key={`${tenant}/${name}`} tabIndex={-1}>
           <ErrorBoundary>
-            <Suspense>
-              <screen.component />
-              <Suspense>{related && <RelatedPanel />}</Suspense>
-            </Suspense>
+            <screen.component />
+            {related && <RelatedPanel />}
           </ErrorBoundary>
         </main>
       </div>

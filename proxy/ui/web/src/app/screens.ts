@@ -13,13 +13,13 @@ import {
   Server,
   Waypoints,
 } from "lucide-react";
-import { type ComponentType, lazy } from "react";
+import { type LazyComponent, lazyComponent } from "../lib/lazyComponent";
 import type { ScreenName } from "../state/url";
 
 export interface ScreenDefinition {
   label: string;
   icon: LucideIcon;
-  component: ComponentType;
+  component: LazyComponent<object>;
   /** The screen that leads to this one. Only screens without a parent are in the navigation. */
   parent?: ScreenName;
   /** Whether the screen refreshes itself while it shows the present. */
@@ -33,7 +33,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   overview: {
     label: "Overview",
     icon: LayoutDashboard,
-    component: lazy(() => import("../screens/overview/OverviewScreen")),
+    component: lazyComponent(() => import("../screens/overview/OverviewScreen")),
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
@@ -41,14 +41,14 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   alerts: {
     label: "Alerts",
     icon: Bell,
-    component: lazy(() => import("../screens/alerts/AlertsScreen")),
+    component: lazyComponent(() => import("../screens/alerts/AlertsScreen")),
     isLive: true,
     hasTimeRange: false,
   },
   investigate: {
     label: "Investigate",
     icon: ScanSearch,
-    component: lazy(() => import("../screens/investigate/InvestigateScreen")),
+    component: lazyComponent(() => import("../screens/investigate/InvestigateScreen")),
     parent: "alerts",
     isLive: true,
     hasTimeRange: true,
@@ -57,7 +57,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   services: {
     label: "Services",
     icon: Boxes,
-    component: lazy(() => import("../screens/services/ServicesScreen")),
+    component: lazyComponent(() => import("../screens/services/ServicesScreen")),
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
@@ -65,7 +65,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   service: {
     label: "Service",
     icon: Box,
-    component: lazy(() => import("../screens/services/ServiceScreen")),
+    component: lazyComponent(() => import("../screens/services/ServiceScreen")),
     parent: "services",
     isLive: true,
     hasTimeRange: true,
@@ -74,7 +74,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   map: {
     label: "Service map",
     icon: Waypoints,
-    component: lazy(() => import("../screens/map/MapScreen")),
+    component: lazyComponent(() => import("../screens/map/MapScreen")),
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
@@ -82,28 +82,28 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   metrics: {
     label: "Metrics",
     icon: ChartLine,
-    component: lazy(() => import("../screens/metrics/MetricsScreen")),
+    component: lazyComponent(() => import("../screens/metrics/MetricsScreen")),
     isLive: false,
     hasTimeRange: true,
   },
   logs: {
     label: "Logs",
     icon: Logs,
-    component: lazy(() => import("../screens/logs/LogsScreen")),
+    component: lazyComponent(() => import("../screens/logs/LogsScreen")),
     isLive: false,
     hasTimeRange: true,
   },
   traces: {
     label: "Traces",
     icon: ChartNoAxesGantt,
-    component: lazy(() => import("../screens/traces/TracesScreen")),
+    component: lazyComponent(() => import("../screens/traces/TracesScreen")),
     isLive: false,
     hasTimeRange: true,
   },
   trace: {
     label: "Trace",
     icon: ChartNoAxesGantt,
-    component: lazy(() => import("../screens/trace/TraceScreen")),
+    component: lazyComponent(() => import("../screens/trace/TraceScreen")),
     parent: "traces",
     isLive: false,
     hasTimeRange: false,
@@ -111,7 +111,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
   status: {
     label: "Status",
     icon: Server,
-    component: lazy(() => import("../screens/status/StatusScreen")),
+    component: lazyComponent(() => import("../screens/status/StatusScreen")),
     // Each tab has its own refresh interval.
     isLive: false,
     hasTimeRange: false,
@@ -119,3 +119,8 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
 };
 
 export const NAVIGATION = (Object.keys(SCREENS) as ScreenName[]).filter((name) => !SCREENS[name].parent);
+
+/** Returns the screen that the last segment of a path names. */
+export function toScreenName(segment: string): ScreenName {
+  return Object.hasOwn(SCREENS, segment) ? (segment as ScreenName) : "overview";
+}

@@ -1,15 +1,16 @@
 // The editor for PromQL, LogQL and TraceQL. CodeMirror loads lazily, so a screen's requests do not wait for it.
 
 import { CircleAlert, Play } from "lucide-react";
-import { lazy, type ReactElement, type ReactNode, Suspense, useId, useRef, useState } from "react";
+import { type ReactElement, type ReactNode, useId, useRef, useState } from "react";
 import { LANGUAGE_NAMES, type QueryLanguage } from "../api/series";
 import { Button } from "../components/Button";
 import { useShortcut } from "../lib/browser";
+import { lazyComponent } from "../lib/lazyComponent";
 import { refresh } from "../state/timeRange";
 import { useQueryError } from "./useQueryError";
 import "./QueryEditor.css";
 
-const CodeInput = lazy(() => import("./CodeInput"));
+const CodeInput = lazyComponent(() => import("./CodeInput"));
 
 export interface QueryEditorProps {
   language: QueryLanguage;
@@ -50,14 +51,13 @@ export function QueryEditor(props: QueryEditorProps): ReactElement {
     <div className="editor">
       <div ref={field} className={`editor-field ${error ? "invalid" : ""}`}>
         <span className="editor-language">{LANGUAGE_NAMES[language]}</span>
-        <Suspense fallback={staticText}>
-          <CodeInput
-            {...{ language, label, placeholder, error, errorId, focusCount }}
-            text={draft.text}
-            onChange={(text) => setDraft({ base: value, text })}
-            onRun={run}
-          />
-        </Suspense>
+        <CodeInput
+          fallback={staticText}
+          {...{ language, label, placeholder, error, errorId, focusCount }}
+          text={draft.text}
+          onChange={(text) => setDraft({ base: value, text })}
+          onRun={run}
+        />
         <div id={errorId} aria-live="polite">
           {error && (
             <div className="editor-error">

@@ -2,6 +2,8 @@
 
 import { useEffect, useEffectEvent } from "react";
 
+export const MODIFIER_KEY = /Mac|iPhone|iPad/.test(navigator.userAgent) ? "⌘" : "Ctrl";
+
 export async function copyText(text: string): Promise<void> {
   if (window.isSecureContext) return navigator.clipboard.writeText(text);
   // The clipboard API needs HTTPS, and many installations use plain HTTP.

@@ -2,7 +2,7 @@
 
 import type { ReactElement } from "react";
 import { ModalDialog } from "../components/Overlay";
-import { MODIFIER_KEY } from "./dialogs";
+import { MODIFIER_KEY } from "../lib/browser";
 
 /** The keys of each action, separated by spaces. */
 const SHORTCUTS: Record<string, Record<string, string>> = {

@@ -1,18 +1,18 @@
 // Opens the command palette and the list of shortcuts, which load on first use.
 
 import { Search } from "lucide-react";
-import { lazy, type ReactElement, Suspense, useDeferredValue, useEffect } from "react";
+import { type ReactElement, type ReactNode, useEffect } from "react";
 import { Button } from "react-aria-components";
-import { useShortcut } from "../lib/browser";
+import { MODIFIER_KEY, useShortcut } from "../lib/browser";
+import { lazyComponent } from "../lib/lazyComponent";
 import { createStore, useStore } from "../lib/store";
 import "./palette.css";
 
 const DIALOGS = {
-  palette: lazy(() => import("./CommandPalette")),
-  shortcuts: lazy(() => import("./ShortcutList")),
+  palette: lazyComponent(() => import("./CommandPalette")),
+  shortcuts: lazyComponent(() => import("./ShortcutList")),
 };
 
-export const MODIFIER_KEY = /Mac|iPhone|iPad/.test(navigator.userAgent) ? "⌘" : "Ctrl";
 export const openDialog = createStore<keyof typeof DIALOGS | undefined>(undefined);
 
 /** Unlike other shortcuts, this one also works in text fields. */
@@ -23,16 +23,15 @@ function togglePalette(event: KeyboardEvent): void {
   openDialog.set(openDialog.get() === "palette" ? undefined : "palette");
 }
 
-export function GlobalDialogs(): ReactElement {
+export function GlobalDialogs(): ReactNode {
   const name = useStore(openDialog);
-  // Deferring the opening skips the Suspense fallback, which would delay the dialog while the user is already typing.
-  const Dialog = useDeferredValue(name) === name && name && DIALOGS[name];
+  const Dialog = name && DIALOGS[name];
   useShortcut("?", () => openDialog.set("shortcuts"));
   useEffect(() => {
     window.addEventListener("keydown", togglePalette, { capture: true });
     return () => window.removeEventListener("keydown", togglePalette, { capture: true });
   }, []);
-  return <Suspense>{Dialog && <Dialog onClose={() => openDialog.set(undefined)} />}</Suspense>;
+  return Dialog && <Dialog onClose={() => openDialog.set(undefined)} />;
 }
 
 export function PaletteButton(): ReactElement {
