@@ -115,7 +115,7 @@ pub(crate) struct Fault {
     pod_index: usize,
     node: &'static str,
     region: &'static str,
-    /// From 0 for the mildest fault to 1 for the worst.
+    /// From 0 for the mildest random fault to 1 for the worst. Higher values are extrapolated.
     severity: f64,
     /// Selects the slow variant of a bad deployment or a silent service, instead of the one that fails fast.
     is_slow: bool,

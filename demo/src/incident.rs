@@ -14,7 +14,7 @@ pub enum Incident {
     MemoryLeak,
     /// A new version of `payment` is slow and uses more CPU.
     CpuRegression,
-    /// The packets that `shipping` sends are delayed.
+    /// The packets that `inventory` sends are delayed.
     NetworkDelay,
     /// `shipping` refuses connections.
     Outage,
@@ -55,7 +55,8 @@ impl Incident {
             // The mildest leak is still growing when the demo starts.
             Self::MemoryLeak => (FaultKind::MemoryLeak, &RECOMMENDATION, 0.0, None),
             Self::CpuRegression => (FaultKind::BadDeployment, &PAYMENT, 1.0, Some(Regression::Latency)),
-            Self::NetworkDelay => (FaultKind::NetworkDelay, &SHIPPING, 1.0, None),
+            // `inventory` calls no other service, which could get the blame for the delay of those calls.
+            Self::NetworkDelay => (FaultKind::NetworkDelay, &INVENTORY, 2.0, None),
             Self::Outage => (FaultKind::SilentService, &SHIPPING, 1.0, None),
             Self::Healthy => return None,
         };

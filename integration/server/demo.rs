@@ -105,7 +105,7 @@ async fn other_scenarios_fire_their_alerts_and_lead_to_their_causes() -> Result<
         ("slow-query", vec!["CheckoutLatencyHigh"], "inventory"),
         ("memory-leak", vec!["MemoryUsageHigh"], "recommendation"),
         ("cpu-regression", vec!["CheckoutLatencyHigh"], "payment"),
-        ("network-delay", vec!["CheckoutLatencyHigh"], "shipping"),
+        ("network-delay", vec!["CheckoutLatencyHigh"], "inventory"),
         ("outage", vec!["CheckoutErrorRatioHigh", "FrontendErrorRatioHigh"], "shipping"),
     ] {
         let demo = LocalDemo::start(&["--scenario", scenario]).await?;
