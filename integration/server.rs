@@ -1,9 +1,11 @@
-//! Tests of startup, settings, memory use and self-monitoring of a process.
+//! Tests of startup, settings, memory use, self-monitoring and the web UI of a process.
 
+pub(crate) mod demo;
 mod manual;
 pub(crate) mod memory;
 mod self_monitoring;
 mod settings;
 mod single_process;
 mod startup;
+mod web_ui;
 mod yaml_files;

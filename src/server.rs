@@ -3,11 +3,14 @@
 //! A single process calls its metadata member and its data node directly. In a cluster the same calls use
 //! gRPC. There is no other difference.
 
+mod alert_links;
 pub(crate) mod auth;
 mod banner;
+mod browser_policy;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
+mod mcp;
 mod normalize_path;
 mod not_found;
 pub(crate) mod process;
@@ -17,6 +20,7 @@ mod ruler;
 mod self_monitoring;
 mod trace_sampling;
 mod watched_file;
+mod whoami;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,8 +38,10 @@ use tricord_querier::{Querier, StartupGate};
 use tricord_runtime::Shutdown;
 use tricord_wire::{DataNodeServer, Metadata, MetadataServer};
 
+use self::browser_policy::WebUiPolicy;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
+use self::whoami::OtlpPorts;
 use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfigFile, web_config};
 
 /// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
@@ -183,6 +189,11 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     }
     tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
     let BoundListeners { http, rpc, ingester_listeners } = listeners;
+    // The OTLP listeners already have their authenticator, so this applies only to the HTTP port.
+    if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+        let policy = Arc::new(WebUiPolicy::new(&process.settings));
+        process.client_auth = process.client_auth.with_browser_policy(policy);
+    }
     process.serve_http(http);
     // A shutdown must not wait for a long WAL replay to finish.
     let started = tokio::select! {
@@ -252,12 +263,14 @@ async fn start_roles(
         process.on_close("data node", async move { Ok(querier.stop().await?) });
     }
     let mut routes = Router::new();
+    let otlp_ports = ingester_listeners.as_ref().map(OtlpPorts::from_listeners).transpose()?;
     let ingester = match role.has_ingester() {
         true => start_ingester(process, &cluster, ingester_listeners, log_rules, &mut routes),
         false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let proxy = start_proxy(process, &cluster)?;
+        routes = routes.merge(whoami::routes(&process.settings, proxy.clone(), otlp_ports));
         if let Some(is_replayed) = replay_check {
             proxy.set_replay_check(is_replayed);
         }
@@ -266,7 +279,10 @@ async fn start_roles(
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
             None => proxy.router(),
         };
+        routes = routes.merge(mcp::routes(process, query_routes.clone()));
         routes = routes.merge(query_routes).merge(trace_sampling::routes(trace_rules));
+        let ui_routes = tricord_ui::routes(tricord_proxy::not_found);
+        routes = routes.merge(ui_routes.method_not_allowed_fallback(tricord_proxy::method_not_allowed));
     }
     heartbeat::start(process, cluster.clone(), address.clone(), ingester.clone());
     self_monitoring::start(process, role.as_str(), address.http.clone(), ingester);
@@ -363,11 +379,16 @@ fn start_ingester(
 fn start_proxy(process: &ProcessContext, cluster: &ClusterHandle) -> Result<Proxy> {
     let config = process.settings.proxy_config();
     let (metrics, memory) = (process.metrics.clone(), process.memory.clone());
+    let limits = process.settings.ingester.limits.clone();
     let deps = tricord_proxy::ProxyDeps {
         cluster: cluster.clone(),
         metrics,
         memory,
         scheduler: process.scheduler.clone(),
+        shutdown: process.frontend_shutdown.clone(),
+        ingestion_limits: Arc::new(move |tenant: &tricord_model::Tenant| {
+            limits.for_tenant(tenant).to_overrides()
+        }),
     };
     let proxy = Proxy::new(config, deps).context("query proxy")?;
     let proxy_for_check = proxy.clone();
@@ -375,10 +396,14 @@ fn start_proxy(process: &ProcessContext, cluster: &ClusterHandle) -> Result<Prox
     Ok(proxy)
 }
 
-/// Waits up to 30 seconds for all shards to have a primary, then prints the startup banner.
+/// Waits up to 30 seconds for all shards to have a primary, then prints the startup banner or notifies
+/// [`ProcessContext::on_ready`].
 async fn print_banner(process: &ProcessContext, cluster: &ClusterHandle, address: &NodeAddress) {
     if let Err(error) = cluster.wait_ready(Duration::from_secs(30)).await {
         tracing::warn!(%error, "some shards have no primary yet; see /health/ready");
+    }
+    if let Some(on_ready) = &process.on_ready {
+        return on_ready.notify_one();
     }
     let settings = &process.settings;
     banner::print(

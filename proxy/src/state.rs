@@ -4,7 +4,8 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tricord_metadata_client::ClusterHandle;
+use tricord_metadata_client::{ClusterHandle, TenantUse};
+use tricord_model::{LimitOverrides, Tenant};
 use tricord_proxy_engine::scatter::ScatterExecutor;
 use tricord_proxy_engine::{Engine, EngineSettings, Error};
 
@@ -15,6 +16,9 @@ use crate::status::ClusterStatusCache;
 /// Maximum number of clients that tail logs. Each polls the data nodes once per second, through the admission
 /// queue.
 const MAX_TAILS: usize = 1000;
+
+/// Returns a tenant's ingestion limits in the settings of this process.
+type IngestionLimitsFn = Arc<dyn Fn(&Tenant) -> LimitOverrides + Send + Sync>;
 
 /// The process-wide services on which the proxy depends.
 #[derive(Clone)]
@@ -27,6 +31,10 @@ pub struct ProxyDeps {
     pub memory: tricord_runtime::MemoryBudget,
     /// The process's CPU scheduler, which all roles share.
     pub scheduler: tricord_runtime::FairScheduler,
+    /// Ends the responses that would otherwise delay a shutdown, such as live tails.
+    pub shutdown: tricord_runtime::Shutdown,
+    /// Returns the configured ingestion limits of a tenant for which no ingester reports them.
+    pub ingestion_limits: IngestionLimitsFn,
 }
 
 /// The query proxy. Clones share their state.
@@ -45,6 +53,8 @@ struct ProxyState {
     /// node.
     replay_check: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
     scheduler: tricord_runtime::FairScheduler,
+    shutdown: tricord_runtime::Shutdown,
+    ingestion_limits: IngestionLimitsFn,
 }
 
 impl Proxy {
@@ -57,6 +67,8 @@ impl Proxy {
             Engine::new(config.engine_settings()?, deps.cluster.clone(), &deps.metrics, &deps.memory);
         Ok(Self(Arc::new(ProxyState {
             scheduler: deps.scheduler,
+            shutdown: deps.shutdown,
+            ingestion_limits: deps.ingestion_limits,
             engine,
             config,
             metrics: ProxyMetrics::new(&deps.metrics),
@@ -128,6 +140,19 @@ impl Proxy {
         &self.0.status
     }
 
+    /// Returns the usage of each tenant, summed over all processes and cached for up to one second.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if the metadata service does not respond within three seconds.
+    pub async fn tenant_usage(&self) -> Result<Arc<[TenantUse]>, Error> {
+        self.0.status.tenant_usage().await
+    }
+
+    /// Returns the ingestion limits of `tenant` in the settings of this process.
+    pub(crate) fn configured_ingestion_limits(&self, tenant: &Tenant) -> LimitOverrides {
+        (self.0.ingestion_limits)(tenant)
+    }
+
     pub(crate) fn started_ms(&self) -> i64 {
         self.0.started_ms
     }
@@ -151,5 +176,9 @@ impl Proxy {
 
     pub(crate) fn scheduler(&self) -> &tricord_runtime::FairScheduler {
         &self.0.scheduler
+    }
+
+    pub(crate) fn shutdown(&self) -> &tricord_runtime::Shutdown {
+        &self.0.shutdown
     }
 }

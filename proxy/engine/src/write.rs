@@ -19,7 +19,7 @@ use tricord_routing::{ARCHIVES_FORMAT_LEVEL, ShardMap, series_shard, trace_shard
 use tricord_wire::Error as WireError;
 use tricord_wire::proto::datanode as pb;
 
-use crate::delete::combine_shard_errors;
+use crate::delete_command::combine_shard_errors;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::resources::QueryResources;
@@ -100,7 +100,7 @@ pub(crate) async fn wait_until_writable(engine: &Engine, tenant: &Tenant) -> Res
     let is_supported = |map: &ShardMap| map.format_level >= ARCHIVES_FORMAT_LEVEL;
     if tenant.is_archive() && cluster.wait_for(FORMAT_LEVEL_TIMEOUT, is_supported).await.is_err() {
         return Err(Error::Unavailable(format!(
-            "storing tag tables, changes and snapshots requires format level {ARCHIVES_FORMAT_LEVEL}; \
+            "storing tag tables and snapshots requires format level {ARCHIVES_FORMAT_LEVEL}; \
              upgrade all metadata members and data nodes (see `tricord cluster status`)"
         )));
     }

@@ -3,11 +3,8 @@
 use std::borrow::Cow;
 
 use serde::Serialize;
-use tricord_model::{Labels, Signal};
+use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL, agreed_value};
 
-pub(super) const TARGET_INFO: &str = "target_info";
-/// The prefix of the names of span metrics, and their name in catalog records.
-pub(super) const SPAN_METRICS: &str = "traces_spanmetrics";
 /// The `service_name` that the ingester gives to a log stream without a name.
 const UNKNOWN_SERVICE: &str = "unknown_service";
 /// Labels other than `job` that may name a service, in order of precedence.
@@ -86,18 +83,6 @@ fn fill(field: &mut String, others: &[&ResourceIdentity], get: fn(&ResourceIdent
     }
 }
 
-/// Returns the only distinct value that is not empty.
-pub(super) fn agreed_value<'a>(values: impl Iterator<Item = &'a str>) -> Option<&'a str> {
-    let mut values = values.filter(|value| !value.is_empty());
-    let first = values.next()?;
-    values.all(|value| value == first).then_some(first)
-}
-
-/// Returns whether two values of a field are equal, or one of them is unknown.
-pub(super) fn is_compatible(left: &str, right: &str) -> bool {
-    left.is_empty() || right.is_empty() || left == right
-}
-
 /// Keeps the items that satisfy `is_preferred`, if there are any, and returns whether there are.
 pub(super) fn prefer<T>(items: &mut Vec<T>, is_preferred: impl Fn(&T) -> bool) -> bool {
     let has_preferred = items.iter().any(&is_preferred);
@@ -126,7 +111,7 @@ impl CatalogEntry {
     /// Returns whether the entry is for span metrics, whose times are arrival times.
     #[must_use]
     pub fn is_span_metrics(&self) -> bool {
-        self.signal == Signal::Metrics && self.labels.name() == SPAN_METRICS
+        self.signal == Signal::Metrics && self.labels.name() == SPAN_METRICS_PREFIX
     }
 }
 
@@ -239,7 +224,7 @@ impl<'a> ParsedLabels<'a> {
         }
         let others = NAME_LABELS.iter().filter_map(|name| labels.get(name));
         self.names = service_name.filter(|name| *name != job).into_iter().chain(others).map(whole).collect();
-        if !labels.name().starts_with(SPAN_METRICS) {
+        if !labels.name().starts_with(SPAN_METRICS_PREFIX) {
             self.names.extend(split_job.into_iter().chain(whole_job));
         }
     }
@@ -275,7 +260,8 @@ fn read_details(signal: Signal, labels: &Labels) -> ResourceIdentity {
     let first = |names: &[&str]| first_label(labels, names).to_owned();
     // On other series, `version` is often the version of a protocol or library.
     let has_own_version = signal == Signal::Logs || labels.name() == TARGET_INFO;
-    let version_labels = ["service_version", "app_kubernetes_io_version", "container_image_tag", "version"];
+    let version_labels =
+        ["service_version", "app_kubernetes_io_version", "container_image_tag", VERSION_LABEL];
     let image = match labels.get("container_image_name") {
         Some(name) => format_image(name, first_label(labels, &["container_image_tag"])),
         None => first(&["image"]),

@@ -1,0 +1,120 @@
+// The request and the response of `/api/v1/correlate`. Times are Unix seconds.
+
+import type { Labels } from "../lib/format";
+import type { TimeRange } from "../lib/time";
+import type { Params } from "../state/url";
+import type { Signal, SuggestedQuery } from "./catalog";
+import type { ServiceChange } from "./changes";
+import type { ApiRequest } from "./client";
+import { type ServiceId, serviceLabels } from "./serviceId";
+
+export type Relation = "id" | "trace" | "instance" | "pod" | "service" | "node" | "callee" | "caller";
+
+export interface SourceLink {
+  function?: string;
+  path: string;
+  line: number;
+  url: string;
+}
+
+interface RecordExample {
+  time: number;
+  service: string;
+  source_links?: SourceLink[];
+}
+
+export interface LogExample extends RecordExample {
+  level: string;
+  line: string;
+  trace_id?: string;
+}
+
+export interface SpanExample extends RecordExample {
+  name: string;
+  trace_id: string;
+  span_id: string;
+  duration_ms: number;
+  error?: string;
+}
+
+export interface Neighbor extends SuggestedQuery {
+  relation: Relation;
+  target: string;
+  signal: Signal;
+  count: number;
+  errors?: number;
+  examples?: (LogExample | SpanExample | { name: string })[];
+}
+
+export interface CorrelateReport {
+  window: { start: number; end: number };
+  resources: Labels[];
+  neighbors: Neighbor[];
+  alerts: { relation: Relation; target: string; labels: Labels }[];
+  changes: ServiceChange[];
+}
+
+export interface NeighborGroup {
+  relation: Relation;
+  target: string;
+  neighbors: Neighbor[];
+}
+
+export function correlateRequest(params: Params): ApiRequest {
+  return { path: "/api/v1/correlate", params };
+}
+
+/** Returns the parameters that make a service the starting point. */
+export function serviceOriginParams(id: ServiceId): Params {
+  return { series: JSON.stringify(serviceLabels(id)), environment: id.environment };
+}
+
+/** Returns the `time` and `window` parameters that cover a period. */
+export function correlatePeriodParams({ startMs, endMs }: TimeRange): { time: number; window: string } {
+  return { time: (startMs + endMs) / 2000, window: `${(endMs - startMs) / 2000}s` };
+}
+
+/** Groups the neighbors of each target, in the server's order. */
+export function groupNeighbors(neighbors: readonly Neighbor[]): NeighborGroup[] {
+  const groups = new Map<string, NeighborGroup>();
+  for (const neighbor of neighbors) {
+    const { relation, target } = neighbor;
+    const group = groups.get(`${relation}/${target}`) ?? { relation, target, neighbors: [] };
+    group.neighbors.push(neighbor);
+    groups.set(`${relation}/${target}`, group);
+  }
+  return [...groups.values()];
+}
+
+/** Returns example log lines, then spans. Only the closest relation counts, so no record appears twice. */
+export function selectExamples(neighbors: readonly Neighbor[]): (LogExample | SpanExample)[] {
+  return ["logs", "traces"].flatMap((signal) => {
+    const candidates = neighbors.filter((neighbor) => neighbor.signal === signal && neighbor.examples);
+    return candidates
+      .filter(({ relation }) => relation === candidates[0]?.relation)
+      .flatMap(({ examples = [] }) => examples.filter((example) => "time" in example));
+  });
+}
+
+/** Returns the fields that all resources share. */
+export function commonFields([first = {}, ...others]: readonly Labels[]): Labels {
+  return Object.fromEntries(
+    Object.entries(first).filter(([name, value]) => others.every((other) => other[name] === value)),
+  );
+}
+
+/** Returns the service of the resources, if they all belong to the same one. */
+export function commonService(resources: readonly Labels[]): ServiceId | undefined {
+  const { service, namespace, environment } = commonFields(resources);
+  return service ? { service, namespace, environment } : undefined;
+}
+
+/** Returns the choices that the server lists if a starting point matches several environments. */
+export function parseEnvironmentChoices(message: string): string[] {
+  const list = /set environment to one of (\[.*\])$/.exec(message)?.[1];
+  try {
+    return JSON.parse(list ?? "[]");
+  } catch {
+    return [];
+  }
+}

@@ -1,0 +1,87 @@
+// Loads API responses into components, with caching per tenant and cancellation of superseded requests.
+
+import { keepPreviousData, QueryClient, type UseQueryResult, useQuery } from "@tanstack/react-query";
+import { useEffect, useEffectEvent } from "react";
+import { useTenant } from "../state/session";
+import { onRefresh, useRefreshTimeMs } from "../state/timeRange";
+import { ApiError, type ApiRequest, type ApiResponse, fetchApi, isShardWarning } from "./client";
+
+/** Status 0 means that the server did not respond. */
+const UNAVAILABLE_STATUSES = [0, 502, 503];
+
+export const queryClient = new QueryClient({
+  defaultOptions: {
+    // Only `refresh` reloads results. Requests also run while offline, because the server may be on this machine.
+    queries: { retry: false, staleTime: Number.POSITIVE_INFINITY, gcTime: 60_000, networkMode: "always" },
+  },
+});
+
+/** The state of a request, which `QueryPanel` and `QueryResult` display. */
+export interface ApiQuery<T> {
+  request: ApiRequest | undefined;
+  /** The latest response. It belongs to the previous request while a new one is loading. */
+  response: ApiResponse<T> | undefined;
+  error: Error | undefined;
+  isLoading: boolean;
+  retry(): void;
+}
+
+/** Sends `request`, unless it is undefined, and sends it again on every refresh. `load` reads the response. */
+export function useApi<T>(request: ApiRequest | undefined, load = fetchApi<T>): ApiQuery<T> {
+  return toApiQuery(request, useRequest(request, load, useRefreshTimeMs()));
+}
+
+/**
+ * Like `useApi`, for a result that is expensive or rarely changes. A refresh repeats the request only if the server
+ * or a shard was unavailable, or if `isFinal` returns false.
+ */
+export function useApiOnce<T>(
+  request: ApiRequest | undefined,
+  isFinal?: (data: T, loadTimeMs: number) => boolean,
+): ApiQuery<T> {
+  const query = useRequest(request, fetchApi<T>, 0);
+  const reloadIfNeeded = useEffectEvent(() => {
+    const { data: response, dataUpdatedAt, error, isFetching } = query;
+    if (!request || isFetching) return;
+    const needsReload = error
+      ? error instanceof ApiError && UNAVAILABLE_STATUSES.includes(error.status)
+      : response &&
+        (response.warnings.some(isShardWarning) || isFinal?.(response.data, dataUpdatedAt) === false);
+    if (needsReload) query.refetch();
+  });
+  useEffect(() => onRefresh(() => reloadIfNeeded()), []);
+  return toApiQuery(request, query);
+}
+
+/** Keeps only some warnings of a response. Use it if the caller presents the others in its own way. */
+export function filterWarnings<T>(query: ApiQuery<T>, shouldKeep: (warning: string) => boolean): ApiQuery<T> {
+  const { response } = query;
+  return { ...query, response: response && { ...response, warnings: response.warnings.filter(shouldKeep) } };
+}
+
+function useRequest<T>(
+  request: ApiRequest | undefined,
+  load: typeof fetchApi<T>,
+  refreshTimeMs: number,
+): UseQueryResult<ApiResponse<T>> {
+  const tenant = useTenant();
+  return useQuery({
+    queryKey: [tenant, request, refreshTimeMs],
+    queryFn: ({ signal }) => load(request as ApiRequest, { tenant, signal }),
+    enabled: request !== undefined,
+    placeholderData: keepPreviousData,
+    // Comparing a large response with the previous one costs more than rendering it.
+    structuralSharing: false,
+  });
+}
+
+function toApiQuery<T>(request: ApiRequest | undefined, query: UseQueryResult<ApiResponse<T>>): ApiQuery<T> {
+  return {
+    request,
+    response: request && query.data,
+    error: query.error ?? undefined,
+    isLoading: query.isFetching,
+    // Several components can share a request, and must not cancel each other's reloads.
+    retry: () => void query.refetch({ cancelRefetch: false }),
+  };
+}

@@ -1,0 +1,64 @@
+// Identifies the user, and shows either the sign-in form or the application.
+
+import { useQuery } from "@tanstack/react-query";
+import { Lock } from "lucide-react";
+import { type ReactElement, type ReactNode, useEffect } from "react";
+import { fetchApi } from "../api/client";
+import { isSignInRequired, signOut } from "../api/credentials";
+import { queryClient } from "../api/useApi";
+import { Button } from "../components/Button";
+import { EmptyState } from "../components/status";
+import { useStore } from "../lib/store";
+import { type Identity, IdentityContext } from "../state/session";
+import { useScreenName } from "../state/url";
+import { Shell } from "./Shell";
+import { SignIn } from "./SignIn";
+import { SCREENS, toScreenName } from "./screens";
+
+export function App(): ReactNode {
+  const isSignedOut = useStore(isSignInRequired);
+  // The screen's code loads while the server identifies the user.
+  SCREENS[toScreenName(useScreenName())].component.preload();
+  // The next user must not see the previous user's results.
+  useEffect(() => (isSignedOut ? queryClient.clear() : undefined), [isSignedOut]);
+  return isSignedOut ? <SignIn /> : <SignedInApp />;
+}
+
+function SignedInApp(): ReactNode {
+  const { data, error, refetch } = useQuery({
+    queryKey: ["whoami"],
+    queryFn: ({ signal }) => fetchApi<Identity>({ path: "/api/v1/whoami" }, { signal }),
+  });
+  if (data && !data.data.rights.includes("read")) return <NoAccess name={data.data.name} />;
+  if (data) {
+    return (
+      <IdentityContext value={data.data}>
+        <Shell />
+      </IdentityContext>
+    );
+  }
+  return (
+    error && (
+      <main className="centered-page">
+        <EmptyState title="Tricord is unavailable" action={<Button onPress={() => refetch()}>Retry</Button>}>
+          {error.message}
+        </EmptyState>
+      </main>
+    )
+  );
+}
+
+function NoAccess({ name }: { name: string | null }): ReactElement {
+  return (
+    <main className="centered-page">
+      <EmptyState
+        icon={Lock}
+        title={`${name ?? "This credential"} cannot read any tenant`}
+        action={<Button onPress={signOut}>Sign out</Button>}
+      >
+        The web UI needs the read permission. Ask an administrator to grant it, or sign in with other
+        credentials.
+      </EmptyState>
+    </main>
+  );
+}

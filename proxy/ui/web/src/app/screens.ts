@@ -1,0 +1,126 @@
+// The screens of the UI. Each is loaded on first use.
+
+import {
+  Bell,
+  Box,
+  Boxes,
+  ChartLine,
+  ChartNoAxesGantt,
+  LayoutDashboard,
+  Logs,
+  type LucideIcon,
+  ScanSearch,
+  Server,
+  Waypoints,
+} from "lucide-react";
+import { type LazyComponent, lazyComponent } from "../lib/lazyComponent";
+import type { ScreenName } from "../state/url";
+
+export interface ScreenDefinition {
+  label: string;
+  icon: LucideIcon;
+  component: LazyComponent<object>;
+  /** The screen that leads to this one. Only screens without a parent are in the navigation. */
+  parent?: ScreenName;
+  /** Whether the screen refreshes itself while it shows the present. */
+  isLive: boolean;
+  hasTimeRange: boolean;
+  /** Whether the selected environment filters the screen. Query screens only follow their visible query. */
+  hasEnvironment?: boolean;
+}
+
+export const SCREENS: Record<ScreenName, ScreenDefinition> = {
+  overview: {
+    label: "Overview",
+    icon: LayoutDashboard,
+    component: lazyComponent(() => import("../screens/overview/OverviewScreen")),
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  alerts: {
+    label: "Alerts",
+    icon: Bell,
+    component: lazyComponent(() => import("../screens/alerts/AlertsScreen")),
+    isLive: true,
+    hasTimeRange: false,
+  },
+  investigate: {
+    label: "Investigate",
+    icon: ScanSearch,
+    component: lazyComponent(() => import("../screens/investigate/InvestigateScreen")),
+    parent: "alerts",
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  services: {
+    label: "Services",
+    icon: Boxes,
+    component: lazyComponent(() => import("../screens/services/ServicesScreen")),
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  service: {
+    label: "Service",
+    icon: Box,
+    component: lazyComponent(() => import("../screens/services/ServiceScreen")),
+    parent: "services",
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  map: {
+    label: "Service map",
+    icon: Waypoints,
+    component: lazyComponent(() => import("../screens/map/MapScreen")),
+    isLive: true,
+    hasTimeRange: true,
+    hasEnvironment: true,
+  },
+  metrics: {
+    label: "Metrics",
+    icon: ChartLine,
+    component: lazyComponent(() => import("../screens/metrics/MetricsScreen")),
+    isLive: false,
+    hasTimeRange: true,
+  },
+  logs: {
+    label: "Logs",
+    icon: Logs,
+    component: lazyComponent(() => import("../screens/logs/LogsScreen")),
+    isLive: false,
+    hasTimeRange: true,
+  },
+  traces: {
+    label: "Traces",
+    icon: ChartNoAxesGantt,
+    component: lazyComponent(() => import("../screens/traces/TracesScreen")),
+    isLive: false,
+    hasTimeRange: true,
+  },
+  trace: {
+    label: "Trace",
+    icon: ChartNoAxesGantt,
+    component: lazyComponent(() => import("../screens/trace/TraceScreen")),
+    parent: "traces",
+    isLive: false,
+    hasTimeRange: false,
+  },
+  status: {
+    label: "Status",
+    icon: Server,
+    component: lazyComponent(() => import("../screens/status/StatusScreen")),
+    // Each tab has its own refresh interval.
+    isLive: false,
+    hasTimeRange: false,
+  },
+};
+
+export const NAVIGATION = (Object.keys(SCREENS) as ScreenName[]).filter((name) => !SCREENS[name].parent);
+
+/** Returns the screen that the last segment of a path names. */
+export function toScreenName(segment: string): ScreenName {
+  return Object.hasOwn(SCREENS, segment) ? (segment as ScreenName) : "overview";
+}

@@ -1,0 +1,42 @@
+// Failing log lines and spans of the most likely cause.
+
+import type { ReactElement } from "react";
+import {
+  type CorrelateReport,
+  correlatePeriodParams,
+  correlateRequest,
+  selectExamples,
+  serviceOriginParams,
+} from "../../api/correlate";
+import { serviceLabels } from "../../api/serviceId";
+import { useApiOnce } from "../../api/useApi";
+import { Link } from "../../components/Link";
+import { QueryPanel } from "../../components/Panel";
+import { EmptyState } from "../../components/status";
+import type { TimeRange } from "../../lib/time";
+import { Examples } from "../../related/Examples";
+import { relatedHref } from "../../related/relatedLink";
+import type { Cause } from "./analysis";
+
+export function ExamplesPanel({ cause, period }: { cause: Cause; period: TimeRange }): ReactElement {
+  const [series, timeParams] = [serviceLabels(cause), correlatePeriodParams(period)];
+  const query = useApiOnce<CorrelateReport>(
+    correlateRequest({ ...serviceOriginParams(cause), ...timeParams, signals: "logs,traces", limit: 1 }),
+  );
+  return (
+    <QueryPanel
+      title={`Examples from ${cause.service}`}
+      actions={<Link href={() => relatedHref({ series, timeMs: timeParams.time * 1000 })}>More</Link>}
+      query={query}
+    >
+      {({ neighbors }) => {
+        const examples = selectExamples(neighbors);
+        return examples.length > 0 ? (
+          <Examples examples={examples} />
+        ) : (
+          <EmptyState title="No log lines or spans in the analyzed period" />
+        );
+      }}
+    </QueryPanel>
+  );
+}
