@@ -104,9 +104,10 @@ async fn list_alerts(
     };
     let tenants = request_tenants(&headers)?;
     let alerting_only = [("type".to_owned(), "alert".to_owned())];
-    let listing = state::collect_groups(&context, &tenants, &alerting_only, &headers).await?;
+    let mut listing = state::collect_groups(&context, &tenants, &alerting_only, &headers).await?;
     let mut alerts = state::render_alerts(&listing.groups);
     if includes_incidents {
+        listing.warnings.extend(state::unknown_alerts_warning(&listing.groups));
         let tenants: Vec<Tenant> = tenants.into_iter().collect();
         add_incidents(&enricher, &tenants, &mut alerts, tricord_runtime::now_ms()).await;
     }

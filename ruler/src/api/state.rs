@@ -280,6 +280,19 @@ pub(super) fn render_alerts(groups: &[GroupView]) -> Vec<Value> {
     local.chain(peer_rules.filter_map(|rule| rule["alerts"].as_array()).flatten().cloned()).collect()
 }
 
+/// Returns a warning if the alerts of some rules are unknown, such as while a group moves to another proxy.
+pub(super) fn unknown_alerts_warning(groups: &[GroupView]) -> Option<String> {
+    let filter = RulesFilter { is_alerting: Some(true), excludes_alerts: true, ..RulesFilter::default() };
+    let count_unknown = |group: Value| {
+        let rules = group["rules"].as_array().into_iter().flatten();
+        rules.filter(|rule| rule["state"] == "unknown").count()
+    };
+    let count: usize = groups.iter().filter_map(|view| filter.render_group(view)).map(count_unknown).sum();
+    (count > 0).then(|| {
+        format!("alerts may be missing: {count} of the alerting rules have no result yet after a change, restart or failover")
+    })
+}
+
 fn render_alert((labels, alert): (&Labels, &Alert)) -> Value {
     let labels: serde_json::Map<String, Value> =
         labels.iter().map(|(name, value)| (name.to_owned(), json!(value))).collect();
@@ -418,6 +431,15 @@ mod tests {
         assert_eq!((&alerting["state"], &alerting["duration"]), (&json!("unknown"), &json!(300)));
         assert_eq!((&alerting["lastEvaluation"], &alerting["alerts"]), (&json!(GO_ZERO_TIME), &json!([])));
         assert_eq!(request("exclude_alerts=true").unwrap()["groups"][0]["rules"][1]["alerts"], Value::Null);
+    }
+
+    #[test]
+    fn warns_only_about_alerting_rules_without_a_result() {
+        let peer_json = Some(json!({ "rules": [{ "state": "inactive" }] }));
+        let evaluated = || GroupView { peer_json: peer_json.clone(), ..group_view("g1") };
+        assert_eq!(unknown_alerts_warning(&[evaluated()]), None);
+        let warning = unknown_alerts_warning(&[evaluated(), group_view("g2")]).unwrap();
+        assert!(warning.starts_with("alerts may be missing: 1 of"), "{warning}");
     }
 
     #[test]
