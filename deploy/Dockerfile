@@ -20,8 +20,9 @@ RUN apt-get update \
     && groupadd --gid 17300 tricord \
     && useradd --uid 17300 --gid 17300 --no-create-home --home-dir /var/lib/tricord tricord \
     && install --directory --owner tricord --group tricord /var/lib/tricord
-COPY --from=build /usr/local/bin/tricord /usr/local/bin/tricord
 COPY --from=build /generated/third-party-notices.txt /usr/share/doc/tricord/
+# The binary is copied last, because deploy/tests/kubelet/image.py reads its path from the last COPY.
+COPY --from=build /usr/local/bin/tricord /usr/local/bin/tricord
 USER 17300:17300
 WORKDIR /var/lib/tricord
 VOLUME /var/lib/tricord
