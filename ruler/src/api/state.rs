@@ -282,15 +282,23 @@ pub(super) fn render_alerts(groups: &[GroupView]) -> Vec<Value> {
 
 /// Returns a warning if the alerts of some rules are unknown, such as while a group moves to another proxy.
 pub(super) fn unknown_alerts_warning(groups: &[GroupView]) -> Option<String> {
-    let filter = RulesFilter { is_alerting: Some(true), excludes_alerts: true, ..RulesFilter::default() };
-    let count_unknown = |group: Value| {
-        let rules = group["rules"].as_array().into_iter().flatten();
-        rules.filter(|rule| rule["state"] == "unknown").count()
-    };
-    let count: usize = groups.iter().filter_map(|view| filter.render_group(view)).map(count_unknown).sum();
+    let count: usize = groups.iter().map(count_unknown_alerting_rules).sum();
     (count > 0).then(|| {
         format!("alerts may be missing: {count} of the alerting rules have no result yet after a change, restart or failover")
     })
+}
+
+fn count_unknown_alerting_rules(view: &GroupView) -> usize {
+    match (&view.peer_json, &view.status) {
+        (Some(group), _) => {
+            group["rules"].as_array().into_iter().flatten().filter(|rule| rule["state"] == "unknown").count()
+        }
+        (None, Some(status)) => {
+            let alerting = status.state.rules().filter(|(rule, _)| rule.alerting().is_some());
+            alerting.filter(|(_, state)| matches!(state.health(), RuleHealth::Unknown)).count()
+        }
+        (None, None) => view.group.rules.iter().filter(|rule| rule.alerting().is_some()).count(),
+    }
 }
 
 fn render_alert((labels, alert): (&Labels, &Alert)) -> Value {

@@ -51,13 +51,16 @@ impl AlertEnricher {
         let services: Vec<_> = alerts
             .iter()
             .map(|alert| identities.next().unwrap_or_else(|| self.backend.identify_alert(&alert.labels)))
-            .map(|identity| (topology.resolve(&identity), identity))
+            .map(|identity| {
+                let service = topology.resolve(&identity);
+                let traced = service.as_ref().and_then(|service| topology.traced_service(service));
+                (identity, service, traced)
+            })
             .collect();
         // The newest alert of a service determines the time of its analysis.
         let mut analysis_times = BTreeMap::new();
-        for (alert, (service, _)) in alerts.iter().zip(&services) {
-            let traced = service.as_ref().and_then(|service| topology.traced_service(service));
-            if let Some(traced) = traced.filter(|_| now_ms - alert.active_at_ms <= MAX_ALERT_AGE_MS) {
+        for (alert, (.., traced)) in alerts.iter().zip(&services) {
+            if let Some(traced) = traced.clone().filter(|_| now_ms - alert.active_at_ms <= MAX_ALERT_AGE_MS) {
                 let time_ms = now_ms.min(alert.active_at_ms + MAX_ANALYSIS_DELAY_MS);
                 let latest_ms = analysis_times.entry(traced).or_insert(time_ms);
                 *latest_ms = time_ms.max(*latest_ms);
@@ -65,7 +68,7 @@ impl AlertEnricher {
         }
         self.rankings.refresh_at(tenants, analysis_times.clone());
         let mut scopes = Vec::new();
-        for (alert, (service, identity)) in alerts.iter().zip(services) {
+        for (alert, (identity, service, traced)) in alerts.iter().zip(services) {
             let name = alert.labels.get(ALERT_NAME_LABEL).unwrap_or_default();
             let Some(service) = service else {
                 let incident = Incident::named(&identity.environment, name);
@@ -77,7 +80,6 @@ impl AlertEnricher {
                 });
                 continue;
             };
-            let traced = topology.traced_service(&service);
             let ranked = traced.clone().and_then(|traced| {
                 let since_ms = analysis_times.get(&traced)? - MAX_ANALYSIS_AGE_MS;
                 self.rankings.latest(tenants, traced, since_ms)
