@@ -2,9 +2,16 @@
 
 import type { ValueFormatter } from "../lib/format";
 import { clamp, roundUp } from "../lib/numbers";
-import { chooseStepMs, formatDateTime, type TimeRange, zoneOffsetMs } from "../lib/time";
+import {
+  chooseStepMs,
+  DAY_MS,
+  formatDateTime,
+  HOUR_MS,
+  MINUTE_MS,
+  type TimeRange,
+  zoneOffsetMs,
+} from "../lib/time";
 
-const [MINUTE_MS, HOUR_MS, DAY_MS] = [60_000, 3_600_000, 86_400_000];
 const MONTHS = "Jan Feb Mar Apr May Jun Jul Aug Sep Oct Nov Dec".split(" ");
 /** The units of time and size that are not powers of ten. */
 const IRREGULAR_UNITS = [60, 3600, 86_400, 2 ** 10, 2 ** 20, 2 ** 30, 2 ** 40, 2 ** 50];

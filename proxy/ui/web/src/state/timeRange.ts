@@ -2,7 +2,7 @@
 
 import { useEffect, useMemo } from "react";
 import { createStore, useStore } from "../lib/store";
-import { isTimeZone, parseTime, type TimeRange, toDurationLiteral } from "../lib/time";
+import { HOUR_MS, isTimeZone, MINUTE_MS, parseTime, type TimeRange, toDurationLiteral } from "../lib/time";
 import { type Params, setParams, useParam } from "./url";
 
 const REFRESH_INTERVAL_MS = 15_000;
@@ -68,7 +68,7 @@ export function useTimeRange(): SelectedTimeRange {
   const nowMs = Math.ceil(useRefreshTimeMs() / 1000) * 1000;
   const [parsedStartMs, parsedEndMs] = [parseTime(from, nowMs, timeZone), parseTime(to, nowMs, timeZone)];
   const isInvalid = parsedStartMs === undefined || parsedEndMs === undefined || parsedStartMs >= parsedEndMs;
-  const [startMs, endMs] = isInvalid ? [nowMs - 3_600_000, nowMs] : [parsedStartMs, parsedEndMs];
+  const [startMs, endMs] = isInvalid ? [nowMs - HOUR_MS, nowMs] : [parsedStartMs, parsedEndMs];
   const isRelative = isInvalid || to.startsWith("now");
   return useMemo(() => ({ startMs, endMs, isRelative, isInvalid }), [startMs, endMs, isRelative, isInvalid]);
 }
@@ -93,7 +93,10 @@ export function setTimeRange(range: TimeRange): void {
 export function widenTimeRange({ startMs, endMs, isRelative }: SelectedTimeRange, factor: number): void {
   const lengthMs = (endMs - startMs) * factor;
   if (isRelative) {
-    setParams({ from: `now-${toDurationLiteral(Math.ceil(lengthMs / 60_000) * 60_000)}`, to: undefined });
+    setParams({
+      from: `now-${toDurationLiteral(Math.ceil(lengthMs / MINUTE_MS) * MINUTE_MS)}`,
+      to: undefined,
+    });
     return;
   }
   const newEndMs = Math.max(endMs, Math.min(Date.now(), (startMs + endMs + lengthMs) / 2));

@@ -4,10 +4,9 @@ import type { SuggestedQuery } from "../../api/catalog";
 import type { ServiceChange } from "../../api/changes";
 import type { ServiceId } from "../../api/serviceId";
 import { capitalize } from "../../lib/format";
-import { type TimeRange, toDurationLiteral } from "../../lib/time";
+import { MINUTE_MS, type TimeRange, toDurationLiteral } from "../../lib/time";
 import type { Params } from "../../state/url";
 
-const MINUTE_MS = 60_000;
 /** The server's default baseline ends this long before the analyzed period. */
 const BASELINE_GAP_MS = 30 * MINUTE_MS;
 /** A fault can precede its alert by about this long. */
