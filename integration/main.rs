@@ -15,6 +15,8 @@ mod metrics;
 mod rules;
 mod security;
 mod server;
+#[cfg(feature = "sql")]
+mod sql;
 mod storage;
 mod tenants;
 mod traces;

@@ -17,11 +17,11 @@ need_rust() {
     if ! command -v cargo >/dev/null 2>&1; then
         [ -r "$HOME/.cargo/env" ] && . "$HOME/.cargo/env"
     fi
-    command -v cargo >/dev/null 2>&1 || fail "cargo is missing. Install Rust 1.90 or newer first:
+    command -v cargo >/dev/null 2>&1 || fail "cargo is missing. Install Rust 1.95 or newer first:
     curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh
 then open a new shell (or: . \"\$HOME/.cargo/env\") and run make again."
     minor=$(cargo --version | sed -E 's/^cargo 1\.([0-9]+).*/\1/')
-    [ "$minor" -ge 90 ] 2>/dev/null || fail "$(cargo --version) is too old: Rust 1.90 or newer is needed (rustup update stable)."
+    [ "$minor" -ge 95 ] 2>/dev/null || fail "$(cargo --version) is too old: Rust 1.95 or newer is needed (rustup update stable)."
 }
 
 have_libclang() {

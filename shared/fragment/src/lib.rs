@@ -14,6 +14,7 @@ mod fragment;
 mod limits;
 pub mod log;
 mod partial;
+pub mod sql;
 pub mod trace;
 
 use tricord_model::{Epoch, ShardId, Tenant};

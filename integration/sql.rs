@@ -1,0 +1,2 @@
+//! SQL over all signals: results, interfaces, safety and scheduled queries.
+

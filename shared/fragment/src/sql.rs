@@ -1,0 +1,236 @@
+//! The fragment of a SQL query: a table scan, and optionally the operators that run on its rows.
+//!
+//! The scan has an encoding of its own, so every release can run it. The operators are a serialized DataFusion
+//! plan, which only a node with the same plan version can decode.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+/// The part of a SQL query that runs on data nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SqlFragment {
+    /// The rows to read.
+    pub scan: TableScan,
+    /// The operators to apply to the rows. A node that cannot decode them returns the rows of the scan.
+    pub plan: Option<SerializedPlan>,
+}
+
+/// A DataFusion physical plan whose only scan is that of its fragment.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SerializedPlan {
+    /// Identifies the DataFusion version and Tricord's own functions.
+    pub version: String,
+    /// The protobuf encoding of the plan.
+    pub bytes: Bytes,
+}
+
+/// The result of a [`SqlFragment`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SqlRows {
+    /// Whether the rows are the output of the fragment's plan rather than of its scan.
+    pub is_plan_output: bool,
+    /// Arrow IPC streams.
+    pub streams: Vec<Bytes>,
+}
+
+/// A table whose rows the data nodes read from storage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StoredTable {
+    /// One row per span.
+    Spans,
+    /// One row per log line.
+    Logs,
+    /// One row per sample, without stale markers.
+    Samples,
+}
+
+/// Selects the rows and columns of a stored table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TableScan {
+    /// The table.
+    pub table: StoredTable,
+    /// The columns to return. It is empty if the query only counts rows.
+    pub columns: Vec<ScanColumn>,
+    /// The earliest `time` in nanoseconds, inclusive. The scan applies the time range exactly.
+    pub start_ns: i64,
+    /// The latest `time` in nanoseconds, inclusive.
+    pub end_ns: i64,
+    /// Conditions that every row of the result satisfies. The scan uses them to skip data and may return
+    /// rows that violate them, because the query's filter is applied afterwards.
+    pub conditions: Vec<ScanCondition>,
+}
+
+/// A column that a scan returns.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ScanColumn {
+    /// A column of the table.
+    Table(TableColumn),
+    /// The text of one member of a JSON column, as in `attributes->>'key'`.
+    Member(TableColumn, String),
+    /// The number of rows that this row represents. A scan with this column may combine any rows that are
+    /// equal in its other columns. Queries that only count rows use it.
+    RowCount,
+}
+
+/// A column of a stored table. `tricord_sql::schema` lists the columns of each table with their types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TableColumn {
+    /// The timestamp of a line or sample, or the start of a span.
+    Time,
+    /// The time as an integer.
+    TimeNs,
+    /// The trace ID of a span or line, as lowercase hex digits.
+    TraceId,
+    /// The span ID of a span or line, as lowercase hex digits.
+    SpanId,
+    /// The parent's span ID, or NULL for a root span.
+    ParentSpanId,
+    /// The service of a span or line.
+    ServiceName,
+    /// The name of a span or metric.
+    Name,
+    /// The span kind, spelled as in TraceQL.
+    Kind,
+    /// The span status: `ok`, `error` or `unset`.
+    Status,
+    /// The message of the span status, or NULL if it is empty.
+    StatusMessage,
+    /// The duration of a span.
+    DurationNs,
+    /// The number of spans that a span represents after sampling.
+    Weight,
+    /// The attributes of a span.
+    Attributes,
+    /// The resource attributes of a span.
+    Resource,
+    /// The instrumentation scope of a span.
+    Scope,
+    /// The events of a span.
+    Events,
+    /// The links of a span.
+    Links,
+    /// The detected level of a line.
+    Level,
+    /// The text of a line.
+    Line,
+    /// The labels of a log stream, or those of a series without the metric name.
+    Labels,
+    /// The structured metadata of a line.
+    Metadata,
+    /// The `job` label of a series.
+    Job,
+    /// The `instance` label of a series.
+    Instance,
+    /// The value of a float sample, or NULL for a native histogram.
+    Value,
+    /// A native histogram, or NULL for a float sample.
+    Histogram,
+}
+
+/// A condition on one column of a scan. The column need not be one that the scan returns.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScanCondition {
+    /// A text column.
+    pub column: ScanColumn,
+    /// The test that the value passes. NULL passes no test.
+    pub test: ValueTest,
+}
+
+/// A test of a text value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ValueTest {
+    /// The value is one of these strings.
+    OneOf(BTreeSet<String>),
+    /// The value contains this string.
+    Contains(String),
+}
+
+impl StoredTable {
+    /// All stored tables.
+    pub const ALL: [Self; 3] = [Self::Spans, Self::Logs, Self::Samples];
+
+    /// Returns the table's name in SQL.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Spans => "spans",
+            Self::Logs => "logs",
+            Self::Samples => "samples",
+        }
+    }
+}
+
+impl TableScan {
+    /// Returns the sets of strings to which the conditions restrict `column`.
+    pub fn allowed_values<'a>(&'a self, column: &'a ScanColumn) -> impl Iterator<Item = &'a BTreeSet<String>> {
+        self.conditions.iter().filter_map(move |condition| match &condition.test {
+            ValueTest::OneOf(values) if condition.column == *column => Some(values),
+            _ => None,
+        })
+    }
+}
+
+impl TableColumn {
+    /// Returns the column's name in SQL.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Time => "time",
+            Self::TimeNs => "time_ns",
+            Self::TraceId => "trace_id",
+            Self::SpanId => "span_id",
+            Self::ParentSpanId => "parent_span_id",
+            Self::ServiceName => "service_name",
+            Self::Name => "name",
+            Self::Kind => "kind",
+            Self::Status => "status",
+            Self::StatusMessage => "status_message",
+            Self::DurationNs => "duration_ns",
+            Self::Weight => "weight",
+            Self::Attributes => "attributes",
+            Self::Resource => "resource",
+            Self::Scope => "scope",
+            Self::Events => "events",
+            Self::Links => "links",
+            Self::Level => "level",
+            Self::Line => "line",
+            Self::Labels => "labels",
+            Self::Metadata => "metadata",
+            Self::Job => "job",
+            Self::Instance => "instance",
+            Self::Value => "value",
+            Self::Histogram => "histogram",
+        }
+    }
+}
+
+impl fmt::Display for ScanColumn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Table(column) => f.write_str(column.name()),
+            Self::Member(column, key) => write!(f, "{}->>'{key}'", column.name()),
+            Self::RowCount => f.write_str("row_count"),
+        }
+    }
+}
+
+impl fmt::Display for ScanCondition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        /// Longer lists are shown as their length.
+        const MAX_LISTED_VALUES: usize = 5;
+        match &self.test {
+            ValueTest::OneOf(values) if values.len() > MAX_LISTED_VALUES => {
+                write!(f, "{} in {} values", self.column, values.len())
+            }
+            ValueTest::OneOf(values) => write!(f, "{} in {values:?}", self.column),
+            ValueTest::Contains(text) => write!(f, "{} contains {text:?}", self.column),
+        }
+    }
+}
