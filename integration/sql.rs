@@ -1,2 +1,1 @@
 //! SQL over all signals: results, interfaces, safety and scheduled queries.
-

@@ -269,7 +269,7 @@ async fn start_roles(
         false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
-        let proxy = start_proxy(process, &cluster)?;
+        let proxy = start_proxy(role, process, &cluster)?;
         routes = routes.merge(whoami::routes(&process.settings, proxy.clone(), otlp_ports));
         if let Some(is_replayed) = replay_check {
             proxy.set_replay_check(is_replayed);
@@ -325,6 +325,7 @@ async fn start_querier(
         cluster: cluster.clone(),
         metrics: process.metrics.clone(),
         memory: process.memory.clone(),
+        query_memory: process.query_memory(role),
         health: process.health.clone(),
         address: address.clone(),
         is_single_process: role == ProcessRole::All,
@@ -376,14 +377,15 @@ fn start_ingester(
     ingester
 }
 
-fn start_proxy(process: &ProcessContext, cluster: &ClusterHandle) -> Result<Proxy> {
+fn start_proxy(role: ProcessRole, process: &ProcessContext, cluster: &ClusterHandle) -> Result<Proxy> {
     let config = process.settings.proxy_config();
-    let (metrics, memory) = (process.metrics.clone(), process.memory.clone());
+    let (metrics, memory) = (process.metrics.clone(), process.query_memory(role));
     let limits = process.settings.ingester.limits.clone();
     let deps = tricord_proxy::ProxyDeps {
         cluster: cluster.clone(),
         metrics,
         memory,
+        spill_dir: role.is_stateful().then(|| process.settings.data_dir.join(data_dir::SPILL_DIRECTORY)),
         scheduler: process.scheduler.clone(),
         shutdown: process.frontend_shutdown.clone(),
         ingestion_limits: Arc::new(move |tenant: &tricord_model::Tenant| {

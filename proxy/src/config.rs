@@ -71,6 +71,11 @@ pub struct Config {
     pub max_snapshots: usize,
     /// Maximum total size of a tenant's snapshots, before compression and replication.
     pub max_snapshot_bytes: ByteSize,
+    /// Maximum number of rows in the result of a SQL query.
+    pub sql_max_rows: u64,
+    /// Maximum total size of the files to which SQL sorts and aggregations spill. They also use at most half of
+    /// the free disk space. 0 disables spilling.
+    pub sql_max_spill_bytes: ByteSize,
 }
 
 impl Default for Config {
@@ -98,6 +103,8 @@ impl Default for Config {
             source_links: Vec::new(),
             max_snapshots: 50,
             max_snapshot_bytes: ByteSize::mib(10 << 10),
+            sql_max_rows: 10_000_000,
+            sql_max_spill_bytes: ByteSize::mib(10 << 10),
         }
     }
 }

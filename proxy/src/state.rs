@@ -1,5 +1,6 @@
 //! The state that all request handlers share.
 
+use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -27,8 +28,10 @@ pub struct ProxyDeps {
     pub cluster: ClusterHandle,
     /// The registry for the proxy's metrics.
     pub metrics: tricord_runtime::Metrics,
-    /// The process's memory budget, of which queries and their results may use a share.
+    /// The memory budget of the process's queries and their results.
     pub memory: tricord_runtime::MemoryBudget,
+    /// The directory to which SQL queries spill. `None` uses the system's temporary directory.
+    pub spill_dir: Option<PathBuf>,
     /// The process's CPU scheduler, which all roles share.
     pub scheduler: tricord_runtime::FairScheduler,
     /// Ends the responses that would otherwise delay a shutdown, such as live tails.
@@ -42,7 +45,9 @@ pub struct ProxyDeps {
 pub struct Proxy(Arc<ProxyState>);
 
 struct ProxyState {
-    engine: Engine,
+    engine: Arc<Engine>,
+    #[cfg(feature = "sql")]
+    sql: Arc<tricord_proxy_sql::SqlEngine>,
     config: Config,
     metrics: ProxyMetrics,
     status: ClusterStatusCache,
@@ -63,9 +68,22 @@ impl Proxy {
     /// # Errors
     /// [`Error::BadData`] if a setting is invalid.
     pub fn new(config: Config, deps: ProxyDeps) -> Result<Self, Error> {
-        let engine =
-            Engine::new(config.engine_settings()?, deps.cluster.clone(), &deps.metrics, &deps.memory);
+        let engine = Arc::new(Engine::new(
+            config.engine_settings()?,
+            deps.cluster.clone(),
+            &deps.metrics,
+            deps.memory,
+        ));
         Ok(Self(Arc::new(ProxyState {
+            #[cfg(feature = "sql")]
+            sql: {
+                let settings = tricord_proxy_sql::SqlSettings {
+                    max_rows: config.sql_max_rows,
+                    max_spill_bytes: config.sql_max_spill_bytes.as_u64(),
+                    spill_dir: deps.spill_dir,
+                };
+                Arc::new(tricord_proxy_sql::SqlEngine::new(Arc::clone(&engine), &settings)?)
+            },
             scheduler: deps.scheduler,
             shutdown: deps.shutdown,
             ingestion_limits: deps.ingestion_limits,
@@ -116,6 +134,13 @@ impl Proxy {
     #[must_use]
     pub fn engine(&self) -> &Engine {
         &self.0.engine
+    }
+
+    /// Returns the SQL engine, for clients in this process.
+    #[cfg(feature = "sql")]
+    #[must_use]
+    pub fn sql(&self) -> &Arc<tricord_proxy_sql::SqlEngine> {
+        &self.0.sql
     }
 
     pub(crate) fn settings(&self) -> &EngineSettings {

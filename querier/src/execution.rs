@@ -8,7 +8,7 @@
 //! partials. `response_stream` encodes the result.
 //!
 //! The core evaluates a fragment over one storage reader, with no async code and no clock. `dispatch` selects
-//! the module for the fragment's signal: `metric`, `log` or `trace`, or `catalog` for all signals. `limit`
+//! the module for the fragment's signal: `metric`, `log` or `trace`, or `catalog` and `sql` for all signals. `limit`
 //! applies result limits across batches.
 
 mod catalog;
@@ -19,6 +19,8 @@ mod limit;
 mod log;
 mod metric;
 mod response_stream;
+#[cfg(feature = "sql")]
+mod sql;
 mod task;
 mod trace;
 mod workers;

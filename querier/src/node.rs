@@ -47,6 +47,8 @@ pub struct QuerierDeps {
     pub metrics: Registry,
     /// The process-wide memory budget.
     pub memory: MemoryBudget,
+    /// The part of `memory` that queries may use.
+    pub query_memory: MemoryBudget,
     /// The CPU scheduler that all roles in the process share.
     pub scheduler: FairScheduler,
     /// The readiness checks of the process. The data node adds the `shards` check.
@@ -135,6 +137,7 @@ pub async fn start_with_gate(
         config.max_concurrent_queries,
         config.max_queued_queries,
         deps.scheduler.clone(),
+        deps.query_memory,
         &deps.metrics,
         metrics.clone(),
     );

@@ -11,6 +11,8 @@ use rustix::process::umask;
 
 /// The name of the lock file, which contains the PID of its holder.
 pub(crate) const LOCK_FILE: &str = "LOCK";
+/// The subdirectory for the temporary files of SQL queries.
+pub(crate) const SPILL_DIRECTORY: &str = "sql-spill";
 /// The subdirectories in which the roles store data.
 const SUBDIRECTORIES: [&str; 3] = ["store", "querier", "metadata"];
 /// The mode of a new data directory.

@@ -25,6 +25,10 @@ use crate::server::{normalize_path, not_found, rpc_authorization};
 /// about 270 of each per second.
 const TELEMETRY_BUFFER_CAPACITY: usize = 4_096;
 
+/// Queries and their results may use the memory limit divided by this value. Stored data uses half of the limit,
+/// and writes use the rest.
+const QUERY_MEMORY_DIVISOR: u64 = 4;
+
 /// The shared state and background tasks of a process.
 ///
 /// Shutdown has three stages: the frontend tasks stop, the close steps run, and then the backend tasks stop.
@@ -33,6 +37,7 @@ pub(crate) struct ProcessContext {
     pub(crate) metrics: Metrics,
     pub(crate) health: HealthChecks,
     pub(crate) memory: MemoryBudget,
+    query_memory: OnceLock<MemoryBudget>,
     pub(crate) scheduler: FairScheduler,
     /// Authenticates requests on the client-facing ports.
     pub(crate) client_auth: Authenticator,
@@ -66,12 +71,20 @@ async fn starting_response() -> Response {
 }
 
 impl ProcessContext {
+    /// Returns the memory budget of queries, which the proxy and the data node of one process share.
+    pub(crate) fn query_memory(&self, role: ProcessRole) -> MemoryBudget {
+        let name = if role == ProcessRole::Querier { "tricord_querier_query" } else { "tricord_proxy" };
+        let limit_bytes = self.memory.limit() / QUERY_MEMORY_DIVISOR;
+        self.query_memory.get_or_init(|| self.memory.child_budget(limit_bytes, name, &self.metrics)).clone()
+    }
+
     /// Creates the shared state without starting any role.
     pub(crate) fn new(settings: Settings) -> Self {
         let metrics = Metrics::new();
         tricord_runtime::register_process_metrics(&metrics);
         Self {
             memory: MemoryBudget::with_metrics(settings.memory_limit.bytes(), &metrics),
+            query_memory: OnceLock::new(),
             telemetry_buffers: TelemetryBuffers::new(TELEMETRY_BUFFER_CAPACITY, &metrics),
             client_auth: Authenticator::with_path_normalizer(normalize_path::normalize_uri)
                 .with_metrics(&metrics),

@@ -20,6 +20,8 @@ pub struct QueryContext {
     pub(crate) limits: QueryLimits,
     pub(crate) max_concurrent: usize,
     pub(crate) awaits_missing_shards: bool,
+    /// Whether an enclosing SQL query holds the permit.
+    pub(crate) is_admitted: bool,
     allows_partial: bool,
 }
 
@@ -34,6 +36,7 @@ impl QueryContext {
             limits,
             max_concurrent,
             awaits_missing_shards: true,
+            is_admitted: false,
             allows_partial: false,
         }
     }
@@ -67,6 +70,12 @@ impl QueryContext {
     #[must_use]
     pub fn for_tenant(&self, tenant: Tenant) -> Self {
         Self { tenants: tenant.into(), ..self.clone() }
+    }
+
+    /// Returns the query's current time in Unix milliseconds.
+    #[must_use]
+    pub fn now_ms(&self) -> i64 {
+        self.now_ms
     }
 
     /// Returns the query's only tenant.

@@ -16,10 +16,6 @@ use crate::scatter::{ScatterConfig, ScatterExecutor};
 use crate::settings::EngineSettings;
 use crate::tenants::TenantSet;
 
-/// Queries and their results may use the process's memory limit divided by this value. Stored data uses half
-/// of the limit, and writes use the rest.
-const QUERY_MEMORY_DIVISOR: u64 = 4;
-
 /// The admission queue, memory budget and data node connections that all queries of a process share.
 pub struct Engine {
     scatter: ScatterExecutor,
@@ -31,20 +27,15 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Creates an engine that uses a share of `process_memory` and registers its metrics in `registry`.
+    /// Creates an engine that charges its queries to `memory` and registers its metrics in `registry`.
     #[must_use]
     pub fn new(
         settings: EngineSettings,
         cluster: ClusterHandle,
         registry: &tricord_runtime::Metrics,
-        process_memory: &MemoryBudget,
+        memory: MemoryBudget,
     ) -> Self {
         let metrics = EngineMetrics::new(registry);
-        let memory = process_memory.child_budget(
-            process_memory.limit() / QUERY_MEMORY_DIVISOR,
-            "tricord_proxy",
-            registry,
-        );
         let scatter_config = ScatterConfig {
             max_in_flight: settings.max_fragments_in_flight.max(1),
             retry_timeout: settings.missing_shard_wait,
@@ -88,6 +79,9 @@ impl Engine {
 
     /// Waits for a query's permit. Fails if the queue is full or the deadline passes.
     pub(crate) async fn admit(&self, context: &QueryContext) -> Result<QueryResources, Error> {
+        if context.is_admitted {
+            return Ok(QueryResources::default());
+        }
         // A query of an archive counts toward its owner's concurrency limit.
         let tenants = context.tenants.to_string();
         let permit = self

@@ -11,6 +11,7 @@
 //! | [`lookup`] | series, labels, metadata, exemplars and cardinality of metrics |
 //! | [`catalog`] | the resources that produced data, and selectors for their data |
 //! | [`tags`] | tag tables, and lookups in which their columns act as labels |
+//! | [`sql`] | the table scans of SQL queries |
 //! | [`series_reader`] | raw samples, one selector at a time |
 //! | [`rules`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
@@ -47,6 +48,7 @@ pub mod scatter;
 pub mod series_reader;
 mod session;
 mod settings;
+pub mod sql;
 pub mod tags;
 mod tenant_fanout;
 mod tenants;

@@ -121,6 +121,7 @@ impl TenantFanout<'_> {
                 | FragmentBody::LogSeries(_)
                 | FragmentBody::LogStreams(_)
                 | FragmentBody::Catalog(_)
+                | FragmentBody::Sql(_)
         );
         let expired_logs =
             if reads_logs { settings.retention.expired_logs(tenant, context.now_ms) } else { Vec::new() };

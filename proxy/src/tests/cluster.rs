@@ -315,7 +315,7 @@ pub(super) struct FakeCluster {
     pub(super) proxy: Proxy,
     router: Router,
     metrics: EngineMetrics,
-    /// The process's memory budget.
+    /// The memory budget of queries.
     pub(super) memory: MemoryBudget,
 }
 
@@ -334,10 +334,10 @@ impl FakeCluster {
         replicas: u64,
         config: Config,
     ) -> Self {
-        Self::with_memory_limit(1 << 30, data, (shards, nodes, replicas), config)
+        Self::with_memory_limit(1 << 28, data, (shards, nodes, replicas), config)
     }
 
-    /// Like [`FakeCluster::with_config`], with a process memory limit in bytes.
+    /// Like [`FakeCluster::with_config`], with a memory budget for queries in bytes.
     pub(super) fn with_memory_limit(
         memory_limit: u64,
         data: &MemoryStorage,
@@ -389,6 +389,7 @@ impl FakeCluster {
             cluster: cluster.clone(),
             metrics,
             memory: memory.clone(),
+            spill_dir: None,
             scheduler: tricord_runtime::FairScheduler::new(),
             shutdown: tricord_runtime::Shutdown::new(),
             ingestion_limits: Arc::new(|_: &tricord_model::Tenant| tricord_model::LimitOverrides::default()),

@@ -28,7 +28,7 @@ async fn send_get(cluster: &FakeCluster, path: &str) -> Response {
 #[tokio::test]
 async fn unread_responses_stay_within_memory_budget() {
     let config = Config { max_concurrent_queries: 100, ..Config::default() };
-    let cluster = FakeCluster::with_memory_limit(32 << 20, &generate_series(200), (3, 1, 1), config);
+    let cluster = FakeCluster::with_memory_limit(8 << 20, &generate_series(200), (3, 1, 1), config);
     let path = "/api/v1/query_range?query=many&start=0&end=1000&step=1";
     let mut unread = Vec::new();
     loop {
@@ -39,7 +39,7 @@ async fn unread_responses_stay_within_memory_budget() {
             break;
         }
         unread.push(response);
-        assert!(cluster.memory.usage() <= 8 << 20, "queries may use at most a quarter of the memory limit");
+        assert!(cluster.memory.usage() <= 8 << 20, "queries must stay within their budget");
         assert!(unread.len() < 20, "the memory limit was not enforced");
     }
     // Each response holds 1.6 MB, and decoding the next one briefly needs the same amount again.
@@ -54,7 +54,7 @@ async fn unread_responses_stay_within_memory_budget() {
 #[tokio::test]
 async fn releases_permit_after_response_is_sent() {
     let config = Config { max_concurrent_queries: 1, max_queued_queries: 0, ..Config::default() };
-    let cluster = FakeCluster::with_memory_limit(1 << 30, &generate_series(200), (3, 1, 1), config);
+    let cluster = FakeCluster::with_memory_limit(1 << 28, &generate_series(200), (3, 1, 1), config);
     let large = [
         "/api/v1/query_range?query=many&start=0&end=1000&step=1",
         "/api/v1/query?query=many[1000s]&time=1000",
@@ -88,7 +88,7 @@ async fn slow_client_releases_permit_early() {
 #[tokio::test]
 async fn result_larger_than_memory_budget_fails_permanently() {
     let cluster =
-        FakeCluster::with_memory_limit(4 << 20, &generate_series(200), (3, 1, 1), Config::default());
+        FakeCluster::with_memory_limit(1 << 20, &generate_series(200), (3, 1, 1), Config::default());
     let (status, body) = cluster.get("/api/v1/query_range?query=many&start=0&end=1000&step=1").await;
     let text = body["error"].as_str().unwrap();
     assert!(status == StatusCode::UNPROCESSABLE_ENTITY && text.contains("memory_limit"), "{status}: {text}");

@@ -13,6 +13,14 @@ use super::log::TaggedReader;
 use super::metric::{self, FragmentBudget, PreparedFragment, labels};
 use super::{catalog, invalid, log, trace};
 
+/// The parsed form of a fragment, which all of its batches share.
+pub(crate) enum PreparedBody {
+    None,
+    Promql(Box<PreparedFragment>),
+    #[cfg(feature = "sql")]
+    Sql(Box<super::sql::PreparedSql>),
+}
+
 /// Evaluates a fragment over a reader.
 ///
 /// # Errors
@@ -21,7 +29,7 @@ use super::{catalog, invalid, log, trace};
 pub(crate) fn evaluate(
     reader: &StoreReader,
     fragment: &Fragment,
-    prepared: Option<&PreparedFragment>,
+    prepared: &PreparedBody,
     tags: Option<&Arc<TagMapping>>,
     budget: &FragmentBudget,
     cutoff: &LimitCutoff,
@@ -32,8 +40,13 @@ pub(crate) fn evaluate(
     match &fragment.body {
         FragmentBody::Tagged { .. } => Err(invalid("a fragment can have only one set of tags")),
         FragmentBody::Promql(_) => match prepared {
-            Some(prepared) => prepared.run(reader, budget, cutoff),
-            None => Err(invalid("PromQL fragment was not parsed before evaluation")),
+            PreparedBody::Promql(prepared) => prepared.run(reader, budget, cutoff),
+            _ => Err(invalid("PromQL fragment was not parsed before evaluation")),
+        },
+        FragmentBody::Sql(_query) => match prepared {
+            #[cfg(feature = "sql")]
+            PreparedBody::Sql(prepared) => prepared.run(reader, _query, &limits),
+            _ => Err(invalid("this data node was built without SQL")),
         },
         FragmentBody::Raw(query) => metric::evaluate_raw(reader, query, budget, cutoff),
         FragmentBody::LabelNames(query) => labels::names(reader, query, limits, cutoff),

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use tracing::{Instrument, Span};
 use tricord_fragment::{Fragment, LocalNode, Partial};
 use tricord_model::{Epoch, ShardId, Tenant};
-use tricord_runtime::{FairScheduler, Metrics as Registry, fair_scheduler};
+use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, fair_scheduler};
 use tricord_telemetry::current_traceparent;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
@@ -52,6 +52,8 @@ pub(crate) struct FragmentExecutor {
     max_queued: usize,
     metrics: QuerierMetrics,
     scheduler: FairScheduler,
+    /// The budget for the operators and results of SQL fragments.
+    memory: MemoryBudget,
 }
 
 impl FragmentExecutor {
@@ -61,11 +63,12 @@ impl FragmentExecutor {
         max_concurrent: usize,
         max_queued: usize,
         scheduler: FairScheduler,
+        memory: MemoryBudget,
         registry: &Registry,
         metrics: QuerierMetrics,
     ) -> Self {
         let pools = QueryPools::new(max_concurrent, registry);
-        Self { replicas, pools, scheduler, fast_path: Arc::default(), max_queued, metrics }
+        Self { replicas, pools, scheduler, memory, fast_path: Arc::default(), max_queued, metrics }
     }
 
     /// Executes the fragment of a request and records its metrics.
@@ -141,7 +144,7 @@ impl FragmentExecutor {
         cancelled: Arc<AtomicBool>,
     ) -> Result<FragmentTask, Error> {
         let shards = context.shards.iter().map(|(shard, _)| *shard).collect();
-        FragmentTask::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, cancelled)
+        FragmentTask::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, &self.memory, cancelled)
     }
 
     /// Returns the partial if it can be computed without blocking. Errors are ignored because the rerun in

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::{ShardId, TagMapping, Tenant};
-use tricord_runtime::fair_scheduler;
+use tricord_runtime::{MemoryBudget, fair_scheduler};
 use tricord_storage::{Store, StoreReader};
 use tricord_wire::Error;
 
+use super::dispatch::PreparedBody;
 use super::limit::{self, LimitCutoff};
 use super::metric::{FragmentBudget, PreparedFragment};
 use super::{dispatch, trace};
@@ -79,7 +80,7 @@ pub(crate) struct FragmentTask {
     store: Arc<Store>,
     tenant: Tenant,
     fragment: Fragment,
-    prepared: Option<PreparedFragment>,
+    prepared: PreparedBody,
     tags: Option<Arc<TagMapping>>,
     shards: Vec<ShardId>,
     /// The default number of shards per batch.
@@ -104,14 +105,21 @@ impl FragmentTask {
         tenant: Tenant,
         shards: Vec<ShardId>,
         fragment: Fragment,
+        #[cfg_attr(not(feature = "sql"), expect(unused_variables))] memory: &MemoryBudget,
         cancelled: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
         let (fragment, tags) = fragment.split_tags();
         let prepared = match &fragment.body {
             FragmentBody::Promql(promql) => {
-                Some(PreparedFragment::new(promql, tags.clone(), fragment.limits, &cancelled)?)
+                let prepared = PreparedFragment::new(promql, tags.clone(), fragment.limits, &cancelled)?;
+                PreparedBody::Promql(Box::new(prepared))
             }
-            _ => None,
+            #[cfg(feature = "sql")]
+            FragmentBody::Sql(sql) => {
+                let prepared = super::sql::PreparedSql::new(sql, shards.len(), fragment.limits, memory, &cancelled);
+                PreparedBody::Sql(Box::new(prepared))
+            }
+            _ => PreparedBody::None,
         };
         let batch_size = if can_split_into_batches(&fragment.body) {
             shards.len().div_ceil(TARGET_BATCH_COUNT)
@@ -214,7 +222,7 @@ impl FragmentTask {
             let reader = self.reader(shards)?;
             let partial = self.evaluate(&reader)?;
             // `bytes_read` omits some scans, but includes every sample block.
-            let has_read_blocks = self.prepared.is_none() || reader.bytes_read() > 0;
+            let has_read_blocks = !matches!(self.prepared, PreparedBody::Promql(_)) || reader.bytes_read() > 0;
             let used_files = reader.has_attempted_file_read();
             drop(reader);
             merger = Some(match merger {
@@ -286,7 +294,7 @@ impl FragmentTask {
 
     /// Evaluates one batch and charges its partial to the budget.
     fn evaluate(&self, reader: &StoreReader) -> Result<Partial, Error> {
-        let (prepared, tags, cutoff) = (self.prepared.as_ref(), self.tags.as_ref(), &self.cutoff);
+        let (prepared, tags, cutoff) = (&self.prepared, self.tags.as_ref(), &self.cutoff);
         let partial = dispatch::evaluate(
             reader,
             &self.fragment,
@@ -336,6 +344,7 @@ fn can_split_into_batches(body: &FragmentBody) -> bool {
             | FragmentBody::SpanTagValues { .. }
             | FragmentBody::TraceqlSeries(_)
             | FragmentBody::TraceqlValues(_)
+            | FragmentBody::Sql(_)
     )
 }
 

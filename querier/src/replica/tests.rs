@@ -144,6 +144,7 @@ async fn start_node(cluster: &ClusterHandle, dir: &Path, node: u64, config: Conf
             cluster: cluster.clone(),
             metrics: Metrics::new(),
             memory: MemoryBudget::new(1 << 30),
+            query_memory: MemoryBudget::new(1 << 28),
             health: HealthChecks::new(),
             address: address(node),
             is_single_process: false,

@@ -11,6 +11,7 @@ use crate::catalog::CatalogQuery;
 use crate::error::Error;
 use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
+use crate::sql::SqlFragment;
 use crate::trace::{
     SearchQuery, SpanCondition, SpanField, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues,
 };
@@ -136,6 +137,8 @@ pub enum FragmentBody {
     LogStreams(LogStreamsQuery),
     /// The records of the resource catalog. Returns `Catalog`.
     Catalog(CatalogQuery),
+    /// A table scan of a SQL query, with the operators above it. Returns `Sql`.
+    Sql(SqlFragment),
 }
 
 /// Selects series by label matchers and a time range.

@@ -19,6 +19,7 @@ use crate::catalog::PartialRecord;
 use crate::error::Error;
 use crate::limits::{CostEstimate, FragmentStats};
 use crate::log::{LogLines, LogStreamSummary, LogTotals};
+use crate::sql::SqlRows;
 use crate::trace::{ServiceOperation, TraceSummary};
 
 mod bulk;
@@ -84,6 +85,8 @@ pub enum PartialBody {
     SpanSeries(SpanSeries),
     /// Records of the resource catalog, sorted by signal and labels.
     Catalog(Vec<PartialRecord>),
+    /// The rows of a SQL fragment.
+    Sql(SqlRows),
 }
 
 /// Cardinality statistics for the `status/tsdb` endpoint. The lists of several shards are merged by summing
@@ -223,6 +226,7 @@ impl PartialBody {
                 LABELS_SIZE_HINT + spans.iter().map(|span| 64 + span.span.len()).sum::<usize>()
             }
             Self::Names(names) => LABELS_SIZE_HINT + names.iter().map(|name| 2 + name.len()).sum::<usize>(),
+            Self::Sql(rows) => rows.streams.iter().map(|stream| LABELS_SIZE_HINT + stream.len()).sum(),
             _ => LABELS_SIZE_HINT,
         }
     }
@@ -259,6 +263,10 @@ impl PartialBody {
                 states.encode(out);
             }
             Self::Catalog(records) => bulk::write_list(17, records, out, |record, out| record.encode(out)),
+            Self::Sql(rows) => {
+                out.u8(18);
+                rows.encode(out);
+            }
         }
         Ok(())
     }
@@ -284,6 +292,7 @@ impl PartialBody {
             15 => Self::LogTotals(from_msgpack(input.bytes()?)?),
             16 => Self::SpanSeries(SpanSeries::decode(input)?),
             17 => Self::Catalog(bulk::read_list(input, PartialRecord::decode)?),
+            18 => Self::Sql(SqlRows::decode(input, buffer)?),
             _ => return Err(encoding_error(&"unknown result type")),
         };
         if input.is_empty() { Ok(body) } else { Err(encoding_error(&"trailing bytes after the result")) }

@@ -8,13 +8,14 @@ use std::fmt;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tricord_model::codec::{CodecError, Reader, Writer};
 
 /// The part of a SQL query that runs on data nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SqlFragment {
     /// The rows to read.
     pub scan: TableScan,
-    /// The operators to apply to the rows. A node that cannot decode them returns the rows of the scan.
+    /// The operators to apply to the rows. A node that cannot run them says so in its result.
     pub plan: Option<SerializedPlan>,
 }
 
@@ -24,14 +25,14 @@ pub struct SerializedPlan {
     /// Identifies the DataFusion version and Tricord's own functions.
     pub version: String,
     /// The protobuf encoding of the plan.
-    pub bytes: Bytes,
+    pub bytes: Vec<u8>,
 }
 
 /// The result of a [`SqlFragment`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SqlRows {
-    /// Whether the rows are the output of the fragment's plan rather than of its scan.
-    pub is_plan_output: bool,
+    /// Whether the node returned no rows because it cannot run the plan. The proxy then requests only the scan.
+    pub is_plan_rejected: bool,
     /// Arrow IPC streams.
     pub streams: Vec<Bytes>,
 }
@@ -152,6 +153,27 @@ pub enum ValueTest {
     Contains(String),
 }
 
+impl SqlRows {
+    /// Adds the rows of other shards.
+    pub fn append(&mut self, other: Self) {
+        self.is_plan_rejected |= other.is_plan_rejected;
+        self.streams.extend(other.streams);
+    }
+
+    pub(crate) fn encode(&self, out: &mut Writer<'_>) {
+        out.u8(u8::from(self.is_plan_rejected));
+        out.u64(self.streams.len() as u64);
+        self.streams.iter().for_each(|stream| out.bytes(stream));
+    }
+
+    /// Decodes rows from `input`, which must read from `buffer`. The streams share that buffer.
+    pub(crate) fn decode(input: &mut Reader<'_>, buffer: &Bytes) -> Result<Self, CodecError> {
+        let is_plan_rejected = input.u8()? != 0;
+        let streams = (0..input.count(1)?).map(|_| input.bytes().map(|stream| buffer.slice_ref(stream)));
+        Ok(Self { is_plan_rejected, streams: streams.collect::<Result<_, _>>()? })
+    }
+}
+
 impl StoredTable {
     /// All stored tables.
     pub const ALL: [Self; 3] = [Self::Spans, Self::Logs, Self::Samples];
@@ -169,7 +191,10 @@ impl StoredTable {
 
 impl TableScan {
     /// Returns the sets of strings to which the conditions restrict `column`.
-    pub fn allowed_values<'a>(&'a self, column: &'a ScanColumn) -> impl Iterator<Item = &'a BTreeSet<String>> {
+    pub fn allowed_values<'a>(
+        &'a self,
+        column: &'a ScanColumn,
+    ) -> impl Iterator<Item = &'a BTreeSet<String>> {
         self.conditions.iter().filter_map(move |condition| match &condition.test {
             ValueTest::OneOf(values) if condition.column == *column => Some(values),
             _ => None,

@@ -1,10 +1,18 @@
 //! The parts of SQL that both the query proxy and the data nodes need, on top of Apache DataFusion.
 //!
 //! The proxy plans a query and sends the operators directly above each table scan to the data nodes. Both
-//! sides therefore need the same [`schema`], [`functions`] and plan encoding. A data node reads storage into
-//! [`rows::RowBlock`]s and pushes them through those operators.
+//! sides therefore need the same [`schema`], [`functions`] and plan encoding ([`codec`]). A data node reads
+//! storage into [`rows::RowBlock`]s and pushes them through those operators ([`pipeline`]).
 
+pub mod codec;
 pub mod functions;
+pub mod ipc;
 pub mod json;
+pub mod memory;
+pub mod operators;
+pub mod pipeline;
 pub mod rows;
 pub mod schema;
+pub mod session;
+
+pub use datafusion;

@@ -103,6 +103,7 @@ fn extend(body: &mut PartialBody, incoming: PartialBody) -> Result<(), Error> {
         (PartialBody::LogTotals(merged), PartialBody::LogTotals(incoming)) => merged.add(&incoming),
         (PartialBody::Operations(merged), PartialBody::Operations(incoming)) => merged.extend(incoming),
         (PartialBody::SpanSeries(merged), PartialBody::SpanSeries(incoming)) => merged.merge(incoming),
+        (PartialBody::Sql(merged), PartialBody::Sql(incoming)) => merged.append(incoming),
         _ => return Err(mismatched_kinds_error()),
     }
     Ok(())

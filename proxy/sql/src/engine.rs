@@ -1,0 +1,170 @@
+//! Admits SQL queries and runs them on a runtime of their own.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use datafusion::execution::{SendableRecordBatchStream, SessionState, TaskContext};
+use datafusion::physical_plan::execute_stream;
+use futures::TryStreamExt;
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::task::AbortOnDropHandle;
+use tricord_proxy_engine::sql::{admit, within_deadline};
+use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
+
+use crate::error::SqlError;
+use crate::physical::{self, CancelOnDrop};
+use crate::query::{QueryDescription, SqlQuery};
+use crate::result::{ResultMessage, SqlResult, task_ended};
+use crate::scope::QueryScope;
+use crate::spill::SpillDirectory;
+use crate::{logical, session};
+
+/// The planner recurses over syntax trees and is compiled without optimization. Only the pages that a thread
+/// touches use memory.
+const STACK_BYTES: usize = 64 << 20;
+/// The maximum number of partitions in which the proxy's part of a query runs. Each has its own buffers.
+const MAX_PARTITIONS: usize = 8;
+
+/// The settings that apply only to SQL.
+#[derive(Clone, Debug)]
+pub struct SqlSettings {
+    /// Maximum number of rows in a result.
+    pub max_rows: u64,
+    /// Maximum total size of the spill files of all queries. 0 disables spilling.
+    pub max_spill_bytes: u64,
+    /// A directory that is used only for spill files. `None` uses the system's temporary directory.
+    pub spill_dir: Option<PathBuf>,
+}
+
+/// Plans and runs SQL queries.
+///
+/// DataFusion computes on its runtime's threads for long stretches, which would delay lease heartbeats and
+/// writes on the process's main runtime.
+pub struct SqlEngine {
+    engine: Arc<Engine>,
+    /// The functions and settings from which each query's session is copied.
+    template: Arc<SessionState>,
+    spill: SpillDirectory,
+    max_rows: u64,
+    spawner: Handle,
+    /// `None` only while the engine is dropped.
+    runtime: Option<Runtime>,
+}
+
+impl SqlEngine {
+    /// Starts the runtime for SQL queries, and empties the spill directory.
+    ///
+    /// # Errors
+    /// Fails if the runtime's threads cannot be started.
+    pub fn new(engine: Arc<Engine>, settings: &SqlSettings) -> Result<Self, SqlError> {
+        let spill = SpillDirectory::open(settings.spill_dir.as_deref(), settings.max_spill_bytes)?;
+        let runtime = tokio::runtime::Builder::new_multi_thread()
+            .thread_name("sql")
+            .thread_stack_size(STACK_BYTES)
+            .enable_all()
+            .build()
+            .map_err(|error| EngineError::Internal(format!("cannot start the threads for SQL: {error}")))?;
+        let partitions = runtime.metrics().num_workers().min(MAX_PARTITIONS);
+        Ok(Self {
+            template: Arc::new(session::template(partitions, engine.memory())),
+            engine,
+            spill,
+            max_rows: settings.max_rows,
+            spawner: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
+    }
+
+    /// Returns the query engine, which creates the context of a query.
+    #[must_use]
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
+    }
+
+    /// Plans a query without running it.
+    ///
+    /// # Errors
+    /// Fails if the query is invalid or is not admitted.
+    pub async fn describe(
+        &self,
+        context: QueryContext,
+        query: SqlQuery,
+    ) -> Result<QueryDescription, SqlError> {
+        let (context, permit) = admit(&self.engine, context).await?;
+        let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context.clone(), &query));
+        let template = Arc::clone(&self.template);
+        let task = AbortOnDropHandle::new(self.spawner.spawn(async move {
+            let _permit = permit;
+            let (state, statement) = session::open(&template, &scope, &query).await?;
+            logical::describe(&state, statement, &query).await
+        }));
+        within_deadline(&context, task).await?.map_err(|_| task_ended())?
+    }
+
+    /// Waits for a permit, plans a query and starts it. Dropping the future cancels the query.
+    ///
+    /// # Errors
+    /// Fails if the query is invalid or is not admitted.
+    pub async fn execute(&self, context: QueryContext, query: SqlQuery) -> Result<SqlResult, SqlError> {
+        let (context, permit) = admit(&self.engine, context).await?;
+        let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context, &query));
+        let environment = self.spill.query_environment(self.engine.memory())?;
+        let (template, task_scope, max_rows) =
+            (Arc::clone(&self.template), Arc::clone(&scope), self.max_rows);
+        let (cancellation, (schema_sender, schema)) = (CancelOnDrop::default(), oneshot::channel());
+        let (is_cancelled, (sender, messages)) = (cancellation.flag(), mpsc::channel(1));
+        let start = async move {
+            let (state, statement) = session::open(&template, &task_scope, &query).await?;
+            let plan = logical::plan(&state, statement, &query).await?;
+            let plan = physical::plan(&state, &plan, &is_cancelled).await?;
+            Ok::<_, SqlError>(execute_stream(
+                plan,
+                Arc::new(TaskContext::from(&state).with_runtime(environment)),
+            )?)
+        };
+        let context = scope.context().clone();
+        let task = AbortOnDropHandle::new(self.spawner.spawn(async move {
+            // The task holds the permit, because a cancelled query computes until it next yields.
+            let _permit = permit;
+            let batches = match start.await {
+                Ok(batches) => batches,
+                Err(error) => return drop(schema_sender.send(Err(error))),
+            };
+            let _ = schema_sender.send(Ok(batches.schema()));
+            // The deadline also frees the permit and the memory of a query whose client has stopped reading.
+            let end = within_deadline(&context, send_batches(batches, &sender, max_rows)).await;
+            drop(_permit);
+            let _ = sender.send(end.map_err(SqlError::from).flatten().map(|()| None)).await;
+        }));
+        let schema = within_deadline(scope.context(), schema).await?.map_err(|_| task_ended())??;
+        Ok(SqlResult { schema, scope, messages: Some(messages), _task: (task, cancellation) })
+    }
+}
+
+impl Drop for SqlEngine {
+    fn drop(&mut self) {
+        // A blocking shutdown is not allowed in an async context.
+        self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
+    }
+}
+
+async fn send_batches(
+    mut batches: SendableRecordBatchStream,
+    sender: &mpsc::Sender<ResultMessage>,
+    max_rows: u64,
+) -> Result<(), SqlError> {
+    let mut rows = 0;
+    while let Some(batch) = batches.try_next().await? {
+        rows += batch.num_rows() as u64;
+        if rows > max_rows {
+            return Err(SqlError::Limit(format!(
+                "the result has more than {max_rows} rows; add LIMIT, or raise the proxy's sql_max_rows"
+            )));
+        }
+        if batch.num_rows() > 0 && sender.send(Ok(Some(batch))).await.is_err() {
+            break;
+        }
+    }
+    Ok(())
+}

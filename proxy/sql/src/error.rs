@@ -1,0 +1,67 @@
+//! The errors of SQL queries.
+
+use datafusion::error::DataFusionError;
+use tricord_proxy_engine::Error as EngineError;
+use tricord_sql::pipeline::error_message;
+
+/// The reason why a query failed.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum SqlError {
+    /// The text is not valid SQL.
+    #[error("{0}")]
+    Syntax(String),
+    /// The query names an unknown table, column or function, or has a type error.
+    #[error("{0}")]
+    Invalid(String),
+    /// The statement is not a query.
+    #[error("{0}")]
+    NotPermitted(String),
+    /// The query cannot be evaluated on the data, for example because a cast fails.
+    #[error("{0}")]
+    Execution(String),
+    /// The query exceeds a limit.
+    #[error("{0}")]
+    Limit(String),
+    /// An error of the query engine or a data node.
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+}
+
+impl From<SqlError> for EngineError {
+    fn from(error: SqlError) -> Self {
+        match error {
+            SqlError::Syntax(message) | SqlError::Invalid(message) | SqlError::NotPermitted(message) => {
+                Self::BadData(message)
+            }
+            SqlError::Execution(message) | SqlError::Limit(message) => Self::Execution(message),
+            SqlError::Engine(error) => error,
+        }
+    }
+}
+
+impl From<SqlError> for DataFusionError {
+    fn from(error: SqlError) -> Self {
+        Self::External(Box::new(error))
+    }
+}
+
+impl From<DataFusionError> for SqlError {
+    fn from(error: DataFusionError) -> Self {
+        use DataFusionError as E;
+        let message = error_message(&error);
+        match error.find_root() {
+            E::External(source) => source.downcast_ref::<Self>().cloned().unwrap_or(Self::Execution(message)),
+            E::SQL(source, _) => {
+                Self::Syntax(source.to_string().replacen("sql parser error", "syntax error", 1))
+            }
+            E::Plan(_) | E::SchemaError(..) | E::NotImplemented(_) => Self::Invalid(message),
+            E::ResourcesExhausted(_) => {
+                Self::Limit(message.replace(
+                    "`datafusion.runtime.max_temp_directory_size`",
+                    "the proxy's sql_max_spill_bytes",
+                ))
+            }
+            _ => Self::Execution(message),
+        }
+    }
+}

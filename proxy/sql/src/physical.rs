@@ -1,0 +1,52 @@
+//! Turns a logical plan into operators, and distributes them between the proxy and the data nodes.
+
+mod cancellation;
+mod data_node;
+mod join_keys;
+mod members;
+mod pushdown;
+mod remote_rows;
+mod table_scan;
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+use datafusion::config::ConfigOptions;
+use datafusion::error::Result;
+use datafusion::execution::SessionState;
+use datafusion::logical_expr::LogicalPlan;
+use datafusion::physical_optimizer::PhysicalOptimizerRule;
+use datafusion::physical_plan::ExecutionPlan;
+
+pub(crate) use cancellation::CancelOnDrop;
+pub(crate) use table_scan::TableScanExec;
+
+/// Returns the operators of an optimized plan. Joins stop when `is_cancelled` is set.
+pub(crate) async fn plan(
+    state: &SessionState,
+    plan: &LogicalPlan,
+    is_cancelled: &Arc<AtomicBool>,
+) -> Result<Arc<dyn ExecutionPlan>> {
+    cancellation::make_joins_cancellable(
+        state.query_planner().create_physical_plan(plan, state).await?,
+        is_cancelled,
+    )
+}
+
+/// The last physical optimizer rule, which moves work to the data nodes.
+#[derive(Debug)]
+pub(crate) struct DistributionRule;
+
+impl PhysicalOptimizerRule for DistributionRule {
+    fn optimize(&self, plan: Arc<dyn ExecutionPlan>, _: &ConfigOptions) -> Result<Arc<dyn ExecutionPlan>> {
+        join_keys::pass_keys_to_scans(pushdown::move_to_data_nodes(plan)?)
+    }
+
+    fn name(&self) -> &str {
+        "distribution"
+    }
+
+    fn schema_check(&self) -> bool {
+        true
+    }
+}

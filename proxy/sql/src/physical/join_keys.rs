@@ -1,0 +1,146 @@
+//! Passes the keys of a join's build side to the scan on its probe side.
+//!
+//! A hash join reads all of its build side first. If the other side compares a text column of a stored table,
+//! its scan receives the distinct keys as a condition. A join of a few traces with their logs therefore reads
+//! only the log blocks that contain those trace IDs.
+
+use std::collections::{BTreeSet, HashSet};
+use std::fmt;
+use std::sync::Arc;
+use std::task::{Poll, ready};
+
+use datafusion::arrow::array::{AsArray, RecordBatch};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::{JoinType, NullEquality};
+use datafusion::error::Result;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_plan::aggregates::AggregateExec;
+use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
+use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
+use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
+use datafusion::physical_plan::repartition::RepartitionExec;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
+use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
+use futures::{StreamExt, stream};
+use tricord_sql::operators::{column_index, input_column};
+use tricord_sql::schema::TEXT;
+
+use super::data_node::DataNodeExec;
+use super::table_scan::{JoinKeys, TableScanExec};
+
+/// If the distinct keys are larger than this, which is about 100,000 trace IDs, the scan returns all rows.
+const MAX_KEY_BYTES: usize = 4 << 20;
+/// The size that is charged per key in addition to its text.
+const KEY_OVERHEAD_BYTES: usize = 10;
+
+/// Connects each hash join in the proxy with the scans that can use its keys.
+pub(super) fn pass_keys_to_scans(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    let connect = |node: Arc<dyn ExecutionPlan>| {
+        if node.is::<DataNodeExec>() {
+            return Ok(Transformed::new(node, false, TreeNodeRecursion::Jump));
+        }
+        let Some(join) = node.downcast_ref::<HashJoinExec>().filter(|join| needs_only_matches(join)) else {
+            return Ok(Transformed::no(node));
+        };
+        let (mut build, probe) = (Arc::clone(join.left()), Arc::clone(join.right()));
+        for (build_key, probe_key) in join.on() {
+            if let Some((scan, column)) =
+                column_index(probe_key).and_then(|index| source_column(probe.as_ref(), index))
+                && scan.scope().pushdown()
+                && *scan.schema().field(column).data_type() == TEXT
+            {
+                let (keys, properties) = (JoinKeys::default(), Arc::clone(build.properties()));
+                scan.restrict_to_keys(column, Arc::clone(&keys));
+                build = Arc::new(JoinKeyExec { input: build, key: Arc::clone(build_key), keys, properties });
+            }
+        }
+        replace_children_if_necessary(node, vec![build, probe]).map(Transformed::yes)
+    };
+    plan.transform_down(connect).data()
+}
+
+/// Returns whether a join ignores the rows of its probe side whose key is not on its build side.
+fn needs_only_matches(join: &HashJoinExec) -> bool {
+    use JoinType as J;
+    matches!(join.join_type(), J::Inner | J::Left | J::LeftSemi | J::LeftAnti | J::LeftMark | J::RightSemi)
+        && *join.partition_mode() == PartitionMode::CollectLeft
+        && join.null_equality() == NullEquality::NullEqualsNothing
+        && !join.null_aware
+}
+
+/// Returns the scan and its column from which column `index` of `plan` comes, if removing rows by that column
+/// from the scan only removes the corresponding rows from `plan`.
+fn source_column(plan: &dyn ExecutionPlan, index: usize) -> Option<(&TableScanExec, usize)> {
+    if let Some(scan) = plan.downcast_ref::<TableScanExec>() {
+        return Some((scan, index));
+    }
+    let index = if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
+        let groups = Some(aggregate.group_expr()).filter(|groups| groups.is_single())?;
+        column_index(&groups.expr().get(index)?.0).filter(|_| aggregate.limit_options().is_none())?
+    } else if plan.is::<DataNodeExec>() || plan.is::<RepartitionExec>() || plan.is::<CoalescePartitionsExec>()
+    {
+        index
+    } else {
+        input_column(plan, index)?
+    };
+    source_column(plan.children().pop().filter(|_| plan.fetch().is_none())?.as_ref(), index)
+}
+
+/// Passes on the single partition of a join's build side, and collects the values of one key.
+#[derive(Clone, Debug)]
+struct JoinKeyExec {
+    input: Arc<dyn ExecutionPlan>,
+    key: Arc<dyn PhysicalExpr>,
+    keys: JoinKeys,
+    properties: Arc<PlanProperties>,
+}
+
+impl DisplayAs for JoinKeyExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "JoinKeyExec: sends {} to the scan of the other side", self.key)
+    }
+}
+
+impl ExecutionPlan for JoinKeyExec {
+    tricord_sql::operator_methods!("JoinKeyExec", input);
+
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let (exec, mut input) = (self.clone(), self.input.execute(partition, context)?);
+        let mut collected = Some(KeyCollector::default());
+        let batches = stream::poll_fn(move |task| {
+            let batch = ready!(input.poll_next_unpin(task));
+            collected = match (&batch, collected.take()) {
+                (Some(Ok(batch)), Some(collector)) => collector.add(&exec.key, batch),
+                (None, Some(collector)) => {
+                    exec.keys.get_or_init(|| BTreeSet::from_iter(collector.keys));
+                    None
+                }
+                _ => None,
+            };
+            Poll::Ready(batch)
+        });
+        Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches)))
+    }
+}
+
+#[derive(Default)]
+struct KeyCollector {
+    keys: HashSet<String>,
+    bytes: usize,
+}
+
+impl KeyCollector {
+    /// Adds the keys of a batch. Returns `None` if there are too many, or if they cannot be computed.
+    fn add(mut self, key: &Arc<dyn PhysicalExpr>, batch: &RecordBatch) -> Option<Self> {
+        let values = key.evaluate(batch).ok()?.into_array(batch.num_rows()).ok()?;
+        for value in values.as_string_view_opt()?.iter().flatten() {
+            if !self.keys.contains(value) {
+                self.bytes = Some(self.bytes + value.len() + KEY_OVERHEAD_BYTES)
+                    .filter(|sum| *sum <= MAX_KEY_BYTES)?;
+                self.keys.insert(value.to_owned());
+            }
+        }
+        Some(self)
+    }
+}

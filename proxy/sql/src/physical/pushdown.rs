@@ -1,0 +1,104 @@
+//! Decides which operators run on the data nodes.
+//!
+//! An operator can move if it gives the right result for any split of its input into partitions. The planner
+//! has already split aggregations and limits into such a part and one that combines the partitions.
+
+use std::sync::Arc;
+
+use datafusion::common::JoinType;
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::datasource::memory::MemorySourceConfig;
+use datafusion::datasource::source::DataSourceExec;
+use datafusion::error::Result;
+use datafusion::physical_expr::PhysicalExpr;
+use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use datafusion::physical_plan::coop::CooperativeExec;
+use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
+use datafusion::physical_plan::filter::FilterExec;
+use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
+use datafusion::physical_plan::limit::LocalLimitExec;
+use datafusion::physical_plan::projection::ProjectionExec;
+use datafusion::physical_plan::sorts::sort::SortExec;
+
+use super::data_node::DataNodeExec;
+use super::table_scan::TableScanExec;
+
+/// The maximum size of a table that is sent to the data nodes for a join.
+const MAX_BROADCAST_BYTES: usize = 4 << 20;
+/// Deeper expressions and longer chains of operators stay in the proxy, whose SQL threads have larger stacks.
+const MAX_PUSHED_DEPTH: usize = 24;
+/// A larger top-k sort stays in the proxy, where each row is sorted only once.
+const MAX_PUSHED_TOP_K: usize = 100_000;
+
+/// Puts the operators above each table scan below a [`DataNodeExec`].
+pub(super) fn move_to_data_nodes(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
+    let cut = |node: Arc<dyn ExecutionPlan>| {
+        let Some(scan) = fragment_scan(node.as_ref()).filter(|scan| scan.scope().pushdown()) else {
+            return Ok(Transformed::no(node));
+        };
+        let mut remote: Arc<dyn ExecutionPlan> = Arc::new(DataNodeExec::new(Arc::clone(&node), scan.clone()));
+        if node.is::<SortExec>() {
+            // A partition of the proxy receives the sorted rows of many shards, so it sorts them again.
+            remote = replace_children_if_necessary(node, vec![remote])?.reset_state()?;
+        }
+        Ok(Transformed::new(remote, true, TreeNodeRecursion::Jump))
+    };
+    plan.transform_down(cut).data()
+}
+
+/// Returns the table scan of `plan` if the data nodes can run all of the plan.
+fn fragment_scan(plan: &dyn ExecutionPlan) -> Option<&TableScanExec> {
+    let ends_fragment =
+        plan.downcast_ref::<AggregateExec>().is_some_and(|phase| *phase.mode() == AggregateMode::Partial)
+            || plan.downcast_ref::<SortExec>().is_some_and(|sort| {
+                sort.preserve_partitioning() && sort.fetch().is_some_and(|rows| rows <= MAX_PUSHED_TOP_K)
+            });
+    let mut node = if ends_fragment && is_shallow(plan) { plan.children().pop()?.as_ref() } else { plan };
+    for _ in 0..MAX_PUSHED_DEPTH {
+        if let Some(scan) = node.downcast_ref::<TableScanExec>() {
+            return Some(scan);
+        }
+        let is_movable = is_row_operator(node)
+            || node.is::<LocalLimitExec>()
+            || node.downcast_ref::<HashJoinExec>().is_some_and(is_broadcast_join);
+        // The last input of a join is its probe side.
+        node = node.children().pop().filter(|_| is_movable && is_shallow(node))?.as_ref();
+    }
+    None
+}
+
+fn is_row_operator(plan: &dyn ExecutionPlan) -> bool {
+    plan.is::<FilterExec>() || plan.is::<ProjectionExec>() || plan.is::<CooperativeExec>()
+}
+
+/// Returns whether a join's build side is a small table whose unmatched rows are not part of the result. Only
+/// the proxy could know that a row has no match on any shard.
+fn is_broadcast_join(join: &HashJoinExec) -> bool {
+    matches!(join.join_type(), JoinType::Inner | JoinType::Right | JoinType::RightSemi | JoinType::RightAnti)
+        && *join.partition_mode() == PartitionMode::CollectLeft
+        && !join.null_aware
+        && is_small_table(join.left().as_ref())
+}
+
+fn is_small_table(plan: &dyn ExecutionPlan) -> bool {
+    let Some(source) = plan.downcast_ref::<DataSourceExec>() else {
+        return is_row_operator(plan) && is_shallow(plan) && is_small_table(plan.children()[0].as_ref());
+    };
+    source.data_source().downcast_ref::<MemorySourceConfig>().is_some_and(|table| {
+        table.partitions().iter().flatten().map(|batch| batch.get_array_memory_size()).sum::<usize>()
+            <= MAX_BROADCAST_BYTES
+    })
+}
+
+fn is_shallow(plan: &dyn ExecutionPlan) -> bool {
+    fn depth(expr: &Arc<dyn PhysicalExpr>) -> usize {
+        1 + expr.children().into_iter().map(depth).max().unwrap_or(0)
+    }
+    let mut max_depth = 0;
+    let visited = plan.apply_expressions(&mut |expr| {
+        max_depth = max_depth.max(depth(expr));
+        Ok(TreeNodeRecursion::Continue)
+    });
+    visited.is_ok() && max_depth <= MAX_PUSHED_DEPTH
+}

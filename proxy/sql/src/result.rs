@@ -1,0 +1,59 @@
+//! The rows of a running query.
+
+use std::sync::Arc;
+
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::datatypes::SchemaRef;
+use tokio::sync::mpsc::Receiver;
+use tokio_util::task::AbortOnDropHandle;
+use tricord_proxy_engine::Error as EngineError;
+use tricord_proxy_engine::sql::within_deadline;
+
+use crate::error::SqlError;
+use crate::physical::CancelOnDrop;
+use crate::scope::{QueryReport, QueryScope};
+
+/// A batch, the end of the result, or an error.
+pub(crate) type ResultMessage = Result<Option<RecordBatch>, SqlError>;
+
+/// The result of a query, which is computed as it is read. Dropping it cancels the query.
+pub struct SqlResult {
+    pub(crate) schema: SchemaRef,
+    pub(crate) scope: Arc<QueryScope>,
+    /// `None` after the end of the result.
+    pub(crate) messages: Option<Receiver<ResultMessage>>,
+    pub(crate) _task: (AbortOnDropHandle<()>, CancelOnDrop),
+}
+
+impl SqlResult {
+    /// Returns the columns of the result.
+    #[must_use]
+    pub fn schema(&self) -> &SchemaRef {
+        &self.schema
+    }
+
+    /// Returns the next rows, or `None` at the end of the result. This method is cancel safe.
+    ///
+    /// # Errors
+    /// Fails if the query fails, times out or returns too many rows.
+    pub async fn next_batch(&mut self) -> Result<Option<RecordBatch>, SqlError> {
+        let Some(messages) = &mut self.messages else { return Ok(None) };
+        let batch =
+            within_deadline(self.scope.context(), messages.recv()).await?.ok_or_else(task_ended)??;
+        if batch.is_none() {
+            self.messages = None;
+        }
+        Ok(batch)
+    }
+
+    /// Returns the warnings and statistics so far. They are complete at the end of the result.
+    #[must_use]
+    pub fn report(&self) -> QueryReport {
+        self.scope.report()
+    }
+}
+
+/// Returns the error for a task that ended without a result, which means that it panicked.
+pub(crate) fn task_ended() -> SqlError {
+    SqlError::Engine(EngineError::Internal("the SQL query ended unexpectedly; this is a bug".to_owned()))
+}

@@ -1,0 +1,82 @@
+//! Creates the DataFusion session of a query, which contains only the caller's tenant.
+
+use std::sync::Arc;
+
+use datafusion::arrow::temporal_conversions::timestamp_ns_to_datetime;
+use datafusion::catalog::{
+    CatalogProvider, CatalogProviderList, MemoryCatalogProvider, MemoryCatalogProviderList,
+    MemorySchemaProvider, SchemaProvider,
+};
+use datafusion::execution::{SessionState, SessionStateBuilder};
+use datafusion::prelude::SessionContext;
+use datafusion::sql::parser::Statement;
+use tricord_fragment::sql::StoredTable;
+use tricord_runtime::MemoryBudget;
+use tricord_sql::functions;
+use tricord_sql::session::{CATALOG, session_config};
+
+use crate::error::SqlError;
+use crate::physical::DistributionRule;
+use crate::query::SqlQuery;
+use crate::scope::QueryScope;
+use crate::stored_table::StoredTableProvider;
+use crate::{scheduled, statement, tables};
+
+/// Each partition of a sort reserves at most the query budget divided by this value for merging spill files.
+const SORT_RESERVATION_DIVISOR: usize = 64;
+
+/// Returns a session without tables. It has the permitted functions, and no file formats or table factories.
+pub(crate) fn template(partitions: usize, memory: &MemoryBudget) -> SessionState {
+    let mut config = session_config(partitions);
+    let reservation = &mut config.options_mut().execution.sort_spill_reservation_bytes;
+    *reservation = (*reservation).min(memory.limit() as usize / SORT_RESERVATION_DIVISOR);
+    SessionStateBuilder::new()
+        .with_config(config)
+        .with_scalar_functions(functions::scalar_functions())
+        .with_aggregate_functions(functions::aggregate_functions())
+        .with_window_functions(functions::window_functions())
+        .with_table_function_list(functions::table_functions())
+        .with_expr_planners(functions::expr_planners())
+        .with_physical_optimizer_rule(Arc::new(DistributionRule))
+        .build()
+}
+
+/// Parses a query and creates its session.
+pub(crate) async fn open(
+    template: &SessionState,
+    scope: &Arc<QueryScope>,
+    query: &SqlQuery,
+) -> Result<(SessionState, Statement), SqlError> {
+    let statement = statement::parse(&query.text)?;
+    let schema = MemorySchemaProvider::new();
+    for table in StoredTable::ALL {
+        schema.register_table(table.name().to_owned(), Arc::new(StoredTableProvider::new(table, scope)))?;
+    }
+    let (catalogs, catalog) = (MemoryCatalogProviderList::new(), MemoryCatalogProvider::new());
+    catalog.register_schema("public", Arc::new(schema))?;
+    catalogs.register_catalog(CATALOG.to_owned(), Arc::new(catalog));
+    let mut state = template.clone();
+    state.register_catalog_list(Arc::new(catalogs));
+
+    let references = state.resolve_table_references(&statement)?;
+    if references
+        .iter()
+        .any(|table| table.table() == "df_settings" && table.schema() == Some("information_schema"))
+    {
+        return Err(SqlError::Invalid("table 'information_schema.df_settings' not found".to_owned()));
+    }
+    let session = SessionContext::new_with_state(state);
+    tables::register(&session, scope)?;
+    scheduled::register(&session, scope)?;
+    if references.iter().any(|table| table.schema() == Some("information_schema")) {
+        tables::list_uploaded(&session, scope).await?;
+        scheduled::list_tables(&session, scope).await?;
+    }
+    if let Some(extension) = &query.extension {
+        extension.register(&session)?;
+    }
+    let mut state = session.state();
+    state.execution_props_mut().query_execution_start_time =
+        timestamp_ns_to_datetime(scope.now_ns()).map(|time| time.and_utc());
+    Ok((state, statement))
+}

@@ -1,0 +1,176 @@
+//! Parses a query, and rejects other statements and queries that would take too long to plan.
+
+use std::collections::HashMap;
+use std::ops::ControlFlow;
+
+use datafusion::sql::parser::{DFParserBuilder, Statement};
+use datafusion::sql::sqlparser::ast::{self, Expr, ObjectName, Query, Select, SetExpr, Visit, Visitor};
+use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
+
+use crate::error::SqlError;
+
+const MAX_QUERY_BYTES: usize = 256 << 10;
+/// The maximum number of tokens other than literals and commas. The parser builds a chain of operators without
+/// recursion, so this limit is what bounds the depth of the syntax tree.
+const MAX_TOKENS: usize = 20_000;
+const MAX_EXPRESSION_DEPTH: usize = 200;
+/// The maximum number of `SELECT`s and tables, counting a common table expression each time it is used.
+const MAX_RELATIONS: usize = 300;
+
+/// Parses one query, or `EXPLAIN` of one.
+pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
+    if text.len() > MAX_QUERY_BYTES {
+        return Err(SqlError::Invalid(format!(
+            "the query is too long: the limit is {MAX_QUERY_BYTES} bytes"
+        )));
+    }
+    let dialect = PostgreSqlDialect {};
+    let tokens = Tokenizer::new(&dialect, text).tokenize();
+    let tokens = tokens.map_err(|error| SqlError::Syntax(format!("syntax error: {error}")))?;
+    let is_structural = |token: &&Token| {
+        !matches!(
+            token,
+            Token::Whitespace(_) | Token::Comma | Token::Number(..) | Token::SingleQuotedString(_)
+        )
+    };
+    if tokens.iter().filter(is_structural).count() > MAX_TOKENS {
+        return Err(too_complex(&format!("{MAX_TOKENS} names and operators")));
+    }
+    let parsed =
+        DFParserBuilder::new(text).with_dialect(&dialect).build().and_then(|mut sql| sql.parse_statements());
+    let mut statements = parsed?;
+    let mut statement = match (statements.pop_front(), statements.is_empty()) {
+        (Some(statement), true) => statement,
+        (Some(_), false) => {
+            return Err(SqlError::Invalid("a request can have only one statement".to_owned()));
+        }
+        (None, _) => return Err(SqlError::Syntax("the query is empty".to_owned())),
+    };
+    let query = query_mut(&mut statement).ok_or_else(not_a_query)?;
+    match Visit::visit(&*query, &mut QueryChecker::default()) {
+        ControlFlow::Continue(()) => Ok(statement),
+        ControlFlow::Break(error) => Err(error),
+    }
+}
+
+/// Returns the query that a statement runs or explains.
+pub(crate) fn query_mut(statement: &mut Statement) -> Option<&mut Query> {
+    let statement = match statement {
+        Statement::Explain(explain) => explain.statement.as_mut(),
+        other => other,
+    };
+    let Statement::Statement(statement) = statement else { return None };
+    if let ast::Statement::Query(query) = statement.as_mut() { Some(query) } else { None }
+}
+
+pub(crate) fn not_a_query() -> SqlError {
+    SqlError::NotPermitted("SQL is read-only: only SELECT, VALUES, WITH and EXPLAIN are supported".to_owned())
+}
+
+fn too_complex(limit: &str) -> SqlError {
+    SqlError::Invalid(format!("the query is too complex: the limit is {limit}"))
+}
+
+/// Checks the size of a query, and that it does not write.
+#[derive(Default)]
+struct QueryChecker {
+    depth: usize,
+    /// The number of relations so far in each enclosing query.
+    open_queries: Vec<usize>,
+    /// The names of common table expressions, by the address of their query.
+    cte_names: HashMap<*const Query, String>,
+    /// The number of relations in each common table expression.
+    cte_sizes: HashMap<String, usize>,
+}
+
+impl QueryChecker {
+    fn add_relations(&mut self, count: usize) -> ControlFlow<SqlError> {
+        let Some(total) = self.open_queries.last_mut() else { return ControlFlow::Continue(()) };
+        *total += count;
+        match *total > MAX_RELATIONS {
+            true => ControlFlow::Break(too_complex(&format!("{MAX_RELATIONS} tables and subqueries"))),
+            false => ControlFlow::Continue(()),
+        }
+    }
+}
+
+impl Visitor for QueryChecker {
+    type Break = SqlError;
+
+    fn pre_visit_query(&mut self, query: &Query) -> ControlFlow<SqlError> {
+        for cte in query.with.iter().flat_map(|with| &with.cte_tables) {
+            self.cte_names.insert(&raw const *cte.query, cte.alias.name.value.to_lowercase());
+        }
+        self.open_queries.push(0);
+        self.add_relations(usize::from(matches!(*query.body, SetExpr::Values(_))))
+    }
+
+    fn post_visit_query(&mut self, query: &Query) -> ControlFlow<SqlError> {
+        let count = self.open_queries.pop().unwrap_or_default();
+        let Some(name) = self.cte_names.remove(&std::ptr::from_ref(query)) else {
+            return self.add_relations(count);
+        };
+        let size = self.cte_sizes.entry(name).or_default();
+        *size = count.max(*size);
+        ControlFlow::Continue(())
+    }
+
+    fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<SqlError> {
+        if select.into.is_some() { ControlFlow::Break(not_a_query()) } else { self.add_relations(1) }
+    }
+
+    fn pre_visit_relation(&mut self, relation: &ObjectName) -> ControlFlow<SqlError> {
+        let name = relation.0.last().and_then(|part| part.as_ident()).map(|name| name.value.to_lowercase());
+        self.add_relations(name.and_then(|name| self.cte_sizes.get(&name).copied()).unwrap_or(1))
+    }
+
+    /// A query contains a statement if it has the form `WITH … INSERT`.
+    fn pre_visit_statement(&mut self, _: &ast::Statement) -> ControlFlow<SqlError> {
+        ControlFlow::Break(not_a_query())
+    }
+
+    fn pre_visit_expr(&mut self, _: &Expr) -> ControlFlow<SqlError> {
+        self.depth += 1;
+        match self.depth > MAX_EXPRESSION_DEPTH {
+            true => ControlFlow::Break(too_complex(&format!(
+                "{MAX_EXPRESSION_DEPTH} nested or chained operators"
+            ))),
+            false => ControlFlow::Continue(()),
+        }
+    }
+
+    fn post_visit_expr(&mut self, _: &Expr) -> ControlFlow<SqlError> {
+        self.depth -= 1;
+        ControlFlow::Continue(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn common_table_expressions_count_each_time_they_are_used() {
+        let doubling = |levels: usize| {
+            let level = |n| format!(", t{n} AS (SELECT * FROM t{0} UNION ALL SELECT * FROM t{0})", n - 1);
+            format!(
+                "WITH t0 AS (SELECT 1){} SELECT * FROM t{levels}",
+                (1..=levels).map(level).collect::<String>()
+            )
+        };
+        assert!(parse(&doubling(5)).is_ok());
+        assert!(parse(&doubling(40)).unwrap_err().to_string().contains("tables and subqueries"));
+    }
+
+    #[test]
+    fn queries_that_write_are_rejected() {
+        for text in [
+            "SELECT 1 INTO t",
+            "WITH t AS (SELECT 1) INSERT INTO logs SELECT * FROM t",
+            "EXPLAIN DROP TABLE logs",
+        ] {
+            assert!(matches!(parse(text), Err(SqlError::NotPermitted(_))), "{text}");
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The tables that the data nodes scan: `spans`, `logs` and `samples`.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use datafusion::arrow::datatypes::SchemaRef;
+use datafusion::catalog::{Session, TableProvider};
+use datafusion::error::Result;
+use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::physical_plan::ExecutionPlan;
+use tricord_fragment::sql::{ScanColumn, ScanCondition, StoredTable, TableScan};
+use tricord_sql::schema::{TEXT, column_type, has_members, scan_schema, table_columns};
+
+use crate::physical::TableScanExec;
+use crate::predicates::{TextCondition, exact_time_range, text_conditions, time_range};
+use crate::scope::QueryScope;
+
+const TIME_COLUMNS: &[&str] = &["time", "time_ns"];
+
+/// A stored table of one query's tenant.
+#[derive(Debug)]
+pub(crate) struct StoredTableProvider {
+    table: StoredTable,
+    columns: Vec<ScanColumn>,
+    schema: SchemaRef,
+    scope: Arc<QueryScope>,
+}
+
+impl StoredTableProvider {
+    pub(crate) fn new(table: StoredTable, scope: &Arc<QueryScope>) -> Self {
+        let columns: Vec<_> = table_columns(table).iter().copied().map(ScanColumn::Table).collect();
+        Self { table, schema: scan_schema(&columns), columns, scope: Arc::clone(scope) }
+    }
+
+    /// Returns the same table with the additional column [`ScanColumn::RowCount`].
+    pub(crate) fn with_row_counts(&self) -> Self {
+        let columns: Vec<_> = self.columns.iter().cloned().chain([ScanColumn::RowCount]).collect();
+        Self { table: self.table, schema: scan_schema(&columns), columns, scope: Arc::clone(&self.scope) }
+    }
+
+    fn scan_condition(&self, TextCondition { column, member, test }: TextCondition) -> Option<ScanCondition> {
+        let column = *table_columns(self.table).iter().find(|known| known.name() == column)?;
+        let column = match member {
+            Some(key) => has_members(column).then_some(ScanColumn::Member(column, key))?,
+            None => ScanColumn::Table(column),
+        };
+        (column_type(&column) == TEXT).then_some(ScanCondition { column, test })
+    }
+
+    fn plan_scan(
+        &self,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        partitions: usize,
+    ) -> Arc<dyn ExecutionPlan> {
+        let project = |indexes: &[usize]| indexes.iter().map(|index| self.columns[*index].clone()).collect();
+        let (start_ns, end_ns) = time_range(filters, TIME_COLUMNS);
+        let scan = TableScan {
+            table: self.table,
+            columns: projection.map_or_else(|| self.columns.clone(), project),
+            start_ns,
+            end_ns,
+            conditions: text_conditions(filters)
+                .into_iter()
+                .filter_map(|text| self.scan_condition(text))
+                .collect(),
+        };
+        Arc::new(TableScanExec::new(scan, partitions, Arc::clone(&self.scope)))
+    }
+}
+
+#[async_trait]
+impl TableProvider for StoredTableProvider {
+    fn schema(&self) -> SchemaRef {
+        Arc::clone(&self.schema)
+    }
+
+    fn table_type(&self) -> TableType {
+        TableType::Base
+    }
+
+    fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
+        let support = |filter: &&Expr| match exact_time_range(filter, TIME_COLUMNS) {
+            _ if !self.scope.pushdown() => TableProviderFilterPushDown::Unsupported,
+            Some(_) => TableProviderFilterPushDown::Exact,
+            None => TableProviderFilterPushDown::Inexact,
+        };
+        Ok(filters.iter().map(support).collect())
+    }
+
+    async fn scan(
+        &self,
+        session: &dyn Session,
+        projection: Option<&[usize]>,
+        filters: &[Expr],
+        _limit: Option<usize>,
+    ) -> Result<Arc<dyn ExecutionPlan>> {
+        Ok(self.plan_scan(projection, filters, session.config().target_partitions()))
+    }
+}

@@ -1,0 +1,207 @@
+//! Runs the operators of a fragment on a data node.
+//!
+//! Storage scans are synchronous and push their rows, whereas DataFusion's operators are streams that pull.
+//! None of the pushed-down operators spawns a task, so a worker thread can drive them itself: it queues a
+//! batch for the plan's leaf and polls the plan until the batch is consumed. No runtime is involved, and the
+//! work is scheduled like that of any other fragment. Each batch of shards is one partition of the plan.
+//!
+//! The filter directly above the scan and the first key of a top-k sort are applied before the other columns
+//! are built (`selection`), so that JSON is rendered only for rows that can be part of the result.
+
+mod input;
+mod selection;
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use datafusion::arrow::array::RecordBatch;
+use datafusion::arrow::ipc::writer::StreamWriter;
+use datafusion::error::{DataFusionError, Result as DataFusionResult};
+use datafusion::execution::disk_manager::DiskManagerMode;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_plan::ExecutionPlan;
+use futures::StreamExt;
+use futures::channel::mpsc::UnboundedSender;
+use parking_lot::Mutex;
+use tricord_fragment::QueryLimits;
+use tricord_fragment::sql::SqlFragment;
+use tricord_runtime::{MemoryBudget, MemoryReservation};
+use tricord_wire::{Error, ErrorKind};
+
+use crate::codec::decode_plan;
+use crate::ipc;
+use crate::memory::with_memory_budget;
+use crate::rows::{RowBlock, RowSink};
+use crate::schema::scan_schema;
+use crate::session::{runtime_environment, session_config};
+use input::ScanInputExec;
+use selection::RowSelector;
+
+/// The decoded plan of a fragment, shared by the threads that scan its shards.
+pub struct FragmentPipeline {
+    plan: Arc<dyn ExecutionPlan>,
+    input: Arc<ScanInputExec>,
+    selector: RowSelector,
+    context: Arc<TaskContext>,
+    limits: QueryLimits,
+    cancelled: Arc<AtomicBool>,
+    next_partition: AtomicUsize,
+    scanned_rows: AtomicU64,
+    /// Covers the encoded output of all partitions.
+    output_memory: Mutex<MemoryReservation>,
+}
+
+impl FragmentPipeline {
+    /// Decodes the plan of a fragment that runs in at most `partitions` partitions.
+    ///
+    /// # Errors
+    /// Fails if this node cannot run the plan, for example because it has another version.
+    pub fn new(
+        fragment: &SqlFragment,
+        partitions: usize,
+        limits: QueryLimits,
+        memory: &MemoryBudget,
+        cancelled: Arc<AtomicBool>,
+    ) -> DataFusionResult<Self> {
+        let plan = match &fragment.plan {
+            Some(plan) => decode_plan(plan, |schema| Arc::new(ScanInputExec::new(Arc::new(schema), 1)))?,
+            None => Arc::new(ScanInputExec::new(scan_schema(&fragment.scan.columns), 1)),
+        };
+        let (plan, input, selector) = RowSelector::extract(plan, &fragment.scan.columns, partitions)?;
+        // Partial aggregations emit their groups early instead of spilling.
+        let environment = with_memory_budget(runtime_environment(DiskManagerMode::Disabled)?.as_ref(), memory);
+        let context = TaskContext::default().with_session_config(session_config(1)).with_runtime(environment);
+        Ok(Self {
+            plan,
+            input,
+            selector,
+            context: Arc::new(context),
+            limits,
+            cancelled,
+            next_partition: AtomicUsize::new(0),
+            scanned_rows: AtomicU64::new(0),
+            output_memory: Mutex::new(memory.empty_reservation()),
+        })
+    }
+
+    /// Starts the next partition.
+    ///
+    /// # Errors
+    /// Fails if an operator cannot start.
+    pub fn start_partition(&self) -> Result<PartitionRun<'_>, Error> {
+        let partition = self.next_partition.fetch_add(1, Ordering::Relaxed);
+        let input = self.input.open(partition);
+        let output = self.plan.execute(partition, Arc::clone(&self.context)).map_err(execution_error)?;
+        Ok(PartitionRun { pipeline: self, input, output, writer: None, is_done: false })
+    }
+
+    fn count_scanned(&self, rows: u64) -> Result<(), Error> {
+        if self.cancelled.load(Ordering::Relaxed) {
+            return Err(Error::new(ErrorKind::Cancelled, "the query was cancelled"));
+        }
+        let limit = self.limits.max_samples;
+        if self.scanned_rows.fetch_add(rows, Ordering::Relaxed) + rows <= limit {
+            return Ok(());
+        }
+        let message = format!(
+            "the query scans more than {limit} rows on one data node; restrict the column time, or raise the \
+             proxy's max_samples (per-tenant limit: max-query-samples)"
+        );
+        Err(Error::new(ErrorKind::Limit, message))
+    }
+
+    fn reserve_output(&self, bytes: u64) -> Result<(), Error> {
+        let (mut memory, limit) = (self.output_memory.lock(), self.limits.max_bytes);
+        let (problem, setting) = if memory.bytes() + bytes > limit {
+            (format!("more than {limit} bytes"), "the proxy's max_partial_bytes (per-tenant limit: max-query-bytes)")
+        } else if memory.try_grow(bytes) {
+            return Ok(());
+        } else {
+            ("more rows than its memory budget holds".to_owned(), "the setting memory_limit")
+        };
+        let message = format!(
+            "a data node would return {problem}; restrict the column time, select fewer columns, aggregate \
+             the rows, or raise {setting}"
+        );
+        Err(Error::new(ErrorKind::Limit, message))
+    }
+}
+
+/// One partition of a pipeline, which consumes the rows of one scan.
+pub struct PartitionRun<'a> {
+    pipeline: &'a FragmentPipeline,
+    input: UnboundedSender<RecordBatch>,
+    output: SendableRecordBatchStream,
+    /// Created for the first output row.
+    writer: Option<StreamWriter<Vec<u8>>>,
+    /// Whether the output has ended, which a limit can cause before the input ends.
+    is_done: bool,
+}
+
+impl PartitionRun<'_> {
+    /// Ends the input and returns the output as an Arrow IPC stream, or `None` if it has no rows.
+    ///
+    /// # Errors
+    /// Fails if an operator fails or a limit is exceeded.
+    pub fn finish(mut self) -> Result<Option<Bytes>, Error> {
+        self.input.close_channel();
+        while !self.is_done {
+            // This blocks only while another partition builds the hash table of a join.
+            let batch = futures::executor::block_on(self.output.next());
+            self.write(batch)?;
+        }
+        self.writer.map(|writer| writer.into_inner().map(Bytes::from).map_err(Error::internal)).transpose()
+    }
+
+    fn write(&mut self, batch: Option<DataFusionResult<RecordBatch>>) -> Result<(), Error> {
+        self.is_done = batch.is_none();
+        let batch = batch.transpose().map_err(execution_error)?;
+        let Some(batch) = batch.filter(|batch| batch.num_rows() > 0) else { return Ok(()) };
+        let writer = match &mut self.writer {
+            Some(writer) => writer,
+            none => none.insert(StreamWriter::try_new(Vec::new(), batch.schema_ref()).map_err(Error::internal)?),
+        };
+        let written = writer.get_ref().len();
+        writer.write(&ipc::compact(&batch).map_err(execution_error)?).map_err(Error::internal)?;
+        self.pipeline.reserve_output((writer.get_ref().len() - written) as u64)
+    }
+}
+
+impl RowSink for PartitionRun<'_> {
+    fn push(&mut self, block: &mut dyn RowBlock) -> Result<ControlFlow<()>, Error> {
+        self.pipeline.count_scanned(block.row_count() as u64)?;
+        if let Some(batch) = self.pipeline.selector.select(block)? {
+            // The receiver is gone if the plan needs no more rows.
+            let _ = self.input.unbounded_send(batch);
+            while !self.is_done
+                && let Poll::Ready(batch) = self.output.poll_next_unpin(&mut Context::from_waker(Waker::noop()))
+            {
+                self.write(batch)?;
+            }
+        }
+        Ok(if self.is_done { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    }
+
+    fn wanted_times(&self) -> (i64, i64) {
+        self.pipeline.selector.wanted_times()
+    }
+
+    fn prefers_oldest(&self) -> bool {
+        self.pipeline.selector.prefers_oldest()
+    }
+}
+
+/// Converts the error of an operator. `Limit` is the kind that the proxy reports with status 422 and does not
+/// retry.
+fn execution_error(error: impl Into<DataFusionError>) -> Error {
+    Error::new(ErrorKind::Limit, error_message(&error.into()))
+}
+
+/// Returns the message of an error without DataFusion's prefixes.
+#[must_use]
+pub fn error_message(error: &DataFusionError) -> String {
+    error.find_root().message().into_owned()
+}
