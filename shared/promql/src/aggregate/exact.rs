@@ -201,6 +201,14 @@ impl ExactSum {
         self.flags == 0
     }
 
+    /// Returns the number of bytes that the sum has allocated.
+    #[inline]
+    #[must_use]
+    pub fn heap_bytes(&self) -> usize {
+        let parts = if self.parts.spilled() { self.parts.capacity() } else { 0 };
+        (parts + self.huge.as_ref().map_or(0, |huge| huge.capacity())) * size_of::<f64>()
+    }
+
     /// Returns whether NaN or an infinity has been added.
     pub(super) fn has_non_finite(&self) -> bool {
         self.flags & (FLAG_NAN | FLAG_POSITIVE_INFINITY | FLAG_NEGATIVE_INFINITY) != 0
