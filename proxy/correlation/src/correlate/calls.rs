@@ -32,7 +32,9 @@ impl CallGraph {
     ) -> Result<Self, Error> {
         let mut graph = Self::default();
         for edge in edges {
-            graph.add(scope, &edge.client, &edge.server, edge.requests);
+            if let Some(counts) = edge.counts {
+                graph.add(scope, &edge.client, &edge.server, counts.requests);
+            }
         }
         if graph.0.keys().any(|(client, server)| services.contains(client) || services.contains(server)) {
             return Ok(graph);

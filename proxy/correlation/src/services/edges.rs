@@ -30,6 +30,13 @@ pub(crate) struct ServiceEdge {
     pub(crate) server: ServiceId,
     /// Empty for a direct call, or else `database`, `messaging_system` or `virtual_node`.
     pub(super) connection_type: String,
+    /// `None` if the edge comes from a sample of traces.
+    pub(crate) counts: Option<CallCounts>,
+}
+
+/// The calls of an edge in a period.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct CallCounts {
     /// The number of calls that were counted in the period, by the arrival time of their spans.
     pub(crate) requests: f64,
     /// The number of those calls that failed.
@@ -100,8 +107,7 @@ pub(crate) fn resolve_edges(entries: &[CatalogEntry], counters: &EdgeCounters) -
             client,
             server,
             connection_type: connection_type.to_owned(),
-            requests: requests.max(errors),
-            errors,
+            counts: Some(CallCounts { requests: requests.max(errors), errors }),
         });
     edges.collect()
 }

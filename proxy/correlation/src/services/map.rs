@@ -100,9 +100,9 @@ pub async fn build_service_map(
         ..window
     };
     let edges = edges.into_iter().map(|edge| MapEdge {
-        stats: sampled_traces
-            .is_none()
-            .then(|| RequestStats::new(edge.requests, edge.errors, shared_period(&edge))),
+        stats: edge
+            .counts
+            .map(|counts| RequestStats::new(counts.requests, counts.errors, shared_period(&edge))),
         client: edge.client,
         server: edge.server,
         connection_type: edge.connection_type,
@@ -135,8 +135,7 @@ async fn sample_edges(
         client,
         server,
         connection_type: String::new(),
-        requests: 0.0,
-        errors: 0.0,
+        counts: None,
     });
     Ok((edges.collect(), Some(sample.traces)))
 }
