@@ -55,12 +55,15 @@ impl CatalogRequest {
 
 /// The signals of some catalog entries, and the times of their first and last data.
 #[derive(Debug, Serialize)]
-struct SignalActivity {
-    signals: BTreeSet<Signal>,
+pub struct SignalActivity {
+    /// The signals that have data.
+    pub signals: BTreeSet<Signal>,
+    /// The time of the first data, in Unix milliseconds.
     #[serde(rename = "first_seen", serialize_with = "serialize_seconds")]
-    first_seen_ms: i64,
+    pub first_seen_ms: i64,
+    /// The time of the last data, in Unix milliseconds.
     #[serde(rename = "last_seen", serialize_with = "serialize_seconds")]
-    last_seen_ms: i64,
+    pub last_seen_ms: i64,
 }
 
 impl SignalActivity {
@@ -73,19 +76,23 @@ impl SignalActivity {
     }
 }
 
+/// A resource and the data that it produced.
 #[derive(Debug, Serialize)]
-struct ResourceSummary {
+pub struct ResourceSummary {
+    /// The process, pod or node.
     #[serde(flatten)]
-    resource: ResourceIdentity,
+    pub resource: ResourceIdentity,
+    /// The signals and times of its data.
     #[serde(flatten)]
-    activity: SignalActivity,
+    pub activity: SignalActivity,
 }
 
 /// Resources, sorted by environment, namespace, service and instance.
 #[derive(Debug, Serialize)]
 pub struct ResourceList {
     window: Period,
-    resources: Vec<ResourceSummary>,
+    /// The resources that produced data in the window.
+    pub resources: Vec<ResourceSummary>,
 }
 
 #[derive(Debug, Serialize)]

@@ -25,6 +25,7 @@ use tricord_proxy_engine::tags::table::TagTable;
 
 use crate::session::CorrelationSession;
 use builder::UploadWarnings;
+pub use columns::export_header;
 use dates::DAY_MS;
 pub use dates::DateOptions;
 

@@ -57,8 +57,9 @@ pub(super) fn is_key_header(header: &str) -> bool {
     matches!(ColumnRole::from_header(header), Some(ColumnRole::Key(_)))
 }
 
-/// Returns the header of an exported table.
-pub(super) fn export_header(table: &TagTable) -> Vec<String> {
+/// Returns the header of an exported table: the key fields, the tags, `valid_from` and `valid_to`.
+#[must_use]
+pub fn export_header(table: &TagTable) -> Vec<String> {
     let keys = table.key_fields.iter().copied().map(ColumnRole::Key);
     let tags = table.tags.iter().cloned().map(ColumnRole::Tag);
     keys.chain(tags).chain([ColumnRole::ValidFrom, ColumnRole::ValidTo]).map(|role| role.header()).collect()

@@ -115,6 +115,8 @@ pub struct TraceQueryExecutor<'a> {
     is_sampled_out: AtomicBool,
     /// Whether any series was extrapolated to account for spans that sampling dropped.
     is_estimated: AtomicBool,
+    /// Whether a data node stopped a TraceQL search or a tag list at one of its own limits.
+    is_truncated: AtomicBool,
     recorder: Mutex<ExecutionRecorder>,
 }
 
@@ -136,6 +138,7 @@ impl<'a> TraceQueryExecutor<'a> {
             omitted_spans: AtomicU64::new(0),
             is_sampled_out: AtomicBool::new(false),
             is_estimated: AtomicBool::new(false),
+            is_truncated: AtomicBool::new(false),
             recorder: Mutex::default(),
         })
     }
@@ -224,6 +227,11 @@ impl<'a> TraceQueryExecutor<'a> {
         )
     }
 
+    /// Returns whether a TraceQL search stopped at the limit of scanned spans, or a tag list is incomplete.
+    pub fn is_truncated(&self) -> bool {
+        self.is_truncated.load(Ordering::Relaxed)
+    }
+
     /// Returns the number of spans omitted from truncated traces.
     pub fn omitted_spans(&self) -> u64 {
         self.omitted_spans.load(Ordering::Relaxed)
@@ -261,6 +269,8 @@ impl<'a> TraceQueryExecutor<'a> {
             .run(ShardSelection::All, ReplicaSelection::Even, FragmentBody::Traceql(query))
             .await?;
         self.recorder.lock().add(0, scattered.calls);
+        let is_truncated = scattered.partials.iter().any(|partial| partial.truncated);
+        self.is_truncated.fetch_or(is_truncated, Ordering::Relaxed);
         self.session.hold(scattered.resources);
         let items = merge::trace::merge_traces(scattered.partials, limit)?;
         Ok(PartialList { items, missing: self.check_missing(scattered.missing, catalog_missing)? })
@@ -426,6 +436,7 @@ impl<'a> TraceQueryExecutor<'a> {
         let body = FragmentBody::TraceqlValues(query);
         let scattered = self.session.run(ShardSelection::All, ReplicaSelection::Even, body).await?;
         let names = merge::lists::merge_names(scattered.partials, limit)?;
+        self.is_truncated.fetch_or(names.truncated, Ordering::Relaxed);
         let pairs = names.items.iter().filter_map(|name| name.split_once('\0'));
         let items = pairs.map(|(first, second)| (first.to_owned(), second.to_owned())).collect();
         Ok(PartialList { items, missing: self.check_missing(scattered.missing, catalog_missing)? })
