@@ -127,6 +127,12 @@ impl StoreReader {
         }
     }
 
+    /// Returns the time before which data is past retention, in milliseconds.
+    #[must_use]
+    pub fn horizon_ms(&self) -> i64 {
+        self.horizon_ms
+    }
+
     /// Returns the number of stored bytes that were read and decompressed so far.
     #[must_use]
     pub fn bytes_read(&self) -> u64 {

@@ -84,6 +84,33 @@ impl StoreReader {
         Ok(result)
     }
 
+    /// Narrows an inclusive range in milliseconds to the windows that may have samples. Returns `None` if
+    /// there are no such windows.
+    ///
+    /// # Errors
+    /// [`Error::CorruptRange`] if data in the range is lost.
+    pub fn sample_time_bounds(&self, start_ms: i64, end_ms: i64) -> Result<Option<(i64, i64)>, Error> {
+        let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(None) };
+        let (mut first_ms, mut last_ms) = (i64::MAX, i64::MIN);
+        let mut add = |window_ms: i64, span_ms: i64| {
+            (first_ms, last_ms) =
+                (first_ms.min(window_ms), last_ms.max(window_ms.saturating_add(span_ms - 1)));
+        };
+        for handle in self.handles.iter() {
+            let shard = self.lock_shard(handle)?;
+            for (window_ms, entry) in
+                self.generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0)?
+            {
+                add(window_ms, self.span_ms(&entry));
+            }
+            for (window_ms, _) in self.overlapping_windows(&shard.windows, range) {
+                add(window_ms, self.core.config.window_ms);
+            }
+        }
+        let (first_ms, last_ms) = (first_ms.max(range.from_ms), last_ms.min(range.until_ms));
+        Ok((first_ms <= last_ms).then_some((first_ms, last_ms)))
+    }
+
     /// Estimates from the index how many series and samples a query would read. Assumes that all series in a
     /// window have the same number of samples, spread evenly over the window.
     ///

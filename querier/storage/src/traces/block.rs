@@ -1,6 +1,7 @@
 //! Columnar span blocks. Spans are grouped by trace, and each trace is stored in depth-first order.
 
 mod filter;
+mod lazy;
 mod message;
 mod read;
 mod sampling;
@@ -10,9 +11,10 @@ mod tests;
 mod write;
 
 pub use filter::BlockPredicate;
+pub use lazy::LazySpanBlock;
 pub use message::column;
-pub(crate) use read::decode_contexts;
 pub use read::{SpanBlock, SpanContext, SpanHeader};
+pub(crate) use read::{decode_contexts, may_continue_in_next};
 pub(crate) use sampling::{RetainedSpans, apply_sampling};
 pub(crate) use write::{EncodedBlock, encode, encode_sampled};
 

@@ -67,7 +67,7 @@ impl StoreReader {
         let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
-            self.collect_span_sources(handle, range, (start_ns, end_ns), None, &mut windows)?;
+            self.collect_span_sources(handle, range, (start_ns, end_ns), None, None, &mut windows)?;
         }
         let mut visited = BTreeSet::new();
         for source in windows.values().flatten() {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 use tricord_model::codec::Reader as ByteReader;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::block::BlockPredicate;
+use super::block::{self, BlockPredicate};
 use super::spans;
 use crate::Error;
 use crate::window::cache::{CacheKeyKind, SpanFilters};
@@ -97,6 +97,57 @@ impl GenerationReader<'_> {
             number += 1;
         }
         Ok(())
+    }
+
+    /// Returns the numbers of the blocks that may contain the given traces, in ascending order.
+    /// `window_index` selects a window of a compacted generation.
+    pub(super) fn trace_blocks(
+        &self,
+        ids: &BTreeSet<TraceId>,
+        window_index: Option<u16>,
+    ) -> Result<Vec<u32>, Error> {
+        let mut pending = BTreeSet::new();
+        for id in ids {
+            let Some(first_blocks) = self.get(keys::INDEX, &keys::trace(self.prefix(), id))? else {
+                continue;
+            };
+            let mut first_blocks = ByteReader::new(&first_blocks);
+            while !first_blocks.is_empty() {
+                let number = first_blocks.u32()?;
+                if window_index.is_none_or(|index| number / keys::BLOCKS_PER_WINDOW == u32::from(index)) {
+                    pending.insert(number);
+                }
+            }
+        }
+        let (mut numbers, indexed) = (Vec::new(), pending.clone());
+        while let Some(number) = pending.pop_first() {
+            let stored = self.get(keys::DATA, &keys::block(self.prefix(), KeySection::Spans, number))?;
+            // If an indexed block is missing, the caller reports that when it reads the block.
+            if stored.is_some() || indexed.contains(&number) {
+                numbers.push(number);
+            }
+            if stored.is_some_and(|stored| block::may_continue_in_next(&stored)) {
+                pending.insert(number + 1);
+            }
+        }
+        Ok(numbers)
+    }
+
+    /// Visits the IDs in the trace index.
+    pub(super) fn visit_trace_ids(&self, visit: &mut dyn FnMut(TraceId)) -> Result<(), Error> {
+        let from = keys::section(self.prefix(), KeySection::Traces);
+        self.scan(keys::INDEX, &from, &keys::prefix_end(&from), &mut |key, _| {
+            let id = key.get(from.len()..).and_then(|id| <[u8; 16]>::try_from(id).ok());
+            visit(TraceId(
+                id.ok_or_else(|| Error::corrupt("trace ID in the trace index has an invalid length"))?,
+            ));
+            Ok(true)
+        })
+    }
+
+    /// Returns whether the trace index has an entry for a trace.
+    pub(super) fn has_trace(&self, id: &TraceId) -> Result<bool, Error> {
+        Ok(self.get(keys::INDEX, &keys::trace(self.prefix(), id))?.is_some())
     }
 
     /// Returns the Bloom filter of the block at `key`. Blocks from older versions get an empty filter, which

@@ -1,6 +1,6 @@
 //! Reads traces by ID and spans by time range.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher};
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -169,7 +169,7 @@ impl StoreReader {
         let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
-            self.collect_span_sources(handle, range, (start_ns, end_ns), None, &mut windows)?;
+            self.collect_span_sources(handle, range, (start_ns, end_ns), None, None, &mut windows)?;
         }
         // Newest first.
         while let Some((_, sources)) = windows.pop_last() {
@@ -210,13 +210,14 @@ impl StoreReader {
     }
 
     /// Adds a shard's span sources to `windows`. Spans in memory are copied, unless their roll-up can serve
-    /// the query.
+    /// the query. If `trace_ids` is set, only the spans of those traces are copied.
     pub(super) fn collect_span_sources<'a>(
         &self,
         handle: &'a ShardHandle,
         range: TimeRange,
         (start_ns, end_ns): (u64, u64),
         rollup_resolution: Option<&RollupResolution>,
+        trace_ids: Option<&BTreeSet<TraceId>>,
         windows: &mut BTreeMap<i64, Vec<SpanSource<'a>>>,
     ) -> Result<(), Error> {
         let shard = self.lock_shard(handle)?;
@@ -267,7 +268,13 @@ impl StoreReader {
                 let sampling = self.pending_head_sampling(&shard, window_ms, memtable);
                 let is_visible =
                     |span: &&SpanRecord| self.is_visible(span, start_ns, end_ns) && sampling.keeps(span);
-                spans.extend(traces.values().flatten().filter(is_visible).cloned());
+                match trace_ids {
+                    Some(ids) => {
+                        let found = ids.iter().filter_map(|id| traces.get(id));
+                        spans.extend(found.flatten().filter(is_visible).cloned());
+                    }
+                    None => spans.extend(traces.values().flatten().filter(is_visible).cloned()),
+                }
             }
             if !spans.is_empty() {
                 sort_spans(&mut spans);

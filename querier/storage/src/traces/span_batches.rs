@@ -16,7 +16,11 @@ use super::rollup_reader::WindowRollups;
 use super::spans;
 use crate::Error;
 use crate::reader::StoreReader;
+use crate::signal::Signal;
 use crate::window::keys::{self, KeySection};
+
+/// A lookup in the trace index is assumed to cost as much as scanning this many spans.
+pub(super) const SPANS_PER_INDEX_LOOKUP: u64 = 64;
 
 /// A batch of spans in its stored form.
 pub enum SpanBatch<'a> {
@@ -79,6 +83,7 @@ impl StoreReader {
                 range,
                 search_range,
                 predicate.rollup_resolution(),
+                None,
                 &mut windows,
             )?;
         }
@@ -123,38 +128,9 @@ impl StoreReader {
                     }
                     // Already visited as a roll-up.
                     SpanSource::HeadRollup(..) => {}
-                    SpanSource::Disk(handle, generation, window_index, sampling) => {
-                        let disk_reader = self.generation_reader(*generation, handle.id);
-                        let reads_error_blocks = predicate.is_errors_only()
-                            && disk_reader.has_block(KeySection::FailedSpans, *window_index)?;
-                        let section =
-                            if reads_error_blocks { KeySection::FailedSpans } else { KeySection::Spans };
-                        let (from, to) = disk_reader.block_range(section, *window_index);
-                        let mut visit_block = |block: &[u8]| -> Result<bool, Error> {
-                            self.check_cancel()?;
-                            if block.is_empty() {
-                                return Ok(true);
-                            }
-                            let bounds = spans::bounds(block)?;
-                            let is_legacy = spans::is_legacy(block);
-                            if bounds.max_ns < start_ns.max(predicate.min_start_ns())
-                                || bounds.min_ns > end_ns
-                            {
-                                return Ok(true);
-                            }
-                            self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
-                            let sampled_block;
-                            let (block, is_legacy) = if sampling.is_empty() {
-                                (block, is_legacy)
-                            } else {
-                                // Apply the pending sampling, as compaction will.
-                                sampled_block = block::apply_sampling(block, sampling)?;
-                                match &sampled_block {
-                                    Some(sampled_block) => (&sampled_block[..], false),
-                                    None => return Ok(true),
-                                }
-                            };
-                            let flow = if is_legacy {
+                    SpanSource::Disk(..) => {
+                        self.visit_span_blocks(source, (start_ns, end_ns), predicate, &mut |block| {
+                            let flow = if spans::is_legacy(block) {
                                 let spans = spans::decode(block)?;
                                 locator.boundary_traces =
                                     [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
@@ -166,30 +142,66 @@ impl StoreReader {
                             };
                             should_continue = flow.is_continue();
                             Ok(should_continue)
-                        };
-                        let candidates = if reads_error_blocks {
-                            None
-                        } else {
-                            disk_reader.candidate_blocks(predicate, *window_index)?
-                        };
-                        match candidates {
-                            None => disk_reader
-                                .scan(keys::DATA, &from, &to, &mut |_, block| visit_block(block))?,
-                            Some(numbers) => {
-                                for number in numbers {
-                                    let block =
-                                        disk_reader.required_block(keys::DATA, KeySection::Spans, number)?;
-                                    if !disk_reader.attribute_corruption(visit_block(&block))? {
-                                        break;
-                                    }
-                                }
-                            }
-                        }
+                        })?;
                     }
                 }
                 if !should_continue {
                     return Ok(());
                 }
+            }
+        }
+        Ok(())
+    }
+
+    /// Visits the blocks of a source on disk that may have spans which start in `[start_ns, end_ns]` and
+    /// satisfy `predicate`, until `visit` returns `false`. Pending sampling is applied to the blocks.
+    pub(super) fn visit_span_blocks(
+        &self,
+        source: &SpanSource<'_>,
+        (start_ns, end_ns): (u64, u64),
+        predicate: &BlockPredicate,
+        visit: &mut dyn FnMut(&[u8]) -> Result<bool, Error>,
+    ) -> Result<(), Error> {
+        let SpanSource::Disk(handle, generation, window_index, sampling) = source else { return Ok(()) };
+        let disk_reader = self.generation_reader(*generation, handle.id);
+        let reads_error_blocks =
+            predicate.is_errors_only() && disk_reader.has_block(KeySection::FailedSpans, *window_index)?;
+        let mut visit_block = |block: &[u8]| -> Result<bool, Error> {
+            self.check_cancel()?;
+            if block.is_empty() {
+                return Ok(true);
+            }
+            let bounds = spans::bounds(block)?;
+            if bounds.max_ns < start_ns.max(predicate.min_start_ns()) || bounds.min_ns > end_ns {
+                return Ok(true);
+            }
+            self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
+            if sampling.is_empty() {
+                return visit(block);
+            }
+            // Apply the pending sampling, as compaction will.
+            match block::apply_sampling(block, sampling)? {
+                Some(sampled_block) => visit(&sampled_block),
+                None => Ok(true),
+            }
+        };
+        let window_spans = generation.1.records[Signal::Traces] / u64::from(generation.1.window_count.max(1));
+        let candidates = match predicate.trace_ids() {
+            _ if reads_error_blocks => None,
+            Some(ids) if ids.len() as u64 <= window_spans.div_ceil(SPANS_PER_INDEX_LOOKUP) => {
+                Some(disk_reader.trace_blocks(ids, *window_index)?)
+            }
+            _ => disk_reader.candidate_blocks(predicate, *window_index)?,
+        };
+        let Some(numbers) = candidates else {
+            let section = if reads_error_blocks { KeySection::FailedSpans } else { KeySection::Spans };
+            let (from, to) = disk_reader.block_range(section, *window_index);
+            return disk_reader.scan(keys::DATA, &from, &to, &mut |_, block| visit_block(block));
+        };
+        for number in numbers {
+            let block = disk_reader.required_block(keys::DATA, KeySection::Spans, number)?;
+            if !disk_reader.attribute_corruption(visit_block(&block))? {
+                break;
             }
         }
         Ok(())

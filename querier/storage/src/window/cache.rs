@@ -166,6 +166,10 @@ pub(crate) enum CacheKeyKind {
     /// The indexes, in a shard's list of generations, of those that contain long spans.
     LongSpans = 13,
     Catalog = 14,
+    /// Traces that are stored in more than one of several generations.
+    SharedTraces = 15,
+    /// The first block of a window whose spans differ from the counts in its roll-up, if there is one.
+    RollupMismatch = 16,
 }
 
 /// Builds a cache key.

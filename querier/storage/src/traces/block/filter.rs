@@ -5,11 +5,11 @@
 //! empty filter if any of its spans is stored verbatim, because the attributes of that span are not in any
 //! column.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tricord_model::protobuf;
+use tricord_model::{TraceId, protobuf};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::super::rollup::RollupResolution;
@@ -23,7 +23,9 @@ const STRING_VALUE_FIELD: u32 = 1;
 /// instead.
 #[derive(Clone, Debug, Default)]
 pub struct BlockPredicate {
-    attribute_hashes: Vec<[u64; 2]>,
+    /// For each required attribute, the hashes of which a block must have at least one.
+    attribute_hashes: Vec<Vec<u64>>,
+    trace_ids: Option<BTreeSet<TraceId>>,
     errors_only: bool,
     rollup_resolution: Option<RollupResolution>,
     /// Minimum start time in nanoseconds. Shared between clones, so that a visitor can raise it during a
@@ -36,9 +38,28 @@ impl BlockPredicate {
     pub fn new<'a>(attributes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Self {
         let attribute_hashes = attributes
             .into_iter()
-            .map(|(key, value)| [hash_attribute(key, Some(value)), hash_attribute(key, None)])
+            .map(|(key, value)| vec![hash_attribute(key, Some(value)), hash_attribute(key, None)])
             .collect();
         Self { attribute_hashes, ..Self::default() }
+    }
+
+    /// Also requires a span or resource attribute that has one of the string `values`, or is an array, a map
+    /// or bytes. Numbers and booleans do not satisfy the predicate.
+    #[must_use]
+    pub fn with_any_value<'a>(mut self, key: &str, values: impl IntoIterator<Item = &'a str>) -> Self {
+        let values = values.into_iter().map(Some).chain([None]);
+        self.attribute_hashes.push(values.map(|value| hash_attribute(key, value)).collect());
+        self
+    }
+
+    /// Sets the only traces that the query needs.
+    #[must_use]
+    pub fn with_trace_ids(self, trace_ids: Option<BTreeSet<TraceId>>) -> Self {
+        Self { trace_ids, ..self }
+    }
+
+    pub(crate) fn trace_ids(&self) -> Option<&BTreeSet<TraceId>> {
+        self.trace_ids.as_ref()
     }
 
     /// Skips subsequent blocks whose spans all start before `start_ns`. The bound never decreases.

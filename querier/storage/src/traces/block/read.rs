@@ -103,18 +103,18 @@ pub struct SpanContext {
     pub scope_schema_url: String,
 }
 
-fn malformed_block() -> Error {
+pub(super) fn malformed_block() -> Error {
     Error::corrupt("malformed span block")
 }
 
 /// The fields that precede the frames of a block.
-struct BlockPreamble<'a> {
+pub(super) struct BlockPreamble<'a> {
     boundary: BoundaryFlags,
-    weights: &'a [u8],
+    pub(super) weights: &'a [u8],
 }
 
 /// Returns the preamble and a reader positioned at the first frame.
-fn read_preamble(block: &[u8]) -> Result<(BlockPreamble<'_>, Reader<'_>), Error> {
+pub(super) fn read_preamble(block: &[u8]) -> Result<(BlockPreamble<'_>, Reader<'_>), Error> {
     let mut input = Reader::new(block.get(BOUNDS_BYTES..).ok_or_else(malformed_block)?);
     let version = input.u8()?;
     if ![VERSION, SAMPLED_VERSION].contains(&version) {
@@ -306,6 +306,11 @@ impl<'a> SpanBlock<'a> {
     }
 }
 
+/// Returns whether the last trace of a block in any format may continue in the next block.
+pub(crate) fn may_continue_in_next(block: &[u8]) -> bool {
+    read_preamble(block).ok().is_none_or(|(preamble, _)| preamble.boundary.continues_in_next)
+}
+
 /// Decodes only the resources and scopes of a block.
 pub(crate) fn decode_contexts(block: &[u8]) -> Result<Vec<SpanContext>, Error> {
     let (_, mut input) = read_preamble(block)?;
@@ -314,7 +319,7 @@ pub(crate) fn decode_contexts(block: &[u8]) -> Result<Vec<SpanContext>, Error> {
     read_contexts(&frame::read(&mut input)?)
 }
 
-fn read_contexts(content: &[u8]) -> Result<Vec<SpanContext>, Error> {
+pub(super) fn read_contexts(content: &[u8]) -> Result<Vec<SpanContext>, Error> {
     let (input, mut contexts) = (&mut Reader::new(content), Vec::new());
     while !input.is_empty() {
         contexts.push(SpanContext {

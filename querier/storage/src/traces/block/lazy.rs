@@ -1,0 +1,212 @@
+//! Reads single columns of a span block, for scans that need neither span IDs nor complete spans of most
+//! blocks.
+
+use std::ops::Range;
+
+use tricord_model::codec::Reader;
+use tricord_model::logs::frame::{self, EncodedFrame};
+use tricord_model::{SpanRecord, TraceId};
+
+use super::super::spans::{StartTimeBounds, bounds};
+use super::read::{SpanBlock, SpanContext, malformed_block, read_contexts, read_preamble};
+use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
+use crate::Error;
+use crate::block::integers::zigzag_decode;
+use crate::columns::byte_planes::BytePlanes;
+use crate::columns::metadata::{DictionaryColumn, MetadataReader};
+
+/// A span block of which only the header frame is decompressed when it is opened. Unlike [`SpanBlock`], it
+/// decodes each header column separately and on demand.
+///
+/// All methods that return a `Result` fail with [`Error::Corrupt`] if the block is corrupt.
+pub struct LazySpanBlock<'a> {
+    bytes: &'a [u8],
+    has_weights: bool,
+    start_range: (u64, u64),
+    /// The content of the header frame.
+    headers: Vec<u8>,
+    layout: HeaderLayout,
+    /// Readers that are positioned at the ID frame, the context frame and the string columns.
+    id_input: Reader<'a>,
+    context_input: Reader<'a>,
+    column_input: Reader<'a>,
+    columns: Option<MetadataReader<'a>>,
+    decoded: Option<SpanBlock<'a>>,
+}
+
+/// The fields of the header frame, and the locations of its integer columns.
+struct HeaderLayout {
+    /// The end row of each trace.
+    trace_ends: Vec<usize>,
+    rows: usize,
+    /// All times are multiples of this number of nanoseconds.
+    unit: u64,
+    /// The earliest start, in multiples of `unit`.
+    min_start: u64,
+    parents: BytePlanes,
+    starts: BytePlanes,
+    durations: BytePlanes,
+    contexts: BytePlanes,
+}
+
+impl HeaderLayout {
+    fn read(content: &[u8]) -> Result<Self, Error> {
+        let input = &mut Reader::new(content);
+        let trace_count = input.count(1)?;
+        let (mut trace_ends, mut rows) = (Vec::with_capacity(trace_count), 0usize);
+        for _ in 0..trace_count {
+            rows = rows.checked_add(input.u32()? as usize).ok_or_else(malformed_block)?;
+            trace_ends.push(rows);
+        }
+        let unit = 1000u64.checked_pow(u32::from(input.u8()?)).ok_or_else(malformed_block)?;
+        let min_start = input.u64()? / unit;
+        let mut offset = content.len() - input.rest().len();
+        let mut column = || -> Result<BytePlanes, Error> {
+            let width = *content.get(offset).ok_or_else(malformed_block)?;
+            offset += 1;
+            BytePlanes::locate(&mut offset, content, rows, width)
+        };
+        let (parents, starts, durations, contexts) = (column()?, column()?, column()?, column()?);
+        if offset != content.len() {
+            return Err(malformed_block());
+        }
+        Ok(Self { trace_ends, rows, unit, min_start, parents, starts, durations, contexts })
+    }
+}
+
+impl<'a> LazySpanBlock<'a> {
+    /// Opens a block that [`encode`](super::encode) wrote.
+    pub(crate) fn read(bytes: &'a [u8]) -> Result<Self, Error> {
+        let (preamble, mut input) = read_preamble(bytes)?;
+        let headers = frame::read(&mut input)?;
+        let id_input = input.clone();
+        EncodedFrame::skip(&mut input)?;
+        let context_input = input.clone();
+        EncodedFrame::skip(&mut input)?;
+        // Skip the remainders.
+        EncodedFrame::skip(&mut input)?;
+        let StartTimeBounds { min_ns, max_ns } = bounds(bytes)?;
+        let layout = HeaderLayout::read(&headers)?;
+        Ok(Self {
+            bytes,
+            has_weights: !preamble.weights.is_empty(),
+            start_range: (min_ns, max_ns),
+            headers,
+            layout,
+            id_input,
+            context_input,
+            column_input: input,
+            columns: None,
+            decoded: None,
+        })
+    }
+
+    /// Returns the number of spans.
+    #[must_use]
+    pub fn rows(&self) -> usize {
+        self.layout.rows
+    }
+
+    /// Returns the earliest and latest span start time, in nanoseconds.
+    pub(crate) fn start_range(&self) -> (u64, u64) {
+        self.start_range
+    }
+
+    /// Returns whether the block has [`SpanBlock::weights`].
+    #[must_use]
+    pub fn has_weights(&self) -> bool {
+        self.has_weights
+    }
+
+    /// Returns the ID and row range of each trace.
+    pub fn traces(&self) -> Result<Vec<(TraceId, Range<usize>)>, Error> {
+        let content = frame::read(&mut self.id_input.clone())?;
+        let (ids, _) = content.as_chunks::<16>();
+        if ids.len() < self.layout.trace_ends.len() {
+            return Err(malformed_block());
+        }
+        let mut start = 0;
+        let traces = ids.iter().zip(&self.layout.trace_ends);
+        Ok(traces.map(|(id, end)| (TraceId(*id), std::mem::replace(&mut start, *end)..*end)).collect())
+    }
+
+    /// Returns the start time of each span, in nanoseconds.
+    pub fn start_times(&self) -> Result<Vec<u64>, Error> {
+        let HeaderLayout { unit, min_start, parents, starts, .. } = self.layout;
+        let mut times = starts.to_vec(&self.headers);
+        for (row, parent) in parents.to_vec(&self.headers).into_iter().enumerate() {
+            let base_ns = match parent {
+                PARENT_NONE | PARENT_NOT_IN_BLOCK => min_start * unit,
+                distance => times[row.checked_sub(distance as usize - 1).ok_or_else(malformed_block)?],
+            };
+            times[row] = base_ns.wrapping_add((zigzag_decode(times[row]) as u64).wrapping_mul(unit));
+        }
+        Ok(times)
+    }
+
+    /// Returns the duration of each span in nanoseconds, or 0 if it ends before it starts.
+    pub fn durations(&self) -> Result<Vec<u64>, Error> {
+        let mut durations = self.layout.durations.to_vec(&self.headers);
+        let has_negative = durations.iter().fold(0u64, |bits, zigzag| bits | *zigzag) & 1 == 1;
+        for duration in &mut durations {
+            *duration = (zigzag_decode(*duration) as u64).wrapping_mul(self.layout.unit);
+        }
+        // The stored differences wrap around, so only the end time shows whether one is really negative.
+        if has_negative {
+            for (duration, start_ns) in durations.iter_mut().zip(self.start_times()?) {
+                *duration = start_ns.wrapping_add(*duration).saturating_sub(start_ns);
+            }
+        }
+        Ok(durations)
+    }
+
+    /// Returns the distinct resources and scopes, and each span's index into them.
+    pub fn contexts(&self) -> Result<(Vec<SpanContext>, Vec<u32>), Error> {
+        let contexts = read_contexts(&frame::read(&mut self.context_input.clone())?)?;
+        let indexes = self.layout.contexts.to_vec(&self.headers);
+        if indexes.iter().max().is_some_and(|index| *index >= contexts.len() as u64) {
+            return Err(malformed_block());
+        }
+        Ok((contexts, indexes.iter().map(|index| *index as u32).collect()))
+    }
+
+    /// Like [`SpanBlock::column`].
+    pub fn column(&mut self, name: &str) -> Result<Option<DictionaryColumn>, Error> {
+        let rows = self.rows();
+        self.column_reader()?.column(name, rows)
+    }
+
+    /// Like [`SpanBlock::verbatim_rows`].
+    pub fn verbatim_rows(&mut self) -> Result<Vec<usize>, Error> {
+        if self.column_reader()?.may_have_empty_row() {
+            self.decoded()?.verbatim_rows()
+        } else {
+            Ok(Vec::new())
+        }
+    }
+
+    /// Returns the complete spans in `rows`, which should be in ascending order.
+    pub fn spans(&mut self, rows: &[u32]) -> Result<Vec<SpanRecord>, Error> {
+        let mut spans = Vec::with_capacity(rows.len());
+        for run in rows.chunk_by(|row, next| *row + 1 == *next) {
+            let first = run[0] as usize;
+            self.decoded()?.decode_spans(first..first + run.len(), &mut spans)?;
+        }
+        Ok(spans)
+    }
+
+    /// Returns the block with all of its IDs and headers decoded.
+    pub fn decoded(&mut self) -> Result<&mut SpanBlock<'a>, Error> {
+        if self.decoded.is_none() {
+            self.decoded = Some(SpanBlock::read(self.bytes)?);
+        }
+        self.decoded.as_mut().ok_or_else(malformed_block)
+    }
+
+    fn column_reader(&mut self) -> Result<&mut MetadataReader<'a>, Error> {
+        if self.columns.is_none() {
+            self.columns = Some(MetadataReader::open(&mut self.column_input.clone(), self.layout.rows)?);
+        }
+        self.columns.as_mut().ok_or_else(malformed_block)
+    }
+}

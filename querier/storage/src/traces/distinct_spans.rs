@@ -1,0 +1,212 @@
+//! Scans each stored span exactly once, without assembling traces. SQL reads spans this way.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use tricord_model::SpanRecord;
+
+use super::block::{BlockPredicate, LazySpanBlock};
+use super::duplicates::DuplicateFilter;
+use super::reader::{SpanSource, range_to_ms};
+use super::rollup::SpanRollup;
+use super::spans;
+use crate::Error;
+use crate::reader::StoreReader;
+
+const NS_PER_MS: u64 = 1_000_000;
+
+/// Spans that start in the scanned range and are in no other batch of the scan.
+pub enum DistinctSpans<'a> {
+    /// Decoded spans, whose tail sampling weight is 1.
+    Records(Vec<&'a SpanRecord>),
+    /// A block and the selected rows, in ascending order.
+    Block(Box<LazySpanBlock<'a>>, Vec<u32>),
+    /// The counts of spans that all have a weight of 1. An empty service name means that there is none.
+    Counts(&'a SpanRollup),
+}
+
+/// Receives the spans of [`StoreReader::scan_distinct_spans`].
+pub trait DistinctSpansVisitor {
+    /// Returns the inclusive range of start times to scan, in nanoseconds. It may narrow during the scan.
+    fn time_range(&self) -> (u64, u64);
+
+    /// Returns whether the scan starts with the oldest window rather than the newest.
+    fn prefers_oldest(&self) -> bool;
+
+    /// Receives a batch and returns whether to continue.
+    ///
+    /// # Errors
+    /// Any error aborts the scan.
+    fn visit(&mut self, spans: DistinctSpans<'_>) -> Result<ControlFlow<()>, Error>;
+}
+
+/// The state of a scan.
+struct DistinctSpanScan<'s> {
+    reader: &'s StoreReader,
+    predicate: &'s BlockPredicate,
+    visitor: &'s mut dyn DistinctSpansVisitor,
+    is_finished: bool,
+}
+
+impl StoreReader {
+    /// Visits the retained spans in the visitor's time range, without duplicates. Spans that do not satisfy
+    /// `predicate` may be omitted. If it allows roll-ups, they replace the spans of the windows that are
+    /// entirely in the range and were not sampled.
+    ///
+    /// # Errors
+    /// [`Error::Corrupt`] if stored data is corrupt, [`Error::Cancelled`], or the visitor's error.
+    pub fn scan_distinct_spans(
+        &self,
+        predicate: &BlockPredicate,
+        visitor: &mut dyn DistinctSpansVisitor,
+    ) -> Result<(), Error> {
+        let prefers_oldest = visitor.prefers_oldest();
+        let mut scan = DistinctSpanScan { reader: self, predicate, visitor, is_finished: false };
+        let (start_ns, end_ns) = scan.time_range();
+        let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
+        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
+        let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
+        for handle in self.handles.iter() {
+            self.check_cancel()?;
+            self.collect_span_sources(
+                handle,
+                range,
+                (start_ns, end_ns),
+                None,
+                predicate.trace_ids(),
+                &mut windows,
+            )?;
+        }
+        while let Some((window_ms, sources)) =
+            if prefers_oldest { windows.pop_first() } else { windows.pop_last() }
+        {
+            // The sources of a shard are adjacent, and a trace never spans shards.
+            for shard_sources in sources.chunk_by(|a, b| a.shard() == b.shard()) {
+                self.check_cancel()?;
+                scan.visit_window(window_ms, shard_sources)?;
+                if scan.is_finished {
+                    return Ok(());
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn to_ns(ms: i64) -> u64 {
+    u64::try_from(ms).unwrap_or(0).saturating_mul(NS_PER_MS)
+}
+
+impl DistinctSpanScan<'_> {
+    /// Returns the part of the visitor's range that is within retention.
+    fn time_range(&self) -> (u64, u64) {
+        let (start_ns, end_ns) = self.visitor.time_range();
+        (start_ns.max(to_ns(self.reader.horizon_ms)), end_ns)
+    }
+
+    /// Visits the sources of one shard in one window.
+    fn visit_window(&mut self, window_ms: i64, sources: &[SpanSource<'_>]) -> Result<(), Error> {
+        let (reader, predicate) = (self.reader, self.predicate);
+        let first_ns = to_ns(window_ms);
+        let last_ns = to_ns(window_ms.saturating_add(reader.core.config.window_ms)).saturating_sub(1);
+        let (start_ns, end_ns) = self.time_range();
+        if start_ns.max(first_ns) > end_ns.min(last_ns) {
+            return Ok(());
+        }
+        let is_sampled = match sources.first() {
+            Some(SpanSource::Disk(handle, ..)) => {
+                let sampled_until_ms = reader.lock_shard(handle)?.tombstones.sampled_until(&reader.tenant);
+                sampled_until_ms.is_some_and(|until_ms| until_ms >= window_ms)
+            }
+            _ => false,
+        };
+        if let Some(resolution) = predicate.rollup_resolution()
+            && !is_sampled
+            && start_ns <= first_ns
+            && last_ns <= end_ns
+            && let Some(counted) = reader.exact_rollups(sources, resolution)?
+        {
+            for rollup in &counted.rollups {
+                self.emit(DistinctSpans::Counts(rollup))?;
+            }
+            return self.visit_records(&counted.head_spans, &mut DuplicateFilter::default());
+        }
+        let mut duplicates = reader.duplicate_filter(sources, predicate.trace_ids())?;
+        let mut sources: Vec<&SpanSource<'_>> = sources.iter().collect();
+        // Later sources tend to have newer spans. After sampling, the oldest copy of a span has its weight.
+        if !is_sampled && !self.visitor.prefers_oldest() {
+            sources.reverse();
+        }
+        for source in sources {
+            if self.is_finished {
+                break;
+            }
+            if let SpanSource::Head(_, spans) = source {
+                self.visit_records(spans, &mut duplicates)?;
+                continue;
+            }
+            let range = self.time_range();
+            reader.visit_span_blocks(source, range, predicate, &mut |block| {
+                self.visit_block(block, &mut duplicates)?;
+                Ok(!self.is_finished)
+            })?;
+        }
+        Ok(())
+    }
+
+    fn visit_records(&mut self, spans: &[SpanRecord], duplicates: &mut DuplicateFilter) -> Result<(), Error> {
+        let (start_ns, end_ns) = self.time_range();
+        let in_range = spans.iter().filter(|span| (start_ns..=end_ns).contains(&span.start_ns));
+        let trace_ids = self.predicate.trace_ids();
+        let selected = in_range.filter(|span| trace_ids.is_none_or(|ids| ids.contains(&span.trace_id)));
+        let spans: Vec<&SpanRecord> = selected.filter(|span| duplicates.insert(span)).collect();
+        if spans.is_empty() { Ok(()) } else { self.emit(DistinctSpans::Records(spans)) }
+    }
+
+    fn visit_block(&mut self, bytes: &[u8], duplicates: &mut DuplicateFilter) -> Result<(), Error> {
+        let ((start_ns, end_ns), bounds) = (self.time_range(), spans::bounds(bytes)?);
+        if bounds.max_ns < start_ns || bounds.min_ns > end_ns {
+            return Ok(());
+        }
+        if spans::is_legacy(bytes) {
+            return self.visit_records(&spans::decode(bytes)?, duplicates);
+        }
+        let mut block = LazySpanBlock::read(bytes)?;
+        let trace_ids = self.predicate.trace_ids();
+        let mut rows: Vec<u32> = Vec::with_capacity(block.rows());
+        let mut shared_rows: Vec<u32> = Vec::new();
+        if trace_ids.is_none() && !duplicates.is_enabled() {
+            rows.extend(0..block.rows() as u32);
+        } else {
+            for (id, trace_rows) in block.traces()? {
+                if trace_ids.is_none_or(|ids| ids.contains(&id)) {
+                    let trace_rows = trace_rows.start as u32..trace_rows.end as u32;
+                    if duplicates.is_shared(&id) {
+                        shared_rows.extend(trace_rows.clone());
+                    }
+                    rows.extend(trace_rows);
+                }
+            }
+        }
+        let shared_spans = block.spans(&shared_rows)?;
+        let copies = shared_rows.iter().zip(&shared_spans).filter(|(_, span)| !duplicates.insert(span));
+        let copies: Vec<u32> = copies.map(|(row, _)| *row).collect();
+        if !copies.is_empty() {
+            rows.retain(|row| copies.binary_search(row).is_err());
+        }
+        let (min_ns, max_ns) = block.start_range();
+        if !rows.is_empty() && (min_ns < start_ns || max_ns > end_ns) {
+            let times = block.start_times()?;
+            rows.retain(|row| (start_ns..=end_ns).contains(&times[*row as usize]));
+        }
+        if rows.is_empty() { Ok(()) } else { self.emit(DistinctSpans::Block(Box::new(block), rows)) }
+    }
+
+    fn emit(&mut self, spans: DistinctSpans<'_>) -> Result<(), Error> {
+        if !self.is_finished {
+            self.is_finished = self.visitor.visit(spans)?.is_break();
+            self.predicate.raise_min_start(self.visitor.time_range().0);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,89 @@
+//! Determines whether a window's roll-ups count exactly the spans that are stored.
+//!
+//! Roll-ups weight each span by its head sampling rate, and still count the spans that tail sampling dropped.
+//! They also do not distinguish a missing service name from one that is empty or not a string.
+
+use std::sync::atomic::Ordering;
+
+use roaring::RoaringBitmap;
+use tricord_model::{HeadSampling, protobuf};
+
+use super::block::{LazySpanBlock, column};
+use super::reader::SpanSource;
+use super::rollup::{RollupResolution, service_name};
+use super::rollup_reader::WindowRollups;
+use super::spans;
+use crate::Error;
+use crate::reader::StoreReader;
+use crate::window::cache::CacheKeyKind;
+use crate::window::disk::GenerationReader;
+use crate::window::keys::{self, KeySection};
+
+/// Field number of `Span.trace_state`.
+const TRACE_STATE_FIELD: u32 = 3;
+
+impl StoreReader {
+    /// Returns the roll-ups of one shard's sources in a window, if they count each stored span once. The
+    /// caller must check that the window was not tail sampled. The first call for a generation reads its
+    /// blocks, and the outcome is cached.
+    pub(super) fn exact_rollups(
+        &self,
+        sources: &[SpanSource<'_>],
+        resolution: &RollupResolution,
+    ) -> Result<Option<WindowRollups>, Error> {
+        if !sources.iter().any(|source| matches!(source, SpanSource::Disk(..))) {
+            return Ok(None);
+        }
+        let Some((_, rollups)) = self.window_rollups(sources, resolution)?.pop_first() else {
+            return Ok(None);
+        };
+        for source in sources {
+            let SpanSource::Disk(handle, generation, window_index, sampling) = source else { continue };
+            let reader = self.generation_reader(*generation, handle.id);
+            if !sampling.is_empty() || !self.has_exact_rollup(&reader, *window_index)? {
+                return Ok(None);
+            }
+        }
+        Ok(Some(rollups))
+    }
+
+    fn has_exact_rollup(
+        &self,
+        reader: &GenerationReader<'_>,
+        window_index: Option<u16>,
+    ) -> Result<bool, Error> {
+        let mut key = reader.cache_key(CacheKeyKind::RollupMismatch);
+        let key = key.number(window_index.map_or(u64::MAX, u64::from)).finish();
+        let mismatches = self.core.cache.positions(key, || {
+            let (from, to) = reader.block_range(KeySection::Spans, window_index);
+            let mut mismatches = RoaringBitmap::new();
+            reader.scan(keys::DATA, &from, &to, &mut |key, block| {
+                self.check_cancel()?;
+                self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
+                if spans::is_legacy(block) || !is_counted_exactly(&mut LazySpanBlock::read(block)?)? {
+                    mismatches.insert(keys::block_number(key)?);
+                }
+                Ok(mismatches.is_empty())
+            })?;
+            Ok::<_, Error>(mismatches)
+        })?;
+        Ok(mismatches.is_empty())
+    }
+}
+
+/// Returns whether all spans of a block have a weight of 1, and either a non-empty service name or none.
+fn is_counted_exactly(block: &mut LazySpanBlock<'_>) -> Result<bool, Error> {
+    let keeps_all = |state: &str| HeadSampling::from_trace_state(state).keeps_all();
+    let has_plain_service = |resource: &[u8]| {
+        !service_name(resource).is_empty()
+            || protobuf::messages(resource, 1).all(|attribute| protobuf::text(attribute, 1) != "service.name")
+    };
+    let verbatim_rows: Vec<u32> = block.verbatim_rows()?.into_iter().map(|row| row as u32).collect();
+    let verbatim_spans = block.spans(&verbatim_rows)?;
+    let states = block.column(column::STATE)?.unwrap_or_default().values;
+    let (contexts, _) = block.contexts()?;
+    Ok(!block.has_weights()
+        && states.iter().all(|state| keeps_all(state.as_str()))
+        && verbatim_spans.iter().all(|span| keeps_all(protobuf::text(&span.span, TRACE_STATE_FIELD)))
+        && contexts.iter().all(|context| has_plain_service(&context.resource[..])))
+}
