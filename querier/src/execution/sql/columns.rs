@@ -1,0 +1,86 @@
+//! Builds Arrow columns and evaluates scan conditions, for the scans of all tables.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+
+use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan, ValueTest};
+use tricord_sql::datafusion::arrow::array::{Array, ArrayRef, Int64Array, StringViewBuilder, UInt32Array};
+use tricord_sql::datafusion::arrow::compute::take;
+use tricord_sql::rows::RowSink;
+use tricord_sql::schema::timestamp_array;
+use tricord_wire::{Error, ErrorKind};
+
+/// Returns the inclusive range of times that a scan still has to read, in nanoseconds.
+pub(super) fn wanted_range(scan: &TableScan, sink: &dyn RowSink) -> (i64, i64) {
+    let (start_ns, end_ns) = sink.wanted_times();
+    (start_ns.max(scan.start_ns), end_ns.min(scan.end_ns))
+}
+
+/// Returns whether a value passes a condition's test.
+pub(super) fn passes(test: &ValueTest, value: Option<&str>) -> bool {
+    value.is_some_and(|value| match test {
+        ValueTest::OneOf(values) => values.contains(value),
+        ValueTest::Contains(text) => value.contains(text.as_str()),
+    })
+}
+
+/// Returns the requested rows of a block with `row_count` rows.
+pub(super) fn row_indexes(rows: Option<&[u32]>, row_count: usize) -> Cow<'_, [u32]> {
+    rows.map_or_else(|| Cow::Owned((0..row_count as u32).collect()), Cow::Borrowed)
+}
+
+/// Returns the values at the given rows.
+pub(super) fn gather<T: Copy>(values: &[T], rows: &[u32]) -> Vec<T> {
+    rows.iter().map(|row| values[*row as usize]).collect()
+}
+
+/// Returns the values of an array at the given rows.
+pub(super) fn gather_array(array: &dyn Array, rows: Vec<u32>) -> Result<ArrayRef, Error> {
+    take(array, &UInt32Array::from(rows), None)
+        .map_err(|error| Error::new(ErrorKind::Internal, error.to_string()))
+}
+
+pub(super) fn integer_array(values: Vec<i64>) -> ArrayRef {
+    Arc::new(Int64Array::from(values))
+}
+
+/// Builds the column `time` or `time_ns`.
+pub(super) fn time_array(column: TableColumn, times_ns: Vec<i64>) -> ArrayRef {
+    match column {
+        TableColumn::Time => Arc::new(timestamp_array(times_ns)),
+        _ => integer_array(times_ns),
+    }
+}
+
+pub(super) fn text_array<T: AsRef<str>>(values: impl Iterator<Item = Option<T>>) -> ArrayRef {
+    let mut builder = StringViewBuilder::with_capacity(values.size_hint().0);
+    values.for_each(|value| builder.append_option(value));
+    Arc::new(builder.finish())
+}
+
+/// Builds a text column from dictionary codes, which must be below `code_count`. Calls `value` once for each
+/// code that occurs. Rows with the same code share their string.
+pub(super) fn dictionary_array<T: AsRef<str>>(
+    mut codes: Vec<u32>,
+    code_count: usize,
+    mut value: impl FnMut(usize) -> Option<T>,
+) -> Result<ArrayRef, Error> {
+    const UNUSED: u32 = u32::MAX;
+    let (mut indexes, mut next_index) = (vec![UNUSED; code_count], 0);
+    let mut values = StringViewBuilder::with_capacity(code_count.min(codes.len()));
+    for code in &mut codes {
+        let index = &mut indexes[*code as usize];
+        if *index == UNUSED {
+            values.append_option(value(*code as usize));
+            *index = next_index;
+            next_index += 1;
+        }
+        *code = *index;
+    }
+    gather_array(&values.finish(), codes)
+}
+
+/// Returns the error for a column that the scanned table does not have.
+pub(super) fn unknown_column(column: &ScanColumn) -> Error {
+    Error::new(ErrorKind::Invalid, format!("the scanned table has no column {column}"))
+}
