@@ -58,7 +58,7 @@ pub(super) fn text_array<T: AsRef<str>>(values: impl Iterator<Item = Option<T>>)
     Arc::new(builder.finish())
 }
 
-/// Builds a text column from dictionary codes, which must be below `code_count`. Calls `value` once for each
+/// Builds a string column from dictionary codes, which must be below `code_count`. Calls `value` once for each
 /// code that occurs. Rows with the same code share their string.
 pub(super) fn dictionary_array<T: AsRef<str>>(
     mut codes: Vec<u32>,

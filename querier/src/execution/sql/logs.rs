@@ -64,7 +64,7 @@ fn whole_minutes((start_ns, end_ns): (i64, i64)) -> Option<(i64, i64)> {
     (from_ns < to_ns).then_some((from_ns, to_ns))
 }
 
-/// The place where the value of a text column is stored.
+/// The source of the values of a string column.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum LogField<'a> {
     Label(&'a str),
@@ -77,7 +77,7 @@ enum LogField<'a> {
 }
 
 impl<'a> LogField<'a> {
-    /// Returns `None` if the column is not a text column of the table.
+    /// Returns `None` if the column is not a string column of the table.
     fn from_column(column: &'a ScanColumn) -> Option<Self> {
         Some(match column {
             ScanColumn::Table(column @ TableColumn::ServiceName) => Self::Label(column.name()),

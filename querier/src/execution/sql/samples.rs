@@ -1,6 +1,6 @@
 //! Scans the table `samples`.
 //!
-//! Storage returns all samples of a selection at once, so the scan reads the time range in slices. The length
+//! Storage returns all samples of a selection together, so the scan reads the time range in slices. The length
 //! of a slice adapts to the number of samples in the previous one.
 
 use std::borrow::Cow;
@@ -107,7 +107,7 @@ fn matchers(scan: &TableScan) -> Vec<Matcher> {
         let pattern = match &condition.test {
             ValueTest::Contains(text) => format!(".*{}.*", escape_regexp(text)),
             ValueTest::OneOf(values) => {
-                // No label has an empty value, and a matcher for it would select the series without the label.
+                // No label has an empty value, and a matcher for it would select series without the label.
                 let values: Vec<&String> = values.iter().filter(|value| !value.is_empty()).collect();
                 match values.as_slice() {
                     [] => return Matcher::new(name, MatchOp::NotRegex, ".*").ok(),

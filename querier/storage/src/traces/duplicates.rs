@@ -1,6 +1,6 @@
 //! Drops the second copy of a span that a client sent twice, while a window of a shard is scanned.
 //!
-//! A flush removes the duplicates within its generation, so only a trace that is stored in several places
+//! A flush removes the duplicates within its generation, so only a trace in several sources or runs
 //! can have any. Only the spans of such traces are decoded and compared.
 
 use std::collections::BTreeSet;
@@ -29,7 +29,7 @@ type OpenGeneration<'r> = ((i64, ManifestEntry), GenerationReader<'r>);
 /// Detects duplicate spans among the sources of one shard and window.
 #[derive(Default)]
 pub(super) struct DuplicateFilter {
-    /// The traces that may be stored in several places.
+    /// The traces that may be stored in several sources or runs.
     shared_traces: HashSet<TraceId>,
     /// The hashes of the spans of those traces that were seen so far.
     seen: HashSet<u128>,

@@ -15,7 +15,7 @@ use super::super::columns::{
 };
 use super::LogField;
 
-/// A text column whose value can differ between the records of a stream.
+/// A string column whose value can differ between the records of a stream.
 struct RecordColumn<'a> {
     field: LogField<'a>,
     builder: StringViewBuilder,
@@ -50,7 +50,7 @@ impl<'a> LogRows<'a> {
         Self { columns: columns.collect(), ..Self::default() }
     }
 
-    /// Returns whether the records of a stream can differ in a text column.
+    /// Returns whether the records of a stream can differ in a string column.
     pub(super) fn has_record_columns(&self) -> bool {
         !self.columns.is_empty()
     }

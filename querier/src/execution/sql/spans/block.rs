@@ -25,7 +25,7 @@ use super::records::{
 /// Rows are not combined if that needs a table with more combinations of dictionary codes than this.
 const MAX_CODE_COMBINATIONS: usize = 1 << 16;
 
-/// A text column of a whole block.
+/// A string column of a whole block.
 struct TextDictionary {
     /// For each row, an index into `values`.
     codes: Vec<u32>,
@@ -265,7 +265,7 @@ impl<'a> BlockRows<'a> {
         Ok(Some(dictionary))
     }
 
-    /// Reads the column of a span field and converts each distinct string with `value`. Rows without the field
+    /// Reads a span field and converts each distinct string with `value`. Rows without the field
     /// use the empty string.
     fn field(
         &mut self,
