@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, bail};
 use serde_json::Value;
+pub(super) use tricord_mcp::items;
+use tricord_mcp::seconds_to_ms;
 use tricord_model::format_timestamp;
 
 use crate::cli::client::HttpResponse;
@@ -31,12 +33,7 @@ pub(super) fn log_annotations(responses: &[&Value]) {
 
 /// Formats a time in Unix seconds.
 pub(super) fn format_time(seconds: &Value) -> String {
-    format_timestamp((seconds.as_f64().unwrap_or(0.0) * 1000.0).round() as i64)
-}
-
-/// Returns the elements of a JSON array, which may be absent.
-pub(super) fn items(array: &Value) -> &[Value] {
-    array.as_array().map_or(&[][..], Vec::as_slice)
+    format_timestamp(seconds_to_ms(seconds))
 }
 
 /// Returns a JSON string as one line that is safe to print.

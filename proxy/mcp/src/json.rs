@@ -5,8 +5,9 @@ use tricord_model::format_timestamp;
 
 use crate::time::seconds_to_ms;
 
-/// Returns the elements of an array, which may be absent.
-pub(crate) fn items(array: &Value) -> &[Value] {
+/// Returns the elements of a JSON array, which may be absent.
+#[must_use]
+pub fn items(array: &Value) -> &[Value] {
     array.as_array().map_or(&[][..], Vec::as_slice)
 }
 

@@ -24,5 +24,7 @@ mod tools;
 pub use crate::backend::{ApiBackend, ApiResponse};
 pub use crate::error::Error;
 pub use crate::http::{EndpointConfig, routes};
+pub use crate::json::items;
 pub use crate::link::UiAddress;
 pub use crate::server::McpServer;
+pub use crate::time::seconds_to_ms;

@@ -54,7 +54,8 @@ pub(crate) fn format_seconds(time_ms: i64) -> String {
 }
 
 /// Converts a JSON number of seconds to milliseconds.
-pub(crate) fn seconds_to_ms(seconds: &Value) -> i64 {
+#[must_use]
+pub fn seconds_to_ms(seconds: &Value) -> i64 {
     (seconds.as_f64().unwrap_or(0.0) * 1000.0).round() as i64
 }
 
