@@ -21,6 +21,7 @@ mod query;
 mod remote_write;
 mod rules;
 mod services;
+mod sql;
 mod stderr;
 mod table;
 mod tenant;
@@ -48,6 +49,7 @@ Examples:
 
   tricord local-cluster --data-nodes 3      run a multi-process cluster on this machine
   tricord query 'up'                        query a running server
+  tricord sql 'SELECT count(*) FROM spans'  query it with SQL
   tricord logs --follow                     tail the logs that the server receives
   tricord services                          list the services that send data
   tricord investigate checkout              find the likely causes of a problem in a service
@@ -92,6 +94,7 @@ pub(crate) enum CliCommand {
     Cluster(cluster::ClusterArguments),
     Tenant(tenant::TenantArguments),
     Query(query::QueryArguments),
+    Sql(sql::SqlArguments),
     Logs(logs::LogsArguments),
     Services(services::ServicesArguments),
     Investigate(investigate::InvestigateArguments),
@@ -173,6 +176,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Query(arguments) => {
             init_command_logging()?;
             query::run(&arguments, overrides).await?;
+        }
+        CliCommand::Sql(arguments) => {
+            init_command_logging()?;
+            sql::run(&arguments, overrides).await?;
         }
         CliCommand::Logs(arguments) => {
             init_command_logging()?;

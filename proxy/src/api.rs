@@ -21,6 +21,7 @@ mod response;
 mod rules;
 mod session;
 mod snapshot_reads;
+mod sql;
 mod tempo;
 mod traces;
 
@@ -60,6 +61,7 @@ fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .merge(prometheus::routes("/api/v1", rules.as_ref()))
         .route("/api/v1/logs/export", get(loki::export).post(loki::export))
         .route("/api/v1/logs/tail", get(loki::tail_over_http).post(loki::tail_over_http))
+        .route("/api/v1/sql", get(sql::query).post(sql::query))
         .route("/api/v1/traces/{id}/analysis", get(analysis::analyze_trace))
         .route("/api/v1/traces/pin", post(pin::pin_traces).put(pin::pin_traces))
         .merge(correlation::routes())

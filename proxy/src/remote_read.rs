@@ -22,7 +22,7 @@ use tricord_proxy_engine::series_reader::SeriesReader;
 use tricord_proxy_engine::{Error, TenantSet};
 
 use crate::panics::guard_task;
-use crate::response_body::{self, PERMIT_RELEASE_DELAY};
+use crate::response_body::{self, PERMIT_RELEASE_DELAY, receiver_stream};
 use crate::state::Proxy;
 use frames::FrameEncoder;
 use wire::{ReadSelection, pb};
@@ -267,22 +267,6 @@ async fn send_all(
         next = session.read_next_query().await?;
     }
     Ok(())
-}
-
-/// Yields batches until the empty batch that marks the end. Without that marker, the stream ends with an
-/// error, so that the client cannot mistake a truncated response for a complete one.
-fn receiver_stream(
-    receiver: mpsc::Receiver<Result<Bytes, Error>>,
-) -> impl Stream<Item = Result<Bytes, Error>> {
-    futures::stream::unfold(Some(receiver), |receiver| async {
-        let mut receiver = receiver?;
-        match receiver.recv().await {
-            Some(Ok(batch)) if batch.is_empty() => None,
-            Some(Ok(batch)) => Some((Ok(batch), Some(receiver))),
-            Some(Err(error)) => Some((Err(error), None)),
-            None => Some((Err(Error::Internal("remote read ended unexpectedly".to_owned())), None)),
-        }
-    })
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
+use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::{QueryResources, drop_in_background};
@@ -23,7 +24,7 @@ use tricord_proxy_engine::resources::{QueryResources, drop_in_background};
 pub(crate) type BodyWriter = Box<dyn FnMut(&mut Vec<u8>) -> Result<bool, Error> + Send>;
 
 /// Minimum size of every chunk except the last. A smaller body is sent without streaming.
-const CHUNK_BYTES: usize = 64 << 10;
+pub(crate) const CHUNK_BYTES: usize = 64 << 10;
 /// Time after which a response that is still being sent releases its permit, so that queued queries can run.
 pub(crate) const PERMIT_RELEASE_DELAY: Duration = Duration::from_secs(2);
 /// A response is aborted if the client reads nothing for this long. A client that keeps reading, even slowly,
@@ -159,6 +160,22 @@ fn build_body_with_timeout(
     // body ends.
     let yield_after = |chunk| tokio::task::yield_now().map(|()| chunk);
     Ok(Body::from_stream(StreamingBody(shared).then(yield_after)))
+}
+
+/// Yields chunks until the empty chunk that marks the end. Without that marker, the stream ends with an
+/// error, so that the client cannot mistake a truncated response for a complete one.
+pub(crate) fn receiver_stream(
+    receiver: mpsc::Receiver<Result<Bytes, Error>>,
+) -> impl Stream<Item = Result<Bytes, Error>> {
+    futures::stream::unfold(Some(receiver), |receiver| async {
+        let mut receiver = receiver?;
+        match receiver.recv().await {
+            Some(Ok(chunk)) if chunk.is_empty() => None,
+            Some(Ok(chunk)) => Some((Ok(chunk), Some(receiver))),
+            Some(Err(error)) => Some((Err(error), None)),
+            None => Some((Err(Error::Internal("the response ended unexpectedly".to_owned())), None)),
+        }
+    })
 }
 
 /// The source of the remaining chunks.

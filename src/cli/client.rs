@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use reqwest::StatusCode;
+use reqwest::header::HeaderMap;
 use reqwest::redirect::{Action, Attempt, Policy};
 
 use crate::config::CliOverrides;
@@ -288,6 +289,11 @@ impl ApiClient {
         self.send_form(&format!("{}/api/v1/logs/export", self.root_url()), form, &[]).await
     }
 
+    /// Starts a SQL query. The caller streams the response body and handles error statuses.
+    pub(crate) async fn query_sql(&self, form: &[(&str, &str)]) -> Result<reqwest::Response> {
+        self.send_form(&format!("{}/api/v1/sql", self.root_url()), form, &[]).await
+    }
+
     /// Sends a GET request for a percent-encoded path and query. The caller reads the body and handles error
     /// statuses.
     pub(crate) async fn get_raw(&self, path_and_query: &str) -> Result<reqwest::Response> {
@@ -347,14 +353,9 @@ impl ApiClient {
 
     async fn read_response(url: String, response: reqwest::Response) -> Result<HttpResponse> {
         let status = response.status();
-        let header =
-            |name: &str| response.headers().get(name).map(|value| value.to_str().unwrap_or_default());
-        let descriptions = [("missing", "the data"), ("behind", "possibly the newest writes")];
-        let descriptions = descriptions.into_iter().filter_map(|(name, description)| {
-            Some(format!("{description} of shards {}", header(&format!("x-tricord-{name}-shards"))?))
-        });
-        let missing_data = descriptions.collect::<Vec<_>>().join(", and ");
-        let date = header("date").and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
+        let missing_data = describe_missing_data(response.headers());
+        let date = response.headers().get("date").and_then(|date| date.to_str().ok());
+        let date = date.and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
         let date = date.map(|date| date.timestamp());
         let body = response.text().await.context("cannot read the response body")?;
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
@@ -362,6 +363,16 @@ impl ApiClient {
         }
         Ok(HttpResponse { url: strip_credentials(&url), status, date, body, missing_data })
     }
+}
+
+/// Describes the data that a partial response is missing. Returns an empty string if the response is complete.
+pub(crate) fn describe_missing_data(headers: &HeaderMap) -> String {
+    let descriptions = [("missing", "the data"), ("behind", "possibly the newest writes")];
+    let descriptions = descriptions.into_iter().filter_map(|(name, description)| {
+        let shards = headers.get(format!("x-tricord-{name}-shards"))?;
+        Some(format!("{description} of shards {}", shards.to_str().unwrap_or_default()))
+    });
+    descriptions.collect::<Vec<_>>().join(", and ")
 }
 
 /// Adds a hint to a connection error. A certificate error means that the server is running, so it gets a

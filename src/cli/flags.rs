@@ -56,7 +56,7 @@ pub(super) fn add_flags(root: Command) -> Command {
     root = root.mut_subcommand("demo", with_demo_flags);
     let config_flag =
         config_file_flag().help("Settings file of the server, used to find its address if --url is not set");
-    for name in ["query", "logs", "services", "investigate", "mcp"] {
+    for name in ["query", "sql", "logs", "services", "investigate", "mcp"] {
         root = root.mut_subcommand(name, |command| command.arg(config_flag.clone()));
     }
     root = root.mut_subcommand("changes", |mut changes| {

@@ -42,7 +42,7 @@ pub(super) fn text(value: &Value) -> String {
 }
 
 /// Replaces control characters with `\uXXXX`, which keeps the meaning of a string literal in a query.
-fn escape_control_chars(text: &str) -> String {
+pub(super) fn escape_control_chars(text: &str) -> String {
     let escape = |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
     text.chars().map(escape).collect()
 }

@@ -6,6 +6,9 @@ use anyhow::{Context, Result};
 pub(crate) use tricord_cluster_status::format_bytes;
 use tricord_cluster_status::pluralize;
 
+/// A longer cell is printed in full, but does not widen its column further.
+const MAX_COLUMN_WIDTH: usize = 1000;
+
 /// Writes text to stdout. A closed pipe, as with `| head`, is not an error.
 pub(crate) fn print(text: &str) -> Result<()> {
     try_print(text).map(|_| ())
@@ -13,8 +16,13 @@ pub(crate) fn print(text: &str) -> Result<()> {
 
 /// Writes text to stdout. Returns false if the reader has closed the pipe.
 pub(crate) fn try_print(text: &str) -> Result<bool> {
+    try_write(text.as_bytes())
+}
+
+/// Writes bytes to stdout. Returns false if the reader has closed the pipe.
+pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
     let mut out = std::io::stdout().lock();
-    match out.write_all(text.as_bytes()).and_then(|()| out.flush()) {
+    match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::BrokenPipe => Ok(false),
         Err(error) => Err(error).context("cannot write to stdout"),
@@ -33,7 +41,7 @@ pub(crate) fn render(headers: &[&str], rows: &[Vec<String>]) -> String {
     let mut widths = vec![0; headers.len()];
     for line in lines.clone() {
         for (width, cell) in widths.iter_mut().zip(line) {
-            *width = (*width).max(cell.chars().count());
+            *width = (*width).max(cell.chars().count().min(MAX_COLUMN_WIDTH));
         }
     }
     let mut text = String::new();

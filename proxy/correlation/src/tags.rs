@@ -2,7 +2,8 @@
 //!
 //! An upload is decoded to text (`text`), read into a header and rows of cells (`csv_format` or
 //! `json_format`), and validated as a table (`builder`). Input that has several readings is rejected, and
-//! every skipped row is reported in a warning. The query engine stores the tables and applies them to queries.
+//! every skipped row is reported in a warning. The SQL crate reads Parquet files, whose cells join at the last
+//! step. The query engine stores the tables and applies them to queries.
 
 mod builder;
 mod columns;
@@ -24,9 +25,11 @@ use tricord_proxy_engine::catalog::CatalogEntry;
 use tricord_proxy_engine::tags::table::TagTable;
 
 use crate::session::CorrelationSession;
-use builder::UploadWarnings;
+use builder::{SheetRow, UploadSheet, UploadWarnings};
+pub use csv_format::is_formula;
 use dates::DAY_MS;
 pub use dates::DateOptions;
+pub use text::decode as decode_text;
 
 /// Maximum size of an uploaded file.
 pub const MAX_UPLOAD_BYTES: usize = 16 << 20;
@@ -70,7 +73,53 @@ pub enum ExportFormat {
     Csv,
 }
 
-/// Creates or replaces a table from a CSV or JSON file.
+/// The content of a file that has already been decoded.
+#[derive(Debug)]
+pub struct UploadCells {
+    /// The column names.
+    pub header: Vec<String>,
+    /// The values of each row, in the order of the header.
+    pub rows: Vec<Vec<String>>,
+}
+
+/// Returns whether a file is Parquet. Unlike text that starts with the same signature, it has zero bytes.
+#[must_use]
+pub fn is_parquet(file: &[u8]) -> bool {
+    file.starts_with(b"PAR1") && file.contains(&0)
+}
+
+/// Checks the number of rows and the column names of a file before its cells are decoded.
+///
+/// # Errors
+/// [`Error::BadData`] if the table would have too many rows, columns or cells.
+pub fn check_dimensions(rows: usize, header: &[String]) -> Result<(), Error> {
+    builder::check_all_columns(rows, header).map_err(Error::BadData)
+}
+
+/// Creates or replaces a table from decoded cells. The caller reserves the memory.
+///
+/// # Errors
+/// Fails like [`upload_table`].
+pub async fn upload_cells(
+    session: &CorrelationSession<'_>,
+    name: &str,
+    cells: UploadCells,
+    dates: DateOptions,
+) -> Result<TableSummary, Error> {
+    check_name(name)?;
+    let name = name.to_owned();
+    let build = move || {
+        let rows = (1..).zip(cells.rows).map(|(number, cells)| SheetRow { number, cells }).collect();
+        let sheet = UploadSheet { unit: "row", header: cells.header, rows };
+        let mut warnings = UploadWarnings::default();
+        let table = builder::build_table(&name, sheet, &dates, &mut warnings);
+        table.map(|table| (table, warnings.into_messages("row")))
+    };
+    let (table, warnings) = tricord_runtime::blocking(build).await.map_err(Error::BadData)?;
+    store_table(session, table, warnings).await
+}
+
+/// Creates or replaces a table from a CSV, JSON or JSON lines file.
 ///
 /// # Errors
 /// [`Error::BadData`] if the file is invalid or ambiguous, exceeds a limit, or has a tag of another table.
@@ -87,6 +136,14 @@ pub async fn upload_table(
     let (parsed, _memory) =
         tricord_runtime::blocking(move || (parse_table(&name, &body, &dates), memory)).await;
     let (table, warnings) = parsed.map_err(Error::BadData)?;
+    store_table(session, table, warnings).await
+}
+
+async fn store_table(
+    session: &CorrelationSession<'_>,
+    table: TagTable,
+    warnings: Vec<String>,
+) -> Result<TableSummary, Error> {
     check_other_tables(&table, &session.load_tag_tables().await?).map_err(Error::BadData)?;
     session.store_tag_table(&table).await?;
     warnings.into_iter().for_each(|warning| session.warn(warning));

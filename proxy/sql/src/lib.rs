@@ -1,1 +1,4 @@
 //! SQL.
+
+pub mod output;
+pub mod parquet_upload;

@@ -1,6 +1,6 @@
 //! Starts queries in the engine on behalf of a request, and records their outcomes.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
@@ -26,6 +26,15 @@ impl MaybePartial for ApiResponse {
     fn is_partial(&self) -> bool {
         !self.missing.is_empty() || self.omitted_spans > 0
     }
+}
+
+/// Returns the query context, with the request's `timeout` applied.
+pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> Result<QueryContext, Error> {
+    let query_context = proxy.query_context(context);
+    Ok(match context.params.duration("timeout")? {
+        Some(ms) => query_context.with_timeout(Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
+        None => query_context,
+    })
 }
 
 impl Proxy {

@@ -163,6 +163,7 @@ mod tests {
             ("GET", "/api/v1/query", read),
             ("POST", "/prometheus/api/v1/query_range", read),
             ("POST", "/api/v1/read", read),
+            ("POST", "/api/v1/sql", read),
             ("POST", "/mcp", read),
             ("GET", "/jaeger/api/traces", read),
             ("GET", "/loki/api/v1/delete", read),

@@ -10,7 +10,7 @@ use super::dates::{DAY_MS, DateOptions};
 use super::text::{normalize_line_endings, quote, trim};
 
 const MAX_ROWS: usize = 100_000;
-pub(super) const MAX_COLUMNS: usize = 64;
+const MAX_COLUMNS: usize = 64;
 const MAX_CELLS: usize = 1_000_000;
 const MAX_CELL_BYTES: usize = 1024;
 const MAX_TAG_NAME_BYTES: usize = 64;
@@ -63,19 +63,34 @@ impl UploadWarnings {
 }
 
 /// Checks the dimensions of a table. Validity columns do not count toward the number of cells.
-pub(super) fn check_size(rows: usize, header: &[String]) -> Result<(), String> {
+fn check_size(rows: usize, header: &[String]) -> Result<(), String> {
     let is_counted = |name: &&String| {
         matches!(ColumnRole::from_header(name), Some(ColumnRole::Key(_) | ColumnRole::Tag(_)))
     };
     let columns = header.iter().filter(is_counted).count();
-    let sizes =
-        [(rows, MAX_ROWS, "rows"), (columns, MAX_COLUMNS, "columns"), (rows * columns, MAX_CELLS, "cells")];
+    let sizes = [
+        (rows, MAX_ROWS, "rows"),
+        (columns, MAX_COLUMNS, "columns"),
+        (rows.saturating_mul(columns), MAX_CELLS, "cells"),
+    ];
     match sizes.into_iter().find(|(count, limit, _)| count > limit) {
         Some((count, limit, noun)) => {
             Err(format!("the table has {count} {noun}, which exceeds the limit of {limit}"))
         }
         None => Ok(()),
     }
+}
+
+/// Checks the dimensions of a file in which every column has a cell in every row, even if it has no name.
+pub(super) fn check_all_columns(rows: usize, header: &[String]) -> Result<(), String> {
+    // Two more columns may hold the validity interval.
+    if header.len() > MAX_COLUMNS + 2 {
+        return Err(format!(
+            "the table has {} columns, which exceeds the limit of {MAX_COLUMNS}",
+            header.len()
+        ));
+    }
+    check_size(rows, header)
 }
 
 pub(super) fn build_table(

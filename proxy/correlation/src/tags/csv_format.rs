@@ -178,10 +178,17 @@ fn read_cells(cells: Vec<String>, header: &[String]) -> Result<Vec<String>, Stri
     cells.into_iter().enumerate().map(read_cell).collect()
 }
 
+/// Returns whether a spreadsheet would evaluate a cell that has no leading whitespace.
+#[must_use]
+pub fn is_formula(cell: &str) -> bool {
+    // Some spreadsheets also evaluate the full-width forms of these operators.
+    cell.starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠'])
+}
+
 /// Returns whether a cell must be marked as literal text.
 fn needs_escape(cell: &str, is_key: bool) -> bool {
-    // Some spreadsheets also evaluate the full-width forms of these operators.
-    cell.starts_with(['=', '+', '-', '@', '\'', '＝', '＋', '－', '＠'])
+    is_formula(cell)
+        || cell.starts_with('\'')
         || FORMULA_ERRORS.contains(&cell)
         || is_key && (is_totals_label(cell) || is_key_header(cell))
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tricord_proxy_engine::tags::table::TagTable;
 
 use super::TableSummary;
-use super::builder::{MAX_COLUMNS, SheetRow, UploadSheet, check_size};
+use super::builder::{SheetRow, UploadSheet, check_all_columns};
 use super::columns::{export_cells, export_header};
 use super::text::quote;
 
@@ -17,24 +17,30 @@ pub(super) fn is_json(text: &str) -> bool {
     matches!((characters.next(), characters.next()), (Some('{'), _) | (Some('['), Some('{' | '[' | ']')))
 }
 
-/// Reads an array of rows, an object with that array in `rows`, or a response with that object in `data`.
+/// Reads an array of rows, an object with that array in `rows`, a response with that object in `data`, or JSON
+/// lines.
 pub(super) fn read_json(text: &str) -> Result<UploadSheet, String> {
-    let document: Value = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
-    let content = document.get("data").unwrap_or(&document);
-    let objects: Option<Vec<_>> = (content.get("rows").unwrap_or(content).as_array())
-        .and_then(|rows| rows.iter().map(Value::as_object).collect());
-    let objects =
-        objects.ok_or(r#"expected an array of objects, such as [{"service": "cart", "team": "shop"}]"#)?;
-    let names: BTreeSet<&String> = objects.iter().flat_map(|object| object.keys()).collect();
-    // Two more fields may hold the validity interval.
-    if names.len() > MAX_COLUMNS + 2 {
-        return Err(format!(
-            "the table has {} columns, which exceeds the limit of {MAX_COLUMNS}",
-            names.len()
-        ));
+    const EXPECTED: &str = r#"expected an array of objects, such as [{"service": "cart", "team": "shop"}], or one object per line"#;
+    let mut documents: Vec<Value> = Vec::new();
+    for document in serde_json::Deserializer::from_str(text).into_iter::<Value>() {
+        let document = document.map_err(|error| format!("invalid JSON: {error}"))?;
+        if !documents.is_empty() && !document.is_object() {
+            return Err(EXPECTED.to_owned());
+        }
+        documents.push(document);
     }
+    let array = match documents.as_slice() {
+        [document] => {
+            let content = document.get("data").unwrap_or(document);
+            content.get("rows").unwrap_or(content).as_array()
+        }
+        _ => None,
+    };
+    let objects: Option<Vec<_>> = array.unwrap_or(&documents).iter().map(Value::as_object).collect();
+    let objects = objects.ok_or(EXPECTED)?;
+    let names: BTreeSet<&String> = objects.iter().flat_map(|object| object.keys()).collect();
     let header: Vec<String> = names.into_iter().cloned().collect();
-    check_size(objects.len(), &header)?;
+    check_all_columns(objects.len(), &header)?;
     let mut rows = Vec::with_capacity(objects.len());
     for (number, object) in (1..).zip(objects) {
         let read_cell = |name: &String| match object.get(name) {

@@ -28,6 +28,9 @@ fn spreadsheet_variants_give_the_same_table() {
         r#"[{"service": "web", "tag_team": "front"},
             {"service": "cart", "tag_team": "Büro", "validFrom": 1793491200}]"#
             .to_owned(),
+        r#"{"service": "web", "team": "front"}
+           {"service": "cart", "team": "Büro", "valid_from": "2026-11-01"}"#
+            .to_owned(),
     ];
     variants.extend(texts.map(String::into_bytes));
     for variant in variants {
@@ -66,7 +69,8 @@ fn invalid_files_are_rejected_with_the_cause() {
         ("PK\u{3}\u{4}", "save the sheet as CSV"),
         (long_value.as_str(), "exceeds the limit of 1024"),
         (r#"[{"service": "a", "team": ["b"]}]"#, "row 1: field \"team\" must be"),
-        (r#"{"service": "a"}"#, "expected an array of objects"),
+        (r#"{"service": "a"}"#, "at least one tag column"),
+        (r#"[{"service": "a", "team": "b"}, 1]"#, "expected an array of objects"),
     ] {
         let error = parse(body).unwrap_err();
         assert!(error.contains(expected), "{body}: {error}");

@@ -10,7 +10,10 @@ const MAX_QUOTED_CHARS: usize = 80;
 
 /// Returns the text of a file without its byte order mark and with `\n` as the line ending, and a warning if
 /// the encoding is a guess.
-pub(super) fn decode(bytes: &[u8]) -> Result<(String, Option<String>), String> {
+///
+/// # Errors
+/// An error message if the file is not text, or is invalid in the encoding that it declares.
+pub fn decode(bytes: &[u8]) -> Result<(String, Option<String>), String> {
     let mut warning = None;
     let text = match bytes {
         // The signatures of ZIP archives (xlsx, ods) and of compound files (xls).

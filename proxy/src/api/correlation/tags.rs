@@ -14,6 +14,7 @@ use crate::api::params::decode_pairs;
 use crate::api::reply::{ErrorReply, JsonReply};
 use crate::api::response::ApiResponse;
 use crate::api::snapshot_reads::reject_snapshot;
+use crate::api::sql::read_parquet;
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
@@ -97,7 +98,12 @@ pub(super) async fn put_table(
             Error::BadData(format!("cannot read the file, which may have up to {max_bytes} bytes: {error}"))
         })?;
         let session = start_session(&proxy, &context)?;
-        let summary = tags::upload_table(&session, &name, file, dates).await?;
+        let summary = if tags::is_parquet(&file) {
+            let (cells, _memory) = read_parquet(&proxy, file).await?;
+            tags::upload_cells(&session, &name, cells, dates).await?
+        } else {
+            tags::upload_table(&session, &name, file, dates).await?
+        };
         reply(&summary, session, &context)
     };
     Ok(proxy.observe("correlation", upload).await?)

@@ -16,9 +16,10 @@ use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::MissingShard;
 use tricord_proxy_engine::{Error, lookup};
 
-use super::query::{context_with_timeout, parse_lookback_delta};
+use super::query::parse_lookback_delta;
 use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, JsonReply};
+use crate::api::session::context_with_timeout;
 use crate::render::write_labels;
 use crate::response_body::{array_writer, bytes_writer, chain};
 use crate::state::Proxy;

@@ -8,13 +8,14 @@ use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
 use tricord_promql::parser::parse;
 use tricord_promql::value::{EvalGrid, QueryValue};
+use tricord_proxy_engine::Error;
 use tricord_proxy_engine::promql::{self, QueryRequest, QueryResult};
-use tricord_proxy_engine::{Error, QueryContext};
 
 use super::stats;
 use crate::api::context::RequestContext;
 use crate::api::params::parse_duration;
 use crate::api::reply::{ErrorReply, JsonReply};
+use crate::api::session::context_with_timeout;
 use crate::render::{ResultShape, ResultWriter};
 use crate::response_body::{BodyWriter, bytes_writer, chain};
 use crate::state::Proxy;
@@ -111,15 +112,6 @@ pub(super) fn parse_range_request(proxy: &Proxy, context: &RequestContext) -> Re
     let text = context.params.get("query").into();
     let (grid, count_steps) = (EvalGrid { start_ms, end_ms, step_ms }, stats::is_requested(context));
     Ok(QueryRequest { context: query_context, expr, text, grid, lookback_ms, count_steps, limit })
-}
-
-/// Returns the query context, with the request's `timeout` applied.
-pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> Result<QueryContext, Error> {
-    let query_context = proxy.query_context(context);
-    Ok(match context.params.duration("timeout")? {
-        Some(ms) => query_context.with_timeout(Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
-        None => query_context,
-    })
 }
 
 /// Parses `lookback_delta` in milliseconds. Returns `None` if it is not set or not positive.

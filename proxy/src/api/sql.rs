@@ -1,0 +1,13 @@
+//! `/api/v1/sql`, and the decoding of Parquet uploads. Without the feature `sql`, both respond with an error.
+
+#[cfg(not(feature = "sql"))]
+mod disabled;
+#[cfg(feature = "sql")]
+mod query;
+#[cfg(feature = "sql")]
+mod upload;
+
+#[cfg(not(feature = "sql"))]
+pub(super) use self::disabled::{query, read_parquet};
+#[cfg(feature = "sql")]
+pub(super) use self::{query::query, upload::read_parquet};

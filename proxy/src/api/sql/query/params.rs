@@ -1,0 +1,81 @@
+//! The parameters of `/api/v1/sql`.
+
+use tricord_proxy_engine::Error;
+use tricord_proxy_sql::SqlQuery;
+use tricord_proxy_sql::datafusion::common::ScalarValue;
+use tricord_proxy_sql::output::OutputFormat;
+
+use crate::api::context::RequestContext;
+use crate::api::params::RequestParams;
+
+/// Maximum number of `param_NAME` parameters.
+const MAX_BOUND_PARAMETERS: usize = 1000;
+
+/// A parsed request.
+pub(super) struct SqlRequest {
+    pub(super) query: SqlQuery,
+    pub(super) format: OutputFormat,
+    pub(super) max_rows: usize,
+    /// Whether the query is only planned.
+    pub(super) is_validation: bool,
+    pub(super) allows_partial: bool,
+}
+
+impl SqlRequest {
+    pub(super) fn parse(context: &RequestContext) -> Result<Self, Error> {
+        let params = &context.params;
+        let escape_formulas = parse_flag(params, "escape_formulas", true)?;
+        let format = match params.get("format") {
+            "" | "json" => OutputFormat::Json,
+            "jsonl" => OutputFormat::JsonLines,
+            "csv" => OutputFormat::Csv { escape_formulas },
+            "arrow" => OutputFormat::Arrow,
+            "parquet" => OutputFormat::Parquet,
+            _ => {
+                return Err(Error::invalid_parameter(
+                    "format",
+                    "expected json, jsonl, csv, arrow or parquet",
+                ));
+            }
+        };
+        let max_rows = match params.count("limit")? {
+            0 => usize::MAX,
+            limit => usize::try_from(limit).unwrap_or(usize::MAX),
+        };
+        // Only JSON has a place for the warning about missing shards, so the other formats must opt in.
+        let allows_partial = match params.get("partial_response") {
+            "" => format == OutputFormat::Json,
+            _ => !context.denies_partial(),
+        };
+        let is_validation = parse_flag(params, "validate", false)?;
+        Ok(Self { query: parse_query(params)?, format, max_rows, is_validation, allows_partial })
+    }
+}
+
+fn parse_query(params: &RequestParams) -> Result<SqlQuery, Error> {
+    let text = params.get("query").trim_start_matches('\u{feff}');
+    if text.trim().is_empty() {
+        return Err(Error::invalid_parameter("query", "a SQL query is required"));
+    }
+    let mut query = SqlQuery::new(text);
+    query.pushdown = parse_flag(params, "pushdown", true)?;
+    for (name, value) in params.pairs() {
+        let Some(name) = name.strip_prefix("param_") else { continue };
+        query.parameters.entry(name.to_owned()).or_insert_with(|| ScalarValue::Utf8(Some(value.to_owned())));
+        if query.parameters.len() > MAX_BOUND_PARAMETERS {
+            return Err(Error::BadData(format!(
+                "the request exceeds the limit of {MAX_BOUND_PARAMETERS} bound parameters"
+            )));
+        }
+    }
+    Ok(query)
+}
+
+fn parse_flag(params: &RequestParams, name: &str, default: bool) -> Result<bool, Error> {
+    match params.get(name) {
+        "" => Ok(default),
+        "true" | "1" => Ok(true),
+        "false" | "0" => Ok(false),
+        _ => Err(Error::invalid_parameter(name, "expected true or false")),
+    }
+}
