@@ -88,6 +88,25 @@ async fn check_size_limit(client: &McpClient) -> Result<()> {
     Ok(())
 }
 
+async fn check_sql(client: &McpClient) -> Result<()> {
+    let result = client.call("discover", json!({"signal": "sql", "search": "DURATION_NS"})).await?;
+    let table = result["data"]["tables"][0].as_str().context("no table")?;
+    ensure!(table.starts_with("spans(time timestamp, trace_id text, "), "{result}");
+
+    let query =
+        "SELECT line, 9007199254740993 AS id FROM logs WHERE time BETWEEN $start AND $end ORDER BY time DESC";
+    let result = client.call("query", json!({"language": "sql", "query": query, "limit": 1})).await?;
+    let rows = json!([["order 299 was paid", 9_007_199_254_740_993_u64]]);
+    assert_eq!(result["data"], json!({"columns": ["line", "id"], "rows": rows, "has_more_rows": true}));
+    let result = client.call("query", json!({"language": "sql", "query": query, "end": "now-1h"})).await?;
+    assert_eq!(result["data"]["rows"], json!([]));
+
+    let error = client.call_failing("query", json!({"language": "sql", "query": "DROP TABLE logs"})).await?;
+    let result = client.call("query", error["example"].clone()).await?;
+    assert_eq!(result["data"]["rows"], json!([["shop", 1]]));
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn tools_summarize_every_signal() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
@@ -100,6 +119,9 @@ async fn tools_summarize_every_signal() -> Result<()> {
         ensure!(result["ui"].as_str().is_some_and(|link| link.starts_with(&prefix)), "{result}");
     }
     check_size_limit(&client).await?;
+    if cfg!(feature = "sql") {
+        check_sql(&client).await?;
+    }
 
     // An invalid query is a tool error, and its example works.
     for (tool, language) in

@@ -8,6 +8,7 @@ mod find_root_cause;
 mod get_trace;
 mod overview;
 mod query;
+mod sql;
 
 use std::sync::Arc;
 
@@ -43,8 +44,6 @@ const MAX_BYTES: Parameter = Parameter::new(
     ParameterType::Count(MIN_RESULT_BYTES, MAX_RESULT_BYTES),
     "Result size limit. Default 8192",
 );
-const LANGUAGE: Parameter =
-    Parameter::new("language", ParameterType::Choice(&["promql", "logql", "traceql"]), "").required();
 const START: Parameter = Parameter::text("start", "now-1h (default), RFC 3339 or Unix time");
 const END: Parameter = Parameter::text("end", "Default now");
 const ENVIRONMENT: Parameter = Parameter::text("environment", "Deployment environment, if there are several");
@@ -120,6 +119,7 @@ fn query_screen(language: &str, query: &str) -> RequestTarget {
     let path = match language {
         "promql" => "/ui/metrics",
         "logql" => "/ui/logs",
+        "sql" => "/ui/sql",
         _ => "/ui/traces",
     };
     RequestTarget::new(path).param("q", query)

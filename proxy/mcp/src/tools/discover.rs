@@ -3,7 +3,7 @@
 use serde_json::{Map, Value};
 use tricord_model::{METRIC_NAME, escape_regexp};
 
-use super::{END, START, ToolDefinition, query_screen};
+use super::{END, START, ToolDefinition, query_screen, sql};
 use crate::api::{ApiSession, RequestTarget};
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
@@ -13,10 +13,10 @@ use crate::time::{HOUR_MS, TimeRange};
 
 pub(super) static TOOL: ToolDefinition = ToolDefinition {
     name: "discover",
-    description: "Lists the metric names, labels, log fields or span attributes that exist, or the values of one \
+    description: "Lists the metric names, labels, log fields, span attributes or SQL tables, or the values of one \
                   label or attribute. Use it before you write a query.",
     parameters: &[
-        Parameter::new("signal", ParameterType::Choice(&["metrics", "logs", "traces"]), "").required(),
+        Parameter::new("signal", ParameterType::Choice(&["metrics", "logs", "traces", "sql"]), "").required(),
         Parameter::text("search", "Case-insensitive substring of the names or values"),
         Parameter::text(
             "values_of",
@@ -44,6 +44,7 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
     let (language, lists) = match arguments.text("signal") {
         "metrics" => ("promql", discover_metrics(arguments, api, range).await?),
         "logs" => ("logql", discover_logs(arguments, api, range).await?),
+        "sql" => return sql::list_tables(arguments, api, range).await,
         _ => ("traceql", discover_traces(arguments, api, range).await?),
     };
     let search = arguments.text("search").to_lowercase();

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::query::{EXAMPLES, QUERY, STEP, range_request};
-use super::{END, LANGUAGE, START, ToolDefinition, query_screen};
+use super::{END, START, ToolDefinition, query_screen};
 use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
@@ -16,7 +16,7 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
     description: "Shows the plan and estimated cost of a query without running it. Use it for slow queries and \
                   before queries over long ranges.",
     parameters: &[
-        LANGUAGE,
+        Parameter::new("language", ParameterType::Choice(&["promql", "logql", "traceql"]), "").required(),
         QUERY,
         START,
         END,

@@ -1,4 +1,4 @@
-//! The `query` tool: runs PromQL, LogQL or TraceQL and summarizes the result.
+//! The `query` tool: runs PromQL, LogQL, TraceQL or SQL and summarizes the result.
 
 mod logs;
 mod series;
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tricord_model::parse_duration_ms;
 use tricord_traceql::ast::Body;
 
-use super::{END, LANGUAGE, START, ToolDefinition, query_screen};
+use super::{END, START, ToolDefinition, query_screen, sql};
 use crate::api::{ApiSession, RequestTarget};
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
@@ -18,19 +18,25 @@ use crate::time::{HOUR_MS, TimeRange, format_seconds};
 
 pub(super) static TOOL: ToolDefinition = ToolDefinition {
     name: "query",
-    description: "Runs a PromQL, LogQL or TraceQL query. Returns series as min, max, avg, last and a few points; \
-                  logs as patterns with counts and examples; and the newest traces as summaries.",
+    description: "Runs a query. Returns series as min, max, avg, last and a few points; logs as patterns with \
+                  counts and examples; the newest traces as summaries; and SQL rows. In SQL, filter time by \
+                  $start and $end.",
     parameters: &[
-        LANGUAGE,
+        Parameter::new("language", ParameterType::Choice(&["promql", "logql", "traceql", "sql"]), "")
+            .required(),
         QUERY,
         START,
         END,
         STEP,
         Parameter::new("instant", ParameterType::Flag, "For series: return one value, evaluated at end"),
         Parameter::new("raw", ParameterType::Flag, "For logs: return the newest lines with all labels"),
-        Parameter::new("limit", ParameterType::Count(1, 200), "Number of traces or raw lines. Default 10"),
+        Parameter::new(
+            "limit",
+            ParameterType::Count(1, 200),
+            "Traces or raw lines (default 10), or rows (100)",
+        ),
     ],
-    examples: EXAMPLES,
+    examples: &[EXAMPLES[0], EXAMPLES[1], EXAMPLES[2], SQL_EXAMPLE],
     run: |arguments, api| Box::pin(run(arguments, api)),
 };
 
@@ -46,6 +52,7 @@ pub(super) const EXAMPLES: &[&str] = &[
     r#"{"language": "logql", "query": "{service_name=\"shop\"} |= \"error\" | json | status >= 500"}"#,
     r#"{"language": "traceql", "query": "{ resource.service.name = \"shop\" && status = error }"}"#,
 ];
+const SQL_EXAMPLE: &str = r#"{"language": "sql", "query": "SELECT service_name, count(*) FROM spans WHERE time BETWEEN $start AND $end GROUP BY 1"}"#;
 
 const DEFAULT_STEPS: u64 = 60;
 const DEFAULT_LIMIT: usize = 10;
@@ -65,6 +72,7 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
     let (data, hint) = match language {
         "promql" => run_promql(arguments, api, range).await?,
         "logql" => run_logql(arguments, api, range).await?,
+        "sql" => return sql::run_query(arguments, api, range).await,
         _ => run_traceql(arguments, api, range).await?,
     };
     let has_results =
