@@ -151,7 +151,7 @@ impl ParquetUpload {
     }
 }
 
-/// A file that adds up the decompressed sizes in the page headers, and refuses to return pages beyond the limit.
+/// A file that adds up the decompressed sizes in the page headers, and fails on a page beyond the limit.
 /// The `parquet` crate allocates the size in a header without exposing it or comparing it with the footer.
 struct MeteredFile {
     file: Bytes,

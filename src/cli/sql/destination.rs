@@ -10,7 +10,7 @@ use tempfile::NamedTempFile;
 
 use crate::cli::table;
 
-/// The place to which a result is written.
+/// The destination of a result.
 pub(super) enum Destination {
     Stdout,
     /// A device or a named pipe, which must not be replaced.

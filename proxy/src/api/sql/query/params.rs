@@ -42,7 +42,7 @@ impl SqlRequest {
             0 => usize::MAX,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         };
-        // Only JSON has a place for the warning about missing shards, so the other formats must opt in.
+        // Only JSON has a field for the warning about missing shards, so the other formats must opt in.
         let allows_partial = match params.get("partial_response") {
             "" => format == OutputFormat::Json,
             _ => !context.denies_partial(),
