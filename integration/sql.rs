@@ -1,3 +1,4 @@
 //! SQL over all signals: results, interfaces, safety and scheduled queries.
 
 mod tables;
+mod http;
