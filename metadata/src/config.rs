@@ -51,7 +51,6 @@ pub struct Config {
     pub node_gone_after: HumanDuration,
     /// Duration of a lease on rule evaluation. Must be the same on all members, because a new leader waits
     /// this long for the leases of the previous leader to expire.
-    #[serde(skip)]
     pub rule_lease: HumanDuration,
     /// Time that the initial shard placement waits for more data nodes after the last one registered.
     pub settle: HumanDuration,
@@ -115,6 +114,11 @@ impl Config {
         }
         if self.node_lease.as_millis() < 200 {
             return invalid("node_lease must be at least 200 ms, or busy nodes would be considered dead");
+        }
+        if self.rule_lease.as_millis() < 500 {
+            return invalid(
+                "rule_lease must be at least 500 ms, or leases would expire before they are renewed",
+            );
         }
         if self.heartbeat_interval.is_zero()
             || self.election_timeout.as_millis() < self.heartbeat_interval.as_millis() * 3
