@@ -15,6 +15,7 @@
 //! | [`rules`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
 //! | [`write`](mod@write), [`documents`] | writes to archives, and small named documents stored there |
+//! | [`journal`] | the results and progress of scheduled SQL |
 //!
 //! Every query waits for a permit ([`admission`]), is split into fragments ([`plan`]), runs on one replica of each shard
 //! ([`scatter`]) and has its partials combined ([`merge`]). Planning and merging are synchronous. A result comes with its
@@ -34,6 +35,7 @@ pub mod documents;
 mod engine;
 mod error;
 pub mod execution_stats;
+pub mod journal;
 mod limits;
 pub mod logql;
 pub mod lookup;
