@@ -1,2 +1,3 @@
 //! SQL over all signals: results, interfaces, safety and scheduled queries.
 
+mod scheduled;

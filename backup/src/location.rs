@@ -238,8 +238,12 @@ impl BackupLocation {
         Ok(buffer)
     }
 
-    /// Creates or replaces a file. The file is durable when this returns.
-    pub(crate) async fn write(&self, name: &str, data: Bytes) -> Result<()> {
+    /// Creates or replaces a file atomically. The file is durable when this returns. The caller must ensure
+    /// that `name` is relative and has no `..` component.
+    ///
+    /// # Errors
+    /// If the directory or the object storage cannot be written.
+    pub async fn write(&self, name: &str, data: Bytes) -> Result<()> {
         let result = match &self.backend {
             StorageBackend::Dir(dir) => {
                 let (dir, name) = (dir.clone(), name.to_owned());

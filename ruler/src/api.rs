@@ -5,6 +5,7 @@ mod configuration;
 mod graph;
 mod incidents;
 mod peers;
+mod sql_rule;
 mod state;
 
 use std::collections::BTreeSet;

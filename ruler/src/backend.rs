@@ -1,12 +1,12 @@
 //! The traits through which the ruler runs queries and writes results. The binary implements them with the
 //! other roles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use tricord_model::{Labels, Sample, Tenant};
 use tricord_promql::value::{EvalGrid, QueryValue};
-use tricord_rules::RuleExpression;
+use tricord_rules::{RuleExpression, SqlRule};
 
 use crate::incidents::{
     AlertIdentity, CallEdge, RankedCause, ResolvedService, ServiceCatalog, ServiceChange, ServiceId,
@@ -43,6 +43,52 @@ pub trait QueryBackend: Send + Sync + 'static {
         expression: &RuleExpression,
         grid: EvalGrid,
     ) -> Result<QueryValue, BackendError>;
+}
+
+/// Runs scheduled SQL rules and stores their progress. Times are in Unix milliseconds. The ruler retries
+/// after every error, so an error is only a message.
+#[async_trait::async_trait]
+pub trait SqlBackend: Send + Sync + 'static {
+    /// Returns the highest time passed to `save_progress`, or `None` for a new rule.
+    ///
+    /// # Errors
+    /// If storage is unavailable.
+    async fn load_progress(&self, tenant: &Tenant, rule: &SqlRule) -> Result<Option<i64>, String>;
+
+    /// Durably records that no period before `time_ms` remains to be run.
+    ///
+    /// # Errors
+    /// If storage is unavailable.
+    async fn save_progress(&self, tenant: &Tenant, rule: &SqlRule, time_ms: i64) -> Result<(), String>;
+
+    /// Runs a period, which is at most `interval_ms` long. On success, its rows or its file are durable.
+    /// After any number of calls with the same start, including concurrent and canceled calls, the sink must
+    /// hold the result of exactly one.
+    ///
+    /// # Errors
+    /// If the query fails, the result does not suit the sink, or storage is unavailable.
+    async fn run_period(
+        &self,
+        tenant: &Tenant,
+        rule: &SqlRule,
+        period: Range<i64>,
+        interval_ms: i64,
+    ) -> Result<PeriodOutput, String>;
+
+    /// Deletes the tenant's expired results. `active_ids` has the [`SqlRule::id`] of each of its SQL rules.
+    ///
+    /// # Errors
+    /// If storage is unavailable.
+    async fn remove_expired(&self, tenant: &Tenant, active_ids: &BTreeSet<String>) -> Result<(), String>;
+}
+
+/// The outcome of [`SqlBackend::run_period`].
+#[derive(Clone, Debug)]
+pub struct PeriodOutput {
+    /// The end of the period that the sink holds. An earlier attempt may have used another interval.
+    pub end_ms: i64,
+    /// The samples that the ruler must write. They are the same in every attempt.
+    pub samples: Vec<(Labels, Sample)>,
 }
 
 /// Looks up the data that enriches alerts. A partial result must be returned as an error.

@@ -22,6 +22,10 @@ pub struct Config {
     /// Maximum age of missed rule evaluations that are caught up after a shutdown or failure. Older
     /// evaluations are skipped.
     pub catch_up: HumanDuration,
+    /// Directory or object storage URL (s3://, gs:// or az://) to which scheduled SQL rules write Parquet
+    /// files. If empty, such rules fail.
+    #[schemars(extend("x-value" = "DIR|URL"))]
+    pub parquet_location: String,
     /// Add the labels `incident` and `incident_role` to alerts, so that Alertmanager can group all alerts
     /// caused by one fault into one notification.
     pub incidents: bool,
@@ -62,6 +66,7 @@ impl Default for Config {
             resend_delay: HumanDuration::from_secs(60),
             max_concurrent_evaluations: 4,
             catch_up: HumanDuration::from_days(1),
+            parquet_location: String::new(),
             incidents: false,
             hints: true,
             log_lines: 0,

@@ -1,10 +1,11 @@
 //! The status that a group's runner publishes for the HTTP API.
 
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::RwLock;
-use tricord_rules::GroupState;
+use tricord_rules::{GroupState, RuleHealth};
 
 /// Holds the latest status of a group. Empty if this process has not evaluated the group or has lost its
 /// lease.
@@ -19,6 +20,19 @@ pub(crate) struct GroupStatus {
     pub(crate) rule_stats: Vec<EvaluationStats>,
     /// The statistics of the entire evaluation.
     pub(crate) group_stats: EvaluationStats,
+    /// One entry per SQL rule.
+    pub(crate) sql_rules: Vec<SqlRuleStatus>,
+}
+
+/// The status of a scheduled SQL rule after its last attempt.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SqlRuleStatus {
+    pub(crate) health: RuleHealth,
+    pub(crate) stats: EvaluationStats,
+    /// The start of the next period.
+    pub(crate) progress_ms: Option<i64>,
+    /// The periods that this runner skipped most recently.
+    pub(crate) last_skipped_ms: Option<Range<i64>>,
 }
 
 /// The timing and write result of a rule or group evaluation.

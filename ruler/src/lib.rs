@@ -8,7 +8,7 @@
 //!
 //! `recover` reads back a group's progress and state, `runner` chooses the next evaluation and `evaluation`
 //! performs it. `enrichment` adds labels and hints to outgoing alerts, and `incidents` decides which alerts
-//! belong to the same incident.
+//! belong to the same incident. `scheduled_sql` runs the groups of SQL rules through [`SqlBackend`].
 //!
 //! The ruler reaches other roles through [`QueryBackend`], [`CorrelationBackend`] and [`SampleWriter`]. It
 //! gets its groups through [`GroupStore`], which [`ClusterGroupStore`] implements on cluster metadata and
@@ -28,6 +28,7 @@ mod metrics;
 mod recover;
 mod rule_files;
 mod runner;
+mod scheduled_sql;
 #[cfg(test)]
 mod tests;
 
@@ -42,7 +43,10 @@ use tricord_rules::{EvaluationSettings, RuleGroup};
 use tricord_runtime::Shutdown;
 
 pub use api::ApiFlavor;
-pub use backend::{BackendError, CorrelationBackend, ErrorLogs, QueryBackend, SampleWriter, ServiceHints};
+pub use backend::{
+    BackendError, CorrelationBackend, ErrorLogs, PeriodOutput, QueryBackend, SampleWriter, ServiceHints,
+    SqlBackend,
+};
 pub use config::{Config, ServiceAnnotations};
 pub use context::RulerDeps;
 pub use group_store::ClusterGroupStore;

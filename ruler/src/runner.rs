@@ -20,6 +20,7 @@ use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell};
 use crate::groups::GroupKey;
 use crate::metrics::GroupMetrics;
 use crate::recover::RecoveredGroup;
+use crate::scheduled_sql;
 
 /// Maximum number of missed evaluations that one range query covers.
 const MAX_CATCH_UP_BATCH: usize = 100;
@@ -90,6 +91,11 @@ impl GroupRunner {
         let mut active: Option<ActiveGroup> = None;
         while !self.shutdown.is_triggered() {
             let Some(group) = self.definition.borrow_and_update().clone() else { break };
+            if !group.sql_rules.is_empty() {
+                active = None;
+                self.run_sql_group(group).await;
+                continue;
+            }
             if !self.evaluator.has_lease() {
                 // Another ruler may be evaluating the group, so the local state is out of date.
                 if active.take().is_some() {
@@ -130,6 +136,18 @@ impl GroupRunner {
             self.mark_series_stale(active).await;
         }
         self.evaluator.context.unregister_group(&self.evaluator.key, &self.status_cell);
+    }
+
+    /// Runs a group of SQL rules until its lease is lost, its definition changes or the process shuts down.
+    async fn run_sql_group(&mut self, group: Arc<RuleGroup>) {
+        tokio::select! {
+            () = scheduled_sql::run_while_leased(&self.evaluator, group, &self.status_cell) => {
+                self.evaluator.context.metrics.remove_group(&self.evaluator.key);
+            }
+            _ = self.definition.changed() => {}
+            () = self.shutdown.cancelled() => {}
+        }
+        self.status_cell.set(None);
     }
 
     /// Sleeps for `wait`, but at most [`MAX_SLEEP`]. Wakes early on shutdown or if the group definition
@@ -279,7 +297,12 @@ impl GroupRunner {
     /// Publishes the group's status for the HTTP API.
     fn publish_status(&self, group: &ActiveGroup, stats: EvaluationStats) {
         let (state, rule_stats) = (Arc::clone(&group.state), group.progress.rule_stats.clone());
-        self.status_cell.set(Some(GroupStatus { state, rule_stats, group_stats: stats }));
+        self.status_cell.set(Some(GroupStatus {
+            state,
+            rule_stats,
+            group_stats: stats,
+            sql_rules: Vec::new(),
+        }));
     }
 
     /// Enriches and sends the alerts that are due.

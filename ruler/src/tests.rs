@@ -208,6 +208,7 @@ fn ruler_with(config: &Config, group: &str) -> (Ruler, Arc<MemoryBackend>, Arc<S
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: backend.clone(),
+        sql: None,
         correlation: backend.clone(),
         writer: backend.clone(),
         sender: AlertSender::new(QueueOptions::default(), &metrics),

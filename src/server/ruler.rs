@@ -5,6 +5,8 @@ mod alerting;
 mod backend;
 mod correlation;
 mod files;
+#[cfg(feature = "sql")]
+mod sql;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +16,7 @@ use axum::Router;
 use tricord_alertmanager::{AlertSender, QueueOptions};
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::{Proxy, RuleRoutes};
-use tricord_ruler::{ApiFlavor, ClusterGroupStore, GroupStore, Ruler, RulerDeps};
+use tricord_ruler::{ApiFlavor, ClusterGroupStore, GroupStore, Ruler, RulerDeps, SqlBackend};
 
 use crate::config::Settings;
 use crate::server::process::ProcessContext;
@@ -54,9 +56,15 @@ pub(crate) fn start(
         QueueOptions { drain_timeout: DRAIN_TIMEOUT, ..QueueOptions::default() },
         &process.metrics,
     );
+    #[cfg(feature = "sql")]
+    let sql: Option<Arc<dyn SqlBackend>> =
+        Some(Arc::new(sql::ProxySqlBackend::new(&proxy, &process.settings.rules)?));
+    #[cfg(not(feature = "sql"))]
+    let sql: Option<Arc<dyn SqlBackend>> = None;
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: Arc::new(ProxyQueryBackend(proxy.clone())),
+        sql,
         correlation: Arc::new(ProxyCorrelationBackend(proxy.clone())),
         writer: Arc::new(IngesterResultWriter(internal_ingester(process, cluster.clone()))),
         sender: sender.clone(),

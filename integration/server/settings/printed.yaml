@@ -157,6 +157,7 @@ rules:
   resend_delay: 2m
   max_concurrent_evaluations: 9
   catch_up: 6h
+  parquet_location: /srv/exports
   incidents: true
   hints: false
   log_lines: 7
@@ -165,6 +166,7 @@ rules:
     owner: Shop, and bank
 metadata_service:
   node_lease: 3s
+  rule_lease: 8s
   settle: 2s
   calm_after: 1m
   heartbeat_interval: 300ms

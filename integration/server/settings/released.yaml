@@ -120,6 +120,7 @@ proxy:
   max_snapshots: 7
   max_snapshot_bytes: 3GiB
 rules:
+  parquet_location: /srv/exports
   evaluation_interval: 30s
   query_offset: 5s
   resend_delay: 2m
@@ -131,6 +132,7 @@ rules:
   services: [{ service: shop, owner: 'Shop, and bank' }]
 metadata_service:
   node_lease_ms: 3000
+  rule_lease: 8s
   settle_ms: 2000
   calm_after_ms: 60000
   heartbeat_ms: 300

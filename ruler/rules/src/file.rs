@@ -2,21 +2,23 @@
 //!
 //! In addition to the Prometheus format, groups accept the extra fields of Mimir's ruler, and both rules and
 //! groups can set the `language` of their expressions. `read` parses and validates files, and `write`
-//! serializes them.
+//! serializes them. `sql` adds scheduled SQL rules.
 
 mod error;
 mod kubernetes;
 mod read;
+mod sql;
 #[cfg(test)]
 mod tests;
 mod write;
 
 use std::collections::BTreeMap;
 
-use tricord_model::{Labels, LabelsBuilder};
+use tricord_model::{Labels, LabelsBuilder, METRIC_NAME};
 
 pub use error::RuleError;
 pub use read::ReadOptions;
+pub use sql::{SqlRule, SqlSink};
 
 use crate::alert_template::AlertTemplate;
 use crate::expression::{QueryLanguage, RuleExpression};
@@ -53,6 +55,8 @@ pub struct RuleGroup {
     pub language: Option<QueryLanguage>,
     /// The rules, in evaluation order.
     pub rules: Vec<Rule>,
+    /// The scheduled SQL rules. A group that has any has no other rules.
+    pub sql_rules: Vec<SqlRule>,
 }
 
 /// A recording or alerting rule.
@@ -116,7 +120,7 @@ impl Rule {
     /// Returns the labels that a recording rule writes for one series of its query result.
     pub(crate) fn output_labels(&self, labels: &Labels) -> Labels {
         let mut builder = labels.to_builder();
-        builder.set(tricord_model::METRIC_NAME, &self.name);
+        builder.set(METRIC_NAME, &self.name);
         set_all(&mut builder, &self.labels);
         builder.finish()
     }
@@ -134,6 +138,16 @@ fn set_all(builder: &mut LabelsBuilder, labels: &BTreeMap<String, String>) {
     labels.iter().for_each(|(name, value)| {
         builder.set(name, value);
     });
+}
+
+fn label_name_error(name: &str) -> Option<String> {
+    match name {
+        "" => Some("label name must not be empty".to_owned()),
+        METRIC_NAME => {
+            Some(format!("a rule cannot set the label {METRIC_NAME}, which is determined by record or alert"))
+        }
+        _ => None,
+    }
 }
 
 impl RuleGroup {

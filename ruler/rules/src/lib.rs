@@ -29,7 +29,7 @@ mod vector_element;
 
 pub use dependencies::{RuleDependencies, supports_range_evaluation};
 pub use expression::{QueryLanguage, RuleExpression};
-pub use file::{AlertingRule, ReadOptions, Rule, RuleError, RuleFile, RuleGroup, RuleKind};
+pub use file::{AlertingRule, ReadOptions, Rule, RuleError, RuleFile, RuleGroup, RuleKind, SqlRule, SqlSink};
 pub use language_guess::starts_with_selector;
 pub use schedule::GroupSchedule;
 pub use settings::EvaluationSettings;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
@@ -100,25 +100,33 @@ fn yaml_response(value: &impl Serialize) -> Result<Response, PlainTextError> {
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
 
-/// Returns a tenant's groups by namespace, optionally restricted to one namespace.
+/// Returns a tenant's groups by namespace, optionally restricted to one namespace. Groups of SQL rules are
+/// omitted unless `query` contains `sql=true`, because Grafana rejects a listing with unknown fields.
 fn groups_by_namespace(
     set: &GroupSet,
     tenant: &Tenant,
     namespace_filter: Option<&str>,
+    query: Option<&str>,
 ) -> BTreeMap<String, Vec<RuleGroup>> {
     let mut groups: BTreeMap<String, Vec<RuleGroup>> = BTreeMap::new();
     let is_wanted = |key: &GroupKey| {
         key.tenant == *tenant && namespace_filter.is_none_or(|namespace| key.namespace == namespace)
     };
-    for (key, group) in set.groups.iter().filter(|(key, _)| is_wanted(key)) {
+    let includes_sql = query.is_some_and(|query| query.split('&').any(|pair| pair == "sql=true"));
+    let listed = set.groups.iter().filter(|(_, group)| includes_sql || group.sql_rules.is_empty());
+    for (key, group) in listed.filter(|(key, _)| is_wanted(key)) {
         groups.entry(key.namespace.clone()).or_default().push(group.for_api_clients());
     }
     groups
 }
 
-async fn list_groups(State(api): State<ConfigApi>, headers: HeaderMap) -> Result<Response, PlainTextError> {
+async fn list_groups(
+    State(api): State<ConfigApi>,
+    RawQuery(query): RawQuery,
+    headers: HeaderMap,
+) -> Result<Response, PlainTextError> {
     let set = api.all_groups().await?;
-    let groups = groups_by_namespace(&set, &request_tenant(&headers)?, None);
+    let groups = groups_by_namespace(&set, &request_tenant(&headers)?, None, query.as_deref());
     match groups.is_empty() && api.flavor == ApiFlavor::Loki {
         true => Err(api.not_found(NO_GROUPS_FOUND)),
         false => yaml_response(&groups),
@@ -128,10 +136,11 @@ async fn list_groups(State(api): State<ConfigApi>, headers: HeaderMap) -> Result
 async fn get_namespace(
     State(api): State<ConfigApi>,
     Path(namespace): Path<String>,
+    RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
     let set = api.all_groups().await?;
-    let groups = groups_by_namespace(&set, &request_tenant(&headers)?, Some(&namespace));
+    let groups = groups_by_namespace(&set, &request_tenant(&headers)?, Some(&namespace), query.as_deref());
     if groups.is_empty() { Err(api.not_found(NO_GROUPS_FOUND)) } else { yaml_response(&groups) }
 }
 

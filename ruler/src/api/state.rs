@@ -1,6 +1,6 @@
 //! Filters and renders rule groups, rules and alerts for `GET /api/v1/rules` and `GET /api/v1/alerts`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use tricord_model::{Labels, Matcher, Tenant, format_timestamp, with_regex_budget
 use tricord_promql::parser::parse_selector;
 use tricord_rules::{Alert, AlertState, GroupSchedule, Rule, RuleGroup, RuleHealth, RuleState};
 
+use super::sql_rule::render_sql_rule;
 use super::{ApiError, peers};
 use crate::context::RulerContext;
 use crate::group_status::{EvaluationStats, GroupStatus};
@@ -184,6 +185,10 @@ impl RulesFilter {
         }
         let rules: Vec<Value> = (0..view.group.rules.len())
             .filter_map(|index| self.render_rule_if_matching(view, index))
+            .chain(
+                (0..view.group.sql_rules.len())
+                    .filter_map(|index| self.render_sql_rule_if_matching(view, index)),
+            )
             .collect();
         // Prometheus omits groups without rules, even if the request has no filter.
         if rules.is_empty() {
@@ -204,7 +209,8 @@ impl RulesFilter {
             let key = &view.key;
             let schedule =
                 GroupSchedule::new(key.tenant.as_str(), &key.namespace, &view.group, view.interval_ms);
-            rendered["phase"] = json_seconds(schedule.at_or_after(0));
+            let phase_ms = if view.group.sql_rules.is_empty() { schedule.at_or_after(0) } else { 0 };
+            rendered["phase"] = json_seconds(phase_ms);
             rendered["queryOffset"] = json_seconds(view.query_offset_ms);
         }
         Some(rendered)
@@ -212,12 +218,24 @@ impl RulesFilter {
 
     fn render_rule_if_matching(&self, view: &GroupView, index: usize) -> Option<Value> {
         let rule = view.group.rules.get(index)?;
-        let matches_labels =
-            |matcher: &Matcher| matcher.matches(rule.labels.get(&matcher.name).map_or("", String::as_str));
-        let is_match = self.is_alerting.is_none_or(|is_alerting| is_alerting == rule.alerting().is_some())
-            && (self.rules.is_empty() || self.rules.contains(&rule.name))
-            && (self.selectors.is_empty() || self.selectors.iter().any(|set| set.iter().all(matches_labels)));
+        let is_match = self.matches_rule(&rule.name, &rule.labels, rule.alerting().is_some());
         is_match.then(|| self.render_rule(rule, view.status.as_deref(), index))
+    }
+
+    fn render_sql_rule_if_matching(&self, view: &GroupView, index: usize) -> Option<Value> {
+        let rule = view.group.sql_rules.get(index)?;
+        let status = view.status.as_ref().and_then(|status| status.sql_rules.get(index));
+        let status = status.cloned().unwrap_or_default();
+        let is_match = self.matches_rule(&rule.name, &rule.labels, false);
+        is_match.then(|| render_sql_rule(rule, &status, &last_evaluation_time(&status.stats)))
+    }
+
+    fn matches_rule(&self, name: &str, labels: &BTreeMap<String, String>, is_alerting: bool) -> bool {
+        let matches_labels =
+            |matcher: &Matcher| matcher.matches(labels.get(&matcher.name).map_or("", String::as_str));
+        self.is_alerting.is_none_or(|wants_alerting| wants_alerting == is_alerting)
+            && (self.rules.is_empty() || self.rules.contains(name))
+            && (self.selectors.is_empty() || self.selectors.iter().any(|set| set.iter().all(matches_labels)))
     }
 
     fn render_rule(&self, rule: &Rule, status: Option<&GroupStatus>, index: usize) -> Value {

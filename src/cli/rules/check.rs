@@ -115,12 +115,13 @@ fn check_file(prefix: &str, text: Result<String>, arguments: &CheckRulesArgument
         );
         return Ok(CheckOutcome::LintFailure);
     }
-    let rules: usize = file.groups.iter().map(|group| group.rules.len()).sum();
+    let rules: usize = file.groups.iter().map(|group| group.rules.len() + group.sql_rules.len()).sum();
     table::print(&format!("  SUCCESS: {} found\n\n", table::format_count(rules as u64, "rule")))?;
     Ok(CheckOutcome::Valid)
 }
 
-/// Returns each combination of name and labels that more than one rule in the file uses.
+/// Returns each combination of name and labels that more than one rule in the file uses, and each repeated
+/// sink and name of SQL rules.
 fn find_duplicates(file: &RuleFile) -> Vec<String> {
     let mut counts: BTreeMap<(&str, Labels), usize> = BTreeMap::new();
     for rule in file.groups.iter().flat_map(|group| &group.rules) {
@@ -128,5 +129,11 @@ fn find_duplicates(file: &RuleFile) -> Vec<String> {
         *counts.entry((&rule.name, Labels::from_pairs(labels))).or_default() += 1;
     }
     let repeated = counts.into_iter().filter(|(_, count)| *count > 1);
-    repeated.map(|((name, labels), _)| format!("{name}{labels}")).collect()
+    let mut duplicates: Vec<String> = repeated.map(|((name, labels), _)| format!("{name}{labels}")).collect();
+    let mut sql_counts: BTreeMap<String, usize> = BTreeMap::new();
+    for rule in file.groups.iter().flat_map(|group| &group.sql_rules) {
+        *sql_counts.entry(rule.id()).or_default() += 1;
+    }
+    duplicates.extend(sql_counts.into_iter().filter(|(_, count)| *count > 1).map(|(id, _)| id));
+    duplicates
 }

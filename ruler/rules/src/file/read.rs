@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tricord_model::METRIC_NAME;
 use tricord_yaml::{FieldReader, MapFields, SourcePosition, YamlDocument, YamlNode};
 
-use super::{AlertingRule, Rule, RuleError, RuleFile, RuleGroup, RuleKind, kubernetes};
+use super::{
+    AlertingRule, Rule, RuleError, RuleFile, RuleGroup, RuleKind, SqlRule, kubernetes, label_name_error,
+};
 use crate::alert_template::AlertTemplate;
 use crate::expression::{QueryLanguage, RuleExpression};
 
@@ -208,6 +209,7 @@ impl RuleFileParser {
             language,
             labels: without_positions(&labels),
             rules: Vec::new(),
+            sql_rules: Vec::new(),
             name,
         };
         for (name, (_, position)) in &labels {
@@ -218,7 +220,14 @@ impl RuleFileParser {
         }
         for (index, node) in self.with_reader(|reader| reader.list(&fields, "rules")).iter().enumerate() {
             let error_count = self.errors.len();
-            let (name, rule) = self.parse_rule(node, &group);
+            let (name, rule) = if SqlRule::is_sql_rule(node) {
+                let rule = self.with_reader(|reader| SqlRule::read(reader, node, &group));
+                let name = rule.name.clone();
+                group.sql_rules.push(rule);
+                (name, None)
+            } else {
+                self.parse_rule(node, &group)
+            };
             for error in &mut self.errors[error_count..] {
                 error.group = Some(group.name.clone());
                 error.rule = Some((index + 1, name.clone()));
@@ -231,6 +240,12 @@ impl RuleFileParser {
                 });
             }
             group.rules.extend(rule);
+        }
+        if !group.rules.is_empty() && !group.sql_rules.is_empty() {
+            self.reject(
+                node.position,
+                "SQL rules need a group of their own, without recording or alerting rules",
+            );
         }
         group
     }
@@ -379,14 +394,4 @@ impl RuleFileParser {
 
 fn without_positions(pairs: &PositionedMap) -> BTreeMap<String, String> {
     pairs.iter().map(|(name, (text, _))| (name.clone(), text.clone())).collect()
-}
-
-fn label_name_error(name: &str) -> Option<String> {
-    match name {
-        "" => Some("label name must not be empty".to_owned()),
-        METRIC_NAME => {
-            Some(format!("a rule cannot set the label {METRIC_NAME}, which is determined by record or alert"))
-        }
-        _ => None,
-    }
 }

@@ -39,7 +39,10 @@ impl Serialize for RuleGroup {
         if let Some(language) = self.language {
             map.serialize_entry("language", language.as_str())?;
         }
-        map.serialize_entry("rules", &self.rules)?;
+        match self.sql_rules.is_empty() {
+            true => map.serialize_entry("rules", &self.rules)?,
+            false => map.serialize_entry("rules", &self.sql_rules)?,
+        }
         map.end()
     }
 }

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use tricord_rules::{ReadOptions, RuleFile, RuleGroup};
 
+use crate::cli::stderr;
 use crate::config::file::read_rule_file;
 
 /// A group with at least one selected rule.
@@ -44,6 +45,9 @@ pub(super) fn select_groups(
             anyhow::Error::msg(errors.collect::<Vec<_>>().join("\n"))
         })?;
         for mut group in parsed.groups.into_iter().filter(|group| group_filter(&group.name)) {
+            for rule in group.sql_rules.iter().filter(|rule| rule_filter(&rule.name)) {
+                stderr::print(&format!("skipping {}: SQL rules cannot be backfilled\n", rule.id()));
+            }
             let is_selected = |rule: &&tricord_rules::Rule| rule_filter(&rule.name);
             skipped_alerts +=
                 group.rules.iter().filter(is_selected).filter(|rule| rule.alerting().is_some()).count()
