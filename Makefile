@@ -29,7 +29,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-ui screenshots lint fmt package deploy-check deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build test test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-sql bench-ui screenshots lint fmt package deploy-check deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -95,6 +95,10 @@ bench-choices: rocksdb ## benchmarks design choices for the WAL and the series o
 
 bench-promql: rocksdb ## benchmarks the PromQL engine on in-memory data (ARGS=range/1000/ filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)
+
+bench-sql: build ## compares SQL with LogQL, TraceQL and DuckDB (ARGS="--spans 1000000 --dir DIRECTORY --only count")
+	@scripts/install-deps.sh test
+	$(TRICORD_CACHE)/venv/bin/python bench/sql/run.py --tricord $(TRICORD) $(ARGS)
 
 bench-ui: browser-deps build ## measures the web UI against its performance budgets
 	$(UI_NPM) run bench
