@@ -3,3 +3,8 @@
 mod tables;
 mod http;
 mod scheduled;
+mod cookbook;
+mod differential;
+mod faults;
+mod safety;
+mod support;
