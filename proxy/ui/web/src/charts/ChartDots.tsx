@@ -6,8 +6,8 @@ import { formatDateTime } from "../lib/time";
 import { useTimeZone } from "../state/timeRange";
 import { timeFraction, valueFraction } from "./axes";
 import { ChartTooltip, positionStyle } from "./ChartTooltip";
+import type { ChartDot } from "./chartTypes";
 import type { PlotDrawing } from "./PlotCanvas";
-import type { ChartDot } from "./TimeChart";
 
 function focusNeighbor(event: KeyboardEvent<HTMLElement>): void {
   const { nextElementSibling, previousElementSibling } = event.currentTarget;

@@ -8,10 +8,10 @@ import { clamp } from "../lib/numbers";
 import { type TimeRange, toDurationLiteral } from "../lib/time";
 import { setTimeRange } from "../state/timeRange";
 import { TooltipRow } from "./ChartTooltip";
+import type { ChartMarker } from "./chartTypes";
 import { alignPoints, columnRange, createGrid, type GridCell, type GridValues, valueExtent } from "./grid";
 import { boxStyle, Plot } from "./Plot";
 import type { PlotDrawing } from "./PlotCanvas";
-import type { ChartMarker } from "./TimeChart";
 
 const ROW_LABEL_SPACING = 22;
 /** The height that the time axis, the markers and the color scale take. */

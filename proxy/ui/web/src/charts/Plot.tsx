@@ -10,9 +10,9 @@ import { useElementSize } from "../lib/useElementSize";
 import { useTimeZone } from "../state/timeRange";
 import { CHARACTER_WIDTH, placeLabels, timeFraction, valueFraction } from "./axes";
 import { ChartTooltip, positionStyle, TooltipRow } from "./ChartTooltip";
+import type { ChartMarker } from "./chartTypes";
 import { columnRange, type GridCell } from "./grid";
 import { PlotCanvas, type PlotDrawing } from "./PlotCanvas";
-import type { ChartMarker } from "./TimeChart";
 import { crosshairTime, type PlotBehavior, type PlotCursor, usePlotCursor } from "./usePlotCursor";
 import "./charts.css";
 

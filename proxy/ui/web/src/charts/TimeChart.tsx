@@ -1,68 +1,21 @@
 // A chart of time series.
 
 import { type ReactElement, type ReactNode, useMemo } from "react";
-import type { SeriesPoint } from "../api/series";
 import { Swatch } from "../components/status";
-import { type ColorToken, cssColor } from "../lib/colors";
+import { cssColor } from "../lib/colors";
 import { formatCount, formatNumber, type ValueFormatter } from "../lib/format";
 import { clamp } from "../lib/numbers";
-import type { TimeRange } from "../lib/time";
 import { setTimeRange } from "../state/timeRange";
 import { setParams, useParamList } from "../state/url";
 import { timeFraction, valueFraction } from "./axes";
 import { ChartDots } from "./ChartDots";
 import { positionStyle, TooltipRow } from "./ChartTooltip";
+import type { ChartSeries, TimeChartProps } from "./chartTypes";
 import { columnRange, columnTime, type GridCell, rankColumn } from "./grid";
 import { Plot } from "./Plot";
 import { drawSeries, type SeriesDrawing } from "./seriesDrawing";
 
 const MAX_TOOLTIP_SERIES = 8;
-
-export interface ChartSeries {
-  name: string;
-  color: ColorToken;
-  points: readonly SeriesPoint[];
-}
-
-/** A labeled vertical line, such as a change or the onset of an incident. */
-export interface ChartMarker {
-  timeMs: number;
-  label: string;
-  /** The default is the secondary text color. */
-  color?: ColorToken;
-}
-
-/** A clickable point, such as an exemplar. */
-export interface ChartDot {
-  timeMs: number;
-  value: number;
-  label: string;
-  href: string;
-}
-
-export interface TimeChartProps {
-  /** The accessible name. */
-  label: string;
-  /** Memoize the series and the other arrays: the chart redraws when their identity changes. */
-  series: readonly ChartSeries[];
-  range: TimeRange;
-  /** Points that are further apart are not connected. For bars, a point covers the step that ends at its time. */
-  stepMs: number;
-  /** Lines by default. Bars are stacked. */
-  kind?: "lines" | "bars";
-  /** The height, including the legend. */
-  height?: number;
-  formatValue?: ValueFormatter;
-  markers?: readonly ChartMarker[];
-  threshold?: number;
-  /** A shaded area between two series, such as the usual range. */
-  band?: { lower: readonly SeriesPoint[]; upper: readonly SeriesPoint[] };
-  dots?: readonly ChartDot[];
-  /** Shows a one-line legend in which a click isolates a series. */
-  hasLegend?: boolean;
-  /** Called for a click on a series, or for Enter at the keyboard cursor. */
-  onPointAction?(seriesIndex: number, timeMs: number): void;
-}
 
 /** All charts share a crosshair, and dragging selects a time range. */
 export function TimeChart(props: TimeChartProps): ReactElement {

@@ -4,7 +4,7 @@ import { useMemo } from "react";
 import { type ServiceChange, useChanges } from "../api/changes";
 import type { ServiceId } from "../api/serviceId";
 import type { TimeRange } from "../lib/time";
-import type { ChartMarker } from "./TimeChart";
+import type { ChartMarker } from "./chartTypes";
 
 export function toChangeMarker({ time, service, version, kind }: ServiceChange): ChartMarker {
   return { timeMs: time * 1000, label: `${service} ${version ?? kind.replace("_", " ")}` };

@@ -5,9 +5,9 @@ import { resolveColor } from "../lib/colors";
 import { formatNumber } from "../lib/format";
 import { clamp } from "../lib/numbers";
 import { valueAxis } from "./axes";
+import type { ChartSeries, TimeChartProps } from "./chartTypes";
 import { alignPoints, createGrid, type GridValues, isolatedColumns, stackValues, valueExtent } from "./grid";
 import type { PlotDrawing } from "./PlotCanvas";
-import type { ChartSeries, TimeChartProps } from "./TimeChart";
 
 const VALUE_TICK_SPACING = 36;
 /** The value axis grows by at most this factor to include dots. */

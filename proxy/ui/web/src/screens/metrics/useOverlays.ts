@@ -3,7 +3,7 @@
 import { useMemo } from "react";
 import { type MatrixData, secondsParams, toTimeSeries } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
-import type { ChartDot } from "../../charts/TimeChart";
+import type { ChartDot } from "../../charts/chartTypes";
 import { findSelectors, seasonalQuery } from "../../query/promql";
 import { observationFormatter } from "../../query/units";
 import { traceHref } from "../../state/links";
