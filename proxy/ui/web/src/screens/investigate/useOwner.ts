@@ -1,9 +1,9 @@
 // Finds the owner and the runbook of a service in tag tables and resource attributes.
 
 import type { ServiceId } from "../../api/serviceId";
-import { type ApiQuery, useApiOnce } from "../../api/useApi";
+import { useTags } from "../../api/tags";
+import type { ApiQuery } from "../../api/useApi";
 import { escapeRegex, quote } from "../../lib/escape";
-import type { Labels } from "../../lib/format";
 
 /** In order of precedence. */
 const OWNER_LABELS = ["tag_team", "tag_owner", "service_owner", "owner", "team"];
@@ -17,7 +17,7 @@ export interface Ownership {
 }
 
 /** Selects a few series of the service, to which the server joins the tags. */
-function ownerQuery({ service, namespace, environment }: ServiceId): string {
+function serviceSelector({ service, namespace, environment }: ServiceId): string {
   const scope = Object.entries({ service_namespace: namespace, deployment_environment_name: environment })
     .map(([label, value]) => (value ? `, ${label}=~${quote(`${escapeRegex(value)}|`)}` : ""))
     .join("");
@@ -27,15 +27,15 @@ function ownerQuery({ service, namespace, environment }: ServiceId): string {
     `up{${job}${scope}}`,
     `traces_spanmetrics_calls_total{service=${quote(service)}${scope}}`,
   ];
-  return `group by (${[...OWNER_LABELS, ...RUNBOOK_LABELS].join(", ")}) (${selectors.join(" or ")})`;
+  return selectors.join(" or ");
 }
 
 export function useOwner(service: ServiceId | undefined, timeMs: number): Ownership {
-  const query = useApiOnce<{ result: { metric: Labels }[] }>(
-    service && { path: "/api/v1/query", params: { query: ownerQuery(service), time: timeMs / 1000 } },
+  const instant = { startMs: timeMs, endMs: timeMs, stepMs: 1000 };
+  const { getValues, query } = useTags(
+    service && { language: "promql", query: serviceSelector(service), ...instant },
+    [...OWNER_LABELS, ...RUNBOOK_LABELS],
   );
-  const series = query.response?.data.result ?? [];
-  const find = (names: readonly string[]): string | undefined =>
-    names.flatMap((name) => series.flatMap(({ metric }) => metric[name] ?? []))[0];
+  const find = (names: readonly string[]): string | undefined => names.flatMap(getValues)[0];
   return { owner: find(OWNER_LABELS), runbook: find(RUNBOOK_LABELS), query };
 }

@@ -3,8 +3,9 @@
 import { ChartLine, ChartNoAxesGantt, ChevronDown, Logs, ScanSearch, Waypoints } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import type { Neighbor } from "../../api/correlate";
-import { LANGUAGE_SCREENS, type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/series";
+import { LANGUAGE_SCREENS } from "../../api/series";
 import type { MapNode } from "../../api/serviceMap";
+import { useTags } from "../../api/tags";
 import { useApiOnce } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { ExternalLink, Link } from "../../components/Link";
@@ -14,7 +15,7 @@ import { toHttpUrl } from "../../lib/escape";
 import { clip } from "../../lib/format";
 import { investigateServiceHref, mapHref } from "../../state/links";
 import { openHref, screenHref } from "../../state/url";
-import { groupValue, hasSpans } from "./traffic";
+import { hasSpans } from "./traffic";
 
 /** TraceQL groups by at most five attributes, and needs one of them for the service. */
 const MAX_TAGS = 4;
@@ -94,12 +95,6 @@ function SignalLink({
   );
 }
 
-function groupByTags({ language, query }: Neighbor, tags: readonly string[]): string {
-  if (language === "promql") return `group by (${tags}) (${query})`;
-  if (language === "logql") return `sum by (${tags}) (count_over_time(${query} [${TAG_STEP_MS}ms]))`;
-  return `${query} | count_over_time() by (${tags.map((tag) => `resource.${tag}`)}) with (exemplars=false)`;
-}
-
 /** Shows the values that the tag tables assign to the data of `source`, with the owner first. */
 function ServiceTags({ source }: { source: Neighbor | undefined }): ReactNode {
   const tables = useApiOnce<{ key: string[]; tags: string[] }[]>({ path: "/api/v1/tags" });
@@ -108,21 +103,18 @@ function ServiceTags({ source }: { source: Neighbor | undefined }): ReactNode {
     .flatMap((table) => (table.key.includes("service") || table.key.includes("namespace") ? table.tags : []))
     .sort((a, b) => isOwner(b) - isOwner(a))
     .slice(0, MAX_TAGS);
-  const { response, error } = useApiOnce<RangeQueryData>(
-    source && tags.length > 0
-      ? rangeQueryRequest(
-          source.language,
-          groupByTags(source, tags),
-          { startMs: source.start * 1000, endMs: source.end * 1000 + TAG_STEP_MS },
-          TAG_STEP_MS,
-        )
-      : undefined,
+  const { getValues, query } = useTags(
+    source && {
+      ...source,
+      startMs: source.start * 1000,
+      endMs: source.end * 1000 + TAG_STEP_MS,
+      stepMs: TAG_STEP_MS,
+    },
+    tags,
   );
-  if (error ?? tables.error) return <Badge tone="warning">Tags are unavailable</Badge>;
-  const series = toTimeSeries(response?.data ?? {});
+  if (query.error ?? tables.error) return <Badge tone="warning">Tags are unavailable</Badge>;
   return tags.map((tag) => {
-    const values = series.flatMap(({ labels }) => labels[tag] || groupValue(labels, `resource.${tag}`) || []);
-    const [name, text] = [tag.slice("tag_".length), [...new Set(values)].join(", ")];
+    const [name, text] = [tag.slice("tag_".length), getValues(tag).join(", ")];
     return (
       text && (
         <Badge key={tag} tone="accent">
