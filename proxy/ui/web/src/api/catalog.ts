@@ -1,11 +1,14 @@
 // The services of the resource catalog. Times are Unix seconds.
 
-import type { TimeRange } from "../lib/time";
+import { MINUTE_MS, type TimeRange } from "../lib/time";
 import { useEnvironment } from "../state/session";
+import type { SelectedTimeRange } from "../state/timeRange";
 import type { Params } from "../state/url";
 import { type QueryLanguage, secondsParams } from "./series";
 import type { ServiceId } from "./serviceId";
-import { type ApiQuery, useApi } from "./useApi";
+import { type ApiQuery, useApi, useApiOnce } from "./useApi";
+
+const ENVIRONMENT_RELOAD_INTERVAL_MS = 5 * MINUTE_MS;
 
 export type Signal = "metrics" | "logs" | "traces";
 
@@ -49,4 +52,18 @@ export function useServices(range: TimeRange): ApiQuery<{ services: CatalogServi
 /** Loads the resources that match `params`, unless it is undefined. */
 export function useResources(params: Params | undefined): ApiQuery<{ resources: CatalogResource[] }> {
   return useApi(params && { path: "/api/v1/resources", params });
+}
+
+/**
+ * Loads the environment of every resource. The list is large and rarely changes, so a relative range is widened to
+ * whole intervals, and a refresh reloads the list only in a new interval or while it is empty.
+ */
+export function useEnvironmentNames({ startMs, endMs, isRelative }: SelectedTimeRange): string[] {
+  const stepMs = isRelative ? ENVIRONMENT_RELOAD_INTERVAL_MS : 1;
+  const range = { startMs: Math.floor(startMs / stepMs) * stepMs, endMs: Math.ceil(endMs / stepMs) * stepMs };
+  const { response } = useApiOnce<{ resources: CatalogResource[] }>(
+    { path: "/api/v1/resources", params: secondsParams(range) },
+    ({ resources }) => resources.length > 0,
+  );
+  return response?.data.resources.flatMap(({ environment }) => environment ?? []) ?? [];
 }

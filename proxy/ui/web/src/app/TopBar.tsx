@@ -3,9 +3,8 @@
 import { Building2, ChevronDown, ChevronRight, FlaskConical, Layers, Link2, RefreshCw } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { Form } from "react-aria-components";
-import { useResources } from "../api/catalog";
+import { useEnvironmentNames } from "../api/catalog";
 import { useIsDemo } from "../api/demo";
-import { secondsParams } from "../api/series";
 import { Button, CopyButton, IconButton } from "../components/Button";
 import { Select, TextField } from "../components/inputs";
 import { Link } from "../components/Link";
@@ -106,11 +105,7 @@ function TenantSelector(): ReactElement {
 
 function EnvironmentSelector(): ReactNode {
   const selected = useEnvironment();
-  const { response } = useResources(secondsParams(useTimeRange()));
-  const names = new Set([
-    selected,
-    ...(response?.data.resources.map(({ environment = "" }) => environment) ?? []),
-  ]);
+  const names = new Set([selected, ...useEnvironmentNames(useTimeRange())]);
   names.delete("");
   if (names.size === 0) return null;
   const options = ["", ...[...names].sort()].map((value) => ({ value, label: value || "All environments" }));
