@@ -10,7 +10,7 @@ use crate::bundle::Bundle;
 use crate::redirect::redirect;
 
 /// The paths of the screens below `/ui/`. The router in `web/src` must have the same list.
-pub(crate) const SCREENS: [&str; 11] = [
+pub(crate) const SCREENS: [&str; 12] = [
     "overview",
     "metrics",
     "logs",
@@ -21,6 +21,7 @@ pub(crate) const SCREENS: [&str; 11] = [
     "services",
     "service",
     "map",
+    "sql",
     "status",
 ];
 

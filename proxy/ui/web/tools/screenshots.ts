@@ -72,6 +72,8 @@ const VIEWS = {
     path: FAILED_TRACES,
     clicks: (page) => [rowsOf(page, "Traces").getByRole("link")],
   },
+  "sql-examples": { path: "sql" },
+  sql: { path: "sql", clicks: (page) => [page.getByRole("link", { name: "Log lines per minute by level" })] },
   status: { path: "status" },
   tenants: { path: "status?tab=tenants" },
   cardinality: { path: "status?tab=cardinality" },

@@ -15,6 +15,7 @@ const SCREENS = [
   ["metrics", "orders", "Series"],
   ["logs", '{service_name=~".+"}', "Log lines"],
   ["traces", "{}", "Traces"],
+  ["sql", "SELECT line FROM logs", "Rows"],
 ] as const;
 /** Enough series, streams and traces for every data node to get some. */
 const IDS = Array.from({ length: 24 }, (_, index) => String(index + 1));

@@ -29,7 +29,8 @@ export interface AlertsData {
 }
 
 export interface Rule {
-  type: "alerting" | "recording";
+  /** `alerting`, `recording`, or another kind such as `sql`. */
+  type: string;
   name: string;
   query: string;
   /** Present if the request has `language=true`. */

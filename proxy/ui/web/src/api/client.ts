@@ -1,4 +1,4 @@
-// The HTTP client of all Tricord APIs. It only sends GET requests, so opening a URL never changes data.
+// The HTTP client of all Tricord APIs. It only sends requests that read, so opening a URL never changes data.
 
 import { quoteShell } from "../lib/escape";
 import { type Params, toSearchParams } from "../state/url";
@@ -8,6 +8,8 @@ export interface ApiRequest {
   /** The path on the server, such as `/api/v1/query`. */
   path: string;
   params?: Params;
+  /** Sends the parameters as a POST form, because they may be too long for a URL. */
+  isForm?: boolean;
 }
 
 export interface ApiResponse<T> {
@@ -23,6 +25,8 @@ export interface RequestOptions {
   signal?: AbortSignal;
   /** Credentials to try instead of the current ones. */
   authorization?: string;
+  /** Replaces `JSON.parse` in `fetchApi`. */
+  parseJson?(text: string): unknown;
 }
 
 export class ApiError extends Error {
@@ -55,7 +59,10 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
   if (Object.values(headers).some((value) => /[^ -~]/.test(value))) {
     throw new ApiError("Tenant names and tokens may only contain printable ASCII characters.", 400);
   }
-  const response = await fetch(requestUrl(request), { headers, signal: options.signal }).catch((error) => {
+  const { path, params = {}, isForm } = request;
+  const url = requestUrl(isForm ? { path } : request);
+  const form = isForm ? { method: "POST", body: toSearchParams(params) } : {};
+  const response = await fetch(url, { ...form, headers, signal: options.signal }).catch((error) => {
     throw options.signal?.aborted ? error : new ApiError("Cannot reach the Tricord server.", 0);
   });
   if (response.ok) return response;
@@ -97,7 +104,8 @@ export async function fetchApi<T>(request: ApiRequest, options: RequestOptions):
   const startMs = performance.now();
   const response = await sendRequest(request, options);
   const isJson = response.headers.get("content-type")?.startsWith("application/json");
-  const body = await (isJson ? response.json() : response.text());
+  const text = await response.text();
+  const body = isJson ? (options.parseJson ?? JSON.parse)(text) : text;
   const headerWarnings = readHeaderWarnings(response);
   const bodyWarnings: string[] = body?.warnings ?? [];
   return {
@@ -112,8 +120,11 @@ export async function fetchApi<T>(request: ApiRequest, options: RequestOptions):
 }
 
 /** Returns a curl command for a request. Credentials appear as variables, never as their values. */
-export function toCurl({ path, params = {} }: ApiRequest, tenant: string): string {
-  const parts = [`curl -G ${quoteShell(requestUrl({ path }))}`, ...curlSessionFlags(tenant)];
+export function toCurl({ path, params = {}, isForm }: ApiRequest, tenant: string): string {
+  const parts = [
+    `curl ${isForm ? "" : "-G "}${quoteShell(requestUrl({ path }))}`,
+    ...curlSessionFlags(tenant),
+  ];
   for (const [name, value] of toSearchParams(params)) {
     parts.push(`--data-urlencode ${quoteShell(`${name}=${value}`)}`);
   }

@@ -7,10 +7,13 @@ import { formatOtlpValue, type OtlpAttribute } from "./otlp";
 
 export type QueryLanguage = "promql" | "logql" | "traceql";
 
-export const LANGUAGE_NAMES = { promql: "PromQL", logql: "LogQL", traceql: "TraceQL" } as const;
+/** The languages of the query editor. SQL has no range queries. */
+export type EditorLanguage = QueryLanguage | "sql";
+
+export const LANGUAGE_NAMES = { promql: "PromQL", logql: "LogQL", traceql: "TraceQL", sql: "SQL" } as const;
 
 /** The screen that runs the queries of each language. */
-export const LANGUAGE_SCREENS = { promql: "metrics", logql: "logs", traceql: "traces" } as const;
+export const LANGUAGE_SCREENS = { promql: "metrics", logql: "logs", traceql: "traces", sql: "sql" } as const;
 
 /** A point as Unix milliseconds and a value. */
 export type SeriesPoint = readonly [timeMs: number, value: number];

@@ -6,6 +6,7 @@ import {
   Boxes,
   ChartLine,
   ChartNoAxesGantt,
+  Database,
   LayoutDashboard,
   Logs,
   type LucideIcon,
@@ -107,6 +108,13 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     parent: "traces",
     isLive: false,
     hasTimeRange: false,
+  },
+  sql: {
+    label: "SQL",
+    icon: Database,
+    component: lazyComponent(() => import("../screens/sql/SqlScreen")),
+    isLive: false,
+    hasTimeRange: true,
   },
   status: {
     label: "Status",

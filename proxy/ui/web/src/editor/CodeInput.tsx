@@ -10,7 +10,7 @@ import { history, historyKeymap, insertNewlineKeepIndent, standardKeymap } from 
 import { Compartment, type Extension } from "@codemirror/state";
 import { Decoration, EditorView, keymap, placeholder as showPlaceholder } from "@codemirror/view";
 import { type ReactElement, useEffectEvent, useLayoutEffect, useRef } from "react";
-import type { QueryLanguage } from "../api/series";
+import type { EditorLanguage } from "../api/series";
 import { useTenant } from "../state/session";
 import { useTimeRange } from "../state/timeRange";
 import { createLookup, queryCompletion } from "./completion/extension";
@@ -18,7 +18,7 @@ import { highlight } from "./highlight";
 import type { QueryError } from "./queryError";
 
 interface CodeInputProps {
-  language: QueryLanguage;
+  language: EditorLanguage;
   label: string;
   placeholder: string;
   text: string;
@@ -56,7 +56,7 @@ export default function CodeInput(props: CodeInputProps): ReactElement {
         propsCompartment.of([]),
         highlighting(language),
         queryCompletion(language, () => getLookup()),
-        editing((query) => onRun(query)),
+        editing(language, (query) => onRun(query)),
       ],
     });
     view.current = editor;
@@ -94,7 +94,7 @@ export default function CodeInput(props: CodeInputProps): ReactElement {
   return <div ref={host} className="fill" />;
 }
 
-function highlighting(language: QueryLanguage): Extension {
+function highlighting(language: EditorLanguage): Extension {
   return EditorView.decorations.compute(["doc"], ({ doc }) =>
     Decoration.set(
       highlight(language, String(doc)).map(({ from, to, style }) =>
@@ -132,7 +132,7 @@ function replaceSelection(event: InputEvent, view: EditorView): boolean {
   return true;
 }
 
-function editing(onRun: (query: string) => void): Extension {
+function editing(language: EditorLanguage, onRun: (query: string) => void): Extension {
   function run(view: EditorView): boolean {
     closeCompletion(view);
     onRun(String(view.state.doc));
@@ -144,7 +144,7 @@ function editing(onRun: (query: string) => void): Extension {
   }
   // The keys of the completion list take precedence while it is open. Tab moves the focus unless it accepts a selection.
   const keys = [
-    { key: "Enter", run, shift: insertNewlineKeepIndent },
+    { key: "Enter", run: language === "sql" ? insertNewlineKeepIndent : run, shift: insertNewlineKeepIndent },
     { key: "Mod-Enter", run },
     { key: "Tab", run: acceptCompletion },
     { key: "Escape", run: leave },

@@ -1,8 +1,8 @@
-// The editor for PromQL, LogQL and TraceQL. CodeMirror loads lazily, so a screen's requests do not wait for it.
+// The editor for all query languages. CodeMirror loads lazily, so a screen's requests do not wait for it.
 
 import { CircleAlert, Play } from "lucide-react";
 import { type ReactElement, type ReactNode, useId, useRef, useState } from "react";
-import { LANGUAGE_NAMES, type QueryLanguage } from "../api/series";
+import { type EditorLanguage, LANGUAGE_NAMES } from "../api/series";
 import { Button } from "../components/Button";
 import { useShortcut } from "../lib/browser";
 import { lazyComponent } from "../lib/lazyComponent";
@@ -13,16 +13,16 @@ import "./QueryEditor.css";
 const CodeInput = lazyComponent(() => import("./CodeInput"));
 
 export interface QueryEditorProps {
-  language: QueryLanguage;
+  language: EditorLanguage;
   /** The accessible name, such as `LogQL query`. */
   label: string;
   /** The query that is being shown. The editor keeps its own draft, which a new value replaces. */
   value: string;
   placeholder?: string;
-  /** Called on Enter and by the Run button. The editor also refreshes the time range. */
+  /** Called on Enter (Ctrl+Enter in SQL) and by the Run button. The editor also refreshes the time range. */
   onRun(query: string): void;
-  /** Controls after the Run button. */
-  children?: ReactNode;
+  /** Controls after the Run button. A function receives the draft. */
+  children?: ReactNode | ((draft: string) => ReactNode);
 }
 
 export function QueryEditor(props: QueryEditorProps): ReactElement {
@@ -48,7 +48,7 @@ export function QueryEditor(props: QueryEditorProps): ReactElement {
     </div>
   );
   return (
-    <div className="editor">
+    <div className={`editor ${language === "sql" ? "multiline" : ""}`}>
       <div ref={field} className={`editor-field ${error ? "invalid" : ""}`}>
         <span className="editor-language">{LANGUAGE_NAMES[language]}</span>
         <CodeInput
@@ -70,7 +70,7 @@ export function QueryEditor(props: QueryEditorProps): ReactElement {
       <Button variant="primary" icon={Play} onPress={() => run(draft.text)}>
         Run
       </Button>
-      {children}
+      {typeof children === "function" ? children(draft.text) : children}
     </div>
   );
 }

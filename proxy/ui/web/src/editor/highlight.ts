@@ -1,8 +1,14 @@
 // Assigns a style to each token of a query.
 
-import type { QueryLanguage } from "../api/series";
+import type { EditorLanguage } from "../api/series";
 import { type Token, tokenizeWithComments } from "../query/tokens";
-import { LABEL_LIST_KEYWORD, LOGQL_STAGES, OPERATOR_KEYWORDS, TRACEQL_INTRINSICS } from "../query/vocabulary";
+import {
+  LABEL_LIST_KEYWORD,
+  LOGQL_STAGES,
+  OPERATOR_KEYWORDS,
+  SQL_KEYWORDS,
+  TRACEQL_INTRINSICS,
+} from "../query/vocabulary";
 
 export interface StyledRange {
   from: number;
@@ -10,7 +16,7 @@ export interface StyledRange {
   style: "comment" | "string" | "number" | "symbol" | "label" | "keyword" | "function" | "metric";
 }
 
-export function highlight(language: QueryLanguage, query: string): StyledRange[] {
+export function highlight(language: EditorLanguage, query: string): StyledRange[] {
   const tokens = tokenizeWithComments(language, query);
   /** For each depth, whether the open bracket holds matchers or a list of labels. */
   const holdsLabels: boolean[] = [];
@@ -23,11 +29,16 @@ export function highlight(language: QueryLanguage, query: string): StyledRange[]
 }
 
 function styleName(
-  language: QueryLanguage,
+  language: EditorLanguage,
   { text }: Token,
   next?: Token,
   isLabel?: boolean,
 ): StyledRange["style"] {
+  if (language === "sql") {
+    if (SQL_KEYWORDS.includes(text.toUpperCase())) return "keyword";
+    if (text.startsWith("$")) return "label";
+    return next?.text === "(" ? "function" : "metric";
+  }
   if (language === "traceql") {
     if (TRACEQL_INTRINSICS.includes(text)) return "label";
     return next?.text === "(" && text !== "by" && text !== "with" ? "function" : "keyword";

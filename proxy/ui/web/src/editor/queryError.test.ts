@@ -2,10 +2,10 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { QueryLanguage } from "../api/series";
+import type { EditorLanguage } from "../api/series";
 import { locateError } from "./queryError";
 
-function check(language: QueryLanguage, query: string, error: string, marked: string): void {
+function check(language: EditorLanguage, query: string, error: string, marked: string): void {
   const { from, to, message } = locateError(language, query, error);
   assert.deepEqual([query.slice(from, to), message], [marked, "oops"]);
 }
@@ -26,4 +26,9 @@ test("a LogQL error in line 0 is found by its column", () => {
 
 test("an error without a position marks the whole query", () => {
   check("logql", '{a=~"("}', "parse error : oops", '{a=~"("}');
+});
+
+test("a SQL error ends with its position, and marks nothing without one", () => {
+  check("sql", "SELECT 1\nFROM 'it''s' a b", "oops at Line: 2, Column: 16", "b");
+  check("sql", "SELECT a", "oops", "");
 });

@@ -1,6 +1,6 @@
 // Finds the position of a server's error message in a query.
 
-import type { QueryLanguage } from "../api/series";
+import type { EditorLanguage } from "../api/series";
 import { tokenize } from "../query/tokens";
 
 export interface QueryError {
@@ -10,24 +10,25 @@ export interface QueryError {
   to: number;
 }
 
-const POSITION_PATTERNS: Record<QueryLanguage, RegExp> = {
+const POSITION_PATTERNS: Record<EditorLanguage, RegExp> = {
   promql: /^(\d+):(\d+): parse error: /,
   logql: /^parse error at line (\d+), col (\d+): /,
   traceql: /^line (\d+), character (\d+): /,
+  sql: /(?: at)? Line: (\d+), Column: (\d+)/,
 };
 const PREAMBLE = /^(invalid parameter "query"|invalid TraceQL query|parse error ): /;
 
 /** Returns the offset of a column in a line. PromQL counts UTF-8 bytes, and the others count code points. */
-function columnOffset(language: QueryLanguage, line: string, column: number): number {
+function columnOffset(language: EditorLanguage, line: string, column: number): number {
   if (language !== "promql") return [...line].slice(0, column - 1).join("").length;
   return new TextEncoder().encodeInto(line, new Uint8Array(Math.max(0, column - 1))).read;
 }
 
-/** Locates an error of the `format_query` routes. An error without a position covers the whole query. */
-export function locateError(language: QueryLanguage, query: string, serverMessage: string): QueryError {
+/** Locates a validation error. An error without a position covers the whole query, except in SQL. */
+export function locateError(language: EditorLanguage, query: string, serverMessage: string): QueryError {
   const text = serverMessage.replace(PREAMBLE, "");
   const match = POSITION_PATTERNS[language].exec(text);
-  if (!match) return { message: text, from: 0, to: query.length };
+  if (!match) return { message: text, from: 0, to: language === "sql" ? 0 : query.length };
   const tokens = tokenize(language, query);
   let lineStart = 0;
   const offsets = query.split("\n").map((line) => {
@@ -40,5 +41,5 @@ export function locateError(language: QueryLanguage, query: string, serverMessag
     offsets[Number(match[1]) - 1] ?? offsets.find((start) => tokens.some(({ from }) => from === start)) ?? 0;
   // An error at the end of the query marks the last token.
   const { from = 0, to = query.length } = tokens.find((token) => token.to > offset) ?? tokens.at(-1) ?? {};
-  return { message: text.slice(match[0].length), from, to };
+  return { message: text.replace(match[0], ""), from, to };
 }

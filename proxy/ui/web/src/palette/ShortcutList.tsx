@@ -15,6 +15,7 @@ const SHORTCUTS: Record<string, Record<string, string>> = {
     "Focus the editor": "/",
     "Run the query, or accept the selected suggestion": "Enter",
     "Add a line": "Shift Enter",
+    "Run a SQL query, in which Enter adds a line": `${MODIFIER_KEY} Enter`,
     "Show suggestions": "Ctrl Space",
     "Select a suggestion": "↑ ↓",
     "Leave the editor": "Esc",

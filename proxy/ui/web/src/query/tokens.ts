@@ -1,7 +1,7 @@
-// A tokenizer for PromQL, LogQL and TraceQL that accepts any text. The upstream grammars reject Tricord's extensions,
-// and editing, highlighting and completion need only tokens and their nesting.
+// A tokenizer for PromQL, LogQL, TraceQL and SQL that accepts any text. The upstream grammars reject Tricord's
+// extensions, and editing, highlighting and completion need only tokens and their nesting.
 
-import type { QueryLanguage } from "../api/series";
+import type { EditorLanguage } from "../api/series";
 
 const TOKEN_KINDS = ["comment", "string", "number", "attribute", "name", "symbol"] as const;
 
@@ -27,7 +27,7 @@ const QUOTED = /"(?:[^"\\]|\\.)*"?/.source;
 const STRING = `${QUOTED}|\`[^\`]*\`?`;
 const NUMBER = /\.?\d(?:[eE][+-]\d|[\wµ.])*/.source;
 
-const PATTERNS: Record<QueryLanguage, RegExp> = {
+const PATTERNS: Record<EditorLanguage, RegExp> = {
   promql: compile({
     comment: "#[^\\n]*",
     string: `${STRING}|${QUOTED.replaceAll('"', "'")}`,
@@ -47,6 +47,14 @@ const PATTERNS: Record<QueryLanguage, RegExp> = {
     name: "[a-zA-Z_][\\w:]*",
     symbol: "&&|\\|\\||[!<>]=|=~|[&!]?(?:>>?|<<?|~)",
   }),
+  sql: compile({
+    comment: "--[^\\n]*|/\\*.*?(?:\\*/|$)",
+    string: "[eE]'(?:[^'\\\\]|\\\\.|'')*'?|'(?:[^']|'')*'?|\\$\\$.*?(?:\\$\\$|$)",
+    // A quoted identifier.
+    attribute: '"(?:[^"]|"")*"?',
+    name: "[\\p{L}_$][\\p{L}\\p{N}_$]*",
+    symbol: "->>?|::|\\|\\||<>|[!<>]=",
+  }),
 };
 
 function compile(sources: Partial<Record<TokenKind, string>>): RegExp {
@@ -55,7 +63,7 @@ function compile(sources: Partial<Record<TokenKind, string>>): RegExp {
 }
 
 /** Returns all tokens, including comments. */
-export function tokenizeWithComments(language: QueryLanguage, query: string): Token[] {
+export function tokenizeWithComments(language: EditorLanguage, query: string): Token[] {
   let depth = 0;
   return [...query.matchAll(PATTERNS[language])].map((match) => {
     const [text, from] = [match[0], match.index];
@@ -67,7 +75,7 @@ export function tokenizeWithComments(language: QueryLanguage, query: string): To
   });
 }
 
-export function tokenize(language: QueryLanguage, query: string): Token[] {
+export function tokenize(language: EditorLanguage, query: string): Token[] {
   return tokenizeWithComments(language, query).filter(({ kind }) => kind !== "comment");
 }
 

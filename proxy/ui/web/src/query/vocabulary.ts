@@ -1,4 +1,4 @@
-// The reserved words of LogQL and TraceQL.
+// The reserved words of LogQL, TraceQL and SQL.
 
 function words(text: string): string[] {
   return text.trim().split(/\s+/);
@@ -39,3 +39,17 @@ export const TRACEQL_ENUMS: ReadonlyMap<string, string[]> = new Map([
   ["status", words("error ok unset")],
   ["kind", words("server client producer consumer internal unspecified")],
 ]);
+
+export const SQL_KEYWORDS = words(`
+  ALL ANALYZE AND AS ASC BETWEEN BY CASE CAST CROSS CURRENT DESC DISTINCT ELSE END EXCEPT EXISTS EXPLAIN FALSE FILTER
+  FOLLOWING FROM FULL GROUP HAVING ILIKE IN INNER INTERSECT INTERVAL IS JOIN LEFT LIKE LIMIT NOT NULL NULLS OFFSET ON OR
+  ORDER OUTER OVER PARTITION PRECEDING RIGHT ROW ROWS SELECT THEN TRUE UNBOUNDED UNION USING VALUES WHEN WHERE WITH`);
+
+/** The most common functions. The server has many more. */
+export const SQL_FUNCTIONS = words(`
+  count sum avg min max coalesce nullif round abs lower upper length substr split_part replace regexp_like
+  regexp_replace now date_bin date_trunc date_part row_number rank lag lead`);
+
+export const SQL_TABLE_FUNCTIONS = words(
+  "promql logql traceql attribute_keys attribute_values generate_series",
+);

@@ -15,6 +15,7 @@ export type ScreenName =
   | "services"
   | "service"
   | "map"
+  | "sql"
   | "status";
 
 /** Query parameters. An array repeats its parameter, and `undefined` or an empty string removes it. */

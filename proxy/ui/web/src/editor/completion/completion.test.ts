@@ -1,10 +1,12 @@
-// Tests of what LogQL and TraceQL suggest at the cursor, which `§` marks.
+// Tests of what LogQL, TraceQL and SQL suggest at the cursor, which `§` marks.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { ApiRequest } from "../../api/client";
+import { SCHEMA_REQUEST } from "../../api/sql";
 import { readCursor } from "./cursor";
 import * as logql from "./logql";
+import * as sql from "./sql";
 import * as traceql from "./traceql";
 
 /** The responses by the end of the path and the query parameter. */
@@ -16,16 +18,25 @@ const RESPONSES: Record<string, unknown> = {
   "tags ": { scopes: [{ name: "span", tags: ["http.route", "a b"] }] },
   "tag/span.code/values { .a = 1 && }": { tagValues: [{ type: "int", value: "500" }] },
   "tag/name/values ": { tagValues: [{ type: "string", value: "GET /" }] },
+  [`sql ${SCHEMA_REQUEST.params?.query}`]: {
+    rows: [
+      ["public", "logs", "line", "Utf8View"],
+      ["tables", "owners", "Team", "Utf8View"],
+    ],
+  },
 };
 
 async function lookup<T>({ path, params }: ApiRequest): Promise<T> {
   return RESPONSES[`${path.replace(/^.*\/(v1|search)\//, "")} ${params?.query ?? params?.q ?? ""}`] as T;
 }
 
-async function check(language: "logql" | "traceql", cases: [string, string | undefined][]): Promise<void> {
+async function check(
+  language: "logql" | "traceql" | "sql",
+  cases: [string, string | undefined][],
+): Promise<void> {
   for (const [text, expected] of cases) {
     const cursor = readCursor(language, text.replace("§", ""), text.indexOf("§"));
-    const suggestions = await { logql, traceql }[language].suggest(cursor, lookup);
+    const suggestions = await { logql, traceql, sql }[language].suggest(cursor, lookup);
     const inserted = suggestions.map(({ label, insert = label }) => insert);
     assert.ok(expected ? inserted.includes(expected) : inserted.length === 0, `${text}: ${inserted}`);
   }
@@ -59,4 +70,15 @@ test("TraceQL suggestions depend on the cursor", () =>
     ["{ some(§) }", "event"],
     ["{} | ra§", "rate()"],
     ["{} | rate() by(§)", "span.http.route"],
+  ]));
+
+test("SQL suggestions depend on the cursor", () =>
+  check("sql", [
+    ["sel§", "SELECT"],
+    ["SELECT li§ FROM logs", "line"],
+    ["SELECT o.§ FROM tables.owners o", '"Team"'],
+    ["SELECT * from §", "tables.owners"],
+    ["SELECT * FROM logs JOIN tables.o§", "owners"],
+    ["SELECT * FROM logs WHERE time > $s§", "$start"],
+    ["SELECT 'li§'", undefined],
   ]));

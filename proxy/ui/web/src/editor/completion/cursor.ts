@@ -1,7 +1,7 @@
 // What the completion of each language receives and returns.
 
 import type { ApiRequest } from "../../api/client";
-import type { QueryLanguage } from "../../api/series";
+import type { EditorLanguage } from "../../api/series";
 import { type Token, tokenizeWithComments } from "../../query/tokens";
 
 /** The maximum number of label or attribute values to request. */
@@ -27,7 +27,7 @@ export interface Cursor {
   brackets: number[];
 }
 
-export function readCursor(language: QueryLanguage, query: string, position: number): Cursor {
+export function readCursor(language: EditorLanguage, query: string, position: number): Cursor {
   const tokens = tokenizeWithComments(language, query).filter(({ from }) => from < position);
   const last = tokens.at(-1);
   const isAfterString = last?.kind === "string" && last.to === position && isClosedString(last);

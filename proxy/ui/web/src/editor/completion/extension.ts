@@ -9,18 +9,24 @@ import {
 } from "@codemirror/autocomplete";
 import type { Extension } from "@codemirror/state";
 import { type ApiRequest, fetchApi } from "../../api/client";
-import type { QueryLanguage } from "../../api/series";
+import type { EditorLanguage } from "../../api/series";
+import { SQL_PATH } from "../../api/sql";
 import { queryClient } from "../../api/useApi";
 import type { TimeRange } from "../../lib/time";
 import { isClosedString, type Lookup, readCursor, type Suggestion } from "./cursor";
 
 const CACHE_TTL_MS = 60_000;
+const SUGGESTION_MODULES = {
+  logql: () => import("./logql"),
+  traceql: () => import("./traceql"),
+  sql: () => import("./sql"),
+};
 
 export function createLookup(tenant: string, { startMs, endMs }: TimeRange): Lookup {
   // Whole minutes let a relative range reuse responses after a refresh.
   const range = { start: Math.floor(startMs / 60_000) * 60, end: Math.ceil(endMs / 60_000) * 60 };
   return <T>({ path, params }: ApiRequest) => {
-    const request = { path, params: { ...params, ...range } };
+    const request = { path, params: { ...params, ...(path !== SQL_PATH && range) } };
     const response = queryClient.fetchQuery({
       queryKey: [tenant, request],
       queryFn: ({ signal }) => fetchApi<T>(request, { tenant, signal }),
@@ -32,10 +38,10 @@ export function createLookup(tenant: string, { startMs, endMs }: TimeRange): Loo
   };
 }
 
-export function queryCompletion(language: QueryLanguage, getLookup: () => Lookup): Extension {
+export function queryCompletion(language: EditorLanguage, getLookup: () => Lookup): Extension {
   return autocompletion({
     override: [(context) => complete(language, context, getLookup())],
-    // Enter runs the query unless the user has selected a suggestion.
+    // Enter accepts a suggestion only if the user has selected it.
     selectOnOpen: false,
     interactionDelay: 0,
     icons: false,
@@ -44,7 +50,7 @@ export function queryCompletion(language: QueryLanguage, getLookup: () => Lookup
 }
 
 async function complete(
-  language: QueryLanguage,
+  language: EditorLanguage,
   context: CompletionContext,
   lookup: Lookup,
 ): Promise<CompletionResult | null> {
@@ -52,7 +58,10 @@ async function complete(
   const cursor = readCursor(language, String(context.state.doc), context.pos);
   const { word } = cursor;
   if (word?.kind === "comment") return null;
-  const { suggest } = await (language === "logql" ? import("./logql") : import("./traceql"));
+  // In SQL, a list after every space and line break would capture the arrow keys.
+  if (language === "sql" && !word && !context.explicit && !context.matchBefore(/(\.|\b(from|join) )$/i))
+    return null;
+  const { suggest } = await SUGGESTION_MODULES[language]();
   return {
     from: word ? word.from + Number(word.kind === "string") : context.pos,
     options: (await suggest(cursor, lookup)).map((suggestion) => toCompletion(language, suggestion)),
@@ -60,7 +69,7 @@ async function complete(
   };
 }
 
-function toCompletion(language: QueryLanguage, { label, detail, insert = label }: Suggestion): Completion {
+function toCompletion(language: EditorLanguage, { label, detail, insert = label }: Suggestion): Completion {
   return {
     label,
     detail,

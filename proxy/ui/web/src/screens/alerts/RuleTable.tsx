@@ -19,8 +19,8 @@ import type { RuleRow } from "./filter";
 const MAX_CELL_LENGTH = 300;
 const SORT_PARAM = "ruleSort";
 
-function expressionHref({ language = "promql", query }: RuleRow): string {
-  return screenHref(LANGUAGE_SCREENS[language], { q: query });
+function expressionHref({ type, language = "promql", query }: RuleRow): string {
+  return screenHref(LANGUAGE_SCREENS[type === "sql" ? type : language], { q: query });
 }
 
 /** Returns undefined for a rule that has never been evaluated, whose timestamp is in the year 1. */

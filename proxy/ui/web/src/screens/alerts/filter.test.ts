@@ -26,3 +26,8 @@ test("rules are filtered by state and by every word, and problems come first", (
   check("", "firing", "Down");
   check("idle", "firing", "");
 });
+
+test("a rule of another type needs no labels", () => {
+  const rules = [rule("Hourly", { type: "sql", labels: undefined })];
+  assert.deepEqual(toRuleRows([{ name: "reports", file: "a.yaml", rules }])[0]?.labels, {});
+});

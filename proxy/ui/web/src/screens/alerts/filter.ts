@@ -44,10 +44,12 @@ export function toRuleRows(groups: RulesData["groups"]): RuleRow[] {
   const rows = groups.flatMap(({ name: group, file, rules }) =>
     rules.map((rule, index) => ({
       ...rule,
+      // Only alerting and recording rules always have labels.
+      labels: rule.labels ?? {},
       group,
       file,
       key: JSON.stringify([file, group, index]),
-      searchText: toSearchText(rule.labels, [rule.name, group, file, rule.query, rule.lastError]),
+      searchText: toSearchText(rule.labels ?? {}, [rule.name, group, file, rule.query, rule.lastError]),
     })),
   );
   return rows.sort((a, b) => urgency(b) - urgency(a));
