@@ -1,10 +1,10 @@
 //! SQL over all signals: results, interfaces, safety and scheduled queries.
 
-mod tables;
-mod http;
-mod scheduled;
 mod cookbook;
 mod differential;
 mod faults;
+mod http;
 mod safety;
+mod scheduled;
 mod support;
+mod tables;

@@ -25,8 +25,8 @@ use tricord_proxy_engine::catalog::CatalogEntry;
 use tricord_proxy_engine::tags::table::TagTable;
 
 use crate::session::CorrelationSession;
-pub use columns::export_header;
 use builder::{SheetRow, UploadSheet, UploadWarnings};
+pub use columns::export_header;
 pub use csv_format::is_formula;
 use dates::DAY_MS;
 pub use dates::DateOptions;

@@ -15,15 +15,19 @@
 mod engine;
 mod error;
 mod logical;
+pub mod output;
+pub mod parquet_upload;
 mod physical;
 mod predicates;
 mod query;
 mod result;
+pub mod scheduled;
 mod scope;
 mod session;
 mod spill;
 mod statement;
 mod stored_table;
+mod tables;
 
 pub use datafusion;
 pub use engine::{SqlEngine, SqlSettings};

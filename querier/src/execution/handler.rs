@@ -144,7 +144,14 @@ impl FragmentExecutor {
         cancelled: Arc<AtomicBool>,
     ) -> Result<FragmentTask, Error> {
         let shards = context.shards.iter().map(|(shard, _)| *shard).collect();
-        FragmentTask::new(self.replicas.store.clone(), context.tenant.clone(), shards, fragment, &self.memory, cancelled)
+        FragmentTask::new(
+            self.replicas.store.clone(),
+            context.tenant.clone(),
+            shards,
+            fragment,
+            &self.memory,
+            cancelled,
+        )
     }
 
     /// Returns the partial if it can be computed without blocking. Errors are ignored because the rerun in

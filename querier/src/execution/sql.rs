@@ -1,5 +1,6 @@
 //! Evaluates SQL fragments: scans a table and pushes its rows through the fragment's operators.
 
+mod columns;
 mod logs;
 mod samples;
 mod spans;
@@ -41,7 +42,10 @@ impl PreparedSql {
         limits: &QueryLimits,
     ) -> Result<Partial, Error> {
         let Some(pipeline) = &self.pipeline else {
-            return Ok(Partial::new(PartialBody::Sql(SqlRows { is_plan_rejected: true, streams: Vec::new() })));
+            return Ok(Partial::new(PartialBody::Sql(SqlRows {
+                is_plan_rejected: true,
+                streams: Vec::new(),
+            })));
         };
         let scan = match fragment.scan.table {
             StoredTable::Spans => spans::scan,

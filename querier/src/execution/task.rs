@@ -116,7 +116,8 @@ impl FragmentTask {
             }
             #[cfg(feature = "sql")]
             FragmentBody::Sql(sql) => {
-                let prepared = super::sql::PreparedSql::new(sql, shards.len(), fragment.limits, memory, &cancelled);
+                let prepared =
+                    super::sql::PreparedSql::new(sql, shards.len(), fragment.limits, memory, &cancelled);
                 PreparedBody::Sql(Box::new(prepared))
             }
             _ => PreparedBody::None,
@@ -222,7 +223,8 @@ impl FragmentTask {
             let reader = self.reader(shards)?;
             let partial = self.evaluate(&reader)?;
             // `bytes_read` omits some scans, but includes every sample block.
-            let has_read_blocks = !matches!(self.prepared, PreparedBody::Promql(_)) || reader.bytes_read() > 0;
+            let has_read_blocks =
+                !matches!(self.prepared, PreparedBody::Promql(_)) || reader.bytes_read() > 0;
             let used_files = reader.has_attempted_file_read();
             drop(reader);
             merger = Some(match merger {

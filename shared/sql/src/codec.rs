@@ -66,7 +66,12 @@ pub(crate) fn decode_plan(plan: &SerializedPlan, scan: ScanFactory) -> Result<Ar
     if plan.version != plan_version() {
         return not_impl_err!("the plan has version {}, but this node has {}", plan.version, plan_version());
     }
-    physical_plan_from_bytes_with_proto_converter(&plan.bytes, &FUNCTIONS, &ScanCodec(Some(scan)), &PlanConverter)
+    physical_plan_from_bytes_with_proto_converter(
+        &plan.bytes,
+        &FUNCTIONS,
+        &ScanCodec(Some(scan)),
+        &PlanConverter,
+    )
 }
 
 /// Encodes the table scan as its schema. The fragment describes the rest of it.
@@ -147,7 +152,8 @@ impl PhysicalProtoConverterExtension for PlanConverter {
         codec: &dyn PhysicalExtensionCodec,
     ) -> Result<PhysicalExprNode> {
         if expr.downcast_ref::<ScalarSubqueryExpr>().is_some()
-            && let ColumnarValue::Scalar(value) = expr.evaluate(&RecordBatch::new_empty(Arc::new(Schema::empty())))?
+            && let ColumnarValue::Scalar(value) =
+                expr.evaluate(&RecordBatch::new_empty(Arc::new(Schema::empty())))?
         {
             return serialize_physical_expr_with_converter(&lit(value), codec, self);
         }

@@ -23,7 +23,8 @@ pub(crate) fn compact(batch: &RecordBatch) -> Result<RecordBatch> {
     let compact_column = |column: &ArrayRef| match column.as_string_view_opt() {
         // If the rows refer to more text than the buffers hold, they share it, and a copy would be larger.
         Some(text)
-            if text.total_buffer_bytes_used() < text.data_buffers().iter().map(|buffer| buffer.len()).sum() =>
+            if text.total_buffer_bytes_used()
+                < text.data_buffers().iter().map(|buffer| buffer.len()).sum() =>
         {
             Arc::new(text.gc()) as ArrayRef
         }
@@ -33,7 +34,10 @@ pub(crate) fn compact(batch: &RecordBatch) -> Result<RecordBatch> {
 }
 
 /// Decodes the batches of IPC streams one at a time, and gives them the field names of `schema`.
-pub fn read_streams(streams: Vec<Bytes>, schema: SchemaRef) -> impl Iterator<Item = Result<RecordBatch>> + Send {
+pub fn read_streams(
+    streams: Vec<Bytes>,
+    schema: SchemaRef,
+) -> impl Iterator<Item = Result<RecordBatch>> + Send {
     let read_stream = |stream| {
         let (reader, error) = match StreamReader::try_new(Cursor::new(stream), None) {
             Ok(reader) => (Some(reader), None),

@@ -16,7 +16,8 @@ use datafusion::physical_plan::{ExecutionPlan, Partitioning, PlanProperties};
 pub fn source_properties(schema: SchemaRef, partitions: usize) -> Arc<PlanProperties> {
     let (columns, partitioning) =
         (EquivalenceProperties::new(schema), Partitioning::UnknownPartitioning(partitions));
-    let properties = PlanProperties::new(columns, partitioning, EmissionType::Incremental, Boundedness::Bounded);
+    let properties =
+        PlanProperties::new(columns, partitioning, EmissionType::Incremental, Boundedness::Bounded);
     Arc::new(properties.with_scheduling_type(SchedulingType::Cooperative))
 }
 

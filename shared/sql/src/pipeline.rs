@@ -72,7 +72,8 @@ impl FragmentPipeline {
         };
         let (plan, input, selector) = RowSelector::extract(plan, &fragment.scan.columns, partitions)?;
         // Partial aggregations emit their groups early instead of spilling.
-        let environment = with_memory_budget(runtime_environment(DiskManagerMode::Disabled)?.as_ref(), memory);
+        let environment =
+            with_memory_budget(runtime_environment(DiskManagerMode::Disabled)?.as_ref(), memory);
         let context = TaskContext::default().with_session_config(session_config(1)).with_runtime(environment);
         Ok(Self {
             plan,
@@ -116,7 +117,10 @@ impl FragmentPipeline {
     fn reserve_output(&self, bytes: u64) -> Result<(), Error> {
         let (mut memory, limit) = (self.output_memory.lock(), self.limits.max_bytes);
         let (problem, setting) = if memory.bytes() + bytes > limit {
-            (format!("more than {limit} bytes"), "the proxy's max_partial_bytes (per-tenant limit: max-query-bytes)")
+            (
+                format!("more than {limit} bytes"),
+                "the proxy's max_partial_bytes (per-tenant limit: max-query-bytes)",
+            )
         } else if memory.try_grow(bytes) {
             return Ok(());
         } else {
@@ -162,7 +166,9 @@ impl PartitionRun<'_> {
         let Some(batch) = batch.filter(|batch| batch.num_rows() > 0) else { return Ok(()) };
         let writer = match &mut self.writer {
             Some(writer) => writer,
-            none => none.insert(StreamWriter::try_new(Vec::new(), batch.schema_ref()).map_err(Error::internal)?),
+            none => {
+                none.insert(StreamWriter::try_new(Vec::new(), batch.schema_ref()).map_err(Error::internal)?)
+            }
         };
         let written = writer.get_ref().len();
         writer.write(&ipc::compact(&batch).map_err(execution_error)?).map_err(Error::internal)?;
@@ -177,7 +183,8 @@ impl RowSink for PartitionRun<'_> {
             // The receiver is gone if the plan needs no more rows.
             let _ = self.input.unbounded_send(batch);
             while !self.is_done
-                && let Poll::Ready(batch) = self.output.poll_next_unpin(&mut Context::from_waker(Waker::noop()))
+                && let Poll::Ready(batch) =
+                    self.output.poll_next_unpin(&mut Context::from_waker(Waker::noop()))
             {
                 self.write(batch)?;
             }

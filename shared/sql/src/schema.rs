@@ -47,9 +47,17 @@ pub fn table_columns(table: StoredTable) -> &'static [TableColumn] {
             C::Links,
             C::TimeNs,
         ],
-        StoredTable::Logs => {
-            &[C::Time, C::ServiceName, C::Level, C::Line, C::TraceId, C::SpanId, C::Labels, C::Metadata, C::TimeNs]
-        }
+        StoredTable::Logs => &[
+            C::Time,
+            C::ServiceName,
+            C::Level,
+            C::Line,
+            C::TraceId,
+            C::SpanId,
+            C::Labels,
+            C::Metadata,
+            C::TimeNs,
+        ],
         StoredTable::Samples => {
             &[C::Time, C::Name, C::Job, C::Instance, C::Labels, C::Value, C::Histogram, C::TimeNs]
         }
@@ -59,7 +67,10 @@ pub fn table_columns(table: StoredTable) -> &'static [TableColumn] {
 /// Returns whether a scan can read single members of a JSON column.
 #[must_use]
 pub fn has_members(column: TableColumn) -> bool {
-    matches!(column, TableColumn::Attributes | TableColumn::Resource | TableColumn::Labels | TableColumn::Metadata)
+    matches!(
+        column,
+        TableColumn::Attributes | TableColumn::Resource | TableColumn::Labels | TableColumn::Metadata
+    )
 }
 
 /// Returns the type of a column.

@@ -73,7 +73,9 @@ impl RowSelector {
             }
             let conjuncts = filter.into_iter().flat_map(|filter| {
                 let schema = filter.input().schema();
-                split_conjunction(filter.predicate()).into_iter().map(move |expr| Conjunct::new(expr, &schema))
+                split_conjunction(filter.predicate())
+                    .into_iter()
+                    .map(move |expr| Conjunct::new(expr, &schema))
             });
             let projection = filter.and_then(|filter| filter.projection().as_deref());
             let output_columns = projection.map_or_else(|| (0..columns.len()).collect(), <[usize]>::to_vec);
@@ -81,9 +83,15 @@ impl RowSelector {
             found = Some((Arc::clone(&input), conjuncts.collect(), output_columns));
             Ok(Transformed::new(input as Arc<dyn ExecutionPlan>, true, TreeNodeRecursion::Jump))
         })?;
-        let Some((input, conjuncts, output_columns)) = found else { return internal_err!("the plan has no scan") };
+        let Some((input, conjuncts, output_columns)) = found else {
+            return internal_err!("the plan has no scan");
+        };
         let output_schema = input.schema();
-        Ok((plan.data, input, Self { columns: columns.to_vec(), conjuncts, top_k, output_columns, output_schema }))
+        Ok((
+            plan.data,
+            input,
+            Self { columns: columns.to_vec(), conjuncts, top_k, output_columns, output_schema },
+        ))
     }
 
     /// Returns the selected rows of a block, or `None` if there are none.
@@ -104,7 +112,8 @@ impl RowSelector {
         if rows.len() == 0 {
             return Ok(None);
         }
-        let columns = self.output_columns.iter().map(|index| rows.column(*index)).collect::<Result<_, _>>()?;
+        let columns =
+            self.output_columns.iter().map(|index| rows.column(*index)).collect::<Result<_, _>>()?;
         record_batch(&self.output_schema, columns, rows.len()).map(Some).map_err(Error::internal)
     }
 
@@ -127,7 +136,8 @@ impl RowSelector {
 /// Returns `plan` if it is a filter directly above the scan. A filter with a limit stays in the plan, where it
 /// ends the scan early.
 fn scan_filter(plan: &dyn ExecutionPlan) -> Option<&FilterExec> {
-    plan.downcast_ref::<FilterExec>().filter(|filter| filter.input().is::<ScanInputExec>() && filter.fetch().is_none())
+    plan.downcast_ref::<FilterExec>()
+        .filter(|filter| filter.input().is::<ScanInputExec>() && filter.fetch().is_none())
 }
 
 impl Conjunct {
@@ -145,8 +155,13 @@ impl Conjunct {
             DataType::Null => Ok(new_null_array(&DataType::Null, count)),
             _ => rows.column(index),
         });
-        let batch = record_batch(&self.schema, columns.collect::<Result<_, _>>()?, count).map_err(Error::internal)?;
-        let result = self.expr.evaluate(&batch).and_then(|result| result.into_array(count)).map_err(execution_error)?;
+        let batch =
+            record_batch(&self.schema, columns.collect::<Result<_, _>>()?, count).map_err(Error::internal)?;
+        let result = self
+            .expr
+            .evaluate(&batch)
+            .and_then(|result| result.into_array(count))
+            .map_err(execution_error)?;
         Ok(match result.as_boolean_opt() {
             Some(mask) if mask.null_count() > 0 => prep_null_mask_filter(mask),
             Some(mask) => mask.clone(),
@@ -166,11 +181,18 @@ impl TopKThreshold {
             (node, column) = (node.children().first().copied()?.as_ref(), input_column(node, column)?);
         }
         let is_integer = |column: &ScanColumn| {
-            matches!(column, ScanColumn::Table(TableColumn::Time | TableColumn::TimeNs | TableColumn::DurationNs))
+            matches!(
+                column,
+                ScanColumn::Table(TableColumn::Time | TableColumn::TimeNs | TableColumn::DurationNs)
+            )
         };
         let is_descending = key.options.descending;
-        (node.is::<ScanInputExec>() && is_integer(columns.get(column)?))
-            .then(|| Self { column, is_descending, limit, best: Mutex::default() })
+        (node.is::<ScanInputExec>() && is_integer(columns.get(column)?)).then(|| Self {
+            column,
+            is_descending,
+            limit,
+            best: Mutex::default(),
+        })
     }
 
     /// Maps a value to its rank, of which the lowest sorts first. It also maps a rank back to its value.
