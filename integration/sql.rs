@@ -1,2 +1,4 @@
 //! SQL over all signals: results, interfaces, safety and scheduled queries.
 
+
+mod postgres;

@@ -70,6 +70,9 @@ test_packages() {
     command -v prometheus-alertmanager >/dev/null 2>&1 || want prometheus-alertmanager
     ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || want faketime
     command -v curl >/dev/null 2>&1 || want curl
+    command -v psql >/dev/null 2>&1 || want postgresql-client
+    command -v javac >/dev/null 2>&1 || want default-jdk-headless
+    [ -r /usr/share/java/postgresql.jar ] || want libpostgresql-jdbc-java
     python_packages
     package_packages
     command -v mmdebstrap >/dev/null 2>&1 || want mmdebstrap

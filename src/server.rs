@@ -13,6 +13,7 @@ mod heartbeat;
 mod mcp;
 mod normalize_path;
 mod not_found;
+mod postgres;
 pub(crate) mod process;
 mod role;
 mod rpc_authorization;
@@ -49,6 +50,7 @@ use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfi
 struct BoundListeners {
     http: TcpListener,
     rpc: Option<TcpListener>,
+    postgres: Option<TcpListener>,
     ingester_listeners: Option<tricord_ingester::IngesterListeners>,
 }
 
@@ -71,7 +73,8 @@ impl BoundListeners {
         } else {
             None
         };
-        Ok(Self { http, rpc, ingester_listeners })
+        let postgres = postgres::bind(role, settings).await?;
+        Ok(Self { http, rpc, postgres, ingester_listeners })
     }
 
     /// Logs a warning for unauthenticated ports that are reachable from other machines.
@@ -83,7 +86,8 @@ impl BoundListeners {
             let otlp = self.ingester_listeners.iter().flat_map(|listeners| {
                 [("--otlp-grpc-listen", &listeners.otlp_grpc), ("--otlp-http-listen", &listeners.otlp_http)]
             });
-            for (flag, listener) in [("--http-listen", &self.http)].into_iter().chain(otlp) {
+            let postgres = self.postgres.iter().map(|listener| ("--postgres-listen", listener));
+            for (flag, listener) in [("--http-listen", &self.http)].into_iter().chain(otlp).chain(postgres) {
                 if is_exposed(listener)? {
                     exposed.push(format!("{flag} {}", listener.local_addr()?));
                 }
@@ -188,7 +192,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         );
     }
     tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
-    let BoundListeners { http, rpc, ingester_listeners } = listeners;
+    let BoundListeners { http, rpc, postgres, ingester_listeners } = listeners;
     // The OTLP listeners already have their authenticator, so this applies only to the HTTP port.
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let policy = Arc::new(WebUiPolicy::new(&process.settings));
@@ -197,7 +201,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     process.serve_http(http);
     // A shutdown must not wait for a long WAL replay to finish.
     let started = tokio::select! {
-        started = start_roles(role, &mut process, &address, rpc, ingester_listeners, (log_rules, trace_rules, ruler_files)) => started,
+        started = start_roles(role, &mut process, &address, rpc, postgres, ingester_listeners, (log_rules, trace_rules, ruler_files)) => started,
         () = shutdown.cancelled() => Err(anyhow::anyhow!("interrupted during startup")),
     };
     if let Err(error) = started {
@@ -213,6 +217,7 @@ async fn start_roles(
     process: &mut ProcessContext,
     address: &NodeAddress,
     rpc: Option<TcpListener>,
+    #[cfg_attr(not(feature = "sql"), expect(unused_variables))] postgres_listener: Option<TcpListener>,
     ingester_listeners: Option<tricord_ingester::IngesterListeners>,
     (log_rules, trace_rules, ruler_files): (
         Option<LogRulesFile>,
@@ -275,6 +280,8 @@ async fn start_roles(
             proxy.set_replay_check(is_replayed);
         }
         local_data_node.into_iter().for_each(|(node, service)| proxy.scatter().set_local(node, service));
+        #[cfg(feature = "sql")]
+        postgres::start(postgres_listener, process, &proxy);
         let query_routes = match ruler_files {
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
             None => proxy.router(),

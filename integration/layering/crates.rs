@@ -57,6 +57,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "proxy-engine"],
     ),
     ("mcp", "proxy", &["model", "traceql"]),
+    ("postgres", "proxy", &["model", "runtime", "auth", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
     ("alertmanager", "ruler", &["file-io", "model", "relabel", "discovery", "runtime", "yaml"]),

@@ -46,6 +46,9 @@ pub struct Settings {
     /// assign an address to a tenant. Disabled by default.
     #[schemars(extend("x-value" = "[TENANT@]HOST:PORT,…"))]
     pub(crate) syslog_listen: String,
+    /// Listen address for SQL over the PostgreSQL protocol on query proxies. Disabled by default.
+    #[schemars(extend("x-value" = "HOST:PORT"))]
+    pub(crate) postgres_listen: String,
     /// YAML file that configures TLS and authentication for the client-facing ports, in the format of
     /// Prometheus' --web.config.file. Reloaded when the file or a certificate changes.
     #[schemars(extend("x-value" = "FILE"))]
@@ -151,6 +154,7 @@ impl Default for Settings {
             otlp_grpc_listen: "127.0.0.1:4317".into(),
             otlp_http_listen: "127.0.0.1:4318".into(),
             syslog_listen: String::new(),
+            postgres_listen: String::new(),
             web_config: PathBuf::new(),
             access: PathBuf::new(),
             log_rules: PathBuf::new(),

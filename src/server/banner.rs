@@ -34,6 +34,10 @@ pub(super) fn print(
     } else {
         String::new()
     };
+    let postgres = match settings.postgres_listen.as_str() {
+        "" => String::new(),
+        address => format!("\n  SQL    psql postgresql://{login}{address}/default"),
+    };
     let text = format!(
         "
   tricord {version} is ready; data is in {data}, retention is {retention}
@@ -42,7 +46,7 @@ pub(super) fn print(
   Write  {curl} --data-binary 'hello{{from=\"me\"}} 42' {scheme}://{http}/api/v1/import/prometheus
          Prometheus remote_write url: {scheme}://{http}/api/v1/write
          OpenTelemetry: gRPC {otlp_grpc}, HTTP {scheme}://{otlp_http}
-  Query  {curl} '{scheme}://{http}/api/v1/query?query=hello'
+  Query  {curl} '{scheme}://{http}/api/v1/query?query=hello'{postgres}
   Graph  Grafana data source Prometheus: {scheme}://{http}
                              Loki:       {scheme}://{http}
                              Tempo:      {scheme}://{http}/tempo

@@ -3,6 +3,7 @@ http_listen: 127.0.0.1:1
 otlp_grpc_listen: 127.0.0.1:2
 otlp_http_listen: 127.0.0.1:3
 syslog_listen: 127.0.0.1:5
+postgres_listen: 127.0.0.1:6
 web_config: /etc/tricord/web.yaml
 access: /etc/tricord/access.yaml
 log_rules: /etc/tricord/log-rules.yaml

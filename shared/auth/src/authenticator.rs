@@ -8,13 +8,14 @@ use axum::extract::{OriginalUri, Request};
 use axum::http::{HeaderValue, Method, Uri, header};
 use axum::response::Response;
 use parking_lot::RwLock;
-use tricord_model::TokenCredentials;
+use tricord_model::{Tenant, TokenCredentials};
 use tricord_runtime::Metrics;
 
 use crate::access::AccessPolicy;
 use crate::browser::{self, BrowserPolicy, UI_HEADER};
 use crate::credentials::{CredentialLastUse, Principal, TokenTable};
 use crate::identity::{ClientIdentity, is_whoami};
+use crate::login::{Login, LoginError, request_tenant};
 use crate::oidc::{self, FetchKeysFn};
 use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
@@ -25,6 +26,9 @@ use crate::users::AuthResult;
 /// Paths that need no authentication. They reveal only liveness and readiness, and probes have no
 /// credentials.
 const UNAUTHENTICATED_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
+
+/// The user name under which protocols other than HTTP send a token as the password.
+const TOKEN_USER: &str = "token";
 
 /// Fetches the latest tokens and passes them to [`Authenticator::set_tokens`]. Returns whether it succeeded.
 pub type RefreshTokensFn = Box<dyn Fn() -> RefreshFuture<bool> + Send + Sync>;
@@ -218,6 +222,32 @@ impl Authenticator {
             response.headers_mut().insert(name.clone(), value.clone());
         }
         response
+    }
+
+    /// Returns the credentials of a client that is not an HTTP client. The password of the user `token` is a
+    /// bearer token, unless the web configuration has a user of that name.
+    #[must_use]
+    pub fn login(&self, user: &str, password: &str) -> Login {
+        if user == TOKEN_USER && !self.active.read().rules.users.names().any(|name| name == TOKEN_USER) {
+            return Login::from_token(password);
+        }
+        Login::from_password(user, password)
+    }
+
+    /// Checks that `login` may read `tenant`, and returns the tenant. If `tenant` is `None`, the result is the
+    /// tenant of an HTTP request without a tenant header.
+    ///
+    /// # Errors
+    /// [`LoginError`] if an HTTP query with the same credentials would be rejected.
+    pub async fn authorize_read(&self, login: &Login, tenant: Option<&Tenant>) -> Result<Tenant, LoginError> {
+        let (config, request) = (self.snapshot(), login.read_request(tenant)?);
+        match self.authorize(&config, request).await {
+            Ok(request) => request_tenant(&request),
+            Err(rejection) => {
+                self.rejections.count(&rejection);
+                Err(rejection.into())
+            }
+        }
     }
 
     /// Authenticates and authorizes a request, and returns it if it may proceed.

@@ -56,7 +56,7 @@ impl AuthRejection {
         }
     }
 
-    fn message(&self) -> &str {
+    pub(crate) fn message(&self) -> &str {
         match self {
             Self::Unauthenticated => "missing or invalid user name, password or token",
             Self::Forbidden(reason) => reason,

@@ -91,6 +91,9 @@ impl Settings {
         for syslog in SyslogAddress::parse_list(&self.syslog_listen).context("setting syslog_listen")? {
             validate_address(&syslog.address).context("setting syslog_listen")?;
         }
+        if !self.postgres_listen.is_empty() {
+            validate_address(&self.postgres_listen).context("setting postgres_listen")?;
+        }
         for address in self.metadata.iter().chain(Some(&self.advertise).filter(|text| !text.is_empty())) {
             validate_address(address).context("settings metadata and advertise")?;
         }

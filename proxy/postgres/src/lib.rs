@@ -1,0 +1,27 @@
+//! Serves SQL over the PostgreSQL wire protocol, version 3.0.
+//!
+//! A connection passes through `startup` (TLS, authentication and the choice of a tenant) and then belongs to
+//! a `session`, which keeps its settings, prepared statements and portals. The session runs commands such as
+//! `SET` and `BEGIN` itself and passes queries to the SQL engine. There is no `pg_catalog`: `catalog`
+//! recognizes the statements with which common clients inspect it, and replaces them.
+//!
+//! `pgwire` encodes and decodes the messages. Its connection handler is not used, because it buffers messages
+//! of up to 1 GiB before authentication.
+
+mod cancel;
+mod catalog;
+mod command;
+mod cursor;
+mod error;
+mod functions;
+mod lexer;
+mod runner;
+mod server;
+mod session;
+mod settings;
+mod startup;
+mod statement;
+mod transport;
+mod types;
+
+pub use server::{PostgresDeps, serve};
