@@ -51,13 +51,17 @@ for script, line in [
     # Grafana's PostgreSQL data source
     ("SELECT current_setting('server_version_num')::int/100 as version", "1600"),
     (
-        'SELECT quote_ident(table_name) AS "table" FROM information_schema.tables'
-        f" WHERE quote_ident(table_schema) IN {SEARCH_PATH}",
+        (
+            'SELECT quote_ident(table_name) AS "table" FROM information_schema.tables'
+            f" WHERE quote_ident(table_schema) IN {SEARCH_PATH}"
+        ),
         "samples",
     ),
     (
-        'SELECT quote_ident(column_name) AS "column", data_type AS "type" FROM information_schema.columns'
-        " WHERE CASE WHEN array_length(parse_ident('public.samples'),1) = 2 THEN true ELSE false END",
+        (
+            'SELECT quote_ident(column_name) AS "column", data_type AS "type" FROM information_schema.columns'
+            " WHERE CASE WHEN array_length(parse_ident('public.samples'),1) = 2 THEN true ELSE false END"
+        ),
         "value|double precision",
     ),
 ]:

@@ -96,7 +96,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Waits for the next message, and meanwhile drops the queries of expired portals.
+    /// Waits for the next message, and drops the queries of portals that expire before it arrives.
     async fn read(&mut self, shutdown: &Shutdown) -> Result<PgWireFrontendMessage> {
         let idle_deadline = Instant::now() + IDLE_TIMEOUT;
         while Instant::now() < idle_deadline {

@@ -16,7 +16,7 @@ enum SettingKind {
     Reported,
     /// Cannot be changed.
     Fixed,
-    /// Accepts any text and has no effect. Drivers set these parameters without being asked to.
+    /// Accepts any text and has no effect. Drivers set these parameters by default.
     Ignored,
     Boolean,
     Timeout,

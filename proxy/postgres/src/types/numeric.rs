@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 
 const POSITIVE: u16 = 0;
 const NEGATIVE: u16 = 0x4000;
-/// The sign fields that stand for special values.
+/// The sign fields that represent special values.
 const SPECIAL_VALUES: [(u16, &str); 3] = [(0xC000, "NaN"), (0xD000, "Infinity"), (0xF000, "-Infinity")];
 /// Limit on the decimal digits on either side of the point.
 const MAX_DIGITS: usize = 100;
