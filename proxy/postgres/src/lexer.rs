@@ -3,6 +3,7 @@
 
 /// An iterator over words, quoted strings and single punctuation characters. It skips whitespace and comments.
 /// An unterminated string or comment is one token, so that the SQL parser reports it.
+#[derive(Clone)]
 pub(crate) struct Tokens<'a> {
     rest: &'a str,
 }
@@ -87,11 +88,6 @@ pub(crate) fn split_statements(text: &str) -> Vec<&str> {
     }
     statements.extend(start.map(|start| &text[start..]));
     statements
-}
-
-/// Returns the highest number among the placeholders `$1`, `$2` and so on.
-pub(crate) fn parameter_count(text: &str) -> usize {
-    tokens(text).filter_map(|token| token.strip_prefix('$')?.parse::<usize>().ok()).max().unwrap_or(0)
 }
 
 /// Returns the content of a quoted token, or any other token in lowercase.

@@ -15,6 +15,7 @@ mod cursor;
 mod error;
 mod functions;
 mod lexer;
+mod parameters;
 mod runner;
 mod server;
 mod session;

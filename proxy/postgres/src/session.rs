@@ -18,18 +18,18 @@ use tricord_proxy_sql::datafusion::arrow::array::{ArrayRef, StringArray};
 use tricord_runtime::Shutdown;
 
 use crate::cancel::CancelReceiver;
-use crate::catalog;
 use crate::command::Command;
 use crate::cursor::{Cursor, ResultColumn, data_row, result_columns, row_description};
 use crate::error::{Error, Result, sqlstate};
-use crate::lexer::{parameter_count, split_statements};
+use crate::lexer::split_statements;
+use crate::parameters::declared_oids;
 use crate::runner::{Parameters, QueryRunner};
 use crate::settings::SessionSettings;
 use crate::statement::{Portal, PortalState, PreparedStatement, StatementStore};
 use crate::transport::{STALL_TIMEOUT, Transport};
 use crate::types::decode::decode_parameter;
 use crate::types::encode::ColumnEncoder;
-use crate::types::{BaseType, PgType, is_unspecified};
+use crate::types::{PgType, is_unspecified};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 
@@ -353,21 +353,6 @@ impl<'a> Session<'a> {
 fn command_columns(command: &Command) -> Option<Vec<ResultColumn>> {
     let Command::Show(name) = command else { return None };
     Some(vec![ResultColumn { name: name.clone(), pg_type: PgType::TEXT, is_binary: false }])
-}
-
-/// Returns the type OID of each parameter of a statement, or 0 if the client has not declared it.
-fn declared_oids(text: &str, declared: &[u32]) -> Result<Vec<u32>> {
-    if catalog::is_type_lookup(text) {
-        return Ok(vec![PgType { base: BaseType::Oid, is_array: true }.oid()]);
-    }
-    let count = parameter_count(text).max(declared.len());
-    if count > usize::from(u16::MAX) {
-        let message = format!("a statement can have at most {} parameters", u16::MAX);
-        return Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
-    }
-    let mut oids = declared.to_vec();
-    oids.resize(count, 0);
-    Ok(oids)
 }
 
 /// Returns a NULL of the declared type for each parameter that has one.
