@@ -8,3 +8,5 @@ mod safety;
 mod scheduled;
 mod support;
 mod tables;
+
+mod postgres;

@@ -97,7 +97,7 @@ impl ParquetUpload {
         for column in self.metadata.metadata().row_groups().iter().flat_map(|group| group.columns()) {
             if !matches!(
                 column.compression(),
-                Compression::UNCOMPRESSED | Compression::SNAPPY | Compression::ZSTD
+                Compression::UNCOMPRESSED | Compression::SNAPPY | Compression::ZSTD(_)
             ) {
                 return Err(invalid_file("its compression is not supported; use snappy, zstd or none"));
             }
