@@ -28,6 +28,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("http-server", &["model", "runtime", "auth", "telemetry"]),
     ("discovery", &["file-io", "model", "relabel", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
+    ("sql", &["model", "promql", "fragment", "wire", "runtime"]),
     ("testkit", &["model"]),
 ];
 
@@ -55,6 +56,23 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         "correlation",
         "proxy",
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "proxy-engine"],
+    ),
+    (
+        "proxy-sql",
+        "proxy",
+        &[
+            "model",
+            "series",
+            "promql",
+            "logql",
+            "traceql",
+            "fragment",
+            "wire",
+            "runtime",
+            "sql",
+            "proxy-engine",
+            "correlation",
+        ],
     ),
     ("mcp", "proxy", &["model", "traceql"]),
     ("postgres", "proxy", &["model", "runtime", "auth", "proxy-engine", "proxy-sql"]),

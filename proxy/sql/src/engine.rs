@@ -2,13 +2,16 @@
 
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use datafusion::execution::{SendableRecordBatchStream, SessionState, TaskContext};
 use datafusion::physical_plan::execute_stream;
 use futures::TryStreamExt;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::sql::{admit, within_deadline};
 use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
 
@@ -25,6 +28,8 @@ use crate::{logical, session};
 const STACK_BYTES: usize = 64 << 20;
 /// The maximum number of partitions in which the proxy's part of a query runs. Each has its own buffers.
 const MAX_PARTITIONS: usize = 8;
+/// A query that waits this long for its client lets the next query run.
+const SLOW_CLIENT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The settings that apply only to SQL.
 #[derive(Clone, Debug)]
@@ -126,15 +131,15 @@ impl SqlEngine {
         let context = scope.context().clone();
         let task = AbortOnDropHandle::new(self.spawner.spawn(async move {
             // The task holds the permit, because a cancelled query computes until it next yields.
-            let _permit = permit;
+            let mut permit = permit;
             let batches = match start.await {
                 Ok(batches) => batches,
                 Err(error) => return drop(schema_sender.send(Err(error))),
             };
             let _ = schema_sender.send(Ok(batches.schema()));
-            // The deadline also frees the permit and the memory of a query whose client has stopped reading.
-            let end = within_deadline(&context, send_batches(batches, &sender, max_rows)).await;
-            drop(_permit);
+            // The deadline also frees the memory of a query whose client has stopped reading.
+            let end = within_deadline(&context, send_batches(batches, &sender, max_rows, &mut permit)).await;
+            drop(permit);
             let _ = sender.send(end.map_err(SqlError::from).flatten().map(|()| None)).await;
         }));
         let schema = within_deadline(scope.context(), schema).await?.map_err(|_| task_ended())??;
@@ -153,6 +158,7 @@ async fn send_batches(
     mut batches: SendableRecordBatchStream,
     sender: &mpsc::Sender<ResultMessage>,
     max_rows: u64,
+    permit: &mut QueryResources,
 ) -> Result<(), SqlError> {
     let mut rows = 0;
     while let Some(batch) = batches.try_next().await? {
@@ -161,6 +167,9 @@ async fn send_batches(
             return Err(SqlError::Limit(format!(
                 "the result has more than {max_rows} rows; add LIMIT, or raise the proxy's sql_max_rows"
             )));
+        }
+        if timeout(SLOW_CLIENT_TIMEOUT, sender.reserve()).await.is_err() {
+            permit.release_permit();
         }
         if batch.num_rows() > 0 && sender.send(Ok(Some(batch))).await.is_err() {
             break;

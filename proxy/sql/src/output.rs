@@ -156,28 +156,3 @@ pub fn split_batch(batch: &RecordBatch) -> Vec<RecordBatch> {
     let slice_rows = rows.div_ceil(bytes / TARGET_BATCH_BYTES + 1).max(1);
     (0..rows).step_by(slice_rows).map(|start| batch.slice(start, slice_rows.min(rows - start))).collect()
 }
-
-/// Returns a complete Parquet file with the rows of `batches`.
-///
-/// # Errors
-/// Fails if Parquet cannot represent a column or a value.
-pub fn parquet_bytes(schema: &SchemaRef, batches: &[RecordBatch]) -> Result<Vec<u8>, SqlError> {
-    encode_all(OutputFormat::Parquet, schema, batches)
-}
-
-fn encode_all(
-    format: OutputFormat,
-    schema: &SchemaRef,
-    batches: &[RecordBatch],
-) -> Result<Vec<u8>, SqlError> {
-    let (mut encoder, mut bytes) = (ResultEncoder::new(format, schema)?, Vec::new());
-    for batch in batches.iter().flat_map(split_batch) {
-        bytes.extend(encoder.encode(&batch)?);
-    }
-    bytes.extend(encoder.finish()?);
-    Ok(bytes)
-}
-
-fn encoding_error(error: impl Display) -> SqlError {
-    SqlError::Execution(format!("cannot encode the result: {error}"))
-}

@@ -19,7 +19,7 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 
 pub(crate) use cancellation::CancelOnDrop;
-pub(crate) use table_scan::TableScanExec;
+pub(crate) use table_scan::{TableScanExec, estimated_statistics};
 
 /// Returns the operators of an optimized plan. Joins stop when `is_cancelled` is set.
 pub(crate) async fn plan(

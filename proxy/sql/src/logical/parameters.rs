@@ -12,7 +12,7 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{self, TableFactor, Value, VisitMut, VisitorMut};
 use tricord_sql::pipeline::error_message;
-use tricord_sql::schema::TEXT;
+use tricord_sql::schema::{TEXT, timestamp_type};
 
 use crate::error::SqlError;
 use crate::statement::query_mut;
@@ -70,9 +70,13 @@ pub(super) async fn plan_with_parameters(
 /// Converts text and untyped NULLs to the type of their placeholder. Other values keep their type, because a
 /// conversion could lose precision.
 fn convert(value: &ScalarValue, inferred: Option<&DataType>) -> datafusion::error::Result<ScalarValue> {
-    match value.try_as_str().is_some() || value.data_type().is_null() {
-        true => value.cast_to(inferred.unwrap_or(&TEXT)),
-        false => Ok(value.clone()),
+    if value.try_as_str().is_none() && !value.data_type().is_null() {
+        return Ok(value.clone());
+    }
+    match (value.cast_to(inferred.unwrap_or(&TEXT)), inferred) {
+        // DataFusion infers an interval for the placeholder in `$start - interval '1 hour'`.
+        (Err(error), Some(DataType::Interval(_))) => value.cast_to(&timestamp_type()).map_err(|_| error),
+        (converted, _) => converted,
     }
 }
 

@@ -20,7 +20,10 @@ fn array(values: impl Array + 'static) -> ArrayRef {
 
 fn encode(format: OutputFormat, columns: Vec<(&str, ArrayRef)>) -> Vec<u8> {
     let batch = RecordBatch::try_from_iter(columns).unwrap();
-    encode_all(format, &batch.schema(), &[batch]).unwrap()
+    let mut encoder = ResultEncoder::new(format, &batch.schema()).unwrap();
+    let mut bytes = encoder.encode(&batch).unwrap();
+    bytes.extend(encoder.finish().unwrap());
+    bytes
 }
 
 fn encode_text(format: OutputFormat, columns: Vec<(&str, ArrayRef)>) -> String {

@@ -91,6 +91,11 @@ impl TableScanExec {
     }
 }
 
+/// Returns the statistics of a table with about `rows` rows.
+pub(crate) fn estimated_statistics(schema: &SchemaRef, rows: usize) -> Arc<Statistics> {
+    Arc::new(Statistics::new_unknown(schema).with_num_rows(Precision::Inexact(rows)))
+}
+
 impl DisplayAs for TableScanExec {
     fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let TableScan { table, columns, start_ns, end_ns, conditions } = &self.scan;
@@ -127,9 +132,7 @@ impl ExecutionPlan for TableScanExec {
     }
 
     fn statistics_from_inputs(&self, _: &[Arc<Statistics>], _: &StatisticsArgs) -> Result<Arc<Statistics>> {
-        Ok(Arc::new(
-            Statistics::new_unknown(&self.schema()).with_num_rows(Precision::Inexact(self.estimated_rows())),
-        ))
+        Ok(estimated_statistics(&self.schema(), self.estimated_rows()))
     }
 
     fn try_swapping_with_projection(

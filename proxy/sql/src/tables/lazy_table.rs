@@ -10,12 +10,20 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::Result;
 use datafusion::execution::TaskContext;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
+use datafusion::physical_plan::coop::make_cooperative;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
-use datafusion::physical_plan::{ExecutionPlan, SendableRecordBatchStream};
+use datafusion::physical_plan::{
+    DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, SendableRecordBatchStream, Statistics,
+    StatisticsArgs,
+};
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
+use tricord_sql::operators::source_properties;
 
+use crate::physical::estimated_statistics;
 use crate::scope::QueryScope;
+
+/// Makes a lazy table the build side of a join with a stored table, unless that is restricted to a few traces.
+const ESTIMATED_ROWS: usize = 10_000;
 
 /// Batches with the schema of a [`ScanRequest`].
 pub(crate) type BatchStream = BoxStream<'static, Result<RecordBatch>>;
@@ -62,22 +70,16 @@ impl LazyTable {
         Self { uses_filters: self.scope.pushdown(), ..self }
     }
 
-    fn plan_scan(
-        &self,
-        projection: Option<&[usize]>,
-        filters: &[Expr],
-        limit: Option<usize>,
-    ) -> Result<Arc<dyn ExecutionPlan>> {
+    fn plan_scan(&self, projection: Option<&[usize]>, filters: &[Expr]) -> Result<Arc<dyn ExecutionPlan>> {
         let projection: Arc<[usize]> = match projection {
             Some(projection) => projection.into(),
             None => (0..self.schema.fields().len()).collect(),
         };
         let schema = Arc::new(self.schema.project(&projection)?);
         let scope = Arc::clone(&self.scope);
-        let request = ScanRequest { scope, schema: Arc::clone(&schema), projection, filters: filters.into() };
-        let partition: Arc<dyn PartitionStream> =
-            Arc::new(LazyPartition { request, fetch: Arc::clone(&self.fetch) });
-        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![partition], None, [], false, limit)?))
+        let properties = source_properties(Arc::clone(&schema), 1);
+        let request = ScanRequest { scope, schema, projection, filters: filters.into() };
+        Ok(Arc::new(LazyScanExec { request, fetch: Arc::clone(&self.fetch), properties }))
     }
 }
 
@@ -102,9 +104,9 @@ impl TableProvider for LazyTable {
         _state: &dyn Session,
         projection: Option<&[usize]>,
         filters: &[Expr],
-        limit: Option<usize>,
+        _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        self.plan_scan(projection, filters, limit)
+        self.plan_scan(projection, filters)
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
@@ -116,24 +118,36 @@ impl TableProvider for LazyTable {
     }
 }
 
-struct LazyPartition {
+/// The operator that reads a [`LazyTable`].
+struct LazyScanExec {
     request: ScanRequest,
     fetch: FetchFn,
+    properties: Arc<PlanProperties>,
 }
 
-impl fmt::Debug for LazyPartition {
+impl fmt::Debug for LazyScanExec {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("LazyPartition").field("filters", &self.request.filters).finish_non_exhaustive()
+        self.fmt_as(DisplayFormatType::Default, f)
     }
 }
 
-impl PartitionStream for LazyPartition {
-    fn schema(&self) -> &SchemaRef {
-        &self.request.schema
+impl DisplayAs for LazyScanExec {
+    fn fmt_as(&self, _: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let columns: Vec<&str> =
+            self.request.schema.fields().iter().map(|field| field.name().as_str()).collect();
+        write!(f, "{}: columns=[{}]", self.name(), columns.join(", "))
+    }
+}
+
+impl ExecutionPlan for LazyScanExec {
+    tricord_sql::operator_methods!("LazyScanExec");
+
+    fn execute(&self, _: usize, _: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+        let batches = (self.fetch)(self.request.clone());
+        Ok(make_cooperative(Box::pin(RecordBatchStreamAdapter::new(self.schema(), batches))))
     }
 
-    fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let batches = (self.fetch)(self.request.clone());
-        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.request.schema), batches))
+    fn statistics_from_inputs(&self, _: &[Arc<Statistics>], _: &StatisticsArgs) -> Result<Arc<Statistics>> {
+        Ok(estimated_statistics(&self.schema(), ESTIMATED_ROWS))
     }
 }
