@@ -209,7 +209,8 @@ def comparisons(
         return server.sql(bind(query, repetition)).rows
 
     def duck(query: str, repetition: int) -> list[Row]:
-        return arrow_rows(database.sql(bind(query, repetition)).to_arrow_table())
+        flat = re.sub(r"attributes->>'([^']+)'", r'"\1"', bind(query, repetition))
+        return arrow_rows(database.sql(flat).to_arrow_table())
 
     def logql(line_filter: str, _repetition: int) -> list[Row]:
         query = f'sum by (service_name) (count_over_time({{service_name=~".+"}} {line_filter} [{last_s - first_s}s]))'

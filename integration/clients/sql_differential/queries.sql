@@ -219,7 +219,7 @@ SELECT count(*) FROM logs WHERE labels->>'attempt' = '1' OR metadata->>'service_
 SELECT json_line->>'event' AS event, sum((json_line->>'total')::bigint)
 FROM (SELECT CASE WHEN line LIKE '{"event"%' THEN line END AS json_line FROM logs) AS l GROUP BY 1;
 -- log_string_functions
-SELECT upper(split_part(line, ' ', 1)) AS word, max(length(line)), min(substr(line, 3, 5)), count(*) FROM logs GROUP BY 1;
+SELECT lower(split_part(line, ' ', 1)) AS word, max(length(line)), min(substr(line, 3, 5)), count(*) FROM logs GROUP BY 1;
 
 -- Samples.
 
@@ -273,7 +273,7 @@ SELECT job, sum(DISTINCT value), avg(DISTINCT value), count(*) FROM samples WHER
 -- aggregate_boolean_and_bits
 SELECT name, bool_and(duration_ns > 0), bool_or(kind = 'server'), bit_or(weight), bit_and(weight), bit_xor(duration_ns) FROM spans GROUP BY 1;
 -- aggregate_median
-SELECT job, median(value), percentile_cont(0.9) WITHIN GROUP (ORDER BY value) FROM samples WHERE name = 'temperature' GROUP BY 1;
+SELECT job, median(value), percentile_cont(0.75) WITHIN GROUP (ORDER BY value) FROM samples WHERE name = 'temperature' GROUP BY 1;
 -- aggregate_approximate
 SELECT abs(approx_percentile_cont(duration_ns, 0.6) / percentile_cont(0.6) WITHIN GROUP (ORDER BY duration_ns::double precision) - 1) < 0.05,
        abs(approx_median(duration_ns) / median(duration_ns::double precision) - 1) < 0.05,
@@ -326,7 +326,7 @@ SELECT value, instance, time FROM samples WHERE name = 'memory_bytes' ORDER BY v
 -- top_groups
 SELECT trace_id, count(*) AS size FROM spans GROUP BY 1 ORDER BY size DESC /* duckdb: , trace_id */ LIMIT 12;
 -- limit_without_order
-SELECT span_id, name FROM spans /* duckdb: ORDER BY ALL */ LIMIT 7;
+SELECT span_id, name FROM spans /* duckdb: ORDER BY time DESC, span_id, name */ LIMIT 7;
 -- limit_zero (empty)
 SELECT * FROM logs LIMIT 0;
 -- limit_before_filter

@@ -30,7 +30,12 @@ pub(super) struct DataNodeExec {
 
 impl DataNodeExec {
     pub(super) fn new(input: Arc<dyn ExecutionPlan>, scan: TableScanExec) -> Self {
-        let properties = source_properties(input.schema(), input.output_partitioning().partition_count());
+        // The operators above may rely on columns that a filter has made constant.
+        let mut columns = input.equivalence_properties().clone();
+        columns.clear_orderings();
+        columns.clear_per_partition_constants();
+        let source = source_properties(input.schema(), input.output_partitioning().partition_count());
+        let properties = Arc::new(PlanProperties::clone(&source).with_eq_properties(columns));
         Self { input, scan, rows: Arc::default(), properties }
     }
 
