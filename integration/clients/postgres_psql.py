@@ -3,6 +3,7 @@
 import signal
 import subprocess
 import sys
+import time
 
 from postgres_cases import LONG_QUERY, check, eventually
 
@@ -83,15 +84,22 @@ check(
 seconds, total = map(float, point.split("|"))
 assert seconds > 1.6e9 and seconds % 60 == 0 and total == 2, point
 
-# psql prints the first result before it sends the second command. From then on, SIGINT cancels the query.
-with subprocess.Popen(
-    [*PSQL, "-c", "SELECT 1", "-c", LONG_QUERY],
-    stdout=subprocess.PIPE,
-    stderr=subprocess.PIPE,
-    text=True,
-) as client:
-    check(client.stdout.readline(), "1\n")
-    eventually(lambda: client.send_signal(signal.SIGINT) or client.poll() is not None)
-    error = client.stderr.read()
-    assert "canceling statement" in error, error
+
+def is_canceled():
+    """Interrupts a long query. If SIGINT arrives before psql has sent it, psql exits without an error."""
+    with subprocess.Popen(
+        [*PSQL, "-c", "SELECT 1", "-c", LONG_QUERY],
+        stdout=subprocess.PIPE,
+        stderr=subprocess.PIPE,
+        text=True,
+    ) as client:
+        check(client.stdout.readline(), "1\n")
+        time.sleep(0.1)
+        eventually(
+            lambda: client.send_signal(signal.SIGINT) or client.poll() is not None
+        )
+        return "canceling statement" in client.stderr.read()
+
+
+eventually(is_canceled)
 print("{}")

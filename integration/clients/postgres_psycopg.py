@@ -39,7 +39,7 @@ query = "SELECT value FROM samples WHERE job = %s AND value < %s"
 check(connection.execute(query, ["web", 10], prepare=True).fetchall(), [(1.0,)])
 
 for query, expected in [
-    ("SELECT FROM WHERE", "42601"),
+    ("SELECT 1 +", "42601"),
     ("SELECT * FROM unknown", "42000"),
     ("DELETE FROM logs", "25006"),
     ("SET tricord.unknown = 1", "42704"),
