@@ -54,13 +54,16 @@ impl From<DataFusionError> for SqlError {
             E::SQL(source, _) => {
                 Self::Syntax(source.to_string().replacen("sql parser error", "syntax error", 1))
             }
+            E::NotImplemented(_) if message.contains("Physical plan does not support") => Self::Invalid(
+                "this form of correlated subquery is not supported; use a join, DISTINCT ON or a window function"
+                    .to_owned(),
+            ),
             E::Plan(_) | E::SchemaError(..) | E::NotImplemented(_) => Self::Invalid(message),
-            E::ResourcesExhausted(_) => {
-                Self::Limit(message.replace(
-                    "`datafusion.runtime.max_temp_directory_size`",
-                    "the proxy's sql_max_spill_bytes",
-                ))
-            }
+            _ if message.contains("max_temp_directory_size") => Self::Limit(
+                "the query needs too much memory, and its spill files exceed half of the free disk space or the \
+                 proxy's sql_max_spill_bytes".to_owned(),
+            ),
+            E::ResourcesExhausted(_) => Self::Limit(message),
             _ => Self::Execution(message),
         }
     }

@@ -156,3 +156,6 @@ pub fn split_batch(batch: &RecordBatch) -> Vec<RecordBatch> {
     let slice_rows = rows.div_ceil(bytes / TARGET_BATCH_BYTES + 1).max(1);
     (0..rows).step_by(slice_rows).map(|start| batch.slice(start, slice_rows.min(rows - start))).collect()
 }
+fn encoding_error(error: impl Display) -> SqlError {
+    SqlError::Execution(format!("cannot encode the result: {error}"))
+}

@@ -1,7 +1,7 @@
 //! Turns a logical plan into operators, and distributes them between the proxy and the data nodes.
 
-mod cancellation;
 mod data_node;
+mod guards;
 mod join_keys;
 mod members;
 mod pushdown;
@@ -18,7 +18,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_plan::ExecutionPlan;
 
-pub(crate) use cancellation::CancelOnDrop;
+pub(crate) use guards::CancelOnDrop;
 pub(crate) use table_scan::{TableScanExec, estimated_statistics};
 
 /// Returns the operators of an optimized plan. Joins stop when `is_cancelled` is set.
@@ -27,10 +27,7 @@ pub(crate) async fn plan(
     plan: &LogicalPlan,
     is_cancelled: &Arc<AtomicBool>,
 ) -> Result<Arc<dyn ExecutionPlan>> {
-    cancellation::make_joins_cancellable(
-        state.query_planner().create_physical_plan(plan, state).await?,
-        is_cancelled,
-    )
+    guards::add_guards(state.query_planner().create_physical_plan(plan, state).await?, is_cancelled)
 }
 
 /// The last physical optimizer rule, which moves work to the data nodes.

@@ -29,8 +29,10 @@ impl SpillDirectory {
             Some(path) => {
                 // The directory does not exist at the first start.
                 let _ = std::fs::remove_dir_all(path);
+                let mode = std::fs::create_dir_all(path)
+                    .map(|()| DiskManagerMode::Directories(vec![path.to_owned()]));
                 // A process with a full disk must still start.
-                runtime_environment(DiskManagerMode::Directories(vec![path.to_owned()])).or_else(|error| {
+                mode.map_err(Into::into).and_then(runtime_environment).or_else(|error| {
                     tracing::warn!(%error, path = %path.display(), "SQL queries cannot spill to disk");
                     runtime_environment(DiskManagerMode::Disabled)
                 })?

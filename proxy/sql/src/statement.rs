@@ -4,7 +4,10 @@ use std::collections::HashMap;
 use std::ops::ControlFlow;
 
 use datafusion::sql::parser::{DFParserBuilder, Statement};
-use datafusion::sql::sqlparser::ast::{self, Expr, ObjectName, Query, Select, SetExpr, Visit, Visitor};
+use datafusion::sql::sqlparser::ast::{
+    self, Expr, Ident, ObjectName, Query, Select, SelectItem, SetExpr, SetOperator, SetQuantifier,
+    TableFactor, Visit, Visitor,
+};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Token, Tokenizer};
 
@@ -15,6 +18,7 @@ const MAX_QUERY_BYTES: usize = 256 << 10;
 /// recursion, so this limit is what bounds the depth of the syntax tree.
 const MAX_TOKENS: usize = 20_000;
 const MAX_EXPRESSION_DEPTH: usize = 200;
+const MAX_CUBE_COLUMNS: usize = 10;
 /// The maximum number of `SELECT`s and tables, counting a common table expression each time it is used.
 const MAX_RELATIONS: usize = 300;
 
@@ -49,8 +53,34 @@ pub(crate) fn parse(text: &str) -> Result<Statement, SqlError> {
     };
     let query = query_mut(&mut statement).ok_or_else(not_a_query)?;
     match Visit::visit(&*query, &mut QueryChecker::default()) {
-        ControlFlow::Continue(()) => Ok(statement),
-        ControlFlow::Break(error) => Err(error),
+        ControlFlow::Continue(()) => name_columns(&mut query.body),
+        ControlFlow::Break(error) => return Err(error),
+    }
+    Ok(statement)
+}
+
+/// Names each computed column of the result after its SQL text. DataFusion's own names contain its type names.
+fn name_columns(body: &mut SetExpr) {
+    fn is_column(expr: &Expr) -> bool {
+        match expr {
+            Expr::Cast { expr, .. } | Expr::Nested(expr) => is_column(expr),
+            _ => matches!(expr, Expr::Identifier(_) | Expr::CompoundIdentifier(_)),
+        }
+    }
+    match body {
+        SetExpr::Select(select) => {
+            for item in &mut select.projection {
+                if let SelectItem::UnnamedExpr(expr) = item
+                    && !is_column(expr)
+                {
+                    let alias = Ident::with_quote('"', expr.to_string());
+                    *item = SelectItem::ExprWithAlias { expr: expr.clone(), alias };
+                }
+            }
+        }
+        SetExpr::SetOperation { left, .. } => name_columns(left),
+        SetExpr::Query(query) => name_columns(&mut query.body),
+        _ => {}
     }
 }
 
@@ -68,11 +98,23 @@ pub(crate) fn not_a_query() -> SqlError {
     SqlError::NotPermitted("SQL is read-only: only SELECT, VALUES, WITH and EXPLAIN are supported".to_owned())
 }
 
-fn too_complex(limit: &str) -> SqlError {
+pub(crate) fn too_complex(limit: &str) -> SqlError {
     SqlError::Invalid(format!("the query is too complex: the limit is {limit}"))
 }
 
-/// Checks the size of a query, and that it does not write.
+fn unsupported(feature: &str) -> ControlFlow<SqlError> {
+    ControlFlow::Break(SqlError::Invalid(format!("{feature} is not supported")))
+}
+
+/// Returns whether a query has `INTERSECT ALL` or `EXCEPT ALL`, for which DataFusion miscounts duplicates.
+fn counts_duplicates(body: &SetExpr) -> bool {
+    let SetExpr::SetOperation { op, set_quantifier, left, right } = body else { return false };
+    (*op != SetOperator::Union && *set_quantifier == SetQuantifier::All)
+        || counts_duplicates(left)
+        || counts_duplicates(right)
+}
+
+/// Checks the size of a query, that it does not write, and that it has no syntax which DataFusion gets wrong.
 #[derive(Default)]
 struct QueryChecker {
     depth: usize,
@@ -102,6 +144,9 @@ impl Visitor for QueryChecker {
         for cte in query.with.iter().flat_map(|with| &with.cte_tables) {
             self.cte_names.insert(&raw const *cte.query, cte.alias.name.value.to_lowercase());
         }
+        if counts_duplicates(&query.body) {
+            return unsupported("ALL after INTERSECT or EXCEPT");
+        }
         self.open_queries.push(0);
         self.add_relations(usize::from(matches!(*query.body, SetExpr::Values(_))))
     }
@@ -125,12 +170,32 @@ impl Visitor for QueryChecker {
         self.add_relations(name.and_then(|name| self.cte_sizes.get(&name).copied()).unwrap_or(1))
     }
 
+    fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<SqlError> {
+        match table {
+            TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. } => {
+                unsupported("TABLESAMPLE")
+            }
+            _ => ControlFlow::Continue(()),
+        }
+    }
+
     /// A query contains a statement if it has the form `WITH … INSERT`.
     fn pre_visit_statement(&mut self, _: &ast::Statement) -> ControlFlow<SqlError> {
         ControlFlow::Break(not_a_query())
     }
 
-    fn pre_visit_expr(&mut self, _: &Expr) -> ControlFlow<SqlError> {
+    fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<SqlError> {
+        match expr {
+            Expr::Cube(groups) if groups.len() > MAX_CUBE_COLUMNS => {
+                return ControlFlow::Break(too_complex(&format!("{MAX_CUBE_COLUMNS} columns in CUBE")));
+            }
+            Expr::Cube(groups) | Expr::Rollup(groups) | Expr::GroupingSets(groups)
+                if groups.iter().flatten().any(|key| matches!(key, Expr::Value(_))) =>
+            {
+                return unsupported("a column number in ROLLUP, CUBE or GROUPING SETS");
+            }
+            _ => {}
+        }
         self.depth += 1;
         match self.depth > MAX_EXPRESSION_DEPTH {
             true => ControlFlow::Break(too_complex(&format!(

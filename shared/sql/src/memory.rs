@@ -4,7 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 
 use datafusion::error::{DataFusionError, Result};
-use datafusion::execution::memory_pool::{MemoryLimit, MemoryPool, MemoryReservation};
+use datafusion::execution::memory_pool::{
+    FairSpillPool, MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation,
+};
 use datafusion::execution::runtime_env::RuntimeEnv;
 use parking_lot::Mutex;
 use tricord_runtime::MemoryBudget;
@@ -15,32 +17,30 @@ const QUERY_SHARE_DIVISOR: u64 = 2;
 /// Returns a copy of `environment` for one query, whose memory is charged to `budget`.
 #[must_use]
 pub fn with_memory_budget(environment: &RuntimeEnv, budget: &MemoryBudget) -> Arc<RuntimeEnv> {
-    let pool = BudgetPool {
-        limit_bytes: (budget.limit() / QUERY_SHARE_DIVISOR) as usize,
-        usage: Mutex::new(PoolUsage { bytes: 0, reservation: budget.empty_reservation() }),
-    };
+    let limit_bytes = (budget.limit() / QUERY_SHARE_DIVISOR) as usize;
+    let shares: Arc<dyn MemoryPool> = Arc::new(FairSpillPool::new(limit_bytes));
+    let _merge_share = MemoryConsumer::new("merge").with_can_spill(true).register(&shares);
+    let pool =
+        BudgetPool { shares, _merge_share, limit_bytes, reservation: Mutex::new(budget.empty_reservation()) };
     Arc::new(RuntimeEnv { memory_pool: Arc::new(pool), ..environment.clone() })
 }
 
 /// The memory pool of one query.
 #[derive(Debug)]
 struct BudgetPool {
+    /// Divides the query's limit between the operators that can spill.
+    shares: Arc<dyn MemoryPool>,
+    /// Keeps one share free, because a sort needs more memory to merge its batches before it spills them.
+    _merge_share: MemoryReservation,
     limit_bytes: usize,
-    usage: Mutex<PoolUsage>,
+    /// This can be smaller than the memory that operators hold, because `grow` cannot fail.
+    reservation: Mutex<tricord_runtime::MemoryReservation>,
 }
 
-#[derive(Debug)]
-struct PoolUsage {
-    /// The bytes that operators hold. This can exceed the reservation, because `grow` cannot fail.
-    bytes: usize,
-    reservation: tricord_runtime::MemoryReservation,
-}
-
-impl PoolUsage {
-    /// Records memory that is already allocated or freed.
-    fn set(&mut self, bytes: usize) {
-        self.bytes = bytes;
-        let _ = self.reservation.try_resize(bytes as u64);
+impl BudgetPool {
+    /// Makes the reservation as large as the memory that operators hold, if the budget allows it.
+    fn try_reserve(&self) -> bool {
+        self.reservation.lock().try_resize(self.shares.reserved() as u64)
     }
 }
 
@@ -55,27 +55,31 @@ impl MemoryPool for BudgetPool {
         "query budget"
     }
 
-    fn grow(&self, _: &MemoryReservation, additional: usize) {
-        let mut usage = self.usage.lock();
-        let bytes = usage.bytes.saturating_add(additional);
-        usage.set(bytes);
+    fn register(&self, consumer: &MemoryConsumer) {
+        self.shares.register(consumer);
     }
 
-    fn shrink(&self, _: &MemoryReservation, shrink: usize) {
-        let mut usage = self.usage.lock();
-        let bytes = usage.bytes.saturating_sub(shrink);
-        usage.set(bytes);
+    fn unregister(&self, consumer: &MemoryConsumer) {
+        self.shares.unregister(consumer);
+    }
+
+    fn grow(&self, reservation: &MemoryReservation, additional: usize) {
+        self.shares.grow(reservation, additional);
+        self.try_reserve();
+    }
+
+    fn shrink(&self, reservation: &MemoryReservation, shrink: usize) {
+        self.shares.shrink(reservation, shrink);
+        self.try_reserve();
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
-        let mut usage = self.usage.lock();
-        let bytes = usage.bytes.saturating_add(additional);
-        let reason = if bytes > self.limit_bytes {
-            format!("the query needs more than {} MiB of memory", self.limit_bytes >> 20)
-        } else if usage.reservation.try_resize(bytes as u64) {
-            usage.bytes = bytes;
+        let reason = if self.shares.try_grow(reservation, additional).is_err() {
+            format!("the query needs more than its {} MiB of memory", self.limit_bytes >> 20)
+        } else if self.try_reserve() {
             return Ok(());
         } else {
+            self.shares.shrink(reservation, additional);
             "the memory budget of all queries is exhausted".to_owned()
         };
         Err(DataFusionError::ResourcesExhausted(format!(
@@ -85,7 +89,7 @@ impl MemoryPool for BudgetPool {
     }
 
     fn reserved(&self) -> usize {
-        self.usage.lock().bytes
+        self.shares.reserved()
     }
 
     fn memory_limit(&self) -> MemoryLimit {
@@ -95,8 +99,6 @@ impl MemoryPool for BudgetPool {
 
 #[cfg(test)]
 mod tests {
-    use datafusion::execution::memory_pool::MemoryConsumer;
-
     use super::*;
 
     #[test]

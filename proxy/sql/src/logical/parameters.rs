@@ -4,10 +4,12 @@ use std::collections::HashMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
-use datafusion::arrow::datatypes::DataType;
+use datafusion::arrow::datatypes::{DataType, IntervalUnit};
 use datafusion::common::ParamValues;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::execution::SessionState;
-use datafusion::logical_expr::LogicalPlan;
+use datafusion::logical_expr::expr::Placeholder;
+use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::parser::Statement;
 use datafusion::sql::sqlparser::ast::{self, TableFactor, Value, VisitMut, VisitorMut};
@@ -51,10 +53,8 @@ pub(super) async fn plan_with_parameters(
 
     let mut plan = state.statement_to_plan(statement).await?;
     let mut bound = HashMap::new();
-    for (placeholder, inferred) in plan.get_parameter_types()? {
-        let name = placeholder.trim_start_matches('$').to_owned();
+    for (name, inferred) in placeholder_types(&plan)? {
         check_bound(&name)?;
-        let inferred = inferred.filter(|inferred| !inferred.is_null());
         let value = convert(values.get(&name).unwrap_or(&ScalarValue::Null), inferred.as_ref());
         let value = value
             .map_err(|error| SqlError::Invalid(format!("parameter ${name}: {}", error_message(&error))))?;
@@ -67,6 +67,26 @@ pub(super) async fn plan_with_parameters(
     Ok(BoundPlan { plan, parameter_types })
 }
 
+/// Returns the type of each placeholder where it is first inferred. Unlike DataFusion's function, this accepts a
+/// placeholder that is used with several types.
+fn placeholder_types(plan: &LogicalPlan) -> datafusion::error::Result<HashMap<String, Option<DataType>>> {
+    let mut types: HashMap<String, Option<DataType>> = HashMap::new();
+    plan.apply_with_subqueries(|node| {
+        let row_count = matches!(node, LogicalPlan::Limit(_)).then_some(DataType::Int64);
+        let mut record = |expr: &Expr| {
+            if let Expr::Placeholder(Placeholder { id, field }) = expr {
+                let inferred =
+                    field.as_ref().map(|field| field.data_type().clone()).filter(|found| !found.is_null());
+                let known = types.entry(id.trim_start_matches('$').to_owned()).or_default();
+                *known = known.take().or(inferred).or(row_count.clone());
+            }
+            Ok(TreeNodeRecursion::Continue)
+        };
+        node.apply_expressions(|expr| expr.apply(&mut record))
+    })?;
+    Ok(types)
+}
+
 /// Converts text and untyped NULLs to the type of their placeholder. Other values keep their type, because a
 /// conversion could lose precision.
 fn convert(value: &ScalarValue, inferred: Option<&DataType>) -> datafusion::error::Result<ScalarValue> {
@@ -74,8 +94,11 @@ fn convert(value: &ScalarValue, inferred: Option<&DataType>) -> datafusion::erro
         return Ok(value.clone());
     }
     match (value.cast_to(inferred.unwrap_or(&TEXT)), inferred) {
-        // DataFusion infers an interval for the placeholder in `$start - interval '1 hour'`.
+        // DataFusion infers the type of the other operand in `$start - interval '1 hour'` and `now() - $age`.
         (Err(error), Some(DataType::Interval(_))) => value.cast_to(&timestamp_type()).map_err(|_| error),
+        (Err(error), Some(DataType::Timestamp(..))) => {
+            value.cast_to(&DataType::Interval(IntervalUnit::MonthDayNano)).map_err(|_| error)
+        }
         (converted, _) => converted,
     }
 }
@@ -83,8 +106,8 @@ fn convert(value: &ScalarValue, inferred: Option<&DataType>) -> datafusion::erro
 /// Binds the placeholders in the arguments of table functions, which are evaluated while the query is planned.
 struct TableArgumentBinder<'a> {
     values: &'a HashMap<String, ScalarValue>,
-    /// For each enclosing table, whether it is a function call.
-    open_calls: Vec<bool>,
+    /// For each enclosing table, its name if it is a function call.
+    open_calls: Vec<Option<String>>,
     /// The placeholders that have been replaced.
     names: Vec<String>,
 }
@@ -93,8 +116,12 @@ impl VisitorMut for TableArgumentBinder<'_> {
     type Break = Infallible;
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Infallible> {
-        self.open_calls
-            .push(matches!(table, TableFactor::Table { args: Some(_), .. } | TableFactor::Function { .. }));
+        self.open_calls.push(match table {
+            TableFactor::Table { name, args: Some(_), .. } | TableFactor::Function { name, .. } => {
+                Some(name.to_string().to_lowercase())
+            }
+            _ => None,
+        });
         ControlFlow::Continue(())
     }
 
@@ -103,16 +130,28 @@ impl VisitorMut for TableArgumentBinder<'_> {
         ControlFlow::Continue(())
     }
 
-    fn post_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<Infallible> {
-        if self.open_calls.last() == Some(&true)
-            && let ast::Expr::Value(literal) = &*expr
-            && let Value::Placeholder(placeholder) = &literal.value
-        {
-            let name = placeholder.trim_start_matches('$').to_owned();
-            *expr = literal_expr(self.values.get(&name).unwrap_or(&ScalarValue::Null));
-            self.names.push(name);
+    fn pre_visit_expr(&mut self, expr: &mut ast::Expr) -> ControlFlow<Infallible> {
+        let Some(Some(function)) = self.open_calls.last() else { return ControlFlow::Continue(()) };
+        let takes_integers = matches!(function.as_str(), "generate_series" | "range");
+        match expr {
+            ast::Expr::BinaryOp { left, right, .. } if matches!(**right, ast::Expr::Interval(_)) => {
+                self.bind(left, Some(timestamp_type()));
+            }
+            _ => self.bind(expr, takes_integers.then_some(DataType::Int64)),
         }
         ControlFlow::Continue(())
+    }
+}
+
+impl TableArgumentBinder<'_> {
+    /// Replaces `expr` with its value if it is a placeholder. Text is converted to `expected` if possible.
+    fn bind(&mut self, expr: &mut ast::Expr, expected: Option<DataType>) {
+        let ast::Expr::Value(literal) = &*expr else { return };
+        let Value::Placeholder(placeholder) = &literal.value else { return };
+        let name = placeholder.trim_start_matches('$').to_owned();
+        let value = self.values.get(&name).unwrap_or(&ScalarValue::Null);
+        *expr = literal_expr(convert(value, expected.as_ref()).as_ref().unwrap_or(value));
+        self.names.push(name);
     }
 }
 

@@ -129,10 +129,11 @@ fn sortable_columns(plan: &LogicalPlan) -> Vec<Expr> {
 /// Returns whether the rows of `plan` are in the order of an `ORDER BY` clause.
 fn is_sorted(plan: &LogicalPlan) -> bool {
     match plan {
-        LogicalPlan::Sort(_) => true,
-        LogicalPlan::Projection(_) | LogicalPlan::SubqueryAlias(_) | LogicalPlan::Limit(_) => {
-            plan.inputs().into_iter().all(is_sorted)
-        }
+        LogicalPlan::Sort(_) | LogicalPlan::Distinct(Distinct::On(_)) => true,
+        LogicalPlan::Projection(_)
+        | LogicalPlan::Filter(_)
+        | LogicalPlan::SubqueryAlias(_)
+        | LogicalPlan::Limit(_) => plan.inputs().into_iter().all(is_sorted),
         _ => false,
     }
 }

@@ -142,9 +142,9 @@ fn scan_filter(plan: &dyn ExecutionPlan) -> Option<&FilterExec> {
 
 impl Conjunct {
     fn new(expr: &Arc<dyn PhysicalExpr>, scan_schema: &Schema) -> Self {
-        let mut fields = vec![Arc::new(Field::new("", DataType::Null, true)); scan_schema.fields().len()];
+        let mut fields = vec![Field::new("", DataType::Null, true); scan_schema.fields().len()];
         for column in collect_columns(expr) {
-            fields[column.index()] = Arc::clone(&scan_schema.fields()[column.index()]);
+            fields[column.index()] = scan_schema.field(column.index()).clone();
         }
         Self { expr: Arc::clone(expr), schema: Arc::new(Schema::new(fields)) }
     }

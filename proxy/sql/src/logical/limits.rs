@@ -1,0 +1,104 @@
+//! Rejects plans that would use much memory or time where neither the memory pool nor the timeout applies.
+
+use std::collections::HashMap;
+
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::error::Result as DataFusionResult;
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan};
+
+use crate::error::SqlError;
+use crate::statement::too_complex;
+
+/// An operator may copy a constant into each of the 8,192 rows of a batch, which the memory pool does not count.
+const MAX_CONSTANT_BYTES: usize = 32 << 10;
+/// The maximum number of nodes in an expression after the optimizer has expanded it.
+const MAX_EXPANDED_NODES: usize = 200_000;
+
+/// Checks the expressions of a plan that has not been optimized yet.
+pub(super) fn check_expressions(plan: &LogicalPlan) -> Result<(), SqlError> {
+    expanded_columns(plan)?;
+    Ok(())
+}
+
+/// Returns the expanded size of each computed column of `plan`, by name.
+fn expanded_columns(plan: &LogicalPlan) -> DataFusionResult<HashMap<String, usize>> {
+    let mut columns: HashMap<String, usize> = HashMap::new();
+    for input in plan.inputs() {
+        for (name, size) in expanded_columns(input)? {
+            let known = columns.entry(name).or_default();
+            *known = size.max(*known);
+        }
+    }
+    plan.apply_subqueries(|subquery| expanded_columns(subquery).map(|_| TreeNodeRecursion::Continue))?;
+    let mut sizes = Vec::new();
+    plan.apply_expressions(|expr| {
+        sizes.push(expanded_size(expr, &columns)?);
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    let names = plan.schema().fields().iter().map(|field| field.name().clone());
+    Ok(match plan {
+        LogicalPlan::Projection(_) | LogicalPlan::Aggregate(_) => names.zip(sizes).collect(),
+        // The inputs of a union can have different names for the same column.
+        LogicalPlan::Union(_) => {
+            names.zip(std::iter::repeat(columns.into_values().max().unwrap_or(1))).collect()
+        }
+        _ => columns,
+    })
+}
+
+/// Estimates the size of an expression after the optimizer has replaced columns with their definitions, and
+/// rewritten the functions that repeat an argument. Both can double the size at every level.
+fn expanded_size(expr: &Expr, columns: &HashMap<String, usize>) -> DataFusionResult<usize> {
+    let first_argument_uses = match expr {
+        Expr::Column(column) => return Ok(columns.get(&column.name).copied().unwrap_or(1)),
+        Expr::WindowFunction(call) if ["array_agg", "string_agg"].contains(&call.fun.name()) => {
+            let message = format!(
+                "{}() cannot be a window function, because every row would get a copy of its frame",
+                call.fun.name()
+            );
+            return Err(SqlError::Invalid(message).into());
+        }
+        Expr::Between(_) => 2,
+        Expr::InList(list) => list.list.len().clamp(1, 3),
+        _ => 1,
+    };
+    let repeats_arguments =
+        matches!(expr, Expr::ScalarFunction(call) if ["coalesce", "nvl"].contains(&call.name()));
+    let (mut size, mut uses) = (1, first_argument_uses);
+    expr.apply_children(|child| {
+        size += expanded_size(child, columns)? * if repeats_arguments { 2 } else { uses };
+        uses = 1;
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    match size > MAX_EXPANDED_NODES {
+        true => Err(too_complex(&format!("{MAX_EXPANDED_NODES} operators in an expanded expression")).into()),
+        false => Ok(size),
+    }
+}
+
+/// Limits the total size of the constants that are not merely compared with a column.
+pub(super) fn check_constants(plan: &LogicalPlan) -> Result<(), SqlError> {
+    let mut bytes = 0;
+    let mut add = |expr: &Expr| {
+        let is_comparison = match expr {
+            Expr::InList(list) => list.list.iter().all(|item| item.as_literal().is_some()),
+            Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
+                op.negate().is_some() && left.try_as_col().is_some() && right.as_literal().is_some()
+            }
+            _ => false,
+        };
+        bytes += expr.as_literal().map_or(0, |value| value.size() - size_of_val(value));
+        Ok(if is_comparison { TreeNodeRecursion::Jump } else { TreeNodeRecursion::Continue })
+    };
+    plan.apply_with_subqueries(|node| match node {
+        // Each value is used once, and the filters of a scan are repeated above it.
+        LogicalPlan::Values(_) | LogicalPlan::TableScan(_) => Ok(TreeNodeRecursion::Continue),
+        _ => node.apply_expressions(|expr| expr.apply(&mut add)),
+    })?;
+    match bytes > MAX_CONSTANT_BYTES {
+        true => Err(SqlError::Limit(format!(
+            "the constants of the query have more than {MAX_CONSTANT_BYTES} bytes; use IN or VALUES for long lists"
+        ))),
+        false => Ok(()),
+    }
+}
