@@ -61,6 +61,15 @@ async fn check_parameters(client: &TestClient) -> Result<()> {
     let query = "SELECT count(*) FROM logs WHERE line = $line AND time > $start";
     let bound = [("param_line", "=1+1"), ("param_start", "2020-01-01T00:00:00Z"), ("param_unused", "x")];
     assert_eq!(run_json(client, query, &bound).await?["rows"], json!([[1]]));
+    let bound = [("param_1", "2020-01-01T00:00:00Z"), ("param_2", "1 day"), ("param_3", "3")];
+    for query in [
+        "SELECT count(*) + 1 FROM logs WHERE time > now() - $2",
+        "SELECT count(*) + 1 FROM logs WHERE time NOT BETWEEN $1 - interval '1 minute' AND $1",
+        "SELECT count(*) FROM generate_series(1, $3)",
+        "SELECT count(*) FROM promql('vector(1)', $1 - interval '2 minutes', $1, '1m')",
+    ] {
+        assert_eq!(run_json(client, query, &bound).await?["rows"], json!([[3]]), "{query}");
+    }
     for (limit, rows, is_truncated) in [("1", 1, true), ("2", 2, false)] {
         let data = client.get(PATH, &[("query", LINES), ("limit", limit)]).await?.json()?["data"].take();
         assert_eq!(data["rows"].as_array().map(Vec::len), Some(rows));

@@ -88,6 +88,14 @@ async fn check_oversized_queries(client: &TestClient) -> Result<()> {
         format!("SELECT {}", nest("CASE WHEN true THEN ", "1", " END")),
         nest("SELECT * FROM (", "SELECT 1", ") AS t"),
         format!("SELECT '{}'", "x".repeat(300 * 1024)),
+        // The optimizer would double these at every level.
+        format!("SELECT {}time_ns{} FROM logs", "coalesce(".repeat(24), ", 0) + 1".repeat(24)),
+        format!(
+            "SELECT * FROM {}(SELECT time_ns AS x FROM logs){} WHERE x > 0",
+            "(SELECT x + x + x + x AS x FROM ".repeat(14),
+            ")".repeat(14)
+        ),
+        format!("SELECT 1 FROM logs GROUP BY CUBE ({}line)", "time, ".repeat(24)),
     ];
     let huge_values = [
         "SELECT repeat('x', 2000000000)",
@@ -100,6 +108,9 @@ async fn check_oversized_queries(client: &TestClient) -> Result<()> {
         "SELECT range(1, 2000000000)",
         "SELECT generate_series(1, 2000000000)",
         "SELECT count(*) FROM generate_series(1, 1000000000000)",
+        "SELECT repeat('x', 100000) FROM logs",
+        "SELECT string_agg(line, ',') OVER () FROM logs",
+        "SELECT strpos((SELECT string_agg(repeat(line, 100), ',') FROM logs), line) FROM logs",
     ];
     queries.extend(huge_values.map(str::to_owned));
     check_rejected(client, &queries).await?;
@@ -161,6 +172,14 @@ async fn check_memory_limit(client: &TestClient) -> Result<()> {
     );
     let response = send_query(client, &join, &[]).await?;
     ensure!(is_memory_error(&response), "status {}: {}", response.status, response.text());
+
+    let sort = "SELECT value FROM generate_series(1, 3000000) ORDER BY value % 1000 OFFSET 2999999";
+    assert_eq!(query_rows(client, sort).await?, json!([[2_999_999]]));
+    let plan = query_rows(client, &format!("EXPLAIN ANALYZE {sort}")).await?.to_string();
+    ensure!(
+        plan.contains("spill_count=") && !plan.contains("spill_count=0"),
+        "the sort did not spill: {plan}"
+    );
 
     for query in [
         "SELECT count(*) FROM (SELECT pair FROM pairs GROUP BY pair) AS grouped",

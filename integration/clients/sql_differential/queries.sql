@@ -455,3 +455,27 @@ SELECT s.service_name, count(*), avg(m.value) FROM spans s JOIN samples m ON m.i
 AND m.time_ns / 60000000000 = s.time_ns / 60000000000 WHERE m.name = 'memory_bytes' GROUP BY 1;
 -- join_values
 SELECT v.description, count(*) FROM spans JOIN (VALUES ('server', 'in'), ('client', 'out')) AS v (kind, description) USING (kind) GROUP BY 1;
+-- join_logs_of_slowest_traces
+SELECT l.trace_id, count(*) FROM (SELECT trace_id, sum(duration_ns) AS total FROM spans GROUP BY 1 ORDER BY total DESC, trace_id LIMIT 40) t
+JOIN logs l ON l.trace_id = t.trace_id GROUP BY 1;
+
+-- Top-k of groups that lie within one shard.
+
+-- top_traces_with_having
+SELECT trace_id, count(*) AS spans, avg(duration_ns) AS mean FROM spans GROUP BY 1 HAVING count(*) > 2 ORDER BY mean DESC, trace_id LIMIT 9;
+-- top_services_of_traces
+SELECT service_name, trace_id, count(*) AS spans FROM spans WHERE kind <> 'client' GROUP BY 1, 2
+ORDER BY spans DESC /* duckdb: , service_name, trace_id */ LIMIT 9 OFFSET 2;
+-- top_traces_with_rollup
+SELECT trace_id, count(*) AS spans FROM spans GROUP BY ROLLUP (trace_id) ORDER BY spans DESC, trace_id LIMIT 4;
+-- top_traces_of_logs
+SELECT trace_id, count(*) AS lines FROM logs GROUP BY 1 ORDER BY lines DESC, trace_id LIMIT 9;
+
+-- Orders that a limit must keep.
+
+-- limit_with_constant_column
+SELECT time, 'span' AS signal FROM spans ORDER BY time DESC LIMIT 3;
+-- limit_after_distinct_on
+SELECT DISTINCT ON (name) name, duration_ns FROM spans ORDER BY name DESC, duration_ns LIMIT 3;
+-- limit_after_sorted_subquery
+WITH counts AS (SELECT name, count(*) AS spans FROM spans GROUP BY 1 ORDER BY spans DESC, name) SELECT * FROM counts WHERE name <> '' LIMIT 2;

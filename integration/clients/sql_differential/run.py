@@ -135,10 +135,20 @@ def check_pushdown(server: Server, _oracle: Oracle) -> Iterator[str]:
     """Checks which operators run on the data nodes, and how much data the nodes return."""
     grouped_count = "SELECT service_name, count(*) FROM logs WHERE length(line) > 20 GROUP BY service_name"
     top_k = "SELECT span_id, duration_ns FROM spans ORDER BY duration_ns DESC LIMIT 5"
+    top_traces = (
+        "SELECT trace_id, count(*) FROM spans GROUP BY 1 ORDER BY 2 DESC LIMIT 5"
+    )
+    ownership = "SELECT team, count(*) FROM spans JOIN tables.owners ON service = service_name GROUP BY 1"
+    trace_logs = (
+        "SELECT line FROM logs JOIN spans USING (trace_id) WHERE status = 'error'"
+    )
     for query, operator in [
         (grouped_count, "FilterExec"),
         (grouped_count, "mode=Partial"),
         (top_k, "TopK"),
+        (top_traces, "TopK"),
+        (ownership, "HashJoinExec"),
+        (trace_logs, "trace_id in join keys"),
     ]:
         for pushdown in [True, False]:
             plan = "\n".join(

@@ -3,6 +3,7 @@
 mod data_node;
 mod guards;
 mod join_keys;
+mod lineage;
 mod members;
 mod pushdown;
 mod remote_rows;

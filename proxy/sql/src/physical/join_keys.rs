@@ -15,19 +15,17 @@ use datafusion::common::{JoinType, NullEquality};
 use datafusion::error::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::PhysicalExpr;
-use datafusion::physical_plan::aggregates::AggregateExec;
-use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::execution_plan::replace_children_if_necessary;
 use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
-use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::{StreamExt, stream};
-use tricord_sql::operators::{column_index, input_column};
+use tricord_sql::operators::column_index;
 use tricord_sql::schema::TEXT;
 
 use super::data_node::DataNodeExec;
-use super::table_scan::{JoinKeys, TableScanExec};
+use super::lineage::source_column;
+use super::table_scan::JoinKeys;
 
 /// If the distinct keys are larger than this, which is about 100,000 trace IDs, the scan returns all rows.
 const MAX_KEY_BYTES: usize = 4 << 20;
@@ -67,24 +65,6 @@ fn needs_only_matches(join: &HashJoinExec) -> bool {
         && *join.partition_mode() == PartitionMode::CollectLeft
         && join.null_equality() == NullEquality::NullEqualsNothing
         && !join.null_aware
-}
-
-/// Returns the scan and its column from which column `index` of `plan` comes, if removing rows by that column
-/// from the scan only removes the corresponding rows from `plan`.
-fn source_column(plan: &dyn ExecutionPlan, index: usize) -> Option<(&TableScanExec, usize)> {
-    if let Some(scan) = plan.downcast_ref::<TableScanExec>() {
-        return Some((scan, index));
-    }
-    let index = if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
-        let groups = Some(aggregate.group_expr()).filter(|groups| groups.is_single())?;
-        column_index(&groups.expr().get(index)?.0).filter(|_| aggregate.limit_options().is_none())?
-    } else if plan.is::<DataNodeExec>() || plan.is::<RepartitionExec>() || plan.is::<CoalescePartitionsExec>()
-    {
-        index
-    } else {
-        input_column(plan, index)?
-    };
-    source_column(plan.children().pop().filter(|_| plan.fetch().is_none())?.as_ref(), index)
 }
 
 /// Passes on the single partition of a join's build side, and collects the values of one key.

@@ -19,9 +19,11 @@ use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
 use datafusion::physical_plan::limit::LocalLimitExec;
 use datafusion::physical_plan::projection::ProjectionExec;
+use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 
 use super::data_node::DataNodeExec;
+use super::lineage::source_column;
 use super::table_scan::TableScanExec;
 
 /// The maximum size of a table that is sent to the data nodes for a join.
@@ -34,6 +36,8 @@ const MAX_PUSHED_TOP_K: usize = 100_000;
 /// Puts the operators above each table scan below a [`DataNodeExec`].
 pub(super) fn move_to_data_nodes(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let cut = |node: Arc<dyn ExecutionPlan>| {
+        let top_k = is_top_k(node.as_ref()).then(|| aggregate_within_shards(&node)).transpose()?.flatten();
+        let node = top_k.filter(|plan| fragment_scan(plan.as_ref()).is_some()).unwrap_or(node);
         let Some(scan) = fragment_scan(node.as_ref()).filter(|scan| scan.scope().pushdown()) else {
             return Ok(Transformed::no(node));
         };
@@ -49,11 +53,7 @@ pub(super) fn move_to_data_nodes(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn
 
 /// Returns the table scan of `plan` if the data nodes can run all of the plan.
 fn fragment_scan(plan: &dyn ExecutionPlan) -> Option<&TableScanExec> {
-    let ends_fragment =
-        plan.downcast_ref::<AggregateExec>().is_some_and(|phase| *phase.mode() == AggregateMode::Partial)
-            || plan.downcast_ref::<SortExec>().is_some_and(|sort| {
-                sort.preserve_partitioning() && sort.fetch().is_some_and(|rows| rows <= MAX_PUSHED_TOP_K)
-            });
+    let ends_fragment = has_mode(plan, AggregateMode::Partial) || is_top_k(plan);
     let mut node = if ends_fragment && is_shallow(plan) { plan.children().pop()?.as_ref() } else { plan };
     for _ in 0..MAX_PUSHED_DEPTH {
         if let Some(scan) = node.downcast_ref::<TableScanExec>() {
@@ -61,11 +61,52 @@ fn fragment_scan(plan: &dyn ExecutionPlan) -> Option<&TableScanExec> {
         }
         let is_movable = is_row_operator(node)
             || node.is::<LocalLimitExec>()
+            || has_mode(node, AggregateMode::SinglePartitioned)
             || node.downcast_ref::<HashJoinExec>().is_some_and(is_broadcast_join);
         // The last input of a join is its probe side.
         node = node.children().pop().filter(|_| is_movable && is_shallow(node))?.as_ref();
     }
     None
+}
+
+/// Rewrites a top-k sort of groups that each lie within one shard, such as the slowest traces, so that the data
+/// nodes compute the complete aggregates and return only the first groups.
+fn aggregate_within_shards(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    let Some(input) = plan.children().pop() else { return Ok(None) };
+    let input = if is_row_operator(input.as_ref()) {
+        aggregate_within_shards(input)?
+    } else {
+        let Some(partial) = shard_local_phase(input.as_ref()) else { return Ok(None) };
+        Some(Arc::new(AggregateExec::try_new(
+            AggregateMode::SinglePartitioned,
+            partial.group_expr().clone(),
+            partial.aggr_expr().to_vec(),
+            partial.filter_expr().to_vec(),
+            Arc::clone(partial.input()),
+            partial.input_schema(),
+        )?) as Arc<dyn ExecutionPlan>)
+    };
+    input.map(|input| replace_children_if_necessary(Arc::clone(plan), vec![input])).transpose()
+}
+
+/// Returns the partial phase of a final aggregation, if one of its groups is the shard key.
+fn shard_local_phase(plan: &dyn ExecutionPlan) -> Option<&AggregateExec> {
+    let exchange = plan.children().pop().filter(|_| has_mode(plan, AggregateMode::FinalPartitioned))?;
+    let partial = exchange.downcast_ref::<RepartitionExec>()?.input().downcast_ref::<AggregateExec>()?;
+    let is_shard_key = |group| {
+        source_column(plan, group)
+            .is_some_and(|(scan, column)| scan.is_shard_key(column) && scan.scope().pushdown())
+    };
+    (0..partial.group_expr().expr().len()).any(is_shard_key).then_some(partial)
+}
+
+fn has_mode(plan: &dyn ExecutionPlan, mode: AggregateMode) -> bool {
+    plan.downcast_ref::<AggregateExec>().is_some_and(|aggregate| *aggregate.mode() == mode)
+}
+
+fn is_top_k(plan: &dyn ExecutionPlan) -> bool {
+    let sort = plan.downcast_ref::<SortExec>().filter(|sort| sort.preserve_partitioning());
+    sort.and_then(SortExec::fetch).is_some_and(|rows| rows <= MAX_PUSHED_TOP_K)
 }
 
 fn is_row_operator(plan: &dyn ExecutionPlan) -> bool {

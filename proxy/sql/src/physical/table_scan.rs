@@ -51,6 +51,12 @@ impl TableScanExec {
         &self.scope
     }
 
+    /// Returns whether rows that are equal in column `index` are stored on the same shard.
+    pub(super) fn is_shard_key(&self, index: usize) -> bool {
+        self.scan.table == StoredTable::Spans
+            && self.scan.columns[index] == ScanColumn::Table(TableColumn::TraceId)
+    }
+
     /// Lets the scan skip the rows whose column `index` is not one of `keys`.
     pub(super) fn restrict_to_keys(&self, index: usize, keys: JoinKeys) {
         self.join_keys.lock().push((self.scan.columns[index].clone(), keys));

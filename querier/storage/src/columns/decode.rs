@@ -191,6 +191,21 @@ impl<'a> ColumnReader<'a> {
         Ok(u16::try_from(index).ok().filter(|_| has_few_values))
     }
 
+    /// Like [`ColumnReader::value_code`], but for all values of a column. The list is empty if they have no codes.
+    pub(crate) fn value_codes(&mut self, column: u32) -> Result<Vec<u16>, Error> {
+        if self.value_code(column, 0)?.is_none() {
+            return Ok(Vec::new());
+        }
+        let ColumnState { count, values, indexes, .. } = &self.columns[column as usize];
+        match (&values.encoding, indexes) {
+            (_, Some(indexes)) => Ok(indexes.entries.clone()),
+            (ColumnEncoding::Constant(_), None) => Ok(vec![0; *count]),
+            _ => (0..*count as u32)
+                .map(|position| Ok(self.value_code(column, position)?.unwrap_or(0)))
+                .collect(),
+        }
+    }
+
     /// Returns the bytes and strings that a column's values can contain.
     pub(crate) fn content(&self, column: u32) -> Result<ColumnContent<'_>, Error> {
         let Some(ColumnState { values, .. }) = self.columns.get(column as usize) else {

@@ -123,15 +123,16 @@ impl<'a> MetadataReader<'a> {
         };
         let counts: Vec<u32> = shapes.map(count).collect();
         let reader = self.columns[name_index].open()?;
+        let (value_codes, is_in_every_row) = (reader.value_codes(0)?, counts.iter().all(|count| *count == 1));
         let (mut codes_by_value_code, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
         let mut column = DictionaryColumn { codes: vec![0; row_count], values: Vec::new() };
         let mut recent = [0u32; RECENT_VALUE_SLOTS];
         for (row, code) in column.codes.iter_mut().enumerate() {
-            let count = counts[self.row_index.shape(row)];
+            let count = if is_in_every_row { 1 } else { counts[self.row_index.shape(row)] };
             if count == 0 {
                 continue;
             }
-            let value_code = reader.value_code(0, position)?.map(usize::from);
+            let value_code = value_codes.get(position as usize).map(|value_code| usize::from(*value_code));
             *code =
                 value_code.and_then(|value_code| codes_by_value_code.get(value_code)).copied().unwrap_or(0);
             if *code == 0 {

@@ -44,9 +44,9 @@ impl RowIndex {
         let corrupt = || Error::corrupt("row index is malformed");
         let mut end = 0;
         let planes = BytePlanes::locate(&mut end, row_shapes, count, width)?;
-        if end != row_shapes.len()
-            || planes.to_vec(row_shapes).into_iter().any(|shape| shape >= ends.len() as u64)
-        {
+        let mut has_unknown_shape = false;
+        planes.for_each(row_shapes, |shape| has_unknown_shape |= shape >= ends.len() as u64);
+        if end != row_shapes.len() || has_unknown_shape {
             return Err(corrupt());
         }
         let rows_per_shape = vec![0; ends.len()];
