@@ -16,6 +16,8 @@ const MAX_STATEMENTS: usize = 1_000;
 /// Limit on the total size of a session's prepared statements.
 const MAX_STATEMENTS_BYTES: usize = 8 << 20;
 const MAX_PORTALS: usize = 16;
+/// Limit on the memory of a portal's parameters. A decoded array can be a hundred times its size in the message.
+const MAX_PARAMETERS_BYTES: usize = 4 << 20;
 
 /// A parsed and described statement.
 pub(crate) struct PreparedStatement {
@@ -58,7 +60,7 @@ impl Portal {
             let message = format!("the statement requires {required} parameters, but {given} were bound");
             return Err(Error::new(sqlstate::PROTOCOL_VIOLATION, message));
         }
-        let mut parameters = Parameters::new();
+        let (mut parameters, mut total_bytes) = (Parameters::new(), 0);
         for (index, (value, oid)) in bind.parameters.iter().zip(&statement.parameter_oids).enumerate() {
             let (number, is_binary) = (index + 1, is_binary(&bind.parameter_format_codes, index)?);
             let value = decode_parameter(*oid, is_binary, value.as_deref()).map_err(|reason| {
@@ -67,6 +69,12 @@ impl Portal {
                     format!("invalid parameter ${number}: {reason}"),
                 )
             })?;
+            total_bytes += value.size();
+            if total_bytes > MAX_PARAMETERS_BYTES {
+                let message =
+                    format!("the decoded parameters exceed the limit of {MAX_PARAMETERS_BYTES} bytes");
+                return Err(Error::new(sqlstate::PROGRAM_LIMIT_EXCEEDED, message));
+            }
             parameters.insert(number.to_string(), value);
         }
         let mut columns = statement.columns.clone();
