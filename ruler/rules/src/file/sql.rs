@@ -13,6 +13,8 @@ use super::RuleGroup;
 const SQL_RULE_FIELDS: [&str; 7] = ["sql", "metrics", "table", "parquet", "delay", "retention", "labels"];
 const DEFAULT_DELAY_MS: i64 = 60_000;
 const DEFAULT_RETENTION_MS: i64 = 30 * 86_400_000;
+/// Every period writes to a journal or a file, to which no ingest limit applies.
+const MIN_INTERVAL_MS: i64 = 1_000;
 const MAX_NAME_BYTES: usize = 128;
 
 /// A scheduled SQL rule.
@@ -124,6 +126,9 @@ impl SqlRule {
         if group.limit > 0 || !group.source_tenants.is_empty() {
             reader.report_error(node.position, "a group with SQL rules cannot set limit or source_tenants");
         }
+        if group.interval_ms.is_some_and(|interval_ms| interval_ms < MIN_INTERVAL_MS) {
+            reader.report_error(node.position, "the interval of a group with SQL rules must be at least 1s");
+        }
         rule
     }
 }
@@ -186,6 +191,7 @@ mod tests {
             let errors = RuleGroup::parse(&format!("{{name: g, rules: [{rules}]}}")).unwrap_err();
             assert!(errors.len() == 1 && errors[0].message.contains(expected), "{rules}: {errors:?}");
         }
+        assert!(RuleGroup::parse("{name: g, interval: 999ms, rules: [{table: t, sql: SELECT 1}]}").is_err());
     }
 
     #[test]
