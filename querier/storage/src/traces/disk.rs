@@ -113,7 +113,7 @@ impl GenerationReader<'_> {
             };
             let mut first_blocks = ByteReader::new(&first_blocks);
             while !first_blocks.is_empty() {
-                let number = first_blocks.u32()?;
+                let number = self.attribute_corruption(first_blocks.u32().map_err(Error::from))?;
                 if window_index.is_none_or(|index| number / keys::BLOCKS_PER_WINDOW == u32::from(index)) {
                     pending.insert(number);
                 }

@@ -136,6 +136,7 @@ impl StoreReader {
                 return Ok(shared);
             }
             for id in ids {
+                self.check_cancel()?;
                 if largest.has_trace(&id)? {
                     shared.push(id);
                 }

@@ -78,7 +78,7 @@ fn is_counted_exactly(block: &mut LazySpanBlock<'_>) -> Result<bool, Error> {
         !service_name(resource).is_empty()
             || protobuf::messages(resource, 1).all(|attribute| protobuf::text(attribute, 1) != "service.name")
     };
-    let verbatim_rows: Vec<u32> = block.verbatim_rows()?.into_iter().map(|row| row as u32).collect();
+    let verbatim_rows = block.verbatim_rows()?;
     let verbatim_spans = block.spans(&verbatim_rows)?;
     let states = block.column(column::STATE)?.unwrap_or_default().values;
     let (contexts, _) = block.contexts()?;

@@ -206,7 +206,7 @@ impl<'a> BlockRows<'a> {
                 }
             }
         }
-        let verbatim_rows = self.verbatim_rows()?;
+        let verbatim_rows = self.block.verbatim_rows()?;
         for (row, span) in verbatim_rows.iter().zip(self.block.spans(&verbatim_rows)?) {
             weights[*row as usize] = head_weight(&span);
         }
@@ -219,10 +219,6 @@ impl<'a> BlockRows<'a> {
             }
         }
         Ok(weights)
-    }
-
-    fn verbatim_rows(&mut self) -> Result<Vec<u32>, storage::Error> {
-        Ok(self.block.verbatim_rows()?.into_iter().map(|row| row as u32).collect())
     }
 
     /// Returns a column in dictionary form, or `None` if it is not stored that way or its values are large.
@@ -253,7 +249,7 @@ impl<'a> BlockRows<'a> {
             _ => return Ok(None),
         };
         if ColumnSource::from_column(column) == ColumnSource::Message {
-            undecided_rows.extend(self.verbatim_rows()?);
+            undecided_rows.extend(self.block.verbatim_rows()?);
             undecided_rows.sort_unstable();
             for (row, span) in undecided_rows.iter().zip(self.block.spans(&undecided_rows)?) {
                 dictionary.codes[*row as usize] = dictionary.values.len() as u32;

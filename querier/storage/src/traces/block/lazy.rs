@@ -177,9 +177,9 @@ impl<'a> LazySpanBlock<'a> {
     }
 
     /// Like [`SpanBlock::verbatim_rows`].
-    pub fn verbatim_rows(&mut self) -> Result<Vec<usize>, Error> {
+    pub fn verbatim_rows(&mut self) -> Result<Vec<u32>, Error> {
         if self.column_reader()?.may_have_empty_row() {
-            self.decoded()?.verbatim_rows()
+            Ok(self.decoded()?.verbatim_rows()?.into_iter().map(|row| row as u32).collect())
         } else {
             Ok(Vec::new())
         }
