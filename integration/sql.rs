@@ -4,9 +4,9 @@ mod cookbook;
 mod differential;
 mod faults;
 mod http;
+mod postgres;
 mod safety;
 mod scheduled;
+mod storage;
 mod support;
 mod tables;
-
-mod postgres;
