@@ -11,22 +11,19 @@ use tricord_testkit::{
     http_client_builder,
 };
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use super::support::{BINARY, send_query};
+
 const PATH: &str = "/api/v1/sql";
 const LINES: &str = "SELECT line FROM logs ORDER BY time";
 /// Divides by zero after several MiB of output.
 const LATE_FAILURE: &str = "SELECT repeat('x', 100) AS filler, 1 / (value - 100000) AS n FROM range(200000)";
 
-async fn run_sql(client: &TestClient, query: &str, extra: &[(&str, &str)]) -> Result<HttpResponse> {
-    client.post_form(PATH, &[&[("query", query)][..], extra].concat()).await
-}
-
 async fn run_json(client: &TestClient, query: &str, extra: &[(&str, &str)]) -> Result<Value> {
-    Ok(run_sql(client, query, extra).await?.success()?.json()?["data"].take())
+    Ok(send_query(client, query, extra).await?.success()?.json()?["data"].take())
 }
 
 async fn export(client: &TestClient, query: &str, format: &str) -> Result<HttpResponse> {
-    run_sql(client, query, &[("format", format)]).await?.success()
+    send_query(client, query, &[("format", format)]).await?.success()
 }
 
 async fn check_formats(client: &TestClient) -> Result<()> {
@@ -48,7 +45,7 @@ async fn check_formats(client: &TestClient) -> Result<()> {
     let joined = "SELECT a.x, b.x FROM (SELECT 1 AS x) a, (SELECT 2 AS x) b";
     assert_eq!(export(client, joined, "jsonl").await?.text(), "{\"x\":1,\"x_2\":2}\n");
     assert_eq!(export(client, LINES, "csv").await?.text(), "line\n\"'=1+1\"\nred \u{1b}[31m\n");
-    let verbatim = run_sql(client, LINES, &[("format", "csv"), ("escape_formulas", "false")]).await?;
+    let verbatim = send_query(client, LINES, &[("format", "csv"), ("escape_formulas", "false")]).await?;
     ensure!(verbatim.text().starts_with("line\n=1+1\n"), "{}", verbatim.text());
 
     // A result beyond the read-ahead is streamed.
@@ -89,7 +86,7 @@ async fn check_errors(client: &TestClient) -> Result<()> {
         ("SELECT nope FROM logs", ("validate", "true"), 400, "nope"),
         ("SELECT 1 / (value - 9000) FROM range(10000)", ("format", "csv"), 422, "zero"),
     ] {
-        let response = run_sql(client, query, &[parameter]).await?;
+        let response = send_query(client, query, &[parameter]).await?;
         let body = response.json()?;
         let has_message = body["error"].as_str().is_some_and(|error| error.contains(expected));
         ensure!(response.status == status && has_message, "{query}: {} {body}", response.status);
@@ -200,9 +197,9 @@ async fn only_json_is_partial_by_default() -> Result<()> {
     cluster.kill(&node).await?;
     eventually(START_TIMEOUT, || async {
         let (json, csv, allowed) = tokio::try_join!(
-            run_sql(&client, COUNT, &[]),
-            run_sql(&client, COUNT, &[("format", "csv")]),
-            run_sql(&client, COUNT, &[("format", "csv"), ("partial_response", "allow")]),
+            send_query(&client, COUNT, &[]),
+            send_query(&client, COUNT, &[("format", "csv")]),
+            send_query(&client, COUNT, &[("format", "csv"), ("partial_response", "allow")]),
         )?;
         ensure!(json.status == 200 && json.text().contains("partial result"), "{}", json.text());
         ensure!(csv.status == 503, "{}", csv.text());

@@ -10,10 +10,10 @@ use tokio::net::TcpStream;
 use tokio::process::Command;
 use tricord_testkit::{SingleProcess, free_ports};
 
+use super::support::BINARY;
 use crate::api::otel_sdk::run_script;
 use crate::security::web_config::write_certificate;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 /// The bcrypt hash of the password `secret`.
 const PASSWORD_HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
 

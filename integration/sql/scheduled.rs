@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use tricord_runtime::now_ms;
 use tricord_testkit::{SingleProcess, TestClient, eventually};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use super::support::{BINARY, query_rows, send_query};
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const KILLS: i64 = 20;
 const CONFIG_API: &str = "/prometheus/config/v1/rules";
@@ -21,11 +22,6 @@ const QUERY: &str = "SELECT p.part, c.n AS value FROM (VALUES ('a'), ('b'), ('c'
 async fn fetch_rules(client: &TestClient) -> Result<Vec<Value>> {
     let response = client.get("/api/v1/rules", &[]).await?.success()?.json()?;
     response["data"]["groups"][0]["rules"].as_array().cloned().context("no rules")
-}
-
-async fn query_rows(client: &TestClient, query: &str) -> Result<Vec<Value>> {
-    let data = client.api("/api/v1/sql", &[("query", query)]).await?;
-    data["rows"].as_array().cloned().context("no rows")
 }
 
 fn parse_time_ms(value: &Value) -> Result<i64> {
@@ -111,6 +107,7 @@ async fn each_period_takes_effect_once_through_kills() -> Result<()> {
     let query = "SELECT period_end, count(*) AS n, min(value) = max(value) AS same, max(value) AS top \
                  FROM scheduled.counts GROUP BY period_end ORDER BY period_end";
     let periods = query_rows(&client, query).await?;
+    let periods = periods.as_array().context("no rows")?;
     ensure!(periods.iter().all(|row| row[1] == 3 && row[2] == true), "{periods:?}");
     ensure!(periods.last().is_some_and(|row| row[3] == KILLS), "{periods:?}");
     let ends_ms = periods.iter().map(|row| parse_time_ms(&row[0])).collect::<Result<_>>()?;
@@ -120,7 +117,7 @@ async fn each_period_takes_effect_once_through_kills() -> Result<()> {
         let rows =
             query_rows(&client, &format!("SELECT count(*) FROM scheduled.counts WHERE {column} = '{time}'"))
                 .await?;
-        ensure!(rows == [json!([3])], "{column}: {rows:?}");
+        ensure!(rows == json!([[3]]), "{column}: {rows:?}");
     }
 
     let time = (last_ms / 1000).to_string();
@@ -187,17 +184,15 @@ async fn failing_periods_are_retried_and_tables_follow_their_query() -> Result<(
     ensure!(parse_time_ms(&skipped["start"])? > failing_ms, "{skipped}");
     let rows =
         query_rows(&client, "SELECT DISTINCT kept, added FROM scheduled.changing ORDER BY kept").await?;
-    ensure!(rows == [json!(["1", null]), json!(["x", "new"])], "{rows:?}");
-    ensure!(query_rows(&client, "SELECT n FROM scheduled.nothing").await?.is_empty());
+    ensure!(rows == json!([["1", null], ["x", "new"]]), "{rows:?}");
+    ensure!(query_rows(&client, "SELECT n FROM scheduled.nothing").await? == json!([]));
 
     let list = "SELECT table_name FROM information_schema.tables WHERE table_schema = 'scheduled' ORDER BY 1";
     let tables = query_rows(&client, list).await?;
-    ensure!(tables == [json!(["broken"]), json!(["changing"]), json!(["nothing"])], "{tables:?}");
+    ensure!(tables == json!([["broken"], ["changing"], ["nothing"]]), "{tables:?}");
     let other_tenant = tricord.client();
-    ensure!(query_rows(&other_tenant, list).await?.is_empty());
-    ensure!(
-        other_tenant.get("/api/v1/sql", &[("query", "SELECT * FROM scheduled.broken")]).await?.status == 400
-    );
+    ensure!(query_rows(&other_tenant, list).await? == json!([]));
+    ensure!(send_query(&other_tenant, "SELECT * FROM scheduled.broken", &[]).await?.status == 400);
 
     ensure!(!client.get(CONFIG_API, &[]).await?.success()?.text().contains("changing"));
     ensure!(client.get(CONFIG_API, &[("sql", "true")]).await?.success()?.text().contains("table: changing"));

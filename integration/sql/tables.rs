@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest};
 use tricord_testkit::{RemoteSeries, START_TIMEOUT, SingleProcess, TestClient, eventually};
 
+use super::support::{BINARY, query_rows, send_query};
 use crate::faults::oracle::now_ms;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const SQL: &str = "/api/v1/sql";
 /// More lines than one page has. All lines have the same timestamp.
 const LINES: usize = 9_000;
@@ -107,11 +107,10 @@ impl Fixture {
     /// Returns the rows of a query, which must not depend on pushdown.
     async fn rows(&self, query: &str) -> Result<Value> {
         let query = self.expand(query);
-        let pushed =
-            self.client.api(SQL, &[("query", query.as_str())]).await.with_context(|| query.clone())?;
+        let pushed = query_rows(&self.client, &query).await?;
         let plain = self.client.api(SQL, &[("query", query.as_str()), ("pushdown", "false")]).await?;
-        ensure!(pushed["rows"] == plain["rows"], "{query}: {pushed} with pushdown, {plain} without");
-        Ok(pushed["rows"].clone())
+        ensure!(pushed == plain["rows"], "{query}: {pushed} with pushdown, {plain} without");
+        Ok(pushed)
     }
 
     async fn check(&self, query: &str, expected: Value) -> Result<()> {
@@ -121,7 +120,7 @@ impl Fixture {
     }
 
     async fn check_error(&self, query: &str, status: u16, message: &str) -> Result<()> {
-        let response = self.client.post_form(SQL, &[("query", self.expand(query).as_str())]).await?;
+        let response = send_query(&self.client, &self.expand(query), &[]).await?;
         let text = response.text();
         ensure!(response.status == status && text.contains(message), "{query}: {} {text}", response.status);
         Ok(())
