@@ -76,28 +76,30 @@ fn aggregate_within_shards(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<d
     let input = if is_row_operator(input.as_ref()) {
         aggregate_within_shards(input)?
     } else {
-        let Some(partial) = shard_local_phase(input.as_ref()) else { return Ok(None) };
+        let Some((partial, scan)) = shard_local_phase(input.as_ref()) else { return Ok(None) };
+        let rows = Arc::clone(partial.input()).transform_up(|node| match node.is::<TableScanExec>() {
+            true => Ok(Transformed::yes(Arc::new(scan.clone()) as Arc<dyn ExecutionPlan>)),
+            false => Ok(Transformed::no(node)),
+        })?;
         Some(Arc::new(AggregateExec::try_new(
             AggregateMode::SinglePartitioned,
             partial.group_expr().clone(),
             partial.aggr_expr().to_vec(),
             partial.filter_expr().to_vec(),
-            Arc::clone(partial.input()),
+            rows.data,
             partial.input_schema(),
         )?) as Arc<dyn ExecutionPlan>)
     };
     input.map(|input| replace_children_if_necessary(Arc::clone(plan), vec![input])).transpose()
 }
 
-/// Returns the partial phase of a final aggregation, if one of its groups is the shard key.
-fn shard_local_phase(plan: &dyn ExecutionPlan) -> Option<&AggregateExec> {
+/// Returns the partial phase of a final aggregation and its partitioned scan, if it groups by the shard key.
+fn shard_local_phase(plan: &dyn ExecutionPlan) -> Option<(&AggregateExec, TableScanExec)> {
     let exchange = plan.children().pop().filter(|_| has_mode(plan, AggregateMode::FinalPartitioned))?;
     let partial = exchange.downcast_ref::<RepartitionExec>()?.input().downcast_ref::<AggregateExec>()?;
-    let is_shard_key = |group| {
-        source_column(plan, group)
-            .is_some_and(|(scan, column)| scan.is_shard_key(column) && scan.scope().pushdown())
-    };
-    (0..partial.group_expr().expr().len()).any(is_shard_key).then_some(partial)
+    let mut groups = (0..partial.group_expr().expr().len()).filter_map(|group| source_column(plan, group));
+    let scan = groups.find_map(|(scan, column)| scan.partitioned_by(column))?;
+    scan.scope().pushdown().then_some((partial, scan))
 }
 
 fn has_mode(plan: &dyn ExecutionPlan, mode: AggregateMode) -> bool {

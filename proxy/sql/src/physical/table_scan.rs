@@ -10,10 +10,11 @@ use datafusion::common::stats::Precision;
 use datafusion::common::{Statistics, internal_datafusion_err};
 use datafusion::error::Result;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_plan::metrics::MetricsSet;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{
-    DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, StatisticsArgs,
+    DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, StatisticsArgs,
 };
 use parking_lot::Mutex;
 use tricord_fragment::sql::{
@@ -51,10 +52,15 @@ impl TableScanExec {
         &self.scope
     }
 
-    /// Returns whether rows that are equal in column `index` are stored on the same shard.
-    pub(super) fn is_shard_key(&self, index: usize) -> bool {
-        self.scan.table == StoredTable::Spans
-            && self.scan.columns[index] == ScanColumn::Table(TableColumn::TraceId)
+    /// Returns this scan as partitioned by column `index`, if that is the shard key. A partition consists of
+    /// whole shards. This is not DataFusion's hash partitioning, so it is valid only for aggregations.
+    pub(super) fn partitioned_by(&self, index: usize) -> Option<Self> {
+        let is_shard_key = self.scan.table == StoredTable::Spans
+            && self.scan.columns[index] == ScanColumn::Table(TableColumn::TraceId);
+        let key = Arc::new(Column::new(self.schema().field(index).name(), index));
+        let partitioning = Partitioning::Hash(vec![key], self.partitions());
+        let properties = Arc::new(PlanProperties::clone(&self.properties).with_partitioning(partitioning));
+        is_shard_key.then(|| Self { properties, ..self.clone() })
     }
 
     /// Lets the scan skip the rows whose column `index` is not one of `keys`.
