@@ -114,7 +114,8 @@ impl SqlEngine {
     pub async fn execute(&self, context: QueryContext, query: SqlQuery) -> Result<SqlResult, SqlError> {
         let (context, permit) = admit(&self.engine, context).await?;
         let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context, &query));
-        let environment = self.spill.query_environment(self.engine.memory())?;
+        let environment =
+            self.spill.query_environment(self.engine.memory(), self.template.config().target_partitions())?;
         let (template, task_scope, max_rows) =
             (Arc::clone(&self.template), Arc::clone(&scope), self.max_rows);
         let (cancellation, (schema_sender, schema)) = (CancelOnDrop::default(), oneshot::channel());

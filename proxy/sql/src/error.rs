@@ -63,6 +63,10 @@ impl From<DataFusionError> for SqlError {
                 "the query needs too much memory, and its spill files exceed half of the free disk space or the \
                  proxy's sql_max_spill_bytes".to_owned(),
             ),
+            E::ResourcesExhausted(_) if message.contains("merge memory") => Self::Limit(
+                "the rows are too large to sort in the query's memory; select fewer columns, or raise the setting \
+                 memory_limit".to_owned(),
+            ),
             E::ResourcesExhausted(_) => Self::Limit(message),
             _ => Self::Execution(message),
         }

@@ -6,8 +6,9 @@ use datafusion::logical_expr::expr::{Between, InList, Like};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, Operator};
 use datafusion::scalar::ScalarValue;
-use tricord_fragment::sql::ValueTest;
+use tricord_fragment::sql::{ScanColumn, ScanCondition, StoredTable, ValueTest};
 use tricord_sql::functions::JSON_AS_TEXT;
+use tricord_sql::schema::{TEXT, column_type, has_members, table_columns};
 
 /// A condition on a text column, or on one member of a JSON column.
 #[derive(Debug, PartialEq, Eq)]
@@ -50,6 +51,19 @@ pub(crate) fn exact_time_range(filter: &Expr, columns: &[&str]) -> Option<(i64, 
         Operator::Lt => Some((i64::MIN, value.checked_sub(1)?)),
         _ => None,
     }
+}
+
+/// Returns the [`text_conditions`] that apply to the columns of a stored table.
+pub(crate) fn scan_conditions(table: StoredTable, filters: &[Expr]) -> Vec<ScanCondition> {
+    let resolve = |TextCondition { column, member, test }| {
+        let column = *table_columns(table).iter().find(|known| known.name() == column)?;
+        let column = match member {
+            Some(key) => has_members(column).then_some(ScanColumn::Member(column, key))?,
+            None => ScanColumn::Table(column),
+        };
+        (column_type(&column) == TEXT).then_some(ScanCondition { column, test })
+    };
+    text_conditions(filters).into_iter().filter_map(resolve).collect()
 }
 
 /// Returns conditions that every row which passes the filters satisfies.

@@ -11,11 +11,10 @@ use tracing::{Instrument, Span};
 use tricord_fragment::FragmentStats;
 use tricord_proxy_engine::scatter::{CallReport, MissingShard};
 use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
+use tricord_sql::schema::NS_PER_MS;
 
 use crate::error::SqlError;
 use crate::query::SqlQuery;
-
-const NS_PER_MS: i64 = 1_000_000;
 
 /// The completeness and cost of a query's result.
 #[derive(Clone, Debug, Default)]

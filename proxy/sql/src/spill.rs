@@ -42,7 +42,11 @@ impl SpillDirectory {
     }
 
     /// Returns the runtime environment of a new query, and adjusts the quota to the free disk space.
-    pub(crate) fn query_environment(&self, memory: &MemoryBudget) -> Result<Arc<RuntimeEnv>> {
+    pub(crate) fn query_environment(
+        &self,
+        memory: &MemoryBudget,
+        partitions: usize,
+    ) -> Result<Arc<RuntimeEnv>> {
         let disk = &self.environment.disk_manager;
         if disk.tmp_files_enabled() {
             let free =
@@ -50,6 +54,6 @@ impl SpillDirectory {
             let usable = disk.used_disk_space().saturating_add(free) / FREE_SPACE_DIVISOR;
             disk.set_max_temp_directory_size(self.max_bytes.min(usable))?;
         }
-        Ok(with_memory_budget(&self.environment, memory))
+        Ok(with_memory_budget(&self.environment, memory, partitions))
     }
 }

@@ -8,11 +8,11 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::Result;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
-use tricord_fragment::sql::{ScanColumn, ScanCondition, StoredTable, TableScan};
-use tricord_sql::schema::{TEXT, column_type, has_members, scan_schema, table_columns};
+use tricord_fragment::sql::{ScanColumn, StoredTable, TableScan};
+use tricord_sql::schema::{scan_schema, table_columns};
 
 use crate::physical::TableScanExec;
-use crate::predicates::{TextCondition, exact_time_range, text_conditions, time_range};
+use crate::predicates::{exact_time_range, scan_conditions, time_range};
 use crate::scope::QueryScope;
 
 const TIME_COLUMNS: &[&str] = &["time", "time_ns"];
@@ -38,15 +38,6 @@ impl StoredTableProvider {
         Self { table: self.table, schema: scan_schema(&columns), columns, scope: Arc::clone(&self.scope) }
     }
 
-    fn scan_condition(&self, TextCondition { column, member, test }: TextCondition) -> Option<ScanCondition> {
-        let column = *table_columns(self.table).iter().find(|known| known.name() == column)?;
-        let column = match member {
-            Some(key) => has_members(column).then_some(ScanColumn::Member(column, key))?,
-            None => ScanColumn::Table(column),
-        };
-        (column_type(&column) == TEXT).then_some(ScanCondition { column, test })
-    }
-
     fn plan_scan(
         &self,
         projection: Option<&[usize]>,
@@ -60,10 +51,7 @@ impl StoredTableProvider {
             columns: projection.map_or_else(|| self.columns.clone(), project),
             start_ns,
             end_ns,
-            conditions: text_conditions(filters)
-                .into_iter()
-                .filter_map(|text| self.scan_condition(text))
-                .collect(),
+            conditions: scan_conditions(self.table, filters),
         };
         Arc::new(TableScanExec::new(scan, partitions, Arc::clone(&self.scope)))
     }

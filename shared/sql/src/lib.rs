@@ -8,6 +8,7 @@ pub mod codec;
 pub mod functions;
 pub mod ipc;
 pub mod json;
+pub mod labels;
 pub mod memory;
 pub mod operators;
 pub mod pipeline;

@@ -13,15 +13,24 @@ use tricord_runtime::MemoryBudget;
 
 /// The operators of one query may use the budget divided by this value, so that other queries can still run.
 const QUERY_SHARE_DIVISOR: u64 = 2;
+/// The sorts of a query spill when they hold its limit divided by this value. Before it spills, a sort needs up to
+/// three times as much memory again to merge its batches, because tie-breakers make every column a sort key.
+const SORT_SHARE_DIVISOR: usize = 4;
 
-/// Returns a copy of `environment` for one query, whose memory is charged to `budget`.
+/// Returns a copy of `environment` for a query with `partitions` partitions, whose memory is charged to `budget`.
 #[must_use]
-pub fn with_memory_budget(environment: &RuntimeEnv, budget: &MemoryBudget) -> Arc<RuntimeEnv> {
+pub fn with_memory_budget(
+    environment: &RuntimeEnv,
+    budget: &MemoryBudget,
+    partitions: usize,
+) -> Arc<RuntimeEnv> {
     let limit_bytes = (budget.limit() / QUERY_SHARE_DIVISOR) as usize;
-    let shares: Arc<dyn MemoryPool> = Arc::new(FairSpillPool::new(limit_bytes));
-    let _merge_share = MemoryConsumer::new("merge").with_can_spill(true).register(&shares);
-    let pool =
-        BudgetPool { shares, _merge_share, limit_bytes, reservation: Mutex::new(budget.empty_reservation()) };
+    let pool = BudgetPool {
+        shares: FairSpillPool::new(limit_bytes),
+        limit_bytes,
+        max_sort_bytes: limit_bytes / SORT_SHARE_DIVISOR / partitions.max(1),
+        reservation: Mutex::new(budget.empty_reservation()),
+    };
     Arc::new(RuntimeEnv { memory_pool: Arc::new(pool), ..environment.clone() })
 }
 
@@ -29,10 +38,10 @@ pub fn with_memory_budget(environment: &RuntimeEnv, budget: &MemoryBudget) -> Ar
 #[derive(Debug)]
 struct BudgetPool {
     /// Divides the query's limit between the operators that can spill.
-    shares: Arc<dyn MemoryPool>,
-    /// Keeps one share free, because a sort needs more memory to merge its batches before it spills them.
-    _merge_share: MemoryReservation,
+    shares: FairSpillPool,
     limit_bytes: usize,
+    /// The limit for the batches that one partition of a sort buffers.
+    max_sort_bytes: usize,
     /// This can be smaller than the memory that operators hold, because `grow` cannot fail.
     reservation: Mutex<tricord_runtime::MemoryReservation>,
 }
@@ -74,7 +83,10 @@ impl MemoryPool for BudgetPool {
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
-        let reason = if self.shares.try_grow(reservation, additional).is_err() {
+        let must_spill = reservation.consumer().name().starts_with("ExternalSorter[")
+            && reservation.size() > 0
+            && reservation.size() + additional > self.max_sort_bytes;
+        let reason = if must_spill || self.shares.try_grow(reservation, additional).is_err() {
             format!("the query needs more than its {} MiB of memory", self.limit_bytes >> 20)
         } else if self.try_reserve() {
             return Ok(());
@@ -104,7 +116,7 @@ mod tests {
     #[test]
     fn a_query_is_limited_by_its_share_and_by_the_budget() {
         let budget = MemoryBudget::new(1000);
-        let environment = with_memory_budget(&RuntimeEnv::default(), &budget);
+        let environment = with_memory_budget(&RuntimeEnv::default(), &budget, 1);
         let sort = MemoryConsumer::new("sort").register(&environment.memory_pool);
         sort.try_grow(400).unwrap();
         assert_eq!(budget.usage(), 400);

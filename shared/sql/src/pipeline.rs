@@ -73,7 +73,7 @@ impl FragmentPipeline {
         let (plan, input, selector) = RowSelector::extract(plan, &fragment.scan.columns, partitions)?;
         // Partial aggregations emit their groups early instead of spilling.
         let environment =
-            with_memory_budget(runtime_environment(DiskManagerMode::Disabled)?.as_ref(), memory);
+            with_memory_budget(runtime_environment(DiskManagerMode::Disabled)?.as_ref(), memory, partitions);
         let context = TaskContext::default().with_session_config(session_config(1)).with_runtime(environment);
         Ok(Self {
             plan,
@@ -210,5 +210,5 @@ fn execution_error(error: impl Into<DataFusionError>) -> Error {
 /// Returns the message of an error without DataFusion's prefixes.
 #[must_use]
 pub fn error_message(error: &DataFusionError) -> String {
-    error.find_root().message().into_owned()
+    error.find_root().message().replace('\t', "  ")
 }

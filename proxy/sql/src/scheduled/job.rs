@@ -9,6 +9,7 @@ use datafusion::scalar::ScalarValue;
 use tricord_model::{Labels, Sample, Tenant};
 use tricord_proxy_engine::journal::{Journal, JournalEntry, MAX_ENTRY_BYTES};
 use tricord_proxy_engine::{Error, QueryContext};
+use tricord_sql::schema::NS_PER_MS;
 use tricord_sql::schema::TIME_ZONE;
 
 use super::result::{encode_columns, encode_result, read_schema};
@@ -20,7 +21,6 @@ use crate::{SqlEngine, SqlQuery};
 const MAX_FILE_BYTES: usize = 256 << 20;
 /// How long the journal of a job without a table is kept.
 const JOURNAL_RETENTION_MS: i64 = 86_400_000;
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// A scheduled query of a tenant.
 pub struct ScheduledJob<'a> {
@@ -129,11 +129,11 @@ impl ScheduledJob<'_> {
     async fn run_query(&self, period: Range<i64>, max_bytes: usize) -> Result<Bytes, Error> {
         let mut query = SqlQuery::new(self.query);
         for (name, time_ms) in [("start", period.start), ("end", period.end)] {
-            let time_ns = time_ms.saturating_mul(NANOS_PER_MS);
+            let time_ns = time_ms.saturating_mul(NS_PER_MS);
             let value = ScalarValue::TimestampNanosecond(Some(time_ns), Some(TIME_ZONE.into()));
             query.parameters.insert(name.to_owned(), value);
         }
-        query.fixed_now_ns = Some(period.end.saturating_mul(NANOS_PER_MS));
+        query.fixed_now_ns = Some(period.end.saturating_mul(NS_PER_MS));
         let result = self.sql.execute(self.context(), query).await?;
         encode_result(self.sql.engine(), result, max_bytes).await
     }

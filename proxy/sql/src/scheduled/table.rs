@@ -24,7 +24,7 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use tokio::sync::OnceCell;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::journal::Journal;
-use tricord_sql::schema::{timestamp_array, timestamp_type};
+use tricord_sql::schema::{NS_PER_MS, timestamp_array, timestamp_type};
 
 use super::result::{read_batches, read_schema};
 use super::storage::{JobInfo, PeriodResult, ROWS_STREAM};
@@ -37,7 +37,6 @@ const TABLE_ID_PREFIX: &str = "table:";
 /// The approximate size and the maximum number of the periods that one read fetches.
 const PAGE_BYTES: usize = 8 << 20;
 const MAX_PAGE_PERIODS: usize = 1024;
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// Adds the schema to a session. Its tables are loaded on first use.
 pub(crate) fn register(session: &SessionContext, scope: &Arc<QueryScope>) -> Result<()> {
@@ -119,7 +118,7 @@ struct ScheduledTable {
 impl ScheduledTable {
     /// Returns the time at or before which a period must end to have expired.
     fn cutoff_ms(&self) -> i64 {
-        (self.scope.now_ns() / NANOS_PER_MS).saturating_sub(self.job.retention_ms)
+        (self.scope.now_ns() / NS_PER_MS).saturating_sub(self.job.retention_ms)
     }
 
     fn plan_scan(
@@ -130,7 +129,7 @@ impl ScheduledTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let [(min_start_ms, max_start_ms), (min_end_ms, max_end_ms)] = PERIOD_COLUMNS.map(|name| {
             let (min_ns, max_ns) = time_range(filters, &[name]);
-            (min_ns.div_euclid(NANOS_PER_MS), max_ns.div_euclid(NANOS_PER_MS))
+            (min_ns.div_euclid(NS_PER_MS), max_ns.div_euclid(NS_PER_MS))
         });
         let first_ms = min_end_ms.max(self.cutoff_ms()).saturating_sub(self.job.max_interval_ms);
         let starts_ms = first_ms.max(min_start_ms)..max_start_ms.min(max_end_ms) + 1;
@@ -151,7 +150,7 @@ impl ScheduledTable {
     fn adapt_batch(&self, period_ms: [i64; 2], stored: &RecordBatch) -> Result<RecordBatch> {
         let mut columns: Vec<ArrayRef> = Vec::new();
         for time_ms in period_ms {
-            let times = TimestampNanosecondArray::from_value(time_ms * NANOS_PER_MS, stored.num_rows());
+            let times = TimestampNanosecondArray::from_value(time_ms * NS_PER_MS, stored.num_rows());
             columns.push(Arc::new(timestamp_array(times)));
         }
         for field in self.schema.fields().iter().skip(PERIOD_COLUMNS.len()) {

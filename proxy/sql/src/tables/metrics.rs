@@ -4,18 +4,16 @@ use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
 use datafusion::logical_expr::Expr;
 use tricord_fragment::LabelQuery;
-use tricord_fragment::sql::ValueTest;
-use tricord_model::{Exemplar, Labels, METRIC_NAME, MatchOp, Matcher, escape_regexp};
+use tricord_fragment::sql::StoredTable;
+use tricord_model::{Exemplar, Labels};
 use tricord_proxy_engine::lookup;
 use tricord_sql::json::{pairs_json, series_labels_json};
-use tricord_sql::schema::{TEXT, timestamp_type};
+use tricord_sql::labels::matchers;
+use tricord_sql::schema::{NS_PER_MS, TEXT, timestamp_type};
 
 use super::lazy_table::{BatchStream, ScanRequest};
-use super::rows::{Cell, NANOS_PER_MS, Row, build_schema, stream_rows};
-use crate::predicates::{TextCondition, text_conditions, time_range};
-
-/// A longer list of values is not turned into a regular expression.
-const MAX_MATCHER_VALUES: usize = 1000;
+use super::rows::{Cell, Row, build_schema, stream_rows};
+use crate::predicates::{scan_conditions, time_range};
 
 pub(super) fn series_schema() -> SchemaRef {
     build_schema([("name", TEXT), ("job", TEXT), ("instance", TEXT), ("labels", TEXT)])
@@ -61,30 +59,14 @@ pub(super) async fn fetch_exemplars(request: ScanRequest) -> Result<BatchStream>
 /// lookup fails instead of truncating its result.
 fn build_query(filters: &[Expr]) -> LabelQuery {
     let (start_ns, end_ns) = time_range(filters, &["time", "time_ns"]);
-    let selector: Vec<Matcher> = text_conditions(filters).iter().filter_map(build_matcher).collect();
+    // These tables have the same label columns as `samples`.
+    let selector = matchers(&scan_conditions(StoredTable::Samples, filters));
     LabelQuery {
         matchers: if selector.is_empty() { Vec::new() } else { vec![selector] },
-        start_ms: start_ns.div_euclid(NANOS_PER_MS),
-        end_ms: end_ns.div_euclid(NANOS_PER_MS),
+        start_ms: start_ns.div_euclid(NS_PER_MS),
+        end_ms: end_ns.div_euclid(NS_PER_MS),
         limit: 0,
     }
-}
-
-fn build_matcher(condition: &TextCondition) -> Option<Matcher> {
-    let label = match (condition.column.as_str(), condition.member.as_deref()) {
-        ("name", None) => METRIC_NAME,
-        (label @ ("job" | "instance"), None) | ("labels", Some(label)) => label,
-        _ => return None,
-    };
-    let pattern = match &condition.test {
-        ValueTest::OneOf(values) if values.len() == 1 => return Some(Matcher::equal(label, values.first()?)),
-        ValueTest::OneOf(values) if values.len() > MAX_MATCHER_VALUES => return None,
-        ValueTest::OneOf(values) => {
-            values.iter().map(|value| escape_regexp(value.as_str())).collect::<Vec<_>>().join("|")
-        }
-        ValueTest::Contains(text) => format!("(?s:.*){}(?s:.*)", escape_regexp(text)),
-    };
-    Matcher::new(label, MatchOp::Regex, &pattern).ok()
 }
 
 /// Returns the value of the first of `names` that `labels` has.

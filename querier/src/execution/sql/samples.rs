@@ -8,14 +8,14 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use foldhash::HashSet;
-use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan, ValueTest};
+use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan};
 use tricord_fragment::{FragmentStats, QueryLimits};
-use tricord_model::{
-    FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, SeriesPoints, escape_regexp, is_stale,
-};
+use tricord_model::{FloatHistogram, Labels, SeriesPoints, is_stale};
 use tricord_sql::datafusion::arrow::array::{ArrayRef, Float64Array};
 use tricord_sql::json;
+use tricord_sql::labels::{label_name, matchers};
 use tricord_sql::rows::{RowBlock, RowSink, TARGET_BLOCK_ROWS};
+use tricord_sql::schema::NS_PER_MS;
 use tricord_storage::{self as storage, StoreReader};
 use tricord_wire::Error;
 
@@ -24,7 +24,6 @@ use super::columns::{
     wanted_range,
 };
 
-const NS_PER_MS: i64 = 1_000_000;
 const FIRST_SLICE_MS: i64 = 60_000;
 /// The number of samples that a slice should have.
 const TARGET_SLICE_SAMPLES: u64 = 2_000_000;
@@ -32,8 +31,6 @@ const TARGET_SLICE_SAMPLES: u64 = 2_000_000;
 const MAX_SLICE_SAMPLES: u64 = 2 * TARGET_SLICE_SAMPLES;
 /// The largest factor between the lengths of consecutive slices.
 const MAX_SLICE_GROWTH: i64 = 8;
-/// Longer lists of values are not converted to a regular expression.
-const MAX_MATCHER_VALUES: usize = 1024;
 
 /// Pushes the samples that `scan` selects into `sink`.
 pub(super) fn scan(
@@ -47,7 +44,7 @@ pub(super) fn scan(
     let Some((mut first_ms, mut last_ms)) = reader.sample_time_bounds(start_ms, end_ms)? else {
         return Ok(stats);
     };
-    let (matchers, mut slice_ms) = (matchers(scan), FIRST_SLICE_MS);
+    let (matchers, mut slice_ms) = (matchers(&scan.conditions), FIRST_SLICE_MS);
     let mut fingerprints: HashSet<u128> = HashSet::default();
     while first_ms <= last_ms {
         let (from_ms, until_ms) = match sink.prefers_oldest() {
@@ -88,38 +85,6 @@ pub(super) fn scan(
 fn to_millis((start_ns, end_ns): (i64, i64)) -> (i64, i64) {
     let start_ms = start_ns.div_euclid(NS_PER_MS) + i64::from(start_ns.rem_euclid(NS_PER_MS) > 0);
     (start_ms, end_ns.div_euclid(NS_PER_MS))
-}
-
-/// Returns the name of the label that is the value of a column, if there is one.
-fn label_name(column: &ScanColumn) -> Option<&str> {
-    match column {
-        ScanColumn::Table(TableColumn::Name) => Some(METRIC_NAME),
-        ScanColumn::Table(column @ (TableColumn::Job | TableColumn::Instance)) => Some(column.name()),
-        ScanColumn::Member(TableColumn::Labels, name) if name != METRIC_NAME => Some(name.as_str()),
-        _ => None,
-    }
-}
-
-/// Converts the conditions on labels to matchers. A condition is omitted if its matcher would be too large.
-fn matchers(scan: &TableScan) -> Vec<Matcher> {
-    let matchers = scan.conditions.iter().filter_map(|condition| {
-        let name = label_name(&condition.column)?;
-        let pattern = match &condition.test {
-            ValueTest::Contains(text) => format!(".*{}.*", escape_regexp(text)),
-            ValueTest::OneOf(values) => {
-                // No label has an empty value, and a matcher for it would select series without the label.
-                let values: Vec<&String> = values.iter().filter(|value| !value.is_empty()).collect();
-                match values.as_slice() {
-                    [] => return Matcher::new(name, MatchOp::NotRegex, ".*").ok(),
-                    [value] => return Some(Matcher::equal(name, value)),
-                    _ if values.len() > MAX_MATCHER_VALUES => return None,
-                    _ => values.iter().map(|value| escape_regexp(value)).collect::<Vec<_>>().join("|"),
-                }
-            }
-        };
-        Matcher::new(name, MatchOp::Regex, &pattern).ok()
-    });
-    matchers.collect()
 }
 
 /// Returns whether a series satisfies all conditions on labels.
