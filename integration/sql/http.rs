@@ -143,7 +143,7 @@ async fn check_uploads(client: &TestClient) -> Result<()> {
         let expected = json!([{
             "service": "cart", "team": "Büro", "tier": "1", "valid_from": "2026-11-01T00:00:00Z", "valid_to": "",
         }]);
-        assert_eq!(client.api(TABLE, &[]).await?["rows"], expected, "{format}");
+        assert_eq!(client.get(TABLE, &[]).await?.json()?["data"]["rows"], expected, "{format}");
         client.request("DELETE", TABLE, "").await?.success()?;
     }
     let mut truncated = export(client, owners, "parquet").await?.body;

@@ -108,7 +108,7 @@ async fn check_oversized_queries(client: &TestClient) -> Result<()> {
         "SELECT range(1, 2000000000)",
         "SELECT generate_series(1, 2000000000)",
         "SELECT count(*) FROM generate_series(1, 1000000000000)",
-        "SELECT repeat('x', 100000) FROM logs",
+        "SELECT repeat('x', 100000) FROM range(8192)",
         "SELECT string_agg(line, ',') OVER () FROM logs",
         "SELECT strpos((SELECT string_agg(repeat(line, 100), ',') FROM logs), line) FROM logs",
     ];

@@ -152,6 +152,8 @@ proxy:
     build_path_prefix: /opt/shop
   max_snapshots: 7
   max_snapshot_bytes: 3GiB
+  sql_max_rows: 7000
+  sql_max_spill_bytes: 2GiB
 rules:
   evaluation_interval: 30s
   query_offset: 5s

@@ -120,6 +120,8 @@ proxy:
   source_links: [{ service: shop, build_path_prefix: /opt/shop }]
   max_snapshots: 7
   max_snapshot_bytes: 3GiB
+  sql_max_rows: 7000
+  sql_max_spill_bytes: 2GiB
 rules:
   parquet_location: /srv/exports
   evaluation_interval: 30s

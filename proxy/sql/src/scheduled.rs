@@ -1,5 +1,4 @@
-//! Scheduled SQL: runs one period of a job, stores its result and progress, and serves the schema
-//! `scheduled`.
+//! Stores the results and the progress of scheduled SQL, and serves the schema `scheduled`.
 //!
 //! The ruler may run a period several times, and late data may change the result. For tables and metrics,
 //! each attempt appends its result to the job's [journal](tricord_proxy_engine::journal) as one entry at the
@@ -7,12 +6,9 @@
 //! writes the samples of the first entry, so a partial write is completed with the same values. A Parquet
 //! file needs no entry, because it is replaced atomically.
 
-mod job;
-mod result;
-mod samples;
-mod storage;
-mod table;
+pub(crate) mod result;
+pub(crate) mod storage;
+pub(crate) mod table;
 
-pub use job::ScheduledJob;
 pub use storage::remove_expired;
 pub(crate) use table::{list_tables, register};

@@ -10,7 +10,7 @@ use tricord_backup::BackupLocation;
 use tricord_model::Tenant;
 use tricord_proxy::Proxy;
 use tricord_proxy_sql::SqlEngine;
-use tricord_proxy_sql::scheduled::{self, ScheduledJob};
+use tricord_proxy_sql::{ScheduledJob, scheduled};
 use tricord_ruler::{Config, PeriodOutput, SqlBackend};
 use tricord_rules::{SqlRule, SqlSink};
 

@@ -17,7 +17,7 @@ use tricord_proxy_engine::{Engine, Error};
 use crate::SqlResult;
 
 /// Reads a result into a Parquet file of at most `max_bytes`.
-pub(super) async fn encode_result(
+pub(crate) async fn encode_result(
     engine: &Engine,
     mut result: SqlResult,
     max_bytes: usize,
@@ -46,19 +46,19 @@ pub(super) async fn encode_result(
 }
 
 /// Returns a Parquet file that has the columns of `parquet` and no rows.
-pub(super) fn encode_columns(parquet: Bytes) -> Result<Bytes, Error> {
+pub(crate) fn encode_columns(parquet: Bytes) -> Result<Bytes, Error> {
     Ok(new_writer(read_schema(parquet)?)?.into_inner().map_err(encode_error)?.into())
 }
 
-pub(super) fn read_schema(parquet: Bytes) -> Result<SchemaRef, Error> {
+pub(crate) fn read_schema(parquet: Bytes) -> Result<SchemaRef, Error> {
     Ok(Arc::clone(ParquetRecordBatchReaderBuilder::try_new(parquet).map_err(decode_error)?.schema()))
 }
 
-pub(super) fn read_batches(parquet: Bytes) -> Result<ParquetRecordBatchReader, Error> {
+pub(crate) fn read_batches(parquet: Bytes) -> Result<ParquetRecordBatchReader, Error> {
     ParquetRecordBatchReaderBuilder::try_new(parquet).map_err(decode_error)?.build().map_err(decode_error)
 }
 
-pub(super) fn decode_error(error: impl Display) -> Error {
+pub(crate) fn decode_error(error: impl Display) -> Error {
     Error::Internal(format!("cannot read a stored result of scheduled SQL: {error}"))
 }
 

@@ -9,28 +9,28 @@ use tricord_proxy_engine::journal::{Journal, JournalEntry};
 use tricord_proxy_engine::{Engine, Error, QueryContext, documents};
 
 /// The stream with an entry at the end of each completed period.
-pub(super) const PROGRESS_STREAM: &str = "progress";
+pub(crate) const PROGRESS_STREAM: &str = "progress";
 /// The stream with the results of a table.
-pub(super) const ROWS_STREAM: &str = "rows";
+pub(crate) const ROWS_STREAM: &str = "rows";
 const DOCUMENT_KIND: &str = "scheduled";
 /// Expired entries are deleted only once they span this time, which conserves the shard's tombstones.
 const DELETE_INTERVAL_MS: i64 = 86_400_000;
 
 /// The document that readers and the retention use instead of the job's rule, which may have been removed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct JobInfo {
-    pub(super) id: String,
+pub(crate) struct JobInfo {
+    pub(crate) id: String,
     /// How long a period is kept after its end.
-    pub(super) retention_ms: i64,
+    pub(crate) retention_ms: i64,
     /// An upper bound on the length of the stored periods.
-    pub(super) max_interval_ms: i64,
+    pub(crate) max_interval_ms: i64,
     /// For a table, a Parquet file that has the current columns and no rows. Otherwise empty.
-    pub(super) columns: Bytes,
+    pub(crate) columns: Bytes,
 }
 
 impl JobInfo {
     /// Returns the jobs of the context's tenant.
-    pub(super) async fn list(engine: &Engine, context: &QueryContext) -> Result<Vec<Self>, Error> {
+    pub(crate) async fn list(engine: &Engine, context: &QueryContext) -> Result<Vec<Self>, Error> {
         let mut jobs = Vec::new();
         for document in documents::list(engine, context, DOCUMENT_KIND).await? {
             let mut body = document.body.clone();
@@ -41,7 +41,7 @@ impl JobInfo {
     }
 
     /// Stores the document if it has changed. `max_interval_ms` never decreases.
-    pub(super) async fn save(mut self, engine: &Engine, context: &QueryContext) -> Result<(), Error> {
+    pub(crate) async fn save(mut self, engine: &Engine, context: &QueryContext) -> Result<(), Error> {
         let stored = Self::list(engine, context).await?.into_iter().find(|job| job.id == self.id);
         self.max_interval_ms = self.max_interval_ms.max(stored.as_ref().map_or(0, |job| job.max_interval_ms));
         if stored.as_ref() == Some(&self) {
@@ -59,22 +59,22 @@ impl JobInfo {
 
 /// The result of one period.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct PeriodResult {
-    pub(super) start_ms: i64,
-    pub(super) end_ms: i64,
+pub(crate) struct PeriodResult {
+    pub(crate) start_ms: i64,
+    pub(crate) end_ms: i64,
     /// The rows as a Parquet file.
-    pub(super) parquet: Bytes,
+    pub(crate) parquet: Bytes,
 }
 
 impl PeriodResult {
-    pub(super) fn to_entry(&self) -> JournalEntry {
+    pub(crate) fn to_entry(&self) -> JournalEntry {
         JournalEntry {
             time_ms: self.start_ms,
             body: [&self.end_ms.to_be_bytes()[..], &self.parquet[..]].concat().into(),
         }
     }
 
-    pub(super) fn from_entry(entry: JournalEntry) -> Result<Self, Error> {
+    pub(crate) fn from_entry(entry: JournalEntry) -> Result<Self, Error> {
         let JournalEntry { time_ms, mut body } = entry;
         let end_ms = take_i64(&mut body)?;
         Ok(Self { start_ms: time_ms, end_ms, parquet: body })
@@ -89,7 +89,7 @@ fn take_i64(body: &mut Bytes) -> Result<i64, Error> {
 }
 
 /// Returns a context with a new deadline that allows no partial results.
-pub(super) fn new_context(engine: &Engine, tenant: &Tenant) -> QueryContext {
+pub(crate) fn new_context(engine: &Engine, tenant: &Tenant) -> QueryContext {
     engine.context(tenant.clone().into(), tricord_runtime::now_ms()).with_partial_results(false)
 }
 

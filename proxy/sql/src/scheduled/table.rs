@@ -32,7 +32,7 @@ use crate::predicates::time_range;
 use crate::scope::QueryScope;
 
 /// The columns that precede the query's columns in every table.
-pub(super) const PERIOD_COLUMNS: [&str; 2] = ["period_start", "period_end"];
+pub(crate) const PERIOD_COLUMNS: [&str; 2] = ["period_start", "period_end"];
 const TABLE_ID_PREFIX: &str = "table:";
 /// The approximate size and the maximum number of the periods that one read fetches.
 const PAGE_BYTES: usize = 8 << 20;

@@ -1,5 +1,7 @@
 //! Runs one period of a job for each kind of sink, and stores the job's progress.
 
+mod samples;
+
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,13 +11,12 @@ use datafusion::scalar::ScalarValue;
 use tricord_model::{Labels, Sample, Tenant};
 use tricord_proxy_engine::journal::{Journal, JournalEntry, MAX_ENTRY_BYTES};
 use tricord_proxy_engine::{Error, QueryContext};
-use tricord_sql::schema::NS_PER_MS;
-use tricord_sql::schema::TIME_ZONE;
+use tricord_sql::schema::{NS_PER_MS, TIME_ZONE};
 
-use super::result::{encode_columns, encode_result, read_schema};
-use super::samples::to_samples;
-use super::storage::{JobInfo, PROGRESS_STREAM, PeriodResult, ROWS_STREAM, new_context};
-use super::table::PERIOD_COLUMNS;
+use self::samples::to_samples;
+use crate::scheduled::result::{encode_columns, encode_result, read_schema};
+use crate::scheduled::storage::{JobInfo, PROGRESS_STREAM, PeriodResult, ROWS_STREAM, new_context};
+use crate::scheduled::table::PERIOD_COLUMNS;
 use crate::{SqlEngine, SqlQuery};
 
 const MAX_FILE_BYTES: usize = 256 << 20;

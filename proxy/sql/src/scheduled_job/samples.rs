@@ -9,7 +9,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Float64Type};
 use tricord_model::{Labels, LabelsBuilder, METRIC_NAME};
 use tricord_proxy_engine::Error;
 
-use super::result::{decode_error, read_batches, read_schema};
+use crate::scheduled::result::{decode_error, read_batches, read_schema};
 
 const MAX_SAMPLES: usize = 50_000;
 /// Maximum total size of the labels of all samples.
