@@ -155,6 +155,26 @@ fn open_files(pid: u32) -> Result<usize> {
     Ok(std::fs::read_dir(format!("/proc/{pid}/fd"))?.count())
 }
 
+/// Checks that the server has accepted each of these connections and keeps it open.
+fn check_accepted(connections: &[TcpStream]) -> Result<()> {
+    let table = std::fs::read_to_string("/proc/net/tcp")?;
+    // The state 01 is ESTABLISHED. A socket has no inode until it is accepted.
+    let accepted: Vec<(&str, &str)> = table
+        .lines()
+        .map(|line| line.split_whitespace().collect::<Vec<_>>())
+        .filter(|fields| fields[3] == "01" && fields[9] != "0")
+        .map(|fields| (fields[1], fields[2]))
+        .collect();
+    for connection in connections {
+        let server = format!(":{:04X}", connection.peer_addr()?.port());
+        let client = format!(":{:04X}", connection.local_addr()?.port());
+        let is_open =
+            accepted.iter().any(|(local, remote)| local.ends_with(&server) && remote.ends_with(&client));
+        ensure!(is_open, "the server has no open connection from {}", connection.local_addr()?);
+    }
+    Ok(())
+}
+
 /// Writes one sample over a raw connection and returns the open connection. Clients with an even `n` stall in
 /// the middle of the body.
 async fn connect_and_write(address: String, n: usize) -> Result<TcpStream> {
@@ -196,7 +216,7 @@ async fn connection_bursts_do_not_block_writes_or_leak_sockets() -> Result<()> {
             connections.push(result?.with_context(|| format!("round {round}"))?);
         }
         eventually(TIMEOUT, || write_probe(&ingester)).await.context("while all clients are connected")?;
-        ensure!(open_files(member.pid)? >= files_before + CLIENTS, "not all clients are connected");
+        eventually(TIMEOUT, async || check_accepted(&connections)).await?;
     }
     eventually(TIMEOUT, async || {
         let remaining = open_files(member.pid)?;
