@@ -71,7 +71,8 @@ async fn sums_are_exact() {
     check(&grouped, "1.0; ").await;
 
     let integers = table("bigint", "9223372036854775807 5 -9223372036854775807");
-    check(&format!("SELECT sum(x), sum(x::numeric(30, 1)) FROM {integers}"), "5,5.0").await;
+    check(&format!("SELECT sum(x) FROM {integers}"), "5").await;
+    check(&format!("SELECT sum(x::numeric(30, 1)) FROM {integers}"), "5.0").await;
     check(&format!("SELECT sum(x), sum_row_counts(x) FROM {integers} WHERE i > 9"), ",0").await;
     check_error(&format!("SELECT sum(x) FROM {integers} WHERE i < 2"), "integer overflow").await;
     let durations = "SELECT to_timestamp(value) - to_timestamp(0) AS d FROM range(4)";
