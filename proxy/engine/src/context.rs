@@ -86,7 +86,9 @@ impl QueryContext {
         self.tenants.single()
     }
 
-    pub(crate) fn allows_partial(&self) -> bool {
+    /// Returns whether a result may be partial.
+    #[must_use]
+    pub fn allows_partial(&self) -> bool {
         self.allows_partial
     }
 

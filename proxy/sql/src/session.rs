@@ -7,10 +7,12 @@ use datafusion::catalog::{
     CatalogProvider, CatalogProviderList, MemoryCatalogProvider, MemoryCatalogProviderList,
     MemorySchemaProvider, SchemaProvider,
 };
+use datafusion::error::DataFusionError;
 use datafusion::execution::{SessionState, SessionStateBuilder};
 use datafusion::prelude::SessionContext;
 use datafusion::sql::parser::Statement;
 use tricord_fragment::sql::StoredTable;
+use tricord_proxy_engine::Error as EngineError;
 use tricord_runtime::MemoryBudget;
 use tricord_sql::functions;
 use tricord_sql::session::{CATALOG, session_config};
@@ -69,8 +71,8 @@ pub(crate) async fn open(
     tables::register(&session, scope)?;
     scheduled::register(&session, scope)?;
     if references.iter().any(|table| table.schema() == Some("information_schema")) {
-        tables::list_uploaded(&session, scope).await?;
-        scheduled::list_tables(&session, scope).await?;
+        skip_if_unavailable(scope, "uploaded", tables::list_uploaded(&session, scope).await)?;
+        skip_if_unavailable(scope, "scheduled", scheduled::list_tables(&session, scope).await)?;
     }
     if let Some(extension) = &query.extension {
         extension.register(&session)?;
@@ -79,4 +81,19 @@ pub(crate) async fn open(
     state.execution_props_mut().query_execution_start_time =
         timestamp_ns_to_datetime(scope.now_ns()).map(|time| time.and_utc());
     Ok((state, statement))
+}
+
+/// Replaces a failure to list tables with a warning if their shard is missing and the result may be partial.
+fn skip_if_unavailable(
+    scope: &QueryScope,
+    kind: &str,
+    listing: Result<(), DataFusionError>,
+) -> Result<(), SqlError> {
+    match listing.map_err(SqlError::from) {
+        Err(SqlError::Engine(EngineError::Unavailable(reason))) if scope.context().allows_partial() => {
+            scope.warn(format!("partial result: the {kind} tables are not listed: {reason}"));
+            Ok(())
+        }
+        result => result,
+    }
 }
