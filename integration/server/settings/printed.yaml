@@ -2,6 +2,7 @@ http_listen: 127.0.0.1:1
 otlp_grpc_listen: 127.0.0.1:2
 otlp_http_listen: 127.0.0.1:3
 syslog_listen: 127.0.0.1:5
+postgres_listen: 127.0.0.1:6
 web_config: /etc/tricord/web.yaml
 access: /etc/tricord/access.yaml
 log_rules: /etc/tricord/log-rules.yaml
@@ -151,12 +152,15 @@ proxy:
     build_path_prefix: /opt/shop
   max_snapshots: 7
   max_snapshot_bytes: 3GiB
+  sql_max_rows: 7000
+  sql_max_spill_bytes: 2GiB
 rules:
   evaluation_interval: 30s
   query_offset: 5s
   resend_delay: 2m
   max_concurrent_evaluations: 9
   catch_up: 6h
+  parquet_location: /srv/exports
   incidents: true
   hints: false
   log_lines: 7
@@ -165,6 +169,7 @@ rules:
     owner: Shop, and bank
 metadata_service:
   node_lease: 3s
+  rule_lease: 8s
   settle: 2s
   calm_after: 1m
   heartbeat_interval: 300ms

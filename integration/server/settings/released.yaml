@@ -3,6 +3,7 @@ http_listen: 127.0.0.1:1
 otlp_grpc_listen: 127.0.0.1:2
 otlp_http_listen: 127.0.0.1:3
 syslog_listen: 127.0.0.1:5
+postgres_listen: 127.0.0.1:6
 web_config: /etc/tricord/web.yaml
 access: /etc/tricord/access.yaml
 log_rules: /etc/tricord/log-rules.yaml
@@ -119,7 +120,10 @@ proxy:
   source_links: [{ service: shop, build_path_prefix: /opt/shop }]
   max_snapshots: 7
   max_snapshot_bytes: 3GiB
+  sql_max_rows: 7000
+  sql_max_spill_bytes: 2GiB
 rules:
+  parquet_location: /srv/exports
   evaluation_interval: 30s
   query_offset: 5s
   resend_delay: 2m
@@ -131,6 +135,7 @@ rules:
   services: [{ service: shop, owner: 'Shop, and bank' }]
 metadata_service:
   node_lease_ms: 3000
+  rule_lease: 8s
   settle_ms: 2000
   calm_after_ms: 60000
   heartbeat_ms: 300

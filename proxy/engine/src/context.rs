@@ -20,6 +20,8 @@ pub struct QueryContext {
     pub(crate) limits: QueryLimits,
     pub(crate) max_concurrent: usize,
     pub(crate) awaits_missing_shards: bool,
+    /// Whether an enclosing SQL query holds the permit.
+    pub(crate) is_admitted: bool,
     allows_partial: bool,
 }
 
@@ -34,6 +36,7 @@ impl QueryContext {
             limits,
             max_concurrent,
             awaits_missing_shards: true,
+            is_admitted: false,
             allows_partial: false,
         }
     }
@@ -69,6 +72,12 @@ impl QueryContext {
         Self { tenants: tenant.into(), ..self.clone() }
     }
 
+    /// Returns the query's current time in Unix milliseconds.
+    #[must_use]
+    pub fn now_ms(&self) -> i64 {
+        self.now_ms
+    }
+
     /// Returns the query's only tenant.
     ///
     /// # Errors
@@ -77,7 +86,9 @@ impl QueryContext {
         self.tenants.single()
     }
 
-    pub(crate) fn allows_partial(&self) -> bool {
+    /// Returns whether a result may be partial.
+    #[must_use]
+    pub fn allows_partial(&self) -> bool {
         self.allows_partial
     }
 

@@ -11,10 +11,12 @@
 //! | [`lookup`] | series, labels, metadata, exemplars and cardinality of metrics |
 //! | [`catalog`] | the resources that produced data, and selectors for their data |
 //! | [`tags`] | tag tables, and lookups in which their columns act as labels |
+//! | [`sql`] | the table scans of SQL queries |
 //! | [`series_reader`] | raw samples, one selector at a time |
 //! | [`rules`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
 //! | [`write`](mod@write), [`documents`] | writes to archives, and small named documents stored there |
+//! | [`journal`] | the results and progress of scheduled SQL |
 //!
 //! Every query waits for a permit ([`admission`]), is split into fragments ([`plan`]), runs on one replica of each shard
 //! ([`scatter`]) and has its partials combined ([`merge`]). Planning and merging are synchronous. A result comes with its
@@ -34,6 +36,7 @@ pub mod documents;
 mod engine;
 mod error;
 pub mod execution_stats;
+pub mod journal;
 mod limits;
 pub mod logql;
 pub mod lookup;
@@ -47,6 +50,7 @@ pub mod scatter;
 pub mod series_reader;
 mod session;
 mod settings;
+pub mod sql;
 pub mod tags;
 mod tenant_fanout;
 mod tenants;

@@ -1,0 +1,12 @@
+//! SQL over all signals: results, interfaces, safety and scheduled queries.
+
+mod cookbook;
+mod differential;
+mod faults;
+mod http;
+mod postgres;
+mod safety;
+mod scheduled;
+mod storage;
+mod support;
+mod tables;
