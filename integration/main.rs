@@ -12,6 +12,7 @@ mod layering;
 mod logs;
 mod mcp;
 mod metrics;
+mod migration;
 mod rules;
 mod security;
 mod server;

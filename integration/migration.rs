@@ -1,0 +1,1 @@
+//! Replacing a Prometheus server: scraping, HA pairs, write relabeling and importing history.
