@@ -36,6 +36,13 @@ pub struct Config {
     pub spread_streams_above: ByteSize,
     /// UTC offset for syslog timestamps that have no time zone, such as `+01:00`.
     pub syslog_offset: UtcOffset,
+    /// Maximum size of a scrape response, both before and after decompression.
+    pub max_scrape_bytes: ByteSize,
+    /// Maximum size of the scrapes that wait in memory while their shards are unavailable. Further scrapes are
+    /// dropped. An eighth of the memory limit applies if that is less.
+    pub scrape_buffer_bytes: ByteSize,
+    /// Whether scraped `le` and `quantile` labels are stored as Prometheus 3 stores them, `1.0` instead of `1`.
+    pub scrape_normalize_buckets: bool,
     /// Translation of OTLP metrics to Prometheus series.
     pub otlp: TranslationConfig,
     /// Per-tenant ingestion limits.
@@ -55,6 +62,9 @@ impl Default for Config {
             cors_origins: Vec::new(),
             spread_streams_above: ByteSize::mib(3),
             syslog_offset: UtcOffset::default(),
+            max_scrape_bytes: ByteSize::mib(128),
+            scrape_buffer_bytes: ByteSize::mib(256),
+            scrape_normalize_buckets: false,
             otlp: TranslationConfig::default(),
             limits: LimitsConfig::default(),
         }
@@ -73,6 +83,7 @@ impl Config {
             ("max_decoded_bytes", self.max_decoded_bytes.as_u64()),
             ("max_in_flight_bytes", self.max_in_flight_bytes.as_u64()),
             ("max_in_flight_bytes_per_node", self.max_in_flight_bytes_per_node.as_u64()),
+            ("max_scrape_bytes", self.max_scrape_bytes.as_u64()),
             ("body_timeout", self.body_timeout.as_millis()),
             ("request_timeout", self.request_timeout.as_millis()),
         ];

@@ -23,6 +23,11 @@ impl InFlightLimiter {
         Self { ingester: MemoryBudget::new(limit_bytes), process, gauge }
     }
 
+    /// Returns the memory limit of the process in bytes.
+    pub(crate) fn process_limit(&self) -> u64 {
+        self.process.limit()
+    }
+
     /// Returns an empty reservation for a new request.
     pub(crate) fn begin(&self) -> InFlightReservation {
         InFlightReservation { limiter: self.clone(), reservations: None, bytes: 0 }

@@ -28,6 +28,7 @@ mod metrics;
 mod outcome;
 pub mod receive;
 pub mod route;
+mod scrape;
 mod series_quota;
 mod server;
 #[cfg(test)]
@@ -45,5 +46,6 @@ pub use outcome::{Rejections, WriteOutcome, WrittenCounts};
 #[doc(hidden)]
 pub use receive::split_messages;
 pub use receive::{SyslogAddress, SyslogListener, grpc_routes, is_write_path, not_found, router};
+pub use scrape::{ScrapeConfig, Scraper, TargetRegistry};
 pub use server::{IngesterListeners, run};
 pub use utc_offset::UtcOffset;

@@ -3,7 +3,7 @@
 //! A receiver determines the tenant, reads and decompresses the body, passes it to a decoder, and renders the
 //! outcome in the protocol's response format.
 
-mod body;
+pub(crate) mod body;
 mod elasticsearch;
 mod grpc;
 mod journald;

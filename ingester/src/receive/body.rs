@@ -15,7 +15,7 @@ use crate::in_flight::InFlightReservation;
 
 /// The compression of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ContentEncoding {
+pub(crate) enum ContentEncoding {
     /// Uncompressed.
     None,
     Gzip,
@@ -26,7 +26,7 @@ pub(super) enum ContentEncoding {
 
 impl ContentEncoding {
     /// Parses the value of a `Content-Encoding` or `grpc-encoding` header.
-    pub(super) fn from_name(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         match name {
             "" | "identity" => Some(Self::None),
             name if name.eq_ignore_ascii_case("gzip") => Some(Self::Gzip),
@@ -71,7 +71,7 @@ pub(super) fn with_header_hint(
 }
 
 /// Reads a complete body. Fails if it exceeds `limit` bytes or does not arrive within `timeout`.
-pub(super) async fn read(
+pub(crate) async fn read(
     body: Body,
     limit: usize,
     timeout: Duration,
@@ -136,7 +136,7 @@ async fn discard(mut body: Body, deadline: Instant) {
 }
 
 /// Decompresses a body. Fails if the result exceeds `limit` bytes.
-pub(super) fn decompress(
+pub(crate) fn decompress(
     compression: ContentEncoding,
     body: Bytes,
     limit: usize,

@@ -1,0 +1,85 @@
+"""Starts the servers of the benchmark on loopback ports, and reads their resource usage."""
+
+import contextlib
+import json
+import os
+import socket
+import subprocess
+import time
+import urllib.parse
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+START_TIMEOUT_S = 60
+
+
+@dataclass
+class Server:
+    """A running process with a Prometheus-compatible query API."""
+
+    process: subprocess.Popen[bytes]
+    url: str
+
+    def cpu_s(self) -> float:
+        """Returns the user and system CPU time since the start."""
+        fields = Path(f"/proc/{self.process.pid}/stat").read_text().split(")")[-1]
+        user, system = fields.split()[11:13]
+        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+
+    def peak_mib(self) -> float:
+        """Returns the peak resident set size, including mapped files."""
+        status = Path(f"/proc/{self.process.pid}/status").read_text()
+        return int(status.split("VmHWM:")[1].split()[0]) / 1024
+
+    def get(self, path: str) -> bytes:
+        with urllib.request.urlopen(self.url + path, timeout=120) as response:
+            return response.read()
+
+    def value(self, query: str, time_s: float) -> float:
+        """Runs an instant query that has at most one result."""
+        parameters = urllib.parse.urlencode({"query": query, "time": time_s})
+        result = json.loads(self.get(f"/api/v1/query?{parameters}"))["data"]["result"]
+        return float(result[0]["value"][1]) if result else 0.0
+
+
+def free_address() -> str:
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        return f"127.0.0.1:{listener.getsockname()[1]}"
+
+
+@contextlib.contextmanager
+def start(
+    command: list[str], listen_flag: str, ready_path: str, log: Path
+) -> Iterator[Server]:
+    """Runs a server until the context ends."""
+    address = free_address()
+    with log.open("wb") as output:
+        process = subprocess.Popen(
+            [*command, f"{listen_flag}={address}"], stdout=output, stderr=output
+        )
+    server = Server(process, f"http://{address}")
+    try:
+        deadline = time.monotonic() + START_TIMEOUT_S
+        while True:
+            try:
+                server.get(ready_path)
+                break
+            except OSError:
+                if process.poll() is not None or time.monotonic() > deadline:
+                    raise RuntimeError(log.read_text()) from None
+                time.sleep(0.1)
+        yield server
+    finally:
+        process.kill()
+        process.wait()
+
+
+def start_tricord(
+    binary: str, directory: Path, flags: list[str]
+) -> contextlib.AbstractContextManager[Server]:
+    listeners = ["--rpc-listen", "--otlp-grpc-listen", "--otlp-http-listen"]
+    command = [binary, f"--data-dir={directory}/tricord", *flags]
+    command += [f"{flag}={free_address()}" for flag in listeners]
+    return start(command, "--http-listen", "/health/ready", directory / "tricord.log")

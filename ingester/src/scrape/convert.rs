@@ -1,0 +1,239 @@
+//! Converts a scrape into samples: the exposed series, staleness markers, and `up` with the `scrape_` series.
+
+use std::time::Duration;
+
+use tricord_model::{Labels, MetricMetadata, STALE_NAN, Sample, SeriesData};
+
+use super::fetch::{FetchError, ScrapeBody};
+use super::labeler::SeriesLabeler;
+use super::series_cache::{CacheCursor, SeriesCache, SeriesState};
+use crate::decode::SeriesSink;
+use crate::decode::exposition::{self, ExposedSample, ExpositionVisitor};
+use crate::in_flight::InFlightReservation;
+use crate::route::ShardRouter;
+
+/// Interval for writing a target's metric metadata. It is also written after a scrape with new series.
+const METADATA_INTERVAL_MS: i64 = 10 * 60 * 1000;
+/// Approximate memory that a series uses while it is cached and routed for the first time.
+const NEW_SERIES_BYTES: usize = 512;
+/// The number of new series after which their memory is reserved.
+const RESERVATION_STEP_SERIES: usize = 1024;
+
+/// The outcome of a scheduled scrape.
+#[derive(Debug)]
+pub(super) enum ScrapeResult {
+    Response(ScrapeBody),
+    Failed(String),
+    /// The scrape did not happen because the target has left discovery.
+    TargetRemoved,
+}
+
+/// The counts that a scrape reports about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ScrapeSummary {
+    pub(super) scraped: usize,
+    post_relabeling: usize,
+    series_added: usize,
+    body_bytes: usize,
+    pub(super) error: Option<String>,
+}
+
+/// A scrape that can be routed repeatedly, with the same samples each time.
+#[derive(Debug)]
+pub(super) struct Scrape {
+    labeler: SeriesLabeler,
+    time_ms: i64,
+    duration: Duration,
+    result: ScrapeResult,
+    writes_metadata: bool,
+    stale: Vec<Labels>,
+    pub(super) summary: ScrapeSummary,
+}
+
+impl Scrape {
+    pub(super) fn new(labeler: SeriesLabeler, time_ms: i64, duration: Duration, result: ScrapeResult) -> Self {
+        let (stale, summary) = Default::default();
+        Self { labeler, time_ms, duration, result, writes_metadata: false, stale, summary }
+    }
+
+    /// Returns the approximate size of the input in bytes, which estimates the cost of routing.
+    pub(super) fn input_bytes(&self) -> usize {
+        if let ScrapeResult::Response(body) = &self.result { body.estimated_size() } else { 0 }
+    }
+
+    /// Returns the approximate memory that the scrape uses while it waits for a retry.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let body = if let ScrapeResult::Response(body) = &self.result { body.bytes.len() } else { 0 };
+        let labels = self.stale.iter().flat_map(Labels::iter);
+        size_of::<Self>() + body + labels.map(|(name, value)| name.len() + value.len() + 8).sum::<usize>()
+    }
+
+    /// Returns the number of exposed samples and staleness markers to write, plus one for `up`.
+    pub(super) fn sample_count(&self) -> usize {
+        let exposed = if self.summary.error.is_none() { self.summary.post_relabeling } else { 0 };
+        exposed + self.stale.len() + 1
+    }
+
+    /// Validates the response, updates the target's cache and routes all samples. Cached series are routed
+    /// without their labels. If `router` is `None`, the scrape is only prepared for [`Self::route_again`].
+    pub(super) fn route_first(
+        &mut self,
+        cache: &mut SeriesCache,
+        mut router: Option<&mut ShardRouter>,
+        reservation: &mut InFlightReservation,
+    ) {
+        if let Some(router) = &router {
+            cache.set_rules_revision(router.rules_revision());
+        }
+        self.writes_metadata = self.time_ms >= cache.metadata_due_ms;
+        let mut cursor = cache.cursor(&self.labeler);
+        self.summary = self.route_response(Some(&mut cursor), router.as_deref_mut(), reservation);
+        if matches!(self.result, ScrapeResult::Response(_)) && self.summary.error.is_none() {
+            self.summary.series_added = cursor.added;
+            self.stale = cursor.commit();
+            if self.writes_metadata {
+                cache.metadata_due_ms = self.time_ms + METADATA_INTERVAL_MS;
+            } else if self.summary.series_added > 0 {
+                cache.metadata_due_ms = 0;
+            }
+        } else {
+            // A failed scrape stores none of its samples.
+            self.stale = cache.mark_all_stale();
+            if let Some(error) = &self.summary.error {
+                self.result = ScrapeResult::Failed(error.clone());
+            }
+            router.as_deref_mut().into_iter().for_each(ShardRouter::clear);
+        }
+        router.into_iter().for_each(|router| self.route_generated(router));
+    }
+
+    /// Routes the samples of [`Self::route_first`] again, with all labels.
+    ///
+    /// # Errors
+    /// Fails if the ingester is out of memory.
+    pub(super) fn route_again(
+        &self,
+        router: &mut ShardRouter,
+        reservation: &mut InFlightReservation,
+    ) -> Result<(), String> {
+        if let ScrapeResult::Response(_) = self.result {
+            self.route_response(None, Some(router), reservation).error.map_or(Ok(()), Err)?;
+        }
+        self.route_generated(router);
+        Ok(())
+    }
+
+    fn route_response(
+        &self,
+        cursor: Option<&mut CacheCursor<'_>>,
+        router: Option<&mut ShardRouter>,
+        reservation: &mut InFlightReservation,
+    ) -> ScrapeSummary {
+        let failed = |error| ScrapeSummary { error, ..ScrapeSummary::default() };
+        let (text, format) = match &self.result {
+            ScrapeResult::Response(body) => match body.decompress(reservation) {
+                Ok(text) => (text, body.format),
+                Err(FetchError::Target(error) | FetchError::Overloaded(error)) => return failed(Some(error)),
+            },
+            ScrapeResult::Failed(error) => return failed(Some(error.clone())),
+            ScrapeResult::TargetRemoved => return failed(None),
+        };
+        let settings = &self.labeler.settings;
+        let summary = ScrapeSummary { body_bytes: text.len(), ..ScrapeSummary::default() };
+        let mut visitor = SampleRouter { scrape: self, cursor, router, reservation, summary, labeled: 0 };
+        let scanned = exposition::scan(&text, format, &settings.exposition, self.time_ms, &mut visitor);
+        let (count, limit) = (visitor.summary.post_relabeling, settings.sample_limit);
+        let over_limit = (limit > 0 && count > limit)
+            .then(|| format!("sample limit exceeded (number of samples: {count}, limit: {limit})"));
+        ScrapeSummary { error: scanned.err().or(over_limit), ..visitor.summary }
+    }
+
+    /// Routes the staleness markers and the series that describe the scrape.
+    fn route_generated(&self, router: &mut ShardRouter) {
+        let mut add = |labels: &[(&str, &str)], value: f64| {
+            let samples = [Sample::float(self.time_ms, value)];
+            router.add_series(labels, &SeriesData { samples: &samples, ..SeriesData::default() });
+        };
+        for labels in &self.stale {
+            add(&labels.iter().collect::<Vec<_>>(), STALE_NAN);
+        }
+        let (summary, settings) = (&self.summary, &self.labeler.settings);
+        let standard = [
+            ("up", f64::from(summary.error.is_none())),
+            ("scrape_duration_seconds", self.duration.as_secs_f64()),
+            ("scrape_samples_scraped", summary.scraped as f64),
+            ("scrape_samples_post_metric_relabeling", summary.post_relabeling as f64),
+            ("scrape_series_added", summary.series_added as f64),
+        ];
+        let extra = [
+            ("scrape_timeout_seconds", self.labeler.target.target.timeout.as_secs_f64()),
+            ("scrape_sample_limit", settings.sample_limit as f64),
+            ("scrape_body_size_bytes", summary.body_bytes as f64),
+        ];
+        let is_removed = matches!(self.result, ScrapeResult::TargetRemoved);
+        let extra = extra.into_iter().filter(|_| settings.extra_scrape_metrics);
+        for (name, value) in standard.into_iter().chain(extra) {
+            add(&self.labeler.report_labels(name), if is_removed { STALE_NAN } else { value });
+        }
+    }
+}
+
+/// Passes the samples of a response to the router.
+struct SampleRouter<'a, 'c> {
+    scrape: &'a Scrape,
+    cursor: Option<&'a mut CacheCursor<'c>>,
+    router: Option<&'a mut ShardRouter>,
+    reservation: &'a mut InFlightReservation,
+    summary: ScrapeSummary,
+    /// The number of series whose labels were built.
+    labeled: usize,
+}
+
+impl ExpositionVisitor for SampleRouter<'_, '_> {
+    #[inline]
+    fn sample(&mut self, exposed: ExposedSample<'_>) -> Result<(), String> {
+        let Self { scrape, cursor, router, reservation, summary, labeled } = self;
+        let settings = &*scrape.labeler.settings;
+        let timestamp_ms = exposed.timestamp_ms.filter(|_| settings.honor_timestamps);
+        let t_ms = timestamp_ms.unwrap_or(scrape.time_ms);
+        let samples = [Sample { t_ms, start_ms: 0, value: exposed.value }];
+        let data = SeriesData { samples: &samples, exemplars: exposed.exemplars, delta: false };
+        let mut route = |state| {
+            let is_done = match (state, router.as_deref_mut()) {
+                (SeriesState::Routed(route), Some(router)) => router.add_cached_series(route, None, &data),
+                (state, _) => state != SeriesState::Unrouted,
+            };
+            if is_done {
+                return Ok(state);
+            }
+            *labeled += 1;
+            if *labeled % RESERVATION_STEP_SERIES == 0 {
+                reservation.grow(RESERVATION_STEP_SERIES * NEW_SERIES_BYTES).map_err(|error| error.to_string())?;
+            }
+            let Some(labels) = scrape.labeler.series_labels(exposed.series)? else {
+                return Ok(SeriesState::Dropped);
+            };
+            let pairs: Vec<_> = labels.iter().collect();
+            let route = router.as_deref_mut().and_then(|router| router.add_series(&pairs, &data));
+            Ok(route.map_or(SeriesState::Unrouted, SeriesState::Routed))
+        };
+        let needs_marker = timestamp_ms.is_none() || settings.track_timestamps_staleness;
+        let state = match cursor {
+            Some(cursor) => cursor.visit(exposed.series, needs_marker, route)?,
+            None => route(SeriesState::Unrouted)?,
+        };
+        summary.scraped += 1;
+        summary.post_relabeling += usize::from(state != SeriesState::Dropped);
+        Ok(())
+    }
+
+    fn wants_metadata(&self) -> bool {
+        self.scrape.writes_metadata
+    }
+
+    fn metadata(&mut self, family: &str, metadata: MetricMetadata) {
+        if let Some(router) = &mut self.router {
+            router.push_metadata(family.to_owned(), metadata);
+        }
+    }
+}
