@@ -42,10 +42,24 @@ pub struct RelabelRule {
     source_labels: Vec<String>,
     separator: String,
     regex: Regex,
+    /// The text of `regex`, because compiled regexes cannot be compared.
+    pattern: String,
     modulus: u64,
     /// The label that the rule writes, or compares with its input for `keepequal` and `dropequal`.
     target_label: String,
     replacement: String,
+}
+
+impl PartialEq for RelabelRule {
+    fn eq(&self, other: &Self) -> bool {
+        self.action == other.action
+            && self.source_labels == other.source_labels
+            && self.separator == other.separator
+            && self.pattern == other.pattern
+            && self.modulus == other.modulus
+            && self.target_label == other.target_label
+            && self.replacement == other.replacement
+    }
 }
 
 /// An entry of `relabel_configs` before validation.
@@ -132,12 +146,14 @@ impl TryFrom<RelabelConfig> for RelabelRule {
         if action == RelabelAction::LabelMap && replacement.is_empty() {
             return Err("action labelmap needs a replacement, which is the new label name".to_owned());
         }
-        let regex = compile_anchored(config.regex.as_deref().unwrap_or(DEFAULT_REGEX));
+        let pattern = config.regex.unwrap_or_else(|| DEFAULT_REGEX.to_owned());
+        let regex = compile_anchored(&pattern);
         Ok(Self {
             action,
             source_labels: config.source_labels,
             separator: config.separator.unwrap_or_else(|| DEFAULT_SEPARATOR.to_owned()),
             regex: regex.map_err(|error| format!("regex: {error}"))?,
+            pattern,
             modulus: config.modulus,
             target_label: config.target_label,
             replacement,
