@@ -6,7 +6,7 @@ mod faults;
 mod files;
 mod incidents;
 mod links;
-mod mock_alertmanager;
+pub(crate) mod mock_alertmanager;
 mod prometheus_parity;
 mod random;
 mod real_alertmanager;

@@ -5,6 +5,7 @@ mod backup;
 mod changes;
 mod check;
 mod check_log_rules;
+mod check_scrape_config;
 mod check_web_config;
 mod client;
 mod cluster;
@@ -102,6 +103,7 @@ pub(crate) enum CliCommand {
     Mcp(mcp::McpArguments),
     Check(check::CheckArguments),
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
+    CheckScrapeConfig(check_scrape_config::CheckScrapeConfigArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
     Rules(rules::RulesArguments),
     #[command(hide = true)]
@@ -170,6 +172,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
     match command {
         CliCommand::Check(arguments) => return Ok(check::run(&arguments).await),
         CliCommand::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
+        CliCommand::CheckScrapeConfig(arguments) => {
+            init_command_logging()?;
+            check_scrape_config::run(&arguments)?;
+        }
         CliCommand::CheckWebConfig(arguments) => check_web_config::run(&arguments)?,
         CliCommand::Rules(arguments) => return rules::run(&arguments, overrides).await,
         CliCommand::Generate(arguments) => generate::run(&arguments)?,

@@ -16,8 +16,10 @@ mod not_found;
 mod postgres;
 pub(crate) mod process;
 mod role;
+mod role_files;
 mod rpc_authorization;
 mod ruler;
+mod scrape;
 mod self_monitoring;
 mod trace_sampling;
 mod watched_file;
@@ -42,8 +44,9 @@ use tricord_wire::{DataNodeServer, Metadata, MetadataServer};
 use self::browser_policy::WebUiPolicy;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
+use self::role_files::RoleFiles;
 use self::whoami::OtlpPorts;
-use crate::config::{AccessFile, LogRulesFile, Settings, TraceRulesFile, WebConfigFile, web_config};
+use crate::config::{AccessFile, LogRulesFile, Settings, WebConfigFile, web_config};
 
 /// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
 /// replay.
@@ -152,20 +155,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
              one role to join that cluster (tricord querier, ingester or proxy)"
         );
     }
-    let log_rules = match role.has_ingester() {
-        true => LogRulesFile::open(&process.settings.log_rules)?,
-        false => None,
-    };
-    let trace_rules = match role {
-        ProcessRole::All | ProcessRole::Querier | ProcessRole::Proxy => {
-            TraceRulesFile::open(&process.settings.trace_rules)?
-        }
-        ProcessRole::Ingester | ProcessRole::Metadata => None,
-    };
-    let ruler_files = match role {
-        ProcessRole::All | ProcessRole::Proxy => Some(ruler::load_files(&process.settings)?),
-        ProcessRole::Ingester | ProcessRole::Querier | ProcessRole::Metadata => None,
-    };
+    let files = RoleFiles::load(role, &process.settings)?;
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
     let web_config = WebConfigFile::open(&process.settings.web_config)?;
     let access = AccessFile::open(&process.settings.access)?;
@@ -201,7 +191,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     process.serve_http(http);
     // A shutdown must not wait for a long WAL replay to finish.
     let started = tokio::select! {
-        started = start_roles(role, &mut process, &address, rpc, postgres, ingester_listeners, (log_rules, trace_rules, ruler_files)) => started,
+        started = start_roles(role, &mut process, &address, rpc, postgres, ingester_listeners, files) => started,
         () = shutdown.cancelled() => Err(anyhow::anyhow!("interrupted during startup")),
     };
     if let Err(error) = started {
@@ -219,13 +209,9 @@ async fn start_roles(
     rpc: Option<TcpListener>,
     #[cfg_attr(not(feature = "sql"), expect(unused_variables))] postgres_listener: Option<TcpListener>,
     ingester_listeners: Option<tricord_ingester::IngesterListeners>,
-    (log_rules, trace_rules, ruler_files): (
-        Option<LogRulesFile>,
-        Option<TraceRulesFile>,
-        Option<ruler::RulerFiles>,
-    ),
+    files: RoleFiles,
 ) -> Result<()> {
-    let trace_rules = trace_rules.map(|file| trace_sampling::watch_rules(file, process));
+    let trace_rules = files.trace_rules.map(|file| trace_sampling::watch_rules(file, process));
     let mut grpc = Routes::default();
     let cluster = match role {
         ProcessRole::All | ProcessRole::Metadata => {
@@ -270,9 +256,10 @@ async fn start_roles(
     let mut routes = Router::new();
     let otlp_ports = ingester_listeners.as_ref().map(OtlpPorts::from_listeners).transpose()?;
     let ingester = match role.has_ingester() {
-        true => start_ingester(process, &cluster, ingester_listeners, log_rules, &mut routes),
+        true => start_ingester(process, &cluster, ingester_listeners, files.log_rules, &mut routes),
         false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
+    let scrape_targets = scrape::start(files.scrape_config, process, &ingester, address);
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let proxy = start_proxy(role, process, &cluster)?;
         routes = routes.merge(whoami::routes(&process.settings, proxy.clone(), otlp_ports));
@@ -282,7 +269,7 @@ async fn start_roles(
         local_data_node.into_iter().for_each(|(node, service)| proxy.scatter().set_local(node, service));
         #[cfg(feature = "sql")]
         postgres::start(postgres_listener, process, &proxy);
-        let query_routes = match ruler_files {
+        let query_routes = match files.ruler {
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
             None => proxy.router(),
         };

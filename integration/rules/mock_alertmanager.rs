@@ -11,15 +11,15 @@ use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
-pub(super) struct MockAlertmanager {
+pub(crate) struct MockAlertmanager {
     /// `host:port`
-    pub(super) address: String,
+    pub(crate) address: String,
     /// Alerts with their arrival times.
     received: UnboundedReceiver<(Value, Timestamp)>,
 }
 
 impl MockAlertmanager {
-    pub(super) async fn start() -> Result<Self> {
+    pub(crate) async fn start() -> Result<Self> {
         let (sender, received) = unbounded_channel();
         let handler = move |Json(alerts): Json<Vec<Value>>| async move {
             // Sending fails if the test has already finished.
@@ -34,7 +34,7 @@ impl MockAlertmanager {
     }
 
     /// Waits for the next alert.
-    pub(super) async fn next_alert(&mut self, max_wait: Duration) -> Result<Value> {
+    pub(crate) async fn next_alert(&mut self, max_wait: Duration) -> Result<Value> {
         let received =
             timeout(max_wait, self.received.recv()).await.context("timeout waiting for an alert")?;
         Ok(received.context("the mock server has stopped")?.0)

@@ -7,10 +7,11 @@ use anyhow::{Result, ensure};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// The command that checks each kind of file, and a valid file of two lines.
-const FILES: [(&[&str], &str); 5] = [
+const FILES: [(&[&str], &str); 6] = [
     (&["config", "--config"], "zone: east\nshards: 4\n"),
     (&["check-web-config"], "http_server_config:\n  <<: {http2: false}\n"),
     (&["check-log-rules"], "rules:\n- {name: noise, <<: {action: drop}}\n"),
+    (&["check-scrape-config"], "scrape_configs:\n- {job_name: j, <<: {scheme: https}}\n"),
     (&["rules", "check"], "groups:\n- {name: g, rules: [{record: r, expr: up}]}\n"),
     (&["rules", "test"], "rule_files: []\ntests: []\n"),
 ];

@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use tricord_file_io::read_to_end_limited;
+use tricord_model::Tenant;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
-/// The size limit for recording and alerting rule files and their test files.
-const MAX_RULE_FILE_BYTES: u64 = 16 << 20;
+/// The size limit for recording and alerting rule files, their test files and scrape configurations.
+const MAX_LARGE_FILE_BYTES: u64 = 16 << 20;
 
 /// The unparsed content of a configuration file and of the files that it references. A reload compares it to
 /// detect changes.
@@ -57,7 +58,12 @@ pub(crate) fn read_text(path: &Path) -> Result<String> {
     Ok(tricord_yaml::decode(&read(path)?)?)
 }
 
-/// Reads a recording and alerting rule file or a rule test file.
+/// Reads a file of up to 16 MiB without decoding it.
+pub(crate) fn read_large(path: &Path) -> Result<Vec<u8>> {
+    Ok(read_to_end_limited(File::open(path)?, MAX_LARGE_FILE_BYTES)?)
+}
+
+/// Reads a recording and alerting rule file, a rule test file or a file of scrape jobs.
 pub(crate) fn read_rule_file(path: &Path) -> Result<String> {
     let read_file = || read_rule_text(File::open(path)?);
     read_file().with_context(|| format!("cannot read {}", path.display()))
@@ -65,5 +71,11 @@ pub(crate) fn read_rule_file(path: &Path) -> Result<String> {
 
 /// Like [`read_rule_file`], but from any reader.
 pub(crate) fn read_rule_text(reader: impl Read) -> Result<String> {
-    Ok(tricord_yaml::decode(&read_to_end_limited(reader, MAX_RULE_FILE_BYTES)?)?)
+    Ok(tricord_yaml::decode(&read_to_end_limited(reader, MAX_LARGE_FILE_BYTES)?)?)
+}
+
+/// Splits off the `TENANT@` prefix of a path. Without a prefix, the tenant is the default tenant.
+pub(crate) fn split_tenant(path: &str) -> (Tenant, &str) {
+    let prefixed = path.split_once('@').and_then(|(tenant, rest)| Some((Tenant::new(tenant).ok()?, rest)));
+    prefixed.unwrap_or_else(|| (Tenant::default(), path))
 }

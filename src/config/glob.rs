@@ -8,7 +8,8 @@ use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-const WILDCARDS: [char; 3] = ['*', '?', '['];
+/// The characters that make a path a pattern.
+pub(crate) const WILDCARDS: [char; 3] = ['*', '?', '['];
 
 /// Returns the paths that match `pattern`, sorted. A pattern without wildcards matches itself if the path
 /// exists.

@@ -67,6 +67,11 @@ pub struct Settings {
     pub(crate) trace_rules: PathBuf,
     /// How long all traces are kept before trace_rules samples them; 0 disables sampling of stored traces.
     pub(crate) traces_full_retention: HumanDuration,
+    /// Prometheus configuration file (prometheus.yml). Ingesters scrape its jobs, and query proxies apply its
+    /// rule_files, alerting and external_labels. Prefix the path with TENANT@ to assign it to a tenant.
+    /// Reloaded on change.
+    #[schemars(extend("x-value" = "[TENANT@]FILE"))]
+    pub(crate) scrape_config: PathBuf,
     /// Recording and alerting rule files in Prometheus' format, evaluated by query proxies. Supports the
     /// wildcards `*`, `?` and `[…]`. Prefix a path with TENANT@ to assign it to a tenant. Reloaded on change.
     #[schemars(extend("x-value" = "FILE,…"))]
@@ -160,6 +165,7 @@ impl Default for Settings {
             log_rules: PathBuf::new(),
             trace_rules: PathBuf::new(),
             traces_full_retention: HumanDuration::from_days(1),
+            scrape_config: PathBuf::new(),
             rule_files: Vec::new(),
             alertmanager: Vec::new(),
             alerting_config: PathBuf::new(),

@@ -25,20 +25,20 @@ use crate::server::self_monitoring::internal_ingester;
 use alerting::AlertingSources;
 use backend::{IngesterResultWriter, ProxyQueryBackend};
 use correlation::ProxyCorrelationBackend;
-use files::RuleFiles;
+use files::RuleSources;
 
 /// How long queued alerts are still sent during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The ruler's configuration files, read and validated.
 pub(crate) struct RulerFiles {
-    files: Option<RuleFiles>,
+    files: RuleSources,
     alerting: AlertingSources,
 }
 
 /// Reads the rule files and the alerting configuration.
 pub(crate) fn load_files(settings: &Settings) -> Result<RulerFiles> {
-    Ok(RulerFiles { files: files::open(&settings.rule_files)?, alerting: AlertingSources::open(settings)? })
+    Ok(RulerFiles { files: RuleSources::open(settings)?, alerting: AlertingSources::open(settings)? })
 }
 
 /// Starts the ruler and returns the proxy's routes combined with the ruler's.
@@ -72,9 +72,7 @@ pub(crate) fn start(
     };
     let ruler =
         Ruler::new(&process.settings.rules, deps).map_err(|message| anyhow!(message)).context("rules")?;
-    if let Some(files) = files {
-        files::watch(files, process, groups.clone());
-    }
+    files.watch(process, &groups);
     let external_url = match process.settings.external_url.as_str() {
         "" => format!("{scheme}://{}", address.http),
         configured => configured.to_owned(),

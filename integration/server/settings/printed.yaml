@@ -8,6 +8,7 @@ access: /etc/tricord/access.yaml
 log_rules: /etc/tricord/log-rules.yaml
 trace_rules: /etc/tricord/trace-rules.yaml
 traces_full_retention: 36h
+scrape_config: shop@/etc/prometheus/prometheus.yml
 rule_files:
 - /etc/tricord/rules/*.yaml
 - shop@/etc/tricord/shop.yaml

@@ -9,6 +9,7 @@ access: /etc/tricord/access.yaml
 log_rules: /etc/tricord/log-rules.yaml
 trace_rules: /etc/tricord/trace-rules.yaml
 traces_full_retention: 36h
+scrape_config: shop@/etc/prometheus/prometheus.yml
 rule_files: [/etc/tricord/rules/*.yaml, shop@/etc/tricord/shop.yaml]
 alertmanager: [http://a:9093, http://b:9093]
 alerting_config: /etc/tricord/alerting.yaml

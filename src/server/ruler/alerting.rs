@@ -1,5 +1,5 @@
-//! Applies the Alertmanager URLs from the settings and the alerting configuration file, which is reloaded on
-//! change.
+//! Applies the Alertmanager URLs from the settings and the alerting configuration of `--alerting-config` or
+//! `--scrape-config`, which is reloaded on change.
 
 use std::path::{Path, PathBuf};
 
@@ -8,7 +8,7 @@ use tricord_alertmanager::{AlertSender, Config};
 use tricord_ruler::Ruler;
 
 use crate::config::file::read_text;
-use crate::config::{FileContent, Settings, WatchedFile};
+use crate::config::{FileContent, PrometheusAlertingFile, Settings, WatchedFile};
 use crate::server::process::ProcessContext;
 
 /// The text of the alerting configuration, and the directory that its relative paths are resolved against.
@@ -36,6 +36,8 @@ impl FileContent for AlertingContent {
 pub(super) struct AlertingSources {
     urls: Vec<String>,
     file: Option<WatchedFile<AlertingContent>>,
+    /// The scrape configuration, unless `file` replaces it.
+    prometheus: Option<PrometheusAlertingFile>,
 }
 
 impl AlertingSources {
@@ -43,12 +45,24 @@ impl AlertingSources {
     pub(super) fn open(settings: &Settings) -> Result<Self> {
         let urls = settings.alertmanager.clone();
         with_urls(Config::default(), &urls)?;
-        Ok(Self { file: WatchedFile::open(&settings.alerting_config)?, urls })
+        let file = WatchedFile::open(&settings.alerting_config)?;
+        let mut prometheus = None;
+        if file.is_none() {
+            prometheus = PrometheusAlertingFile::open(&settings.scrape_config)?;
+        } else if !settings.scrape_config.as_os_str().is_empty() {
+            tracing::warn!(
+                "ignoring alerting and external_labels in --scrape-config, because --alerting-config is set"
+            );
+        }
+        Ok(Self { urls, file, prometheus })
     }
 
-    /// Returns whether a URL or a configuration file is set.
+    /// Returns whether a URL or an alerting configuration file is set, or the scrape configuration has
+    /// Alertmanagers.
     pub(super) fn is_configured(&self) -> bool {
-        !self.urls.is_empty() || self.file.is_some()
+        !self.urls.is_empty()
+            || self.file.is_some()
+            || self.prometheus.as_ref().is_some_and(|file| !file.parsed.is_empty())
     }
 
     /// Applies the configuration now and after each change of the file.
@@ -59,7 +73,7 @@ impl AlertingSources {
         sender: AlertSender,
         external_url: String,
     ) {
-        let Self { urls, file } = self;
+        let Self { urls, file, prometheus } = self;
         let apply = move |config: Config| {
             ruler.set_external_url_and_labels(&external_url, config.external_labels());
             match with_urls(config, &urls) {
@@ -73,11 +87,12 @@ impl AlertingSources {
                 }
             }
         };
-        match file {
-            Some(file) => {
-                file.watch(process, "tricord_alerting_config_last_reload_successful", apply);
+        match (file, prometheus) {
+            (Some(file), _) => file.watch(process, "tricord_alerting_config_last_reload_successful", apply),
+            (None, Some(file)) => {
+                file.watch(process, "tricord_scrape_config_alerting_last_reload_successful", apply);
             }
-            None => apply(Config::default()),
+            (None, None) => apply(Config::default()),
         }
     }
 }

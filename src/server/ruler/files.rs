@@ -1,15 +1,17 @@
-//! Finds and reads the rule files in `--rule-files`, and reloads them on change.
+//! Finds and reads the rule files in `--rule-files`, combines them with those of `--scrape-config`, and
+//! reloads them on change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use tricord_model::Tenant;
 use tricord_ruler::{ClusterGroupStore, GroupMap, parse_rule_files};
 
-use crate::config::file::read_rule_file;
-use crate::config::{FileContent, WatchedFile, glob};
+use crate::config::file::{read_rule_file, split_tenant};
+use crate::config::{FileContent, PrometheusRuleFiles, Settings, WatchedFile, glob};
 use crate::server::process::ProcessContext;
 
 /// Separator for joining all patterns into one string, because a `WatchedFile` has only one path. Patterns
@@ -18,10 +20,7 @@ const PATTERN_SEPARATOR: char = ',';
 
 /// The contents of all rule files, by tenant and path.
 #[derive(Clone, PartialEq)]
-pub(super) struct RuleFileTexts(BTreeMap<(Tenant, PathBuf), String>);
-
-/// The set of watched rule files.
-pub(super) type RuleFiles = WatchedFile<RuleFileTexts>;
+struct RuleFileTexts(BTreeMap<(Tenant, PathBuf), String>);
 
 impl FileContent for RuleFileTexts {
     type ParsedConfig = GroupMap;
@@ -32,7 +31,7 @@ impl FileContent for RuleFileTexts {
         for pattern in patterns.to_string_lossy().split(PATTERN_SEPARATOR) {
             let (tenant, pattern) = split_tenant(pattern);
             let paths = glob::expand(Path::new(pattern)).with_context(|| pattern.to_owned())?;
-            if paths.is_empty() && !pattern.contains(['*', '?', '[']) {
+            if paths.is_empty() && !pattern.contains(glob::WILDCARDS) {
                 bail!("file {pattern} does not exist");
             }
             for path in paths {
@@ -48,20 +47,41 @@ impl FileContent for RuleFileTexts {
     }
 }
 
-/// Splits off the `TENANT@` prefix of a pattern. Without a prefix, the tenant is the default tenant.
-fn split_tenant(pattern: &str) -> (Tenant, &str) {
-    let prefixed = pattern.split_once('@').and_then(|(tenant, rest)| Some((Tenant::new(tenant).ok()?, rest)));
-    prefixed.unwrap_or_else(|| (Tenant::default(), pattern))
+/// The rule files of `--rule-files` and of `--scrape-config`.
+pub(super) struct RuleSources {
+    files: Option<WatchedFile<RuleFileTexts>>,
+    prometheus: Option<PrometheusRuleFiles>,
 }
 
-/// Reads the files that match `patterns`. Returns `None` if there are no patterns.
-pub(super) fn open(patterns: &[String]) -> Result<Option<RuleFiles>> {
-    WatchedFile::open(Path::new(&patterns.join(&PATTERN_SEPARATOR.to_string())))
-}
+impl RuleSources {
+    /// Reads and validates the files.
+    pub(super) fn open(settings: &Settings) -> Result<Self> {
+        let patterns = settings.rule_files.join(&PATTERN_SEPARATOR.to_string());
+        Ok(Self {
+            files: WatchedFile::open(Path::new(&patterns))?,
+            prometheus: PrometheusRuleFiles::open(&settings.scrape_config)?,
+        })
+    }
 
-/// Applies the rule files now and after each change, until shutdown.
-pub(super) fn watch(files: RuleFiles, process: &mut ProcessContext, groups: Arc<ClusterGroupStore>) {
-    files.watch(process, "tricord_rule_files_last_reload_successful", move |rules| groups.set_files(rules));
+    /// Applies the groups of both sources now and after each change, until shutdown.
+    pub(super) fn watch(self, process: &mut ProcessContext, store: &Arc<ClusterGroupStore>) {
+        let sources = Arc::new(Mutex::new([GroupMap::new(), GroupMap::new()]));
+        let update_source = |index: usize| {
+            let (sources, store) = (Arc::clone(&sources), Arc::clone(store));
+            move |groups: GroupMap| {
+                // The lock is held while publishing, so that concurrent reloads are published in order.
+                let mut sources = sources.lock();
+                sources[index] = groups;
+                store.set_files(sources.iter().flat_map(GroupMap::clone).collect());
+            }
+        };
+        if let Some(files) = self.files {
+            files.watch(process, "tricord_rule_files_last_reload_successful", update_source(0));
+        }
+        if let Some(files) = self.prometheus {
+            files.watch(process, "tricord_scrape_config_rules_last_reload_successful", update_source(1));
+        }
+    }
 }
 
 #[cfg(test)]

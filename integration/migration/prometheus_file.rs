@@ -1,0 +1,200 @@
+//! Tests of the `--scrape-config` file: rules, alerting, warnings, validation and reloading.
+
+use std::path::Path;
+use std::process::{Command, Output};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use axum::Router;
+use axum::routing::get;
+use tricord_testkit::{SingleProcess, TestClient, eventually};
+
+use crate::rules::mock_alertmanager::MockAlertmanager;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const TIMEOUT: Duration = Duration::from_secs(30);
+const ALERT_RULES: &str = "groups: [{name: alerts, rules: [{alert: Hot, expr: 'temperature > 20'}]}]";
+
+/// Serves one gauge at `/metrics`, and returns the `host:port`.
+async fn start_exporter() -> Result<String> {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+    let address = listener.local_addr()?.to_string();
+    let router = Router::new().route("/metrics", get(|| async { "temperature 21\n" }));
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    Ok(address)
+}
+
+fn alerting_section(alertmanager: &MockAlertmanager) -> String {
+    format!(
+        "alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{}']}}]}}]}}\n",
+        alertmanager.address
+    )
+}
+
+fn jobs_section(name: &str, exporter: &str) -> String {
+    format!("scrape_configs: [{{job_name: {name}, static_configs: [{{targets: ['{exporter}']}}]}}]\n")
+}
+
+async fn wait_for_value(client: &TestClient, query: &str, expected: f64) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        let value = client.value(query, None).await?;
+        ensure!(value == expected, "{query} is {value}");
+        Ok(())
+    })
+    .await
+}
+
+async fn wait_for_reload_status(client: &TestClient, status: u8) -> Result<()> {
+    let expected = format!("tricord_scrape_config_last_reload_successful {status}");
+    eventually(TIMEOUT, || async {
+        let metrics = client.get("/metrics", &[]).await?.success()?.text();
+        ensure!(metrics.lines().any(|line| line == expected), "no {expected}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text);
+    let exporter = start_exporter().await?;
+    let (mut first, mut second) = (MockAlertmanager::start().await?, MockAlertmanager::start().await?);
+    let mut from_flag = MockAlertmanager::start().await?;
+    let main_file = |site: &str, rule_files: &str, alertmanager: &MockAlertmanager| {
+        format!(
+            "global: {{scrape_interval: 1s, evaluation_interval: 1s, external_labels: {{site: {site}}}}}\n\
+             rule_files: [{rule_files}]\nscrape_config_files: [jobs-*.yml]\n\
+             storage: {{tsdb: {{out_of_order_time_window: 1h}}}}\n{}{}",
+            alerting_section(alertmanager),
+            jobs_section("main", &exporter),
+        )
+    };
+    write("prometheus.yml", &main_file("east", "alerts.yml", &first))?;
+    write("alerts.yml", ALERT_RULES)?;
+    write("flag.yml", "groups: [{name: flag, interval: 1s, rules: [{record: from_flag, expr: vector(3)}]}]")?;
+    let path = dir.path().display();
+    let flags = [
+        format!("--scrape-config=shop@{path}/prometheus.yml"),
+        format!("--rule-files={path}/flag.yml"),
+        format!("--alertmanager=http://{}", from_flag.address),
+    ];
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let (default, shop) = (tricord.client(), tricord.client().with_tenant("shop"));
+
+    // External labels are added to alerts, but not to stored series.
+    wait_for_value(&shop, "temperature{job='main', site=''}", 21.0).await?;
+    for alertmanager in [&mut first, &mut from_flag] {
+        let alert = alertmanager.next_alert(TIMEOUT).await?;
+        ensure!(alert["labels"]["alertname"] == "Hot" && alert["labels"]["site"] == "east", "{alert}");
+    }
+    wait_for_value(&default, "from_flag", 3.0).await?;
+    ensure!(default.query("temperature", None).await?.is_empty(), "scraped into the wrong tenant");
+    let rules = shop.api("/api/v1/rules", &[]).await?;
+    ensure!(rules["groups"][0]["interval"].as_f64() == Some(1.0), "{rules}");
+    let log = tricord.log();
+    let warnings = log.lines().filter(|line| line.contains("ignoring a key") && line.contains("storage"));
+    ensure!(warnings.count() == 1, "{log}");
+
+    // An invalid included file keeps the previous jobs.
+    write("jobs-1.yml", "scrape_configs: [{job_name: extra, consul_sd_configs: []}]")?;
+    wait_for_reload_status(&default, 0).await?;
+    ensure!(tricord.log().contains("consul_sd_configs"), "{}", tricord.log());
+    wait_for_value(&shop, "up{job='main'}", 1.0).await?;
+
+    write("jobs-1.yml", &jobs_section("extra", &exporter))?;
+    write("added.yml", "groups: [{name: added, rules: [{record: added, expr: vector(7)}]}]")?;
+    write("prometheus.yml", &main_file("west", "alerts.yml, added.yml", &second))?;
+    wait_for_reload_status(&default, 1).await?;
+    wait_for_value(&shop, "temperature{job='extra'}", 21.0).await?;
+    wait_for_value(&shop, "added", 7.0).await?;
+    let rules = default.api("/api/v1/rules", &[]).await?;
+    ensure!(rules["groups"][0]["name"] == "flag", "the reload removed the groups of --rule-files: {rules}");
+
+    // A change of a rule file alone is reloaded too, and its alert uses the new alerting section.
+    write("added.yml", "groups: [{name: added, rules: [{alert: New, expr: vector(1)}]}]")?;
+    loop {
+        let alert = second.next_alert(TIMEOUT).await?;
+        if alert["labels"]["alertname"] == "New" {
+            ensure!(alert["labels"]["site"] == "west", "{alert}");
+            return Ok(());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alerting_config_replaces_the_alerting_section() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text);
+    let (ignored, mut used) = (MockAlertmanager::start().await?, MockAlertmanager::start().await?);
+    let global =
+        "global: {evaluation_interval: 1s, external_labels: {site: east}}\nrule_files: [rules.yml]\n";
+    write("prometheus.yml", &format!("{global}{}", alerting_section(&ignored)))?;
+    write("rules.yml", "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]")?;
+    write("alerting.yml", &alerting_section(&used))?;
+    let path = dir.path().display();
+    let flags =
+        [format!("--scrape-config={path}/prometheus.yml"), format!("--alerting-config={path}/alerting.yml")];
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let alert = used.next_alert(TIMEOUT).await?;
+    ensure!(alert["labels"]["site"].is_null(), "{alert}");
+    let alertmanagers = tricord.client().api("/api/v1/alertmanagers", &[]).await?.to_string();
+    ensure!(!alertmanagers.contains(&format!("{}/", ignored.address)), "{alertmanagers}");
+    ensure!(tricord.log().contains("because --alerting-config is set"), "{}", tricord.log());
+    Ok(())
+}
+
+fn check(path: &Path) -> Result<Output> {
+    Ok(Command::new(BINARY).arg("check-scrape-config").arg(path).output()?)
+}
+
+#[tokio::test]
+async fn invalid_files_are_rejected_by_the_check_and_at_startup() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let path = dir.path().join("prometheus.yml");
+    std::fs::write(dir.path().join("bad.yml"), "groups: [{name: g, rules: [{record: r, expr: 'up('}]}]")?;
+    for (text, expected) in [
+        (
+            "scrape_configs:\n- job_name: j\n  ec2_sd_configs: [{secret_key: hunter2}]\n",
+            "`ec2_sd_configs` at line 3",
+        ),
+        ("global:\n  convert_classic_histograms_to_nhcb: true\n", "convert_classic_histograms_to_nhcb"),
+        ("rule_files: [bad.yml]\n", "bad.yml:1:"),
+        ("alerting: {alertmanagers: [{api_version: v1}]}\n", "api_version"),
+        ("hunter2\n", "invalid type"),
+    ] {
+        std::fs::write(&path, text)?;
+        let output = check(&path)?;
+        let check_error = String::from_utf8_lossy(&output.stderr).into_owned();
+        ensure!(!output.status.success(), "{text}");
+        let flag = format!("--scrape-config={}", path.display());
+        let started = SingleProcess::builder(BINARY).flags([flag]).start().await;
+        let startup_error = started.err().map(|error| format!("{error:#}")).unwrap_or_default();
+        for error in [check_error, startup_error] {
+            ensure!(error.contains(expected) && !error.contains("hunter2"), "{text}: {error}");
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn check_reports_counts_and_warnings() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let path = dir.path().join("prometheus.yml");
+    std::fs::write(dir.path().join("alerts.yml"), ALERT_RULES)?;
+    let text = "rule_files: [alerts.yml, gone.yml]\nremote_write: [{url: u}]\n\
+                scrape_configs: [{job_name: a}, {job_name: b}]\n";
+    std::fs::write(&path, text)?;
+    let output = check(&path)?;
+    let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
+    ensure!(output.status.success() && stdout.contains("2 jobs, 1 rule group, no errors"), "{output:?}");
+    ensure!(stderr.contains("remote_write") && stderr.contains("gone.yml"), "{stderr}");
+    Ok(())
+}
+
+#[test]
+fn check_accepts_the_file_of_debians_package() -> Result<()> {
+    let output = check(Path::new("/etc/prometheus/prometheus.yml"))?;
+    ensure!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    Ok(())
+}

@@ -1,0 +1,25 @@
+//! `tricord check-scrape-config FILE`: validates a `prometheus.yml` and the files that it lists.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::Args;
+
+use crate::cli::table;
+use crate::config::{PrometheusAlertingFile, PrometheusRuleFiles, ScrapeConfigFile};
+
+/// Validates a --scrape-config file, including its scrape_config_files, rule_files and alerting section
+#[derive(Debug, Args)]
+pub(crate) struct CheckScrapeConfigArguments {
+    /// Prometheus configuration file
+    file: PathBuf,
+}
+
+/// Runs the command. Ignored keys and missing files are logged as warnings.
+pub(crate) fn run(arguments: &CheckScrapeConfigArguments) -> Result<()> {
+    let path = &arguments.file;
+    let jobs = table::format_count(ScrapeConfigFile::load(path)?.parsed.job_count() as u64, "job");
+    let groups = table::format_count(PrometheusRuleFiles::load(path)?.parsed.len() as u64, "rule group");
+    PrometheusAlertingFile::load(path)?;
+    table::print(&format!("{}: {jobs}, {groups}, no errors\n", path.display()))
+}

@@ -1,0 +1,265 @@
+//! The `--scrape-config` file, which is a `prometheus.yml`.
+//!
+//! Ingesters use its scrape jobs, and query proxies use its rule files and its alerting configuration. Each
+//! part is a [`WatchedFile`] of its own, so that a process reads only the files that its role needs. The
+//! path of each is the value of the setting, `[TENANT@]FILE`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use anyhow::{Context, Error, Result, bail};
+use flate2::read::MultiGzDecoder;
+use serde::Deserialize;
+use tricord_http_client::redact_value;
+use tricord_ingester::ScrapeConfig;
+use tricord_model::{HumanDuration, Tenant};
+use tricord_ruler::{GroupMap, parse_rule_files};
+
+use crate::config::file::{self, FileContent, WatchedFile};
+use crate::config::glob;
+
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+/// The environment variables that prometheus-operator refers to as `$(NAME)`, with their defaults. Its
+/// sidecar replaces them before Prometheus reads the file. An unreplaced `$(SHARD)` would drop every target.
+const OPERATOR_VARIABLES: [(&str, Option<&str>); 3] =
+    [("SHARD", Some("0")), ("POD_NAME", None), ("NODE_NAME", None)];
+
+/// The scrape jobs of the file and of its `scrape_config_files`.
+pub(crate) type ScrapeConfigFile = WatchedFile<ScrapeJobsContent>;
+/// The rule groups in the file's `rule_files`.
+pub(crate) type PrometheusRuleFiles = WatchedFile<PrometheusRulesContent>;
+/// The file's `alerting` section and external labels.
+pub(crate) type PrometheusAlertingFile = WatchedFile<PrometheusAlertingContent>;
+
+/// The text of the main file.
+#[derive(Clone, PartialEq)]
+struct PrometheusText {
+    tenant: Tenant,
+    /// The directory that relative paths are resolved against.
+    dir: PathBuf,
+    text: String,
+}
+
+/// The keys that refer to other files, and the defaults of rule groups. [`ScrapeConfig`] rejects unknown keys.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct FileReferences {
+    global: RuleDefaults,
+    rule_files: Vec<String>,
+    scrape_config_files: Vec<String>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Deserialize)]
+#[serde(default)]
+struct RuleDefaults {
+    evaluation_interval: Option<HumanDuration>,
+    rule_query_offset: Option<HumanDuration>,
+}
+
+impl PrometheusText {
+    fn read(setting: &Path) -> Result<Self> {
+        let setting = setting.to_string_lossy();
+        let (tenant, path) = file::split_tenant(&setting);
+        let path = Path::new(path);
+        let bytes = file::read_large(path)?;
+        let mut text = match bytes.starts_with(&GZIP_MAGIC) {
+            true => file::read_rule_text(MultiGzDecoder::new(bytes.as_slice())).context("gzip")?,
+            false => tricord_yaml::decode(&bytes)?,
+        };
+        if text.trim().is_empty() {
+            // The file may be in the middle of being rewritten, so do not treat it as "no jobs".
+            bail!("the file is empty; to configure no jobs, write `scrape_configs: []`");
+        }
+        for (name, default) in OPERATOR_VARIABLES {
+            if let Some(value) = std::env::var(name).ok().as_deref().or(default) {
+                text = text.replace(&format!("$({name})"), value);
+            }
+        }
+        Ok(Self { tenant, dir: parent_dir(path).to_owned(), text })
+    }
+
+    fn references(&self) -> Result<FileReferences> {
+        tricord_yaml::from_str(&self.text).map_err(|error| Error::msg(redact_value(&error.to_string())))
+    }
+
+    /// Reads the files that match `patterns`.
+    fn read_matching(&self, patterns: &[String]) -> Result<ReferencedFiles> {
+        let mut files = ReferencedFiles::default();
+        for pattern in patterns {
+            let full_pattern = self.dir.join(pattern);
+            let paths = glob::expand(&full_pattern).with_context(|| pattern.clone())?;
+            if paths.is_empty() && !pattern.contains(glob::WILDCARDS) {
+                files.missing.push(full_pattern);
+            }
+            for path in paths {
+                let text = file::read_rule_file(&path)?;
+                files.texts.insert(path, text);
+            }
+        }
+        Ok(files)
+    }
+}
+
+fn parent_dir(path: &Path) -> &Path {
+    path.parent().unwrap_or(Path::new(""))
+}
+
+/// The files in `rule_files` or `scrape_config_files`.
+#[derive(Clone, Default, PartialEq)]
+struct ReferencedFiles {
+    texts: BTreeMap<PathBuf, String>,
+    /// Paths without wildcards that do not exist. As in Prometheus, they are not an error.
+    missing: Vec<PathBuf>,
+}
+
+impl ReferencedFiles {
+    fn warn_about_missing(&self, key: &str) {
+        for path in &self.missing {
+            tracing::warn!(key, file = %path.display(), "the scrape configuration lists a file that does not exist");
+        }
+    }
+}
+
+/// The content of a [`ScrapeConfigFile`].
+#[derive(Clone, PartialEq)]
+pub(crate) struct ScrapeJobsContent {
+    main: PrometheusText,
+    included: ReferencedFiles,
+}
+
+impl ScrapeJobsContent {
+    /// Returns the tenant that receives the scraped samples.
+    pub(crate) fn tenant(&self) -> &Tenant {
+        &self.main.tenant
+    }
+}
+
+impl FileContent for ScrapeJobsContent {
+    type ParsedConfig = ScrapeConfig;
+    const DESCRIPTION: &'static str = "scrape configuration";
+
+    fn read(setting: &Path) -> Result<Self> {
+        let main = PrometheusText::read(setting)?;
+        // This runs on every poll, so avoid parsing a large file that includes nothing.
+        let included = match main.text.contains("scrape_config_files") {
+            true => main.read_matching(&main.references()?.scrape_config_files)?,
+            false => ReferencedFiles::default(),
+        };
+        Ok(Self { main, included })
+    }
+
+    fn parse(&self) -> Result<ScrapeConfig> {
+        let mut config = ScrapeConfig::parse(&self.main.text, &self.main.dir).map_err(Error::msg)?;
+        for (path, text) in &self.included.texts {
+            config
+                .include(text, parent_dir(path))
+                .map_err(Error::msg)
+                .with_context(|| path.display().to_string())?;
+        }
+        self.included.warn_about_missing("scrape_config_files");
+        for key in config.ignored_keys() {
+            tracing::warn!(key, "ignoring a key of the scrape configuration that does not apply to Tricord");
+        }
+        Ok(config)
+    }
+}
+
+/// The content of [`PrometheusRuleFiles`].
+#[derive(Clone, PartialEq)]
+pub(crate) struct PrometheusRulesContent {
+    tenant: Tenant,
+    defaults: RuleDefaults,
+    files: ReferencedFiles,
+}
+
+impl FileContent for PrometheusRulesContent {
+    type ParsedConfig = GroupMap;
+    const DESCRIPTION: &'static str = "rule files of the scrape configuration";
+
+    fn read(setting: &Path) -> Result<Self> {
+        let main = PrometheusText::read(setting)?;
+        let references = main.references()?;
+        let files = main.read_matching(&references.rule_files)?;
+        Ok(Self { tenant: main.tenant, defaults: references.global, files })
+    }
+
+    fn parse(&self) -> Result<GroupMap> {
+        let texts = self.files.texts.iter();
+        let texts = texts.map(|(path, text)| ((self.tenant.clone(), path.clone()), text.clone())).collect();
+        let mut groups = parse_rule_files(&texts).map_err(Error::msg)?;
+        let to_ms = |duration: HumanDuration| duration.as_millis() as i64;
+        let interval_ms = self.defaults.evaluation_interval.map(to_ms).filter(|ms| *ms > 0);
+        let query_offset_ms = self.defaults.rule_query_offset.map(to_ms);
+        for group in groups.values_mut() {
+            let group = Arc::make_mut(group);
+            group.interval_ms = group.interval_ms.or(interval_ms);
+            group.query_offset_ms = group.query_offset_ms.or(query_offset_ms);
+        }
+        self.files.warn_about_missing("rule_files");
+        Ok(groups)
+    }
+}
+
+/// The content of a [`PrometheusAlertingFile`].
+#[derive(Clone, PartialEq)]
+pub(crate) struct PrometheusAlertingContent(PrometheusText);
+
+impl FileContent for PrometheusAlertingContent {
+    type ParsedConfig = tricord_alertmanager::Config;
+    const DESCRIPTION: &'static str = "alerting section of the scrape configuration";
+
+    fn read(setting: &Path) -> Result<Self> {
+        PrometheusText::read(setting).map(Self)
+    }
+
+    fn parse(&self) -> Result<Self::ParsedConfig> {
+        Ok(tricord_alertmanager::Config::parse_prometheus_file(&self.0.text, &self.0.dir)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use flate2::Compression;
+    use flate2::write::GzEncoder;
+
+    use super::*;
+
+    #[test]
+    fn rule_groups_get_the_tenant_and_the_global_defaults() {
+        let dir = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| std::fs::write(dir.path().join(name), text).unwrap();
+        write(
+            "p.yml",
+            "global: {evaluation_interval: 5s, rule_query_offset: 2s}\nrule_files: [r*.yml, none.yml]",
+        );
+        write(
+            "rules.yml",
+            "groups: [{name: a, rules: [{record: a, expr: up}]}, \
+             {name: b, interval: 7s, query_offset: 1s, rules: [{record: b, expr: up}]}]",
+        );
+        let setting = PathBuf::from(format!("shop@{}/p.yml", dir.path().display()));
+        let groups = PrometheusRuleFiles::load(&setting).unwrap().parsed;
+        let found: Vec<_> = groups
+            .iter()
+            .map(|(key, group)| (key.tenant.as_str(), group.interval_ms, group.query_offset_ms))
+            .collect();
+        assert_eq!(found, [("shop", Some(5_000), Some(2_000)), ("shop", Some(7_000), Some(1_000))]);
+    }
+
+    #[test]
+    fn reads_the_compressed_file_of_prometheus_operator() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("prometheus.yaml.gz");
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(b"scrape_configs: [{job_name: 'j-$(SHARD)'}]").unwrap();
+        std::fs::write(&path, encoder.finish().unwrap()).unwrap();
+        let file = ScrapeConfigFile::load(&path).unwrap();
+        assert_eq!(file.parsed.job_count(), 1);
+        assert!(!file.content.main.text.contains("$(SHARD)"));
+        std::fs::write(&path, "\n").unwrap();
+        assert!(ScrapeConfigFile::load(&path).is_err());
+    }
+}

@@ -1,0 +1,32 @@
+//! The configuration files that only some roles read.
+
+use anyhow::Result;
+
+use crate::config::{LogRulesFile, ScrapeConfigFile, Settings, TraceRulesFile};
+use crate::server::role::ProcessRole;
+use crate::server::ruler::{self, RulerFiles};
+
+/// The validated files of a process. A field is `None` if the role does not use it or its setting is empty.
+pub(super) struct RoleFiles {
+    pub(super) log_rules: Option<LogRulesFile>,
+    pub(super) trace_rules: Option<TraceRulesFile>,
+    pub(super) scrape_config: Option<ScrapeConfigFile>,
+    pub(super) ruler: Option<RulerFiles>,
+}
+
+impl RoleFiles {
+    pub(super) fn load(role: ProcessRole, settings: &Settings) -> Result<Self> {
+        let mut files = Self { log_rules: None, trace_rules: None, scrape_config: None, ruler: None };
+        if role.has_ingester() {
+            files.log_rules = LogRulesFile::open(&settings.log_rules)?;
+            files.scrape_config = ScrapeConfigFile::open(&settings.scrape_config)?;
+        }
+        if matches!(role, ProcessRole::All | ProcessRole::Querier | ProcessRole::Proxy) {
+            files.trace_rules = TraceRulesFile::open(&settings.trace_rules)?;
+        }
+        if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+            files.ruler = Some(ruler::load_files(settings)?);
+        }
+        Ok(files)
+    }
+}
