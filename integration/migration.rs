@@ -1,3 +1,4 @@
 //! Replacing a Prometheus server: scraping, HA pairs, write relabeling and importing history.
 
 mod scraping;
+mod prometheus_file;
