@@ -3,7 +3,8 @@
 //! Each shard is a replicated log. `write` validates a batch on the shard's primary, appends it to the WAL
 //! and waits until all in-sync replicas have it. `replica` follows the shard map and drives the state
 //! machines of `tricord_replication` over the store and the network. `execution` runs query fragments on
-//! replicas that hold a read lease. `service` exposes all of this as the `DataNode` trait.
+//! replicas that hold a read lease. `ha` elects the replicas of HA pairs. `service` exposes all of this as
+//! the `DataNode` trait.
 //!
 //! Background tasks replay the WAL and compact the store (`maintenance`), derive metrics from spans
 //! (`span_metrics`) and apply trace sampling rules (`sampling`). The WAL, memtables and RocksDB are in
@@ -17,6 +18,7 @@ mod check;
 mod config;
 mod error;
 mod execution;
+mod ha;
 mod maintenance;
 mod metrics;
 mod node;

@@ -20,6 +20,7 @@ use tricord_wire::{DataNode, DataNodeServer};
 use crate::config::Config;
 use crate::error::Error;
 use crate::execution::FragmentExecutor;
+use crate::ha::HaCoordinator;
 use crate::maintenance::{MaintenanceThreads, replay_progress_logger};
 use crate::metrics::{QuerierMetrics, StoreCollector};
 use crate::replica::{ReplicaDeps, ReplicaManager};
@@ -111,6 +112,8 @@ pub async fn start_with_gate(
     // Replication continues until the node is drained, which happens after the servers stop accepting
     // requests.
     let background_shutdown = Shutdown::new();
+    let ha = Arc::new(HaCoordinator::open(&dir, &deps.metrics));
+    tokio::spawn(ha.clone().run(background_shutdown.clone()));
     let replicas = ReplicaManager::start(ReplicaDeps {
         node: identity.node_id,
         cluster_id: identity.cluster_id.clone(),
@@ -149,6 +152,7 @@ pub async fn start_with_gate(
         metrics: metrics.clone(),
         draining: draining.clone(),
         rate_limits: (TokenBuckets::default(), std::time::Instant::now()),
+        ha,
     });
     gate.open(service.clone());
     let (cleanup_service, cleanup_shutdown) = (service.clone(), background_shutdown.clone());
@@ -228,7 +232,9 @@ impl Querier {
         self.heartbeat.stop().await;
         self.shutdown.trigger();
         let (store, maintenance) = (self.replicas.store.clone(), self.maintenance);
+        let ha = self.service.ha.clone();
         let flushed = blocking(move || {
+            ha.save();
             maintenance.stop();
             let flushed = match store.is_replayed() {
                 true => store.flush_within(SHUTDOWN_FLUSH_TIMEOUT),

@@ -372,6 +372,6 @@ impl ReplicaManager {
     }
 }
 
-fn shard_not_hosted(shard: ShardId) -> Error {
+pub(crate) fn shard_not_hosted(shard: ShardId) -> Error {
     Error::new(ErrorKind::NotServing, format!("shard {shard} is not on this node"))
 }

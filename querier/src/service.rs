@@ -5,11 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use tricord_model::{Epoch, ShardId};
 use tricord_runtime::{FairScheduler, TokenBuckets, TokenRate, blocking, now_ms};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
 use crate::execution::FragmentExecutor;
+use crate::ha::HaCoordinator;
 use crate::metrics::QuerierMetrics;
 use crate::replica::ReplicaManager;
 use crate::write::ShardWriter;
@@ -28,6 +30,7 @@ pub(crate) struct QuerierService {
     pub(crate) draining: Arc<AtomicBool>,
     /// The token buckets of the tenants whose rate limit this node tracks, and the origin of their clock.
     pub(crate) rate_limits: (TokenBuckets, Instant),
+    pub(crate) ha: Arc<HaCoordinator>,
     pub(crate) scheduler: FairScheduler,
 }
 
@@ -61,6 +64,15 @@ impl DataNode for QuerierService {
         let wait_us =
             taken.err().map_or(0, |wait| u64::try_from(wait.as_micros()).unwrap_or(u64::MAX).max(1));
         Ok(pb::TakeRateResponse { wait_us })
+    }
+
+    async fn claim_samples(
+        &self,
+        request: pb::ClaimSamplesRequest,
+    ) -> Result<pb::ClaimSamplesResponse, Error> {
+        self.replicas.check_recipient(&request.cluster_id, 0)?;
+        self.writer.check_primary(ShardId(request.shard), Epoch(request.epoch))?;
+        self.ha.claim(request, now_ms())
     }
 
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {

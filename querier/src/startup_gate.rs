@@ -104,6 +104,13 @@ impl DataNode for GateState {
         self.node()?.take_rate(request).await
     }
 
+    async fn claim_samples(
+        &self,
+        request: pb::ClaimSamplesRequest,
+    ) -> Result<pb::ClaimSamplesResponse, Error> {
+        self.node()?.claim_samples(request).await
+    }
+
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
         self.node()?.replicate(request).await
     }

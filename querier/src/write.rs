@@ -21,7 +21,7 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
 use crate::metrics::QuerierMetrics;
-use crate::replica::{AckPosition, ReplicaHandle, ReplicaManager};
+use crate::replica::{AckPosition, ReplicaHandle, ReplicaManager, shard_not_hosted};
 use tricord_storage::{self as storage, SeriesQuota, Store, ValidatedBatch, WalEntry, WriteCounts};
 
 /// Estimated memory use of an in-flight write, as a multiple of its encoded size.
@@ -123,6 +123,15 @@ impl ShardWriter {
         let response = self.append_and_wait(shards, run_inline, validate, started, request.timeout_ms).await;
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
         Ok(response)
+    }
+
+    /// Checks that this node is the shard's primary in `epoch` and currently accepts writes.
+    pub(crate) fn check_primary(&self, shard: ShardId, epoch: Epoch) -> Result<(), Error> {
+        let handle = self.replicas.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
+        let now_ms = self.replicas.now_ms();
+        handle.inspect_machine(|machine: &ShardStateMachine| {
+            machine.check_writable(now_ms, epoch).map_err(|reason| rejection_error(shard, reason))
+        })
     }
 
     /// Applies a deletion to each shard in the request. Each shard succeeds or fails independently.
@@ -299,8 +308,7 @@ impl WriteJob {
 
     /// Returns the shard's replica if it accepts writes in `epoch`.
     fn writable_replica(&self, shard: ShardId, epoch: Epoch) -> Result<Arc<ReplicaHandle>, Error> {
-        let not_hosted = || Error::new(ErrorKind::NotServing, format!("shard {shard} is not on this node"));
-        let handle = self.replicas.shard(shard).ok_or_else(not_hosted)?;
+        let handle = self.replicas.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
         self.check_writable(&handle, epoch)?;
         if self.tenant.is_archive() {
             self.replicas.check_archives_supported(&handle)?;

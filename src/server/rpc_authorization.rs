@@ -19,6 +19,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 25] = [
     // All roles write self-monitoring data.
     ("/tricord.datanode.v1.DataNode/Write", &["ingester", "querier", "proxy", "metadata"]),
     ("/tricord.datanode.v1.DataNode/TakeRate", &["ingester", "querier", "proxy", "metadata"]),
+    ("/tricord.datanode.v1.DataNode/ClaimSamples", &["ingester"]),
     ("/tricord.datanode.v1.DataNode/Delete", &["proxy"]),
     ("/tricord.datanode.v1.DataNode/Execute", &["proxy"]),
     ("/tricord.datanode.v1.DataNode/Flush", &["proxy"]),

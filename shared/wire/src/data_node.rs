@@ -30,6 +30,13 @@ pub trait DataNode: Send + Sync + 'static {
     async fn take_rate(&self, _request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, Error> {
         Err(Error::new(ErrorKind::Invalid, "this node does not support rate limiting"))
     }
+    /// Claims samples for a replica of an HA cluster that this node coordinates.
+    async fn claim_samples(
+        &self,
+        _request: pb::ClaimSamplesRequest,
+    ) -> Result<pb::ClaimSamplesResponse, Error> {
+        Err(Error::new(ErrorKind::Invalid, "this node does not support HA deduplication"))
+    }
     /// Appends WAL entries from a primary. Returns when they are durable on this node.
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error>;
     /// Handles a lease heartbeat.
@@ -104,6 +111,13 @@ impl DataNode for RemoteDataNode {
 
     async fn take_rate(&self, request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, Error> {
         Ok(self.client.clone().take_rate(request).await?.into_inner())
+    }
+
+    async fn claim_samples(
+        &self,
+        request: pb::ClaimSamplesRequest,
+    ) -> Result<pb::ClaimSamplesResponse, Error> {
+        Ok(self.client.clone().claim_samples(request).await?.into_inner())
     }
 
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
@@ -182,6 +196,13 @@ impl data_node_server::DataNode for DataNodeServer {
         request: Request<pb::TakeRateRequest>,
     ) -> Result<Response<pb::TakeRateResponse>, Status> {
         Ok(Response::new(self.0.take_rate(request.into_inner()).await?))
+    }
+
+    async fn claim_samples(
+        &self,
+        request: Request<pb::ClaimSamplesRequest>,
+    ) -> Result<Response<pb::ClaimSamplesResponse>, Status> {
+        Ok(Response::new(self.0.claim_samples(request.into_inner()).await?))
     }
 
     async fn replicate(

@@ -1,0 +1,287 @@
+//! The coordinator of HA pairs: keeps an election for each HA cluster whose shard has this node as primary.
+//!
+//! Elections are not replicated. Ingesters send their copy with each claim, which restores an election on a
+//! new primary, and a file in the data directory restores it after a restart of all processes.
+
+mod election;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Notify;
+use tricord_model::Tenant;
+use tricord_runtime::{LogLimiter, Metrics as Registry, Shutdown, blocking};
+use tricord_wire::proto::datanode as pb;
+use tricord_wire::{Error, ErrorKind};
+
+use election::{ClaimOutcome, Election, Grants, OwnerChange};
+
+const FILE_NAME: &str = "ha-elections.json";
+const MAX_FILE_BYTES: u64 = 256 << 20;
+/// Maximum number of elections on a node, for all tenants.
+const MAX_ELECTIONS: usize = 50_000;
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+/// An election without claims is deleted after this time.
+const ELECTION_TTL_MS: i64 = 30 * 60_000;
+/// An election without claims leaves the metrics after this time, because its shard may have moved.
+const METRIC_TTL_MS: i64 = 2 * 60_000;
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+
+type MetricLabels = Vec<(String, String)>;
+
+#[derive(Default)]
+struct ElectionEntry {
+    election: Election,
+    last_claim_ms: i64,
+    /// The labels under which the elected replica is currently reported.
+    metric_labels: Option<MetricLabels>,
+}
+
+#[derive(Default)]
+struct ElectionTable {
+    /// By tenant and HA cluster.
+    entries: BTreeMap<(Tenant, String), ElectionEntry>,
+    has_unsaved_changes: bool,
+}
+
+/// An element of the JSON array in the file.
+#[derive(Serialize, Deserialize)]
+struct SavedElection {
+    tenant: Tenant,
+    cluster: String,
+    last_claim_ms: i64,
+    grants: Grants,
+}
+
+/// Decides the claims of ingesters, and saves the elections.
+pub(crate) struct HaCoordinator {
+    table: Mutex<ElectionTable>,
+    /// The lock serializes saves. Acquire it before `table`.
+    path: Mutex<PathBuf>,
+    owner_changed: Notify,
+    elected: Family<MetricLabels, Gauge>,
+    failovers: Counter,
+    save_log_limiter: LogLimiter,
+}
+
+impl HaCoordinator {
+    /// Loads the elections that were saved in `dir`, and ignores a missing or corrupt file. Blocks on I/O.
+    pub(crate) fn open(dir: &Path, registry: &Registry) -> Self {
+        let path = dir.join(FILE_NAME);
+        let saved = read_elections(&path).unwrap_or_else(|error| {
+            if error.kind() != io::ErrorKind::NotFound {
+                tracing::warn!(%error, path = %path.display(), "ignoring unreadable or corrupt HA elections");
+            }
+            Vec::new()
+        });
+        let mut table = ElectionTable::default();
+        for saved in saved.into_iter().take(MAX_ELECTIONS) {
+            let entry = table.entries.entry((saved.tenant, saved.cluster)).or_default();
+            entry.election.merge(saved.grants);
+            entry.last_claim_ms = saved.last_claim_ms;
+        }
+        Self {
+            table: Mutex::new(table),
+            path: Mutex::new(path),
+            owner_changed: Notify::new(),
+            elected: registry.family(
+                "tricord_querier_ha_elected_replica",
+                "1 for the elected replica of each HA cluster that this node coordinates",
+            ),
+            failovers: registry
+                .counter("tricord_querier_ha_failovers_total", "Failovers to the standby of an HA cluster"),
+            save_log_limiter: LogLimiter::new(LOG_INTERVAL),
+        }
+    }
+
+    /// Decides a claim. The caller has checked that this node is the primary of the request's shard.
+    pub(crate) fn claim(
+        &self,
+        request: pb::ClaimSamplesRequest,
+        now_ms: i64,
+    ) -> Result<pb::ClaimSamplesResponse, Error> {
+        let key = (Tenant::new(&request.tenant)?, request.ha_cluster);
+        let mut guard = self.table.lock();
+        let table = &mut *guard;
+        if table.entries.len() >= MAX_ELECTIONS && !table.entries.contains_key(&key) {
+            let message = format!("this data node has reached its limit of {MAX_ELECTIONS} HA clusters");
+            return Err(Error::new(ErrorKind::Limit, message));
+        }
+        table.has_unsaved_changes = true;
+        let entry = table.entries.entry(key.clone()).or_default();
+        entry.last_claim_ms = now_ms;
+        entry.election.merge(grants_from_proto(request.known.unwrap_or_default()));
+        let timeout_ms = i64::try_from(request.failover_timeout_ms).unwrap_or(i64::MAX);
+        let outcome = entry.election.claim(&request.replica, request.max_time_ms, now_ms, timeout_ms);
+        let (tenant, cluster) = (key.0.as_str(), key.1.as_str());
+        if let ClaimOutcome::FailedOver { previous, after_ms } = &outcome {
+            let replica = request.replica.as_str();
+            tracing::info!(
+                tenant,
+                cluster,
+                previous = previous.as_str(),
+                replica,
+                after_ms = *after_ms,
+                "HA cluster failed over to another replica"
+            );
+            self.failovers.inc();
+        }
+        if matches!(outcome, ClaimOutcome::Elected | ClaimOutcome::FailedOver { .. }) {
+            self.owner_changed.notify_one();
+        }
+        let owner = entry.election.owner().unwrap_or_default();
+        let labels = [("tenant", tenant), ("ha_cluster", cluster), ("replica", owner)]
+            .map(|(name, value)| (name.to_owned(), escape_label_value(value)));
+        self.report_owner(entry, Some(labels.into()));
+        Ok(pb::ClaimSamplesResponse {
+            election: Some(grants_to_proto(entry.election.grants())),
+            must_wait: outcome == ClaimOutcome::Wait,
+        })
+    }
+
+    fn report_owner(&self, entry: &mut ElectionEntry, labels: Option<MetricLabels>) {
+        if entry.metric_labels == labels {
+            return;
+        }
+        if let Some(labels) = &labels {
+            self.elected.get_or_create(labels).set(1);
+        }
+        if let Some(previous) = std::mem::replace(&mut entry.metric_labels, labels) {
+            self.elected.remove(&previous);
+        }
+    }
+
+    /// Expires and saves elections periodically and after each change of owner, until shutdown.
+    pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
+        loop {
+            tokio::select! {
+                () = shutdown.cancelled() => return,
+                () = self.owner_changed.notified() => {}
+                () = tokio::time::sleep(SAVE_INTERVAL) => {}
+            }
+            let coordinator = self.clone();
+            blocking(move || {
+                coordinator.expire(tricord_runtime::now_ms());
+                coordinator.save();
+            })
+            .await;
+        }
+    }
+
+    fn expire(&self, now_ms: i64) {
+        let mut table = self.table.lock();
+        let count = table.entries.len();
+        table.entries.retain(|_, entry| {
+            let idle_ms = now_ms.saturating_sub(entry.last_claim_ms);
+            if idle_ms > METRIC_TTL_MS {
+                self.report_owner(entry, None);
+            }
+            idle_ms <= ELECTION_TTL_MS
+        });
+        if table.entries.len() < count {
+            table.has_unsaved_changes = true;
+        }
+    }
+
+    /// Writes the elections to the file if they have changed, and logs a failure. Blocks on I/O.
+    pub(crate) fn save(&self) {
+        let path = self.path.lock();
+        let mut table = self.table.lock();
+        if !std::mem::take(&mut table.has_unsaved_changes) {
+            return;
+        }
+        let saved: Vec<SavedElection> = table
+            .entries
+            .iter()
+            .map(|((tenant, cluster), entry)| SavedElection {
+                tenant: tenant.clone(),
+                cluster: cluster.clone(),
+                last_claim_ms: entry.last_claim_ms,
+                grants: entry.election.grants().clone(),
+            })
+            .collect();
+        drop(table);
+        let json = serde_json::to_vec(&saved).map_err(io::Error::from);
+        if let Err(error) = json.and_then(|json| tricord_file_io::replace(&path, &json)) {
+            self.table.lock().has_unsaved_changes = true;
+            if let Some(suppressed) = self.save_log_limiter.should_log() {
+                tracing::warn!(%error, suppressed, path = %path.display(), "cannot save HA elections");
+            }
+        }
+    }
+}
+
+fn read_elections(path: &Path) -> io::Result<Vec<SavedElection>> {
+    Ok(serde_json::from_slice(&tricord_file_io::read_limited(path, MAX_FILE_BYTES)?)?)
+}
+
+/// Escapes a label value for the text format, which `prometheus_client` does not do.
+fn escape_label_value(value: &str) -> String {
+    value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n")
+}
+
+fn grants_from_proto(election: pb::HaElection) -> Grants {
+    let change = |pb::HaOwnerChange { replica, after_ms, elected_ms }: pb::HaOwnerChange| OwnerChange {
+        after_ms,
+        elected_ms,
+        replica,
+    };
+    Grants { changes: election.changes.into_iter().map(change).collect(), newest_ms: election.newest_ms }
+}
+
+fn grants_to_proto(grants: &Grants) -> pb::HaElection {
+    let change = |change: &OwnerChange| pb::HaOwnerChange {
+        replica: change.replica.clone(),
+        after_ms: change.after_ms,
+        elected_ms: change.elected_ms,
+    };
+    pb::HaElection { changes: grants.changes.iter().map(change).collect(), newest_ms: grants.newest_ms }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn must_wait(coordinator: &HaCoordinator, replica: &str, time_ms: i64) -> bool {
+        let request = pb::ClaimSamplesRequest {
+            tenant: "shop".to_owned(),
+            ha_cluster: "e\"u".to_owned(),
+            replica: replica.to_owned(),
+            max_time_ms: time_ms,
+            failover_timeout_ms: 30_000,
+            ..Default::default()
+        };
+        coordinator.claim(request, time_ms).unwrap().must_wait
+    }
+
+    #[test]
+    fn elections_survive_a_restart_unless_the_file_is_corrupt() {
+        let dir = tempfile::tempdir().unwrap();
+        let open = || HaCoordinator::open(dir.path(), &Registry::new());
+        let coordinator = open();
+        assert!(!must_wait(&coordinator, "a", 1000));
+        coordinator.save();
+        assert!(must_wait(&open(), "b", 2000));
+        std::fs::write(dir.path().join(FILE_NAME), "[{").unwrap();
+        assert!(!must_wait(&open(), "b", 2000));
+    }
+
+    #[test]
+    fn idle_elections_expire() {
+        let (dir, registry) = (tempfile::tempdir().unwrap(), Registry::new());
+        let coordinator = HaCoordinator::open(dir.path(), &registry);
+        assert!(!must_wait(&coordinator, "a", 0));
+        assert!(registry.encode().contains(r#"{tenant="shop",ha_cluster="e\"u",replica="a"} 1"#));
+        coordinator.expire(ELECTION_TTL_MS + 1);
+        assert!(!registry.encode().contains("shop"));
+        assert!(!must_wait(&coordinator, "b", ELECTION_TTL_MS + 1));
+    }
+}
