@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_http_server::CorsPolicy;
-use tricord_model::{ByteSize, HumanDuration, LimitOverrides, Tenant};
+use tricord_model::{ByteSize, HumanDuration, LimitOverrides, METRIC_NAME, Tenant};
 
 use crate::error::Error;
 use crate::translate::TranslationConfig;
@@ -36,6 +36,16 @@ pub struct Config {
     pub spread_streams_above: ByteSize,
     /// UTC offset for syslog timestamps that have no time zone, such as `+01:00`.
     pub syslog_offset: UtcOffset,
+    /// Label that distinguishes the replicas of a Prometheus HA pair, such as `__replica__`. If set, remote
+    /// write stores the samples of one replica at a time, without this label. Disabled by default.
+    pub ha_replica_label: String,
+    /// Label that has the same value on all replicas of a Prometheus HA pair, and identifies the pair.
+    pub ha_cluster_label: String,
+    /// How long the standby of an HA pair waits for the elected replica before it takes over. Set it higher
+    /// than the scrape interval.
+    pub ha_failover_timeout: HumanDuration,
+    /// Maximum number of HA clusters per tenant on each ingester. Samples of further clusters are rejected.
+    pub ha_max_clusters: usize,
     /// Translation of OTLP metrics to Prometheus series.
     pub otlp: TranslationConfig,
     /// Per-tenant ingestion limits.
@@ -55,6 +65,10 @@ impl Default for Config {
             cors_origins: Vec::new(),
             spread_streams_above: ByteSize::mib(3),
             syslog_offset: UtcOffset::default(),
+            ha_replica_label: String::new(),
+            ha_cluster_label: "cluster".to_owned(),
+            ha_failover_timeout: HumanDuration::from_secs(30),
+            ha_max_clusters: 1000,
             otlp: TranslationConfig::default(),
             limits: LimitsConfig::default(),
         }
@@ -81,7 +95,23 @@ impl Config {
                 "{name} is 0, which would reject every write; set a positive value"
             )));
         }
+        self.validate_ha().map_err(|message| Error::Invalid(message.to_owned()))?;
         self.cors().validate().map_err(Error::Invalid)
+    }
+
+    fn validate_ha(&self) -> Result<(), &'static str> {
+        let (replica, cluster) = (self.ha_replica_label.as_str(), self.ha_cluster_label.as_str());
+        if replica.is_empty() {
+            Ok(())
+        } else if cluster.is_empty() || cluster == replica || [replica, cluster].contains(&METRIC_NAME) {
+            Err("ha_replica_label and ha_cluster_label must be two different labels other than __name__")
+        } else if self.ha_failover_timeout.as_millis() < 1000 {
+            Err("ha_failover_timeout must be at least 1s")
+        } else if self.ha_max_clusters == 0 {
+            Err("ha_max_clusters is 0, which would reject every HA pair; set a positive value")
+        } else {
+            Ok(())
+        }
     }
 
     /// Returns the CORS policy. It allows credentials because most web pages send data with `sendBeacon`,

@@ -63,6 +63,10 @@ pub enum Error {
         /// Data that the ingester or a shard rejected permanently.
         rejected: Box<Rejections>,
     },
+    /// The standby of an HA pair sent samples that the elected replica has not reached. Its client must keep
+    /// them, in case the elected replica has failed.
+    #[error("{0}")]
+    StandbyAhead(String),
     /// A bug or a system failure.
     #[error("{0}")]
     Internal(String),
@@ -79,7 +83,7 @@ impl Error {
             Self::TooLarge(_) | Self::RateLimited { .. } => ErrorKind::Limit,
             Self::BodyTimeout(_) => ErrorKind::Timeout,
             Self::Overloaded { .. } => ErrorKind::Overloaded,
-            Self::Unavailable { .. } => ErrorKind::Unavailable,
+            Self::Unavailable { .. } | Self::StandbyAhead(_) => ErrorKind::Unavailable,
             Self::Internal(_) => ErrorKind::Internal,
         }
     }
@@ -93,6 +97,7 @@ impl Error {
                 | Self::Overloaded { .. }
                 | Self::Unavailable { .. }
                 | Self::BodyTimeout(_)
+                | Self::StandbyAhead(_)
         )
     }
 
@@ -103,7 +108,7 @@ impl Error {
             Self::RateLimited { retry_after, .. }
             | Self::Overloaded { retry_after, .. }
             | Self::Unavailable { retry_after, .. } => Some(*retry_after),
-            Self::BodyTimeout(_) => Some(Duration::from_secs(1)),
+            Self::BodyTimeout(_) | Self::StandbyAhead(_) => Some(Duration::from_secs(1)),
             _ => None,
         }
     }
@@ -120,7 +125,8 @@ impl Error {
             Self::BodyTimeout(_)
             | Self::RateLimited { .. }
             | Self::Overloaded { .. }
-            | Self::Unavailable { .. } => StatusCode::SERVICE_UNAVAILABLE,
+            | Self::Unavailable { .. }
+            | Self::StandbyAhead(_) => StatusCode::SERVICE_UNAVAILABLE,
             Self::Internal(_) => StatusCode::INTERNAL_SERVER_ERROR,
         }
     }
@@ -136,7 +142,8 @@ impl Error {
             Self::BodyTimeout(_)
             | Self::RateLimited { .. }
             | Self::Overloaded { .. }
-            | Self::Unavailable { .. } => Code::Unavailable,
+            | Self::Unavailable { .. }
+            | Self::StandbyAhead(_) => Code::Unavailable,
             Self::Internal(_) => Code::Internal,
         }
     }
@@ -154,6 +161,7 @@ impl Error {
             Self::RateLimited { .. } => "rate_limited",
             Self::Overloaded { .. } => "overloaded",
             Self::Unavailable { .. } => "unavailable",
+            Self::StandbyAhead(_) => "standby",
             Self::Internal(_) => "internal",
         }
     }

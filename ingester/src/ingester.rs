@@ -16,6 +16,7 @@ use crate::config::{Config, TenantLimits};
 use crate::decode::{self, DecodedRequest};
 use crate::error::Error;
 use crate::forward::{ForwardResult, Forwarder};
+use crate::ha::HaTracker;
 use crate::in_flight::InFlightLimiter;
 use crate::label_cache::LabelCache;
 use crate::limits::{self, TenantLimiter};
@@ -52,6 +53,8 @@ pub struct Ingester {
     pub(crate) config: Config,
     limiter: TenantLimiter,
     pub(crate) forwarder: Forwarder,
+    /// Set if HA deduplication is enabled.
+    pub(crate) ha: Option<Arc<HaTracker>>,
     pub(crate) in_flight: InFlightLimiter,
     pub(crate) label_cache: Arc<LabelCache>,
     spreader: Option<Arc<StreamSpreader>>,
@@ -92,6 +95,7 @@ impl Ingester {
         Arc::new(Self {
             limiter: TenantLimiter::new(config.limits.clone()),
             forwarder,
+            ha: HaTracker::new(&config, &deps.metrics),
             in_flight,
             label_cache,
             spreader: StreamSpreader::new(

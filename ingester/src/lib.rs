@@ -5,8 +5,8 @@
 //!
 //! 1. `receive` implements the protocols.
 //! 2. `decode` parses bodies, and `translate` converts OTLP metrics to Prometheus series.
-//! 3. `log_rules` drops or changes log records, `limits` enforces tenant limits, and `route` splits the data
-//!    by shard.
+//! 3. `ha` deduplicates HA pairs, `log_rules` drops or changes log records, `limits` enforces tenant limits,
+//!    and `route` splits the data by shard.
 //! 4. `forward` sends the batches and waits for acknowledgements.
 //!
 //! `receive` calls the other stages, directly or through `ingester`, which holds the shared state. No stage
@@ -19,6 +19,7 @@ mod config;
 pub mod decode;
 mod error;
 mod forward;
+mod ha;
 mod in_flight;
 mod ingester;
 mod label_cache;

@@ -20,7 +20,7 @@ mod throttle_delay;
 mod zipkin;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, OriginalUri};
@@ -29,6 +29,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use http::HeaderMap;
 use http::header::RETRY_AFTER;
+use parking_lot::Mutex;
 use tricord_model::Tenant;
 
 use crate::decode::otlp::OtlpSignal;
@@ -123,12 +124,14 @@ struct RequestMetricsGuard<'a> {
     ingester: &'a Ingester,
     protocol: &'static str,
     started: Instant,
+    /// Time spent on HA claims. It is excluded from the duration, because a standby's requests are held.
+    claim_time: Mutex<Duration>,
 }
 
 impl<'a> RequestMetricsGuard<'a> {
     fn new(ingester: &'a Ingester, protocol: &'static str) -> Self {
         ingester.metrics.in_flight_requests.inc();
-        Self { ingester, protocol, started: Instant::now() }
+        Self { ingester, protocol, started: Instant::now(), claim_time: Mutex::default() }
     }
 
     /// Counts the request under its HTTP status or gRPC code.
@@ -152,7 +155,8 @@ impl Drop for RequestMetricsGuard<'_> {
         // This also runs if the client disconnects.
         self.ingester.metrics.in_flight_requests.dec();
         let label = ProtocolLabel { protocol: self.protocol };
-        self.ingester.metrics.durations.get_or_create(&label).observe(self.started.elapsed().as_secs_f64());
+        let duration = self.started.elapsed().saturating_sub(*self.claim_time.get_mut());
+        self.ingester.metrics.durations.get_or_create(&label).observe(duration.as_secs_f64());
     }
 }
 
@@ -172,7 +176,7 @@ fn error_response(error: &Error, body: impl IntoResponse) -> Response {
 }
 
 /// Rounds a delay up to whole seconds for `Retry-After`. The minimum is 1.
-fn retry_after_seconds(wait: std::time::Duration) -> u64 {
+fn retry_after_seconds(wait: Duration) -> u64 {
     wait.as_secs_f64().ceil().max(1.0) as u64
 }
 

@@ -1,5 +1,5 @@
-//! Decodes, routes and forwards a fully received request. The request is decoded a second time if a shard
-//! needs the labels of a series.
+//! Decodes, routes and forwards a fully received request. The request is decoded again if a shard needs the
+//! labels of a series, or if an HA claim changes which samples are kept.
 
 use std::sync::Arc;
 
@@ -8,6 +8,7 @@ use tricord_model::Tenant;
 
 use super::RequestMetricsGuard;
 use crate::error::Error;
+use crate::ha::HaRequest;
 use crate::in_flight::InFlightReservation;
 use crate::label_cache::{CachingRouter, LabelCache, SeriesKeyMode};
 use crate::outcome::WriteOutcome;
@@ -43,12 +44,40 @@ pub(super) async fn write<D>(
 where
     D: Fn(&mut InFlightReservation, RoutingContext<'_>) -> Result<usize, Error> + Send + Sync + 'static,
 {
+    write_deduplicated(metrics_guard, tenant, estimated_bytes, reservation, None, decode).await
+}
+
+/// Like [`write()`]. If `ha` is set, `decode` must filter through it, and may be called three times.
+pub(super) async fn write_deduplicated<D>(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    tenant: &Tenant,
+    estimated_bytes: usize,
+    reservation: InFlightReservation,
+    ha: Option<&HaRequest>,
+    decode: D,
+) -> Result<WriteOutcome, Error>
+where
+    D: Fn(&mut InFlightReservation, RoutingContext<'_>) -> Result<usize, Error> + Send + Sync + 'static,
+{
     let ingester = metrics_guard.ingester;
     let deadline = ingester.deadline();
-    let request =
+    let mut request =
         BufferedRequest { metrics_guard, tenant, estimated_bytes, deadline, decode: Arc::new(decode) };
-    let (routed, size, reservation) = request.route(reservation, SeriesKeyMode::ByFingerprint).await?;
+    let (mut routed, size, mut reservation) =
+        request.route(reservation, SeriesKeyMode::ByFingerprint).await?;
     metrics_guard.record_body_size(size);
+    if let Some(ha) = ha {
+        let started = Instant::now();
+        let claimed = ha.claim(&ingester.forwarder.cluster, ingester.config.request_timeout.into()).await;
+        let claim_time = started.elapsed();
+        *metrics_guard.claim_time.lock() = claim_time;
+        request.deadline += claim_time;
+        if claimed? {
+            drop(routed);
+            (routed, _, reservation) = request.route(reservation, SeriesKeyMode::ByFingerprint).await?;
+        }
+    }
+    let deadline = request.deadline;
     let mut forwarded = ingester.send(tenant, routed, deadline).await?;
     if forwarded.needs_labels() {
         match request.route(reservation, SeriesKeyMode::ByLabels).await {
@@ -59,7 +88,11 @@ where
             Err(error) => forwarded.fail_resend(&error),
         }
     }
-    ingester.finish(forwarded, metrics_guard.protocol)
+    let mut outcome = ingester.finish(forwarded, metrics_guard.protocol)?;
+    if let Some(ha) = ha {
+        ha.acknowledge_discarded(&mut outcome.written);
+    }
+    Ok(outcome)
 }
 
 struct BufferedRequest<'a, D> {

@@ -6,12 +6,14 @@ use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, StatusCode};
+use tricord_runtime::now_ms;
 
 use super::body;
 use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, error_response, header_value, tenant_from_headers};
-use crate::decode::{DecodeBudget, remote_write, remote_write_v2};
+use crate::decode::{DecodeBudget, SeriesSink, remote_write, remote_write_v2};
 use crate::error::Error;
+use crate::ha::{HaFilter, HaRequest};
 use crate::in_flight::InFlightReservation;
 use crate::ingester::Ingester;
 use crate::outcome::{WriteOutcome, WrittenCounts};
@@ -44,6 +46,13 @@ impl RemoteWriteVersion {
             Some(_) => None,
         }
     }
+
+    fn decode(self, body: &[u8], budget: &mut DecodeBudget, sink: &mut impl SeriesSink) -> Result<(), Error> {
+        match self {
+            Self::V1 => remote_write::decode(body, budget, sink),
+            Self::V2 => remote_write_v2::decode(body, budget, sink),
+        }
+    }
 }
 
 /// Handles `POST /api/v1/write`.
@@ -52,6 +61,11 @@ pub(super) async fn write(ingester: Arc<Ingester>, request: Request) -> Response
     let protocol = if version == Some(RemoteWriteVersion::V2) { "remote_write_v2" } else { "remote_write" };
     let metrics_guard = RequestMetricsGuard::new(&ingester, protocol);
     let result = ingest(&metrics_guard, version, request).await;
+    if let Err(error @ Error::StandbyAhead(_)) = &result {
+        // This is normal for an HA pair, so alerts on status 503 must not see it.
+        metrics_guard.record_code(error.reason().to_owned());
+        return outcome_response(version, result);
+    }
     metrics_guard.record_response(outcome_response(version, result))
 }
 
@@ -79,20 +93,23 @@ async fn ingest(
     let decoded_limit = config.max_decoded_bytes.as_usize();
     // Snappy compresses most requests by a factor of about 4.
     let estimated_bytes = body.len().saturating_mul(4);
+    let ha = ingester.ha.clone().map(|tracker| Arc::new(HaRequest::new(tracker, tenant.clone(), now_ms())));
+    let ha_for_decode = ha.clone();
     let decode = move |reservation: &mut InFlightReservation, mut routing: RoutingContext<'_>| {
         body::with_snappy_decoded(&body, limit, reservation, |body, reservation| {
             let mut budget = DecodeBudget::new(decoded_limit);
             // The batches are usually smaller than the body. Any excess is reserved after decoding.
             reservation.grow(body.len())?;
-            routing.with_label_cache(|sink| match version {
-                RemoteWriteVersion::V1 => remote_write::decode(body, &mut budget, sink),
-                RemoteWriteVersion::V2 => remote_write_v2::decode(body, &mut budget, sink),
+            routing.with_label_cache(|sink| match ha_for_decode.as_deref() {
+                Some(ha) => version.decode(body, &mut budget, &mut HaFilter::new(ha, sink)),
+                None => version.decode(body, &mut budget, sink),
             })?;
             reservation.grow(routing.router.bytes().saturating_sub(body.len()))?;
             Ok(body.len())
         })
     };
-    pipeline::write(metrics_guard, &tenant, estimated_bytes, reservation, decode).await
+    pipeline::write_deduplicated(metrics_guard, &tenant, estimated_bytes, reservation, ha.as_deref(), decode)
+        .await
 }
 
 /// Checks that the content encoding is Snappy, the only one that remote write supports. A missing header also

@@ -55,6 +55,10 @@ ingester:
   - https://b.example
   spread_streams_above: 5MiB
   syslog_offset: -03:30
+  ha_replica_label: replica
+  ha_cluster_label: pair
+  ha_failover_timeout: 45s
+  ha_max_clusters: 7
   otlp:
     strategy: NoTranslation
     promote_resource_attributes:
