@@ -2,3 +2,4 @@
 
 mod scraping;
 mod prometheus_file;
+mod ha_pairs;
