@@ -70,6 +70,7 @@ test_packages() {
     command -v prometheus-alertmanager >/dev/null 2>&1 || want prometheus-alertmanager
     ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || want faketime
     command -v curl >/dev/null 2>&1 || want curl
+    command -v jq >/dev/null 2>&1 || want jq
     command -v psql >/dev/null 2>&1 || want postgresql-client
     command -v javac >/dev/null 2>&1 || want default-jdk-headless
     [ -r /usr/share/java/postgresql.jar ] || want libpostgresql-jdbc-java

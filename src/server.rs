@@ -156,6 +156,9 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         );
     }
     let files = RoleFiles::load(role, &process.settings)?;
+    if !process.settings.scrape_config.as_os_str().is_empty() {
+        scrape::ignore_reload_signal()?;
+    }
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
     let web_config = WebConfigFile::open(&process.settings.web_config)?;
     let access = AccessFile::open(&process.settings.access)?;
