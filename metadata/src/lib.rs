@@ -8,9 +8,9 @@
 //! information from the next heartbeats.
 //!
 //! The decisions are made by synchronous code that takes the time as an argument: `leader` tracks node
-//! liveness, [`placement`] assigns replicas and primaries to nodes, and `ruler_leases` distributes rule
-//! evaluation. `service` runs them in a loop and implements the RPCs for the other roles. `raft` is the only
-//! module that uses openraft.
+//! liveness, [`placement`] assigns replicas and primaries to nodes, `ruler_leases` distributes rule
+//! evaluation, and `scraper_leases` tracks the live scrapers. `service` runs them in a loop and implements
+//! the RPCs for the other roles. `raft` is the only module that uses openraft.
 
 mod config;
 mod drain;
@@ -20,6 +20,7 @@ pub mod placement;
 mod process_registry;
 mod raft;
 mod ruler_leases;
+mod scraper_leases;
 mod service;
 pub mod state;
 

@@ -23,6 +23,7 @@ pub(crate) struct MemberMetrics {
     format_level: Gauge,
     rule_groups: Gauge,
     rulers: Gauge,
+    pub(crate) scrapers: Gauge,
     pub(crate) proposals_accepted: Counter,
     pub(crate) proposals_rejected: Counter,
     pub(crate) heartbeats: Counter,
@@ -67,6 +68,7 @@ impl MemberMetrics {
             ),
             rule_groups: gauge("rule_groups", "Rule groups of all tenants"),
             rulers: gauge("rulers", "Processes that evaluate rules"),
+            scrapers: gauge("scrapers", "Processes that scrape targets; reported by the leader"),
             proposals_accepted: counter(
                 "proposals_accepted",
                 "Shard configuration changes proposed by primaries that were accepted",

@@ -26,6 +26,7 @@ use crate::leader::LeaderController;
 use crate::metrics::MemberMetrics;
 use crate::raft::{MetaKey, RaftDb, RaftGroup, RaftTiming};
 use crate::ruler_leases::RulerLeaseManager;
+use crate::scraper_leases::ScraperLeases;
 use crate::state::{ClusterState, MetadataCommand};
 
 /// A member is considered unresponsive after this time without a response. The leader contacts it several
@@ -65,6 +66,7 @@ pub struct MetadataMember {
     rules_lock: tokio::sync::Mutex<()>,
     controller: Mutex<LeaderController>,
     ruler_leases: Mutex<RulerLeaseManager>,
+    scraper_leases: Mutex<ScraperLeases>,
     /// ID of the leader that was last logged, or 0 for none.
     logged_leader: AtomicU64,
     /// Wakes the leader loop.
@@ -99,6 +101,7 @@ pub async fn start(
         weak_self: weak_self.clone(),
         controller: Mutex::new(LeaderController::new(&config, Instant::now())),
         ruler_leases: Mutex::new(RulerLeaseManager::new(&config, Instant::now())),
+        scraper_leases: Mutex::default(),
         logged_leader: AtomicU64::new(0),
         metrics: MemberMetrics::new(&deps.metrics),
         dialer: deps.dialer,
@@ -217,6 +220,7 @@ impl MetadataMember {
         let status = group.leader_status();
         let state = self.state();
         self.metrics.update(&status, &state);
+        self.metrics.scrapers.set(self.scraper_leases.lock().live(Instant::now()).count() as i64);
         let leader = if status.has_leader { status.leader } else { 0 };
         if self.logged_leader.swap(leader, Ordering::Relaxed) != leader {
             match leader {

@@ -247,6 +247,23 @@ impl Metadata for MetadataMember {
         self.grant_rule_leases(&request).await
     }
 
+    async fn lease_scraper(
+        &self,
+        request: pb::LeaseScraperRequest,
+    ) -> Result<pb::LeaseScraperResponse, Error> {
+        let group = self.require_leader()?;
+        self.check_cluster(&request.cluster_id)?;
+        let is_valid = |value: &str| !value.is_empty() && value.len() <= MAX_STRING_BYTES;
+        if request.scraper.iter().any(|scraper| !is_valid(&scraper.tenant) || !is_valid(&scraper.address)) {
+            let message =
+                format!("a scraper's tenant and address must each have 1 to {MAX_STRING_BYTES} bytes");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        // A deposed leader would report the scrapers that have moved to its successor as expired.
+        group.ensure_linearizable().await?;
+        self.scraper_leases.lock().handle(request, Instant::now())
+    }
+
     async fn set_restoring(
         &self,
         request: pb::SetRestoringRequest,

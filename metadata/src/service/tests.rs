@@ -97,6 +97,7 @@ forward_rpcs! {
     rule_groups(RuleGroupsRequest) -> RuleGroupsResponse;
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;
     lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
+    lease_scraper(LeaseScraperRequest) -> LeaseScraperResponse;
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     raft(RaftRequest) -> RaftResponse;
 }

@@ -3,6 +3,7 @@
 mod leases;
 mod propose;
 mod rules;
+mod scrapers;
 
 use std::path::Path;
 use std::sync::Arc;

@@ -82,6 +82,8 @@ metadata_service! {
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;
     /// Grants a ruler a lease on buckets of rule groups.
     lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
+    /// Renews or releases a scraper's lease, and returns the live scrapers.
+    lease_scraper(LeaseScraperRequest) -> LeaseScraperResponse;
     /// Enters or leaves the restoring state.
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     /// Carries Raft messages between members.

@@ -134,6 +134,9 @@ impl Metadata for FakeMember {
     async fn lease_rules(&self, _: pb::LeaseRulesRequest) -> Result<pb::LeaseRulesResponse, Error> {
         unsupported()
     }
+    async fn lease_scraper(&self, _: pb::LeaseScraperRequest) -> Result<pb::LeaseScraperResponse, Error> {
+        unsupported()
+    }
     async fn set_restoring(&self, _: pb::SetRestoringRequest) -> Result<pb::SetRestoringResponse, Error> {
         unsupported()
     }
