@@ -2,20 +2,11 @@
 //! result of its last evaluation.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::OnceLock;
-use std::time::Duration;
 
-use axum::http::{HeaderMap, HeaderName, header};
+use axum::http::HeaderMap;
 use futures::future::join_all;
-use reqwest::Client;
 use serde_json::Value;
-use tricord_model::Tenant;
-
-/// Marks a request from a peer, which must not be forwarded again.
-const PEER_REQUEST_HEADER: HeaderName = HeaderName::from_static("x-tricord-asked-for");
-const PEER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The tenant and the credentials of the original request.
-const FORWARDED_HEADERS: [HeaderName; 2] = [HeaderName::from_static(Tenant::HEADER), header::AUTHORIZATION];
+use tricord_http_server::fetch_from_peer;
 
 /// The merged responses of all peers.
 #[derive(Debug, Default)]
@@ -26,11 +17,6 @@ pub(super) struct PeerGroups {
     pub(super) warnings: Vec<String>,
 }
 
-/// Returns whether a request was forwarded by another ruler.
-pub(super) fn is_peer_request(headers: &HeaderMap) -> bool {
-    headers.contains_key(PEER_REQUEST_HEADER)
-}
-
 /// Requests `/api/v1/rules` concurrently from each base URL in `owners`.
 pub(super) async fn fetch_groups(
     owners: &BTreeSet<String>,
@@ -38,10 +24,9 @@ pub(super) async fn fetch_groups(
     headers: &HeaderMap,
 ) -> PeerGroups {
     let mut peer_groups = PeerGroups::default();
-    for (owner, response) in owners
-        .iter()
-        .zip(join_all(owners.iter().map(|owner| fetch_from_peer(owner, parameters, headers))).await)
-    {
+    let requests =
+        owners.iter().map(|owner| fetch_from_peer::<Value>(owner, "/api/v1/rules", parameters, headers));
+    for (owner, response) in owners.iter().zip(join_all(requests).await) {
         let groups = match response {
             Ok(mut response) => response["data"]["groups"].take(),
             Err(error) => {
@@ -58,34 +43,4 @@ pub(super) async fn fetch_groups(
         );
     }
     peer_groups
-}
-
-async fn fetch_from_peer(
-    owner: &str,
-    parameters: &[(String, String)],
-    headers: &HeaderMap,
-) -> Result<Value, reqwest::Error> {
-    static CLIENT: OnceLock<Client> = OnceLock::new();
-    let client = match CLIENT.get() {
-        Some(client) => client,
-        None => {
-            // Do not follow redirects, which could leak the client's credentials to another server.
-            let mut client =
-                Client::builder().timeout(PEER_TIMEOUT).redirect(reqwest::redirect::Policy::none());
-            if owner.starts_with("http:") {
-                // Plain HTTP needs no root certificates, and the system may not have any.
-                client = client.tls_certs_only([]);
-            }
-            let client = client.build()?;
-            CLIENT.get_or_init(|| client)
-        }
-    };
-    let mut request =
-        client.get(format!("{owner}/api/v1/rules")).query(parameters).header(PEER_REQUEST_HEADER, "1");
-    for name in FORWARDED_HEADERS {
-        if let Some(value) = headers.get(&name) {
-            request = request.header(name, value);
-        }
-    }
-    request.send().await?.error_for_status()?.json().await
 }

@@ -61,7 +61,7 @@ pub(super) async fn collect_groups(
         groups.push(GroupView { key, group, interval_ms, query_offset_ms, status, peer_json: None });
     }
     let mut warnings = Vec::new();
-    if !owners.is_empty() && !peers::is_peer_request(headers) {
+    if !owners.is_empty() && !tricord_http_server::is_peer_request(headers) {
         let is_filter = |(name, _): &&(String, String)| !name.starts_with("group_");
         let filters: Vec<_> = parameters.iter().filter(is_filter).cloned().collect();
         let mut peer_groups = peers::fetch_groups(&owners, &filters, headers).await;

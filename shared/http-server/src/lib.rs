@@ -1,5 +1,5 @@
 //! The HTTP and gRPC server that every listener uses, and the parts that all roles share: health endpoints,
-//! CORS and request instrumentation. The roles supply the routes.
+//! CORS, request instrumentation and requests to peers. The roles supply the routes.
 //!
 //! A listener serves HTTP/1 and HTTP/2 with hyper, optionally over TLS. gRPC uses the same server, because a
 //! tonic service is an HTTP service. Each request is authenticated before it is routed, and a panic in a
@@ -13,6 +13,7 @@ mod cors;
 mod error;
 mod health;
 mod instrument;
+mod peers;
 mod request_line;
 mod server;
 mod write_timeout;
@@ -21,6 +22,7 @@ pub use cors::CorsPolicy;
 pub use error::{Error, ErrorKind};
 pub use health::{HealthChecks, ReadinessReport};
 pub use instrument::instrument_router;
+pub use peers::{fetch_from_peer, is_peer_request};
 pub use server::{
     ServerLimits, bind, grpc_only_response, grpc_unimplemented_response, is_grpc, panic_message, serve_grpc,
     serve_http, serve_with_dynamic_routes, serve_with_limits,
