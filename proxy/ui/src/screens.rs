@@ -10,7 +10,7 @@ use crate::bundle::Bundle;
 use crate::redirect::redirect;
 
 /// The paths of the screens below `/ui/`. The router in `web/src` must have the same list.
-pub(crate) const SCREENS: [&str; 12] = [
+pub(crate) const SCREENS: [&str; 13] = [
     "overview",
     "metrics",
     "logs",
@@ -22,6 +22,7 @@ pub(crate) const SCREENS: [&str; 12] = [
     "service",
     "map",
     "sql",
+    "targets",
     "status",
 ];
 

@@ -6,6 +6,7 @@ import {
   Boxes,
   ChartLine,
   ChartNoAxesGantt,
+  Crosshair,
   Database,
   LayoutDashboard,
   Logs,
@@ -115,6 +116,13 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/sql/SqlScreen")),
     isLive: false,
     hasTimeRange: true,
+  },
+  targets: {
+    label: "Targets",
+    icon: Crosshair,
+    component: lazyComponent(() => import("../screens/targets/TargetsScreen")),
+    isLive: true,
+    hasTimeRange: false,
   },
   status: {
     label: "Status",

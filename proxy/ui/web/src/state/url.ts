@@ -16,6 +16,7 @@ export type ScreenName =
   | "service"
   | "map"
   | "sql"
+  | "targets"
   | "status";
 
 /** Query parameters. An array repeats its parameter, and `undefined` or an empty string removes it. */
