@@ -19,6 +19,7 @@ mod role;
 mod rpc_authorization;
 mod ruler;
 mod self_monitoring;
+mod targets;
 mod trace_sampling;
 mod watched_file;
 mod whoami;

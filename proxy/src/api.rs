@@ -22,6 +22,7 @@ mod rules;
 mod session;
 mod snapshot_reads;
 mod sql;
+mod targets;
 mod tempo;
 mod traces;
 
@@ -33,6 +34,7 @@ use crate::state::Proxy;
 pub use context::{GrafanaOrigin, RequestContext};
 pub use fallback::{method_not_allowed, not_found, not_found_response};
 pub use rules::RuleRoutes;
+pub use targets::target_routes;
 
 /// Fuzzing entry point. Parses the request's parameters as the Jaeger, Loki and Tempo APIs do, without
 /// running a query.

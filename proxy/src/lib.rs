@@ -19,12 +19,14 @@ mod response_body;
 mod state;
 mod status;
 mod stored_spans;
+mod target_collector;
 
-pub use api::{RuleRoutes, method_not_allowed, not_found, not_found_response};
+pub use api::{RuleRoutes, method_not_allowed, not_found, not_found_response, target_routes};
 pub use config::Config;
 #[doc(hidden)]
 pub use remote_read::is_read_request;
 pub use state::{Proxy, ProxyDeps};
+pub use target_collector::{LocalScraper, TargetCollector};
 
 #[cfg(test)]
 mod tests;

@@ -48,9 +48,7 @@ pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
             &full_path("/cardinality/active_series"),
             get(cardinality::active_series).post(cardinality::active_series),
         )
-        .route(&full_path("/targets"), get(status::targets))
         .route(&full_path("/targets/metadata"), get(status::targets_metadata))
-        .route(&full_path("/scrape_pools"), get(status::scrape_pools))
         .route(&full_path("/features"), get(status::features))
         .route(&full_path("/status/cluster"), get(status::cluster_status))
         .route(&full_path("/status/buildinfo"), get(move || status::buildinfo(can_change_rules)))

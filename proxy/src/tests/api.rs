@@ -322,9 +322,7 @@ async fn status_endpoints_succeed_and_flush_reaches_every_node() {
     for path in [
         "rules",
         "alerts",
-        "targets",
         "targets/metadata",
-        "scrape_pools",
         "alertmanagers",
         "metadata",
         "features",

@@ -5,12 +5,14 @@
 //!
 //! The metadata service is the source of truth, and the caller fetches the response from it; this crate does
 //! no I/O. `build` derives shard states, lag and replica counts, and the `summary` module turns them into a
-//! headline and notes. The [`disk`] module has the free space rule, which placement also uses.
+//! headline and notes. The [`disk`] module has the free space rule, which placement also uses, and
+//! [`targets`] has the state of scrape targets.
 
 mod build;
 pub mod disk;
 mod format;
 mod summary;
+pub mod targets;
 
 pub use format::{format_bytes, format_count, pluralize};
 

@@ -1,5 +1,4 @@
-//! The `status/…` and `features` endpoints, and the scrape target lists, which are empty because Tricord does
-//! not scrape.
+//! The `status/…` and `features` endpoints, and `targets/metadata`, which is always empty.
 
 use axum::extract::State;
 use axum::http::header;
@@ -17,19 +16,9 @@ use crate::state::Proxy;
 /// it.
 const PROMETHEUS_VERSION: &str = "3.14.0";
 
-/// `GET /targets`
-pub(super) async fn targets() -> JsonReply {
-    JsonReply::json(&json!({ "activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {} }))
-}
-
 /// `GET /targets/metadata`
 pub(super) async fn targets_metadata() -> JsonReply {
     JsonReply::json(&json!([]))
-}
-
-/// `GET /scrape_pools`
-pub(super) async fn scrape_pools() -> JsonReply {
-    JsonReply::json(&json!({ "scrapePools": [] }))
 }
 
 /// `GET /features`
