@@ -3,3 +3,4 @@
 mod scraping;
 mod prometheus_file;
 mod ha_pairs;
+mod scrape_cluster;

@@ -21,6 +21,7 @@ mod rpc_authorization;
 mod ruler;
 mod scrape;
 mod self_monitoring;
+mod targets;
 mod trace_sampling;
 mod watched_file;
 mod whoami;
