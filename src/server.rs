@@ -264,6 +264,7 @@ async fn start_roles(
         false => self_monitoring::internal_ingester(process, cluster.clone()),
     };
     let scrape_targets = scrape::start(files.scrape_config, process, &ingester, address);
+    routes = routes.merge(targets::routes(role, process, &cluster, address, scrape_targets));
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let proxy = start_proxy(role, process, &cluster)?;
         routes = routes.merge(whoami::routes(&process.settings, proxy.clone(), otlp_ports));

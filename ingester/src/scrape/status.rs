@@ -135,19 +135,6 @@ impl ActiveTarget {
     }
 }
 
-/// Formats a duration as Prometheus does, such as `1m30s`.
-fn format_duration(duration: Duration) -> String {
-    let (mut text, mut rest_ms) = (String::new(), duration.as_millis());
-    for (unit, unit_ms) in [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)] {
-        if rest_ms >= unit_ms {
-            text.push_str(&(rest_ms / unit_ms).to_string());
-            text.push_str(unit);
-            rest_ms %= unit_ms;
-        }
-    }
-    text
-}
-
 fn redact_labels(mut labels: LabelSet) -> LabelSet {
     for (name, value) in labels.iter_mut().filter(|(_, value)| value.contains('@')) {
         // An address has no scheme. In other labels, `a:b@c` may be an image with a digest.

@@ -144,8 +144,8 @@ fn reject_unsupported_labels(job: &ScrapeJob, labels: &LabelSet) -> Result<(), S
 
 /// Formats a positive duration as Prometheus does, such as `1m30s`, because relabeling rules can match the
 /// text. Years and weeks are used only if they divide the duration evenly.
-fn format_duration(duration: HumanDuration) -> String {
-    let (mut rest, mut text) = (duration.as_millis(), String::new());
+pub(super) fn format_duration(duration: impl Into<Duration>) -> String {
+    let (mut rest, mut text) = (duration.into().as_millis() as u64, String::new());
     let units = [
         ("y", 365 * DAY_MS),
         ("w", 7 * DAY_MS),
