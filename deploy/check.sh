@@ -37,6 +37,9 @@ for component in kubernetes/components/*; do
   echo "{resources: [$here/base], components: [$here/components/${component##*/}]}" > "$folder/kustomization.yaml"
   validate "$component" "$folder"
 done
+echo "{resources: [$here/overlays/single], components: [$here/components/scraping]}" > "$folder/kustomization.yaml"
+validate "kubernetes/overlays/single with scraping" "$folder"
+grep -q TRICORD_SCRAPE_CONFIG "$folder/built" || { echo "the scraping component does not patch overlays/single" >&2; exit 1; }
 
 export TRICORD_BINARY="${TRICORD_BINARY:-${CARGO_TARGET_DIR:-$cache/target}/release/tricord}"
 if ! [ -x "$TRICORD_BINARY" ]; then

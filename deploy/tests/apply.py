@@ -44,7 +44,10 @@ def main():
         for component in components:
             test.apply_apart(f"base with {component}", resources=["base"], components=[component])
         test.apply_apart("zones with all components", resources=["overlays/zones"], components=components)
+        test.apply_apart("single with scraping", resources=["overlays/single"], components=["components/scraping"])
+        test.check_scraping_permissions("single-with-scraping", "tricord-scraping")
         test.apply_chart()
+        test.check_scraping_permissions("chart", "observed")
         test.create_pods()
 
 
@@ -78,6 +81,22 @@ class Test:
         if phase != "Active":
             raise SystemExit(f"kubectl delete -k left the namespace in phase {phase!r}")
         self.apply("the base after deleting it", "-k", KUBERNETES / "base")
+
+    def check_scraping_permissions(self, namespace, account):
+        """The ClusterRoleBinding must follow the service account into a namespace other than the default one."""
+        user = f"--as=system:serviceaccount:{namespace}:{account}"
+        for expected, *request in (
+            ("yes", "watch", "pods", "--all-namespaces"),
+            ("yes", "get", "nodes", "--subresource=metrics"),
+            ("yes", "get", "/metrics"),
+            ("no", "get", "nodes", "--subresource=proxy"),
+            ("no", "list", "secrets"),
+        ):
+            actual = self.kubectl("auth", "can-i", user, *request).stdout.strip()
+            if actual != expected:
+                raise SystemExit(
+                    f"kubectl auth can-i {user} {' '.join(request)}: expected {expected}, got {actual!r}"
+                )
 
     def apply_chart(self):
         self.create_namespace("chart")

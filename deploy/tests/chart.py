@@ -3,10 +3,12 @@
 also renders every setting as given and rejects values that cannot start."""
 
 import difflib
+import os
 import pathlib
 import re
 import subprocess
 import sys
+import tempfile
 
 import yaml
 
@@ -17,13 +19,43 @@ TEMPLATE = ["helm", "template", "tricord", DEPLOY / "helm" / "tricord"]
 
 def main():
     base = objects("kubectl", "kustomize", DEPLOY / "kubernetes" / "base")
-    chart = objects(*TEMPLATE)
-    difference = list(difflib.unified_diff(base, chart, "base", "chart", lineterm=""))
-    if difference:
-        sys.exit("\n".join(difference))
+    check_equal(base, objects(*TEMPLATE))
     print("the chart makes the objects of the base")
+    check_scraping()
     check_settings()
     check_single_member_is_rejected()
+
+
+def check_equal(kustomized, chart):
+    difference = list(
+        difflib.unified_diff(kustomized, chart, "kustomize", "chart", lineterm="")
+    )
+    if difference:
+        sys.exit("\n".join(difference))
+
+
+def check_scraping():
+    """scraping.enabled renders the objects of the scraping component, including its prometheus.yml and RBAC rules."""
+    with tempfile.TemporaryDirectory() as folder:
+        kubernetes = os.path.relpath(DEPLOY / "kubernetes", os.path.realpath(folder))
+        kustomization = {
+            "resources": [f"{kubernetes}/base"],
+            "components": [f"{kubernetes}/components/scraping"],
+        }
+        pathlib.Path(folder, "kustomization.yaml").write_text(
+            yaml.safe_dump(kustomization)
+        )
+        component = objects("kubectl", "kustomize", folder)
+    chart = objects(*TEMPLATE, "--namespace=tricord", "--set=scraping.enabled=true")
+    # The chart prefixes cluster-wide names with the namespace, and its network policies need no pod label.
+    chart = [
+        line.replace("tricord:tricord-scraping", "tricord-scraping") for line in chart
+    ]
+    check_equal(
+        [line for line in component if line.strip() != "tricord-scraping: 'true'"],
+        chart,
+    )
+    print("the chart renders the objects of the scraping component")
 
 
 def check_settings():

@@ -25,3 +25,4 @@ networkPolicy: {enabled: true}
 serviceMonitor: {enabled: true, labels: {release: prometheus}, tlsConfig: {insecureSkipVerify: true}}
 extraObjects:
   - {apiVersion: v1, kind: ConfigMap, metadata: {name: "{{ .Release.Name }}-further"}}
+scraping: {enabled: true, config: "rule_files: [rules.yml]\n", extraFiles: {rules.yml: "groups: []\n"}}

@@ -90,6 +90,12 @@ ingress:
 networkPolicy:
   enabled: false
 
+# Scrapes the API server, the kubelets, cAdvisor, and annotated pods and services. Creates a ClusterRole for service discovery.
+scraping:
+  enabled: false
+  config: ""                   # the content of prometheus.yml; defaults to files/prometheus.yml
+  extraFiles: {}               # files next to it, such as rule files, as name: content
+
 serviceMonitor:
   enabled: false
   labels: {}                   # labels that match the serviceMonitorSelector of your Prometheus

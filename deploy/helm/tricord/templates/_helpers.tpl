@@ -36,3 +36,9 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 {{ toYaml $all }}
 {{- end }}
+
+{{/* The service account of the pods that read the scrape configuration: the configured one, or else a dedicated one. */}}
+{{- define "tricord.scrapingAccount" -}}
+{{- $name := include "tricord.fullname" . -}}
+{{ default (ternary $name (printf "%s-scraping" $name) .Values.serviceAccount.create) .Values.serviceAccount.name }}
+{{- end }}

@@ -1,6 +1,7 @@
 {{- $name := include "tricord.fullname" . }}
 {{- range $role := list "metadata" "querier" "ingester" "proxy" }}
 {{- $stores := has $role (list "metadata" "querier") }}
+{{- $scrapes := and $.Values.scraping.enabled (not $stores) }}
 {{- $host := ternary (printf "$(POD_NAME).%s-%s" $name $role) "$(POD_IP)" $stores }}
 {{- $ports := ternary (dict "http" 7300 "rpc" 7301) (dict "http" 7300) $stores }}
 {{- if eq $role "ingester" }}
@@ -59,10 +60,12 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
     spec:
-      automountServiceAccountToken: false
+      automountServiceAccountToken: {{ $scrapes }}
       enableServiceLinks: false
       terminationGracePeriodSeconds: 120
-      {{- if or .serviceAccount.create .serviceAccount.name }}
+      {{- if $scrapes }}
+      serviceAccountName: {{ include "tricord.scrapingAccount" $ }}
+      {{- else if or .serviceAccount.create .serviceAccount.name }}
       serviceAccountName: {{ default $name .serviceAccount.name }}
       {{- end }}
       {{- range $key := list "imagePullSecrets" "nodeSelector" "tolerations" "affinity" }}
@@ -102,6 +105,10 @@ spec:
             - configMapRef:
                 name: {{ $name }}-cluster
           env:
+            {{- if $scrapes }}
+            - name: TRICORD_SCRAPE_CONFIG
+              value: /etc/tricord/scraping/prometheus.yml
+            {{- end }}
             - name: {{ ternary "POD_NAME" "POD_IP" $stores }}
               valueFrom:
                 fieldRef:
@@ -136,18 +143,30 @@ spec:
                 seconds: 5
           resources: {{- toYaml .resources | nindent 12 }}
           securityContext: {{- toYaml .securityContext | nindent 12 }}
-          {{- if or $stores .extraVolumeMounts }}
+          {{- if or $stores $scrapes .extraVolumeMounts }}
           volumeMounts:
             {{- if $stores }}
             - name: data
               mountPath: /var/lib/tricord
             {{- end }}
+            {{- if $scrapes }}
+            - name: scraping
+              mountPath: /etc/tricord/scraping
+            {{- end }}
             {{- with .extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- end }}
-      {{- with .extraVolumes }}
-      volumes: {{- toYaml . | nindent 8 }}
+      {{- if or $scrapes .extraVolumes }}
+      volumes:
+        {{- if $scrapes }}
+        - name: scraping
+          configMap:
+            name: {{ $name }}-scraping
+        {{- end }}
+        {{- with .extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
       {{- end }}
   {{- if $stores }}
   volumeClaimTemplates:

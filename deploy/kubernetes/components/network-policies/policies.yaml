@@ -74,3 +74,36 @@ spec:
         - port: 7300
         - port: 4317
         - port: 4318
+---
+# The next two policies select pods only if the scraping component is used. Targets can listen on any address and port.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: tricord-scraping
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: tricord
+      tricord-scraping: "true"
+    matchExpressions:
+      - {key: app.kubernetes.io/component, operator: In, values: [ingester, single]}
+  policyTypes: [Egress]
+  egress:
+    - {}
+---
+# Allows proxies to discover Alertmanagers. Policies apply to the API server's own port, which is often not 443.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: tricord-discovery
+spec:
+  podSelector:
+    matchLabels:
+      app.kubernetes.io/name: tricord
+      app.kubernetes.io/component: proxy
+      tricord-scraping: "true"
+  policyTypes: [Egress]
+  egress:
+    - ports:
+        - port: 6443
+        - port: 8443

@@ -1,0 +1,98 @@
+{{- if .Values.scraping.enabled }}
+{{- $name := printf "%s-scraping" (include "tricord.fullname" .) }}
+{{- $account := include "tricord.scrapingAccount" . }}
+{{- /* Cluster-wide names include the namespace, so that releases with the same name do not collide. */}}
+{{- $clusterName := printf "%s:%s" .Release.Namespace $name }}
+# Tricord reloads these files when they change, so the pods have no checksum of them.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ $name }}
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+data:
+  prometheus.yml: {{ default (.Files.Get "files/prometheus.yml") .Values.scraping.config | quote }}
+  {{- range $file, $content := .Values.scraping.extraFiles }}
+  {{ $file | quote }}: {{ $content | quote }}
+  {{- end }}
+{{- if not (or .Values.serviceAccount.create .Values.serviceAccount.name) }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ $account }}
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+automountServiceAccountToken: false
+{{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRole
+metadata:
+  name: {{ $clusterName }}
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+rules:
+  # Service discovery.
+  - apiGroups: [""]
+    resources: [pods, services, endpoints, nodes, namespaces]
+    verbs: [list, watch]
+  - apiGroups: [discovery.k8s.io]
+    resources: [endpointslices]
+    verbs: [list, watch]
+  - apiGroups: [networking.k8s.io]
+    resources: [ingresses]
+    verbs: [list, watch]
+  # The metrics of the kubelets and cAdvisor. nodes/proxy is not granted, because it allows running commands in containers.
+  - apiGroups: [""]
+    resources: [nodes/metrics]
+    verbs: [get]
+  # The metrics of the API server.
+  - nonResourceURLs: [/metrics]
+    verbs: [get]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: ClusterRoleBinding
+metadata:
+  name: {{ $clusterName }}
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: ClusterRole
+  name: {{ $clusterName }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ $account }}
+    namespace: {{ .Release.Namespace }}
+{{- if .Values.networkPolicy.enabled }}
+---
+# Targets can listen on any address and port.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ $name }}
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "tricord.selectorLabels" . | nindent 6 }}
+      app.kubernetes.io/component: ingester
+  policyTypes: [Egress]
+  egress:
+    - {}
+---
+# Allows proxies to discover Alertmanagers. Policies apply to the API server's own port, which is often not 443.
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: {{ include "tricord.fullname" . }}-discovery
+  labels: {{- include "tricord.labels" . | nindent 4 }}
+spec:
+  podSelector:
+    matchLabels:
+      {{- include "tricord.selectorLabels" . | nindent 6 }}
+      app.kubernetes.io/component: proxy
+  policyTypes: [Egress]
+  egress:
+    - ports:
+        - port: 6443
+        - port: 8443
+{{- end }}
+{{- end }}
