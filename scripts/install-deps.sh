@@ -205,4 +205,6 @@ case " $* " in *" test "*) python_environment venv scripts/test-requirements.txt
 case " $* " in *" ruff "*) python_environment ruff scripts/lint-requirements.txt ;; esac
 case " $* " in *" nextest "*) nextest ;; esac
 case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server etcd kubernetes-helm ;; esac
+# Debian builds Prometheus without Kubernetes discovery.
+case " $* " in *" kube "*) conda_environment kube-prometheus prometheus prometheus=2.34 ;; esac
 case " $* " in *" s3 "*) conda_environment s3 minio minio-server ;; esac
