@@ -4,3 +4,4 @@ mod scraping;
 mod prometheus_file;
 mod ha_pairs;
 mod scrape_cluster;
+mod kubernetes;
