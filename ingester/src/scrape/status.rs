@@ -9,7 +9,7 @@ use tricord_model::Tenant;
 use tricord_relabel::LabelSet;
 
 use super::config::ScrapeJob;
-use super::target::{ScrapeTarget, discovered_labels};
+use super::target::{ScrapeTarget, discovered_labels, format_duration};
 
 /// Maximum number of errors that are reported per pool.
 const MAX_POOL_ERRORS: usize = 10;
