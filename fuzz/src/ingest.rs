@@ -5,7 +5,9 @@ use tricord_ingester::decode::logs::{
     RecordCollector, RecordSink, bulk, journald, otlp as otlp_logs, push, syslog,
 };
 use tricord_ingester::decode::otlp::{OtlpSignal, decode_traces, repair_protobuf_utf8, to_protobuf};
-use tricord_ingester::decode::{DecodeBudget, DecodedRequest, remote_write, remote_write_v2, text, zipkin};
+use tricord_ingester::decode::{
+    DecodeBudget, DecodedRequest, json_lines, remote_write, remote_write_v2, text, zipkin,
+};
 use tricord_ingester::translate::{TranslationConfig, translate};
 use tricord_ingester::{Error, split_messages};
 use tricord_model::{
@@ -41,6 +43,13 @@ pub(crate) const TARGETS: &[FuzzTarget] = &[
         check_series(|budget, sink| remote_write_v2::decode(input, budget, sink));
     }),
     FuzzTarget::new("prometheus-text", || text_seeds(&[EXPOSITION, OPENMETRICS]), fuzz_exposition),
+    FuzzTarget::new(
+        "json-lines",
+        || text_seeds(&[JSON_LINES]),
+        |input| {
+            check_batch(json_lines::decode(input, 1, &[], &mut decode_budget()));
+        },
+    ),
     FuzzTarget::new(
         "loki-push",
         || vec![push_request()],
@@ -114,13 +123,15 @@ const LOGS: &str = r#"{"resourceLogs":[{"resource":{"attributes":[{"key":"servic
 {"intValue":"7"}}],"traceId":"0102030405060708090a0b0c0d0e0f10","spanId":"0102030405060708"},{"observedTimeUnixNano":
 "1700000000000000001","body":{"kvlistValue":{"values":[{"key":"a","value":{"arrayValue":{"values":[{"doubleValue":1e3}]}}}]}}}]}]}]}"#;
 
-const EXPOSITION: &str = "# HELP http_requests_total All requests.\n# TYPE http_requests_total counter\n\
+pub(crate) const EXPOSITION: &str = "# HELP http_requests_total All requests.\n# TYPE http_requests_total counter\n\
     http_requests_total{code=\"200\",path=\"/a\\\"b\\n\"} 1027 1700000000000\nhttp_requests_total{code=\"500\"} 3\n\
     # TYPE took histogram\ntook_bucket{le=\"0.5\"} 1\ntook_bucket{le=\"+Inf\"} 2\ntook_sum 1.5e0\ntook_count 2\n\
     {\"my.metric\",host=\"a\"} -Inf\nnothing NaN\n";
 
-const OPENMETRICS: &str = "# TYPE foo_seconds summary\n# UNIT foo_seconds seconds\nfoo_seconds{quantile=\"0.9\"} 0.2 1700000000.5\n\
+pub(crate) const OPENMETRICS: &str = "# TYPE foo_seconds summary\n# UNIT foo_seconds seconds\nfoo_seconds{quantile=\"0.9\"} 0.2 1700000000.5\n\
     foo_seconds_count 17\nfoo_seconds_created 1600000000\n# TYPE a counter\na_total 5 # {trace_id=\"0102\"} 0.5 1700000000.1\n# EOF\n";
+
+const JSON_LINES: &str = r#"{"metric":{"__name__":"up","a":"\u00e9"},"values":[1.5,null,"-Infinity",+Inf],"timestamps":[4,3,2,1]}"#;
 
 const PUSH: &str = r#"{"streams":[{"stream":{"app":"shop","env":"pro\u0064"},"values":[["1700000000000000000","level=warn a"],
 ["1700000000000000001","b \ud83d\ude00",{"user":"7"}]]},{"stream":{},"values":[["1700000000","{\"level\":\"error\"}"]]}]}"#;

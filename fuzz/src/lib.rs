@@ -13,6 +13,7 @@ mod files;
 mod ingest;
 mod queries;
 mod rpc;
+mod scrape;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -21,5 +22,5 @@ pub use target::FuzzTarget;
 
 /// Returns all fuzz targets.
 pub fn targets() -> impl Iterator<Item = &'static FuzzTarget> {
-    [ingest::TARGETS, queries::TARGETS, rpc::TARGETS, files::TARGETS].into_iter().flatten()
+    [ingest::TARGETS, scrape::TARGETS, queries::TARGETS, rpc::TARGETS, files::TARGETS].into_iter().flatten()
 }

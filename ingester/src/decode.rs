@@ -1,12 +1,14 @@
-//! Decoders for request bodies: remote write 1.0 and 2.0, OTLP, the Prometheus text format, Zipkin and the
-//! log protocols.
+//! Decoders for request bodies: remote write 1.0 and 2.0, OTLP, the Prometheus exposition formats,
+//! VictoriaMetrics' JSON lines, Zipkin and the log protocols.
 //!
 //! Decoders are pure functions of their input, with no clock and no I/O. They keep the valid parts of a
 //! request, and count the invalid parts together with the first few human-readable reasons. `receive` handles
 //! transport and decompression.
 
+pub mod exposition;
 pub mod histogram;
 pub(crate) mod json;
+pub mod json_lines;
 pub mod labels;
 pub mod logs;
 pub mod otlp;

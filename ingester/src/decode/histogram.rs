@@ -6,6 +6,8 @@ use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, is_stale};
 use super::DecodeBudget;
 use crate::error::Error;
 
+/// Lowest schema (coarsest resolution) of exponential buckets.
+const MIN_SCHEMA: i32 = -4;
 /// Highest schema (finest resolution) that is stored.
 const MAX_STORED_SCHEMA: i32 = 8;
 /// Highest schema that clients may send. It is reduced to the highest stored schema.
@@ -66,15 +68,41 @@ pub fn decode(bytes: &[u8], budget: &mut DecodeBudget) -> Result<TimestampedHist
 }
 
 impl TimestampedHistogram {
+    /// Wraps a histogram that was decoded from another message type.
+    pub(super) fn new(histogram: FloatHistogram, is_integer: bool) -> Self {
+        let mut decoded = Self { histogram, is_integer, ..Self::default() };
+        decoded.reduce_resolution();
+        decoded
+    }
+
     /// Merges buckets if the schema is higher than [`MAX_STORED_SCHEMA`].
     fn reduce_resolution(&mut self) {
-        let histogram = &mut self.histogram;
-        if (MAX_STORED_SCHEMA + 1..=MAX_ACCEPTED_SCHEMA).contains(&histogram.schema) {
-            let halvings = (histogram.schema - MAX_STORED_SCHEMA) as u32;
-            merge_buckets(&mut histogram.positive_spans, &mut histogram.positive_buckets, halvings);
-            merge_buckets(&mut histogram.negative_spans, &mut histogram.negative_buckets, halvings);
-            histogram.schema = MAX_STORED_SCHEMA;
+        self.limit_schema(MAX_STORED_SCHEMA);
+    }
+
+    /// Merges exponential buckets until the schema is at most `max_schema` or is the lowest schema. Returns
+    /// whether the schema changed.
+    pub(super) fn limit_schema(&mut self, max_schema: i32) -> bool {
+        let (histogram, schema) = (&mut self.histogram, max_schema.max(MIN_SCHEMA));
+        if histogram.schema <= schema || histogram.schema > MAX_ACCEPTED_SCHEMA {
+            return false;
         }
+        let halvings = (histogram.schema - schema) as u32;
+        merge_buckets(&mut histogram.positive_spans, &mut histogram.positive_buckets, halvings, |_| true);
+        merge_buckets(&mut histogram.negative_spans, &mut histogram.negative_buckets, halvings, |_| true);
+        histogram.schema = schema;
+        true
+    }
+
+    /// Removes the buckets that have no observations.
+    pub(super) fn remove_empty_buckets(&mut self) {
+        let histogram = &mut self.histogram;
+        merge_buckets(&mut histogram.positive_spans, &mut histogram.positive_buckets, 0, |count| {
+            count != 0.0
+        });
+        merge_buckets(&mut histogram.negative_spans, &mut histogram.negative_buckets, 0, |count| {
+            count != 0.0
+        });
     }
 
     /// Validates the histogram as Prometheus does before storing it. Staleness markers are always valid.
@@ -106,7 +134,7 @@ impl TimestampedHistogram {
     }
 }
 
-fn decode_span(bytes: &[u8]) -> Result<BucketSpan, WireError> {
+pub(super) fn decode_span(bytes: &[u8]) -> Result<BucketSpan, WireError> {
     let mut span = BucketSpan::default();
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
@@ -119,9 +147,9 @@ fn decode_span(bytes: &[u8]) -> Result<BucketSpan, WireError> {
     Ok(span)
 }
 
-/// Merges pairs of adjacent buckets, `halvings` times. If the spans do not match the buckets, changes
-/// nothing, so that [`TimestampedHistogram::validate`] reports the mismatch.
-fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: u32) {
+/// Merges pairs of adjacent buckets, `halvings` times, omitting the counts that `keep` rejects. If the spans
+/// do not match the buckets, changes nothing, so that [`TimestampedHistogram::validate`] reports it.
+fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: u32, keep: fn(f64) -> bool) {
     if spans.iter().map(|span| u64::from(span.length)).sum::<u64>() != buckets.len() as u64 {
         return;
     }
@@ -134,6 +162,9 @@ fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: 
         for count in source_buckets.by_ref().take(span.length as usize) {
             let merged_index = ((index - 1) >> halvings) + 1;
             index += 1;
+            if !keep(*count) {
+                continue;
+            }
             match (merged.last_mut(), counts.last_mut()) {
                 (Some(_), Some(last)) if merged_index == merged_end - 1 => {
                     *last += count;
@@ -150,7 +181,7 @@ fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: 
 }
 
 /// Decodes packed or unpacked bucket deltas and appends them to `out` as absolute counts.
-fn decode_deltas(number: u32, field: WireValue<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
+pub(super) fn decode_deltas(number: u32, field: WireValue<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
     // A float represents integer counts exactly up to 2^53, so the running total can be restored from the
     // last element.
     let mut count = out.last().map_or(0, |last| *last as i64);
@@ -171,7 +202,7 @@ fn decode_deltas(number: u32, field: WireValue<'_>, out: &mut Vec<f64>) -> Resul
     Ok(())
 }
 
-fn decode_doubles(number: u32, field: WireValue<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
+pub(super) fn decode_doubles(number: u32, field: WireValue<'_>, out: &mut Vec<f64>) -> Result<(), WireError> {
     match field {
         WireValue::Fixed64(bits) => out.push(f64::from_bits(bits)),
         WireValue::Bytes(packed) => {

@@ -258,6 +258,19 @@ impl<'a> JsonReader<'a> {
         }
     }
 
+    /// Reads an array of numbers and returns the text between its brackets, without validating the elements.
+    pub(crate) fn read_flat_array(&mut self) -> Result<&'a str, JsonError> {
+        if self.peek() != Some(b'[') {
+            return self.syntax_error("expected an array");
+        }
+        let rest = &self.text[self.offset + 1..];
+        let Some(end) = memchr::memchr(b']', rest.as_bytes()) else {
+            return self.syntax_error("unterminated array");
+        };
+        self.offset += end + 2;
+        Ok(&rest[..end])
+    }
+
     /// Skips a value and returns its source text.
     pub(crate) fn skip_value(&mut self) -> Result<&'a str, JsonError> {
         self.peek();

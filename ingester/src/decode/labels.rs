@@ -74,6 +74,14 @@ fn labels_from_sorted(pairs: &[(&str, &str)]) -> Result<Labels, String> {
     Labels::from_ascending(pairs).ok_or_else(|| "labels are not sorted".to_owned())
 }
 
+/// Adds `extra_labels` to `pairs`, replacing labels of the same name.
+pub(crate) fn override_labels<'a>(pairs: &mut Vec<(&'a str, &'a str)>, extra_labels: &'a [(String, String)]) {
+    for (name, value) in extra_labels {
+        pairs.retain(|(existing, _)| *existing != name.as_str());
+        pairs.push((name.as_str(), value.as_str()));
+    }
+}
+
 /// Returns the pairs as a label set for use in messages.
 pub(crate) fn display_labels(pairs: &[(&str, &str)]) -> Labels {
     Labels::from_pairs(pairs.iter().copied())

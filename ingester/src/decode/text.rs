@@ -1,13 +1,15 @@
 //! Decodes the Prometheus text format 0.0.4 and OpenMetrics 1.0. Invalid lines are counted as rejected; the
 //! others are kept.
 
-mod cursor;
+pub(super) mod cursor;
 mod file_encoding;
+pub(super) mod line;
 
-use cursor::{LineCursor, NameKind, parse_seconds_as_ms, parse_value, unescape};
-use tricord_model::{Exemplar, METRIC_NAME, MetricKind, MetricMetadata, Sample, SeriesBatch};
+use cursor::{LineCursor, parse_value};
+use line::{MetadataComment, family_name, parse_exemplar, parse_timestamp};
+use tricord_model::{MetricMetadata, Sample, SeriesBatch};
 
-use super::labels::{build_labels, build_series_labels, truncate_for_message};
+use super::labels::{build_series_labels, override_labels, truncate_for_message};
 use super::{DecodeBudget, DecodedRequest};
 use crate::error::Error;
 
@@ -87,15 +89,6 @@ fn looks_like_joined_lines(bytes: &[u8], decoded: &DecodedRequest) -> bool {
     is_comment || decoded.rejected.samples > 0 && words > 3
 }
 
-/// Adds `_total` to the name of an OpenMetrics counter family. OpenMetrics omits the suffix, but users look
-/// up metadata by series name.
-fn family_name(mut family: String, metadata: &MetricMetadata, openmetrics: bool) -> String {
-    if openmetrics && metadata.kind == MetricKind::Counter && !family.ends_with("_total") {
-        family.push_str("_total");
-    }
-    family
-}
-
 struct TextParser<'a> {
     options: &'a TextOptions,
     openmetrics: bool,
@@ -113,7 +106,7 @@ impl TextParser<'_> {
         budget: &mut DecodeBudget,
     ) -> Result<Result<Option<String>, String>, Error> {
         if let Some(comment) = line.strip_prefix('#') {
-            self.parse_comment(comment.trim_start(), budget)?;
+            self.parse_comment(comment, budget)?;
             return Ok(Ok(None));
         }
         if line.is_empty() {
@@ -131,22 +124,14 @@ impl TextParser<'_> {
     }
 
     fn parse_comment(&mut self, comment: &str, budget: &mut DecodeBudget) -> Result<(), Error> {
-        let Some((word, rest)) = comment.split_once(char::is_whitespace) else { return Ok(()) };
-        if !matches!(word, "HELP" | "TYPE" | "UNIT") {
-            return Ok(());
-        }
-        let mut cursor = LineCursor::new(rest.trim_start());
-        let Ok(family) = cursor.read_family_name() else { return Ok(()) };
-        let text = cursor.rest().trim();
-        if self.families.last().is_none_or(|(last, _)| *last != family) {
+        let Some(comment) = MetadataComment::parse(comment) else { return Ok(()) };
+        let family: &str = &comment.family;
+        if self.families.last().is_none_or(|(last, _)| last != family) {
             budget.charge(size_of::<(String, MetricMetadata)>() + family.len())?;
-            self.families.push((family, MetricMetadata::default()));
+            self.families.push((family.to_owned(), MetricMetadata::default()));
         }
-        let Some((_, metadata)) = self.families.last_mut() else { return Ok(()) };
-        match word {
-            "HELP" => metadata.help = unescape(text),
-            "UNIT" => metadata.unit = text.to_owned(),
-            _ => metadata.kind = parse_metric_kind(text),
+        if let Some((_, metadata)) = self.families.last_mut() {
+            comment.apply_to(metadata);
         }
         Ok(())
     }
@@ -155,18 +140,11 @@ impl TextParser<'_> {
     /// reason.
     fn parse_sample(&self, line: &str) -> Result<(SeriesBatch, Option<String>), String> {
         let mut cursor = LineCursor::new(line);
-        let mut owned_labels: Vec<(String, String)> = Vec::new();
-        if !cursor.rest().starts_with('{') {
-            let name = NameKind::Metric.validate(cursor.read_word("a metric name")?)?;
-            owned_labels.push((METRIC_NAME.to_owned(), name.to_owned()));
-        }
-        if cursor.rest().starts_with('{') {
-            cursor.read_labels(&mut owned_labels)?;
-        }
+        let labels = cursor.read_series()?;
         let value = parse_value(cursor.read_word("a value")?)?;
         let mut t_ms = self.options.now_ms;
         if !cursor.rest().is_empty() && !cursor.rest().starts_with('#') {
-            t_ms = self.parse_timestamp(cursor.read_word("a timestamp")?)?;
+            t_ms = parse_timestamp(cursor.read_word("a timestamp")?, self.openmetrics)?;
         }
         let trailing = cursor.rest();
         let exemplar = trailing.strip_prefix('#').map(str::trim_start).filter(|text| text.starts_with('{'));
@@ -178,12 +156,8 @@ impl TextParser<'_> {
             Some(Err(reason)) => (None, Some(reason)),
             None => (None, None),
         };
-        for (name, value) in &self.options.extra_labels {
-            owned_labels.retain(|(n, _)| n != name);
-            owned_labels.push((name.clone(), value.clone()));
-        }
-        let mut pairs: Vec<_> =
-            owned_labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
+        let mut pairs: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (&**name, &**value)).collect();
+        override_labels(&mut pairs, &self.options.extra_labels);
         let labels = build_series_labels(&mut pairs)?;
         let samples = vec![Sample::float(t_ms, value)];
         Ok((
@@ -191,46 +165,11 @@ impl TextParser<'_> {
             exemplar_error,
         ))
     }
-
-    fn parse_timestamp(&self, text: &str) -> Result<i64, String> {
-        if self.openmetrics {
-            return parse_seconds_as_ms(text);
-        }
-        text.parse().map_err(|_| {
-            format!("timestamp {:?} is not an integer number of milliseconds", truncate_for_message(text))
-        })
-    }
-}
-
-fn parse_exemplar(text: &str, t_ms: i64) -> Result<Exemplar, String> {
-    let mut cursor = LineCursor::new(text);
-    let mut owned_labels = Vec::new();
-    cursor.read_labels(&mut owned_labels)?;
-    let value = parse_value(cursor.read_word("a value")?)?;
-    // Exemplar timestamps are always in seconds, even outside OpenMetrics.
-    let t_ms =
-        if cursor.rest().is_empty() { t_ms } else { parse_seconds_as_ms(cursor.read_word("a timestamp")?)? };
-    let mut pairs: Vec<_> =
-        owned_labels.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-    Ok(Exemplar { labels: build_labels(&mut pairs)?, t_ms, value })
-}
-
-fn parse_metric_kind(word: &str) -> MetricKind {
-    match word {
-        "counter" => MetricKind::Counter,
-        "gauge" => MetricKind::Gauge,
-        "histogram" => MetricKind::Histogram,
-        "gaugehistogram" => MetricKind::GaugeHistogram,
-        "summary" => MetricKind::Summary,
-        "info" => MetricKind::Info,
-        "stateset" => MetricKind::StateSet,
-        _ => MetricKind::Unknown,
-    }
 }
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::{Labels, SampleValue};
+    use tricord_model::{Exemplar, Labels, MetricKind, SampleValue};
 
     use super::*;
 

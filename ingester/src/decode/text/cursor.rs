@@ -1,22 +1,32 @@
 //! Tokenizes a line of the text format into names, labels, quoted strings and numbers.
 
+use std::borrow::Cow;
+
 use tricord_model::METRIC_NAME;
 
 use super::super::labels::truncate_for_message;
 use super::file_encoding::is_curly_quote;
 
+/// A label name and value. They borrow from the line unless they contain escape sequences.
+pub(crate) type LabelPair<'a> = (Cow<'a, str>, Cow<'a, str>);
+
 /// The kind of an unquoted name, which determines the characters that it may contain.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum NameKind {
+pub(crate) enum NameKind {
     Metric,
     Label,
 }
 
 impl NameKind {
+    /// Returns whether a name is valid without quotes.
+    pub(crate) fn is_valid(self, name: &[u8]) -> bool {
+        let is_letter = |c: &u8| c.is_ascii_alphabetic() || *c == b'_' || *c == b':' && self == Self::Metric;
+        name.first().is_some_and(is_letter) && name.iter().all(|c| is_letter(c) || c.is_ascii_digit())
+    }
+
     /// Rejects a name that is valid only in quotes, because a query would parse it as something else.
-    pub(super) fn validate(self, name: &str) -> Result<&str, String> {
-        let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || c == ':' && self == Self::Metric;
-        if name.starts_with(is_letter) && name.chars().all(|c| is_letter(c) || c.is_ascii_digit()) {
+    pub(crate) fn validate(self, name: &str) -> Result<&str, String> {
+        if self.is_valid(name.as_bytes()) {
             return Ok(name);
         }
         let truncated = truncate_for_message(name);
@@ -39,21 +49,21 @@ impl NameKind {
 }
 
 /// The unparsed remainder of a line.
-pub(super) struct LineCursor<'a> {
+pub(crate) struct LineCursor<'a> {
     rest: &'a str,
 }
 
 impl<'a> LineCursor<'a> {
-    pub(super) fn new(line: &'a str) -> Self {
+    pub(crate) fn new(line: &'a str) -> Self {
         Self { rest: line }
     }
 
-    pub(super) fn rest(&self) -> &'a str {
+    pub(crate) fn rest(&self) -> &'a str {
         self.rest
     }
 
     /// Reads up to the next whitespace or `{`. `description` names the token in the error message.
-    pub(super) fn read_word(&mut self, description: &str) -> Result<&'a str, String> {
+    pub(crate) fn read_word(&mut self, description: &str) -> Result<&'a str, String> {
         let end = self.rest.find(|c: char| c.is_whitespace() || c == '{').unwrap_or(self.rest.len());
         let (word, rest) = self.rest.split_at(end);
         self.rest = rest.trim_start();
@@ -61,16 +71,29 @@ impl<'a> LineCursor<'a> {
     }
 
     /// Reads the quoted or unquoted metric family name in a comment.
-    pub(super) fn read_family_name(&mut self) -> Result<String, String> {
+    pub(crate) fn read_family_name(&mut self) -> Result<Cow<'a, str>, String> {
         if self.rest.starts_with('"') {
             self.read_quoted()
         } else {
-            self.read_word("a family").map(str::to_owned)
+            self.read_word("a family").map(Cow::Borrowed)
         }
     }
 
+    /// Reads a metric name, a label list or both, and returns the labels in input order.
+    pub(crate) fn read_series(&mut self) -> Result<Vec<LabelPair<'a>>, String> {
+        let mut labels = Vec::new();
+        if !self.rest.starts_with('{') {
+            let name = NameKind::Metric.validate(self.read_word("a metric name")?)?;
+            labels.push((Cow::Borrowed(METRIC_NAME), Cow::Borrowed(name)));
+        }
+        if self.rest.starts_with('{') {
+            self.read_labels(&mut labels)?;
+        }
+        Ok(labels)
+    }
+
     /// Reads `{name="value", …}`. A quoted string without a value is the metric name.
-    pub(super) fn read_labels(&mut self, out: &mut Vec<(String, String)>) -> Result<(), String> {
+    pub(crate) fn read_labels(&mut self, out: &mut Vec<LabelPair<'a>>) -> Result<(), String> {
         self.expect('{')?;
         loop {
             if self.accept('}') {
@@ -83,10 +106,10 @@ impl<'a> LineCursor<'a> {
                 let end = self.rest.find(|c: char| c == '=' || c == '}' || c == ',' || c.is_whitespace());
                 let (name, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
                 self.rest = rest.trim_start();
-                NameKind::Label.validate(name)?.to_owned()
+                Cow::Borrowed(NameKind::Label.validate(name)?)
             };
             if is_quoted && (self.rest.starts_with(',') || self.rest.starts_with('}')) {
-                out.push((METRIC_NAME.to_owned(), name));
+                out.push((Cow::Borrowed(METRIC_NAME), name));
             } else {
                 self.expect('=')?;
                 out.push((name, self.read_quoted()?));
@@ -97,7 +120,7 @@ impl<'a> LineCursor<'a> {
         }
     }
 
-    fn read_quoted(&mut self) -> Result<String, String> {
+    fn read_quoted(&mut self) -> Result<Cow<'a, str>, String> {
         let Some(inside) = self.rest.strip_prefix('"') else {
             return Err(match self.rest.chars().next().filter(|c| is_curly_quote(*c)) {
                 Some(curly) => format!("{curly} is a curly quote; use a straight quote (\")"),
@@ -142,9 +165,9 @@ impl<'a> LineCursor<'a> {
     }
 }
 
-pub(super) fn unescape(text: &str) -> String {
+pub(crate) fn unescape(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
-        return text.to_owned();
+        return Cow::Borrowed(text);
     }
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();
@@ -160,17 +183,17 @@ pub(super) fn unescape(text: &str) -> String {
             c => out.push(c),
         }
     }
-    out
+    Cow::Owned(out)
 }
 
-pub(super) fn parse_value(text: &str) -> Result<f64, String> {
+pub(crate) fn parse_value(text: &str) -> Result<f64, String> {
     // A number that overflows parses as infinity. Accept infinity only if it is spelled out.
     let is_in_range = |value: &f64| value.is_finite() || !text.contains(|c: char| c.is_ascii_digit());
     let value = text.parse().ok().filter(is_in_range);
     value.ok_or_else(|| format!("value {:?} is not a valid 64-bit float", truncate_for_message(text)))
 }
 
-pub(super) fn parse_seconds_as_ms(text: &str) -> Result<i64, String> {
+pub(crate) fn parse_seconds_as_ms(text: &str) -> Result<i64, String> {
     let seconds: f64 = text
         .parse()
         .map_err(|_| format!("timestamp {:?} is not a number of seconds", truncate_for_message(text)))?;
