@@ -69,6 +69,7 @@ test_packages() {
     command -v promtool >/dev/null 2>&1 || want prometheus
     command -v prometheus-alertmanager >/dev/null 2>&1 || want prometheus-alertmanager
     ls /usr/lib/*/faketime/libfaketimeMT.so.1 >/dev/null 2>&1 || want faketime
+    command -v vmctl >/dev/null 2>&1 || want victoria-metrics
     command -v curl >/dev/null 2>&1 || want curl
     command -v psql >/dev/null 2>&1 || want postgresql-client
     command -v javac >/dev/null 2>&1 || want default-jdk-headless
@@ -112,13 +113,14 @@ install_packages() {
     # Debian starts a server when it installs one; tests start their own.
     # shellcheck disable=SC2086
     $root env DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install --yes -qq --no-install-recommends $missing >&2
-    case "$missing " in *" nginx-light "*) disable_nginx ;; esac
+    case "$missing " in *" nginx-light "*) disable_service nginx ;; esac
+    case "$missing " in *" victoria-metrics "*) disable_service victoria-metrics ;; esac
 }
 
-# The package enables a service on port 80, and systemd starts it regardless of RUNLEVEL. The walks start their own nginx.
-disable_nginx() {
-    [ ! -d /run/systemd/system ] || $root systemctl stop nginx
-    $root update-rc.d nginx disable >&2
+# disable_service NAME: stops and disables a package's service, which systemd starts regardless of RUNLEVEL. Tests start their own.
+disable_service() {
+    [ ! -d /run/systemd/system ] || $root systemctl stop "$1"
+    $root update-rc.d "$1" disable >&2
 }
 
 # python_environment NAME FILE: installs a requirements file into a virtual environment in the cache, if the file has changed.

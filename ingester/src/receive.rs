@@ -7,6 +7,7 @@ mod body;
 mod elasticsearch;
 mod grpc;
 mod journald;
+mod json_lines;
 mod logs;
 mod loki;
 mod not_found;
@@ -52,7 +53,7 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
     };
     let (for_remote_write, for_text) = (Arc::clone(&ingester), Arc::clone(&ingester));
     let (for_loki, for_journald) = (Arc::clone(&ingester), Arc::clone(&ingester));
-    let for_zipkin = Arc::clone(&ingester);
+    let (for_zipkin, for_import) = (Arc::clone(&ingester), Arc::clone(&ingester));
     let elasticsearch = || {
         let ingester = Arc::clone(&ingester);
         any(move |request| elasticsearch::serve(ingester, request))
@@ -60,10 +61,13 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
     let cors = ingester.config().cors();
     let routes = Router::new()
         .route("/api/v1/write", post(move |request| remote_write::write(for_remote_write, request)))
+        .route("/api/v1/import", post(move |request| json_lines::import(for_import, request)))
         .route("/api/v1/import/prometheus", post(move |request| text::import(for_text, request)))
         // Vector checks this before its first push. It always succeeds: if the process is not ready, writes
         // fail and /health/ready reports the reason.
         .route("/ready", get(async || "ready\n"))
+        // vmctl checks this before an import.
+        .route("/health", get(async || "OK\n"))
         .route("/loki/api/v1/push", post(move |request| loki::push(for_loki, request)))
         .route("/journald/upload", post(move |request| journald::upload(for_journald, request)))
         .route(elasticsearch::PREFIX, elasticsearch())

@@ -74,6 +74,7 @@ const READ_PATHS: &[&str] = &[
 /// Routes that modify a tenant's data or rules.
 const WRITE_PATHS: &[&str] = &[
     "/api/v1/write",
+    "/api/v1/import",
     "/api/v1/import/prometheus",
     "/api/v1/otlp/v1/metrics",
     "/api/v2/spans",

@@ -121,11 +121,28 @@ pub(super) async fn read(
     }
 }
 
+/// Returns the next data frame of a body, or `None` at its end. `timeout` applies to each frame.
+pub(super) async fn next_data_frame(body: &mut Body, timeout: Duration) -> Result<Option<Bytes>, Error> {
+    loop {
+        let frame = tokio::time::timeout(timeout, body.frame()).await.map_err(|_| {
+            Error::BodyTimeout(format!(
+                "request body timeout: no data received for {} seconds",
+                timeout.as_secs_f64()
+            ))
+        })?;
+        let Some(frame) = frame else { return Ok(None) };
+        let frame = frame.map_err(|error| Error::Invalid(format!("cannot read request body: {error}")))?;
+        if let Ok(data) = frame.into_data() {
+            return Ok(Some(data));
+        }
+    }
+}
+
 /// Reads and discards up to [`MAX_DISCARD_BYTES`] of an oversized body.
 ///
 /// Most clients read the response only after sending the whole body, and would miss the error if the
 /// connection closed earlier.
-async fn discard(mut body: Body, deadline: Instant) {
+pub(super) async fn discard(mut body: Body, deadline: Instant) {
     let mut remaining = MAX_DISCARD_BYTES;
     while let Ok(Some(Ok(frame))) = tokio::time::timeout_at(deadline, body.frame()).await {
         remaining = remaining.saturating_sub(frame.data_ref().map_or(0, Bytes::len));

@@ -8,16 +8,15 @@ use std::io::{self, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::body::Body;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING};
 use http::{HeaderValue, StatusCode};
-use http_body_util::BodyExt;
 use tokio::time::Instant;
 use tricord_model::Tenant;
 
+use super::body::next_data_frame;
 use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, header_value, logs, tenant_from_headers};
 use crate::decode::logs::journald::{JournalReader, MAX_BATCH_BYTES, decode};
@@ -69,7 +68,8 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(MAX_BATCH_BYTES)?;
     let (mut reader, mut total) = (JournalReader::default(), WriteOutcome::default());
-    while let Some(data) = next_data_frame(metrics_guard, &mut body).await? {
+    let timeout: Duration = metrics_guard.ingester.config().body_timeout.into();
+    while let Some(data) = next_data_frame(&mut body, timeout).await? {
         for chunk in data.chunks(INPUT_CHUNK_BYTES) {
             match &mut decompressor {
                 Some(decompressor) => reader.feed(decompressor.decompress(chunk)?)?,
@@ -120,27 +120,6 @@ impl StreamingDecompressor {
         let result = self.0.write_all(chunk).and_then(|()| self.0.flush());
         result.map_err(|error| Error::Invalid(format!("body is not valid zstd: {error}")))?;
         Ok(&self.0.get_ref().0)
-    }
-}
-
-/// Returns the next data frame of a body, or `None` at its end. The body timeout applies to each frame.
-async fn next_data_frame(
-    metrics_guard: &RequestMetricsGuard<'_>,
-    body: &mut Body,
-) -> Result<Option<Bytes>, Error> {
-    let timeout = metrics_guard.ingester.config().body_timeout.into();
-    loop {
-        let frame = tokio::time::timeout(timeout, body.frame()).await.map_err(|_| {
-            Error::BodyTimeout(format!(
-                "request body timeout: no data received for {} seconds",
-                timeout.as_secs_f64()
-            ))
-        })?;
-        let Some(frame) = frame else { return Ok(None) };
-        let frame = frame.map_err(|error| Error::Invalid(format!("cannot read request body: {error}")))?;
-        if let Ok(data) = frame.into_data() {
-            return Ok(Some(data));
-        }
     }
 }
 

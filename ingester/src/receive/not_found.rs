@@ -35,8 +35,9 @@ pub async fn not_found(request: Request) -> Response {
     }
     let message = format!(
         "unknown path {path}; send OTLP to /v1/metrics, /v1/traces and /v1/logs, Prometheus remote \
-         write to /api/v1/write, the Prometheus text format to /api/v1/import/prometheus, Zipkin spans \
-         to /api/v2/spans, and other logs to /loki/api/v1/push, /elasticsearch or /journald/upload"
+         write to /api/v1/write, the Prometheus text format to /api/v1/import/prometheus, \
+         VictoriaMetrics JSON lines to /api/v1/import, Zipkin spans to /api/v2/spans, and other logs to \
+         /loki/api/v1/push, /elasticsearch or /journald/upload"
     );
     let encoding = OtlpEncoding::from_content_type(header_value(request.headers(), &CONTENT_TYPE));
     status::status_response(
@@ -108,6 +109,7 @@ mod tests {
             "/otlp/v1/traces",
             "/v1/logs/",
             "/api/v1/spans",
+            "/api/v1/import",
             "/api/v1/import/csv",
             "/_bulk",
             "/elasticsearch/_license",

@@ -19,6 +19,7 @@ use crate::Config;
 use crate::decode::tests::{float_sample, integer_histogram, labels, pb, symbols};
 use crate::testing::{IngesterFixture, InjectedFault, setup};
 
+mod json_lines;
 mod logs;
 mod rejections;
 mod sockets;

@@ -23,7 +23,13 @@ use crate::outcome::WriteOutcome;
 /// `extra_label=name=value` adds a label to every series.
 pub(super) async fn import(ingester: Arc<Ingester>, request: Request) -> Response {
     let metrics_guard = RequestMetricsGuard::new(&ingester, "text");
-    let response = match ingest(&metrics_guard, request).await {
+    let result = ingest(&metrics_guard, request).await;
+    metrics_guard.record_response(outcome_response(result))
+}
+
+/// Builds the response to an import, with the counts and reasons if anything was rejected.
+pub(super) fn outcome_response(result: Result<WriteOutcome, Error>) -> Response {
+    match result {
         Ok(outcome) if outcome.rejected.is_empty() => StatusCode::NO_CONTENT.into_response(),
         Ok(WriteOutcome { written, rejected }) => {
             let message = format!(
@@ -36,8 +42,7 @@ pub(super) async fn import(ingester: Arc<Ingester>, request: Request) -> Respons
             (status, message).into_response()
         }
         Err(error) => error_response(&error, (error.http_status(), format!("{error}\n"))),
-    };
-    metrics_guard.record_response(response)
+    }
 }
 
 async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<WriteOutcome, Error> {
@@ -69,7 +74,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     ingester.write(&tenant, decoded, metrics_guard.protocol).await
 }
 
-fn parse_options(uri: &http::Uri, content_type: &str) -> Result<TextOptions, Error> {
+pub(super) fn parse_options(uri: &http::Uri, content_type: &str) -> Result<TextOptions, Error> {
     let openmetrics = content_type.starts_with("application/openmetrics-text");
     let mut options = TextOptions { now_ms: now_ms(), openmetrics, extra_labels: Vec::new() };
     let pairs: Vec<(String, String)> = axum::extract::Query::try_from_uri(uri)

@@ -126,7 +126,7 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         // The other admin routes affect the whole cluster.
         ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
         // Clients that only write also call these routes.
-        ["ready"] | ["loki", "ready"] | ["sampling"] => RequiredPermission::Any,
+        ["ready" | "health"] | ["loki", "ready"] | ["sampling"] => RequiredPermission::Any,
         [.., "delete"] if !is_read => RequiredPermission::ForTenant(Permission::Admin),
         // Changes to rule groups through the Mimir and Loki ruler APIs.
         ["config", "v1", "rules", ..] | ["loki", "api", "v1", "rules", ..] | ["api", "prom", "rules", ..]
@@ -173,6 +173,7 @@ mod tests {
             ("POST", "/api/v1/changes", write),
             ("POST", "/api/v1/write", write),
             ("POST", "//api//v1/write/", write),
+            ("POST", "/api/v1/import", write),
             ("POST", "/api/v1/import/prometheus", write),
             ("POST", "/api/v1/otlp/v1/logs", write),
             ("POST", "/v1/traces", write),
@@ -200,6 +201,7 @@ mod tests {
             ("POST", "/api/v1/admin/flush", RequiredPermission::Cluster),
             ("POST", "/api/v1/admin/tsdb/clean_tombstones", RequiredPermission::Cluster),
             ("GET", "/sampling", RequiredPermission::Any),
+            ("GET", "/health", RequiredPermission::Any),
             ("GET", "/ready", RequiredPermission::Any),
         ] {
             assert_eq!(required_permission(&method.parse().unwrap(), path), expected, "{method} {path}");
