@@ -5,3 +5,4 @@ mod prometheus_file;
 mod ha_pairs;
 mod scrape_cluster;
 mod kubernetes;
+mod vmctl;
