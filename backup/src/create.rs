@@ -110,6 +110,11 @@ pub async fn create_backup(
             missing,
             copies,
             limits: map.limits.clone(),
+            write_rules: map
+                .write_rules
+                .iter()
+                .map(|(tenant, rules)| (tenant.clone(), rules.text.to_string()))
+                .collect(),
             credentials: map.credentials.clone(),
             rules: fetch_rule_groups(cluster, options.rule_groups_timeout, reporter).await,
         };

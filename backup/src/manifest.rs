@@ -50,6 +50,9 @@ pub struct BackupManifest {
     /// Per-tenant limit overrides.
     #[serde(default, skip_serializing_if = "TenantOverrides::is_empty")]
     pub(crate) limits: TenantOverrides,
+    /// Write relabeling rules in YAML, by tenant.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) write_rules: BTreeMap<String, String>,
     /// Tokens. Only the hashes of their secrets are stored.
     #[serde(default, skip_serializing_if = "TokenCredentials::is_empty")]
     pub(crate) credentials: TokenCredentials,

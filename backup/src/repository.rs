@@ -396,6 +396,7 @@ mod tests {
             missing: Vec::new(),
             copies: vec![copy],
             limits: Default::default(),
+            write_rules: Default::default(),
             credentials: Default::default(),
             rules: Vec::new(),
         };

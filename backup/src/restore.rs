@@ -234,12 +234,17 @@ impl RestoreJob<'_> {
         self.reporter.track(OperationPhase::Verify, &progress, shards, Some(bytes), verify_shards).await
     }
 
-    /// Restores the limit overrides, tokens and rule groups.
+    /// Restores the limit overrides, write relabeling rules, tokens and rule groups.
     async fn restore_tenants(&self, timeout: Duration) -> Result<()> {
         for (tenant, limits) in &self.manifest.limits {
             let limits = Some(convert::limits_to_proto(limits));
             let request = metadata::SetLimitsRequest { tenant: tenant.clone(), limits, clear: false };
             self.cluster.set_limits(request, timeout).await?;
+        }
+        for (tenant, text) in &self.manifest.write_rules {
+            let (tenant, text) = (tenant.clone(), Some(text.clone()));
+            let request = metadata::SetWriteRulesRequest { tenant, text, expected: None };
+            self.cluster.set_write_rules(request, timeout).await?;
         }
         for (name, credential) in &self.manifest.credentials {
             for secret in credential.secrets.keys() {

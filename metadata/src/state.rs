@@ -10,13 +10,14 @@ mod nodes;
 mod recover;
 mod restore;
 mod rules;
+mod write_rules;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, LimitOverrides, NodeId, ShardId, TenantOverrides, TokenCredentials};
-use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap};
+use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, TenantWriteRules};
 use tricord_wire::ErrorKind;
 
 pub use credentials::CredentialChange;
@@ -79,6 +80,9 @@ pub struct ClusterState {
     /// Per-tenant limits that override the settings.
     #[serde(default)]
     pub limits: TenantOverrides,
+    /// Per-tenant write relabeling rules.
+    #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
+    pub write_rules: TenantWriteRules,
     /// Highest format level that all members and data nodes support; 0 means level 1.
     #[serde(default)]
     pub format_level: u32,
@@ -107,6 +111,7 @@ impl Default for ClusterState {
             next_node: 1,
             next_member: 1,
             limits: TenantOverrides::new(),
+            write_rules: TenantWriteRules::new(),
             format_level: 0,
             credentials: TokenCredentials::new(),
             rules: Arc::default(),
@@ -224,6 +229,15 @@ pub enum MetadataCommand {
         /// Whether to enter the state.
         restoring: bool,
     },
+    /// Replaces or deletes a tenant's write relabeling rules. Requires format level 5.
+    WriteRules {
+        /// The tenant's name.
+        tenant: String,
+        /// The new rules, or `None` to delete them.
+        text: Option<String>,
+        /// The expected current revision, which is 0 without rules. `None` accepts any revision.
+        expected: Option<u64>,
+    },
 }
 
 /// The result of applying a command.
@@ -247,7 +261,7 @@ pub enum CommandReply {
     /// The number of changes that were applied.
     #[serde(rename = "Taken")]
     AppliedCount(usize),
-    /// The revision of a rule group, or 0 if the group does not exist.
+    /// The revision of a rule group or of a tenant's write relabeling rules, or 0 if they do not exist.
     Revision(u64),
     /// The command was rejected.
     #[serde(rename = "Refused")]
@@ -275,6 +289,7 @@ impl ClusterState {
             replicas: self.replicas,
             min_insync: self.min_insync,
             limits: self.limits.clone(),
+            write_rules: self.write_rules.clone(),
             format_level: self.format_level,
             credentials: self.credentials.clone(),
             restore: self.restore.clone(),
@@ -339,6 +354,9 @@ impl ClusterState {
             MetadataCommand::Rules(change) => self.change_rules(change),
             MetadataCommand::Rulers(assignment) => self.assign_rules(assignment),
             MetadataCommand::SetRestoring { backup, restoring } => self.set_restoring(backup, restoring),
+            MetadataCommand::WriteRules { tenant, text, expected } => {
+                self.set_write_rules(tenant, text, expected)
+            }
         }
     }
 

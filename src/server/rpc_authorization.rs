@@ -2,7 +2,7 @@
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 25] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 26] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -11,6 +11,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 25] = [
     ("/tricord.metadata.v1.Metadata/Drain", &["admin"]),
     ("/tricord.metadata.v1.Metadata/Gone", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetLimits", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/SetWriteRules", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetCredential", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetRestoring", &["admin"]),
     ("/tricord.metadata.v1.Metadata/RuleGroups", &["proxy", "admin"]),

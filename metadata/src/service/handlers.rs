@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tricord_metadata_client::convert;
 use tricord_model::{Epoch, NodeId, Permission, ShardId, Tenant};
-use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState};
+use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, StoredWriteRules};
 use tricord_runtime::now_ms;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::raft_request::Kind;
@@ -216,6 +216,25 @@ impl Metadata for MetadataMember {
         let state = self.state();
         let limits = state.limits.get(&request.tenant).map(convert::limits_to_proto);
         Ok(pb::SetLimitsResponse { limits })
+    }
+
+    async fn set_write_rules(
+        &self,
+        request: pb::SetWriteRulesRequest,
+    ) -> Result<pb::SetWriteRulesResponse, Error> {
+        let group = self.require_leader()?;
+        let pb::SetWriteRulesRequest { tenant, text, expected } = request;
+        if Tenant::new(&tenant)? == Tenant::self_monitoring() {
+            let message = "cannot set write relabeling rules for Tricord's self-monitoring tenant";
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        self.require_level(&group, StoredWriteRules::FORMAT_LEVEL)?;
+        match group.write(MetadataCommand::WriteRules { tenant, text, expected }).await? {
+            CommandReply::Revision(revision) => {
+                Ok(pb::SetWriteRulesResponse { revision, map_version: self.state().version })
+            }
+            _ => Err(Error::internal("unexpected reply to a change of write relabeling rules")),
+        }
     }
 
     async fn set_credential(

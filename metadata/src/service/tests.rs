@@ -93,6 +93,7 @@ forward_rpcs! {
     drain(DrainRequest) -> DrainResponse;
     gone(GoneRequest) -> GoneResponse;
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
+    set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;
     set_credential(SetCredentialRequest) -> SetCredentialResponse;
     rule_groups(RuleGroupsRequest) -> RuleGroupsResponse;
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, NodeId, TenantOverrides, TokenCredentials};
 use tricord_routing::{
-    EPOCHS_PER_GROUP, NodeInfo, RestoreState, ShardConfig, ShardMap, VERSIONS_PER_GROUP, group_generation,
+    EPOCHS_PER_GROUP, NodeInfo, RestoreState, ShardConfig, ShardMap, TenantWriteRules, VERSIONS_PER_GROUP,
+    group_generation,
 };
 use tricord_wire::{Error, ErrorKind};
 
@@ -34,6 +35,9 @@ pub struct RecoveryParams {
     pub min_insync: u32,
     /// Per-tenant limits that override the settings.
     pub limits: TenantOverrides,
+    /// Per-tenant write relabeling rules.
+    #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
+    pub write_rules: TenantWriteRules,
     /// Authentication tokens.
     #[serde(default)]
     pub credentials: TokenCredentials,
@@ -68,6 +72,7 @@ impl RecoveryParams {
             replicas: map.replicas,
             min_insync: map.min_insync,
             limits: map.limits,
+            write_rules: map.write_rules,
             credentials: map.credentials,
             restore: map.restore,
             members: members as u64,
@@ -108,6 +113,7 @@ impl ClusterState {
         self.replicas = recovery.replicas;
         self.min_insync = recovery.min_insync;
         self.limits = recovery.limits;
+        self.write_rules = recovery.write_rules;
         self.credentials = recovery.credentials;
         self.restore = recovery.restore;
         // Rule groups cannot be recovered, because data nodes do not store them.

@@ -55,6 +55,7 @@ unused! {
     drain(DrainRequest) -> DrainResponse;
     gone(GoneRequest) -> GoneResponse;
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
+    set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;
     set_credential(SetCredentialRequest) -> SetCredentialResponse;
     rule_groups(RuleGroupsRequest) -> RuleGroupsResponse;
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;

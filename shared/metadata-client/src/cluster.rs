@@ -397,6 +397,23 @@ impl ClusterHandle {
         self.call_leader(timeout, rpc).await
     }
 
+    /// Replaces or deletes the write relabeling rules of a tenant.
+    ///
+    /// # Errors
+    /// `Conflict` if the rules do not have the expected revision or the cluster is not fully upgraded, `Limit`
+    /// if the rules of all tenants are too large, or the errors of [`ClusterHandle::propose`].
+    pub async fn set_write_rules(
+        &self,
+        request: pb::SetWriteRulesRequest,
+        timeout: Duration,
+    ) -> Result<pb::SetWriteRulesResponse, Error> {
+        let rpc = |member: Arc<dyn Metadata>| {
+            let request = request.clone();
+            async move { member.set_write_rules(request).await }
+        };
+        self.call_leader(timeout, rpc).await
+    }
+
     /// Creates, updates or revokes a token, and returns its resulting state.
     ///
     /// # Errors

@@ -1,7 +1,7 @@
 //! Conversions between the shard map and its protobuf messages.
 
 use tricord_model::{Epoch, LimitOverrides, NodeId, Permission, ShardId, TokenCredential};
-use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap};
+use tricord_routing::{NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, StoredWriteRules};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
@@ -40,6 +40,7 @@ pub fn map_to_proto(map: &ShardMap) -> pb::ShardMap {
         replicas: map.replicas,
         min_insync: map.min_insync,
         limits: map.limits.iter().map(tenant_limits_to_proto).collect(),
+        write_rules: map.write_rules.iter().map(write_rules_to_proto).collect(),
         format_level: map.format_level,
         credentials: map
             .credentials
@@ -74,6 +75,7 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
         replicas: map.replicas,
         min_insync: map.min_insync,
         limits: map.limits.into_iter().map(tenant_limits_from_proto).collect(),
+        write_rules: map.write_rules.into_iter().map(write_rules_from_proto).collect(),
         format_level: map.format_level,
         credentials: map.credentials.into_iter().map(credential_from_proto).collect(),
         restore: RestoreState {
@@ -85,6 +87,14 @@ pub fn map_from_proto(map: pb::ShardMap) -> Result<ShardMap, Error> {
                 .collect(),
         },
     })
+}
+
+fn write_rules_to_proto((tenant, rules): (&String, &StoredWriteRules)) -> (String, pb::WriteRules) {
+    (tenant.clone(), pb::WriteRules { revision: rules.revision, text: rules.text.to_string() })
+}
+
+fn write_rules_from_proto((tenant, rules): (String, pb::WriteRules)) -> (String, StoredWriteRules) {
+    (tenant, StoredWriteRules { revision: rules.revision, text: rules.text.into() })
 }
 
 fn tenant_limits_to_proto((tenant, limits): (&String, &LimitOverrides)) -> pb::TenantLimits {
@@ -221,6 +231,7 @@ mod tests {
             min_insync: 2,
             limits: [("shop".to_owned(), LimitOverrides { rate: Some(5), ..LimitOverrides::default() })]
                 .into(),
+            write_rules: [("shop".to_owned(), StoredWriteRules { revision: 7, text: "[]".into() })].into(),
             format_level: 2,
             credentials: [("ci".to_owned(), credential)].into(),
             restore: RestoreState { backup: Some("b".into()), epochs: [(ShardId(1), Epoch(4))].into() },

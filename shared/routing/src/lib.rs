@@ -9,5 +9,5 @@ mod map;
 pub use hash::{RULE_VERSION, ShardResolver, series_shard, target_shard, trace_shard};
 pub use map::{
     ARCHIVES_FORMAT_LEVEL, EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, ShardConfig,
-    ShardMap, VERSIONS_PER_GROUP, group_generation,
+    ShardMap, StoredWriteRules, TenantWriteRules, VERSIONS_PER_GROUP, group_generation,
 };

@@ -1,6 +1,7 @@
 //! The shard map: the nodes and the current epoch of each shard, and other cluster-wide state.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, NodeId, ShardId, TenantOverrides, TokenCredentials};
@@ -65,7 +66,7 @@ impl NodeRole {
 /// | 2 | tokens, rule groups, and tenant limits other than rate and label limits |
 /// | 3 | dense columns in compacted windows |
 /// | 4 | [`RestoreState`] |
-/// | 5 | [archives](tricord_model::Tenant::archive) |
+/// | 5 | [archives](tricord_model::Tenant::archive) and [`StoredWriteRules`] |
 pub const FORMAT_LEVEL: u32 = 5;
 
 /// The format level from which all data nodes can store archives.
@@ -85,6 +86,23 @@ impl RestoreState {
     /// The format level from which all metadata members and data nodes support this state.
     pub const FORMAT_LEVEL: u32 = 4;
 }
+
+/// A tenant's write relabeling rules.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredWriteRules {
+    /// The version of the shard map in which the rules last changed. It is never 0 and never reused.
+    pub revision: u64,
+    /// A YAML list, as in Prometheus' `write_relabel_configs`.
+    pub text: Arc<str>,
+}
+
+impl StoredWriteRules {
+    /// The format level from which all metadata members and data nodes support write relabeling rules.
+    pub const FORMAT_LEVEL: u32 = 5;
+}
+
+/// Write relabeling rules by tenant name.
+pub type TenantWriteRules = BTreeMap<String, StoredWriteRules>;
 
 /// A registered process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -147,6 +165,9 @@ pub struct ShardMap {
     pub min_insync: u32,
     /// Per-tenant limits that override the settings.
     pub limits: TenantOverrides,
+    /// Per-tenant write relabeling rules.
+    #[serde(default, skip_serializing_if = "TenantWriteRules::is_empty")]
+    pub write_rules: TenantWriteRules,
     /// The highest format level that all metadata members and data nodes support. See [`FORMAT_LEVEL`].
     #[serde(default)]
     pub format_level: u32,

@@ -74,6 +74,8 @@ metadata_service! {
     gone(GoneRequest) -> GoneResponse;
     /// Changes a tenant's limit overrides.
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
+    /// Replaces or deletes a tenant's write relabeling rules.
+    set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;
     /// Creates, updates or revokes an API token.
     set_credential(SetCredentialRequest) -> SetCredentialResponse;
     /// Returns the rule groups that have changed, and the rulers that evaluate them.
