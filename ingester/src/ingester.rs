@@ -25,6 +25,7 @@ use crate::outcome::{Rejections, WriteOutcome, WrittenCounts};
 use crate::route::stream_spreading::StreamSpreader;
 use crate::route::{BatchRounds, RecordIdentity, RoutedRequest, ShardRouter};
 use crate::usage::{SignalCounts, UsageTracker};
+use crate::write_rules::{RelabelCounts, WriteRuleCache};
 
 /// Maximum input size for work that runs on the current thread. For smaller inputs, a handoff to the blocking
 /// pool would cost more than the work.
@@ -56,6 +57,7 @@ pub struct Ingester {
     pub(crate) label_cache: Arc<LabelCache>,
     spreader: Option<Arc<StreamSpreader>>,
     log_rules: RwLock<Option<Arc<LogRules>>>,
+    write_rules: WriteRuleCache,
     pub(crate) metrics: IngesterMetrics,
     usage: UsageTracker,
     /// Whether the ingester writes only data that the cluster generates itself.
@@ -99,6 +101,7 @@ impl Ingester {
                 metrics.spread_records.clone(),
             ),
             log_rules: RwLock::default(),
+            write_rules: WriteRuleCache::default(),
             metrics,
             usage: UsageTracker::new(&deps.metrics),
             is_internal,
@@ -176,22 +179,26 @@ impl Ingester {
         bytes: usize,
         deadline: Instant,
     ) -> Result<ShardRouter, Error> {
-        let map =
-            self.forwarder.cluster.map_with_shards(deadline).await.map_err(|error| Error::Unavailable {
-                message: error.message,
-                retry_after: Duration::from_secs(1),
-                written: Box::default(),
-                rejected: Box::default(),
-            })?;
+        let map = self
+            .forwarder
+            .cluster
+            .map_with_shards(deadline)
+            .await
+            .map_err(|error| unavailable(error.message))?;
         self.limiter.update_overrides(&map);
         self.check_throttled(tenant)?;
+        let write_rules = match self.is_internal {
+            true => None,
+            false => self.write_rules.for_request(&map, tenant).await.map_err(unavailable)?,
+        };
         let (shards, now_ns) = (map.shard_count(), now_ms().saturating_mul(1_000_000));
         let request_spreader = self
             .spreader
             .as_ref()
             .map(|spreader| spreader.for_request(shards, self.started.elapsed(), now_ns));
         let router = ShardRouter::new(tenant.clone(), shards, self.limiter.limits_for(tenant), bytes)
-            .with_spreader(request_spreader);
+            .with_spreader(request_spreader)
+            .with_write_rules(write_rules);
         Ok(router.with_log_rules(self.log_rules.read().clone(), tenant))
     }
 
@@ -202,15 +209,24 @@ impl Ingester {
         routed: RoutedRequest,
         deadline: Instant,
     ) -> Result<ForwardedRequest, Error> {
-        let RoutedRequest { rounds, items, spans, records, invalid: mut rejected, over_limit, limits } =
-            routed;
+        let RoutedRequest {
+            rounds,
+            items,
+            spans,
+            records,
+            invalid: mut rejected,
+            over_limit,
+            limits,
+            relabeled,
+            rules_revision,
+        } = routed;
         self.metrics.record_rejected("invalid", &rejected);
         self.metrics.record_rejected("limit", &over_limit);
         self.usage.record_rejections(tenant, "invalid", &rejected);
         self.usage.record_rejections(tenant, "labels", &over_limit);
         rejected.add(over_limit);
         if rounds.is_empty() {
-            return Ok(ForwardedRequest { rejected, ..ForwardedRequest::new(tenant) });
+            return Ok(ForwardedRequest { rejected, relabeled, ..ForwardedRequest::new(tenant) });
         }
         let counts = limits::RequestCounts { items, spans, records };
         let charged = self.charge_rate_limits(tenant, &limits, &counts).await;
@@ -225,7 +241,13 @@ impl Ingester {
         if !forwarded.failed.is_empty() {
             span.record("otel.status", "error");
         }
-        Ok(ForwardedRequest { rejected, forwarded, ..ForwardedRequest::new(tenant) })
+        Ok(ForwardedRequest {
+            rejected,
+            forwarded,
+            relabeled,
+            rules_revision,
+            ..ForwardedRequest::new(tenant)
+        })
     }
 
     /// Charges a request to the tenant's token buckets, which all ingesters share.
@@ -273,6 +295,12 @@ impl Ingester {
         deadline: Instant,
         request: &mut ForwardedRequest,
     ) {
+        // Other rules may route a series to a shard that is not part of the resend, which would lose it.
+        if routed.rules_revision != request.rules_revision {
+            let message = "the write relabeling rules changed during the request; retry it";
+            request.fail_resend(&unavailable(message.to_owned()));
+            return;
+        }
         let span = forward_span(tenant, &routed.rounds, routed.items);
         let max_series = routed.limits.max_series;
         let writing = self.forwarder.write_with_labels(
@@ -291,18 +319,20 @@ impl Ingester {
         request: ForwardedRequest,
         protocol: &'static str,
     ) -> Result<WriteOutcome, Error> {
-        let ForwardedRequest { tenant, mut rejected, mut forwarded } = request;
+        let ForwardedRequest { tenant, mut rejected, mut forwarded, relabeled, .. } = request;
         let failed = std::mem::take(&mut forwarded.failed);
         let over_series_limit = forwarded.over_series_limit();
         let (written, shard_rejected) = forwarded.into_totals();
         self.metrics.record_written(protocol, &written);
+        self.metrics.relabel_dropped.inc_by(relabeled.dropped);
+        self.metrics.relabel_collisions.inc_by(relabeled.collisions);
         self.metrics.record_rejected("refused", &shard_rejected);
         self.usage.record_accepted(&tenant, written);
         self.usage.record_shard_rejections(&tenant, &shard_rejected, over_series_limit);
         rejected.add(shard_rejected);
         let representative = failed.iter().find(|(_, error)| error.retryable()).or(failed.iter().next());
         let Some((shard, shard_error)) = representative else {
-            return Ok(WriteOutcome { written, rejected });
+            return Ok(WriteOutcome { written: relabeled.add_to(written), rejected });
         };
         let error = shard_failure_error(&failed, *shard, shard_error, written, rejected);
         if let Some(suppressed) = self.failure_log_limiter.should_log() {
@@ -367,6 +397,9 @@ pub(crate) struct ForwardedRequest {
     /// Data that was rejected before forwarding.
     rejected: Rejections,
     forwarded: ForwardResult,
+    relabeled: RelabelCounts,
+    /// The revision of the write relabeling rules with which the request was routed.
+    rules_revision: u64,
 }
 
 impl ForwardedRequest {
@@ -386,6 +419,16 @@ impl ForwardedRequest {
         for shard in std::mem::take(&mut self.forwarded.needs_labels) {
             self.forwarded.failed.insert(shard, error.clone());
         }
+    }
+}
+
+/// Returns the error for a request that the client should retry.
+fn unavailable(message: String) -> Error {
+    Error::Unavailable {
+        message,
+        retry_after: Duration::from_secs(1),
+        written: Box::default(),
+        rejected: Box::default(),
     }
 }
 

@@ -1,6 +1,8 @@
 //! Cache from encoded labels to the fingerprint and shard of their series. A client encodes the labels of a
 //! series identically in every request, so they need to be parsed and validated only once.
 //!
+//! An entry includes the result of write relabeling, so its key depends on the revision of the tenant's rules.
+//!
 //! The cache is bounded. Entries that are no longer used are evicted periodically.
 
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,12 +11,12 @@ use std::time::{Duration, Instant};
 use hashbrown::HashTable;
 use parking_lot::{RwLock, RwLockReadGuard};
 use prometheus_client::metrics::gauge::Gauge;
-use tricord_model::{MetricMetadata, SeriesData, ShardId, Tenant};
-use xxhash_rust::xxh3::xxh3_128;
+use tricord_model::{MetricMetadata, SeriesData, Tenant};
+use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
 use crate::decode::SeriesSink;
 use crate::outcome::Rejections;
-use crate::route::ShardRouter;
+use crate::route::{SeriesRoute, ShardRouter};
 
 /// Approximate memory use of an entry, including its hash table slot.
 const ENTRY_BYTES: u64 = size_of::<CacheEntry>() as u64 + 12;
@@ -38,20 +40,16 @@ impl CacheKey {
     }
 }
 
-/// The fingerprint and shard of a validated label set. The fingerprint is stored as two `u64`s because the
-/// alignment of a `u128` would enlarge the entry.
+/// The route of a validated label set.
 #[derive(Debug)]
 struct CacheEntry {
     key: CacheKey,
-    fingerprint: [u64; 2],
-    shard: u16,
+    route: SeriesRoute,
     /// Whether the entry was used since the last sweep.
     is_used: AtomicBool,
 }
 
-fn split_u128(value: u128) -> [u64; 2] {
-    [value as u64, (value >> 64) as u64]
-}
+const _: () = assert!(size_of::<CacheEntry>() == 32);
 
 /// Cache entries in insertion order, with a hash index. Clients send series in a stable order, so the next
 /// entry usually follows the previous hit and needs no index lookup.
@@ -149,7 +147,7 @@ impl LabelCache {
         router: &mut ShardRouter,
         work: impl FnOnce(&mut CachingRouter<'_>) -> R,
     ) -> R {
-        let tenant_hash = xxh3_128(tenant.as_str().as_bytes());
+        let tenant_hash = xxh3_128_with_seed(tenant.as_str().as_bytes(), router.rules_revision());
         let table = self.table.read();
         let mut sink =
             CachingRouter { router, table, tenant_hash, key_mode, next_position: 0, pending: Vec::new() };
@@ -177,7 +175,7 @@ impl LabelCache {
 pub(crate) struct CachingRouter<'a> {
     router: &'a mut ShardRouter,
     table: RwLockReadGuard<'a, EntryTable>,
-    /// A hash of the tenant's name.
+    /// A hash of the tenant's name and the revision of its write relabeling rules.
     tenant_hash: u128,
     key_mode: SeriesKeyMode,
     /// The position after the previous cache hit.
@@ -199,17 +197,17 @@ impl CachingRouter<'_> {
         }
     }
 
-    /// Returns the cached fingerprint and shard for `key`, and marks the entry as used.
+    /// Returns the cached route for `key`, and marks the entry as used.
     #[inline]
-    fn find(&mut self, key: CacheKey) -> Option<(u128, ShardId)> {
+    fn find(&mut self, key: CacheKey) -> Option<SeriesRoute> {
         let position = self.table.find(key, self.next_position)?;
         self.next_position = position + 1;
-        let CacheEntry { fingerprint: [low, high], shard, is_used, .. } = self.table.entries.get(position)?;
+        let CacheEntry { route, is_used, .. } = self.table.entries.get(position)?;
         // Write only if the flag changes, so that cores can share the cache line.
         if !is_used.load(Ordering::Relaxed) {
             is_used.store(true, Ordering::Relaxed);
         }
-        Some((u128::from(*low) | u128::from(*high) << 64, ShardId((*shard).into())))
+        Some(*route)
     }
 }
 
@@ -221,23 +219,15 @@ impl SeriesSink for CachingRouter<'_> {
         let is_fully_readable = |wire_labels: &&[u8]| {
             tricord_model::parse_wire_labels(wire_labels, &mut Vec::new()) == wire_labels.len()
         };
-        if let (Some((fingerprint, shard)), Some(wire_labels)) =
-            (routed, wire_labels.filter(is_fully_readable))
-            && let Ok(shard) = u16::try_from(shard.0)
-        {
-            self.queue_insert(CacheEntry {
-                key: self.key(wire_labels),
-                fingerprint: split_u128(fingerprint),
-                shard,
-                is_used: true.into(),
-            });
+        if let (Some(route), Some(wire_labels)) = (routed, wire_labels.filter(is_fully_readable)) {
+            self.queue_insert(CacheEntry { key: self.key(wire_labels), route, is_used: true.into() });
         }
     }
 
     fn try_push_cached(&mut self, wire_labels: &[u8], data: &SeriesData<'_>) -> bool {
-        let Some((fingerprint, shard)) = self.find(self.key(wire_labels)) else { return false };
+        let Some(route) = self.find(self.key(wire_labels)) else { return false };
         let labels = (self.key_mode == SeriesKeyMode::ByLabels).then_some(wire_labels);
-        self.router.add_cached_series(fingerprint, shard, labels, data)
+        self.router.add_cached_series(route, labels, data)
     }
 
     fn set_auxiliary(&mut self, is_auxiliary: bool) {
@@ -257,7 +247,7 @@ impl SeriesSink for CachingRouter<'_> {
 mod tests {
     use proptest::prelude::*;
     use prost::Message;
-    use tricord_model::{Batch, BatchView, ByteSize, Labels, Sample, SeriesView};
+    use tricord_model::{Batch, BatchView, ByteSize, Labels, Sample, SeriesView, ShardId};
 
     use super::*;
     use crate::TenantLimits;
@@ -365,6 +355,34 @@ mod tests {
                 prop_assert_eq!((again.items, &again.invalid, &again.over_limit), (fresh.items, &fresh.invalid, &fresh.over_limit));
                 prop_assert_eq!(routed_series(&route_v1(&cache, &Tenant::default(), &v1_request)), routed_series(&fresh));
             }
+        }
+    }
+
+    #[test]
+    fn cached_routes_follow_the_rules_and_resends_have_rewritten_labels() {
+        let label = |name: &str, value: &str| pb::Label { name: name.into(), value: value.into() };
+        let labels = vec![label("__name__", "up"), label("pod", "a")];
+        let samples = vec![pb::Sample { value: 1.0, timestamp: 5, start_timestamp: 0 }];
+        let series = pb::TimeSeries { labels, samples, ..Default::default() };
+        let bytes = pb::WriteRequest { timeseries: vec![series], metadata: vec![] }.encode_to_vec();
+        let (cache, tenant) = (LabelCache::default(), Tenant::default());
+        for (revision, text, expected) in [
+            (1, "[]", vec![Labels::from_pairs([("__name__", "up"), ("pod", "a")])]),
+            (2, "[{action: labeldrop, regex: pod}]", vec![Labels::from_pairs([("__name__", "up")])]),
+            (3, "[{action: drop, source_labels: [pod], regex: a}]", vec![]),
+        ] {
+            for _ in 0..2 {
+                let rules = crate::write_rules::RequestRules::for_test(revision, text);
+                let mut router =
+                    ShardRouter::new(tenant.clone(), 8, limits(), 1 << 10).with_write_rules(Some(rules));
+                cache.with_sink(&tenant, SeriesKeyMode::ByLabels, &mut router, |sink| {
+                    remote_write::decode(&bytes, &mut DecodeBudget::new(1 << 20), sink).unwrap();
+                });
+                let routed = routed_series(&router.finish());
+                let labels: Vec<Labels> = routed.into_iter().map(|(_, labels, _)| labels).collect();
+                assert_eq!(labels, expected, "{text}");
+            }
+            assert_eq!(cache.table.read().entries.len() as u64, revision);
         }
     }
 

@@ -5,8 +5,8 @@
 //!
 //! 1. `receive` implements the protocols.
 //! 2. `decode` parses bodies, and `translate` converts OTLP metrics to Prometheus series.
-//! 3. `log_rules` drops or changes log records, `limits` enforces tenant limits, and `route` splits the data
-//!    by shard.
+//! 3. `log_rules` drops or changes log records, `write_rules` relabels series, `limits` enforces tenant
+//!    limits, and `route` splits the data by shard.
 //! 4. `forward` sends the batches and waits for acknowledgements.
 //!
 //! `receive` calls the other stages, directly or through `ingester`, which holds the shared state. No stage
@@ -35,6 +35,7 @@ mod testing;
 pub mod translate;
 mod usage;
 mod utc_offset;
+mod write_rules;
 
 pub use config::{Config, LimitsConfig, TenantLimits};
 pub use decode::DecodedRequest;

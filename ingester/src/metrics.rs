@@ -55,6 +55,8 @@ pub(crate) struct IngesterMetrics {
     pub(crate) spread_records: Counter,
     rejected: Family<RejectionLabels, Counter>,
     log_rules: Family<LogRuleLabels, Counter>,
+    pub(crate) relabel_dropped: Counter,
+    pub(crate) relabel_collisions: Counter,
     pub(crate) requests: Family<RequestLabels, Counter>,
     pub(crate) durations: ProtocolHistograms,
     pub(crate) body_bytes: ProtocolHistograms,
@@ -86,6 +88,15 @@ impl IngesterMetrics {
             log_rules: registry.family(
                 "tricord_ingester_log_rule_records_total",
                 "Log records that a rule has dropped or changed",
+            ),
+            relabel_dropped: registry.counter(
+                "tricord_ingester_relabel_dropped_samples_total",
+                "Samples that write relabeling rules have dropped",
+            ),
+            relabel_collisions: registry.counter(
+                "tricord_ingester_relabel_collisions_total",
+                "Samples that were not stored because write relabeling gave them the series and timestamp of \
+                 an earlier sample",
             ),
             requests: registry
                 .family("tricord_ingester_requests_total", "Write requests by HTTP status or gRPC code"),

@@ -10,7 +10,7 @@ const MAX_REASON_CHARS: usize = 400;
 /// The result of an acknowledged write.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct WriteOutcome {
-    /// Data that is now durable.
+    /// Data that is now durable, or that write relabeling discarded.
     pub written: WrittenCounts,
     /// Data that the ingester or a shard rejected permanently.
     pub rejected: Rejections,

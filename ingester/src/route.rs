@@ -5,6 +5,7 @@
 
 mod identity;
 mod logs;
+mod series;
 mod span_links;
 pub(crate) mod stream_spreading;
 
@@ -19,12 +20,13 @@ use tricord_routing::ShardResolver;
 
 use crate::config::TenantLimits;
 use crate::decode::{DecodedRequest, SeriesSink};
-use crate::limits::check_series_limits;
 use crate::log_rules::LogRules;
 use crate::outcome::Rejections;
+use crate::write_rules::{RelabelCounts, RequestRules};
 use stream_spreading::RequestSpreader;
 
 pub(crate) use identity::RecordIdentity;
+pub(crate) use series::SeriesRoute;
 
 /// Approximate maximum size of an encoded batch. The RPC message size limit is many times larger.
 const TARGET_BATCH_BYTES: usize = 4 << 20;
@@ -80,6 +82,10 @@ pub struct RoutedRequest {
     pub over_limit: Rejections,
     /// The tenant's limits at the time of routing, which also apply to forwarding.
     pub(crate) limits: TenantLimits,
+    /// The data that write relabeling discarded.
+    pub(crate) relabeled: RelabelCounts,
+    /// The revision of the write relabeling rules that were applied, or 0 if there were none.
+    pub(crate) rules_revision: u64,
 }
 
 impl RoutedRequest {
@@ -108,6 +114,8 @@ pub struct ShardRouter {
     spreader: Option<RequestSpreader>,
     /// The rules to apply to log records before routing. `None` if no rule applies to the tenant.
     log_rules: Option<(Arc<LogRules>, Tenant)>,
+    /// The tenant's write relabeling rules, if it has any.
+    write_rules: Option<RequestRules>,
     routed: RoutedRequest,
 }
 
@@ -155,6 +163,7 @@ impl ShardRouter {
             chunks: logs::ChunkBuilders::default(),
             spreader: None,
             log_rules: None,
+            write_rules: None,
             routed: RoutedRequest::default(),
         }
     }
@@ -169,6 +178,20 @@ impl ShardRouter {
     pub(crate) fn with_log_rules(mut self, rules: Option<Arc<LogRules>>, tenant: &Tenant) -> Self {
         self.log_rules = rules.filter(|rules| rules.applies_to(tenant)).map(|rules| (rules, tenant.clone()));
         self
+    }
+
+    /// Applies `rules` to series before limits and routing.
+    #[must_use]
+    pub(crate) fn with_write_rules(mut self, rules: Option<RequestRules>) -> Self {
+        self.routed.rules_revision = rules.as_ref().map_or(0, |rules| rules.revision);
+        self.write_rules = rules;
+        self
+    }
+
+    /// Returns the revision of the write relabeling rules, or 0 without rules. A cached [`SeriesRoute`] is
+    /// valid for one revision.
+    pub(crate) fn rules_revision(&self) -> u64 {
+        self.routed.rules_revision
     }
 
     /// Adds a request that was fully decoded in memory.
@@ -309,59 +332,6 @@ impl ShardRouter {
             round.sort_unstable_by_key(|shard_batch| shard_batch.shard);
         }
         RoutedRequest { limits: self.limits, ..self.routed }
-    }
-}
-
-impl ShardRouter {
-    /// Adds a series and returns its fingerprint and shard, or `None` if its labels exceed a limit.
-    pub(crate) fn add_series(
-        &mut self,
-        labels: &[(&str, &str)],
-        data: &SeriesData<'_>,
-    ) -> Option<(u128, ShardId)> {
-        tricord_runtime::fair_scheduler::maybe_yield();
-        if let Some(reason) = check_series_limits(labels, &self.limits) {
-            let rejected = &mut self.routed.over_limit;
-            rejected.samples += if self.is_auxiliary { 0 } else { data.samples.len() as u64 };
-            rejected.exemplars += data.exemplars.len() as u64;
-            rejected.add_reason(reason);
-            return None;
-        }
-        self.routed.items += data.samples.len() as u64;
-        let shard = self.shard_resolver.series(labels);
-        let label_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
-        let size = label_bytes + data_bytes(data);
-        let fingerprint = if size > TARGET_BATCH_BYTES {
-            self.add_oversized_series(shard, labels, label_bytes, data)
-        } else {
-            self.writer_for_series(shard, size).push_series(labels.iter().copied(), data)
-        };
-        Some((fingerprint, shard))
-    }
-
-    /// Adds a series whose fingerprint and shard were found in the label cache. If `wire_labels` is `None`,
-    /// the batch omits the labels.
-    ///
-    /// Returns `false`, without adding the series, if it is too large for one batch.
-    #[inline]
-    pub(crate) fn add_cached_series(
-        &mut self,
-        fingerprint: u128,
-        shard: ShardId,
-        wire_labels: Option<&[u8]>,
-        data: &SeriesData<'_>,
-    ) -> bool {
-        let size = wire_labels.map_or(0, <[u8]>::len) + data_bytes(data);
-        if size > TARGET_BATCH_BYTES {
-            return false;
-        }
-        self.routed.items += data.samples.len() as u64;
-        let writer = self.writer_for_series(shard, size);
-        match wire_labels {
-            Some(wire_labels) => writer.push_wire_series(fingerprint, wire_labels, data),
-            None => writer.push_known_series(fingerprint, data),
-        }
-        true
     }
 }
 

@@ -16,7 +16,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("logql", &["model", "series", "promql", "template"]),
     ("traceql", &["model", "series", "promql"]),
     ("promqltest", &["model", "promql"]),
-    ("relabel", &["model", "promql"]),
+    ("relabel", &["model", "promql", "yaml"]),
     ("rocks", &["file-io", "model"]),
     ("replication", &["model"]),
     ("fragment", &["model", "routing", "promql", "logql", "traceql"]),

@@ -3,6 +3,8 @@
 //! A [`RelabelRule`] deserializes from one entry of `relabel_configs` and is validated and compiled at that
 //! point. [`relabel`] applies a list of rules to any label set, such as that of a target or an alert.
 
+mod write_rules;
+
 use std::collections::BTreeMap;
 
 use md5::{Digest, Md5};
@@ -10,6 +12,8 @@ use regex_automata::meta::Regex;
 use serde::Deserialize;
 use tricord_model::compile_anchored;
 use tricord_promql::eval::expand_template;
+
+pub use write_rules::{RelabeledSeries, WriteRules};
 
 /// Label values by name. An empty value is equivalent to a missing label.
 pub type LabelSet = BTreeMap<String, String>;
