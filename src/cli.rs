@@ -18,6 +18,7 @@ mod logs;
 mod mcp;
 mod os;
 mod query;
+mod relabel;
 mod remote_write;
 mod rules;
 mod services;
@@ -104,6 +105,7 @@ pub(crate) enum CliCommand {
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
     Rules(rules::RulesArguments),
+    Relabel(relabel::RelabelArguments),
     #[command(hide = true)]
     Generate(generate::GenerateArguments),
     /// Prints the effective settings as YAML
@@ -188,6 +190,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Services(arguments) => {
             init_command_logging()?;
             services::run(&arguments, overrides).await?;
+        }
+        CliCommand::Relabel(arguments) => {
+            init_command_logging()?;
+            relabel::run(&arguments, overrides).await?;
         }
         CliCommand::Investigate(arguments) => {
             init_command_logging()?;

@@ -195,6 +195,20 @@ impl ApiClient {
         Self::read_response(url, response).await
     }
 
+    /// Sends a request with a YAML body, which may be empty, to the Prometheus API.
+    pub(crate) async fn send_prometheus(
+        &self,
+        method: reqwest::Method,
+        endpoint: &str,
+        parameters: &[(&str, &str)],
+        yaml: String,
+    ) -> Result<HttpResponse> {
+        let url = format!("{}/api/v1/{endpoint}", self.base_url);
+        let request = self.http.request(method, &url).query(parameters).body(yaml);
+        let response = self.send_request(&url, request, &[("Content-Type", "application/yaml")]).await?;
+        Self::read_response(url, response).await
+    }
+
     /// Posts a form to the Prometheus API. The caller reads the body and handles error statuses.
     pub(crate) async fn post_prometheus_raw(
         &self,

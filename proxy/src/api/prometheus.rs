@@ -11,6 +11,7 @@ mod series;
 mod stats;
 mod status;
 mod usage;
+mod write_relabel;
 
 use axum::Router;
 use axum::routing::{get, post};
@@ -60,6 +61,11 @@ pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
         .route(&full_path("/status/usage"), get(usage::tenant_usage))
         .route(&full_path("/status/walreplay"), get(status::walreplay))
         .route(&full_path("/read"), post(read::handle_remote_read))
+        .route(
+            &full_path("/write_relabel_configs"),
+            get(write_relabel::get_rules).put(write_relabel::put_rules).delete(write_relabel::delete_rules),
+        )
+        .route(&full_path("/write_relabel_configs/dry_run"), post(write_relabel::dry_run))
         .route(&full_path("/admin/tsdb/delete_series"), post(admin::delete_series).put(admin::delete_series))
         .route(
             &full_path("/admin/tsdb/clean_tombstones"),

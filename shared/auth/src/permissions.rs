@@ -134,6 +134,9 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         {
             RequiredPermission::ForTenant(Permission::Admin)
         }
+        ["api", "v1", "write_relabel_configs"] if !is_read => {
+            RequiredPermission::ForTenant(Permission::Admin)
+        }
         ["api", "v1", "changes"] if !is_read => RequiredPermission::ForTenant(Permission::Write),
         ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => {
             RequiredPermission::ForTenant(Permission::Write)
@@ -192,6 +195,10 @@ mod tests {
             ("POST", "/prometheus/config/v1/rules/shop", admin),
             ("DELETE", "/loki/api/v1/rules/shop/group", admin),
             ("GET", "/api/prom/rules", read),
+            ("GET", "/api/v1/write_relabel_configs", read),
+            ("PUT", "/api/v1/write_relabel_configs", admin),
+            ("DELETE", "/prometheus/api/v1/write_relabel_configs", admin),
+            ("POST", "/api/v1/write_relabel_configs/dry_run", read),
             ("GET", "/api/v1/tags/owners", read),
             ("PUT", "/api/v1/tags/owners", admin),
             ("DELETE", "/api/v1/tags/owners", admin),
