@@ -34,6 +34,7 @@ function writeAccess(readerTokens: readonly string[]): string {
 }
 
 const server = await startServer(
+  "--proxy-enable-admin-api=true",
   `--access=${writeAccess(["reader-token", "revoked-token"])}`,
   `--web-config=${writeConfig("web.yaml", { basic_auth_users: { operator: PASSWORD_HASH, guest: PASSWORD_HASH } })}`,
   `--config=${writeConfig("tricord.yaml", { ingester: { limits: { tenants: { shop: { max_series: 10, max_labels: 4 } } } } })}`,
@@ -105,6 +106,9 @@ test("a reader sees only permitted tenants, and their usage, rejected data and c
       await page.getByRole("table", { name: "Labels of orders" }).getByText("user").click();
       await page.getByRole("row", { name: "b 33.3% 1 +1" }).waitFor();
       await assertAccessible(page);
+      await page.getByRole("button", { name: "Drop label" }).click();
+      await page.getByText("Adding the rule requires the admin permission").waitFor();
+      await page.getByRole("button", { name: "Close" }).click();
       await page.getByRole("region", { name: "Values of user" }).getByRole("link").click();
       await page.getByText("3 series").waitFor();
       assert.deepEqual(failures, []);
@@ -115,6 +119,26 @@ test("a reader sees only permitted tenants, and their usage, rejected data and c
         .getByText(/internal/)
         .first()
         .waitFor();
+    },
+    EXPECTS_401,
+  ));
+
+test("an administrator previews and adds the rule that drops a label", () =>
+  walk(
+    `${server.url}/ui/status?tenant=pay&tab=cardinality&metric=payments&label=card`,
+    async (page) => {
+      await writeAs("pay", ['payments{card="a"} 1', 'payments{card="b"} 1', 'refunds{card="a"} 1']);
+      await signInWithPassword(page, "operator", "secret");
+      await page.getByRole("button", { name: "Drop label" }).click();
+      await page.getByText("2 recent series would become 1.").waitFor();
+      await page.getByText("1 series would collide").waitFor();
+      await assertAccessible(page);
+      await page.getByRole("button", { name: "Add rule" }).click();
+      await page.getByRole("button", { name: "Confirm" }).click();
+      await page.getByText("The rule was added").waitFor();
+      const headers = { Authorization: "Bearer reader-token", "X-Scope-OrgID": "pay" };
+      const stored = await fetch(`${server.url}/api/v1/write_relabel_configs`, { headers });
+      assert.match((await stored.json()).data.rules, /regex: "payments", target_label: "card"/);
     },
     EXPECTS_401,
   ));

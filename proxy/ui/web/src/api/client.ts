@@ -1,4 +1,5 @@
-// The HTTP client of all Tricord APIs. It only sends requests that read, so opening a URL never changes data.
+// The HTTP client of all Tricord APIs. Only a confirmed action may send a request that changes data, so opening a URL
+// never does.
 
 import { quoteShell } from "../lib/escape";
 import { type Params, toSearchParams } from "../state/url";
@@ -10,6 +11,8 @@ export interface ApiRequest {
   params?: Params;
   /** Sends the parameters as a POST form, because they may be too long for a URL. */
   isForm?: boolean;
+  /** Sends this YAML document with PUT. */
+  putYaml?: string;
 }
 
 export interface ApiResponse<T> {
@@ -59,12 +62,15 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
   if (Object.values(headers).some((value) => /[^ -~]/.test(value))) {
     throw new ApiError("Tenant names and tokens may only contain printable ASCII characters.", 400);
   }
-  const { path, params = {}, isForm } = request;
+  const { path, params = {}, isForm, putYaml } = request;
   const url = requestUrl(isForm ? { path } : request);
   const form = isForm ? { method: "POST", body: toSearchParams(params) } : {};
-  const response = await fetch(url, { ...form, headers, signal: options.signal }).catch((error) => {
-    throw options.signal?.aborted ? error : new ApiError("Cannot reach the Tricord server.", 0);
-  });
+  const upload = putYaml === undefined ? {} : { method: "PUT", body: putYaml };
+  const response = await fetch(url, { ...form, ...upload, headers, signal: options.signal }).catch(
+    (error) => {
+      throw options.signal?.aborted ? error : new ApiError("Cannot reach the Tricord server.", 0);
+    },
+  );
   if (response.ok) return response;
   if (response.status === 401 && credentials === authorization.get()) signOut();
   throw new ApiError(await readErrorMessage(response), response.status);

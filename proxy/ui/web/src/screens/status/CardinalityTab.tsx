@@ -26,6 +26,7 @@ import {
   type TsdbData,
 } from "./cardinality";
 import { numberColumn, RatioCell } from "./columns";
+import { DropLabelButton } from "./DropLabelDialog";
 
 const MAX_ROWS = 500;
 /** The server ranks ten times as many pairs on each shard. */
@@ -92,17 +93,28 @@ export function CardinalityTab(): ReactElement {
         selected={label}
         onSelect={(name) => setParams({ label: name })}
       />
-      {label ? <ValuesPanel label={label} selector={selector} /> : <PairsPanel />}
+      {label ? <ValuesPanel label={label} metric={metric} selector={selector} /> : <PairsPanel />}
     </div>
   );
 }
 
-function ValuesPanel({ label, selector }: { label: string; selector: string }): ReactElement {
+interface ValuesPanelProps {
+  label: string;
+  metric: string;
+  selector: string;
+}
+
+function ValuesPanel({ label, metric, selector }: ValuesPanelProps): ReactElement {
   const name = quoteLabelName(label);
   return (
     <CountPanel
       title={`Values of ${label}`}
-      actions={<ChartLink query={`count by (${name}) (${selector || `{${name}!=""}`})`} />}
+      actions={
+        <>
+          <DropLabelButton label={label} metric={metric} />
+          <ChartLink query={`count by (${name}) (${selector || `{${name}!=""}`})`} />
+        </>
+      }
       query={useLabelValues(label, selector)}
       toList={listValues}
       headers={["Value", "Series"]}
