@@ -6,3 +6,4 @@ mod ha_pairs;
 mod scrape_cluster;
 mod kubernetes;
 mod vmctl;
+mod write_relabeling;

@@ -19,6 +19,7 @@ mod logs;
 mod mcp;
 mod os;
 mod query;
+mod relabel;
 mod remote_write;
 mod rules;
 mod services;
@@ -106,6 +107,7 @@ pub(crate) enum CliCommand {
     CheckScrapeConfig(check_scrape_config::CheckScrapeConfigArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
     Rules(rules::RulesArguments),
+    Relabel(relabel::RelabelArguments),
     #[command(hide = true)]
     Generate(generate::GenerateArguments),
     /// Prints the effective settings as YAML
@@ -194,6 +196,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Services(arguments) => {
             init_command_logging()?;
             services::run(&arguments, overrides).await?;
+        }
+        CliCommand::Relabel(arguments) => {
+            init_command_logging()?;
+            relabel::run(&arguments, overrides).await?;
         }
         CliCommand::Investigate(arguments) => {
             init_command_logging()?;

@@ -5,13 +5,15 @@
 //!
 //! 1. `receive` implements the protocols.
 //! 2. `decode` parses bodies, and `translate` converts OTLP metrics to Prometheus series.
-//! 3. `ha` deduplicates HA pairs, `log_rules` drops or changes log records, `limits` enforces tenant limits,
-//!    and `route` splits the data by shard.
+//! 3. `ha` deduplicates HA pairs, `log_rules` drops or changes log records, `write_rules` relabels series,
+//!    `limits` enforces tenant limits, and `route` splits the data by shard.
 //! 4. `forward` sends the batches and waits for acknowledgements.
 //!
 //! `receive` calls the other stages, directly or through `ingester`, which holds the shared state. No stage
 //! imports `receive` or `ingester`, and each stage uses only the types of earlier stages. `error` and
 //! `outcome` define the results of all stages.
+//!
+//! `scrape` pulls metrics from targets, and passes them to the same stages.
 //!
 //! The shard's primary, not the ingester, decides whether a sample is too old, too new or a duplicate.
 
@@ -37,6 +39,7 @@ mod testing;
 pub mod translate;
 mod usage;
 mod utc_offset;
+mod write_rules;
 
 pub use config::{Config, LimitsConfig, TenantLimits};
 pub use decode::DecodedRequest;

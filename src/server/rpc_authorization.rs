@@ -11,6 +11,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 26] = [
     ("/tricord.metadata.v1.Metadata/Drain", &["admin"]),
     ("/tricord.metadata.v1.Metadata/Gone", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetLimits", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/SetWriteRules", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetCredential", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetRestoring", &["admin"]),
     ("/tricord.metadata.v1.Metadata/RuleGroups", &["proxy", "admin"]),
