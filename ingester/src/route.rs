@@ -194,6 +194,15 @@ impl ShardRouter {
         self.routed.rules_revision
     }
 
+    /// Discards the series and metadata that have been added.
+    pub(crate) fn clear(&mut self) {
+        self.builders.clear();
+        self.builder_by_shard.clear();
+        self.metadata.clear();
+        self.write_rules.iter_mut().for_each(RequestRules::clear);
+        self.routed = RoutedRequest { rules_revision: self.rules_revision(), ..RoutedRequest::default() };
+    }
+
     /// Adds a request that was fully decoded in memory.
     pub fn add_decoded(&mut self, decoded: DecodedRequest) {
         let DecodedRequest { batch, rejected } = decoded;

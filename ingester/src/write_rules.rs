@@ -77,6 +77,11 @@ impl RequestRules {
         Self { revision, rules, collisions: CollisionDetector::new(Arc::default(), revision) }
     }
 
+    /// Forgets the request's samples, so that later ones do not collide with them.
+    pub(crate) fn clear(&mut self) {
+        self.collisions.clear();
+    }
+
     /// Counts the collisions among the samples of a rewritten series. Returns the remaining samples if some
     /// must be discarded.
     pub(crate) fn remove_collisions(

@@ -2,7 +2,7 @@
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 26] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 28] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),

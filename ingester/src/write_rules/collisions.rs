@@ -42,6 +42,10 @@ impl CollisionDetector {
         Self { recent, revision, seen: HashSet::default() }
     }
 
+    pub(super) fn clear(&mut self) {
+        self.seen.clear();
+    }
+
     /// Records a sample and returns whether the request already had one for this series and timestamp.
     pub(super) fn collides_in_request(&mut self, fingerprint: u128, sample: &Sample) -> bool {
         !self.seen.insert((fingerprint.to_le_bytes(), sample.t_ms))
