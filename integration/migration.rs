@@ -7,3 +7,4 @@ mod scrape_cluster;
 mod kubernetes;
 mod vmctl;
 mod write_relabeling;
+mod guide;

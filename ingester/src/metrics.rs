@@ -6,6 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tricord_runtime::{Metrics as Registry, latency_histogram, size_histogram};
+use tricord_wire::ErrorKind;
 
 use crate::outcome::{Rejections, WrittenCounts};
 
@@ -70,6 +71,10 @@ pub(crate) struct IngesterMetrics {
 
 impl IngesterMetrics {
     pub(crate) fn new(registry: &Registry) -> Self {
+        let retries: Family<ErrorKindLabel, Counter> =
+            registry.family("tricord_ingester_retries_total", "Shard writes that were retried, by error kind");
+        // A family without series is not exposed, so create one before the first retry.
+        retries.get_or_create(&ErrorKindLabel { kind: ErrorKind::Unavailable.as_str() }).inc_by(0);
         Self {
             samples: registry
                 .family("tricord_ingester_samples_total", "Samples acknowledged by every in-sync replica"),
@@ -117,8 +122,7 @@ impl IngesterMetrics {
                 .gauge("tricord_ingester_forward_in_flight_bytes", "Bytes in flight to data nodes"),
             cached_label_sets: registry
                 .gauge("tricord_ingester_cached_label_sets", "Label sets in the label cache"),
-            retries: registry
-                .family("tricord_ingester_retries_total", "Shard writes that were retried, by error kind"),
+            retries,
             failures: registry.family(
                 "tricord_ingester_shard_failures_total",
                 "Shard writes that failed and were not retried again, by error kind",

@@ -23,14 +23,14 @@ tricord() {
 }
 "#;
 
-struct ShellBlock {
-    page: String,
-    is_tested: bool,
-    script: String,
+pub(crate) struct ShellBlock {
+    pub(crate) page: String,
+    pub(crate) is_tested: bool,
+    pub(crate) script: String,
 }
 
 /// Returns the shell blocks of all pages. Later pages query the data that earlier pages write.
-fn shell_blocks() -> Result<Vec<ShellBlock>> {
+pub(crate) fn shell_blocks() -> Result<Vec<ShellBlock>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pages = vec!["README.md".to_owned()];
     for entry in std::fs::read_dir(root.join("docs"))? {
@@ -58,7 +58,7 @@ fn shell_blocks() -> Result<Vec<ShellBlock>> {
 }
 
 /// Runs `script` with the server's addresses in place of the default ports, and returns its output.
-async fn run_script(server: &SingleProcess, script: &str) -> Result<String> {
+pub(crate) async fn run_script(server: &SingleProcess, script: &str) -> Result<String> {
     let script = format!("{PRELUDE}{script}")
         .replace("127.0.0.1:7300", server.http())
         .replace("127.0.0.1:4318", server.otlp_http())
