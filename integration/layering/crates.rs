@@ -26,7 +26,8 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("telemetry", &["model", "runtime"]),
     ("auth", &["model", "runtime", "yaml"]),
     ("http-server", &["model", "runtime", "auth", "telemetry"]),
-    ("discovery", &["file-io", "model", "relabel", "runtime", "yaml"]),
+    ("http-client", &["file-io", "runtime"]),
+    ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
     ("sql", &["model", "promql", "fragment", "wire", "runtime"]),
     ("testkit", &["model"]),
@@ -78,7 +79,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ("postgres", "proxy", &["model", "runtime", "auth", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
-    ("alertmanager", "ruler", &["file-io", "model", "relabel", "discovery", "runtime", "yaml"]),
+    ("alertmanager", "ruler", &["http-client", "model", "relabel", "discovery", "runtime", "yaml"]),
 ];
 
 /// These crates depend only on `shared/` and their own subcrates, never on each other.

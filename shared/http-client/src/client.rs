@@ -1,282 +1,223 @@
-//! The HTTP client for an Alertmanager: authentication, TLS, timeouts and redirects.
+//! Sends requests with the current credentials, and follows redirects.
 
-use std::error::Error;
 use std::fmt::{self, Debug, Formatter};
-use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderValue, LOCATION};
-use reqwest::redirect::Policy;
-use reqwest::{Certificate, Identity, Response, StatusCode, Url, tls};
-use serde::Deserialize;
-use tricord_model::HumanDuration;
+use parking_lot::RwLock;
+use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, HeaderMap, HeaderValue, LOCATION};
+use reqwest::{Response, Url};
+use tokio::sync::Mutex;
+use tricord_runtime::blocking;
 
-const MAX_FILE_BYTES: u64 = 1 << 20;
+use crate::oauth2::TokenSource;
+use crate::response::{describe_rejection, error_message};
+use crate::settings::{Credentials, HttpAuth, HttpSettings};
+use crate::transport::Transport;
+
 const MAX_REDIRECTS: usize = 10;
-/// Alerts are resent about once a minute. By then a NAT or load balancer may have silently dropped an idle
-/// connection.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Maximum size of an error response body that is read. Only the first `MAX_REASON_CHARS` characters are
-/// reported.
-const MAX_REASON_BYTES: usize = 4096;
-const MAX_REASON_CHARS: usize = 200;
+/// How long [`HttpClient::get`] reuses the contents of credential and TLS files, or a failure to read them.
+const FILE_TTL: Duration = Duration::from_secs(3);
 
-/// A password or key that is redacted in `Debug` output.
-#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
-#[serde(transparent)]
-pub(crate) struct Secret(pub(crate) String);
+/// An HTTP client. Clones share the connection pool and the credentials.
+#[derive(Clone)]
+pub struct HttpClient(Arc<ClientShared>);
 
-impl Debug for Secret {
+struct ClientShared {
+    settings: HttpSettings,
+    has_files: bool,
+    last_load: RwLock<Option<LoadResult>>,
+    /// Held while the files are read.
+    load_lock: Mutex<()>,
+}
+
+#[derive(Clone)]
+struct LoadResult {
+    session: Result<Arc<ClientSession>, String>,
+    loaded_at: Instant,
+}
+
+/// The state that depends on the contents of credential and TLS files.
+struct ClientSession {
+    credentials: Credentials,
+    tokens: Option<Arc<TokenSource>>,
+    transport: Arc<Transport>,
+}
+
+impl Debug for HttpClient {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        out.write_str("…")
+        out.debug_tuple("HttpClient").field(&self.0.settings).finish()
     }
 }
 
-/// A value that is set inline in the configuration, or read from a file that may change at runtime.
-#[derive(Clone, Debug)]
-pub(crate) enum InlineOrFile {
-    Inline(Secret),
-    File(PathBuf),
-}
-
-impl InlineOrFile {
-    fn read(&self) -> Result<String, String> {
-        match self {
-            Self::Inline(text) => Ok(text.0.clone()),
-            Self::File(path) => {
-                let bytes = tricord_file_io::read_limited(path, MAX_FILE_BYTES);
-                let text = String::from_utf8(bytes.map_err(|error| error.to_string())?);
-                Ok(text.map_err(|_| format!("{} is not valid UTF-8", path.display()))?.trim().to_owned())
-            }
-        }
+impl HttpClient {
+    /// Creates a client. Files are not read until the first request.
+    #[must_use]
+    pub fn new(settings: HttpSettings) -> Self {
+        let has_files = settings.has_files();
+        Self(Arc::new(ClientShared {
+            settings,
+            has_files,
+            last_load: RwLock::new(None),
+            load_lock: Mutex::new(()),
+        }))
     }
-}
 
-/// The credentials for the `Authorization` header.
-#[derive(Clone, Debug)]
-pub(crate) enum HttpAuth {
-    Basic {
-        name: InlineOrFile,
-        password: InlineOrFile,
-    },
-    /// Any other authentication scheme, such as `Bearer`.
-    Custom {
-        kind: String,
-        credentials: InlineOrFile,
-    },
-}
+    /// Returns the settings that the client was created with.
+    #[must_use]
+    pub fn settings(&self) -> &HttpSettings {
+        &self.0.settings
+    }
 
-/// Certificates and permitted TLS versions.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TlsSettings {
-    /// The CA bundle that verifies the Alertmanager. `None` uses the system's root certificates.
-    pub(crate) ca: Option<InlineOrFile>,
-    /// The client certificate and its key.
-    pub(crate) identity: Option<(InlineOrFile, InlineOrFile)>,
-    pub(crate) insecure_skip_verify: bool,
-    pub(crate) min_version: Option<tls::Version>,
-    pub(crate) max_version: Option<tls::Version>,
-}
+    /// Checks that the credentials and certificates can be loaded, using blocking I/O. The system's root
+    /// certificates are checked only if `is_https` is set.
+    ///
+    /// # Errors
+    /// If a file is unreadable or invalid.
+    pub fn check_files(&self, is_https: bool) -> Result<(), String> {
+        let session = ClientSession::load(&self.0.settings, None)?;
+        if is_https { session.transport.check_system_roots() } else { Ok(()) }
+    }
 
-/// The HTTP client settings of one Alertmanager set.
-#[derive(Clone, Debug)]
-pub(crate) struct HttpSettings {
-    pub(crate) auth: Option<HttpAuth>,
-    pub(crate) tls: TlsSettings,
-    pub(crate) timeout: Duration,
-    pub(crate) follows_redirects: bool,
-    /// Whether the scheme is `http`, in which case the client also works without system root certificates.
-    pub(crate) is_plaintext: bool,
-}
+    /// Sends a GET request with `headers`, the credentials and the configured headers, and follows redirects
+    /// if they are enabled. Returns the final response, whatever its status. The caller applies a timeout.
+    ///
+    /// # Errors
+    /// If the credentials are unavailable, the connection fails, or there are too many redirects.
+    pub async fn get(&self, url: &Url, headers: HeaderMap) -> Result<Response, String> {
+        let session = self.cached_session().await?;
+        let credentials = session.credential_headers().await?;
+        self.send(&session.transport, url, &headers, &credentials, None).await
+    }
 
-/// The current values of the credential and TLS settings. The client is rebuilt when they change.
-#[derive(PartialEq)]
-struct ResolvedSecrets {
-    authorization: Option<HeaderValue>,
-    /// Strings that must not appear in error messages.
-    sensitive_values: Vec<String>,
-    ca: Option<String>,
-    identity: Option<String>,
-}
-
-/// An HTTP client, together with the settings and secrets that it was built from.
-pub(crate) struct AlertmanagerClient {
-    settings: Arc<HttpSettings>,
-    resolved: ResolvedSecrets,
-    client: reqwest::Client,
-}
-
-impl HttpSettings {
-    fn resolve_secrets(&self) -> Result<ResolvedSecrets, String> {
-        let (mut sensitive_values, mut authorization) = (Vec::new(), None);
-        if let Some(auth) = &self.auth {
-            let (kind, credentials) = match auth {
-                HttpAuth::Basic { name, password } => {
-                    let password = password.read()?;
-                    let pair = STANDARD.encode(format!("{}:{password}", name.read()?));
-                    sensitive_values.push(password);
-                    ("Basic", pair)
-                }
-                HttpAuth::Custom { kind, credentials } => (kind.as_str(), credentials.read()?),
-            };
-            let value = HeaderValue::from_str(&format!("{kind} {credentials}"));
-            let mut value = value.map_err(|_| {
-                "the Authorization header contains a line break or another invalid character".to_owned()
-            })?;
-            value.set_sensitive(true);
-            authorization = Some(value);
-            sensitive_values.push(credentials);
-        }
-        sensitive_values.retain(|secret| !secret.is_empty());
-        let identity = match &self.tls.identity {
-            Some((certificate, key)) => Some(format!("{}\n{}", certificate.read()?, key.read()?)),
-            None => None,
+    /// Posts a JSON body, following only the redirects that preserve the method. Unlike [`HttpClient::get`],
+    /// it rereads the files for every request. The caller applies a timeout.
+    ///
+    /// # Errors
+    /// If the request fails or the response status is not 2xx.
+    pub async fn post_json(&self, url: &Url, body: Bytes) -> Result<(), String> {
+        let session = {
+            let _guard = self.0.load_lock.lock().await;
+            self.load_session().await?
         };
-        let ca = self.tls.ca.as_ref().map(InlineOrFile::read).transpose()?;
-        Ok(ResolvedSecrets { authorization, sensitive_values, ca, identity })
+        let credentials = session.credential_headers().await?;
+        let mut headers = HeaderMap::new();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        let response = self.send(&session.transport, url, &headers, &credentials, Some(body)).await?;
+        if response.status().is_success() {
+            return Ok(());
+        }
+        let mut sensitive_values = session.credentials.sensitive_values.clone();
+        // An OAuth 2.0 token is only known from its header.
+        let token = credentials.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
+        sensitive_values.extend(token.map(|(_, token)| token.to_owned()));
+        Err(describe_rejection(response, &sensitive_values).await)
     }
 
-    /// Builds a client. Without a configured CA, it trusts the system's root certificates if
-    /// `use_system_roots` is set, and no certificates otherwise.
-    fn build_client(
+    /// Sends a POST request if there is a body, and a GET request otherwise.
+    async fn send(
         &self,
-        resolved: &ResolvedSecrets,
-        use_system_roots: bool,
-    ) -> Result<reqwest::Client, String> {
-        let mut builder = reqwest::Client::builder()
-            .user_agent(concat!("tricord/", env!("CARGO_PKG_VERSION")))
-            .no_proxy()
-            .http1_only()
-            .pool_idle_timeout(IDLE_TIMEOUT)
-            // `post_with_redirects` handles redirects. reqwest would turn some of them into a GET, which
-            // succeeds without delivering the alerts.
-            .redirect(Policy::none())
-            .tls_danger_accept_invalid_certs(self.tls.insecure_skip_verify);
-        if let Some(ca) = &resolved.ca {
-            let parsed = Certificate::from_pem_bundle(ca.as_bytes());
-            let certificates = parsed.map_err(|error| format!("tls_config: ca: {}", error_message(error)))?;
-            if certificates.is_empty() {
-                return Err("tls_config: ca: no certificate found".to_owned());
-            }
-            builder = builder.tls_certs_only(certificates);
-        } else if !use_system_roots {
-            builder = builder.tls_certs_only([]);
-        }
-        if let Some(identity_pem) = &resolved.identity {
-            let identity = Identity::from_pem(identity_pem.as_bytes());
-            builder = builder.identity(
-                identity.map_err(|error| format!("tls_config: cert and key: {}", error_message(error)))?,
-            );
-        }
-        if let Some(min_version) = self.tls.min_version {
-            builder = builder.tls_version_min(min_version);
-        }
-        if let Some(max_version) = self.tls.max_version {
-            builder = builder.tls_version_max(max_version);
-        }
-        builder.build().map_err(error_message)
-    }
-}
-
-impl AlertmanagerClient {
-    /// Rereads the credential and TLS files. Returns `cached` if neither they nor the settings have changed,
-    /// and a new client otherwise.
-    pub(crate) fn reuse_or_build(cached: Option<Self>, settings: Arc<HttpSettings>) -> Result<Self, String> {
-        let resolved = settings.resolve_secrets()?;
-        if let Some(cached) =
-            cached.filter(|cached| Arc::ptr_eq(&cached.settings, &settings) && cached.resolved == resolved)
-        {
-            return Ok(cached);
-        }
-        let mut client = settings.build_client(&resolved, true);
-        if client.is_err() && settings.is_plaintext {
-            // Minimal container images have no root certificates, and plain HTTP does not need any.
-            client = settings.build_client(&resolved, false);
-        }
-        Ok(Self { client: client?, settings, resolved })
-    }
-
-    /// Posts a JSON body. The error message contains no secrets.
-    pub(crate) async fn post(&self, url: &Url, body: Vec<u8>) -> Result<(), String> {
-        let timeout = self.settings.timeout;
-        let result = tokio::time::timeout(timeout, self.post_with_redirects(url, body.into())).await;
-        result.unwrap_or_else(|_| {
-            let timeout = HumanDuration::from_millis(u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX));
-            Err(format!("request timed out after {timeout}"))
-        })
-    }
-
-    async fn post_with_redirects(&self, url: &Url, body: Bytes) -> Result<(), String> {
+        transport: &Arc<Transport>,
+        url: &Url,
+        headers: &HeaderMap,
+        credentials: &HeaderMap,
+        body: Option<Bytes>,
+    ) -> Result<Response, String> {
         let mut target = url.clone();
-        for _ in 0..=MAX_REDIRECTS {
-            let mut request =
-                self.client.post(target.clone()).header(CONTENT_TYPE, "application/json").body(body.clone());
-            if let Some(authorization) =
-                self.resolved.authorization.as_ref().filter(|_| may_forward_credentials(url, &target))
-            {
-                request = request.header(AUTHORIZATION, authorization);
+        for redirects in 0..=MAX_REDIRECTS {
+            let client = transport.client_for(&target).await?;
+            let is_trusted = redirects == 0 || may_forward_credentials(url, &target);
+            let mut request = match &body {
+                Some(body) => client.post(target).body(body.clone()),
+                None => client.get(target),
+            };
+            request = request.headers(headers.clone());
+            if is_trusted && !credentials.is_empty() {
+                request = request.headers(credentials.clone());
             }
             let response = request.send().await.map_err(error_message)?;
-            if response.status().is_success() {
-                return Ok(());
-            }
-            match self.redirect_target(&target, &response) {
+            match redirect_target(&response, body.is_some()).filter(|_| self.0.settings.follows_redirects) {
                 Some(next) => target = next,
-                None => return Err(self.describe_rejection(response).await),
+                None => return Ok(response),
             }
         }
         Err(format!("more than {MAX_REDIRECTS} redirects"))
     }
 
-    /// Returns the URL to repeat the request at, if the response is a redirect that should be followed.
-    fn redirect_target(&self, from: &Url, response: &Response) -> Option<Url> {
-        // Only 307 and 308 preserve the request method.
-        let preserves_method =
-            matches!(response.status(), StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT);
-        let location = response
-            .headers()
-            .get(LOCATION)
-            .filter(|_| preserves_method && self.settings.follows_redirects)?;
-        from.join(location.to_str().ok()?).ok().filter(|next| matches!(next.scheme(), "http" | "https"))
+    /// Returns the current session. When it expires, one request rereads the files and the others keep using it.
+    async fn cached_session(&self) -> Result<Arc<ClientSession>, String> {
+        let is_fresh = |load: &LoadResult| {
+            (!self.0.has_files && load.session.is_ok()) || load.loaded_at.elapsed() < FILE_TTL
+        };
+        let _guard = match self.last_load() {
+            Some(load) if is_fresh(&load) => return load.session,
+            Some(LoadResult { session: Ok(session), .. }) => match self.0.load_lock.try_lock() {
+                Ok(guard) => guard,
+                Err(_) => return Ok(session),
+            },
+            _ => self.0.load_lock.lock().await,
+        };
+        match self.last_load() {
+            Some(load) if is_fresh(&load) => load.session,
+            _ => self.load_session().await,
+        }
     }
 
-    async fn describe_rejection(&self, mut response: Response) -> String {
-        let status = response.status();
-        let mut bytes = Vec::new();
-        while let Ok(Some(chunk)) = response.chunk().await {
-            bytes.extend_from_slice(&chunk);
-            if bytes.len() >= MAX_REASON_BYTES {
-                bytes.truncate(MAX_REASON_BYTES);
-                break;
-            }
-        }
-        if status.is_redirection() {
-            return format!(
-                "server responded with {status} and the redirect was not followed; configure the \
-                 redirect target directly"
-            );
-        }
-        let text = String::from_utf8_lossy(&bytes);
-        let reason: String = text.trim().chars().take(MAX_REASON_CHARS).collect();
-        // Some servers echo the rejected request, including its credentials.
-        if reason.is_empty() || self.resolved.sensitive_values.iter().any(|secret| text.contains(secret)) {
-            return format!("server responded with {status}");
-        }
-        format!("server responded with {status}: {reason}")
+    fn last_load(&self) -> Option<LoadResult> {
+        self.0.last_load.read().clone()
+    }
+
+    /// Reads the files and stores the result. The caller holds `load_lock`.
+    async fn load_session(&self) -> Result<Arc<ClientSession>, String> {
+        let previous = self.last_load().and_then(|load| load.session.ok());
+        let shared = Arc::clone(&self.0);
+        let session = blocking(move || ClientSession::load(&shared.settings, previous.as_deref())).await;
+        let session = session.map(Arc::new);
+        *self.0.last_load.write() = Some(LoadResult { session: session.clone(), loaded_at: Instant::now() });
+        session
     }
 }
 
-/// Returns whether every `%` in a URL component is followed by two hex digits. `Url` and `percent_encoding`
-/// pass malformed escapes through.
-pub(crate) fn has_valid_escapes(text: &str) -> bool {
-    let is_escape = |after: &str| {
-        after.as_bytes().get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit))
+impl ClientSession {
+    /// Reads all files, using blocking I/O. Keeps the connections and the token of `previous` if possible.
+    fn load(settings: &HttpSettings, previous: Option<&Self>) -> Result<Self, String> {
+        let tokens = match &settings.auth {
+            Some(HttpAuth::OAuth2(oauth2)) => {
+                let tokens =
+                    TokenSource::load(oauth2, previous.and_then(|previous| previous.tokens.as_ref()));
+                Some(tokens.map_err(|error| format!("oauth2: {error}"))?)
+            }
+            _ => None,
+        };
+        Ok(Self {
+            credentials: settings.read_credentials()?,
+            tokens,
+            transport: Transport::load(&settings.transport, previous.map(|previous| &previous.transport))?,
+        })
+    }
+
+    /// Returns the headers that only the configured host may receive.
+    async fn credential_headers(&self) -> Result<HeaderMap, String> {
+        let mut headers = self.credentials.headers.clone();
+        if let Some(tokens) = &self.tokens {
+            let authorization = tokens.authorization().await?;
+            headers.insert(AUTHORIZATION, authorization);
+        }
+        Ok(headers)
+    }
+}
+
+/// Returns the URL to repeat the request at, if the response is a redirect that can be followed.
+fn redirect_target(response: &Response, is_post: bool) -> Option<Url> {
+    let can_follow = match response.status().as_u16() {
+        // Only 307 and 308 preserve the request method.
+        307 | 308 => true,
+        301..=303 => !is_post,
+        _ => false,
     };
-    text.split('%').skip(1).all(is_escape)
+    let location = response.headers().get(LOCATION).filter(|_| can_follow)?;
+    response.url().join(location.to_str().ok()?).ok().filter(|next| matches!(next.scheme(), "http" | "https"))
 }
 
 /// Returns whether the credentials for `configured` may be sent to `target`: it must have the same origin, or
@@ -286,48 +227,5 @@ fn may_forward_credentials(configured: &Url, target: &Url) -> bool {
     configured.host() == target.host() && (is_upgrade || configured.origin() == target.origin())
 }
 
-/// Formats an error with its chain of causes and without the URL.
-fn error_message(error: reqwest::Error) -> String {
-    let error = error.without_url();
-    let (mut text, mut cause) = (error.to_string(), error.source());
-    while let Some(inner) = cause {
-        let inner_text = inner.to_string();
-        if !text.contains(&inner_text) {
-            text = format!("{text}: {inner_text}");
-        }
-        cause = inner.source();
-    }
-    text
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn credentials_are_forwarded_only_to_the_same_host() {
-        let configured = Url::parse("http://am:9093/api/v2/alerts").unwrap();
-        for (target, expected) in [
-            ("http://am:9093/alertmanager/api/v2/alerts", true),
-            ("https://am/api/v2/alerts", true),
-            ("http://am:9094/api/v2/alerts", false),
-            ("http://other:9093/api/v2/alerts", false),
-            ("https://other/api/v2/alerts", false),
-        ] {
-            assert_eq!(
-                may_forward_credentials(&configured, &Url::parse(target).unwrap()),
-                expected,
-                "{target}"
-            );
-        }
-        let encrypted = Url::parse("https://am/api/v2/alerts").unwrap();
-        assert!(!may_forward_credentials(&encrypted, &Url::parse("http://am/api/v2/alerts").unwrap()));
-    }
-
-    #[test]
-    fn debug_output_hides_passwords() {
-        let password = InlineOrFile::Inline(Secret("hunter2".to_owned()));
-        let auth = HttpAuth::Basic { name: InlineOrFile::Inline(Secret("ann".to_owned())), password };
-        assert!(!format!("{auth:?}").contains("hunter2"));
-    }
-}
+mod tests;

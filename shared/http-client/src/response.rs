@@ -1,0 +1,76 @@
+//! Reads response bodies and describes failed requests.
+
+use std::error::Error;
+
+use reqwest::Response;
+
+/// Maximum size of an error response body that is read. Only the first `MAX_REASON_CHARS` characters are
+/// reported.
+const MAX_REASON_BYTES: usize = 4096;
+const MAX_REASON_CHARS: usize = 200;
+
+/// Formats an error with its chain of causes and without the URL.
+#[must_use]
+pub fn error_message(error: reqwest::Error) -> String {
+    let error = error.without_url();
+    let (mut text, mut cause) = (error.to_string(), error.source());
+    while let Some(inner) = cause {
+        let inner_text = inner.to_string();
+        if !text.contains(&inner_text) {
+            text = format!("{text}: {inner_text}");
+        }
+        cause = inner.source();
+    }
+    text
+}
+
+/// Reads the body of a response, without decompressing it.
+///
+/// # Errors
+/// If the connection fails or the body is larger than `max_bytes`.
+pub async fn read_body(mut response: Response, max_bytes: usize) -> Result<Vec<u8>, String> {
+    /// Limits the memory that a server can reserve without sending data.
+    const MAX_INITIAL_CAPACITY: usize = 1 << 20;
+
+    let too_large = || format!("response exceeds the size limit of {max_bytes} bytes");
+    let announced = usize::try_from(response.content_length().unwrap_or(0)).unwrap_or(usize::MAX);
+    if announced > max_bytes {
+        return Err(too_large());
+    }
+    let mut body = Vec::with_capacity(announced.min(MAX_INITIAL_CAPACITY));
+    while let Some(chunk) = response.chunk().await.map_err(error_message)? {
+        if chunk.len() > max_bytes - body.len() {
+            return Err(too_large());
+        }
+        body.extend_from_slice(&chunk);
+    }
+    Ok(body)
+}
+
+/// Describes an unsuccessful response. The body is left out if it contains one of `sensitive_values`.
+pub(crate) async fn describe_rejection(mut response: Response, sensitive_values: &[String]) -> String {
+    let status = response.status();
+    let mut bytes = Vec::new();
+    while let Ok(Some(chunk)) = response.chunk().await {
+        bytes.extend_from_slice(&chunk);
+        if bytes.len() >= MAX_REASON_BYTES {
+            bytes.truncate(MAX_REASON_BYTES);
+            break;
+        }
+    }
+    if status.is_redirection() {
+        return format!(
+            "server responded with {status} and the redirect was not followed; configure the \
+             redirect target directly"
+        );
+    }
+    let text = String::from_utf8_lossy(&bytes);
+    let reason: String = text.trim().chars().take(MAX_REASON_CHARS).collect();
+    // Some servers echo the rejected request, including its credentials.
+    let has_secret =
+        sensitive_values.iter().any(|secret| !secret.is_empty() && text.contains(secret.as_str()));
+    if reason.is_empty() || has_secret {
+        return format!("server responded with {status}");
+    }
+    format!("server responded with {status}: {reason}")
+}

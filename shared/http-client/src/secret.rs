@@ -1,0 +1,82 @@
+//! Passwords and keys, and how they are kept out of messages.
+
+use std::fmt::{self, Debug, Formatter};
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+/// A password or key that is redacted in `Debug` output.
+#[derive(Clone, Default, PartialEq, Eq, Deserialize)]
+#[serde(transparent)]
+pub struct Secret(pub String);
+
+impl Debug for Secret {
+    fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
+        out.write_str("…")
+    }
+}
+
+impl From<String> for Secret {
+    fn from(text: String) -> Self {
+        Self(text)
+    }
+}
+
+/// A value that is set inline in the configuration, or read from a file that may change at runtime.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum InlineOrFile {
+    Inline(Secret),
+    File(PathBuf),
+}
+
+impl Default for InlineOrFile {
+    fn default() -> Self {
+        Self::Inline(Secret::default())
+    }
+}
+
+impl InlineOrFile {
+    /// Returns the value of the setting `name` or `name_file`. An empty setting counts as unset, and setting
+    /// both is an error.
+    pub(crate) fn from_config(
+        name: &str,
+        inline: Option<Secret>,
+        file: Option<PathBuf>,
+        dir: &Path,
+    ) -> Result<Option<Self>, String> {
+        match (inline.filter(|text| !text.0.is_empty()), file.filter(|path| !path.as_os_str().is_empty())) {
+            (Some(_), Some(_)) => Err(format!("{name} and {name}_file are mutually exclusive")),
+            (Some(text), None) => Ok(Some(Self::Inline(text))),
+            (None, file) => Ok(file.map(|file| Self::File(dir.join(file)))),
+        }
+    }
+
+    pub(crate) fn is_file(&self) -> bool {
+        matches!(self, Self::File(_))
+    }
+
+    /// Returns the current value, using blocking I/O for a file.
+    pub(crate) fn read(&self) -> Result<String, String> {
+        match self {
+            Self::Inline(text) => Ok(text.0.clone()),
+            Self::File(path) => {
+                let bytes = tricord_file_io::read_limited(path, MAX_FILE_BYTES);
+                let text = String::from_utf8(bytes.map_err(|error| error.to_string())?);
+                Ok(text.map_err(|_| format!("{} is not valid UTF-8", path.display()))?.trim().to_owned())
+            }
+        }
+    }
+}
+
+/// Removes the offending value from a serde error message, because it may be a misplaced password.
+#[must_use]
+pub fn redact_value(text: &str) -> String {
+    let value =
+        ["invalid type: ", "invalid value: "].iter().find_map(|kind| Some(text.find(kind)? + kind.len()));
+    match (value, text.rfind(", expected")) {
+        (Some(start), Some(end)) if start < end => format!("{}…{}", &text[..start], &text[end..]),
+        _ => text.to_owned(),
+    }
+}
