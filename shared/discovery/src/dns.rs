@@ -1,17 +1,29 @@
-//! DNS-based discovery: every A or AAAA record of a name is a target.
+//! DNS-based discovery: every A, AAAA, SRV, MX or NS record of a name is a target.
+//!
+//! A and AAAA lookups use the operating system's resolver, so they also see `/etc/hosts`. That resolver cannot
+//! return the other types, so [`DnsResolver`] queries the name servers for them.
 
+mod resolver;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize;
-use tokio::time::timeout;
+use simple_dns::TYPE;
+use simple_dns::rdata::RData;
+use tokio::time::{sleep, timeout};
 use tricord_model::HumanDuration;
 use tricord_relabel::LabelSet;
+use tricord_runtime::blocking;
 
-use crate::error::ConfigError;
-use crate::target_group::TargetGroup;
+use crate::source::{MIN_REFRESH_INTERVAL, TargetPublisher};
+use crate::target_group::ADDRESS_LABEL;
+use resolver::DnsResolver;
 
-const DNS_TIMEOUT: Duration = Duration::from_secs(5);
-const DEFAULT_REFRESH_INTERVAL: HumanDuration = HumanDuration::from_secs(30);
+const ADDRESS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
+const DEFAULT_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// An entry of `dns_sd_configs`.
 #[derive(Debug, Default, Deserialize)]
@@ -27,36 +39,102 @@ pub struct DnsSdConfig {
 /// One validated name of a [`DnsSdConfig`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DnsName {
-    host: String,
+    name: String,
+    kind: TYPE,
+    /// The port of the targets, except for SRV records, which have their own.
     port: u16,
-    is_v6: bool,
-    pub(crate) refresh_interval: Duration,
+    refresh_interval: Duration,
 }
 
 impl DnsSdConfig {
-    pub(crate) fn into_names(self) -> Result<Vec<DnsName>, ConfigError> {
-        let kind = self.kind.unwrap_or_else(|| "SRV".to_owned()).to_ascii_uppercase();
-        if !matches!(kind.as_str(), "A" | "AAAA") {
-            return Err(ConfigError::UnsupportedRecordType(kind));
+    pub(crate) fn into_names(self) -> Result<Vec<DnsName>, String> {
+        let kind_name = self.kind.unwrap_or_else(|| "SRV".to_owned()).to_ascii_uppercase();
+        let kind = match kind_name.as_str() {
+            "SRV" => TYPE::SRV,
+            "A" => TYPE::A,
+            "AAAA" => TYPE::AAAA,
+            "MX" => TYPE::MX,
+            "NS" => TYPE::NS,
+            _ => return Err(format!("type {kind_name} is not supported; use SRV, A, AAAA, MX or NS")),
+        };
+        if self.names.is_empty() {
+            return Err("names must not be empty".to_owned());
         }
-        if self.names.is_empty() || self.port == 0 {
-            return Err(ConfigError::MissingNamesOrPort);
+        if self.port == 0 && kind != TYPE::SRV {
+            return Err(format!("port is required for type {kind_name}"));
         }
-        let refresh_interval = Duration::from(self.refresh_interval.unwrap_or(DEFAULT_REFRESH_INTERVAL));
-        let to_dns_name = |host| DnsName { host, port: self.port, is_v6: kind == "AAAA", refresh_interval };
-        Ok(self.names.into_iter().map(to_dns_name).collect())
+        let refresh_interval =
+            self.refresh_interval.map_or(DEFAULT_REFRESH_INTERVAL, Duration::from).max(MIN_REFRESH_INTERVAL);
+        Ok(self
+            .names
+            .into_iter()
+            .map(|name| DnsName { name, kind, port: self.port, refresh_interval })
+            .collect())
     }
 }
 
 impl DnsName {
-    pub(crate) async fn resolve(&self) -> Result<Vec<TargetGroup>, String> {
-        let lookup = timeout(DNS_TIMEOUT, tokio::net::lookup_host((self.host.as_str(), self.port))).await;
+    async fn resolve(&self) -> Result<Vec<LabelSet>, String> {
+        if matches!(self.kind, TYPE::A | TYPE::AAAA) {
+            return self.resolve_addresses().await;
+        }
+        let resolver = blocking(DnsResolver::from_system).await?;
+        self.resolve_records(&resolver).await
+    }
+
+    async fn resolve_addresses(&self) -> Result<Vec<LabelSet>, String> {
         let lookup =
-            lookup.map_err(|_| format!("{}: DNS lookup timed out after {DNS_TIMEOUT:?}", self.host))?;
-        let addresses = lookup.map_err(|error| format!("{}: {error}", self.host))?;
-        let targets =
-            addresses.filter(|address| address.is_ipv6() == self.is_v6).map(|address| address.to_string());
-        let labels = LabelSet::from([("__meta_dns_name".to_owned(), self.host.clone())]);
-        Ok(vec![TargetGroup { targets: targets.collect(), labels }])
+            timeout(ADDRESS_LOOKUP_TIMEOUT, tokio::net::lookup_host((self.name.as_str(), self.port))).await;
+        let lookup = lookup.map_err(|_| format!("DNS lookup timed out after {ADDRESS_LOOKUP_TIMEOUT:?}"))?;
+        let addresses = lookup.map_err(|error| error.to_string())?;
+        let addresses = addresses.filter(|address| address.is_ipv6() == (self.kind == TYPE::AAAA));
+        Ok(addresses.map(|address| self.target_labels(address.to_string())).collect())
+    }
+
+    async fn resolve_records(&self, resolver: &DnsResolver) -> Result<Vec<LabelSet>, String> {
+        let records = resolver.lookup(&self.name, self.kind).await?;
+        Ok(records.iter().filter_map(|record| self.record_labels(record)).collect())
+    }
+
+    fn record_labels(&self, record: &RData<'_>) -> Option<LabelSet> {
+        let (kind, host, port) = match record {
+            RData::SRV(srv) => ("srv", srv.target.to_string(), srv.port),
+            RData::MX(mx) => ("mx", mx.exchange.to_string(), self.port),
+            RData::NS(ns) => ("ns", ns.0.to_string(), self.port),
+            _ => return None,
+        };
+        // The root name means that the service is not available (RFC 2782 and RFC 7505).
+        if host.is_empty() {
+            return None;
+        }
+        let mut labels = self.target_labels(format!("{host}:{port}"));
+        labels.insert(format!("__meta_dns_{kind}_record_target"), format!("{host}."));
+        if self.kind == TYPE::SRV {
+            labels.insert("__meta_dns_srv_record_port".to_owned(), port.to_string());
+        }
+        Some(labels)
+    }
+
+    fn target_labels(&self, address: String) -> LabelSet {
+        LabelSet::from([
+            (ADDRESS_LABEL.to_owned(), address),
+            ("__meta_dns_name".to_owned(), self.name.clone()),
+        ])
+    }
+}
+
+/// Publishes the targets of `name` until the future is dropped.
+pub(crate) async fn run(name: DnsName, publisher: TargetPublisher) {
+    loop {
+        match name.resolve().await {
+            Ok(mut targets) => {
+                // Name servers rotate their records, which must not count as a change.
+                targets.sort();
+                targets.dedup();
+                publisher.publish(targets.into_iter().map(Arc::new).collect());
+            }
+            Err(error) => publisher.fail(format!("dns_sd_configs: {}: {error}", name.name)),
+        }
+        sleep(name.refresh_interval).await;
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// An invalid or unsupported entry of `file_sd_configs` or `dns_sd_configs`.
+/// An invalid or unsupported discovery setting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     /// The list of files is empty.
@@ -15,10 +15,24 @@ pub enum ConfigError {
         .0.display()
     )]
     UnsupportedPattern(PathBuf),
-    /// The DNS record type is neither A nor AAAA.
-    #[error("dns_sd_configs: type {0} is not supported; set type to A or AAAA, and set port")]
-    UnsupportedRecordType(String),
-    /// The list of DNS names is empty, or the port is not set.
-    #[error("dns_sd_configs: names and port are required")]
-    MissingNamesOrPort,
+    /// Any other invalid entry.
+    #[error("{key}: {reason}")]
+    InvalidEntry {
+        /// The list that contains the entry, such as `dns_sd_configs`.
+        key: &'static str,
+        /// The problem, without secrets.
+        reason: String,
+    },
+}
+
+/// Rewrites a deserialization error about an unknown `*_sd_configs` key, so that it suggests an alternative
+/// instead of listing every valid key. Returns `None` for other errors.
+#[must_use]
+pub fn describe_unsupported_mechanism(yaml_error: &str) -> Option<String> {
+    let (path, rest) = yaml_error.split_once("unknown field `")?;
+    let (key, rest) = rest.split_once('`').filter(|(key, _)| key.ends_with("_sd_configs"))?;
+    let position = rest.rfind(" at line ").map_or("", |start| &rest[start..]);
+    Some(format!(
+        "{path}`{key}`{position} is not supported; provide these targets with file_sd_configs or http_sd_configs"
+    ))
 }
