@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use reqwest::Url;
-use tricord_discovery::{DiscoverySources, TargetGroup};
+use tricord_discovery::DiscoverySources;
 use tricord_relabel::{LabelSet, RelabelRule, relabel};
 
-use crate::http::HttpSettings;
+use crate::http::AlertmanagerClient;
 use crate::notification::{Notification, enforce_tenant_label};
 
 const SCHEME_LABEL: &str = "__scheme__";
@@ -18,13 +18,12 @@ const PATH_LABEL: &str = "__alerts_path__";
 pub(crate) struct AlertmanagerSet {
     pub(crate) scheme: String,
     pub(crate) path_prefix: String,
-    pub(crate) static_groups: Vec<TargetGroup>,
     pub(crate) sources: DiscoverySources,
     /// Relabeling rules for targets.
     pub(crate) relabel: Vec<RelabelRule>,
     /// Relabeling rules for alerts.
     pub(crate) alert_relabel: Vec<RelabelRule>,
-    pub(crate) http: Arc<HttpSettings>,
+    pub(crate) http: AlertmanagerClient,
 }
 
 /// The resolved targets of an [`AlertmanagerSet`].
@@ -39,26 +38,22 @@ pub(crate) struct ResolvedTargets {
 }
 
 impl AlertmanagerSet {
-    /// Resolves the static targets and the targets in `discovered`.
-    pub(crate) fn resolve_targets(&self, discovered: &[TargetGroup]) -> ResolvedTargets {
+    /// Relabels static or discovered targets and builds their URLs.
+    pub(crate) fn resolve_targets(&self, discovered: &[Arc<LabelSet>]) -> ResolvedTargets {
         let mut targets = ResolvedTargets::default();
-        for group in self.static_groups.iter().chain(discovered) {
-            for address in &group.targets {
-                let mut labels = group.labels.clone();
-                labels.insert(SCHEME_LABEL.to_owned(), self.scheme.clone());
-                labels.insert(PATH_LABEL.to_owned(), self.alerts_path());
-                labels.insert(ADDRESS_LABEL.to_owned(), address.clone());
-                if !relabel(&self.relabel, &mut labels) {
-                    let display_url =
-                        format!("{}://{}{}", self.scheme, strip_credentials(address), self.alerts_path());
-                    targets.dropped.push(display_url);
-                    continue;
-                }
-                match target_url(&labels) {
-                    Ok(url) if targets.active.contains(&url) => {}
-                    Ok(url) => targets.active.push(url),
-                    Err(error) => targets.errors.push(error),
-                }
+        for target in discovered {
+            let mut labels = LabelSet::clone(target);
+            labels.insert(SCHEME_LABEL.to_owned(), self.scheme.clone());
+            labels.insert(PATH_LABEL.to_owned(), self.alerts_path());
+            if !relabel(&self.relabel, &mut labels) {
+                let address = strip_credentials(target.get(ADDRESS_LABEL).map_or("", String::as_str));
+                targets.dropped.push(format!("{}://{address}{}", self.scheme, self.alerts_path()));
+                continue;
+            }
+            match target_url(&labels) {
+                Ok(url) if targets.active.contains(&url) => {}
+                Ok(url) => targets.active.push(url),
+                Err(error) => targets.errors.push(error),
             }
         }
         targets

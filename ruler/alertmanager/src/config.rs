@@ -4,21 +4,20 @@
 mod file;
 
 use std::path::Path;
-use std::sync::Arc;
 
 use percent_encoding::percent_decode_str;
 use reqwest::Url;
+use serde::de::DeserializeOwned;
 use thiserror::Error;
-use tricord_discovery::{DiscoverySources, TargetGroup};
+use tricord_discovery::{DiscoveryConfig, TargetGroup, describe_unsupported_mechanism};
+use tricord_http_client::{BasicAuthConfig, HttpClientConfig, Secret, redact_value};
 use tricord_relabel::{LabelSet, RelabelRule, relabel};
 
 use crate::alertmanager_set::{AlertmanagerSet, strip_credentials};
 use crate::expand::expand_variables;
-use crate::http::{
-    AlertmanagerClient, HttpAuth, HttpSettings, InlineOrFile, Secret, TlsSettings, has_valid_escapes,
-};
+use crate::http::{AlertmanagerClient, has_valid_escapes};
 use crate::notification::{Notification, enforce_tenant_label};
-use file::{ConfigFile, DEFAULT_TIMEOUT};
+use file::{AlertingConfig, ConfigFile, DEFAULT_TIMEOUT, PrometheusFile};
 
 /// An invalid alerting configuration. The message contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -38,8 +37,6 @@ impl Config {
     /// `external_labels`. Relative paths are resolved against `dir`. Blocks while it reads the certificate
     /// and password files.
     ///
-    /// The process must have a default rustls provider, such as `tricord_auth::crypto_provider()`.
-    ///
     /// # Errors
     /// If a setting is invalid or unsupported, or if a file cannot be read.
     pub fn parse(text: &str, dir: &Path) -> Result<Self, ConfigError> {
@@ -49,21 +46,32 @@ impl Config {
                 "the file is empty; to configure no Alertmanagers, write `alerting: {}`".to_owned(),
             ));
         }
-        let file: ConfigFile =
-            tricord_yaml::from_str(text).map_err(|error| ConfigError(redact_value(&error.to_string())))?;
+        let file: ConfigFile = deserialize(text)?;
+        Self::from_sections(file.global.external_labels, file.alerting, dir)
+    }
+
+    /// Like [`Config::parse`], but for a complete `prometheus.yml`. Keys other than `alerting` and
+    /// `global.external_labels` are ignored.
+    ///
+    /// # Errors
+    /// If an alerting setting is invalid or unsupported, or if a file cannot be read.
+    pub fn parse_prometheus_file(text: &str, dir: &Path) -> Result<Self, ConfigError> {
+        let file: PrometheusFile = deserialize(text)?;
+        Self::from_sections(file.global.external_labels, file.alerting, dir)
+    }
+
+    fn from_sections(labels: LabelSet, alerting: AlertingConfig, dir: &Path) -> Result<Self, ConfigError> {
         let lookup_env = |name: &str| {
             std::env::var(name).unwrap_or_else(|_| {
                 tracing::warn!(name, "external label refers to an undefined environment variable");
                 String::new()
             })
         };
-        let labels = file.global.external_labels.into_iter();
         let mut external_labels: LabelSet =
-            labels.map(|(name, value)| (name, expand_variables(&value, lookup_env))).collect();
+            labels.into_iter().map(|(name, value)| (name, expand_variables(&value, lookup_env))).collect();
         external_labels.retain(|_, value| !value.is_empty());
-        let mut config =
-            Self { external_labels, relabel: file.alerting.alert_relabel_configs, sets: Vec::new() };
-        for (index, alertmanager) in file.alerting.alertmanagers.into_iter().enumerate() {
+        let mut config = Self { external_labels, relabel: alerting.alert_relabel_configs, sets: Vec::new() };
+        for (index, alertmanager) in alerting.alertmanagers.into_iter().enumerate() {
             let set = alertmanager.into_set(dir).and_then(validate_set);
             config.sets.push(
                 set.map_err(|reason| ConfigError(format!("alerting: alertmanagers[{index}]: {reason}")))?,
@@ -92,22 +100,22 @@ impl Config {
         let [name, password] = [url.username(), url.password().unwrap_or_default()].map(unescape);
         let (name, password) = name.zip(password).ok_or_else(invalid_url)?;
         let has_credentials = !name.is_empty() || !password.is_empty();
-        let [name, password] = [name, password].map(|text| InlineOrFile::Inline(Secret(text)));
+        let basic_auth = has_credentials.then(|| BasicAuthConfig {
+            username: Some(Secret(name)),
+            password: Some(Secret(password)),
+            ..BasicAuthConfig::default()
+        });
+        let http = HttpClientConfig { basic_auth, ..HttpClientConfig::default() };
         let target = url.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
+        let static_configs = vec![TargetGroup { targets: vec![target], labels: LabelSet::new() }];
+        let discovery = DiscoveryConfig { static_configs, ..DiscoveryConfig::default() };
         let set = AlertmanagerSet {
             scheme: url.scheme().to_owned(),
             path_prefix: url.path().to_owned(),
-            static_groups: vec![TargetGroup { targets: vec![target], labels: LabelSet::new() }],
-            sources: DiscoverySources::default(),
+            sources: discovery.into_sources(Path::new("")).map_err(|error| ConfigError(error.to_string()))?,
             relabel: Vec::new(),
             alert_relabel: Vec::new(),
-            http: Arc::new(HttpSettings {
-                auth: has_credentials.then_some(HttpAuth::Basic { name, password }),
-                tls: TlsSettings::default(),
-                timeout: DEFAULT_TIMEOUT,
-                follows_redirects: true,
-                is_plaintext: url.scheme() == "http",
-            }),
+            http: AlertmanagerClient::new(http, Path::new(""), DEFAULT_TIMEOUT).map_err(ConfigError)?,
         };
         self.sets.push(validate_set(set).map_err(ConfigError)?);
         Ok(())
@@ -145,21 +153,18 @@ impl Config {
 
 /// Checks that the static targets of a set are valid and that its credential and TLS files can be loaded.
 fn validate_set(set: AlertmanagerSet) -> Result<AlertmanagerSet, String> {
-    if let Some(error) = set.resolve_targets(&[]).errors.pop() {
+    if let Some(error) = set.resolve_targets(set.sources.static_targets()).errors.pop() {
         return Err(error);
     }
-    AlertmanagerClient::reuse_or_build(None, Arc::clone(&set.http))?;
+    set.http.client.check_files(set.scheme == "https")?;
     Ok(set)
 }
 
-/// Removes the offending value from a serde error message, because it may be a misplaced password.
-fn redact_value(text: &str) -> String {
-    let value =
-        ["invalid type: ", "invalid value: "].iter().find_map(|kind| Some(text.find(kind)? + kind.len()));
-    match (value, text.rfind(", expected")) {
-        (Some(start), Some(end)) if start < end => format!("{}…{}", &text[..start], &text[end..]),
-        _ => text.to_owned(),
-    }
+fn deserialize<T: DeserializeOwned>(text: &str) -> Result<T, ConfigError> {
+    tricord_yaml::from_str(text).map_err(|error| {
+        let message = error.to_string();
+        ConfigError(describe_unsupported_mechanism(&message).unwrap_or_else(|| redact_value(&message)))
+    })
 }
 
 /// Percent-decodes a URL component. Returns `None` for a malformed escape or invalid UTF-8.

@@ -11,9 +11,9 @@ use parking_lot::{Mutex, RwLock};
 use reqwest::Url;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
-use tricord_runtime::{LogLimiter, Shutdown, blocking};
+use tricord_runtime::{LogLimiter, Shutdown};
 
-use crate::http::{AlertmanagerClient, HttpSettings};
+use crate::http::AlertmanagerClient;
 use crate::metrics::TargetMetrics;
 use crate::notification::{Notification, encode_body};
 
@@ -41,7 +41,7 @@ impl Default for QueueOptions {
 #[derive(Debug)]
 pub(crate) struct SendQueue {
     pub(crate) url: Url,
-    http: RwLock<Arc<HttpSettings>>,
+    http: RwLock<AlertmanagerClient>,
     options: QueueOptions,
     metrics: TargetMetrics,
     queue: Mutex<QueueState>,
@@ -70,7 +70,7 @@ fn to_u64(alerts: usize) -> u64 {
 impl SendQueue {
     pub(crate) fn new(
         url: Url,
-        http: Arc<HttpSettings>,
+        http: AlertmanagerClient,
         options: QueueOptions,
         metrics: TargetMetrics,
     ) -> Self {
@@ -88,8 +88,8 @@ impl SendQueue {
     }
 
     /// Replaces the HTTP client configuration for later requests. Queued alerts are kept.
-    pub(crate) fn set_http(&self, http: &Arc<HttpSettings>) {
-        *self.http.write() = Arc::clone(http);
+    pub(crate) fn set_http(&self, http: &AlertmanagerClient) {
+        *self.http.write() = http.clone();
     }
 
     /// Enqueues alerts. On overflow the oldest alerts are dropped, because newer alerts carry the current
@@ -157,10 +157,9 @@ impl SendQueue {
     }
 
     async fn send_all(&self) {
-        let mut client = None;
         while let Some(batch) = self.next_batch().await {
             let started = Instant::now();
-            let result = self.send_batch(&batch, &mut client).await;
+            let result = self.send_batch(&batch).await;
             self.queue.lock().in_flight = 0;
             let alerts = to_u64(batch.len());
             let Err(error) = result else {
@@ -197,14 +196,9 @@ impl SendQueue {
         }
     }
 
-    async fn send_batch(
-        &self,
-        batch: &[Arc<Notification>],
-        client: &mut Option<AlertmanagerClient>,
-    ) -> Result<(), String> {
-        let (cached, http) = (client.take(), Arc::clone(&self.http.read()));
-        // Password and certificate files may have changed since the last request.
-        let current = blocking(move || AlertmanagerClient::reuse_or_build(cached, http)).await?;
-        client.insert(current).post(&self.url, encode_body(batch.iter().map(Arc::as_ref))?).await
+    async fn send_batch(&self, batch: &[Arc<Notification>]) -> Result<(), String> {
+        let client = self.http.read().clone();
+        let body = encode_body(batch.iter().map(Arc::as_ref))?;
+        client.post(&self.url, body).await
     }
 }

@@ -2,15 +2,15 @@
 
 use std::mem;
 use std::sync::Arc;
-use std::time::Duration;
 
+use futures::future::select_all;
 use parking_lot::RwLock;
 use reqwest::Url;
 use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
-use tricord_discovery::{ServiceDiscovery, TargetGroup};
+use tricord_discovery::{Discovery, DiscoveryManager};
+use tricord_relabel::LabelSet;
 use tricord_runtime::{Metrics, Shutdown};
 
 use crate::alertmanager_set::AlertmanagerSet;
@@ -18,9 +18,6 @@ use crate::config::Config;
 use crate::metrics::SenderMetrics;
 use crate::notification::Notification;
 use crate::send_queue::{QueueOptions, SendQueue};
-
-/// Poll interval for service discovery.
-const DISCOVERY_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The response to `GET /api/v1/alertmanagers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
@@ -66,8 +63,8 @@ struct SenderState {
 /// The current targets and queues of one Alertmanager set.
 #[derive(Debug, Default)]
 struct SetState {
-    /// The latest service discovery result.
-    discovered: Vec<TargetGroup>,
+    /// The static targets and the latest service discovery result.
+    discovered: Vec<Arc<LabelSet>>,
     queues: Vec<Arc<SendQueue>>,
     dropped: Vec<String>,
 }
@@ -104,7 +101,10 @@ impl AlertSender {
                 .iter()
                 .zip(&previous_sets)
                 .find(|(old_set, _)| old_set.sources == set_config.sources);
-            old_set.map(|(_, set)| set.discovered.clone()).unwrap_or_default()
+            old_set.map_or_else(
+                || set_config.sources.static_targets().to_vec(),
+                |(_, set)| set.discovered.clone(),
+            )
         };
         state.sets = config
             .sets
@@ -139,8 +139,7 @@ impl AlertSender {
             }
             None => {
                 let metrics = self.0.metrics.for_target(url.as_str());
-                let queue =
-                    Arc::new(SendQueue::new(url, Arc::clone(&set_config.http), self.0.options, metrics));
+                let queue = Arc::new(SendQueue::new(url, set_config.http.clone(), self.0.options, metrics));
                 unstarted.push(Arc::clone(&queue));
                 queue
             }
@@ -157,13 +156,14 @@ impl AlertSender {
 
     /// Applies a discovery result to the set at `index`, unless the configuration has changed since
     /// `config_version`.
-    fn update_discovered(&self, config_version: u64, index: usize, groups: Vec<TargetGroup>) {
+    fn update_discovered(&self, config_version: u64, index: usize, targets: Vec<Arc<LabelSet>>) {
         let mut state = self.0.state.write();
         let is_current = state.config_version == config_version;
-        let Some(set) = state.sets.get_mut(index).filter(|set| is_current && set.discovered != groups) else {
+        let Some(set) = state.sets.get_mut(index).filter(|set| is_current && set.discovered != targets)
+        else {
             return;
         };
-        set.discovered = groups;
+        set.discovered = targets;
         let mut old_queues = mem::take(&mut set.queues);
         self.assign_queues(&mut state, index, &mut old_queues);
         self.close_unused(&state, old_queues);
@@ -209,7 +209,8 @@ impl AlertSender {
     /// [`QueueOptions::drain_timeout`]. Trigger `shutdown` after the last call to [`AlertSender::send`].
     pub async fn run(&self, shutdown: Shutdown) {
         let mut queues = JoinSet::new();
-        let (mut config_version, mut discoveries) = (0, Vec::new());
+        let manager = DiscoveryManager::default();
+        let (mut config_version, mut discoveries) = (0, Vec::<Discovery>::new());
         while !shutdown.is_triggered() {
             let config = {
                 let mut state = self.0.state.write();
@@ -221,30 +222,21 @@ impl AlertSender {
             };
             if let Some((latest_version, config)) = config {
                 config_version = latest_version;
-                let mut reusable = mem::take(&mut discoveries);
-                let discovery_for = |set_config: &AlertmanagerSet| {
-                    ServiceDiscovery::reuse_or_new(&set_config.sources, &mut reusable)
-                };
-                discoveries = config.sets.iter().map(discovery_for).collect();
+                // The previous subscriptions are dropped afterwards, so unchanged sources keep running.
+                discoveries =
+                    config.sets.iter().map(|set_config| manager.subscribe(&set_config.sources)).collect();
             }
-            let refresh_all = async {
-                for (index, discovery) in
-                    discoveries.iter_mut().enumerate().filter(|(_, discovery)| discovery.has_sources())
-                {
-                    let groups = discovery.refresh().await;
-                    self.update_discovered(config_version, index, groups);
+            for (index, discovery) in discoveries.iter_mut().enumerate() {
+                if discovery.take_changed() {
+                    self.update_discovered(config_version, index, discovery.targets());
                 }
-            };
-            tokio::select! {
-                () = refresh_all => {}
-                () = shutdown.cancelled() => break,
             }
             if !self.0.state.read().unstarted.is_empty() {
                 continue;
             }
             tokio::select! {
                 () = self.0.config_changed.notified() => {}
-                () = sleep(DISCOVERY_POLL_INTERVAL) => {}
+                () = wait_for_change(&mut discoveries) => {}
                 () = shutdown.cancelled() => break,
             }
             while queues.try_join_next().is_some() {}
@@ -269,4 +261,13 @@ impl AlertSender {
             }
         });
     }
+}
+
+/// Waits until the targets of any Alertmanager set change.
+async fn wait_for_change(discoveries: &mut [Discovery]) {
+    if discoveries.is_empty() {
+        return std::future::pending().await;
+    }
+    let changes: Vec<_> = discoveries.iter_mut().map(Discovery::changed).map(Box::pin).collect();
+    select_all(changes).await;
 }

@@ -69,8 +69,6 @@ async fn next_batch(requests: &mut UnboundedReceiver<ReceivedRequest>) -> String
 }
 
 fn config(urls: &[&str]) -> Config {
-    // Fails harmlessly if another test has already installed the provider.
-    let _ = tricord_auth::crypto_provider().install_default();
     let mut config = Config::default();
     urls.iter().for_each(|url| config.add_url(url).unwrap());
     config
@@ -154,7 +152,6 @@ async fn drain_timeout_limits_shutdown_with_unresponsive_alertmanager() {
         "alerting: {{alertmanagers: [{{timeout: 1h, static_configs: [{{targets: ['{}']}}]}}]}}",
         url.trim_start_matches("http://")
     );
-    config(&[]);
     sender.apply(Config::parse(&text, Path::new("")).unwrap());
     sender.send(alerts(0..5));
     let running = spawn_sender(&sender, &shutdown);
@@ -195,6 +192,29 @@ async fn removed_alertmanager_still_gets_queued_alerts() {
     assert_eq!(next_batch(&mut requests).await, "0 1");
     stop_sender(running, &shutdown).await;
     assert!(requests.try_recv().is_err());
+}
+
+#[tokio::test]
+async fn sends_to_alertmanagers_from_http_discovery() {
+    let (url, mut requests, _) = start_alertmanager(100).await;
+    let groups = serde_json::json!([{"targets": [url.trim_start_matches("http://")]}]);
+    let endpoint = serve(Router::new().fallback(any(move || async move { Json(groups) }))).await;
+    let text = format!("alerting: {{alertmanagers: [{{http_sd_configs: [{{url: '{endpoint}'}}]}}]}}");
+    let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
+    let sender = AlertSender::new(QueueOptions::default(), &metrics);
+    sender.apply(Config::parse(&text, Path::new("")).unwrap());
+    let running = spawn_sender(&sender, &shutdown);
+    let discovered = async {
+        while sender.alertmanagers().active_alertmanagers.is_empty() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(TEST_TIMEOUT, discovered).await.expect("the Alertmanager should be discovered");
+    // A reload keeps the discovered Alertmanager.
+    sender.apply(Config::parse(&text, Path::new("")).unwrap());
+    sender.send(alerts(0..2));
+    assert_eq!(next_batch(&mut requests).await, "0 1");
+    stop_sender(running, &shutdown).await;
 }
 
 /// A server that redirects every request and reports its `Authorization` header to `request_tx`.

@@ -1,19 +1,23 @@
 //! Tests for parsing alerting configuration files and Alertmanager URLs.
 
 use std::fs;
+use std::sync::Arc;
 
 use tricord_model::Tenant;
 
 use super::*;
 
 fn parse(text: &str) -> Result<Config, ConfigError> {
-    // Fails harmlessly if another test has already installed the provider.
-    let _ = tricord_auth::crypto_provider().install_default();
     Config::parse(text, Path::new("/nowhere"))
 }
 
 fn active_urls(config: &Config) -> Vec<String> {
-    config.sets.iter().flat_map(|entry| entry.resolve_targets(&[]).active).map(String::from).collect()
+    config
+        .sets
+        .iter()
+        .flat_map(|entry| entry.resolve_targets(entry.sources.static_targets()).active)
+        .map(String::from)
+        .collect()
 }
 
 fn alert(pairs: &[(&str, &str)]) -> Notification {
@@ -55,7 +59,11 @@ fn parses_prometheus_alerting_config() {
         active_urls(&config),
         ["https://a:9093/am/api/v2/alerts", "https://c:9093/am/api/v2/alerts", "http://d/api/v2/alerts"]
     );
-    assert_eq!(config.sets[0].resolve_targets(&[]).dropped, ["https://b:9093/am/api/v2/alerts"]);
+    let set = &config.sets[0];
+    assert_eq!(
+        set.resolve_targets(set.sources.static_targets()).dropped,
+        ["https://b:9093/am/api/v2/alerts"]
+    );
     assert_eq!(config.external_labels()["cost"], "$5");
 
     let sent =
@@ -67,6 +75,25 @@ fn parses_prometheus_alerting_config() {
     assert_eq!(config.sets[0].relabel_alerts(&notifications), notifications);
     let changed = alert(&[("route", "pager"), ("severity", "critical")]);
     assert_eq!(config.sets[1].relabel_alerts(&notifications), [Arc::new(changed)]);
+}
+
+#[test]
+fn complete_prometheus_file_contributes_only_its_alerting_settings() {
+    let text = "
+global: {scrape_interval: 15s, external_labels: {site: south}}
+scrape_configs: [{job_name: node}]
+alerting:
+  alertmanagers:
+    - static_configs: [{targets: ['a:9093']}]
+      dns_sd_configs: [{names: [_web._tcp.am.test]}]
+      kubernetes_sd_configs: [{role: endpoints}]
+";
+    let config = Config::parse_prometheus_file(text, Path::new("")).unwrap();
+    assert_eq!(active_urls(&config), ["http://a:9093/api/v2/alerts"]);
+    assert_eq!(config.external_labels()["site"], "south");
+    assert!(parse(text).is_err());
+    assert!(Config::parse_prometheus_file("rule_files: []", Path::new("")).unwrap().is_empty());
+    assert!(Config::parse_prometheus_file("alerting: {alertmanager: []}", Path::new("")).is_err());
 }
 
 #[test]
@@ -122,11 +149,9 @@ fn urls_accept_path_prefix_and_credentials() {
         active_urls(&config),
         ["http://a:9093/api/v2/alerts", "https://b/prefix/api/v2/alerts", "http://[::1]:9093/api/v2/alerts"]
     );
-    let Some(HttpAuth::Basic { password: InlineOrFile::Inline(password), .. }) = &config.sets[1].http.auth
-    else {
-        panic!("no password: {config:?}");
-    };
-    assert_eq!(password.0, "p@ss");
+    let expected =
+        parse("alerting: {alertmanagers: [{basic_auth: {username: ann, password: 'p@ss'}}]}").unwrap();
+    assert_eq!(config.sets[1].http.client.settings(), expected.sets[0].http.client.settings());
     assert!(!format!("{config:?}").contains("p@ss"));
     for invalid in ["a:9093", "127.0.0.1:9093", "ftp://a", "http://ann:secret@a?x=1", "ann:secret@a:9093"] {
         let error = config.add_url(invalid).unwrap_err().to_string();
@@ -140,7 +165,6 @@ fn urls_accept_path_prefix_and_credentials() {
 #[test]
 fn rejects_missing_password_file_and_invalid_ca() {
     let dir = tempfile::tempdir().unwrap();
-    let _ = tricord_auth::crypto_provider().install_default();
     let text = "alerting: {alertmanagers: [{basic_auth: {username: ann, password_file: pass}}]}";
     let error = Config::parse(text, dir.path()).unwrap_err().to_string();
     assert!(error.contains("alertmanagers[0]: cannot read ") && error.contains("/pass: "), "{error}");
@@ -154,12 +178,16 @@ fn rejects_missing_password_file_and_invalid_ca() {
 #[test]
 fn errors_name_the_unsupported_setting() {
     for (entry, expected) in [
-        ("kubernetes_sd_configs: []", "unknown field `kubernetes_sd_configs`"),
-        ("oauth2: {}", "unknown field `oauth2`"),
-        ("tls_config: {server_name: a}", "unknown field `server_name`"),
-        ("tls_config: {min_version: TLS10}", "min_version \"TLS10\" is not supported"),
+        ("consul_sd_configs: []", "`consul_sd_configs` at line 1"),
+        (
+            "ec2_sd_configs: []",
+            "is not supported; provide these targets with file_sd_configs or http_sd_configs",
+        ),
+        ("kubernetes_sd_configs: [{}]", "kubernetes_sd_configs: role"),
+        ("sigv4: {}", "unknown field `sigv4`"),
+        ("tls_config: {max_version: TLS10}", "max_version \"TLS10\" is not supported"),
         ("api_version: v1", "api_version \"v1\" is not supported"),
-        ("dns_sd_configs: [{names: [a]}]", "type SRV is not supported"),
+        ("dns_sd_configs: [{names: [a], type: TXT}]", "type TXT is not supported"),
         ("file_sd_configs: [{files: ['*/am.yml']}]", "*/am.yml is not supported"),
         ("static_configs: [{targets: ['http://a:9093']}]", "\"http://a:9093\" is not HOST:PORT"),
         ("scheme: ftp, static_configs: [{targets: [a]}]", "expected http or https"),
