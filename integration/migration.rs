@@ -1,10 +1,10 @@
 //! Replacing a Prometheus server: scraping, HA pairs, write relabeling and importing history.
 
-mod scraping;
-mod prometheus_file;
+mod guide;
 mod ha_pairs;
-mod scrape_cluster;
 mod kubernetes;
+mod prometheus_file;
+mod scrape_cluster;
+mod scraping;
 mod vmctl;
 mod write_relabeling;
-mod guide;

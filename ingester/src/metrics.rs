@@ -71,8 +71,8 @@ pub(crate) struct IngesterMetrics {
 
 impl IngesterMetrics {
     pub(crate) fn new(registry: &Registry) -> Self {
-        let retries: Family<ErrorKindLabel, Counter> =
-            registry.family("tricord_ingester_retries_total", "Shard writes that were retried, by error kind");
+        let retries: Family<ErrorKindLabel, Counter> = registry
+            .family("tricord_ingester_retries_total", "Shard writes that were retried, by error kind");
         // A family without series is not exposed, so create one before the first retry.
         retries.get_or_create(&ErrorKindLabel { kind: ErrorKind::Unavailable.as_str() }).inc_by(0);
         Self {

@@ -120,12 +120,11 @@ impl Scraper {
         config: &ScrapeConfig,
         discovery: &DiscoveryManager,
     ) -> Vec<ScrapePool> {
-        let pools = config.jobs.iter().map(|job| {
-            match old_pools.iter().position(|pool| pool.name() == job.name) {
+        let pools =
+            config.jobs.iter().map(|job| match old_pools.iter().position(|pool| pool.name() == job.name) {
                 Some(index) => old_pools.swap_remove(index).with_job(job.clone(), discovery),
                 None => ScrapePool::new(job.clone(), discovery, self.writer.clone()),
-            }
-        });
+            });
         let pools = pools.collect();
         old_pools.into_iter().for_each(ScrapePool::remove);
         pools

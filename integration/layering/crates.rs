@@ -26,7 +26,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("telemetry", &["model", "runtime"]),
     ("auth", &["model", "runtime", "yaml"]),
     ("http-server", &["model", "runtime", "auth", "telemetry"]),
-    ("http-client", &["file-io", "runtime"]),
+    ("http-client", &["auth", "file-io", "runtime"]),
     ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
     ("sql", &["model", "promql", "fragment", "wire", "runtime"]),

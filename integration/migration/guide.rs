@@ -13,7 +13,7 @@ use crate::server::manual::{run_script, shell_blocks};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
-const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
+const TRACE_ID: &str = "7c31a09d54e2486fb1d8c3a65f0e92b4";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
@@ -35,14 +35,16 @@ async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
     ];
     let _prometheus = start("prometheus", &args)?;
     let (mut server, old) = (SingleProcess::start(BINARY).await?, SingleProcess::start(BINARY).await?);
-    for block in shell_blocks()?.iter().filter(|block| block.page == "docs/getting-started.md" && block.is_tested) {
+    for block in
+        shell_blocks()?.iter().filter(|block| block.page == "docs/getting-started.md" && block.is_tested)
+    {
         run_script(&old, &block.script).await?;
     }
     let (prometheus, client) = (TestClient::new(&address), server.client());
     eventually(TIMEOUT, || prometheus.value("count_over_time(up[1m]) >= 3", None)).await?;
     let imported_s = tricord_runtime::now_ms() as f64 / 1000.0;
 
-    let mut output = String::new();
+    let (mut output, mut flag_count) = (String::new(), 0);
     for block in shell_blocks()?.iter().filter(|block| block.page == "docs/migrating.md") {
         let script = block
             .script
@@ -57,7 +59,11 @@ async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
         output += &run_script(&server, &script).await.with_context(|| block.script.clone())?;
         if !flags.is_empty() {
             server.terminate().await?;
-            server.restart_with(&format!("--{flags}").split_whitespace().collect::<Vec<_>>()).await?;
+            // Each start repeats the flags of the previous one, which the server keeps.
+            let flags = format!("--{flags}");
+            let added: Vec<_> = flags.split_whitespace().skip(flag_count).collect();
+            flag_count += added.len();
+            server.restart_with(&added).await?;
         }
         if flags.contains("--scrape-config") {
             eventually(TIMEOUT, || async {
@@ -72,7 +78,9 @@ async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
     let counts: Vec<_> = counts.collect();
     ensure!(counts.len() == 2 && counts[0] == counts[1], "{output}");
     let history = "sum_over_time(node_time_seconds[1h])";
-    ensure!(client.query(history, Some(imported_s)).await? == prometheus.query(history, Some(imported_s)).await?);
+    ensure!(
+        client.query(history, Some(imported_s)).await? == prometheus.query(history, Some(imported_s)).await?
+    );
     let logs = client.get("/loki/api/v1/query_range", &[("query", "{service_name=\"shop\"}")]).await?.text();
     ensure!(logs.contains("payment failed: card declined"), "{logs}");
     let trace = client.get(&format!("/tempo/api/traces/{TRACE_ID}"), &[]).await?.text();

@@ -45,7 +45,8 @@ impl MockExporter {
             std::future::pending::<()>().await;
         }
         // The credentials are user:secret.
-        let is_authenticated = headers.get("authorization").is_some_and(|value| value == "Basic dXNlcjpzZWNyZXQ=");
+        let is_authenticated =
+            headers.get("authorization").is_some_and(|value| value == "Basic dXNlcjpzZWNyZXQ=");
         if uri.path() == "/private" && !is_authenticated {
             return Err(StatusCode::UNAUTHORIZED);
         }
@@ -102,7 +103,8 @@ async fn scrape_state(client: &TestClient) -> Result<Vec<String>> {
     state.extend(list("droppedTargets").map(|target| target["discoveredLabels"].to_string()));
     for (series, value) in client.query("{__name__=~\".+\"}", None).await? {
         let is_timing = series.starts_with("scrape_duration_seconds");
-        let varies = is_timing || series.contains("job=\"node\"") || series.starts_with("scrape_series_added");
+        let varies =
+            is_timing || series.contains("job=\"node\"") || series.starts_with("scrape_series_added");
         state.push(if varies { series } else { format!("{series} {value}") });
     }
     state.sort();
@@ -115,7 +117,8 @@ async fn wait_until_equal(ours: &TestClient, theirs: &TestClient, query: &str, e
         let value = ours.value(query, None).await?;
         ensure!(value == expected, "{query} is {value}");
         let (ours, theirs) = (scrape_state(ours).await?, scrape_state(theirs).await?);
-        let only = |a: &[String], b: &[String]| a.iter().filter(|x| !b.contains(x)).take(20).cloned().collect();
+        let only =
+            |a: &[String], b: &[String]| a.iter().filter(|x| !b.contains(x)).take(20).cloned().collect();
         let (only_ours, only_theirs): (Vec<_>, Vec<_>) = (only(&ours, &theirs), only(&theirs, &ours));
         ensure!(ours == theirs, "only in Tricord: {only_ours:#?}\nonly in Prometheus: {only_theirs:#?}");
         Ok(())
@@ -178,14 +181,16 @@ async fn targets_and_series_equal_those_of_prometheus() -> Result<()> {
 async fn protobuf_and_text_formats_yield_the_same_series() -> Result<()> {
     let (dir, [port]) = (TempDir::new()?, free_ports::<1>()?);
     let (program, args) = ("prometheus-node-exporter", [format!("--web.listen-address=127.0.0.1:{port}")]);
-    let _node = TestProcess::start_with_exact_args(program, Path::new(program), &args, &dir.path().join("log"))?;
+    let _node =
+        TestProcess::start_with_exact_args(program, Path::new(program), &args, &dir.path().join("log"))?;
     let jobs = ["PrometheusProto", "PrometheusText0.0.4"].map(|protocol| {
         let targets = json!([{"targets": [format!("127.0.0.1:{port}")]}]);
         json!({"job_name": protocol, "scrape_protocols": [protocol], "static_configs": targets})
     });
     let config = dir.path().join("prometheus.yml");
     write_config(&config, &jobs)?;
-    let flags = [format!("--scrape-config={}", config.display()), "--ingester-scrape-normalize-buckets=true".into()];
+    let flags =
+        [format!("--scrape-config={}", config.display()), "--ingester-scrape-normalize-buckets=true".into()];
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
     eventually(TIMEOUT, || async {
@@ -205,14 +210,20 @@ async fn scrapes_are_buffered_while_the_data_node_is_down() -> Result<()> {
     exporter.set("/metrics", "requests_total 1\n");
     let config = dir.path().join("prometheus.yml");
     write_config(&config, &[json!({"job_name": "app", "static_configs": [{"targets": [address]}]})])?;
-    let mut topology =
-        ClusterTopology { metadata: 1, data_nodes: 1, replicas: 1, min_insync: 1, ..ClusterTopology::default() };
+    let mut topology = ClusterTopology {
+        metadata: 1,
+        data_nodes: 1,
+        replicas: 1,
+        min_insync: 1,
+        ..ClusterTopology::default()
+    };
     topology.flags.push(format!("--scrape-config={}", config.display()));
     topology.flags.push("--ingester-request-timeout=500ms".to_owned());
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (proxy, ingester) = (cluster.proxy()?, cluster.ingester()?);
     eventually(TIMEOUT, || proxy.value("requests_total", None)).await?;
-    let data_node = cluster.members().find(|member| member.role == "querier").map(|member| member.name.clone());
+    let data_node =
+        cluster.members().find(|member| member.role == "querier").map(|member| member.name.clone());
     let data_node = data_node.unwrap_or_default();
     cluster.kill(&data_node).await?;
     exporter.set("/metrics", "requests_total 2\nnew_series 1\n");

@@ -51,7 +51,12 @@ pub(super) struct Scrape {
 }
 
 impl Scrape {
-    pub(super) fn new(labeler: SeriesLabeler, time_ms: i64, duration: Duration, result: ScrapeResult) -> Self {
+    pub(super) fn new(
+        labeler: SeriesLabeler,
+        time_ms: i64,
+        duration: Duration,
+        result: ScrapeResult,
+    ) -> Self {
         let (stale, summary) = Default::default();
         Self { labeler, time_ms, duration, result, writes_metadata: false, stale, summary }
     }
@@ -208,7 +213,9 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
             }
             *labeled += 1;
             if *labeled % RESERVATION_STEP_SERIES == 0 {
-                reservation.grow(RESERVATION_STEP_SERIES * NEW_SERIES_BYTES).map_err(|error| error.to_string())?;
+                reservation
+                    .grow(RESERVATION_STEP_SERIES * NEW_SERIES_BYTES)
+                    .map_err(|error| error.to_string())?;
             }
             let Some(labels) = scrape.labeler.series_labels(exposed.series)? else {
                 return Ok(SeriesState::Dropped);

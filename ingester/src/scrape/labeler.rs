@@ -56,7 +56,9 @@ impl SeriesLabeler {
         ] {
             if limit > 0 && actual > limit {
                 let metric = truncate_for_message(metric);
-                return Err(format!("{setting} exceeded (metric: {metric}, actual: {actual}, limit: {limit})"));
+                return Err(format!(
+                    "{setting} exceeded (metric: {metric}, actual: {actual}, limit: {limit})"
+                ));
             }
         }
         Ok(())

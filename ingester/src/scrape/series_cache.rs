@@ -144,7 +144,8 @@ impl CacheCursor<'_> {
             entry.state = update(entry.state)?;
             return Ok(entry.state);
         }
-        let rebuild = self.rebuild.get_or_insert_with(|| CacheRebuild::from_prefix(self.cache, self.position));
+        let rebuild =
+            self.rebuild.get_or_insert_with(|| CacheRebuild::from_prefix(self.cache, self.position));
         let known = rebuild.previous.get(&key).copied();
         let state = update(known.unwrap_or(SeriesState::Unrouted))?;
         self.added += usize::from(known.is_none() && state != SeriesState::Dropped);
@@ -159,7 +160,8 @@ impl CacheCursor<'_> {
         let Self { cache, labeler, position, rebuild, .. } = self;
         let is_shorter = position < cache.entries.len();
         let mut stale = Vec::new();
-        if let Some(rebuild) = rebuild.or_else(|| is_shorter.then(|| CacheRebuild::from_prefix(cache, position)))
+        if let Some(rebuild) =
+            rebuild.or_else(|| is_shorter.then(|| CacheRebuild::from_prefix(cache, position)))
         {
             // Keys identify series only under the same settings, and different texts may be the same series.
             let comparable = if rebuild.previous.is_empty() { &[][..] } else { &rebuild.entries };
@@ -168,7 +170,8 @@ impl CacheCursor<'_> {
             stale = cache.stale_series(|entry| {
                 !keys.contains(&entry.key) && entry.route().is_none_or(|route| !routes.contains(&route))
             });
-            cache.texts = zstd::bulk::compress(&rebuild.texts, ZSTD_LEVEL).unwrap_or_default().as_slice().into();
+            cache.texts =
+                zstd::bulk::compress(&rebuild.texts, ZSTD_LEVEL).unwrap_or_default().as_slice().into();
             cache.entries = rebuild.entries.as_slice().into();
         }
         (cache.labeler, cache.is_stale) = (Some(labeler.clone()), false);

@@ -73,7 +73,8 @@ impl ScrapeWriter {
             scrape.route_first(&mut cache, router.as_mut(), &mut reservation);
             (scrape, cache, router.map(|router| router.finish()), reservation)
         };
-        let (scrape, cache, routed, reservation) = self.ingester.run_cpu_work(&self.tenant, bytes, convert).await;
+        let (scrape, cache, routed, reservation) =
+            self.ingester.run_cpu_work(&self.tenant, bytes, convert).await;
         let summary = scrape.summary.clone();
         self.tasks.spawn(self.clone().write(Arc::new(scrape), routed, reservation));
         (cache, summary)
@@ -96,7 +97,9 @@ impl ScrapeWriter {
     ) {
         let mut result = match routed {
             Some(routed) => Box::pin(self.send(&scrape, routed)).await,
-            None => Err(overloaded("the shard map is not available, or the tenant is rate limited".to_owned())),
+            None => {
+                Err(overloaded("the shard map is not available, or the tenant is rate limited".to_owned()))
+            }
         };
         drop(reservation);
         if let Err(error) = result.as_ref().map_err(Error::clone)

@@ -180,7 +180,7 @@ impl TlsSettings {
         roots.add_parsable_certificates(
             CertificateDer::pem_slice_iter(bundle.as_bytes()).map_while(Result::ok),
         );
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(tricord_auth::crypto_provider());
         let inner = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
             .build()
             .map_err(|_| "tls_config: ca: no certificate found")?;

@@ -72,7 +72,7 @@ impl TransportSettings {
 
     fn build_client(&self, material: &TlsMaterial, use_system_roots: bool) -> Result<Client, String> {
         // reqwest requires a default provider. This fails harmlessly if the process already has one.
-        let _ = rustls::crypto::ring::default_provider().install_default();
+        let _ = tricord_auth::crypto_provider().install_default();
         let mut builder = Client::builder()
             .user_agent(concat!("tricord/", env!("CARGO_PKG_VERSION")))
             .pool_idle_timeout(self.idle_timeout)

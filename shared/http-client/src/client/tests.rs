@@ -163,12 +163,16 @@ async fn serve_tls(dir: &Path) -> String {
         fs::write(dir.join(format!("{name}.key")), pair.signing_key.serialize_pem()).unwrap();
         pair
     });
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let provider = Arc::new(tricord_auth::crypto_provider());
     let mut roots = RootCertStore::empty();
     roots.add(user.cert.der().clone()).unwrap();
     let key = PrivateKeyDer::Pkcs8(server.signing_key.serialize_der().into());
-    let config = ServerConfig::builder_with_protocol_versions(&[&rustls::version::TLS13])
-        .with_client_cert_verifier(WebPkiClientVerifier::builder(Arc::new(roots)).build().unwrap())
+    let config = ServerConfig::builder_with_provider(provider.clone())
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .unwrap()
+        .with_client_cert_verifier(
+            WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build().unwrap(),
+        )
         .with_single_cert(vec![server.cert.der().clone()], key)
         .unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(config));
