@@ -110,6 +110,7 @@ fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
         let allowed: BTreeSet<&str> = match listed.find(|(listed, _)| *listed == name) {
             Some((_, allowed)) => allowed.iter().copied().collect(),
             None if name == "bench" => BTreeSet::from(["model", "testkit"]),
+            None if name == "import" => BTreeSet::from(["file-io", "model"]),
             None if name == "demo" => BTreeSet::new(),
             None if ROLES.contains(&name.as_str()) => {
                 let shared =

@@ -1,0 +1,218 @@
+//! Reads a directory of Prometheus TSDB blocks in time slices.
+//!
+//! A block stores its data series by series, so each slice takes one pass over the series in the index and
+//! reads only the chunks that overlap the slice. Prometheus cuts chunks at multiples of two hours, and slices
+//! are aligned to their length, so a chunk is normally decoded once.
+
+mod block;
+mod file;
+mod index;
+mod meta;
+
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+
+use self::block::BlockReader;
+use self::meta::BlockMeta;
+use crate::batcher::{RequestBatcher, SourcePosition};
+use crate::error::Error;
+
+/// Length of a ULID, which is the name of a block's directory.
+const ULID_LEN: usize = 26;
+
+/// The blocks of a data directory or snapshot, or a single block.
+#[derive(Debug)]
+pub struct TsdbSource {
+    /// Sorted by start time and ID. [`SourcePosition::block`] is an index into this list.
+    blocks: Vec<BlockMeta>,
+    warnings: Vec<String>,
+}
+
+/// The part of a block that remains to be imported.
+struct BlockPlan<'a> {
+    index: usize,
+    meta: &'a BlockMeta,
+    /// Slice number `n` starts at `n` times the slice length.
+    slices: RangeInclusive<i64>,
+    samples_per_slice: f64,
+    reader: Option<BlockReader>,
+}
+
+impl TsdbSource {
+    /// Reads the metadata of the blocks in `dir`.
+    ///
+    /// # Errors
+    /// If `dir` has no blocks, or a block's `meta.json` is unreadable.
+    pub fn open(dir: &Path) -> Result<Self, Error> {
+        let (mut blocks, mut warnings) = (Vec::new(), Vec::new());
+        for path in find_blocks(dir).map_err(|error| error.at(dir.display()))? {
+            let meta = BlockMeta::read(&path)?;
+            if meta.is_downsampled() {
+                warnings.push(format!("skipping block {}, which Thanos has downsampled", meta.ulid));
+            } else {
+                blocks.push(meta);
+            }
+        }
+        // The inputs of a compaction remain for a short time, and may contain samples that it deleted.
+        let obsolete: Vec<String> = blocks.iter().flat_map(BlockMeta::obsolete_ids).collect();
+        blocks.retain(|block| !obsolete.contains(&block.ulid));
+        blocks.sort_by(|a, b| (a.min_time, &a.ulid).cmp(&(b.min_time, &b.ulid)));
+        if blocks.iter().any(BlockMeta::has_external_labels) {
+            warnings.push(
+                "external labels in Thanos block metadata are not imported; add them with --label".into(),
+            );
+        }
+        if dir.join("wal").is_dir() {
+            warnings.push(
+                "the head and the WAL, which hold up to three hours of the newest samples, are not imported; to \
+                 include them, run Prometheus with --web.enable-admin-api, send POST /api/v1/admin/tsdb/snapshot \
+                 and import the new directory in snapshots/"
+                    .into(),
+            );
+        }
+        if blocks.is_empty() {
+            let details: String = warnings.iter().flat_map(|warning| ["; ", warning.as_str()]).collect();
+            return Err(Error::Unsupported(format!(
+                "{} has no TSDB blocks to import{details}",
+                dir.display()
+            )));
+        }
+        Ok(Self { blocks, warnings })
+    }
+
+    /// Returns descriptions of the data that will not be imported.
+    #[must_use]
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
+    }
+
+    /// Returns the IDs of the blocks. A position is valid only for the same IDs.
+    #[must_use]
+    pub fn block_ids(&self) -> Vec<&str> {
+        self.blocks.iter().map(|block| block.ulid.as_str()).collect()
+    }
+
+    /// Returns the start of the oldest block, in milliseconds.
+    #[must_use]
+    pub fn start_ms(&self) -> i64 {
+        self.blocks.first().map_or(0, |block| block.min_time)
+    }
+
+    /// Returns the highest number of series in one block.
+    #[must_use]
+    pub fn max_block_series(&self) -> u64 {
+        self.blocks.iter().map(|block| block.stats.num_series).max().unwrap_or(0)
+    }
+
+    /// Reads the samples in `range`, starting at the batcher's position, in slices of `slice_len_ms`.
+    ///
+    /// # Errors
+    /// If a block is unreadable or corrupt, or has an unsupported format.
+    pub fn read(
+        &self,
+        range: &RangeInclusive<i64>,
+        slice_len_ms: i64,
+        batcher: &mut RequestBatcher,
+    ) -> Result<(), Error> {
+        let slice_len_ms = slice_len_ms.max(1);
+        let resume = batcher.position();
+        let mut plans = self.plan(range, slice_len_ms);
+        let total: f64 = plans.iter().map(|plan| plan.samples_per_slice * slice_count(&plan.slices)).sum();
+        let (mut done, mut slice) = (0.0, i64::MIN);
+        while let Some(next) = plans.iter().map(|plan| slice.max(*plan.slices.start())).min() {
+            slice = next;
+            let slice_ms = slice.saturating_mul(slice_len_ms);
+            for plan in plans.iter_mut().filter(|plan| plan.slices.contains(&slice)) {
+                let (block, before, samples) = (plan.index, done, plan.samples_per_slice);
+                done += samples;
+                if (slice_ms, block) < (resume.slice_ms, resume.block) {
+                    continue;
+                }
+                let is_resumed = (slice_ms, block) == (resume.slice_ms, resume.block);
+                let first_series = if is_resumed { resume.offset } else { 0 };
+                // The outer slices are open-ended, because old blocks can have samples at their end time.
+                let start_ms = if slice == *plan.slices.start() { *range.start() } else { slice_ms };
+                let end_ms = match slice == *plan.slices.end() {
+                    true => *range.end(),
+                    false => slice_ms.saturating_add(slice_len_ms - 1),
+                };
+                let position = |offset: usize, count: usize| {
+                    let fraction = (before + samples * offset as f64 / count as f64) / total;
+                    SourcePosition { slice_ms, block, offset, fraction }
+                };
+                plan.read_slice(&(start_ms..=end_ms), first_series, batcher, position)
+                    .map_err(|error| error.at(format_args!("block {}", plan.meta.dir.display())))?;
+            }
+            batcher.flush()?;
+            plans.retain(|plan| *plan.slices.end() > slice);
+            slice = slice.saturating_add(1);
+        }
+        Ok(())
+    }
+
+    fn plan(&self, range: &RangeInclusive<i64>, slice_len_ms: i64) -> Vec<BlockPlan<'_>> {
+        let slices = |start_ms: i64, end_ms: i64| {
+            start_ms.div_euclid(slice_len_ms)..=end_ms.max(start_ms).div_euclid(slice_len_ms)
+        };
+        let mut plans = Vec::new();
+        for (index, meta) in self.blocks.iter().enumerate() {
+            if meta.max_time < *range.start() || meta.min_time > *range.end() {
+                continue;
+            }
+            let last_ms = meta.max_time.saturating_sub(1);
+            let samples = meta.stats.num_samples.max(1) as f64;
+            plans.push(BlockPlan {
+                index,
+                meta,
+                slices: slices(meta.min_time.max(*range.start()), last_ms.min(*range.end())),
+                samples_per_slice: samples / slice_count(&slices(meta.min_time, last_ms)),
+                reader: None,
+            });
+        }
+        plans
+    }
+}
+
+impl BlockPlan<'_> {
+    /// `position` converts the completed and the total number of series to a position.
+    fn read_slice(
+        &mut self,
+        range: &RangeInclusive<i64>,
+        first_series: usize,
+        batcher: &mut RequestBatcher,
+        position: impl Fn(usize, usize) -> SourcePosition,
+    ) -> Result<(), Error> {
+        let reader = match self.reader.take() {
+            Some(reader) => reader,
+            None => BlockReader::open(&self.meta.dir)?,
+        };
+        let reader = self.reader.insert(reader);
+        batcher.set_time_range(range.clone());
+        let count = reader.series_count();
+        for series in first_series..count {
+            reader.read_series(series, range, batcher)?;
+            batcher.advance(position(series + 1, count))?;
+        }
+        Ok(())
+    }
+}
+
+fn slice_count(slices: &RangeInclusive<i64>) -> f64 {
+    slices.end().abs_diff(*slices.start()) as f64 + 1.0
+}
+
+fn find_blocks(dir: &Path) -> Result<Vec<PathBuf>, Error> {
+    if dir.join("meta.json").exists() {
+        return Ok(vec![dir.to_owned()]);
+    }
+    let mut blocks = Vec::new();
+    for entry in std::fs::read_dir(dir)? {
+        let entry = entry?;
+        let name = entry.file_name();
+        let name = name.as_encoded_bytes();
+        if name.len() == ULID_LEN && name.iter().all(u8::is_ascii_alphanumeric) && entry.path().is_dir() {
+            blocks.push(entry.path());
+        }
+    }
+    Ok(blocks)
+}

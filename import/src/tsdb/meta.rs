@@ -1,0 +1,96 @@
+//! A block's `meta.json`.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use serde::Deserialize;
+
+use crate::error::Error;
+
+const MAX_FILE_BYTES: u64 = 16 << 20;
+/// A block that claims to cover more than 100 years is corrupt, and reading its slices would never finish.
+const MAX_DURATION_MS: u64 = 100 * 365 * 86_400_000;
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct BlockMeta {
+    #[serde(skip)]
+    pub(super) dir: PathBuf,
+    pub(super) ulid: String,
+    pub(super) min_time: i64,
+    /// Exclusive.
+    pub(super) max_time: i64,
+    #[serde(default)]
+    pub(super) stats: BlockStats,
+    version: u32,
+    #[serde(default)]
+    compaction: CompactionMeta,
+    #[serde(default)]
+    thanos: ThanosMeta,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct BlockStats {
+    pub(super) num_samples: u64,
+    pub(super) num_series: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct CompactionMeta {
+    deletable: bool,
+    parents: Vec<ParentBlock>,
+}
+
+#[derive(Debug, Deserialize)]
+struct ParentBlock {
+    ulid: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct ThanosMeta {
+    labels: Option<BTreeMap<String, String>>,
+    downsample: DownsampleMeta,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct DownsampleMeta {
+    resolution: i64,
+}
+
+impl BlockMeta {
+    pub(super) fn read(dir: &Path) -> Result<Self, Error> {
+        let path = dir.join("meta.json");
+        let bytes = tricord_file_io::read_limited(&path, MAX_FILE_BYTES)?;
+        let meta: Self =
+            serde_json::from_slice(&bytes).map_err(|error| Error::corrupt(error).at(path.display()))?;
+        if meta.version != 1 {
+            return Err(
+                Error::Unsupported(format!("unsupported version {}", meta.version)).at(path.display())
+            );
+        }
+        if meta.max_time < meta.min_time || meta.max_time.abs_diff(meta.min_time) > MAX_DURATION_MS {
+            return Err(Error::corrupt("invalid time range").at(path.display()));
+        }
+        Ok(Self { dir: dir.to_owned(), ..meta })
+    }
+
+    pub(super) fn is_downsampled(&self) -> bool {
+        self.thanos.downsample.resolution != 0
+    }
+
+    pub(super) fn has_external_labels(&self) -> bool {
+        self.thanos.labels.as_ref().is_some_and(|labels| !labels.is_empty())
+    }
+
+    /// Returns the IDs of the blocks that Prometheus would delete because of this metadata.
+    pub(super) fn obsolete_ids(&self) -> Vec<String> {
+        // Thanos and Mimir can split a block by series, so one output does not replace its inputs.
+        let parents = self.compaction.parents.iter().filter(|_| self.thanos.labels.is_none());
+        let own_id = self.compaction.deletable.then(|| self.ulid.clone());
+        parents.map(|parent| parent.ulid.clone()).chain(own_id).collect()
+    }
+}
