@@ -11,15 +11,19 @@ mod cluster;
 mod demo;
 mod flags;
 mod generate;
+mod import;
 mod investigate;
 mod json_response;
 mod local_cluster;
 mod logs;
 mod mcp;
 mod os;
+mod progress;
 mod query;
 mod remote_write;
+mod retry;
 mod rules;
+mod server_checks;
 mod services;
 mod sql;
 mod stderr;
@@ -54,6 +58,7 @@ Examples:
   tricord services                          list the services that send data
   tricord investigate checkout              find the likely causes of a problem in a service
   tricord changes                           list the deployments and other changes of the last day
+  tricord import tsdb /var/lib/prometheus   import the history of a Prometheus server
 
 Start a cluster manually, one command per line:
   tricord metadata --data-dir m1 --rpc-listen 127.0.0.1:17301 --http-listen 127.0.0.1:17300
@@ -104,6 +109,7 @@ pub(crate) enum CliCommand {
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
     Rules(rules::RulesArguments),
+    Import(Box<import::ImportArguments>),
     #[command(hide = true)]
     Generate(generate::GenerateArguments),
     /// Prints the effective settings as YAML
@@ -196,6 +202,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Changes(arguments) => {
             init_command_logging()?;
             return changes::run(&arguments, overrides).await;
+        }
+        CliCommand::Import(arguments) => {
+            init_command_logging()?;
+            return import::run(&arguments, overrides, os::shutdown_on_signals()?).await;
         }
         CliCommand::Mcp(arguments) => {
             init_command_logging()?;

@@ -1,6 +1,6 @@
 //! HTTP client for commands that query a running server.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
@@ -83,43 +83,47 @@ impl ClientOptions {
 
     fn build_api_client(&self, base: String) -> Result<ApiClient> {
         Ok(ApiClient {
-            http: self.build_http_client(&base)?,
+            http: build_http_client(&base, self.insecure, "--ca-file", self.ca_file.as_deref())?,
             base_url: base,
             tenant: self.tenant.clone(),
-            token: self.read_token()?,
+            token: read_token("--token-file", self.token_file.as_deref())?,
         })
     }
+}
 
-    fn read_token(&self) -> Result<Option<String>> {
-        let Some(path) = &self.token_file else { return Ok(None) };
-        let contents =
-            std::fs::read_to_string(path).with_context(|| format!("--token-file {}", path.display()))?;
-        match contents.trim() {
-            "" => bail!("--token-file {} is empty", path.display()),
-            token => Ok(Some(token.to_owned())),
-        }
+/// Reads a bearer token from the file that `flag` names.
+pub(crate) fn read_token(flag: &str, path: Option<&Path>) -> Result<Option<String>> {
+    let Some(path) = path else { return Ok(None) };
+    let contents = std::fs::read_to_string(path).with_context(|| format!("{flag} {}", path.display()))?;
+    match contents.trim() {
+        "" => bail!("{flag} {} is empty", path.display()),
+        token => Ok(Some(token.to_owned())),
     }
+}
 
-    fn build_http_client(&self, base: &str) -> Result<reqwest::Client> {
-        let mut client = reqwest::Client::builder()
-            .tls_danger_accept_invalid_certs(self.insecure)
-            .redirect(Policy::custom(same_host_redirect_policy));
-        if base.starts_with("http:") {
-            // Plain HTTP needs no root certificates, and the system may have none installed.
-            client = client.tls_certs_only([]);
-        }
-        if let Some(path) = &self.ca_file {
-            let read_certificates =
-                || anyhow::Ok(reqwest::Certificate::from_pem_bundle(&std::fs::read(path)?)?);
-            let certificates =
-                read_certificates().with_context(|| format!("--ca-file {}", path.display()))?;
-            if certificates.is_empty() {
-                bail!("--ca-file {} contains no certificate", path.display());
-            }
-            client = client.tls_certs_merge(certificates);
-        }
-        client.build().context("cannot create the HTTP client")
+/// Creates an HTTP client for the server at `base`. `ca_flag` names the flag of `ca_file` in errors.
+pub(crate) fn build_http_client(
+    base: &str,
+    insecure: bool,
+    ca_flag: &str,
+    ca_file: Option<&Path>,
+) -> Result<reqwest::Client> {
+    let mut client = reqwest::Client::builder()
+        .tls_danger_accept_invalid_certs(insecure)
+        .redirect(Policy::custom(same_host_redirect_policy));
+    if base.starts_with("http:") {
+        // Plain HTTP needs no root certificates, and the system may have none installed.
+        client = client.tls_certs_only([]);
     }
+    if let Some(path) = ca_file {
+        let read_certificates = || anyhow::Ok(reqwest::Certificate::from_pem_bundle(&std::fs::read(path)?)?);
+        let certificates = read_certificates().with_context(|| format!("{ca_flag} {}", path.display()))?;
+        if certificates.is_empty() {
+            bail!("{ca_flag} {} contains no certificate", path.display());
+        }
+        client = client.tls_certs_merge(certificates);
+    }
+    client.build().context("cannot create the HTTP client")
 }
 
 /// Follows a redirect only if it stays on the same host and does not downgrade from HTTPS, so that
@@ -391,7 +395,7 @@ fn explain_connection_error(error: anyhow::Error, url: &str) -> anyhow::Error {
 }
 
 /// Removes the user name and password from a URL.
-fn strip_credentials(url: &str) -> String {
+pub(crate) fn strip_credentials(url: &str) -> String {
     let Ok(mut url) = url.parse::<reqwest::Url>() else { return url.to_owned() };
     // These fail only for URLs without a host, which cannot have credentials.
     let _ = (url.set_username(""), url.set_password(None));

@@ -65,6 +65,12 @@ pub(super) fn add_flags(root: Command) -> Command {
         }
         changes.arg(config_flag.clone())
     });
+    root = root.mut_subcommand("import", |mut import| {
+        for name in ["tsdb", "remote-read", "victoriametrics"] {
+            import = import.mut_subcommand(name, |command| command.arg(config_flag.clone()));
+        }
+        import
+    });
     root.mut_subcommand("rules", |rules| rules.mut_subcommand("backfill", |command| command.arg(config_flag)))
         .mut_subcommand("cluster", |cluster| with_listed_settings(cluster, &CLUSTER_COMMANDS))
         .mut_subcommand("tenant", |tenant| with_listed_settings(tenant, &TENANT_COMMANDS))

@@ -30,7 +30,8 @@ use self::progress::BackfillProgress;
 use self::remote::BackfillClient;
 use self::server_info::ServerGroup;
 use crate::cli::client::ClientOptions;
-use crate::cli::{self, query, stderr, table};
+use crate::cli::progress::{print_message, report_during};
+use crate::cli::{self, query, server_checks, table};
 use crate::config::CliOverrides;
 
 /// The evaluation interval if neither the group, `--eval-interval` nor the server specifies one.
@@ -105,7 +106,7 @@ pub(super) async fn run(
         Some(url) => arguments.client.api_client_for_url(url).context("--write-url")?,
         None => server.clone(),
     };
-    let retention_ms = server_info::fetch_retention_ms(&server).await?;
+    let retention_ms = server_checks::fetch_retention_ms(&server).await?;
     let server_groups = server_info::fetch_groups(&server).await?;
     if skipped_alerts > 0 {
         print_message(&format!(
@@ -131,7 +132,7 @@ pub(super) async fn run(
         return Ok(ExitCode::SUCCESS);
     }
     ensure!(evaluations > 0, "no evaluation is scheduled between --start and --end");
-    remote::check_write_access(&writer).await?;
+    server_checks::check_write_access(&writer).await?;
 
     let progress = BackfillProgress::new(evaluations, plans.iter().map(GroupPlan::total_cost).sum());
     let work = async {
@@ -148,7 +149,7 @@ pub(super) async fn run(
         }
         anyhow::Ok(failures)
     };
-    let Some(failures) = progress.report_during(&shutdown, work).await else {
+    let Some(failures) = report_during(&shutdown, |elapsed| progress.status_line(elapsed), work).await else {
         bail!("interrupted; the samples written so far are kept, and it is safe to run the command again");
     };
     let failures = failures.map_err(|error| {
@@ -159,10 +160,6 @@ pub(super) async fn run(
         (table::format_count(evaluations, "evaluation"), table::format_count(progress.samples(), "sample"));
     table::print(&format!("{evaluations} completed, {samples} written\n"))?;
     Ok(if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
-}
-
-fn print_message(text: &str) {
-    stderr::print(&format!("tricord: {text}\n"));
 }
 
 impl BackfillArguments {

@@ -1,20 +1,9 @@
-//! Reports the progress of a backfill on stderr.
+//! The progress counters of a backfill.
 
-use std::io::IsTerminal;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use tricord_model::HumanDuration;
-use tricord_runtime::Shutdown;
-
-use crate::cli::stderr;
-
-/// Interval between progress updates on a terminal.
-const PROGRESS_INTERVAL: Duration = Duration::from_millis(500);
-/// Interval between progress lines if stderr is not a terminal.
-const LOG_PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// Moves the cursor to the start of the line and erases the line.
-const CLEAR_LINE: &str = "\r\x1b[K";
+use crate::cli::progress::round_up_duration;
 
 /// Progress counters of a backfill. Each pair holds the completed and the total amount.
 #[derive(Debug)]
@@ -24,8 +13,6 @@ pub(super) struct BackfillProgress {
     /// evaluations of different rules differ greatly in cost.
     work: (AtomicU64, u64),
     samples: AtomicU64,
-    started: Instant,
-    is_terminal: bool,
 }
 
 impl BackfillProgress {
@@ -34,8 +21,6 @@ impl BackfillProgress {
             evaluations: (AtomicU64::new(0), evaluations),
             work: (AtomicU64::new(0), work),
             samples: AtomicU64::new(0),
-            started: Instant::now(),
-            is_terminal: std::io::stderr().is_terminal(),
         }
     }
 
@@ -55,37 +40,6 @@ impl BackfillProgress {
         self.samples.load(Ordering::Relaxed)
     }
 
-    /// Prints a message, first erasing the progress line on a terminal.
-    pub(super) fn print_message(&self, text: &str) {
-        let clear = if self.is_terminal { CLEAR_LINE } else { "" };
-        stderr::print(&format!("{clear}tricord: {text}\n"));
-    }
-
-    /// Runs `work` and periodically prints the progress. Returns `None` if a shutdown interrupts it.
-    pub(super) async fn report_during<T>(
-        &self,
-        shutdown: &Shutdown,
-        work: impl Future<Output = T>,
-    ) -> Option<T> {
-        tokio::pin!(work);
-        let interval = if self.is_terminal { PROGRESS_INTERVAL } else { LOG_PROGRESS_INTERVAL };
-        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
-        let done = loop {
-            tokio::select! {
-                done = &mut work => break Some(done),
-                () = shutdown.cancelled() => break None,
-                _ = ticks.tick() => match self.is_terminal {
-                    true => stderr::print(&format!("{CLEAR_LINE}{}", self.status_line(self.started.elapsed()))),
-                    false => self.print_message(&self.status_line(self.started.elapsed())),
-                },
-            }
-        };
-        if self.is_terminal {
-            stderr::print(CLEAR_LINE);
-        }
-        done
-    }
-
     /// Formats the progress, such as `1200 of 43200 evaluations, 8100 samples written, 3m left`.
     pub(super) fn status_line(&self, elapsed: Duration) -> String {
         let load = |(done, total): &(AtomicU64, u64)| (done.load(Ordering::Relaxed), *total);
@@ -100,16 +54,6 @@ impl BackfillProgress {
         };
         format!("{evaluations} of {total} evaluations, {} samples written{remaining}", self.samples())
     }
-}
-
-/// Rounds a duration up to seconds, minutes or hours, depending on its length.
-fn round_up_duration(seconds: f64) -> HumanDuration {
-    let unit = match seconds {
-        ..120.0 => 1.0,
-        ..7200.0 => 60.0,
-        _ => 3600.0,
-    };
-    HumanDuration::from_secs(((seconds / unit).ceil() * unit) as u64)
 }
 
 #[cfg(test)]

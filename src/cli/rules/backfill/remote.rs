@@ -1,28 +1,19 @@
 //! Queries and writes of a backfill, with retries after transient errors.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use anyhow::{Error, Result, anyhow, bail};
+use anyhow::{Error, Result, bail};
 use reqwest::{Response, StatusCode};
 use tricord_model::{Labels, Sample, format_timestamp};
 use tricord_promql::value::{EvalGrid, QueryValue};
-use tricord_runtime::Backoff;
 
 use super::progress::BackfillProgress;
 use super::response::{self, EvaluationResult};
 use crate::cli::client::ApiClient;
 use crate::cli::remote_write;
+use crate::cli::retry::{self, REQUEST_TIMEOUT, RetrySchedule};
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
-const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
-const MAX_BACKOFF: Duration = Duration::from_secs(30);
-/// Upper limit on the delay that a `Retry-After` header can request.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
-/// Total time for which a request is retried.
-const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
-/// Error messages from the server are truncated to this length.
-const MAX_ERROR_CHARS: usize = 1000;
 /// Headers that mark a response as partial.
 const PARTIAL_RESPONSE_HEADERS: [&str; 2] = ["x-tricord-missing-shards", "x-tricord-behind-shards"];
 
@@ -159,15 +150,14 @@ impl BackfillClient<'_> {
         Ok(())
     }
 
-    /// Sends a request and retries transient failures for up to [`RETRY_TIMEOUT`]. If `can_split` is set, a
-    /// request that may be too expensive fails immediately, so that the caller can split its range.
+    /// Sends a request and retries transient failures. If `can_split` is set, a request that may be too
+    /// expensive fails immediately, so that the caller can split its range.
     async fn send_with_retries(
         &self,
         can_split: bool,
         send: impl AsyncFn() -> Result<Response>,
     ) -> Result<Vec<u8>, RequestError> {
-        let (started, mut has_reported) = (Instant::now(), false);
-        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        let mut retries = RetrySchedule::new();
         loop {
             let attempt = async { receive(send().await?).await };
             let (decision, message, retry_after) = match tokio::time::timeout(REQUEST_TIMEOUT, attempt).await
@@ -189,43 +179,14 @@ impl BackfillClient<'_> {
                 RetryDecision::Abort => return Err(RequestError::Permanent(Error::msg(message))),
                 RetryDecision::Success | RetryDecision::RetryLater | RetryDecision::SplitRange => {}
             }
-            if started.elapsed() > RETRY_TIMEOUT {
-                let minutes = RETRY_TIMEOUT.as_secs() / 60;
-                return Err(RequestError::Permanent(anyhow!(
-                    "{message}; still failing after {minutes} minutes of retries"
-                )));
-            }
-            if !std::mem::replace(&mut has_reported, true) {
-                self.progress.print_message(&format!("request failed, retrying: {message}"));
-            }
-            let delay = backoff.next_delay();
-            tokio::time::sleep(retry_after.unwrap_or(delay)).await;
+            retries.wait(&message, retry_after).await.map_err(RequestError::Permanent)?;
         }
-    }
-}
-
-/// Sends an empty write to detect a missing permission or an incorrect URL before any results are computed.
-pub(super) async fn check_write_access(writer: &ApiClient) -> Result<()> {
-    let response = receive(writer.remote_write(remote_write::encode_request(&[])?).await?).await?;
-    match response.status {
-        StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
-            bail!("write access denied: {}", response.error_message())
-        }
-        StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {
-            bail!(
-                "the server does not accept writes: {}; set --write-url to an ingester",
-                response.error_message()
-            )
-        }
-        _ => Ok(()),
     }
 }
 
 async fn receive(mut response: Response) -> Result<HttpResponse> {
     let headers = response.headers();
-    let retry_after =
-        headers.get("retry-after").and_then(|retry_after| retry_after.to_str().ok()?.trim().parse().ok());
-    let retry_after = retry_after.map(|seconds| Duration::from_secs(seconds).min(MAX_RETRY_AFTER));
+    let retry_after = retry::retry_after(headers);
     let (status, is_partial) =
         (response.status(), PARTIAL_RESPONSE_HEADERS.iter().any(|name| headers.contains_key(*name)));
     let mut body = Some(Vec::new());
@@ -266,9 +227,7 @@ impl HttpResponse {
         if self.status.is_success() {
             return "the response is missing data from some shards".to_owned();
         }
-        let (json, text) = (self.json_body(), String::from_utf8_lossy(body));
-        let text = json["error"].as_str().unwrap_or(text.trim());
-        format!("{} ({})", text.chars().take(MAX_ERROR_CHARS).collect::<String>(), self.status)
+        retry::describe_error(self.status, body)
     }
 }
 

@@ -1,15 +1,10 @@
-//! Fetches the server's retention and the evaluation times of its rule groups.
+//! Fetches the evaluation times of the server's rule groups.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
-use tricord_model::HumanDuration;
 
 use crate::cli::client::ApiClient;
-
-/// Safety margin subtracted from the retention, so that samples do not expire between their query and their
-/// write.
-const RETENTION_MARGIN_MS: i64 = 10 * 60_000;
+use crate::cli::server_checks::fetch_data;
 
 /// A rule group as reported by the server's rules API.
 #[derive(Clone, Debug, Deserialize)]
@@ -51,39 +46,6 @@ pub(super) async fn fetch_groups(server: &ApiClient) -> Result<Vec<ServerGroup>>
     let data: RulesResponse =
         fetch_data(server, "rules", &[("type", "record"), ("schedule", "true")]).await?;
     Ok(data.groups)
-}
-
-/// Fetches the maximum age of writable samples in milliseconds: the retention minus a safety margin. Returns
-/// `None` if the retention is unknown or unlimited.
-pub(super) async fn fetch_retention_ms(server: &ApiClient) -> Result<Option<i64>> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct RuntimeInfo {
-        #[serde(default)]
-        storage_retention: String,
-    }
-    let RuntimeInfo { storage_retention } = fetch_data(server, "status/runtimeinfo", &[]).await?;
-    let retention = storage_retention.parse::<HumanDuration>().ok().filter(|retention| !retention.is_zero());
-    let retention_ms = retention.and_then(|retention| i64::try_from(retention.as_millis()).ok());
-    Ok(retention_ms.map(|retention_ms| retention_ms - (retention_ms / 10).min(RETENTION_MARGIN_MS)))
-}
-
-async fn fetch_data<T: DeserializeOwned>(
-    server: &ApiClient,
-    endpoint: &str,
-    parameters: &[(&str, &str)],
-) -> Result<T> {
-    #[derive(Deserialize)]
-    struct ApiEnvelope<T> {
-        data: T,
-    }
-    let response = server.get_prometheus(endpoint, parameters).await?;
-    if !response.status.is_success() {
-        bail!("{} responded with {}: {}", response.url, response.status, response.body.trim());
-    }
-    let envelope: ApiEnvelope<T> = serde_json::from_str(&response.body)
-        .with_context(|| format!("{} did not return a valid Prometheus API response", response.url))?;
-    Ok(envelope.data)
 }
 
 /// Finds the server's group that corresponds to a local group. The server may have the file under a different

@@ -1,0 +1,71 @@
+//! The tenant's retention and limits, which are checked before an import starts.
+
+use serde::Deserialize;
+
+use crate::cli::client::ApiClient;
+use crate::cli::progress::print_message;
+use crate::cli::server_checks;
+
+/// Large enough to amortize the cost of a request, and below the default `burst`.
+const MAX_REQUEST_SAMPLES: u64 = 100_000;
+
+/// The relevant fields of the usage API. The default has no limits.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(super) struct ServerLimits {
+    series: u64,
+    limits: WriteLimits,
+    retention: RetentionPeriod,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct WriteLimits {
+    rate: f64,
+    burst: f64,
+    max_series: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct RetentionPeriod {
+    period_ms: Option<i64>,
+}
+
+impl ServerLimits {
+    /// A failure is only a warning, because an ingester's URL or a write-only token is enough to import.
+    pub(super) async fn fetch(server: &ApiClient) -> Self {
+        server_checks::fetch_data(server, "status/usage", &[]).await.unwrap_or_else(|error| {
+            print_message(&format!("cannot check the retention and limits: {error:#}"));
+            Self::default()
+        })
+    }
+
+    pub(super) fn oldest_writable_ms(&self, now_ms: i64) -> Option<i64> {
+        let period_ms = self.retention.period_ms.filter(|period_ms| *period_ms > 0)?;
+        Some(now_ms.saturating_sub(server_checks::max_writable_age_ms(period_ms)))
+    }
+
+    pub(super) fn max_request_samples(&self) -> u64 {
+        match self.limits.rate > 0.0 {
+            true => (self.limits.burst as u64).clamp(1, MAX_REQUEST_SAMPLES),
+            false => MAX_REQUEST_SAMPLES,
+        }
+    }
+
+    /// `source_series` is only an estimate: some may be active already, or never at the same time.
+    pub(super) fn warn_about_limits(&self, source_series: Option<u64>) {
+        let (WriteLimits { rate, max_series, .. }, active) = (&self.limits, self.series);
+        if *rate > 0.0 {
+            print_message(&format!("the tenant's rate limit restricts the import to {rate} samples/s"));
+        }
+        if *max_series > 0 && source_series.is_none_or(|series| active.saturating_add(series) > *max_series) {
+            let source =
+                source_series.map(|series| format!(", and a block has {series}")).unwrap_or_default();
+            print_message(&format!(
+                "the tenant has {active} of at most {max_series} active series{source}; series over the limit \
+                 are rejected, and `tricord tenant limits` raises it"
+            ));
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Retries the HTTP requests of long-running commands after transient errors.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use reqwest::header::HeaderMap;
+use reqwest::{Response, StatusCode};
+use tricord_runtime::Backoff;
+
+use crate::cli::progress;
+
+/// Timeout of one attempt.
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(300);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(30);
+/// Upper limit on the delay that a `Retry-After` header can request.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+/// Total time for which a request is retried.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
+/// Error messages from the server are truncated to this length.
+const MAX_ERROR_CHARS: usize = 1000;
+const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
+
+/// The delays between the attempts of one request.
+pub(super) struct RetrySchedule {
+    started: Instant,
+    backoff: Backoff,
+    has_reported: bool,
+}
+
+impl RetrySchedule {
+    pub(super) fn new() -> Self {
+        Self {
+            started: Instant::now(),
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
+            has_reported: false,
+        }
+    }
+
+    /// Waits before the next attempt and reports the first failure. Fails after [`RETRY_TIMEOUT`].
+    pub(super) async fn wait(&mut self, message: &str, retry_after: Option<Duration>) -> Result<()> {
+        if self.started.elapsed() > RETRY_TIMEOUT {
+            bail!("{message}; still failing after {} minutes of retries", RETRY_TIMEOUT.as_secs() / 60);
+        }
+        if !std::mem::replace(&mut self.has_reported, true) {
+            progress::print_message(&format!("request failed, retrying: {message}"));
+        }
+        let delay = self.backoff.next_delay();
+        tokio::time::sleep(retry_after.unwrap_or(delay)).await;
+        Ok(())
+    }
+}
+
+/// Sends a request until it gets a response whose status is not 408, 429 or 5xx.
+pub(super) async fn send<F: Future<Output = Result<Response>>>(attempt: impl Fn() -> F) -> Result<Response> {
+    let mut retries = RetrySchedule::new();
+    loop {
+        let (message, delay) = match tokio::time::timeout(REQUEST_TIMEOUT, attempt()).await {
+            Err(_) => (format!("request timed out after {} s", REQUEST_TIMEOUT.as_secs()), None),
+            Ok(Err(error)) => (format!("{error:#}"), None),
+            Ok(Ok(response)) if !matches!(response.status().as_u16(), 408 | 429 | 500..) => {
+                return Ok(response);
+            }
+            Ok(Ok(response)) => {
+                let delay = retry_after(response.headers());
+                // Waiting for a rate limit is routine, and the progress line shows its effect.
+                retries.has_reported |= response.status() == StatusCode::TOO_MANY_REQUESTS;
+                (read_error(response).await, delay)
+            }
+        };
+        retries.wait(&message, delay).await?;
+    }
+}
+
+/// Returns the delay that a `Retry-After` header requests.
+pub(super) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let seconds = headers.get("retry-after")?.to_str().ok()?.trim().parse().ok()?;
+    Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
+}
+
+/// Reads and describes an error response.
+pub(super) async fn read_error(mut response: Response) -> String {
+    let mut body = Vec::new();
+    while body.len() < MAX_ERROR_BODY_BYTES
+        && let Ok(Ok(Some(chunk))) = tokio::time::timeout(REQUEST_TIMEOUT, response.chunk()).await
+    {
+        body.extend_from_slice(&chunk);
+    }
+    describe_error(response.status(), &body)
+}
+
+/// Formats the message of an error response, which is JSON or plain text, followed by its status.
+pub(super) fn describe_error(status: StatusCode, body: &[u8]) -> String {
+    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let text = String::from_utf8_lossy(body);
+    let text = json["error"].as_str().unwrap_or(text.trim());
+    format!("{} ({status})", text.chars().take(MAX_ERROR_CHARS).collect::<String>())
+}
