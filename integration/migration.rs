@@ -8,3 +8,4 @@ mod scrape_cluster;
 mod scraping;
 mod vmctl;
 mod write_relabeling;
+mod import;

@@ -12,16 +12,20 @@ mod cluster;
 mod demo;
 mod flags;
 mod generate;
+mod import;
 mod investigate;
 mod json_response;
 mod local_cluster;
 mod logs;
 mod mcp;
 mod os;
+mod progress;
 mod query;
 mod relabel;
 mod remote_write;
+mod retry;
 mod rules;
+mod server_checks;
 mod services;
 mod sql;
 mod stderr;
@@ -56,6 +60,7 @@ Examples:
   tricord services                          list the services that send data
   tricord investigate checkout              find the likely causes of a problem in a service
   tricord changes                           list the deployments and other changes of the last day
+  tricord import tsdb /var/lib/prometheus   import the history of a Prometheus server
 
 Start a cluster manually, one command per line:
   tricord metadata --data-dir m1 --rpc-listen 127.0.0.1:17301 --http-listen 127.0.0.1:17300
@@ -108,6 +113,7 @@ pub(crate) enum CliCommand {
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
     Rules(rules::RulesArguments),
     Relabel(relabel::RelabelArguments),
+    Import(Box<import::ImportArguments>),
     #[command(hide = true)]
     Generate(generate::GenerateArguments),
     /// Prints the effective settings as YAML
@@ -208,6 +214,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Changes(arguments) => {
             init_command_logging()?;
             return changes::run(&arguments, overrides).await;
+        }
+        CliCommand::Import(arguments) => {
+            init_command_logging()?;
+            return import::run(&arguments, overrides, os::shutdown_on_signals()?).await;
         }
         CliCommand::Mcp(arguments) => {
             init_command_logging()?;

@@ -90,7 +90,7 @@ async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
     }
     wait_for_value(&default, "from_flag", 3.0).await?;
     ensure!(default.query("temperature", None).await?.is_empty(), "scraped into the wrong tenant");
-    let rules = shop.api("/api/v1/rules", &[]).await?;
+    let rules = shop.get("/api/v1/rules", &[]).await?.json()?["data"].take();
     ensure!(rules["groups"][0]["interval"].as_f64() == Some(1.0), "{rules}");
     let log = tricord.log();
     let warnings = log.lines().filter(|line| line.contains("ignoring a key") && line.contains("storage"));
@@ -108,7 +108,7 @@ async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
     wait_for_reload_status(&default, 1).await?;
     wait_for_value(&shop, "temperature{job='extra'}", 21.0).await?;
     wait_for_value(&shop, "added", 7.0).await?;
-    let rules = default.api("/api/v1/rules", &[]).await?;
+    let rules = default.get("/api/v1/rules", &[]).await?.json()?["data"].take();
     ensure!(rules["groups"][0]["name"] == "flag", "the reload removed the groups of --rule-files: {rules}");
 
     // A change of a rule file alone is reloaded too, and its alert uses the new alerting section.
@@ -138,7 +138,7 @@ async fn alerting_config_replaces_the_alerting_section() -> Result<()> {
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let alert = used.next_alert(TIMEOUT).await?;
     ensure!(alert["labels"]["site"].is_null(), "{alert}");
-    let alertmanagers = tricord.client().api("/api/v1/alertmanagers", &[]).await?.to_string();
+    let alertmanagers = tricord.client().get("/api/v1/alertmanagers", &[]).await?.success()?.text();
     ensure!(!alertmanagers.contains(&format!("{}/", ignored.address)), "{alertmanagers}");
     ensure!(tricord.log().contains("because --alerting-config is set"), "{}", tricord.log());
     Ok(())

@@ -198,6 +198,7 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
     #[inline]
     fn sample(&mut self, exposed: ExposedSample<'_>) -> Result<(), String> {
         let Self { scrape, cursor, router, reservation, summary, labeled } = self;
+        summary.scraped += 1;
         let settings = &*scrape.labeler.settings;
         let timestamp_ms = exposed.timestamp_ms.filter(|_| settings.honor_timestamps);
         let t_ms = timestamp_ms.unwrap_or(scrape.time_ms);
@@ -229,7 +230,6 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
             Some(cursor) => cursor.visit(exposed.series, needs_marker, route)?,
             None => route(SeriesState::Unrouted)?,
         };
-        summary.scraped += 1;
         summary.post_relabeling += usize::from(state != SeriesState::Dropped);
         Ok(())
     }

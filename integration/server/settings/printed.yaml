@@ -56,6 +56,9 @@ ingester:
   - https://b.example
   spread_streams_above: 5MiB
   syslog_offset: -03:30
+  max_scrape_bytes: 9MiB
+  scrape_buffer_bytes: 11MiB
+  scrape_normalize_buckets: true
   ha_replica_label: replica
   ha_cluster_label: pair
   ha_failover_timeout: 45s
