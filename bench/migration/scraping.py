@@ -46,7 +46,8 @@ async def serve_targets(responses: list[bytes], count: int) -> list[str]:
     async def respond(
         reader: asyncio.StreamReader, writer: asyncio.StreamWriter
     ) -> None:
-        with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
+        closed = (asyncio.IncompleteReadError, asyncio.CancelledError, ConnectionError)
+        with contextlib.suppress(*closed):
             while await reader.readuntil(b"\r\n\r\n"):
                 interval = int((time.monotonic() - started) / INTERVAL_S)
                 writer.write(responses[min(interval, len(responses) - 1)])

@@ -93,17 +93,19 @@ impl Scraper {
         let cluster = self.writer.ingester.forwarder.cluster.clone();
         let membership = ScraperMembership::join(cluster, self.writer.tenant.clone(), self.address.clone());
         let mut ownership = membership.ownership();
-        let mut is_forced = true;
+        let (mut owned, mut is_forced) = (ownership.borrow_and_update().clone(), true);
         loop {
-            let current = ownership.borrow_and_update().clone();
-            self.sync(&mut pools, &current, is_forced).await;
+            self.sync(&mut pools, &owned, is_forced).await;
             is_forced = tokio::select! {
                 () = shutdown.cancelled() => break,
                 Ok(()) = configs.changed() => {
                     pools = self.reconfigure(pools, &configs.borrow_and_update(), &discovery);
                     true
                 }
-                Ok(()) = ownership.changed() => true,
+                Ok(()) = ownership.changed() => {
+                    owned = ownership.borrow_and_update().clone();
+                    true
+                }
                 _ = ticks.tick() => false,
             };
         }

@@ -125,7 +125,9 @@ impl Ruler {
         has_alertmanagers: bool,
         shutdown: &Shutdown,
     ) {
-        let evaluate_and_send = async {
+        // The sender stops last, so that it drains the alerts of the final evaluations.
+        let stop_sender = Shutdown::new();
+        let evaluate = async {
             store.wait_for_first_group(shutdown).await;
             if !has_alertmanagers && !shutdown.is_triggered() {
                 tracing::info!(
@@ -133,20 +135,14 @@ impl Ruler {
                 );
             }
             store.wait_for_placement(shutdown).await;
-            if shutdown.is_triggered() {
-                return;
-            }
-            store.acquire_leases();
-            // The sender stops last, so that it drains the alerts of the final evaluations.
-            let stop_sender = Shutdown::new();
-            let evaluate = async {
+            if !shutdown.is_triggered() {
+                store.acquire_leases();
                 self.run(shutdown.clone()).await;
                 store.release_leases().await;
-                stop_sender.trigger();
-            };
-            tokio::join!(evaluate, self.context.sender.run(stop_sender.clone()));
+            }
+            stop_sender.trigger();
         };
-        tokio::join!(evaluate_and_send, store.watch_metadata(shutdown));
+        tokio::join!(evaluate, self.context.sender.run(stop_sender.clone()), store.watch_metadata(shutdown));
     }
 
     /// Evaluates groups until shutdown.
