@@ -2,10 +2,10 @@
 
 mod guide;
 mod ha_pairs;
+mod import;
 mod kubernetes;
 mod prometheus_file;
 mod scrape_cluster;
 mod scraping;
 mod vmctl;
 mod write_relabeling;
-mod import;

@@ -65,7 +65,8 @@ pub(super) fn add_flags(root: Command) -> Command {
         }
         changes.arg(config_flag.clone())
     });
-    let groups = [("relabel", ["get", "set", "delete"]), ("import", ["tsdb", "remote-read", "victoriametrics"])];
+    let groups =
+        [("relabel", ["get", "set", "delete"]), ("import", ["tsdb", "remote-read", "victoriametrics"])];
     for (group, names) in groups {
         root = root.mut_subcommand(group, |group| {
             let add_flag = |command: Command| command.arg(config_flag.clone());
