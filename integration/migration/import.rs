@@ -231,7 +231,8 @@ async fn snapshot_and_remote_read_keep_histograms_and_apply_tombstones() -> Resu
     );
     let _process = start("prometheus", &args, dir)?;
     let server = SingleProcess::start(BINARY).await?;
-    let prometheus = &TestClient::new(&format!("127.0.0.1:{port}"));
+    // Prometheus labels its empty responses as gzip.
+    let prometheus = &TestClient::new(&format!("127.0.0.1:{port}")).without_compression();
     eventually(START_TIMEOUT, || async move { prometheus.get("/-/ready", &[]).await?.success() }).await?;
     let body = recent_series(now_ms() - 60_000)?;
     let headers = [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];

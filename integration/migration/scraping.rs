@@ -163,18 +163,24 @@ async fn targets_and_series_equal_those_of_prometheus() -> Result<()> {
     let exemplars = ours.api("/api/v1/query_exemplars", &[("query", "hits_total")]).await?;
     ensure!(exemplars[0]["exemplars"][0]["labels"]["trace_id"] == "abc", "{exemplars}");
 
-    // A series, a target and a job disappear, a response becomes invalid, and a relabeling rule changes.
+    // A series and a target disappear, a response becomes invalid, and a relabeling rule changes.
     exporter.set("/app", &format!("stays 1\narrives 4\n{conflicts}"));
-    exporter.set("/breaks", "first 1\nthird 3\nsecond{ 2\n");
+    exporter.set("/breaks", "third 3\nsecond invalid\n");
     std::fs::write(&targets, json!([group("a")]).to_string())?;
-    let mut jobs = mock_jobs(&address, "blue");
-    jobs.retain(|job| job["job_name"] != "probe");
-    write_config(&config, &[jobs, vec![node_job]].concat())?;
+    write_config(&config, &[mock_jobs(&address, "blue"), vec![node_job.clone()]].concat())?;
     theirs.request("POST", "/-/reload", "").await?.success()?;
-    wait_until_equal(&ours, &theirs, "count(up == 1)", 7.0).await?;
+    wait_until_equal(&ours, &theirs, "count(up == 1)", 8.0).await?;
     ensure!(ours.query("leaves or first or stays{team=\"red\"}", None).await?.is_empty());
     ensure!(ours.query("count_over_time(third[5m])", None).await?.is_empty(), "a failed scrape was stored");
-    Ok(())
+
+    // Unlike Prometheus 2, Tricord also marks the series of removed jobs as stale.
+    write_config(&config, &[node_job])?;
+    eventually(TIMEOUT, || async {
+        let remaining = ours.query("{__name__=~\".+\", job!=\"node\"}", None).await?;
+        ensure!(remaining.is_empty(), "{remaining:?}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
