@@ -17,6 +17,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 /// Total time for which a request is retried.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(900);
+/// Minimum interval between the retry messages of [`send`].
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Error messages from the server are truncated to this length.
 const MAX_ERROR_CHARS: usize = 1000;
 const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
@@ -63,13 +65,23 @@ pub(super) async fn send<F: Future<Output = Result<Response>>>(attempt: impl Fn(
             }
             Ok(Ok(response)) => {
                 let delay = retry_after(response.headers());
-                // Waiting for a rate limit is routine, and the progress line shows its effect.
-                retries.has_reported |= response.status() == StatusCode::TOO_MANY_REQUESTS;
                 (read_error(response).await, delay)
             }
         };
+        retries.has_reported = !should_report();
         retries.wait(&message, delay).await?;
     }
+}
+
+/// Limits the retry messages of all requests together, because a rate limit delays most of them.
+fn should_report() -> bool {
+    static LAST_REPORT: parking_lot::Mutex<Option<Instant>> = parking_lot::Mutex::new(None);
+    let mut last_report = LAST_REPORT.lock();
+    let is_due = last_report.is_none_or(|time| time.elapsed() >= REPORT_INTERVAL);
+    if is_due {
+        *last_report = Some(Instant::now());
+    }
+    is_due
 }
 
 /// Returns the delay that a `Retry-After` header requests.
