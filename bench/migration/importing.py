@@ -2,6 +2,7 @@
 
 import random
 import resource
+import shlex
 import statistics
 import subprocess
 import tempfile
@@ -70,6 +71,8 @@ def run(
         with start(command, "-httpListenAddr", "/health", work / "vm.log") as server:
             command = [binaries["vmctl"], "prometheus", "-s", "--vm-addr", server.url]
             command += ["--prom-snapshot", blocks, "--prom-concurrency", "2"]
+            # Debian's vmctl fails without a terminal.
+            command = ["script", "-qec", shlex.join(command), "/dev/null"]
             theirs.append(time_import(server, command, work))
     names = [f"Import of {samples / 1e6:.1f} M samples: seconds", "Import: CPU-s"]
     return {

@@ -196,6 +196,16 @@ groups:
             Clients will lose data when their own queues fill up.
           runbook_url: docs/runbook.md#tricordwritesrefused
 
+      - alert: TricordScrapedSamplesDropped
+        expr: increase(tricord_scrape_dropped_samples_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} is dropping scraped samples'
+          description: >-
+            {{ $labels.instance }} could not store {{ $value | humanize }} scraped samples in the last ten minutes.
+            They are lost, because a scrape cannot be repeated.
+          runbook_url: docs/runbook.md#tricordscrapedsamplesdropped
+
       - alert: TricordQueriesRefused
         expr: >-
           increase(tricord_proxy_queries_refused_total[5m]) + increase(tricord_proxy_memory_refused_total[5m]) > 0

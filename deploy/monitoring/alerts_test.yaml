@@ -121,6 +121,7 @@ tests:
       - {series: 'tricord_proxy_query_seconds_bucket{job="tricord", instance="p:1", le="+Inf"}', values: 0+100x300}
       - {series: 'tricord_ingester_requests_total{job="tricord", instance="i:1", code="200"}', values: 0+90x300}
       - {series: 'tricord_ingester_requests_total{job="tricord", instance="i:1", code="14"}', values: 0+10x300}
+      - {series: 'tricord_scrape_dropped_samples_total{job="tricord", instance="i:1"}', values: 0+500x300}
       # Two invalid files in one process produce two alerts.
       - {series: 'tricord_web_config_last_reload_successful{job="tricord", instance="p:1"}', values: 0x300}
       - {series: 'tricord_access_last_reload_successful{job="tricord", instance="p:1"}', values: 0x300}
@@ -149,6 +150,7 @@ tests:
           - {labels: '{alertname="TricordReloadFailed"}', value: 2}
           - {labels: '{alertname="TricordReplicationLags"}', value: 1}
           - {labels: '{alertname="TricordRestarts"}', value: 1}
+          - {labels: '{alertname="TricordScrapedSamplesDropped"}', value: 1}
           - {labels: '{alertname="TricordShardsReadOnly"}', value: 1}
           - {labels: '{alertname="TricordShardsShortOfCopies"}', value: 1}
           - {labels: '{alertname="TricordShardsWithoutPrimary"}', value: 1}
