@@ -181,7 +181,7 @@ impl RestoreJob<'_> {
             if let Some(used_replica) = status.replicas.iter().find(|replica| replica.has_client_data) {
                 bail!(
                     "shard {} has data on node {node}, and a restore needs an empty cluster: start with empty data \
-                     directories, and keep clients from writing until the restore has begun",
+                     directories and without --scrape-config, and keep clients from writing until the restore has begun",
                     used_replica.shard
                 );
             }

@@ -258,3 +258,33 @@ async fn scrapes_are_buffered_while_the_data_node_is_down() -> Result<()> {
     ensure!(metric("tricord_scrape_dropped_samples_total").await? == 0.0);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn scrape_over_the_memory_limit_is_skipped_and_rejected_series_are_logged() -> Result<()> {
+    let (dir, (exporter, address)) = (TempDir::new()?, MockExporter::start().await?);
+    let labels: String = (0..300).map(|index| format!("label{index}=\"a\",")).collect();
+    exporter.set("/metrics", &format!("requests_total 1\nwide{{{labels}}} 1\n"));
+    let config = dir.path().join("prometheus.yml");
+    write_config(&config, &[json!({"job_name": "app", "static_configs": [{"targets": [address]}]})])?;
+    let scrape_config = format!("--scrape-config={}", config.display());
+    let flags = [scrape_config.as_str(), "--ingester-max-in-flight-bytes=8MiB"];
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = tricord.client();
+    eventually(TIMEOUT, || async {
+        let log = tricord.log();
+        ensure!(log.lines().any(|line| line.contains("samples were rejected") && line.contains(&address)));
+        Ok(())
+    })
+    .await?;
+
+    exporter.set("/metrics", &(0..30_000).map(|index| format!("s{index} 1\n")).collect::<String>());
+    eventually(TIMEOUT, || async {
+        let targets = client.get("/api/v1/targets", &[]).await?.text();
+        ensure!(targets.contains("exceed the memory limit"), "{targets}");
+        Ok(())
+    })
+    .await?;
+    ensure!(client.value("min_over_time(up[10m])", None).await? == 1.0);
+    ensure!(client.value("requests_total", None).await? == 1.0, "the series was marked as stale");
+    Ok(())
+}

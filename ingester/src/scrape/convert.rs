@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tricord_model::{Labels, MetricMetadata, STALE_NAN, Sample, SeriesData};
+use tricord_relabel::LabelSet;
 
 use super::fetch::{FetchError, ScrapeBody};
 use super::labeler::SeriesLabeler;
@@ -36,6 +37,9 @@ pub(super) struct ScrapeSummary {
     series_added: usize,
     body_bytes: usize,
     pub(super) error: Option<String>,
+    /// Whether the error is that the ingester is out of memory. Such a scrape is skipped, because the target
+    /// is not at fault.
+    pub(super) is_skipped: bool,
 }
 
 /// A scrape that can be routed repeatedly, with the same samples each time.
@@ -59,6 +63,11 @@ impl Scrape {
     ) -> Self {
         let (stale, summary) = Default::default();
         Self { labeler, time_ms, duration, result, writes_metadata: false, stale, summary }
+    }
+
+    /// Returns the labels of the target.
+    pub(super) fn target_labels(&self) -> &LabelSet {
+        &self.labeler.target.target.labels
     }
 
     /// Returns the approximate size of the input in bytes, which estimates the cost of routing.
@@ -93,6 +102,9 @@ impl Scrape {
         self.writes_metadata = self.time_ms >= cache.metadata_due_ms;
         let mut cursor = cache.cursor(&self.labeler);
         self.summary = self.route_response(Some(&mut cursor), router.as_deref_mut(), reservation);
+        if self.summary.is_skipped {
+            return;
+        }
         if matches!(self.result, ScrapeResult::Response(_)) && self.summary.error.is_none() {
             self.summary.series_added = cursor.added;
             self.stale = cursor.commit();
@@ -138,7 +150,10 @@ impl Scrape {
         let (text, format) = match &self.result {
             ScrapeResult::Response(body) => match body.decompress(reservation) {
                 Ok(text) => (text, body.format),
-                Err(FetchError::Target(error) | FetchError::Overloaded(error)) => return failed(Some(error)),
+                Err(FetchError::Target(error)) => return failed(Some(error)),
+                Err(FetchError::Overloaded(error)) => {
+                    return ScrapeSummary { is_skipped: true, ..failed(Some(error)) };
+                }
             },
             ScrapeResult::Failed(error) => return failed(Some(error.clone())),
             ScrapeResult::TargetRemoved => return failed(None),
@@ -214,9 +229,9 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
             }
             *labeled += 1;
             if *labeled % RESERVATION_STEP_SERIES == 0 {
-                reservation
-                    .grow(RESERVATION_STEP_SERIES * NEW_SERIES_BYTES)
-                    .map_err(|error| error.to_string())?;
+                let reserved = reservation.grow(RESERVATION_STEP_SERIES * NEW_SERIES_BYTES);
+                summary.is_skipped = reserved.is_err();
+                reserved.map_err(|error| error.to_string())?;
             }
             let Some(labels) = scrape.labeler.series_labels(exposed.series)? else {
                 return Ok(SeriesState::Dropped);

@@ -141,8 +141,12 @@ impl TargetLoop {
         let cache = self.cache.take().unwrap_or_default();
         let (cache, summary) = self.writer.submit(scrape, cache, reservation).await;
         self.cache = Some(cache);
-        metrics.scrapes.inc();
-        metrics.failed_scrapes.inc_by(summary.error.is_some().into());
+        if summary.is_skipped {
+            metrics.skipped_scrapes.inc();
+        } else {
+            metrics.scrapes.inc();
+            metrics.failed_scrapes.inc_by(summary.error.is_some().into());
+        }
         (report.samples, report.error) = (summary.scraped, summary.error);
         report
     }

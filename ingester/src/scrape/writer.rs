@@ -41,7 +41,9 @@ pub(super) struct ScrapeWriter {
     pub(super) draining: Shutdown,
     buffer: MemoryBudget,
     retry_permits: Semaphore,
-    log_limiter: LogLimiter,
+    delay_log_limiter: LogLimiter,
+    drop_log_limiter: LogLimiter,
+    rejection_log_limiter: LogLimiter,
 }
 
 impl ScrapeWriter {
@@ -55,7 +57,9 @@ impl ScrapeWriter {
             tasks: TaskTracker::new(),
             draining: Shutdown::new(),
             retry_permits: Semaphore::new(RETRY_CONCURRENCY),
-            log_limiter: LogLimiter::new(LOG_INTERVAL),
+            delay_log_limiter: LogLimiter::new(LOG_INTERVAL),
+            drop_log_limiter: LogLimiter::new(LOG_INTERVAL),
+            rejection_log_limiter: LogLimiter::new(LOG_INTERVAL),
         }
     }
 
@@ -76,7 +80,9 @@ impl ScrapeWriter {
         let (scrape, cache, routed, reservation) =
             self.ingester.run_cpu_work(&self.tenant, bytes, convert).await;
         let summary = scrape.summary.clone();
-        self.tasks.spawn(self.clone().write(Arc::new(scrape), routed, reservation));
+        if !summary.is_skipped {
+            self.tasks.spawn(self.clone().write(Arc::new(scrape), routed, reservation));
+        }
         (cache, summary)
     }
 
@@ -109,7 +115,7 @@ impl ScrapeWriter {
         }
         if let Err(error) = result {
             self.metrics.dropped_samples.inc_by(scrape.sample_count() as u64);
-            if let Some(suppressed) = self.log_limiter.should_log() {
+            if let Some(suppressed) = self.drop_log_limiter.should_log() {
                 tracing::warn!(%error, suppressed, "dropping a scrape that cannot be written or buffered");
             }
         }
@@ -117,6 +123,9 @@ impl ScrapeWriter {
 
     /// Retries a scrape until it is written or fails permanently. Returns `error` if the buffer is full.
     async fn buffer_and_retry(&self, scrape: &Arc<Scrape>, error: Error) -> Result<(), Error> {
+        if let Some(suppressed) = self.delay_log_limiter.should_log() {
+            tracing::warn!(%error, suppressed, "a scrape cannot be written now");
+        }
         let bytes = scrape.memory_bytes() + TASK_BYTES;
         let _buffered = self.buffer.try_reserve(bytes as u64).ok_or(error)?;
         let mut reservation = self.ingester.in_flight.begin();
@@ -146,7 +155,21 @@ impl ScrapeWriter {
                 Err(error) => forwarded.fail_resend(&error),
             }
         }
-        ingester.finish(forwarded, "scrape").map(drop)
+        let reasons = ingester.finish(forwarded, "scrape")?.rejected.reasons;
+        if !reasons.is_empty()
+            && let Some(suppressed) = self.rejection_log_limiter.should_log()
+        {
+            let [job, instance] =
+                ["job", "instance"].map(|name| scrape.target_labels().get(name).map(String::as_str));
+            tracing::warn!(
+                job,
+                instance,
+                reasons = reasons.join("; "),
+                suppressed,
+                "scraped samples were rejected"
+            );
+        }
+        Ok(())
     }
 
     async fn route_with_labels(
