@@ -103,6 +103,17 @@ impl<'a> Writer<'a> {
     }
 }
 
+/// Returns `text`, with a valid address if it is empty. Use it for strings that are often empty and are
+/// compared in a hot loop.
+///
+/// An empty string usually has a dangling pointer. The AVX-512 `memcmp` of glibc reads from it with a masked
+/// load, which is many times slower for an unmapped address than for a mapped one.
+#[must_use]
+#[inline]
+pub fn non_dangling(text: &str) -> &str {
+    if text.is_empty() { &"-"[..0] } else { text }
+}
+
 /// Decodes the LEB128 varint at the start of `bytes` and returns it with the remaining bytes.
 ///
 /// # Errors

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 
 use crate::SpanRecord;
-use crate::codec::{CodecError, Reader, Writer};
+use crate::codec::{CodecError, Reader, Writer, non_dangling};
 
 /// The prefix of encoded spans: a version and two legacy counts that are always zero.
 pub(crate) const SPANS_HEADER: [u8; 3] = [1, 0, 0];
@@ -77,12 +77,12 @@ impl<'a> SpanContexts<'a> {
         let mut index_by_address: HashMap<[(*const u8, usize); 2], u64, RandomState> = HashMap::default();
         let (mut distinct, mut indexes) = (Vec::<ResourceScope<'a>>::new(), Vec::with_capacity(spans.len()));
         for span in spans {
-            let context: ResourceScope<'a> =
-                (&span.resource, &span.resource_schema_url, &span.scope, &span.scope_schema_url);
+            let urls = (non_dangling(&span.resource_schema_url), non_dangling(&span.scope_schema_url));
+            let context: ResourceScope<'a> = (&span.resource, urls.0, &span.scope, urls.1);
             let address = [&span.resource, &span.scope].map(|bytes| (bytes.as_ptr(), bytes.len()));
             let cached = index_by_address.get(&address).copied().filter(|index| {
                 let (_, resource_url, _, scope_url) = distinct[*index as usize];
-                (resource_url, scope_url) == (context.1, context.3)
+                (resource_url, scope_url) == urls
             });
             indexes.push(cached.unwrap_or_else(|| {
                 let index = *index_by_value.entry(context).or_insert_with(|| {

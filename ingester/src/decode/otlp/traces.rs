@@ -144,12 +144,15 @@ fn decode_span(
             _ => {}
         }
     }
-    let name = super::super::labels::truncate_for_message(name);
+    let invalid_id = |id: &str, len: usize| {
+        let name = super::super::labels::truncate_for_message(name);
+        format!("span {name:?} has an invalid {id} ID; expected {len} bytes, not all zero")
+    };
     let Some(trace_id) = parse_id::<16>(trace_id) else {
-        return Ok(Err(format!("span {name:?} has an invalid trace ID; expected 16 bytes, not all zero")));
+        return Ok(Err(invalid_id("trace", 16)));
     };
     let Some(span_id) = parse_id::<8>(span_id) else {
-        return Ok(Err(format!("span {name:?} has an invalid span ID; expected 8 bytes, not all zero")));
+        return Ok(Err(invalid_id("span", 8)));
     };
     let ScopeContext { resource, resource_schema_url, scope, scope_schema_url } = context.clone();
     Ok(Ok(SpanRecord {

@@ -155,13 +155,14 @@ impl GenerationReader<'_> {
     }
 }
 
-/// Visits the contexts of the spans that start in the range. Skips consecutive duplicates, which are common.
+/// Visits the contexts of the spans that start in the range. Skips a span that shares its buffers with the
+/// previous one, which is common.
 fn visit_record_contexts(spans: &[SpanRecord], (start_ns, end_ns): (u64, u64), visit: ContextVisitor<'_>) {
-    let mut last: Option<&SpanRecord> = None;
+    let mut last_addresses = None;
     for span in spans.iter().filter(|span| (start_ns..=end_ns).contains(&span.start_ns)) {
-        if last.is_none_or(|last| (&last.resource, &last.scope) != (&span.resource, &span.scope)) {
+        let addresses = [&span.resource, &span.scope].map(|bytes| (bytes.as_ptr(), bytes.len()));
+        if last_addresses.replace(addresses) != Some(addresses) {
             visit(span.resource[..].into(), span.scope[..].into());
         }
-        last = Some(span);
     }
 }

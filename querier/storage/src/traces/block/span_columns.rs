@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use foldhash::fast::RandomState;
 use tricord_model::SpanRecord;
-use tricord_model::codec::Writer;
+use tricord_model::codec::{Writer, non_dangling};
 use tricord_model::protobuf::ProtoFields;
 
 use super::filter::BloomFilterBuilder;
@@ -127,7 +127,8 @@ struct NameInterner<'a> {
 }
 
 impl<'a> NameInterner<'a> {
-    fn intern(&mut self, name: ColumnName<'a>) -> u32 {
+    fn intern(&mut self, (letter, key): ColumnName<'a>) -> u32 {
+        let name = (letter, non_dangling(key));
         let predicted = self.successors.get(self.last).copied().unwrap_or(0);
         let id = if self.names.get(predicted as usize) == Some(&name) {
             predicted

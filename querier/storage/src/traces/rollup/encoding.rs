@@ -16,7 +16,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use tricord_model::codec::{Reader, Writer};
+use tricord_model::codec::{Reader, Writer, non_dangling};
 use tricord_model::logs::frame::{self, EncodedFrame};
 
 use super::{RollupGroup, RollupKey, RollupResolution, SpanRollup};
@@ -37,7 +37,7 @@ const MIN_SPLIT_BYTES: usize = 4 << 10;
 /// Encodes a roll-up for storage.
 pub(super) fn encode(rollup: &SpanRollup) -> Vec<u8> {
     let mut groups: Vec<&RollupGroup> = rollup.groups.iter().collect();
-    groups.sort_unstable_by(|a, b| (&a.key, a.duration_log2).cmp(&(&b.key, b.duration_log2)));
+    groups.sort_unstable_by(|a, b| sort_key(a).cmp(&sort_key(b)));
     let mut encoded = vec![VERSION];
     let out = &mut Writer::new(&mut encoded);
     out.u64(rollup.cell_s);
@@ -58,13 +58,18 @@ pub(super) fn encode(rollup: &SpanRollup) -> Vec<u8> {
     encoded
 }
 
+fn sort_key(group: &RollupGroup) -> (&str, &str, u64, u64, bool, u8) {
+    let RollupKey { service, name, kind, status, is_root } = &group.key;
+    (non_dangling(service), non_dangling(name), *kind, *status, *is_root, group.duration_log2)
+}
+
 fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8>) {
     let first_s = groups.iter().filter_map(|group| group.cells.first()).map(|(end_s, _)| *end_s).min();
     let first_s = first_s.unwrap_or(0);
     let mut strings: BTreeMap<&str, u64> = BTreeMap::new();
     groups.iter().for_each(|group| {
-        strings.insert(&group.key.service, 0);
-        strings.insert(&group.key.name, 0);
+        strings.insert(non_dangling(&group.key.service), 0);
+        strings.insert(non_dangling(&group.key.name), 0);
     });
     strings.values_mut().zip(0..).for_each(|(index, position)| *index = position);
     let (mut content, mut cell_deltas, mut span_counts) = (Vec::new(), Vec::new(), Vec::new());
@@ -78,7 +83,7 @@ fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8
     for group in groups {
         let RollupKey { service, name, kind, status, is_root } = &group.key;
         for string in [service, name] {
-            out.u64(strings.get(&**string).copied().unwrap_or(0));
+            out.u64(strings.get(non_dangling(string)).copied().unwrap_or(0));
         }
         out.u64(*kind);
         out.u64(*status);

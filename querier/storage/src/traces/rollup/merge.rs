@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::collections::HashMap;
 
 use foldhash::quality::RandomState;
+use tricord_model::codec::non_dangling;
 
 use super::{RollupGroup, RollupKey, SpanRollup};
 
@@ -20,7 +21,7 @@ impl SpanRollup {
         let is_selected =
             |group: &&'r RollupGroup| service.is_none_or(|service| service == group.key.service);
         for group in rollups.into_iter().flat_map(|rollup| &rollup.groups).filter(is_selected) {
-            let name = if has_names { &*group.key.name } else { "" };
+            let name = non_dangling(if has_names { &*group.key.name } else { "" });
             let key = RollupKey {
                 service: Cow::Borrowed(&*group.key.service),
                 name: Cow::Borrowed(name),
