@@ -27,8 +27,6 @@ impl CompactionWriter<'_, '_> {
         let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
         let (core, rocks) = (self.core, &self.core.rocks);
         let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
-        let mut rollup_mergers = vec![rollup::RollupMerger::default(); usize::from(self.plan.windows)];
-        let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(tenant);
         let (mut sources, mut long_spans) = (Vec::new(), BTreeSet::new());
         for generation in &shard_sources.sources {
             let first_window = self.plan.window_index(generation.0, core.config.window_ms);
@@ -50,9 +48,7 @@ impl CompactionWriter<'_, '_> {
             let mut remaps = Vec::new();
             for source_window in 0..generation.1.window_count {
                 let window = first_window + usize::from(source_window);
-                let (Some(block_count), Some(rollup_merger)) =
-                    (block_counts.get_mut(window), rollup_mergers.get_mut(window))
-                else {
+                let Some(block_count) = block_counts.get_mut(window) else {
                     return Err(Error::corrupt(
                         "source generation has spans outside the windows being compacted",
                     ));
@@ -71,7 +67,6 @@ impl CompactionWriter<'_, '_> {
                     start_ms,
                     until_ms,
                 );
-                rollup_merger.add(&reader, compacted_index)?;
                 let mut put = |number, encoded: block::EncodedBlock| {
                     self.index.put(keys::block(&prefix, KeySection::SpanFilters, number), encoded.filter)?;
                     self.data.put(keys::block(&prefix, KeySection::Spans, number), encoded.block)?;
@@ -110,21 +105,8 @@ impl CompactionWriter<'_, '_> {
             }
             sources.push((TraceIndexCursor::new(rocks, &reader)?, remaps));
         }
-        for (window, mut rollup_merger) in rollup_mergers.into_iter().enumerate() {
-            if rollup_merger.is_incomplete() {
-                // Without a roll-up, queries count and deduplicate the spans themselves. That is not possible
-                // after sampling has dropped spans, so build the missing roll-up in that case.
-                let start_ms = self.plan.start_ms.saturating_add(core.config.window_ms * window as i64);
-                if sampled_until_ms.is_none_or(|until_ms| until_ms < start_ms) {
-                    continue;
-                }
-                rollup_merger.add_missing_counts(self.build_missing_rollup(shard_sources, tenant, window)?);
-            }
-            for (level, encoded) in rollup_merger.encode().into_iter().enumerate() {
-                if let Some(encoded) = encoded {
-                    self.data.put(rollup::rollup_key(&prefix, window as u16, level), encoded)?;
-                }
-            }
+        if !sources.is_empty() {
+            self.compact_rollups(shard_sources, tenant, &prefix)?;
         }
         for window in 0..usize::from(self.plan.windows) {
             self.compact_error_spans(shard_sources, tenant, window)?;
@@ -133,6 +115,38 @@ impl CompactionWriter<'_, '_> {
             self.index.put(long_span.key(&prefix), Vec::new())?;
         }
         self.merge_trace_indexes(&prefix, sources)
+    }
+
+    /// Merges a tenant's roll-ups. Decoded roll-ups are many times larger than stored ones, so only those of
+    /// one window are in memory at a time.
+    fn compact_rollups(
+        &mut self,
+        shard_sources: &ShardSources,
+        tenant: &Tenant,
+        prefix: &[u8],
+    ) -> Result<(), Error> {
+        let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(tenant);
+        for window in 0..usize::from(self.plan.windows) {
+            let mut merger = rollup::RollupMerger::default();
+            for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
+                merger.add(&reader, window_index)?;
+            }
+            if merger.is_incomplete() {
+                // Without a roll-up, queries count and deduplicate the spans themselves. That is not possible
+                // after sampling has dropped spans, so build the missing roll-up in that case.
+                let start_ms = self.plan.start_ms.saturating_add(self.core.config.window_ms * window as i64);
+                if sampled_until_ms.is_none_or(|until_ms| until_ms < start_ms) {
+                    continue;
+                }
+                merger.add_missing_counts(self.build_missing_rollup(shard_sources, tenant, window)?);
+            }
+            for (level, encoded) in merger.encode().into_iter().enumerate() {
+                if let Some(encoded) = encoded {
+                    self.data.put(rollup::rollup_key(prefix, window as u16, level), encoded)?;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Counts a tenant's spans in the sources, including duplicates, as the manifest entries do.
