@@ -1,9 +1,10 @@
 //! Finds the spans that a window's generations already contain, so that roll-ups do not count them twice.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::hash::BuildHasher;
 use std::sync::atomic::AtomicU64;
 
-use foldhash::fast::RandomState;
+use foldhash::quality::RandomState;
 use tricord_model::{SpanRecord, Tenant, TraceId};
 
 use super::super::spans::estimated_size;
@@ -18,10 +19,13 @@ use crate::window::flush::FlushJob;
 /// instead of roll-ups.
 const MAX_EXISTING_BYTES: usize = 64 << 20;
 
-/// The stored spans of a set of traces.
+/// The stored spans of a set of traces. A flush holds one of these for each shard and tenant, so a span is
+/// represented only by a 64-bit hash with a random seed.
 #[derive(Debug, Default)]
 pub(crate) struct ExistingSpans {
-    spans: HashMap<(TraceId, [u8; 8]), Vec<SpanRecord>, RandomState>,
+    /// The traces that have stored spans.
+    traces: HashSet<TraceId, RandomState>,
+    span_hashes: HashSet<u64, RandomState>,
     /// Whether any of the generations has spans.
     pub(crate) has_spans: bool,
 }
@@ -29,7 +33,18 @@ pub(crate) struct ExistingSpans {
 impl ExistingSpans {
     /// Returns whether an identical span is already stored.
     pub(crate) fn contains(&self, span: &SpanRecord) -> bool {
-        self.spans.get(&(span.trace_id, span.span_id)).is_some_and(|existing| existing.contains(span))
+        self.contains_trace(&span.trace_id) && self.span_hashes.contains(&self.hash_span(span))
+    }
+
+    /// Returns whether any span of a trace is already stored.
+    pub(crate) fn contains_trace(&self, id: &TraceId) -> bool {
+        self.traces.contains(id)
+    }
+
+    fn hash_span(&self, span: &SpanRecord) -> u64 {
+        let header = (span.trace_id, span.span_id, span.start_ns, span.end_ns);
+        let context = (&span.resource, &span.resource_schema_url, &span.scope, &span.scope_schema_url);
+        self.span_hashes.hasher().hash_one((header, context, &span.span))
     }
 
     /// Reads the stored spans of the given traces. Returns `None` if they exceed [`MAX_EXISTING_BYTES`].
@@ -45,7 +60,9 @@ impl ExistingSpans {
             let is_complete = reader.visit_traces(ids, &mut |spans| {
                 for span in spans {
                     bytes += estimated_size(&span);
-                    existing.spans.entry((span.trace_id, span.span_id)).or_default().push(span);
+                    let hash = existing.hash_span(&span);
+                    existing.span_hashes.insert(hash);
+                    existing.traces.insert(span.trace_id);
                 }
                 Ok(bytes <= MAX_EXISTING_BYTES)
             })?;
