@@ -27,6 +27,7 @@ mod rollup_reader;
 mod sampling_compaction;
 mod sampling_decision;
 mod sampling_schedule;
+mod sizes;
 mod span_batches;
 mod span_metrics_backlog;
 pub(crate) mod spans;

@@ -65,7 +65,9 @@ pub use sample_codec::{
 pub use span::{SpanRecord, TraceId};
 pub use span_codec::{SpanContexts, decode_shared_spans, decode_spans, encode_spans};
 pub use span_link_receipt::{ReceiptReader, ReceiptWriter, SpanLinkReceipt};
-pub use span_view::{SpanView, SpansView, add_note, encode_spans_with_note, span_note};
+pub use span_view::{
+    SpanContextView, SpanView, SpansView, add_note, encode_spans_with_note, read_span_contexts, span_note,
+};
 pub use span_weight::{HeadSampling, span_weight};
 pub use tag_mapping::{TAG_PREFIX, TagInterval, TagMapping, selected_tag_info_metric, tag_info_metric};
 pub use threshold::SamplingThreshold;

@@ -82,6 +82,38 @@ pub fn span_note(encoded: &[u8]) -> Option<&[u8]> {
     (is_legacy_note && !is_referenced()).then_some(note)
 }
 
+/// A zero-copy view of the resource and scope that spans share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SpanContextView<'a> {
+    /// The encoded context. The other fields are subslices of it.
+    pub encoded: &'a [u8],
+    /// `opentelemetry.proto.resource.v1.Resource`.
+    pub resource: &'a [u8],
+    /// `schema_url` of the resource.
+    pub resource_schema_url: &'a str,
+    /// `opentelemetry.proto.common.v1.InstrumentationScope`.
+    pub scope: &'a [u8],
+    /// `schema_url` of the scope.
+    pub scope_schema_url: &'a str,
+}
+
+/// Returns the contexts of encoded spans. [`SpanView::resource_index`] is an index into them.
+///
+/// # Errors
+/// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
+pub fn read_span_contexts(encoded: &[u8]) -> Result<Vec<SpanContextView<'_>>, CodecError> {
+    let (count, contexts, _) = split_contexts(encoded)?;
+    let (mut input, mut views) = (Reader::new(contexts), Vec::with_capacity(count as usize));
+    for _ in 0..count {
+        let start = input.rest();
+        let (resource, resource_schema_url) = (input.bytes()?, input.str()?);
+        let (scope, scope_schema_url) = (input.bytes()?, input.str()?);
+        let encoded = &start[..start.len() - input.rest().len()];
+        views.push(SpanContextView { encoded, resource, resource_schema_url, scope, scope_schema_url });
+    }
+    Ok(views)
+}
+
 /// A zero-copy iterator over encoded spans.
 #[derive(Clone, Debug)]
 pub struct SpansView<'a> {

@@ -4,8 +4,8 @@ use std::borrow::Cow;
 
 use tricord_model::codec::CodecError;
 use tricord_model::{
-    BatchView, ReceiptReader, ReceiptWriter, SpanRecord, SpansView, add_note, decode_shared_spans,
-    decode_spans, encode_spans, span_note,
+    BatchView, ReceiptReader, ReceiptWriter, SpanRecord, SpanView, SpansView, add_note, encode_spans,
+    read_span_contexts, span_note,
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -73,13 +73,16 @@ impl EventSignal for TraceSignal {
                 Some(EntryMetadata::BatchHashes(hashes)) => context.record_part_hashes(hashes.into_iter()),
                 Some(EntryMetadata::Internal | EntryMetadata::Unknown) | None => {}
             }
-            let spans = decode_shared_spans(&context.slice_payload(section))?;
-            let window = |span: &SpanRecord| span.start_ms().div_euclid(context.window_len_ms());
-            // Let the spans share the entry's buffer only if they are all in one window. Otherwise the entire
-            // buffer would stay in memory until the last of their windows is flushed.
-            let is_single_window = spans.windows(2).all(|pair| window(&pair[0]) == window(&pair[1]));
-            for span in if is_single_window { spans } else { decode_spans(section)? } {
-                context.insert_records(span.start_ms(), 1, |tables, tenant| tables.traces.push(tenant, span));
+            let span_contexts = read_span_contexts(section)?;
+            let spans = SpansView::read(section)?.collect::<Result<Vec<_>, CodecError>>()?;
+            let window_len_ms = context.window_len_ms();
+            let start_ms = |span: &SpanView<'_>| (span.start_ns / 1_000_000) as i64;
+            let run_key = |span: &SpanView<'_>| (span.resource_index, start_ms(span) / window_len_ms);
+            for run in spans.chunk_by(|a, b| run_key(a) == run_key(b)) {
+                let span_context = &span_contexts[run[0].resource_index];
+                context.insert_records(start_ms(&run[0]), run.len() as u64, |tables, tenant| {
+                    tables.traces.push(tenant, span_context, run);
+                });
             }
         }
         Ok(())

@@ -3,11 +3,12 @@
 //!
 //! The copy is written only if there are few error spans. An empty first block means that there are none.
 
-use tricord_model::{SpanRecord, Tenant};
+use tricord_model::Tenant;
 
 use super::block::{self, BoundaryFlags, EncodedBlock};
 use super::sampling_compaction::write_sampled_blocks;
 use super::spans;
+use super::table::HeadSpan;
 use crate::Error;
 use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::flush::FlushWriter;
@@ -26,7 +27,7 @@ impl FlushWriter {
     pub(super) fn write_error_spans(
         &mut self,
         prefix: &[u8],
-        error_spans: &[&SpanRecord],
+        error_spans: &[HeadSpan<'_>],
         total_spans: usize,
     ) -> Result<(), Error> {
         if error_spans.len() > ALWAYS_WRITE_MAX_SPANS
@@ -44,7 +45,7 @@ impl FlushWriter {
         }
         let (mut first, mut bytes) = (0, 0);
         for (end, span) in (1..).zip(error_spans) {
-            bytes += spans::estimated_size(span);
+            bytes += span.estimated_size();
             if bytes >= spans::TARGET_BLOCK_BYTES || end == error_spans.len() {
                 let splits_trace = |index: usize| {
                     index > 0
@@ -55,7 +56,7 @@ impl FlushWriter {
                     continues_previous: splits_trace(first),
                     continues_in_next: splits_trace(end),
                 };
-                put(block::encode(&error_spans[first..end], boundary)?.block);
+                put(block::encode(&HeadSpan::decode_all(&error_spans[first..end]), boundary)?.block);
                 (first, bytes) = (end, 0);
             }
         }

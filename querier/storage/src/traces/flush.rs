@@ -1,15 +1,17 @@
 //! Flushes spans: writes the span blocks, the trace index and the roll-up.
+//!
+//! The flush sorts references to the spans of one tenant, and decodes only the spans of one block at a time.
 
 use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::codec::Writer as ByteWriter;
-use tricord_model::{SpanRecord, Tenant, TraceId, protobuf};
+use tricord_model::{SpanRecord, Tenant, TraceId};
 
 use super::block::{self, BoundaryFlags};
-use super::long_spans::LongSpan;
-use super::rollup::{self, ExistingSpans, RollupBuilder, service_name};
+use super::rollup::{self, ExistingSpans, RollupBuilder};
 use super::spans;
+use super::table::{HeadSpan, TenantSpans};
 use crate::Error;
 use crate::window::flush::{FlushJob, FlushWriter};
 use crate::window::keys::{self, KeySection};
@@ -17,30 +19,30 @@ use crate::window::keys::{self, KeySection};
 /// Writes the job's spans that belong to the writer's retention class, and returns their count.
 pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Error> {
     let mut count = 0;
-    for (tenant, spans) in spans_by_tenant(writer.generation.class, job) {
-        let prefix = keys::tenant(writer.generation, job.shard, &tenant);
+    for (tenant, tables) in tables_by_tenant(writer.generation.class, job) {
+        let mut spans: Vec<HeadSpan<'_>> = tables.iter().copied().flat_map(TenantSpans::iter).collect();
+        sort_head_spans(&mut spans);
+        let prefix = keys::tenant(writer.generation, job.shard, tenant);
         writer.write_spans(&prefix, &spans)?;
         count += spans.len() as u64;
-        if let Some(existing) = job.existing_spans.get(&tenant) {
-            writer.write_rollup(&prefix, &spans, existing, find_head_rollup_builder(job, &tenant));
+        if let Some(existing) = job.existing_spans.get(tenant) {
+            writer.write_rollup(&prefix, &spans, existing, &tables);
         }
     }
     Ok(count)
 }
 
 impl FlushWriter {
-    fn write_spans(&mut self, prefix: &[u8], all: &[&SpanRecord]) -> Result<(), Error> {
+    fn write_spans(&mut self, prefix: &[u8], all: &[HeadSpan<'_>]) -> Result<(), Error> {
         let mut traces: Vec<(TraceId, u32)> = Vec::new();
         let (mut block, mut error_spans, mut long_spans) = (Vec::new(), Vec::new(), BTreeSet::new());
         let (mut bytes, mut number, mut boundary) = (0, 0, BoundaryFlags::default());
         for trace in order_by_root(all) {
             traces.push((trace[0].trace_id, number));
             for (span, remaining) in trace.iter().copied().zip((0..trace.len()).rev()) {
-                bytes += spans::estimated_size(span);
+                bytes += span.estimated_size();
                 block.push(span);
-                if let Some(long_span) = LongSpan::from_record(span) {
-                    long_spans.insert(long_span);
-                }
+                long_spans.extend(span.long_span());
                 // End a block at a trace boundary, unless a large trace makes it twice the target size.
                 if bytes
                     >= if remaining == 0 { spans::TARGET_BLOCK_BYTES } else { 2 * spans::TARGET_BLOCK_BYTES }
@@ -77,11 +79,11 @@ impl FlushWriter {
         &mut self,
         prefix: &[u8],
         number: u32,
-        spans: &[&'s SpanRecord],
+        spans: &[HeadSpan<'s>],
         boundary: BoundaryFlags,
-        error_spans: &mut Vec<&'s SpanRecord>,
+        error_spans: &mut Vec<HeadSpan<'s>>,
     ) -> Result<(), Error> {
-        let encoded = block::encode(spans, boundary)?;
+        let encoded = block::encode(&HeadSpan::decode_all(spans), boundary)?;
         error_spans.extend(encoded.error_indexes.iter().map(|index| spans[*index as usize]));
         self.put_index(keys::block(prefix, KeySection::SpanFilters, number), encoded.filter);
         self.put_data(keys::block(prefix, KeySection::Spans, number), encoded.block);
@@ -89,23 +91,28 @@ impl FlushWriter {
     }
 
     /// Writes the roll-up of the spans that are not in earlier generations. If the earlier generations have
-    /// no spans, reuses the roll-up that the memtable built.
+    /// no spans and there is only one table, reuses the roll-up that it may have built.
     fn write_rollup(
         &mut self,
         prefix: &[u8],
-        spans: &[&SpanRecord],
+        spans: &[HeadSpan<'_>],
         existing: &ExistingSpans,
-        head_builder: Option<&RollupBuilder>,
+        tables: &[&TenantSpans],
     ) {
         let mut builder = RollupBuilder::default();
-        let builder = match head_builder.filter(|_| !existing.has_spans) {
-            Some(head_builder) => head_builder,
-            None => {
-                spans.iter().filter(|span| !existing.contains(span)).for_each(|span| builder.add(span));
-                &builder
-            }
+        let maintained_rollup = match tables {
+            [table] if !existing.has_spans => table.maintained_rollup(),
+            _ => None,
         };
-        let levels = rollup::encode_levels(builder.rollup(), spans.len() as u64, existing.has_spans);
+        if maintained_rollup.is_none() {
+            for span in spans {
+                if !(existing.contains_trace(&span.trace_id) && existing.contains(&span.decode())) {
+                    span.decode_row().add_to(&mut builder);
+                }
+            }
+        }
+        let counts = maintained_rollup.unwrap_or(builder.rollup());
+        let levels = rollup::encode_levels(counts, spans.len() as u64, existing.has_spans);
         for (level, encoded) in levels.into_iter().enumerate() {
             if let Some(encoded) = encoded {
                 self.put_data(rollup::rollup_key(prefix, 0, level), encoded);
@@ -119,15 +126,15 @@ impl FlushWriter {
 ///
 /// Queries also favor the newest traces. Large inputs are therefore first divided into time slices, newest
 /// first, with as many slices as there are blocks per slice.
-fn order_by_root<'a, 's>(all: &'a [&'s SpanRecord]) -> impl Iterator<Item = &'a [&'s SpanRecord]> {
-    let root = |trace: &[&'s SpanRecord]| {
-        let root_span =
-            trace.iter().find(|span| protobuf::bytes(&span.span, 4).is_empty()).unwrap_or(&trace[0]);
-        (service_name(&root_span.resource), protobuf::text(&root_span.span, 5), root_span.start_ns)
+fn order_by_root<'a, 's>(all: &'a [HeadSpan<'s>]) -> impl Iterator<Item = &'a [HeadSpan<'s>]> {
+    let root = |trace: &[HeadSpan<'s>]| {
+        let root_span = trace.iter().find(|span| span.decode_row().fields.is_root).unwrap_or(&trace[0]);
+        let row = root_span.decode_row();
+        (row.service(), row.fields.name, root_span.start_ns())
     };
     let mut traces: Vec<_> =
         all.chunk_by(|a, b| a.trace_id == b.trace_id).map(|trace| (root(trace), trace)).collect();
-    let bytes = all.iter().map(|span| spans::estimated_size(span)).sum::<usize>();
+    let bytes = all.iter().map(HeadSpan::estimated_size).sum::<usize>();
     // The square root of the expected block count, rounded.
     let slices = (4 * bytes / spans::TARGET_BLOCK_BYTES).isqrt().div_ceil(2).max(1);
     if slices > 1 {
@@ -152,37 +159,27 @@ fn compare_spans(a: &SpanRecord, b: &SpanRecord) -> Ordering {
         .then_with(|| a.resource.cmp(&b.resource))
 }
 
-/// Returns the roll-up builder that the memtable has for a tenant, if the job has exactly one memtable.
-fn find_head_rollup_builder<'j>(job: &'j FlushJob, tenant: &Tenant) -> Option<&'j RollupBuilder> {
-    let [memtable] = &job.memtables[..] else { return None };
-    let mut builders = memtable.tables.traces.rollup_builders.iter();
-    builders.find(|(tenant_id, _)| job.names.tenants.get(tenant_id) == Some(tenant))?.1.as_ref()
+/// Like [`sort_spans`], for spans in memtables. Decodes only the spans with equal IDs and start times.
+pub(super) fn sort_head_spans(spans: &mut Vec<HeadSpan<'_>>) {
+    // The spans of each memtable are already in this order, so a stable sort only merges them.
+    spans.sort_by_key(|span| u128::from_be_bytes(span.trace_id.0));
+    let key = |span: &HeadSpan<'_>| (span.start_ns(), u64::from_be_bytes(span.span_id()));
+    for trace in spans.chunk_by_mut(|a, b| a.trace_id == b.trace_id) {
+        trace.sort_by(|a, b| key(a).cmp(&key(b)).then_with(|| compare_spans(&a.decode(), &b.decode())));
+    }
+    spans.dedup_by(|a, b| key(a) == key(b) && a.trace_id == b.trace_id && a.decode() == b.decode());
 }
 
-/// Returns each tenant's spans, sorted and deduplicated as by [`sort_spans`]. Memtables already group them by
-/// trace.
-fn spans_by_tenant(class: u8, job: &FlushJob) -> BTreeMap<Tenant, Vec<&SpanRecord>> {
-    let mut tenants: BTreeMap<Tenant, Vec<(&TraceId, &[SpanRecord])>> = BTreeMap::new();
+/// Returns the span tables of each tenant whose data is written to `class`.
+fn tables_by_tenant(class: u8, job: &FlushJob) -> BTreeMap<&Tenant, Vec<&TenantSpans>> {
+    let mut tenants: BTreeMap<&Tenant, Vec<&TenantSpans>> = BTreeMap::new();
     for memtable in &job.memtables {
-        for (tenant_id, traces) in &memtable.tables.traces.spans {
+        for (tenant_id, table) in &memtable.tables.traces.spans {
             let Some(tenant) = job.names.tenants.get(tenant_id) else { continue };
             if job.classes.get(tenant) == Some(&class) {
-                let tenant_traces = tenants.entry(tenant.clone()).or_default();
-                tenant_traces.extend(traces.iter().map(|(id, spans)| (id, &spans[..])));
+                tenants.entry(tenant).or_default().push(table);
             }
         }
     }
-    tenants.into_iter().map(|(tenant, traces)| (tenant, sort_and_dedup(traces))).collect()
-}
-
-fn sort_and_dedup<'j>(mut traces: Vec<(&TraceId, &'j [SpanRecord])>) -> Vec<&'j SpanRecord> {
-    traces.sort_by_key(|(id, _)| *id);
-    let mut all = Vec::with_capacity(traces.iter().map(|(_, spans)| spans.len()).sum());
-    for parts in traces.chunk_by(|(a, _), (b, _)| a == b) {
-        let first = all.len();
-        all.extend(parts.iter().flat_map(|(_, spans)| *spans));
-        all[first..].sort_by(|a, b| compare_spans(a, b));
-    }
-    all.dedup();
-    all
+    tenants
 }

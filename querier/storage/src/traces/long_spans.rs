@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use roaring::RoaringBitmap;
-use tricord_model::{ShardId, SpanRecord, TraceId};
+use tricord_model::{ShardId, TraceId};
 
 use super::TRACE_REACH_NS;
 use crate::Error;
@@ -34,10 +34,9 @@ pub(super) struct LongSpan {
 }
 
 impl LongSpan {
-    /// Returns the entry for `span`, or `None` if the span is not long.
-    pub(super) fn from_record(span: &SpanRecord) -> Option<Self> {
-        let is_long = span.end_ns.saturating_sub(span.start_ns) > TRACE_REACH_NS;
-        is_long.then_some(Self { end_ns: span.end_ns, start_ns: span.start_ns, trace_id: span.trace_id })
+    /// Returns the entry for a span, or `None` if the span is not long.
+    pub(super) fn new(trace_id: TraceId, start_ns: u64, end_ns: u64) -> Option<Self> {
+        (end_ns.saturating_sub(start_ns) > TRACE_REACH_NS).then_some(Self { end_ns, start_ns, trace_id })
     }
 
     /// Returns the key under the prefix of a tenant.

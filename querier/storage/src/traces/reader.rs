@@ -8,8 +8,9 @@ use std::sync::Arc;
 use tricord_model::{ShardId, SpanRecord, TraceId};
 
 use super::PendingSampling;
-use super::flush::sort_spans;
+use super::flush::sort_head_spans;
 use super::rollup::{RollupResolution, SpanRollup};
+use super::table::HeadSpan;
 use super::truncate::EarliestSpans;
 use crate::Error;
 use crate::reader::{StoreReader, TimeRange};
@@ -69,7 +70,7 @@ impl StoreReader {
         let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
         let mut visit = |mut spans: Vec<SpanRecord>| {
             self.check_cancel()?;
-            spans.retain(|span| self.is_visible(span, start_ns, end_ns));
+            spans.retain(|span| self.is_visible(span.start_ns, start_ns, end_ns));
             if spans.is_empty() { Ok(()) } else { visit(spans) }
         };
         for handle in self.handles.iter() {
@@ -80,9 +81,12 @@ impl StoreReader {
                     for (window_ms, window) in self.overlapping_windows(&shard.windows, range) {
                         for memtable in window.memtables() {
                             let traces = memtable.tables.traces.spans.get(&tenant);
-                            let Some(spans) = traces.and_then(|traces| traces.get(id)) else { continue };
-                            let sampling = self.pending_head_sampling(&shard, window_ms, memtable);
-                            head.extend(spans.iter().filter(|span| sampling.keeps(span)).cloned());
+                            let Some(traces) = traces.filter(|traces| traces.contains_trace(id)) else {
+                                continue;
+                            };
+                            let mut spans = HeadSpan::decode_all(&traces.trace(*id).collect::<Vec<_>>());
+                            self.pending_head_sampling(&shard, window_ms, memtable).retain(&mut spans);
+                            head.append(&mut spans);
                         }
                     }
                 }
@@ -149,8 +153,8 @@ impl StoreReader {
         Ok(false)
     }
 
-    fn is_visible(&self, span: &SpanRecord, start_ns: u64, end_ns: u64) -> bool {
-        (start_ns..=end_ns).contains(&span.start_ns) && span.start_ms() >= self.horizon_ms
+    fn is_visible(&self, span_start_ns: u64, start_ns: u64, end_ns: u64) -> bool {
+        (start_ns..=end_ns).contains(&span_start_ns) && (span_start_ns / 1_000_000) as i64 >= self.horizon_ms
     }
 
     /// Visits the deduplicated spans that start in `[start_ns, end_ns]`, until the visitor breaks. Windows
@@ -180,7 +184,8 @@ impl StoreReader {
             for source in sources {
                 let mut visit_spans = |spans: Vec<SpanRecord>| -> Result<bool, Error> {
                     self.check_cancel()?;
-                    let mut visible = spans.iter().filter(|span| self.is_visible(span, start_ns, end_ns));
+                    let mut visible =
+                        spans.iter().filter(|span| self.is_visible(span.start_ns, start_ns, end_ns));
                     Ok(!visible.any(|span| deduplicator.insert(span) && visit(span).is_break()))
                 };
                 let mut should_continue = true;
@@ -209,8 +214,8 @@ impl StoreReader {
         Ok(())
     }
 
-    /// Adds a shard's span sources to `windows`. Spans in memory are copied, unless their roll-up can serve
-    /// the query. If `trace_ids` is set, only the spans of those traces are copied.
+    /// Adds a shard's span sources to `windows`. Spans in memory are decoded, unless their roll-up can serve
+    /// the query. If `trace_ids` is set, only the spans of those traces are decoded.
     pub(super) fn collect_span_sources<'a>(
         &self,
         handle: &'a ShardHandle,
@@ -266,19 +271,19 @@ impl StoreReader {
             for memtable in window.memtables() {
                 let Some(traces) = memtable.tables.traces.spans.get(&tenant) else { continue };
                 let sampling = self.pending_head_sampling(&shard, window_ms, memtable);
-                let is_visible =
-                    |span: &&SpanRecord| self.is_visible(span, start_ns, end_ns) && sampling.keeps(span);
+                let is_visible = |span: &HeadSpan<'_>| {
+                    self.is_visible(span.start_ns(), start_ns, end_ns)
+                        && sampling.keeps(&span.trace_id, span.start_ns())
+                };
                 match trace_ids {
-                    Some(ids) => {
-                        let found = ids.iter().filter_map(|id| traces.get(id));
-                        spans.extend(found.flatten().filter(is_visible).cloned());
-                    }
-                    None => spans.extend(traces.values().flatten().filter(is_visible).cloned()),
+                    Some(ids) => spans.extend(ids.iter().flat_map(|id| traces.trace(*id)).filter(is_visible)),
+                    None => spans.extend(traces.iter().filter(is_visible)),
                 }
             }
             if !spans.is_empty() {
-                sort_spans(&mut spans);
-                windows.entry(window_ms).or_default().push(SpanSource::Head(handle, spans));
+                sort_head_spans(&mut spans);
+                let source = SpanSource::Head(handle, HeadSpan::decode_all(&spans));
+                windows.entry(window_ms).or_default().push(source);
             }
         }
         Ok(())
@@ -288,10 +293,9 @@ impl StoreReader {
 /// Returns the roll-up of a window whose spans are all in one memtable. The counts of several memtables
 /// cannot be summed, because they may include the same spans.
 fn head_rollup(window: &HeadWindow, tenant: u32, resolution: &RollupResolution) -> Option<SpanRollup> {
-    let mut builders =
-        window.memtables().filter_map(|memtable| memtable.tables.traces.rollup_builders.get(&tenant));
-    match (builders.next(), builders.next()) {
-        (Some(Some(builder)), None) => builder.rollup().project(resolution),
+    let mut tables = window.memtables().filter_map(|memtable| memtable.tables.traces.spans.get(&tenant));
+    match (tables.next(), tables.next()) {
+        (Some(table), None) => table.rollup(resolution),
         _ => None,
     }
 }

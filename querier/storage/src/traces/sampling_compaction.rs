@@ -104,7 +104,7 @@ impl CompactionWriter<'_, '_> {
                 })?;
             }
         }
-        Ok(builder.rollup().clone())
+        Ok(builder.into_rollup())
     }
 
     /// Returns a reader for each source generation that covers a window, with the window's index in that

@@ -162,15 +162,15 @@ impl PendingSampling {
             .fold(1, |weight, decision| weight.saturating_mul(decision.weight(id)))
     }
 
-    /// Returns whether a span is kept.
-    pub(crate) fn keeps(&self, span: &SpanRecord) -> bool {
-        self.is_empty() || self.weight(&span.trace_id, span.start_ms()) > 0
+    /// Returns whether a trace's span that starts at `start_ns` is kept.
+    pub(crate) fn keeps(&self, id: &TraceId, start_ns: u64) -> bool {
+        self.is_empty() || self.weight(id, (start_ns / 1_000_000) as i64) > 0
     }
 
     /// Removes the spans of dropped traces.
     pub(crate) fn retain(&self, spans: &mut Vec<SpanRecord>) {
         if !self.is_empty() {
-            spans.retain(|span| self.keeps(span));
+            spans.retain(|span| self.keeps(&span.trace_id, span.start_ns));
         }
     }
 }

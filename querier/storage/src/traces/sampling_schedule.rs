@@ -215,7 +215,7 @@ impl Shard {
         let from_ms = first_ms.saturating_sub(self.window_len_ms() - 1);
         let memtables = self.windows.range(from_ms..=last_ms).flat_map(|(_, window)| window.memtables());
         let traces = memtables.filter_map(|memtable| memtable.tables.traces.spans.get(&tenant_id));
-        traces.flat_map(|traces| traces.keys().copied()).collect()
+        traces.flat_map(|traces| traces.trace_ids()).collect()
     }
 
     /// Returns the pins that may match a trace with spans in a range.

@@ -288,7 +288,7 @@ impl<'a> TraceLocator<'a> {
                 let memtables =
                     shard.windows.range(..self.from_ms).flat_map(|(_, window)| window.memtables());
                 let mut tables = memtables.filter_map(|memtable| memtable.tables.traces.spans.get(&tenant));
-                if tables.any(|traces| traces.contains_key(id)) {
+                if tables.any(|traces| traces.contains_trace(id)) {
                     return Ok(true);
                 }
             }

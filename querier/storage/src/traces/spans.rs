@@ -13,6 +13,8 @@ use crate::block::decompress_block;
 const LEGACY_VERSION: u8 = 1;
 /// A block is full when its spans reach this uncompressed size.
 pub(crate) const TARGET_BLOCK_BYTES: usize = 1 << 20;
+/// The estimated size of a span in addition to its message.
+pub(super) const SPAN_OVERHEAD_BYTES: usize = 48;
 
 /// The range of span start times in a block, in nanoseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,5 +97,5 @@ pub(crate) fn decode_traces(
 
 /// Returns the approximate uncompressed size of a span in bytes, excluding its resource and scope.
 pub(crate) fn estimated_size(span: &SpanRecord) -> usize {
-    span.span.len() + 48
+    span.span.len() + SPAN_OVERHEAD_BYTES
 }

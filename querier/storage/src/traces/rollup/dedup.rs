@@ -111,6 +111,6 @@ impl ExistingSpans {
         }
         let traces = job.memtables.iter().flat_map(|memtable| &memtable.tables.traces.spans);
         let tenant_traces = traces.filter(|(tenant_id, _)| job.names.tenants.get(*tenant_id) == Some(tenant));
-        Self::read(&readers, &tenant_traces.flat_map(|(_, traces)| traces.keys().copied()).collect()).ok()?
+        Self::read(&readers, &tenant_traces.flat_map(|(_, traces)| traces.trace_ids()).collect()).ok()?
     }
 }

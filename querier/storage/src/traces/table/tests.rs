@@ -1,0 +1,202 @@
+//! Tests that a span table returns its spans unchanged, counts them correctly and stays small.
+
+use bytes::Bytes;
+use proptest::prelude::*;
+use tricord_model::protobuf::put;
+use tricord_model::{SpanRecord, SpansView, encode_spans, read_span_contexts};
+
+use super::super::block::{self, BoundaryFlags};
+use super::super::flush::{sort_head_spans, sort_spans};
+use super::*;
+
+const TENANT: u32 = 1;
+const START_NS: u64 = 1_800_000_000_000_000_000;
+
+/// Returns a resource with a service name and 40 attributes, of which 8 are unique to the pod.
+fn resource(pod: u32) -> Bytes {
+    let mut attributes = vec![("service.name".to_owned(), format!("service-{}", pod % 5))];
+    for number in 0..40_u32 {
+        let seed = format!("{number} {}", if number < 8 { pod } else { 0 });
+        let value = format!("{:032x}", xxhash_rust::xxh3::xxh3_128(seed.as_bytes()));
+        attributes.push((format!("k8s.pod.label.{number}"), value));
+    }
+    let mut resource = Vec::new();
+    for (key, text) in attributes {
+        let (mut value, mut attribute) = (Vec::new(), Vec::new());
+        put::bytes(1, text.as_bytes(), &mut value);
+        put::bytes(1, key.as_bytes(), &mut attribute);
+        put::bytes(2, &value, &mut attribute);
+        put::bytes(1, &attribute, &mut resource);
+    }
+    resource.into()
+}
+
+/// Returns a span with the usual field order. Every seventh span has an error status.
+fn span(trace: u32, id: u32, resource: &Bytes) -> SpanRecord {
+    let trace_id = TraceId((u128::from(trace) + 1).to_le_bytes());
+    let span_id = (u64::from(id) + 1).to_be_bytes();
+    let start_ns = START_NS + u64::from(trace) * 700_000_000 + u64::from(id) * 1000;
+    let end_ns = start_ns + 1_000_000 * u64::from(id % 4 + 1);
+    let mut message = Vec::new();
+    put::bytes(1, &trace_id.0, &mut message);
+    put::bytes(2, &span_id, &mut message);
+    if id > 0 {
+        put::bytes(4, &u64::from(id).to_be_bytes(), &mut message);
+    }
+    put::bytes(5, format!("GET /api/v1/operation/{}", id % 10).as_bytes(), &mut message);
+    put::varint(6, u64::from(id % 2 + 1), &mut message);
+    put::fixed64(7, start_ns, &mut message);
+    put::fixed64(8, end_ns, &mut message);
+    if id.is_multiple_of(7) {
+        put::bytes(15, &[3 << 3, 2], &mut message);
+    }
+    SpanRecord {
+        trace_id,
+        span_id,
+        start_ns,
+        end_ns,
+        resource: resource.clone(),
+        resource_schema_url: "schema".to_owned(),
+        scope: Bytes::from_static(b"scope"),
+        scope_schema_url: String::new(),
+        span: message.into(),
+    }
+}
+
+/// Returns traces of 50 spans each, with five consecutive spans per resource.
+fn traces(count: u32, resources: &[Bytes]) -> Vec<SpanRecord> {
+    let ids = (0..count).flat_map(|trace| (0..50_u32).map(move |id| (trace, id)));
+    ids.map(|(trace, id)| span(trace, id, &resources[(trace + id / 5) as usize % resources.len()])).collect()
+}
+
+fn push(table: &mut SpanTable, spans: &[SpanRecord]) {
+    let section = encode_spans(spans);
+    let contexts = read_span_contexts(&section).unwrap();
+    for span in SpansView::read(&section).unwrap() {
+        let span = span.unwrap();
+        table.push(TENANT, &contexts[span.resource_index], &[span]);
+    }
+}
+
+fn build_table(spans: &[SpanRecord]) -> SpanTable {
+    let mut table = SpanTable::default();
+    push(&mut table, spans);
+    table
+}
+
+fn read_all(table: &SpanTable) -> Vec<SpanRecord> {
+    let mut spans: Vec<HeadSpan<'_>> = table.spans[&TENANT].iter().collect();
+    sort_head_spans(&mut spans);
+    HeadSpan::decode_all(&spans)
+}
+
+fn sorted(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
+    sort_spans(&mut spans);
+    spans
+}
+
+proptest! {
+    #[test]
+    fn returns_any_message_unchanged(
+        edits in proptest::collection::vec((0_usize..100, any::<u8>(), 0_u8..4), 1..80),
+    ) {
+        let resource = Bytes::from_static(b"resource");
+        let mut spans = Vec::new();
+        for (id, (position, byte, edit)) in (0_u32..).zip(edits) {
+            let mut span = span(id % 3, id, &resource);
+            let mut message = span.span.to_vec();
+            let position = position % message.len();
+            match edit {
+                0 => message[position] = byte,
+                1 => message.truncate(position),
+                2 => span.end_ns = u64::from(byte),
+                _ => {}
+            }
+            span.span = message.into();
+            spans.push(span);
+        }
+        prop_assert_eq!(read_all(&build_table(&spans)), sorted(spans));
+    }
+}
+
+#[test]
+fn skips_only_exact_duplicates() {
+    let mut spans = traces(2, &[resource(0)]);
+    let mut table = build_table(&spans);
+    push(&mut table, &spans);
+    assert_eq!(table.spans[&TENANT].iter().count(), 100);
+    let variants = [span(0, 3, &resource(1)), SpanRecord { span: Bytes::new(), ..spans[3].clone() }];
+    push(&mut table, &variants);
+    spans.extend(variants);
+    assert_eq!(read_all(&table), sorted(spans));
+}
+
+#[test]
+fn large_trace_is_deduplicated_by_readers_and_has_no_rollup() {
+    let resource = resource(0);
+    let spans: Vec<SpanRecord> = (0..1100).map(|id| span(0, id, &resource)).collect();
+    let mut table = build_table(&spans);
+    push(&mut table, &spans);
+    assert_eq!(read_all(&table), spans);
+    let resolution = RollupResolution { unit_ns: 1_000_000_000, needs_names: false, service: None };
+    assert_eq!(table.spans[&TENANT].rollup(&resolution), None);
+}
+
+#[test]
+fn small_and_large_tables_count_each_span_once() {
+    let resources: Vec<Bytes> = (0..5).map(resource).collect();
+    let groups = |rollup: Option<SpanRollup>| {
+        let mut rollup = rollup?;
+        rollup.groups.sort_by_key(|group| (group.key.clone(), group.duration_log2));
+        Some(rollup)
+    };
+    for (trace_count, is_maintained) in [(10, false), (60, true)] {
+        let spans = traces(trace_count, &resources);
+        let mut table = build_table(&spans);
+        push(&mut table, &spans);
+        let mut builder = RollupBuilder::default();
+        spans.iter().for_each(|span| builder.add(span));
+        assert_eq!(table.spans[&TENANT].maintained_rollup().is_some(), is_maintained);
+        for (unit_ms, needs_names, service) in
+            [(1000, true, None), (15_000, false, None), (3000, true, Some("service-2")), (500, true, None)]
+        {
+            let service = service.map(str::to_owned);
+            let resolution = RollupResolution { unit_ns: unit_ms * 1_000_000, needs_names, service };
+            let expected = groups(builder.rollup().project(&resolution));
+            assert_eq!(groups(table.spans[&TENANT].rollup(&resolution)), expected, "{resolution:?}");
+        }
+    }
+}
+
+#[test]
+fn spans_take_less_memory_than_their_messages() {
+    let spans = traces(400, &[resource(0)]);
+    let message_bytes: usize = spans.iter().map(|span| span.span.len()).sum();
+    let bytes = build_table(&spans).bytes;
+    assert!((message_bytes / 2..message_bytes).contains(&bytes), "{bytes} for {message_bytes}");
+}
+
+#[test]
+fn tables_share_resources() {
+    let tables = [0, 1].map(|trace| build_table(&[span(trace, 0, &resource(1000))]));
+    let resource_address = |table: &SpanTable| read_all(table)[0].resource.as_ptr();
+    assert_eq!(resource_address(&tables[0]), resource_address(&tables[1]));
+    assert!(tables[1].bytes < tables[0].bytes);
+}
+
+#[test]
+fn resource_attributes_cost_less_than_a_tenth_of_their_size() {
+    let resources: Vec<Bytes> = (100..130).map(resource).collect();
+    let (spans, bare_spans) = (traces(20, &resources), traces(20, &[Bytes::new()]));
+    let max_bytes = spans.iter().map(|span| span.resource.len()).sum::<usize>() / 10;
+    let memory_bytes = |spans: &[SpanRecord]| {
+        let table = build_table(spans);
+        table.bytes + table.catalog.bytes()
+    };
+    let disk_bytes = |spans: &[SpanRecord]| {
+        let encoded = block::encode(spans, BoundaryFlags::default()).unwrap();
+        encoded.block.len() + encoded.filter.len()
+    };
+    assert!(memory_bytes(&spans) - memory_bytes(&bare_spans) < max_bytes);
+    assert!(disk_bytes(&spans) - disk_bytes(&bare_spans) < max_bytes);
+}
