@@ -24,6 +24,9 @@ const LEVELS: [RollupLevel; 3] = [
     RollupLevel { resolutions: &[(60, false)], max_bytes_per_8_spans: 4 },
 ];
 
+/// The resolution with the smallest encoding.
+const COARSEST_RESOLUTION: (u64, bool) = (60, false);
+
 /// Index of the finest level.
 pub(crate) const FINEST_LEVEL: usize = 0;
 
@@ -33,8 +36,16 @@ pub(crate) type EncodedLevels = [Option<Vec<u8>>; LEVELS.len()];
 /// Encodes each level within its size limit for `span_count` spans. `force` ignores the limits. Late data
 /// needs `force`, because one generation without a roll-up makes queries read all spans of the window.
 pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -> EncodedLevels {
+    // With few spans, no resolution fits. Trying the smallest one first avoids encoding all the others.
+    let min_bytes = match !force && rollup.can_reduce_to(COARSEST_RESOLUTION) {
+        true => encode(&SpanRollup::merge([rollup], COARSEST_RESOLUTION, None)).len() as u64,
+        false => 0,
+    };
     LEVELS.map(|level| {
         let max_bytes = span_count * level.max_bytes_per_8_spans / 8;
+        if min_bytes > max_bytes {
+            return None;
+        }
         level.resolutions.iter().filter(|resolution| rollup.can_reduce_to(**resolution)).find_map(
             |resolution| {
                 let is_unchanged = *resolution == (rollup.cell_s, rollup.has_names);
