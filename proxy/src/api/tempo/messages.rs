@@ -79,7 +79,7 @@ fn to_any_value(value: &Value<'_>) -> Any {
     }
 }
 
-fn to_labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
+pub(super) fn to_labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
     let label = |(name, value): &(String, Value<'static>)| {
         let value = match value {
             // TraceQL evaluates trace IDs without leading zeros. Pad them, because logs contain all 32
@@ -94,19 +94,27 @@ fn to_labels(labels: &[(String, Value<'static>)]) -> Vec<KeyValue> {
 
 /// Converts a series of a range query. Steps whose value is NaN are omitted.
 pub(super) fn to_series(grid: &StepGrid, series: &TimeSeries) -> pb::Series {
-    let timestamp_ms = |step: usize| (grid.start_ns + step as i64 * grid.step_ns) / 1_000_000;
     let points = series.points.iter().enumerate().filter(|(_, value)| !value.is_nan());
-    let exemplar = |exemplar: &Exemplar| pb::Exemplar {
-        labels: to_labels(&exemplar.labels),
-        value: exemplar.value.unwrap_or(f64::NAN),
-        timestamp_ms: exemplar.time_ns / 1_000_000,
-    };
     pb::Series {
         labels: to_labels(&series.labels),
         samples: points
-            .map(|(step, value)| pb::Sample { value: *value, timestamp_ms: timestamp_ms(step) })
+            .map(|(step, value)| pb::Sample { value: *value, timestamp_ms: step_timestamp_ms(grid, step) })
             .collect(),
-        exemplars: series.exemplars.iter().map(exemplar).collect(),
+        exemplars: series.exemplars.iter().map(to_exemplar).collect(),
+    }
+}
+
+/// Returns the timestamp of the samples at `step`.
+pub(super) fn step_timestamp_ms(grid: &StepGrid, step: usize) -> i64 {
+    (grid.start_ns + step as i64 * grid.step_ns) / 1_000_000
+}
+
+/// Converts an exemplar of a range query.
+pub(super) fn to_exemplar(exemplar: &Exemplar) -> pb::Exemplar {
+    pb::Exemplar {
+        labels: to_labels(&exemplar.labels),
+        value: exemplar.value.unwrap_or(f64::NAN),
+        timestamp_ms: exemplar.time_ns / 1_000_000,
     }
 }
 

@@ -10,11 +10,11 @@ use tricord_traceql::metric::TimeSeries;
 use tricord_traceql::value::{Value, format_duration, parse_duration_literal};
 
 use super::error::{TempoError, invalid_query};
-use super::{messages, render};
+use super::render;
 use crate::api::context::RequestContext;
 use crate::api::params::{parse_duration, parse_rfc3339};
 use crate::api::response::ApiResponse;
-use crate::response_body::{array_writer, bytes_writer, chain};
+use crate::response_body::{BodyWriter, bytes_writer, chain};
 use crate::state::Proxy;
 
 const NANOS_PER_SECOND: i64 = 1_000_000_000;
@@ -24,6 +24,9 @@ const DEFAULT_RANGE_NS: i64 = 3600 * NANOS_PER_SECOND;
 const MAX_POINTS: i64 = 10_000;
 /// Maximum number of exemplars per response.
 const MAX_EXEMPLARS: i64 = 1000;
+
+/// Returns a writer for the JSON array of a result's series.
+type RenderFn = fn(StepGrid, Vec<TimeSeries>) -> BodyWriter;
 
 /// A parsed TraceQL metrics query.
 pub(super) struct MetricsQuery {
@@ -110,9 +113,8 @@ pub(super) async fn query_range(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<ApiResponse, TempoError> {
-    let render =
-        |grid: &StepGrid, series: &TimeSeries| render::series_json(&messages::to_series(grid, series));
-    let handler = async { execute(&proxy, &context, MetricsQuery::parse_range(&context)?, &render).await };
+    let handler =
+        async { execute(&proxy, &context, MetricsQuery::parse_range(&context)?, render::range_series).await };
     Ok(proxy.observe("trace", handler).await?)
 }
 
@@ -121,9 +123,8 @@ pub(super) async fn query(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<ApiResponse, TempoError> {
-    let render =
-        |_: &StepGrid, series: &TimeSeries| render::instant_series_json(&messages::to_instant_series(series));
-    let handler = async { execute(&proxy, &context, MetricsQuery::parse_instant(&context)?, &render).await };
+    let render: RenderFn = |_, series| render::instant_series(series);
+    let handler = async { execute(&proxy, &context, MetricsQuery::parse_instant(&context)?, render).await };
     Ok(proxy.observe("trace", handler).await?)
 }
 
@@ -131,13 +132,11 @@ async fn execute(
     proxy: &Proxy,
     context: &RequestContext,
     query: MetricsQuery,
-    render: &(dyn Fn(&StepGrid, &TimeSeries) -> Json + Sync),
+    render: RenderFn,
 ) -> Result<ApiResponse, Error> {
     let executor = proxy.start_trace_query(context).await?;
     let result = query.run(&executor).await?;
-    let rendered_series: Vec<Json> = result.items.iter().map(|series| render(&query.grid, series)).collect();
-    let rendered_series =
-        array_writer(rendered_series, |out, series| out.extend_from_slice(series.to_string().as_bytes()));
+    let rendered_series = render(query.grid, result.items);
     let message = executor.extrapolation_notice().map(|text| format!(",\"message\":{}", Json::from(text)));
     let end = bytes_writer(format!(",\"metrics\":{{}}{}}}", message.unwrap_or_default()).into_bytes());
     let body = chain(bytes_writer(b"{\"series\":".to_vec()), chain(rendered_series, end));

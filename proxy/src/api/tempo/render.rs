@@ -1,8 +1,11 @@
 //! Renders Tempo's protobuf messages as JSON. Do not add fields, because clients reject unknown ones.
 
 use opentelemetry_proto::tonic::common::v1::KeyValue;
+use serde::Serialize;
 use serde_json::{Map, Value, json};
 use tricord_fragment::trace::TraceSummary;
+use tricord_series::StepGrid;
+use tricord_traceql::metric::TimeSeries;
 
 use super::messages::{self, pb};
 use crate::response_body::{BodyWriter, array_writer, bytes_writer, chain};
@@ -10,8 +13,7 @@ use crate::response_body::{BodyWriter, array_writer, bytes_writer, chain};
 /// Returns a writer that renders search results one trace at a time.
 pub(super) fn search_response(traces: Vec<TraceSummary>) -> BodyWriter {
     let write = |out: &mut Vec<u8>, summary: TraceSummary| {
-        // Writing a value to memory cannot fail.
-        let _ = serde_json::to_writer(out, &trace_json(&messages::to_trace(&summary)));
+        write_json(out, &trace_json(&messages::to_trace(&summary)));
     };
     let end = b",\"metrics\":{}}".to_vec();
     chain(bytes_writer(b"{\"traces\":".to_vec()), chain(array_writer(traces, write), bytes_writer(end)))
@@ -74,29 +76,57 @@ fn normalize_integers(value: Value) -> Value {
     }
 }
 
-/// Renders a series of a range query.
-pub(super) fn series_json(series: &pb::Series) -> Value {
-    let samples = series
-        .samples
-        .iter()
-        .map(|sample| json!({ "timestampMs": sample.timestamp_ms.to_string(), "value": sample.value }));
-    let mut object =
-        json!({ "labels": attributes_json(&series.labels), "samples": samples.collect::<Vec<Value>>() });
+/// Returns a writer for the array of a range query's series.
+pub(super) fn range_series(grid: StepGrid, series: Vec<TimeSeries>) -> BodyWriter {
+    // All series have the same timestamps, and most have a sample at every step.
+    let sample_prefix =
+        |step| format!(",{{\"timestampMs\":\"{}\",\"value\":", messages::step_timestamp_ms(&grid, step));
+    let prefixes: Vec<String> = (0..grid.points).map(sample_prefix).collect();
+    array_writer(series, move |out, series: TimeSeries| write_range_series(out, &prefixes, &series))
+}
+
+/// Renders one series. `prefixes` has the text that precedes each step's value, starting with a comma.
+fn write_range_series(out: &mut Vec<u8>, prefixes: &[String], series: &TimeSeries) {
+    out.push(b'{');
     if !series.exemplars.is_empty() {
-        let exemplar = |exemplar: &pb::Exemplar| {
+        let exemplar = |exemplar: pb::Exemplar| {
             json!({
                 "labels": attributes_json(&exemplar.labels), "value": exemplar.value,
                 "timestampMs": exemplar.timestamp_ms.to_string(),
             })
         };
-        object["exemplars"] = series.exemplars.iter().map(exemplar).collect();
+        let exemplars: Value = series.exemplars.iter().map(messages::to_exemplar).map(exemplar).collect();
+        out.extend_from_slice(b"\"exemplars\":");
+        write_json(out, &exemplars);
+        out.push(b',');
     }
-    object
+    out.extend_from_slice(b"\"labels\":");
+    write_json(out, &attributes_json(&messages::to_labels(&series.labels)));
+    out.extend_from_slice(b",\"samples\":[");
+    let samples = prefixes.iter().zip(&series.points).filter(|(_, value)| !value.is_nan());
+    for (index, (prefix, value)) in samples.enumerate() {
+        out.extend_from_slice(&prefix.as_bytes()[usize::from(index == 0)..]);
+        if value.to_bits() == 0 {
+            out.extend_from_slice(b"0.0}");
+        } else {
+            write_json(out, value);
+            out.push(b'}');
+        }
+    }
+    out.extend_from_slice(b"]}");
 }
 
-/// Renders a series of an instant query.
-pub(super) fn instant_series_json(series: &pb::InstantSeries) -> Value {
-    json!({ "labels": attributes_json(&series.labels), "value": series.value })
+/// Returns a writer for the array of an instant query's series.
+pub(super) fn instant_series(series: Vec<TimeSeries>) -> BodyWriter {
+    array_writer(series, |out, series: TimeSeries| {
+        let series = messages::to_instant_series(&series);
+        write_json(out, &json!({ "labels": attributes_json(&series.labels), "value": series.value }));
+    })
+}
+
+fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
+    // Writing a value to memory cannot fail.
+    let _ = serde_json::to_writer(out, value);
 }
 
 #[cfg(test)]
@@ -106,6 +136,27 @@ mod tests {
     use tricord_fragment::trace::MatchedSpan;
 
     use super::*;
+
+    #[test]
+    fn range_series_omit_missing_points() {
+        let series = |points: &[f64]| TimeSeries {
+            labels: vec![("p".to_owned(), tricord_traceql::value::Value::Float(0.5))],
+            points: points.to_vec(),
+            exemplars: Vec::new(),
+        };
+        let grid = StepGrid::with_points(1_000_000_000, 500_000_000, 4);
+        let all = vec![series(&[f64::NAN, 0.0, 2.5, f64::INFINITY]), series(&[f64::NAN; 4])];
+        let (mut writer, mut out) = (range_series(grid, all), Vec::new());
+        while writer(&mut out).unwrap() {}
+        let labels = json!([{ "key": "p", "value": { "doubleValue": 0.5 } }]);
+        let samples = json!([
+            { "timestampMs": "1500", "value": 0.0 },
+            { "timestampMs": "2000", "value": 2.5 },
+            { "timestampMs": "2500", "value": null },
+        ]);
+        let expected = json!([{ "labels": labels, "samples": samples }, { "labels": labels, "samples": [] }]);
+        assert_eq!(serde_json::from_slice::<Value>(&out).unwrap(), expected);
+    }
 
     #[test]
     fn search_results_have_exactly_tempos_fields() {
