@@ -23,6 +23,7 @@ mod replay;
 mod replicas;
 mod retention_classes;
 mod sampling;
+mod span_scans;
 mod spilling;
 mod state_rows;
 mod validation;

@@ -93,6 +93,10 @@ impl StoreReader {
             if *window_ms > last_ms || window_ms.saturating_add(window_len_ms) <= first_ms {
                 continue;
             }
+            // The visitor does not see the blocks that the predicate skips, so it cannot end the scan itself.
+            if window_ms.saturating_add(window_len_ms) <= (predicate.min_start_ns() / 1_000_000) as i64 {
+                break;
+            }
             let rolled_up = match predicate.rollup_resolution() {
                 Some(resolution) => self.window_rollups(sources, resolution)?,
                 None => BTreeMap::new(),
@@ -315,8 +319,11 @@ impl<'a> TraceLocator<'a> {
         let windows =
             self.windows.iter().filter(|(window_ms, _)| all_windows || **window_ms == self.window_ms);
         let sources = windows.flat_map(|(_, sources)| sources);
-        sources
+        let mut others: Vec<&'a SpanSource<'a>> = sources
             .filter(|source| source.shard() == batch_source.shard() && !source.is_same_source(batch_source))
-            .collect()
+            .collect();
+        // A compacted generation is a source of each of its windows, but has only one trace index.
+        others.dedup_by(|source, previous| source.is_same_source(previous));
+        others
     }
 }
