@@ -13,8 +13,8 @@ mod write;
 pub use filter::BlockPredicate;
 pub use lazy::LazySpanBlock;
 pub use message::column;
+pub(crate) use read::{DecodedHeaders, decode_contexts, may_continue_in_next};
 pub use read::{SpanBlock, SpanContext, SpanHeader};
-pub(crate) use read::{decode_contexts, may_continue_in_next};
 pub(crate) use sampling::{RetainedSpans, apply_sampling};
 pub(crate) use write::{EncodedBlock, encode, encode_sampled};
 

@@ -133,14 +133,15 @@ impl StoreReader {
                     // Already visited as a roll-up.
                     SpanSource::HeadRollup(..) => {}
                     SpanSource::Disk(..) => {
-                        self.visit_span_blocks(source, (start_ns, end_ns), predicate, &mut |block| {
+                        let range = (start_ns, end_ns);
+                        self.visit_span_blocks_cached(source, range, predicate, &mut |block, headers| {
                             let flow = if spans::is_legacy(block) {
                                 let spans = spans::decode(block)?;
                                 locator.boundary_traces =
                                     [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
                                 visit(SpanBatch::Records(&spans), &locator)?
                             } else {
-                                let block = Box::new(SpanBlock::read(block)?);
+                                let block = Box::new(SpanBlock::open(block, headers)?);
                                 locator.boundary_traces = block.boundary_traces();
                                 visit(SpanBatch::Block(block), &locator)?
                             };

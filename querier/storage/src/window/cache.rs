@@ -16,7 +16,7 @@ use crate::log_block::{BlockHeader, MinuteCounts};
 use crate::metrics::values::ValueBlock;
 use crate::shard::ManifestEntry;
 use crate::signal::Signal;
-use crate::traces::RawMessage;
+use crate::traces::{CachedSpanWindow, RawMessage};
 
 /// The location of a series' values in a generation.
 #[derive(Clone, Copy, Debug)]
@@ -91,6 +91,8 @@ enum CacheItem {
     MinuteCounts(Arc<BlockMinuteCounts>),
     SpanContexts(Arc<CachedSpanContexts>),
     SpanFilters(Arc<SpanFilters>),
+    SpanWindow(Arc<CachedSpanWindow>),
+    Flag(bool),
     Traces(Arc<Vec<TraceId>>),
     Catalog(Arc<Vec<u8>>),
 }
@@ -131,6 +133,8 @@ impl Weighter<u128, CacheItem> for ByteWeighter {
                 CacheItem::SpanFilters(filters) => {
                     (filters.bytes.capacity() + filters.ends.capacity() * 8) as u64
                 }
+                CacheItem::SpanWindow(window) => window.memory_bytes() as u64,
+                CacheItem::Flag(_) => 0,
                 CacheItem::Traces(traces) => size_of_val(traces.as_slice()) as u64,
                 CacheItem::Catalog(encoded) => encoded.capacity() as u64,
             }
@@ -170,6 +174,10 @@ pub(crate) enum CacheKeyKind {
     SharedTraces = 15,
     /// The first block of a window whose spans differ from the counts in its roll-up, if there is one.
     RollupMismatch = 16,
+    /// The span blocks of a small window.
+    SpanWindow = 17,
+    /// A window that stores no roll-up with enough detail. The flag is set if it also has no spans.
+    MissingRollup = 18,
 }
 
 /// Builds a cache key.
@@ -325,6 +333,26 @@ impl ReadCache {
     ) -> Result<Arc<SpanFilters>, E> {
         let extract = |item| if let CacheItem::SpanFilters(filters) = item { Some(filters) } else { None };
         self.get_or_load(key, load, extract, CacheItem::SpanFilters)
+    }
+
+    /// Gets or loads the span blocks of a small window.
+    pub(crate) fn span_window<E>(
+        &self,
+        key: u128,
+        load: impl FnOnce() -> Result<CachedSpanWindow, E>,
+    ) -> Result<Arc<CachedSpanWindow>, E> {
+        let extract = |item| if let CacheItem::SpanWindow(window) = item { Some(window) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::SpanWindow)
+    }
+
+    /// Returns a flag if it is cached.
+    pub(crate) fn cached_flag(&self, key: u128) -> Option<bool> {
+        self.items.get(&key).and_then(|item| if let CacheItem::Flag(flag) = item { Some(flag) } else { None })
+    }
+
+    /// Caches a flag.
+    pub(crate) fn put_flag(&self, key: u128, flag: bool) {
+        self.put(key, CacheItem::Flag(flag));
     }
 
     /// Gets or loads a sorted list of trace IDs.

@@ -2,6 +2,7 @@
 
 use std::cell::OnceCell;
 use std::ops::Range;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use tricord_model::codec::Reader;
@@ -21,15 +22,45 @@ use crate::columns::metadata::{DictionaryColumn, MetadataBuffer, MetadataReader}
 pub struct SpanBlock<'a> {
     boundary: BoundaryFlags,
     /// The ID and row range of each trace.
-    traces: Vec<(TraceId, Range<usize>)>,
+    traces: Arc<Vec<(TraceId, Range<usize>)>>,
     /// The sampling weight of each trace. Empty if all weights are 1.
     weights: Vec<u32>,
-    headers: Vec<SpanHeader>,
-    contexts: Vec<SpanContext>,
+    headers: Arc<Vec<SpanHeader>>,
+    contexts: Arc<Vec<SpanContext>>,
     /// The earliest and latest start time, in nanoseconds.
     start_range: (u64, u64),
     remainders: LazyRemainders<'a>,
     columns: MetadataReader<'a>,
+}
+
+/// The parts of a block that are decoded when it is opened. Cheap to clone.
+#[derive(Clone)]
+pub(crate) struct DecodedHeaders {
+    traces: Arc<Vec<(TraceId, Range<usize>)>>,
+    headers: Arc<Vec<SpanHeader>>,
+    contexts: Arc<Vec<SpanContext>>,
+}
+
+impl DecodedHeaders {
+    /// Decodes the header, ID and context frames.
+    fn read(input: &mut Reader<'_>) -> Result<Self, Error> {
+        let (headers, ids, contexts) = (frame::read(input)?, frame::read(input)?, frame::read(input)?);
+        let contexts = read_contexts(&contexts)?;
+        let (traces, headers) = read_headers(&headers, &ids, contexts.len())?;
+        Ok(Self { traces: Arc::new(traces), headers: Arc::new(headers), contexts: Arc::new(contexts) })
+    }
+
+    /// Returns the approximate memory usage in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        let context_bytes = |context: &SpanContext| {
+            let urls = context.resource_schema_url.len() + context.scope_schema_url.len();
+            context.resource.len() + context.scope.len() + urls
+        };
+        self.traces.capacity() * size_of::<(TraceId, Range<usize>)>()
+            + self.headers.capacity() * size_of::<SpanHeader>()
+            + self.contexts.capacity() * size_of::<SpanContext>()
+            + self.contexts.iter().map(context_bytes).sum::<usize>()
+    }
 }
 
 /// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
@@ -135,11 +166,22 @@ pub(super) fn read_preamble(block: &[u8]) -> Result<(BlockPreamble<'_>, Reader<'
 impl<'a> SpanBlock<'a> {
     /// Opens a block that [`encode`](super::encode) wrote.
     pub(crate) fn read(block: &'a [u8]) -> Result<Self, Error> {
+        Self::open(block, None)
+    }
+
+    /// Like [`SpanBlock::read`], but reuses `decoded`, which must come from the same block.
+    pub(crate) fn open(block: &'a [u8], decoded: Option<&DecodedHeaders>) -> Result<Self, Error> {
         let (BlockPreamble { boundary, weights, .. }, mut input) = read_preamble(block)?;
         let input = &mut input;
-        let (headers, ids, contexts) = (frame::read(input)?, frame::read(input)?, frame::read(input)?);
-        let contexts = read_contexts(&contexts)?;
-        let (traces, headers) = read_headers(&headers, &ids, contexts.len())?;
+        let DecodedHeaders { traces, headers, contexts } = match decoded {
+            Some(decoded) => {
+                for _ in 0..3 {
+                    EncodedFrame::skip(input)?;
+                }
+                decoded.clone()
+            }
+            None => DecodedHeaders::read(input)?,
+        };
         let (mut weight_input, mut weights) = (Reader::new(weights), Vec::new());
         while !weight_input.is_empty() {
             weights.push(weight_input.u32()?);
@@ -164,6 +206,11 @@ impl<'a> SpanBlock<'a> {
             remainders,
             columns,
         })
+    }
+
+    /// Returns the decoded headers, for a later call to [`SpanBlock::open`].
+    pub(crate) fn into_headers(self) -> DecodedHeaders {
+        DecodedHeaders { traces: self.traces, headers: self.headers, contexts: self.contexts }
     }
 
     /// Appends the spans in `rows` to `out`. Reading ranges in ascending order is much cheaper than seeking

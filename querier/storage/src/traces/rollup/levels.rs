@@ -4,6 +4,7 @@
 use super::encoding::{decode, encode, satisfies};
 use super::{RollupResolution, SpanRollup};
 use crate::Error;
+use crate::window::cache::CacheKeyKind;
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
 
@@ -130,7 +131,7 @@ impl GenerationReader<'_> {
     ) -> Result<Option<SpanRollup>, Error> {
         match self.get(keys::DATA, &rollup_key(self.prefix(), window_index.unwrap_or(0), level))? {
             Some(stored) => self.attribute_corruption(decode(&stored, None)).map(Some),
-            None => self.empty_rollup_if_no_spans(window_index),
+            None => Ok((!self.has_spans(window_index)?).then(empty_rollup)),
         }
     }
 
@@ -144,6 +145,13 @@ impl GenerationReader<'_> {
         window_index: Option<u16>,
         resolution: &RollupResolution,
     ) -> Result<Option<SpanRollup>, Error> {
+        // Windows with few spans have no roll-up, and it takes four lookups to find that out.
+        let mut key = self.cache_key(CacheKeyKind::MissingRollup);
+        key.number(window_index.map_or(u64::MAX, u64::from)).number(resolution.unit_ns);
+        let key = key.number(u64::from(resolution.needs_names)).finish();
+        if let Some(is_empty) = self.cache.cached_flag(key) {
+            return Ok(is_empty.then(empty_rollup));
+        }
         let mut has_any_level = false;
         // Try the levels with the smallest encoding first.
         for level in if resolution.needs_names { &[1, 0][..] } else { &[2, 0, 1] } {
@@ -156,11 +164,13 @@ impl GenerationReader<'_> {
             }
             has_any_level = true;
         }
-        if has_any_level { Ok(None) } else { self.empty_rollup_if_no_spans(window_index) }
+        let is_empty = !has_any_level && !self.has_spans(window_index)?;
+        self.cache.put_flag(key, is_empty);
+        Ok(is_empty.then(empty_rollup))
     }
+}
 
-    fn empty_rollup_if_no_spans(&self, window_index: Option<u16>) -> Result<Option<SpanRollup>, Error> {
-        let empty = SpanRollup { cell_s: 1, has_names: true, groups: Vec::new() };
-        Ok((!self.has_spans(window_index)?).then_some(empty))
-    }
+/// Returns the roll-up of a window without spans.
+fn empty_rollup() -> SpanRollup {
+    SpanRollup { cell_s: 1, has_names: true, groups: Vec::new() }
 }
