@@ -88,8 +88,8 @@ impl StoreReader {
         limit: u64,
     ) -> Result<Vec<String>, Error> {
         let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
-        // Separate the generations in which every series is selected, because their results are cached.
-        let (mut fully_selected, mut partly_selected) = (Vec::with_capacity(self.handles.len()), Vec::new());
+        // The results of generations without deleted series are cached.
+        let (mut cacheable, mut uncached) = (Vec::with_capacity(self.handles.len()), Vec::new());
         let mut generations = Vec::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
@@ -107,26 +107,26 @@ impl StoreReader {
                 self.tombstone_matcher(&shard, range)
             };
             for generation in generations.drain(..) {
-                if matchers.is_empty() && !self.has_tombstones(&deletes, &generation) {
-                    fully_selected.push((handle.id, generation));
+                if !self.has_tombstones(&deletes, &generation) {
+                    cacheable.push((handle.id, generation));
                     continue;
                 }
                 let reader = self.generation_reader(generation, handle.id);
                 match self.selected_positions(&reader, &generation, matchers, &mut deletes)? {
-                    None => fully_selected.push((handle.id, generation)),
+                    None => cacheable.push((handle.id, generation)),
                     Some(positions) if positions.is_empty() => {}
-                    Some(positions) => partly_selected.push((reader, positions)),
+                    Some(positions) => uncached.push((reader, positions)),
                 }
             }
         }
-        for (reader, positions) in &partly_selected {
+        for (reader, positions) in &uncached {
             self.check_cancel()?;
             collect_from_generation(&mut collector, reader, positions)?;
         }
-        if fully_selected.is_empty() {
+        if cacheable.is_empty() {
             return Ok(collector.collected.into_iter().take(limit_to_usize(limit)).collect());
         }
-        let on_disk = self.cached_strings(collector.label, &fully_selected)?;
+        let on_disk = self.cached_strings(collector.label, matchers, &cacheable)?;
         let on_disk = &on_disk
             [..on_disk.partition_point(|string| !collector.is_past_end(string)).min(limit_to_usize(limit))];
         if collector.collected.is_empty() {
@@ -146,45 +146,46 @@ impl StoreReader {
         deletes: &mut TombstoneMatcher,
     ) -> Result<Option<RoaringBitmap>, Error> {
         let deleted = self.fully_deleted_series(reader, generation, deletes)?;
-        if matchers.is_empty() && deleted.is_empty() {
-            return Ok(None);
-        }
-        let mut selected = RoaringBitmap::new();
-        for matchers in selectors_or_all(matchers) {
-            selected |= &*reader.select_cached(matchers)?;
-        }
-        selected -= deleted;
-        let is_everything = selected.len() == reader.select_cached(&[])?.len();
-        Ok((!is_everything).then_some(selected))
+        select_positions(reader, matchers, &deleted)
     }
 
-    /// Returns all values of `label`, or all label names, in these generations. The result for each single
-    /// generation is cached too, so that only the new generation is read after a flush.
+    /// Returns the values of `label`, or the label names, of the series in these generations that match any
+    /// selector. The result for each single generation is cached too, so that only the new generation is read
+    /// after a flush.
     fn cached_strings(
         &self,
         label: Option<&str>,
+        matchers: &[Vec<Matcher>],
         generations: &[ShardGenerationRef],
     ) -> Result<Arc<Vec<String>>, Error> {
         let mut key = self.core.cache.key(CacheKeyKind::Strings);
         // The empty name is a safe key for the list of names, because no label has it.
         key.bytes(label.unwrap_or_default().as_bytes());
         key.bytes(self.tenant.as_str().as_bytes());
+        key.number(matchers.len() as u64);
+        for selector in matchers {
+            key.number(selector.len() as u64);
+            selector.iter().for_each(|matcher| _ = key.matcher(matcher));
+        }
         generations.iter().for_each(|(shard, generation)| _ = key.generation(*shard, generation));
         self.core.cache.strings(key.finish(), || match generations {
-            [(shard, generation)] => read_all_strings(label, &self.generation_reader(*generation, *shard)),
-            _ => self.union_strings(label, generations),
+            [(shard, generation)] => {
+                read_strings(label, matchers, &self.generation_reader(*generation, *shard))
+            }
+            _ => self.union_strings(label, matchers, generations),
         })
     }
 
     fn union_strings(
         &self,
         label: Option<&str>,
+        matchers: &[Vec<Matcher>],
         generations: &[ShardGenerationRef],
     ) -> Result<Vec<String>, Error> {
         let (mut strings, mut sorted_len) = (Vec::new(), 0);
         for generation in generations {
             self.check_cancel()?;
-            for string in self.cached_strings(label, std::slice::from_ref(generation))?.iter() {
+            for string in self.cached_strings(label, matchers, std::slice::from_ref(generation))?.iter() {
                 if strings[..sorted_len].binary_search(string).is_err() {
                     strings.push(string.clone());
                 }
@@ -237,6 +238,39 @@ impl StoreReader {
             }
         }
     }
+}
+
+/// Returns the positions of the series that match any selector and are not in `deleted`. Returns `None` if
+/// that is every series.
+fn select_positions(
+    reader: &GenerationReader<'_>,
+    matchers: &[Vec<Matcher>],
+    deleted: &RoaringBitmap,
+) -> Result<Option<RoaringBitmap>, Error> {
+    if matchers.is_empty() && deleted.is_empty() {
+        return Ok(None);
+    }
+    let mut selected = RoaringBitmap::new();
+    for matchers in selectors_or_all(matchers) {
+        selected |= &*reader.select_cached(matchers)?;
+    }
+    selected -= deleted;
+    let is_everything = selected.len() == reader.select_cached(&[])?.len();
+    Ok((!is_everything).then_some(selected))
+}
+
+/// Reads the values of `label`, or the label names, of the series that match any selector, in sorted order.
+fn read_strings(
+    label: Option<&str>,
+    matchers: &[Vec<Matcher>],
+    reader: &GenerationReader<'_>,
+) -> Result<Vec<String>, Error> {
+    let Some(positions) = select_positions(reader, matchers, &RoaringBitmap::new())? else {
+        return read_all_strings(label, reader);
+    };
+    let mut collector = LabelCollector { label, until: None, collected: BTreeSet::new() };
+    collect_from_generation(&mut collector, reader, &positions)?;
+    Ok(collector.collected.into_iter().collect())
 }
 
 /// Reads all values of `label`, or all label names, from the index of a generation, in sorted order.

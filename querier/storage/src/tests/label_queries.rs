@@ -131,3 +131,25 @@ fn label_queries_match_naive_model_in_every_storage_state() {
     node.reopen();
     check(&node, &all);
 }
+
+#[test]
+fn repeated_label_queries_with_selectors_read_no_files() {
+    let node = TestNode::new();
+    let all = (0..2 * SERIES_COUNT).map(|n| series(["a", "b"][n as usize % 2], n, &[(T0, 1.0)]));
+    node.write(0, batch(all.collect()));
+    node.store().flush().unwrap();
+    let (a, b) = (Matcher::equal("__name__", "a"), Matcher::equal("__name__", "b"));
+    let (odd_instance, range) = (Matcher::equal("instance", "1"), (i64::MIN, i64::MAX));
+    for (matchers, expected) in [
+        (vec![vec![a.clone()]], vec!["a"]),
+        (vec![vec![b]], vec!["b"]),
+        (vec![vec![a.clone(), odd_instance.clone()]], vec![]),
+        (vec![vec![a], vec![odd_instance]], vec!["a", "b"]),
+    ] {
+        for expects_file_read in [true, false] {
+            let reader = node.reader();
+            assert_eq!(reader.label_values("__name__", &matchers, range, 0, None).unwrap(), expected);
+            assert_eq!(reader.has_attempted_file_read(), expects_file_read, "{matchers:?}");
+        }
+    }
+}
