@@ -6,6 +6,7 @@ mod exemplar;
 mod finish;
 mod second_stage;
 mod series_state;
+mod step_counts;
 #[cfg(test)]
 mod tests;
 
@@ -72,11 +73,11 @@ impl PartialSeries {
     /// Returns the number of spans in all series, or 0 if the metric does not count spans.
     #[must_use]
     pub fn span_count(&self) -> u64 {
-        let counts = self.series.values().flat_map(|state| match state {
-            SeriesState::Counts(counts) => counts.as_slice(),
-            _ => &[],
+        let totals = self.series.values().map(|state| match state {
+            SeriesState::Counts(counts) => counts.total(),
+            _ => 0,
         });
-        counts.copied().fold(0, u64::saturating_add)
+        totals.fold(0, u64::saturating_add)
     }
 
     /// Returns the attribute name, value and span count of each state of a `compare()` query. Unlike
@@ -85,7 +86,7 @@ impl PartialSeries {
         self.series.into_iter().filter_map(|(key, state)| {
             match (<[Value<'static>; 3]>::try_from(key), state) {
                 (Ok([_, Value::Text(name), value]), SeriesState::Counts(counts)) => {
-                    Some((name.into_owned(), value, counts.into_iter().fold(0, u64::saturating_add)))
+                    Some((name.into_owned(), value, counts.total()))
                 }
                 _ => None,
             }

@@ -8,6 +8,7 @@ use super::PartialSeries;
 use super::aggregator::SELECTION;
 use super::exemplar::{Exemplar, NamedValues};
 use super::series_state::SeriesState;
+use super::step_counts::StepCounts;
 use crate::ast::{Attribute, Compare, Intrinsic, Metric, MetricFunction};
 use crate::value::Value;
 
@@ -51,15 +52,18 @@ pub fn finish(
     match &metric.function {
         MetricFunction::Compare(compare) => return finish_compare(compare, grid.points, partial),
         MetricFunction::QuantileOverTime(attribute, quantiles) => {
-            for (key, counts) in group_buckets(partial) {
+            for (key, buckets) in group_buckets(partial) {
+                let cells = sorted_cells(&buckets, grid.points);
                 for quantile in quantiles {
-                    let point =
-                        |step| estimate_quantile(*quantile, &counts, step) / unit_divisor(attribute, true);
+                    let mut points = vec![0.0; grid.points];
+                    for step_cells in cells.chunk_by(|a, b| a.step == b.step) {
+                        points[step_cells[0].step] =
+                            estimate_quantile(*quantile, step_cells) / unit_divisor(attribute, true);
+                    }
                     let mut labels = group_labels(&key);
                     labels.push(("p".to_owned(), Value::Float(*quantile)));
                     let mut key = key.clone();
                     key.push(Value::Float(*quantile));
-                    let points = (0..grid.points).map(point).collect();
                     series_by_key.insert(key, TimeSeries { labels, points, exemplars: Vec::new() });
                 }
             }
@@ -77,7 +81,7 @@ pub fn finish(
             for (key, state) in partial.series {
                 let points: Vec<f64> = match state {
                     SeriesState::Counts(counts) => {
-                        counts.into_iter().map(|count| count as f64 / count_divisor).collect()
+                        counts.into_dense().into_iter().map(|count| count as f64 / count_divisor).collect()
                     }
                     SeriesState::Sums(sums) => {
                         let point = |(count, sum): (u64, _)| match count {
@@ -149,7 +153,7 @@ fn measured_attribute(function: &MetricFunction) -> Option<&Attribute> {
 }
 
 /// Per-step counts by bucket. A bucket's key is the base-2 exponent of its upper bound.
-type Log2Buckets = BTreeMap<i64, Vec<u64>>;
+type Log2Buckets = BTreeMap<i64, StepCounts>;
 
 /// Collects the buckets of each group.
 fn group_buckets(partial: PartialSeries) -> BTreeMap<Vec<Value<'static>>, Log2Buckets> {
@@ -162,19 +166,37 @@ fn group_buckets(partial: PartialSeries) -> BTreeMap<Vec<Value<'static>>, Log2Bu
     series
 }
 
-/// Estimates a quantile at one step, interpolating linearly between the exponents of a bucket's bounds.
-fn estimate_quantile(quantile: f64, counts: &Log2Buckets, step: usize) -> f64 {
-    let count_at_step = |counts: &Vec<u64>| counts.get(step).copied().unwrap_or(0);
-    let total: u64 = counts.values().map(count_at_step).sum();
+/// The nonzero count of one bucket at one step.
+struct BucketCell {
+    step: usize,
+    power: i64,
+    count: u64,
+}
+
+/// Returns the cells of the first `points` steps, sorted by step and then by bucket.
+fn sorted_cells(buckets: &Log2Buckets, points: usize) -> Vec<BucketCell> {
+    let mut cells = Vec::new();
+    for (power, counts) in buckets {
+        let entries = counts.sorted_entries().into_iter().filter(|(step, _)| *step < points);
+        cells.extend(entries.map(|(step, count)| BucketCell { step, power: *power, count }));
+    }
+    // The sort is stable, so the buckets of a step stay in ascending order.
+    cells.sort_by_key(|cell| cell.step);
+    cells
+}
+
+/// Estimates a quantile from the cells of one step, interpolating linearly between the exponents of a
+/// bucket's bounds.
+fn estimate_quantile(quantile: f64, cells: &[BucketCell]) -> f64 {
+    let total: u64 = cells.iter().map(|cell| cell.count).sum();
     let rank = ((quantile * total as f64).ceil() as u64).max(1);
     let mut below = 0;
-    for (power, counts) in counts {
-        let bucket_count = count_at_step(counts);
-        if bucket_count > 0 && below + bucket_count >= rank {
-            let fraction = (rank - below) as f64 / bucket_count as f64;
-            return ((*power - 1) as f64 + fraction).exp2();
+    for cell in cells {
+        if below + cell.count >= rank {
+            let fraction = (rank - below) as f64 / cell.count as f64;
+            return ((cell.power - 1) as f64 + fraction).exp2();
         }
-        below += bucket_count;
+        below += cell.count;
     }
     0.0
 }
@@ -188,7 +210,7 @@ fn finish_compare(compare: &Compare, points: usize, partial: PartialSeries) -> V
         if let (Ok([Value::Int(side), Value::Text(name), value]), SeriesState::Counts(counts)) =
             (<[Value<'static>; 3]>::try_from(key), state)
         {
-            attributes.entry((side, name.into_owned())).or_default().push((value, counts));
+            attributes.entry((side, name.into_owned())).or_default().push((value, counts.into_dense()));
         }
     }
     let mut results = Vec::new();

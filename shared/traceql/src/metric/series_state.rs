@@ -3,11 +3,13 @@
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_promql::aggregate::ExactSum;
 
+use super::step_counts::StepCounts;
+
 /// The aggregation state of a series, with one element per step. All series of a query have the same kind and
 /// length.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum SeriesState {
-    Counts(Vec<u64>),
+    Counts(StepCounts),
     /// The number of values and their sum.
     Sums(Vec<(u64, ExactSum)>),
     /// The minimum, or NaN for a step without values.
@@ -27,7 +29,7 @@ pub(super) enum StateKind {
 impl SeriesState {
     pub(super) fn new(kind: StateKind, points: usize) -> Self {
         match kind {
-            StateKind::Counts => Self::Counts(vec![0; points]),
+            StateKind::Counts => Self::Counts(StepCounts::new(points)),
             StateKind::Sums => Self::Sums(vec![Default::default(); points]),
             StateKind::Min => Self::Min(vec![f64::NAN; points]),
             StateKind::Max => Self::Max(vec![f64::NAN; points]),
@@ -38,7 +40,7 @@ impl SeriesState {
     #[inline]
     pub(super) fn add(&mut self, step: usize, value: f64, weight: u64) {
         match self {
-            Self::Counts(counts) => counts[step] = counts[step].saturating_add(weight),
+            Self::Counts(counts) => counts.add(step, weight),
             Self::Sums(sums) => {
                 sums[step].0 = sums[step].0.saturating_add(weight);
                 sums[step].1.add(value * weight as f64);
@@ -51,9 +53,7 @@ impl SeriesState {
 
     pub(super) fn merge(&mut self, other: Self) {
         match (self, other) {
-            (Self::Counts(a), Self::Counts(b)) => {
-                a.iter_mut().zip(b).for_each(|(a, b)| *a = a.saturating_add(b));
-            }
+            (Self::Counts(a), Self::Counts(b)) => a.merge(&b),
             (Self::Sums(a), Self::Sums(b)) => a.iter_mut().zip(b).for_each(|(a, b)| {
                 a.0 = a.0.saturating_add(b.0);
                 a.1.merge(&b.1);
@@ -65,9 +65,10 @@ impl SeriesState {
         }
     }
 
+    /// Returns the size that the state can grow to, which is the same for any number of batches.
     pub(super) fn memory_bytes(&self) -> usize {
         match self {
-            Self::Counts(counts) => counts.len() * size_of::<u64>(),
+            Self::Counts(counts) => counts.points() * size_of::<u64>(),
             Self::Sums(sums) => sums.len() * size_of::<(u64, ExactSum)>(),
             Self::Min(values) | Self::Max(values) => values.len() * size_of::<f64>(),
         }
@@ -75,7 +76,7 @@ impl SeriesState {
 
     pub(super) fn encode(&self, out: &mut Writer<'_>) {
         let (tag, points) = match self {
-            Self::Counts(counts) => (0, counts.len()),
+            Self::Counts(counts) => (0, counts.points()),
             Self::Sums(sums) => (1, sums.len()),
             Self::Min(values) => (2, values.len()),
             Self::Max(values) => (3, values.len()),
@@ -83,7 +84,7 @@ impl SeriesState {
         out.u8(tag);
         out.u64(points as u64);
         match self {
-            Self::Counts(counts) => counts.iter().for_each(|count| out.u64(*count)),
+            Self::Counts(counts) => counts.encode(out),
             Self::Sums(sums) => sums.iter().for_each(|(count, sum)| {
                 out.u64(*count);
                 if *count > 0 {
@@ -102,7 +103,7 @@ impl SeriesState {
             Ok((count, if count > 0 { ExactSum::decode(input)? } else { ExactSum::default() }))
         };
         Ok(match tag {
-            0 => Self::Counts((0..points).map(|_| input.u64()).collect::<Result<_, _>>()?),
+            0 => Self::Counts(StepCounts::decode(input, points)?),
             1 => Self::Sums((0..points).map(|_| decode_sum(input)).collect::<Result<_, CodecError>>()?),
             2 => Self::Min(input.f64s(points)?),
             3 => Self::Max(input.f64s(points)?),
