@@ -6,6 +6,7 @@ mod conditions;
 mod convert;
 mod envelope;
 mod filter;
+mod json_model;
 mod pb;
 mod search;
 mod service_name;

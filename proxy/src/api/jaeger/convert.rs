@@ -1,6 +1,7 @@
 //! Converts OTLP spans to Jaeger's JSON model.
 
-use std::collections::HashMap;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::Bytes;
@@ -10,22 +11,23 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, Key
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::SERVICE_NAME;
 use tricord_proxy_engine::traceql::decode;
 
+use super::json_model::{HexId, JsonLog, JsonProcess, JsonReference, JsonSpan, JsonTag, TagValue};
 use super::service_name::to_jaeger_service;
 use crate::response_body::{BodyWriter, bytes_writer, chain};
 
 /// A trace in Jaeger's model. Spans are decoded and rendered one at a time while the response is sent.
 pub(super) struct JaegerTrace {
-    id: String,
+    id: TraceId,
     /// The encoded spans in start order, each with its indexes into `processes` and `scopes`.
     spans: Vec<(Bytes, usize, usize)>,
-    /// One Jaeger process per distinct resource, regardless of how often the resource was sent.
-    processes: Vec<Value>,
+    /// The JSON of one Jaeger process per distinct resource, regardless of how often the resource was sent.
+    processes: Vec<String>,
     scopes: Vec<InstrumentationScope>,
     /// A warning that is shown to the user with the trace.
     warning: Option<String>,
@@ -35,7 +37,7 @@ impl JaegerTrace {
     /// Creates a trace from `records`, which must be sorted by start time.
     pub(super) fn new(id: TraceId, records: &[SpanRecord]) -> Result<Self, Error> {
         let (mut processes, mut scopes) = (Vec::new(), Vec::new());
-        let mut by_process_json: HashMap<String, usize> = HashMap::new();
+        let mut by_process_json: HashMap<String, usize, RandomState> = HashMap::default();
         let mut by_resource: HashMap<&Bytes, usize, RandomState> = HashMap::default();
         let mut by_scope: HashMap<&Bytes, usize, RandomState> = HashMap::default();
         let mut spans = Vec::with_capacity(records.len());
@@ -43,8 +45,9 @@ impl JaegerTrace {
             let process = match by_resource.get(&record.resource) {
                 Some(index) => *index,
                 None => {
-                    let process = convert_process(&decode::<Resource>(&record.resource)?);
-                    let index = *by_process_json.entry(process.to_string()).or_insert_with(|| {
+                    let resource = decode::<Resource>(&record.resource)?;
+                    let process = serde_json::to_string(&convert_process(&resource)).map_err(render_error)?;
+                    let index = *by_process_json.entry(process.clone()).or_insert_with(|| {
                         processes.push(process);
                         processes.len() - 1
                     });
@@ -62,7 +65,7 @@ impl JaegerTrace {
             };
             spans.push((record.span.clone(), process, scope));
         }
-        Ok(Self { id: id.to_string(), spans, processes, scopes, warning: None })
+        Ok(Self { id, spans, processes, scopes, warning: None })
     }
 
     pub(super) fn with_warning(self, warning: Option<String>) -> Self {
@@ -74,17 +77,20 @@ impl JaegerTrace {
         let Self { id, spans, processes, scopes, warning } = self;
         let warnings = warning.map_or(Value::Null, |warning| json!([warning]));
         let prefix = format!("{{\"traceID\":\"{id}\",\"spans\":[");
-        let processes: Map<String, Value> =
-            processes.into_iter().enumerate().map(|(index, process)| (process_id(index), process)).collect();
-        let suffix = format!("],\"processes\":{},\"warnings\":{warnings}}}", Value::Object(processes));
+        let process_ids: Vec<String> = (1..=processes.len()).map(|number| format!("p{number}")).collect();
+        let by_id: BTreeMap<&String, String> = process_ids.iter().zip(processes).collect();
+        let members: Vec<String> =
+            by_id.into_iter().map(|(key, process)| format!("\"{key}\":{process}")).collect();
+        let suffix = format!("],\"processes\":{{{}}},\"warnings\":{warnings}}}", members.join(","));
         let (mut spans, mut is_first) = (spans.into_iter(), true);
         let write_span = move |out: &mut Vec<u8>| {
             let Some((bytes, process, scope)) = spans.next() else { return Ok(false) };
             if !std::mem::take(&mut is_first) {
                 out.push(b',');
             }
-            let span = convert_span(&id, &decode::<Span>(&bytes)?, scopes.get(scope), &process_id(process));
-            serde_json::to_writer(out, &span).map_err(|error| Error::Internal(error.to_string()))?;
+            let decoded = decode::<Span>(&bytes)?;
+            let span = convert_span(HexId(&id.0), &decoded, scopes.get(scope), &process_ids[process]);
+            serde_json::to_writer(out, &span).map_err(render_error)?;
             Ok(true)
         };
         chain(
@@ -94,9 +100,8 @@ impl JaegerTrace {
     }
 }
 
-/// Returns Jaeger's ID for the process at `index`.
-fn process_id(index: usize) -> String {
-    format!("p{}", index + 1)
+fn render_error(error: serde_json::Error) -> Error {
+    Error::Internal(error.to_string())
 }
 
 /// Returns a resource's service name, or an empty string if it has none.
@@ -108,53 +113,48 @@ pub(super) fn resource_service_name(resource: &Resource) -> &str {
     }
 }
 
-fn convert_process(resource: &Resource) -> Value {
+fn convert_process(resource: &Resource) -> JsonProcess<'_> {
     let attributes = resource.attributes.iter();
-    let mut tags: Vec<Value> =
+    let mut tags: Vec<JsonTag<'_>> =
         attributes.filter(|attribute| attribute.key != SERVICE_NAME).map(convert_attribute).collect();
     // Sort the tags so that resources that differ only in attribute order share a process.
-    tags.sort_by(|a, b| a["key"].as_str().cmp(&b["key"].as_str()));
-    json!({ "serviceName": to_jaeger_service(resource_service_name(resource)), "tags": tags })
+    tags.sort_by_key(|tag| tag.key);
+    JsonProcess { service_name: to_jaeger_service(resource_service_name(resource)), tags }
 }
 
-fn convert_span(
-    trace_id: &str,
-    span: &Span,
-    scope: Option<&InstrumentationScope>,
-    process_id: &str,
-) -> Value {
-    let duration_ns = span.end_time_unix_nano.saturating_sub(span.start_time_unix_nano);
-    let mut out = json!({
-        "traceID": trace_id,
-        "spanID": hex::encode(&span.span_id),
-        "operationName": span.name,
-        "references": convert_references(trace_id, span),
-        "startTime": span.start_time_unix_nano / 1000,
-        "duration": duration_ns / 1000,
-        "tags": convert_tags(span, scope),
-        "logs": span.events.iter().map(convert_event).collect::<Vec<_>>(),
-        "processID": process_id,
-        "warnings": null,
-    });
-    // The low byte holds the W3C trace flags, which clients with older OTLP versions do not set.
-    if span.flags & 0xff != 0 {
-        out["flags"] = json!(span.flags & 0xff);
+fn convert_span<'a>(
+    trace_id: HexId<'a>,
+    span: &'a Span,
+    scope: Option<&'a InstrumentationScope>,
+    process_id: &'a str,
+) -> JsonSpan<'a> {
+    JsonSpan {
+        duration: span.end_time_unix_nano.saturating_sub(span.start_time_unix_nano) / 1000,
+        // The low byte holds the W3C trace flags, which clients with older OTLP versions do not set.
+        flags: Some(span.flags & 0xff).filter(|flags| *flags != 0),
+        logs: span.events.iter().map(convert_event).collect(),
+        operation_name: &span.name,
+        process_id,
+        references: convert_references(trace_id, span),
+        span_id: HexId(&span.span_id),
+        start_time: span.start_time_unix_nano / 1000,
+        tags: convert_tags(span, scope),
+        trace_id,
+        warnings: (),
     }
-    out
 }
 
-fn convert_references(trace_id: &str, span: &Span) -> Vec<Value> {
+fn convert_references<'a>(trace_id: HexId<'a>, span: &'a Span) -> Vec<JsonReference<'a>> {
     let mut references = Vec::new();
     if span.parent_span_id.iter().any(|byte| *byte != 0) {
-        let parent = hex::encode(&span.parent_span_id);
-        references.push(json!({ "refType": "CHILD_OF", "traceID": trace_id, "spanID": parent }));
+        references.push(JsonReference { kind: "CHILD_OF", span_id: HexId(&span.parent_span_id), trace_id });
     }
     for link in &span.links {
-        let reference = json!({
-            "refType": reference_type(link),
-            "traceID": hex::encode(&link.trace_id),
-            "spanID": hex::encode(&link.span_id),
-        });
+        let reference = JsonReference {
+            kind: reference_type(link),
+            span_id: HexId(&link.span_id),
+            trace_id: HexId(&link.trace_id),
+        };
         if !references.contains(&reference) {
             references.push(reference);
         }
@@ -172,11 +172,11 @@ fn reference_type(link: &Link) -> &'static str {
     if is_child { "CHILD_OF" } else { "FOLLOWS_FROM" }
 }
 
-fn convert_tags(span: &Span, scope: Option<&InstrumentationScope>) -> Vec<Value> {
-    let mut tags: Vec<Value> = span.attributes.iter().map(convert_attribute).collect();
-    let mut push_tag = |key: &str, value: &str| {
+fn convert_tags<'a>(span: &'a Span, scope: Option<&'a InstrumentationScope>) -> Vec<JsonTag<'a>> {
+    let mut tags: Vec<JsonTag<'a>> = span.attributes.iter().map(convert_attribute).collect();
+    let mut push_tag = |key: &'a str, value: &'a str| {
         if !value.is_empty() {
-            tags.push(json!({ "key": key, "type": "string", "value": value }));
+            tags.push(JsonTag::from_text(key, value));
         }
     };
     if let Some(scope) = scope {
@@ -184,45 +184,49 @@ fn convert_tags(span: &Span, scope: Option<&InstrumentationScope>) -> Vec<Value>
         push_tag("otel.scope.version", &scope.version);
     }
     let kinds = ["", "internal", "server", "client", "producer", "consumer"];
-    push_tag("span.kind", usize::try_from(span.kind).ok().and_then(|kind| kinds.get(kind)).unwrap_or(&""));
+    push_tag(
+        "span.kind",
+        usize::try_from(span.kind).ok().and_then(|kind| kinds.get(kind).copied()).unwrap_or(""),
+    );
     push_tag("w3c.tracestate", &span.trace_state);
     let status = span.status.as_ref();
     let code = status.map_or(0, |status| status.code);
-    push_tag("otel.status_code", ["", "OK", "ERROR"].get(usize::try_from(code).unwrap_or(0)).unwrap_or(&""));
-    push_tag("otel.status_description", status.map_or("", |status| &status.message));
-    let attributes = scope.iter().flat_map(|scope| &scope.attributes).map(convert_attribute);
+    let code_names = ["", "OK", "ERROR"];
+    push_tag("otel.status_code", code_names.get(usize::try_from(code).unwrap_or(0)).copied().unwrap_or(""));
+    push_tag("otel.status_description", status.map_or("", |status| status.message.as_str()));
+    let attributes = scope.into_iter().flat_map(|scope| &scope.attributes).map(convert_attribute);
     tags.extend(attributes);
     let has_error = span.attributes.iter().any(|attribute| attribute.key == "error");
     if code == 2 && !has_error {
-        tags.push(json!({ "key": "error", "type": "bool", "value": true }));
+        tags.push(JsonTag { key: "error", kind: "bool", value: TagValue::Bool(true) });
     }
     tags
 }
 
-fn convert_event(event: &Event) -> Value {
-    let mut fields: Vec<Value> = Vec::new();
+fn convert_event(event: &Event) -> JsonLog<'_> {
+    let mut fields = Vec::new();
     let has_event_attribute = event.attributes.iter().any(|attribute| attribute.key == "event");
     if !event.name.is_empty() && !has_event_attribute {
-        fields.push(json!({ "key": "event", "type": "string", "value": event.name }));
+        fields.push(JsonTag::from_text("event", &event.name));
     }
     fields.extend(event.attributes.iter().map(convert_attribute));
-    json!({ "timestamp": event.time_unix_nano / 1000, "fields": fields })
+    JsonLog { fields, timestamp: event.time_unix_nano / 1000 }
 }
 
-fn convert_attribute(attribute: &KeyValue) -> Value {
+fn convert_attribute(attribute: &KeyValue) -> JsonTag<'_> {
     let any = attribute.value.as_ref().and_then(|value| value.value.as_ref());
     let (kind, value) = match any {
-        None => ("string", json!("")),
-        Some(Any::StringValue(text)) => ("string", json!(text)),
-        Some(Any::BoolValue(flag)) => ("bool", json!(flag)),
-        Some(Any::IntValue(number)) => ("int64", json!(number)),
-        Some(Any::DoubleValue(number)) if number.is_finite() => ("float64", json!(number)),
+        None => ("string", TagValue::Text(Cow::Borrowed(""))),
+        Some(Any::StringValue(text)) => ("string", TagValue::Text(Cow::Borrowed(text.as_str()))),
+        Some(Any::BoolValue(flag)) => ("bool", TagValue::Bool(*flag)),
+        Some(Any::IntValue(number)) => ("int64", TagValue::Int(*number)),
+        Some(Any::DoubleValue(number)) if number.is_finite() => ("float64", TagValue::Float(*number)),
         // JSON cannot represent NaN or infinity.
-        Some(Any::DoubleValue(number)) => ("string", json!(number.to_string())),
-        Some(Any::BytesValue(bytes)) => ("binary", json!(BASE64_STANDARD.encode(bytes))),
-        Some(other) => ("string", json!(to_plain_json(Some(other)).to_string())),
+        Some(Any::DoubleValue(number)) => ("string", TagValue::Text(number.to_string().into())),
+        Some(Any::BytesValue(bytes)) => ("binary", TagValue::Text(BASE64_STANDARD.encode(bytes).into())),
+        Some(other) => ("string", TagValue::Text(to_plain_json(Some(other)).to_string().into())),
     };
-    json!({ "key": attribute.key, "type": kind, "value": value })
+    JsonTag { key: &attribute.key, kind, value }
 }
 
 /// Converts an attribute value, including nested arrays and maps, to JSON without type tags.
@@ -377,8 +381,18 @@ mod tests {
         let array =
             Any::ArrayValue(ArrayValue { values: vec![element(text("x")), element(Any::IntValue(1))] });
         let map = Any::KvlistValue(KeyValueList { values: vec![pair("k", Any::BoolValue(true))] });
-        assert_eq!(convert_attribute(&pair("a", array))["value"], r#"["x",1]"#);
-        assert_eq!(convert_attribute(&pair("m", map))["value"], r#"{"k":true}"#);
-        assert_eq!(convert_attribute(&pair("n", Any::DoubleValue(f64::NAN)))["type"], "string");
+        let convert = |value: Any| serde_json::to_value(convert_attribute(&pair("k", value))).unwrap();
+        assert_eq!(convert(array)["value"], r#"["x",1]"#);
+        assert_eq!(convert(map)["value"], r#"{"k":true}"#);
+        assert_eq!(convert(Any::DoubleValue(f64::NAN))["type"], "string");
+    }
+
+    #[test]
+    fn writes_link_ids_of_any_length_once() {
+        let link = Link { trace_id: vec![3; 17], ..Link::default() };
+        let span = Span { links: vec![link.clone(), link], ..Span::default() };
+        let trace = render_trace(TraceId([1; 16]), &[record(&[], &span)]);
+        let expected = json!([{ "refType": "FOLLOWS_FROM", "traceID": "03".repeat(17), "spanID": "" }]);
+        assert_eq!(trace["spans"][0]["references"], expected);
     }
 }
