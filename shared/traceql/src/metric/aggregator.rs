@@ -264,7 +264,7 @@ impl SpanAggregator {
         row_trace_hash: &dyn Fn(&C, usize) -> u64,
         exemplar_labels: ExemplarLabelsFn<'_, C>,
     ) -> Result<bool, C::Error> {
-        let mut groups = Vec::new();
+        let mut groups: Vec<(Vec<u32>, Vec<Value<'static>>)> = Vec::new();
         for (expr, missing_value) in &self.group_by {
             let Some(group) = self.group_column(expr, missing_value, columns)? else { return Ok(false) };
             groups.push(group);
@@ -276,6 +276,11 @@ impl SpanAggregator {
                 None => return Ok(false),
             },
         };
+        let is_bucketed = self.is_bucketed;
+        let series_key = |codes: [u32; MAX_KEY_CODES]| -> Vec<Value<'static>> {
+            let values = groups.iter().zip(codes).map(|((_, values), code)| values[code as usize].clone());
+            values.chain(is_bucketed.then_some(Value::Int(i64::from(codes[MAX_KEY_CODES - 1])))).collect()
+        };
         let starts = columns.start_times();
         let weights = if self.is_weighted { columns.weights()? } else { None };
         let mut slots: HashMap<[u32; MAX_KEY_CODES], u32, foldhash::fast::RandomState> = HashMap::default();
@@ -285,6 +290,7 @@ impl SpanAggregator {
             vec![None; if groups.len() == 1 && !self.is_bucketed { groups[0].1.len() } else { 0 }];
         let mut last_series = ([u32::MAX; MAX_KEY_CODES], 0);
         let mut step_cache = StepCache::default();
+        let mut last_offer: Option<(u64, u64, i64)> = None;
         for row in rows.iter() {
             let time_ns = i64::try_from(starts[row]).unwrap_or(i64::MAX);
             let Some(step) = step_cache.step_index(&self.grid, time_ns) else { continue };
@@ -308,13 +314,7 @@ impl SpanAggregator {
                 let slot = match cached_slot {
                     Some(slot) => slot,
                     None => {
-                        let group_codes = groups.iter().zip(codes);
-                        let mut key: Vec<_> =
-                            group_codes.map(|((_, values), code)| values[code as usize].clone()).collect();
-                        if self.is_bucketed {
-                            key.push(Value::Int(i64::from(codes[MAX_KEY_CODES - 1])));
-                        }
-                        let slot = self.slot_for_key(key);
+                        let slot = self.slot_for_key(series_key(codes));
                         match slots_by_code.get_mut(codes[0] as usize) {
                             Some(cached_slot) => *cached_slot = Some(slot),
                             None => drop(slots.insert(codes, slot)),
@@ -330,13 +330,13 @@ impl SpanAggregator {
             if self.max_exemplars > 0 {
                 let slice = ExemplarSampler::slice_index(&self.grid, self.max_exemplars, time_ns);
                 let hash = row_trace_hash(columns, row);
+                // Only the earliest span of a trace in a slice can be an exemplar.
+                if last_offer.is_some_and(|last| (last.0, last.1) == (slice, hash) && last.2 <= time_ns) {
+                    continue;
+                }
+                last_offer = Some((slice, hash, time_ns));
                 if self.exemplar_sampler.would_keep(slice, hash, time_ns) {
-                    let key = self
-                        .slots_by_key
-                        .iter()
-                        .find(|(_, slot)| **slot == last_series.1)
-                        .map(|(key, _)| key.clone());
-                    let (labels, key) = (exemplar_labels(columns, row)?, key.unwrap_or_default());
+                    let (labels, key) = (exemplar_labels(columns, row)?, series_key(codes));
                     self.exemplar_sampler.offer(slice, hash, time_ns, || Exemplar {
                         time_ns,
                         value,

@@ -41,7 +41,12 @@ impl ExemplarSampler {
     pub(super) fn slice_index(grid: &StepGrid, max_exemplars: usize, time_ns: i64) -> u64 {
         let slices = max_exemplars.div_ceil(EXEMPLARS_PER_SLICE).max(1) as i128;
         let range_ns = i128::from(grid.until_ns()) - i128::from(grid.after_ns());
-        ((i128::from(time_ns) - i128::from(grid.after_ns())) * slices / range_ns.max(1)).max(0) as u64
+        let scaled = ((i128::from(time_ns) - i128::from(grid.after_ns())) * slices).max(0);
+        // This runs for every span, and a 128-bit division is slow.
+        match (u64::try_from(scaled), u64::try_from(range_ns.max(1))) {
+            (Ok(scaled), Ok(range_ns)) => scaled / range_ns,
+            _ => (scaled / range_ns.max(1)) as u64,
+        }
     }
 
     /// Returns whether `offer` would keep this span.
