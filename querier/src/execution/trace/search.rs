@@ -25,7 +25,7 @@ use super::filter::ConditionFilter;
 use super::large_traces::assemble_trace;
 use super::projected_columns::ProjectedColumns;
 use super::records::RecordSpans;
-use super::span_reader::{self, LookupRange, SpanReader};
+use super::span_reader::{self, LookupRange, ScanBatch, SpanReader};
 use super::view::span;
 
 /// Maximum number of traces that one search returns.
@@ -64,11 +64,12 @@ pub(super) trait TraceMatcher {
     /// Returns the attributes that [`TraceMatcher::evaluate`] reads.
     fn attributes(&self) -> &BTreeSet<Attribute>;
 
-    /// Called for each span of a trace before the trace is evaluated.
+    /// Called for the spans of a trace before the trace is evaluated. Spans that start outside the scanned
+    /// range or do not pass the prefilter may be omitted.
     fn observe_span(&self, span: &SpanRecord, matches: &mut SpanMatches);
 
-    /// Returns whether [`TraceMatcher::observe_span`] must be called, which requires complete spans instead
-    /// of projected columns.
+    /// Returns whether [`TraceMatcher::observe_span`] must be called, which requires decoding complete
+    /// spans.
     fn needs_full_spans(&self) -> bool {
         true
     }
@@ -247,8 +248,8 @@ pub(super) fn find_traces(
         }
         result.spans += batch.count() as u64;
         result.truncated = result.spans >= limits.max_samples;
-        let rows = batch.matching_rows(matcher.prefilter(), range)?;
-        let mut rows = rows.iter().peekable();
+        let matching_rows = batch.matching_rows(matcher.prefilter(), range)?;
+        let mut rows = matching_rows.iter().peekable();
         let mut candidates = Vec::new();
         for (id, trace_rows) in batch.traces() {
             if rows.next_if(|row| *row < trace_rows.end).is_some() {
@@ -271,11 +272,13 @@ pub(super) fn find_traces(
             let mut evaluation = match extent.is_none() && is_complete(&id, LookupRange::Nearby)? {
                 true => {
                     let mut matches = SpanMatches::default();
-                    if projection.is_none() && !matcher.needs_full_spans() {
+                    if projection.is_none() {
                         projection = Some(ProjectedColumns::read(&mut batch, matcher.attributes())?);
                     }
                     match projection.as_ref().and_then(Option::as_ref) {
                         Some(projection) => {
+                            let rows = trace_rows.clone().filter(|row| matching_rows.contains(*row));
+                            observe_rows(matcher, &mut batch, rows, &mut matches)?;
                             TraceEvaluation::new(matcher, &id, &projection.trace(id, trace_rows), matches)
                         }
                         None => {
@@ -324,6 +327,24 @@ pub(super) fn find_traces(
     }
     result.items = newest.traces;
     Ok(result)
+}
+
+/// Decodes the spans in `rows`, which must be ascending, and passes them to `matcher` if it needs them.
+fn observe_rows(
+    matcher: &dyn TraceMatcher,
+    batch: &mut ScanBatch<'_>,
+    rows: impl Iterator<Item = usize>,
+    matches: &mut SpanMatches,
+) -> Result<(), storage::Error> {
+    if matcher.needs_full_spans() {
+        let rows: Vec<usize> = rows.collect();
+        for run in rows.chunk_by(|row, next| *row + 1 == *next) {
+            for span in batch.spans(run[0]..run[0] + run.len())?.iter() {
+                matcher.observe_span(span, matches);
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Assembles a trace from its spans that start in `range`, and evaluates the query on it.

@@ -237,3 +237,27 @@ fn unsupported_queries_fall_back_to_full_scan() {
         assert_eq!(with_rollups, full_scan, "{query}");
     }
 }
+
+#[test]
+fn search_of_blocks_matches_search_of_records() {
+    let mut shard = TestShard::new();
+    let spans = shard.generate_traces(300, (T0, T0 + 3 * WINDOW_S));
+    shard.write(&spans);
+    shard.store().flush().unwrap();
+    let (reader, records) =
+        (shard.store().reader(&[SHARD], &Tenant::default(), i64::MIN), InMemorySpans(spans));
+    let equals = |field: SpanField, value: &str| {
+        condition(field, ComparisonOp::Equal, ConditionValue::Text(value.to_owned()))
+    };
+    let service = equals(SpanField::Resource("service.name".to_owned()), "pay");
+    let error = equals(SpanField::Anywhere("error".to_owned()), "true");
+    for conditions in
+        [vec![], vec![service.clone()], vec![service, equals(SpanField::Name, "op-3")], vec![error]]
+    {
+        let query = query(conditions);
+        let found =
+            search::search(&reader, &query, &QueryLimits::default(), &AtomicBool::new(false)).unwrap();
+        assert!(!found.items.is_empty(), "{query:?}");
+        assert_eq!(found.items, find(&records, &query), "{query:?}");
+    }
+}
