@@ -101,7 +101,23 @@ fn level_from_line(line: &str) -> Option<&'static str> {
     if is_json && let Some(level) = level_from_json(line) {
         return Some(level);
     }
-    level_from_text(line, !is_json)
+    level_from_text(line, !is_json && may_have_logfmt_level(line))
+}
+
+/// Returns whether a line may have a logfmt level key. Without one, [`level_from_text`] can stop at the first
+/// keyword instead of examining every byte.
+fn may_have_logfmt_level(line: &str) -> bool {
+    let bytes = line.as_bytes();
+    memchr::memchr2_iter(b'=', b'\x1b', bytes).any(|offset| {
+        let last = offset.checked_sub(1).map(|previous| bytes[previous].to_ascii_lowercase());
+        let ends_with = |key: &&str| {
+            let key = key.as_bytes();
+            key.last().map(u8::to_ascii_lowercase) == last
+                && bytes[offset.saturating_sub(key.len())..offset].eq_ignore_ascii_case(key)
+        };
+        // A color code may hide a key.
+        bytes[offset] == b'\x1b' || LEVEL_NAMES.iter().any(ends_with)
+    })
 }
 
 /// Returns the value of the outermost level key in a JSON line. The JSON may be truncated or malformed.
@@ -245,6 +261,8 @@ mod tests {
         check("level=\"WARNING\" x=1", "warn");
         check("level=odd but an error", "error");
         check("level=odd", "unknown");
+        check("=error a=1 SeverityText=info", "info");
+        check("error toplevel=info", "error");
         check(r#"{"msg":"error","a":{"level":"debug"},"Level":"Information"}"#, "info");
         check(r#"{"a":{"b":{"level":"trc"}}}"#, "trace");
         check(r#"{"a":{"b":{"c":{"level":"trc"}}}}"#, "unknown");
