@@ -312,11 +312,11 @@ fn read_shapes(input: &mut Reader<'_>, name_count: usize) -> Result<(Vec<u32>, V
 
 /// Appends the metadata of `rows`, each a list of name indexes and values. Calls `on_column` with the index
 /// and the values of each name. The values may include duplicates.
-pub(crate) fn write(
+pub(crate) fn write<'v>(
     names: &[String],
-    rows: &[&[(u32, &str)]],
+    rows: &[&[(u32, &'v str)]],
     out: &mut Vec<u8>,
-    on_column: &mut dyn FnMut(usize, &[&str]),
+    on_column: &mut dyn FnMut(usize, &[&'v str]),
 ) {
     let mut counts = vec![0; names.len()];
     rows.iter().copied().flatten().for_each(|(name_index, _)| counts[*name_index as usize] += 1);

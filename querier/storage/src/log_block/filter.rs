@@ -7,10 +7,13 @@
 //! position is the low bits of a hash, so concatenating a filter with itself gives a valid larger filter for
 //! the same n-grams. Filters of different blocks can therefore be expanded to a common size.
 
+use std::collections::HashSet;
+
+use memchr::memchr3;
 use tricord_model::codec::Reader;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::ngrams::{CaseMode, NgramHasher};
+use super::ngrams::{CaseMode, NgramHasher, is_run_separator};
 use super::templates::BlockTemplates;
 use super::tokenizer::PLACEHOLDER;
 use super::writer::BlockRow;
@@ -26,6 +29,12 @@ const MIN_POWER: u8 = 8;
 const SMALL_FILTER_WORDS: usize = 1 << 10;
 /// The right shift of a hash that yields its second bit position.
 const SECOND_PROBE_SHIFT: u32 = 32;
+/// The number of slots in the builder's cache of recent runs.
+const RUN_CACHE_SLOTS: usize = 4096;
+/// Longer strings are split into segments, and each distinct segment is hashed once.
+const MAX_UNSPLIT_BYTES: usize = 256;
+/// A segment ends at the first closing bracket after this many bytes.
+const MIN_SEGMENT_BYTES: usize = 32;
 
 /// The n-gram hashes of a search string, for testing against a [`BloomFilter`].
 #[derive(Clone, Debug)]
@@ -40,7 +49,7 @@ impl FilterProbe {
     pub fn new(text: &str, ignore_case: bool) -> Self {
         let (mut hashes, case_mode) =
             (Vec::new(), if ignore_case { CaseMode::IgnoreCase } else { CaseMode::Exact });
-        NgramHasher::new(case_mode).for_each_hash(text, |hash| hashes.push(hash));
+        NgramHasher::new(case_mode, 1).for_each_hash(text, |hash| hashes.push(hash));
         hashes.sort_unstable();
         hashes.dedup();
         Self { hashes }
@@ -117,14 +126,85 @@ impl<'a> BloomFilter<'a> {
 pub(super) struct FilterBuilder<'a> {
     bits: Vec<u64>,
     ngram_hasher: NgramHasher<'a>,
+    /// The segments of long strings that have been hashed.
+    segments: HashSet<&'a str, foldhash::fast::RandomState>,
 }
 
 impl<'a> FilterBuilder<'a> {
     pub(super) fn new() -> Self {
-        Self { bits: vec![0; 1 << (MAX_POWER - 6)], ngram_hasher: NgramHasher::new(CaseMode::Exact) }
+        Self {
+            bits: vec![0; 1 << (MAX_POWER - 6)],
+            ngram_hasher: NgramHasher::new(CaseMode::Exact, RUN_CACHE_SLOTS),
+            segments: HashSet::default(),
+        }
     }
 
-    pub(super) fn add(&mut self, text: &'a str) {
+    /// Adds the values of a column.
+    pub(super) fn add_values(&mut self, values: &[&'a str]) {
+        // Skip consecutive duplicates, which are common: all lines of a request have the same ID, for
+        // example.
+        let mut previous = "";
+        for value in values.iter().copied() {
+            if std::mem::replace(&mut previous, value) != value {
+                self.add(value);
+            }
+        }
+    }
+
+    /// Adds the constant text of the templates, and the n-grams that span a token and the adjacent text. The
+    /// caller must also add the token columns.
+    pub(super) fn add_templates(&mut self, rows: &[BlockRow<'a>], templates: &'a BlockTemplates<'_>) {
+        let mut placeholders: Vec<Vec<(usize, bool)>> = Vec::with_capacity(templates.templates.len());
+        for (text, _) in &templates.templates {
+            self.add(text);
+            let describe = |(offset, _): (usize, &str)| (offset, may_extend_run(text.as_bytes(), offset));
+            placeholders.push(text.match_indices(PLACEHOLDER).map(describe).collect());
+        }
+        if !placeholders.iter().flatten().any(|(_, extends_run)| *extends_run) {
+            return;
+        }
+        let mut columns: Vec<_> = templates.columns.iter().map(|column| column.tokens.iter()).collect();
+        for (row, template) in rows.iter().zip(&templates.row_templates) {
+            let Some(template) = (*template as usize).checked_sub(1) else { continue };
+            // The end of the previous token in the template and in the line, and of the last hashed range.
+            let (mut template_end, mut token_end, mut hashed_end) = (0usize, 0usize, 0usize);
+            for ((offset, extends_run), column) in
+                placeholders[template].iter().zip(&templates.templates[template].1)
+            {
+                let token_start = token_end + (*offset - template_end);
+                template_end = *offset + PLACEHOLDER.len_utf8();
+                token_end = token_start + columns[*column as usize].next().map_or(0, |token| token.len());
+                if *extends_run && token_end > hashed_end {
+                    let (bytes, is_in_run) = (row.line.as_bytes(), |byte: u8| !is_run_separator(byte));
+                    let before =
+                        bytes[..token_start].iter().rev().take_while(|byte| is_in_run(**byte)).count();
+                    hashed_end =
+                        token_end + bytes[token_end..].iter().take_while(|byte| is_in_run(**byte)).count();
+                    self.add(&row.line[token_start - before..hashed_end]);
+                }
+            }
+        }
+    }
+
+    fn add(&mut self, mut text: &'a str) {
+        if text.len() <= MAX_UNSPLIT_BYTES {
+            return self.add_ngrams(text);
+        }
+        // Long lines are mostly stack traces and serialized objects, whose frames and elements repeat. No
+        // n-gram spans a bracket.
+        while !text.is_empty() {
+            let tail = text.as_bytes().get(MIN_SEGMENT_BYTES..).unwrap_or_default();
+            let len =
+                memchr3(b')', b']', b'}', tail).map_or(text.len(), |offset| MIN_SEGMENT_BYTES + offset + 1);
+            let (segment, rest) = text.split_at(len);
+            if self.segments.insert(segment) {
+                self.add_ngrams(segment);
+            }
+            text = rest;
+        }
+    }
+
+    fn add_ngrams(&mut self, text: &'a str) {
         let bits = &mut self.bits;
         self.ngram_hasher.for_each_hash(text, |hash| {
             bit_positions(hash, MAX_POWER)
@@ -152,57 +232,14 @@ impl<'a> FilterBuilder<'a> {
     }
 }
 
-/// Appends the filter for `rows`, whose lines have been split into `templates`. The constant text of a
-/// template is hashed only once.
-pub(super) fn write(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>, out: &mut Vec<u8>) {
-    let mut filter = FilterBuilder::new();
-    let needs_full_line: Vec<bool> =
-        templates.templates.iter().map(|(text, _)| has_ngram_across_placeholder(text)).collect();
-    let mut is_indexed = vec![false; templates.columns.len()];
-    for ((text, columns), _) in
-        templates.templates.iter().zip(&needs_full_line).filter(|(_, needs_full_line)| !**needs_full_line)
-    {
-        filter.add(text);
-        columns.iter().for_each(|column| is_indexed[*column as usize] = true);
-    }
-    for (column, _) in templates.columns.iter().zip(is_indexed).filter(|(_, is_indexed)| *is_indexed) {
-        // Skip consecutive duplicates, which are common: all lines of a request have the same ID, for
-        // example.
-        let mut previous_token = "";
-        for token in
-            column.tokens.iter().filter(|token| **token != std::mem::replace(&mut previous_token, token))
-        {
-            filter.add(token);
-        }
-    }
-    let mut previous_values: Vec<&str> = Vec::new();
-    for (row, template) in rows.iter().zip(&templates.row_templates) {
-        if (*template as usize).checked_sub(1).is_none_or(|template| needs_full_line[template]) {
-            filter.add(row.line);
-        }
-        previous_values.resize(previous_values.len().max(row.pairs.len()), "");
-        for ((_, value), previous_value) in row.pairs.iter().zip(&mut previous_values) {
-            if std::mem::replace(previous_value, value) != *value {
-                filter.add(value);
-            }
-        }
-    }
-    filter.finish(out);
-}
-
-/// Returns whether an n-gram may span a placeholder and the adjacent text. If so, the template's lines must
-/// be hashed in full.
-fn has_ngram_across_placeholder(template: &str) -> bool {
-    let bytes = template.as_bytes();
-    let byte_at = |offset: usize| bytes.get(offset).copied().unwrap_or_default();
+/// Returns whether an n-gram may span the placeholder at `offset` and the adjacent text.
+fn may_extend_run(template: &[u8], offset: usize) -> bool {
+    let byte_at = |offset: usize| template.get(offset).copied().unwrap_or_default();
     let is_digit = |byte: u8| byte.is_ascii_digit() || byte == PLACEHOLDER as u8;
     let continues_run = |adjacent: u8, next: u8| !adjacent.is_ascii() || (adjacent == b'.' && is_digit(next));
-    let mut placeholders = template.match_indices(PLACEHOLDER);
-    placeholders.any(|(offset, _)| {
-        let (previous, second_previous) = (byte_at(offset.wrapping_sub(1)), byte_at(offset.wrapping_sub(2)));
-        // An escape sequence consists of a backslash and the start of the following token.
-        continues_run(byte_at(offset + 1), byte_at(offset + 2))
-            || continues_run(previous, second_previous)
-            || previous == b'\\'
-    })
+    let (previous, second_previous) = (byte_at(offset.wrapping_sub(1)), byte_at(offset.wrapping_sub(2)));
+    // An escape sequence consists of a backslash and the start of the following token.
+    continues_run(byte_at(offset + 1), byte_at(offset + 2))
+        || continues_run(previous, second_previous)
+        || previous == b'\\'
 }

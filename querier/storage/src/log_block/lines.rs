@@ -15,6 +15,7 @@ use memchr::{memchr, memchr_iter};
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame;
 
+use super::filter::FilterBuilder;
 use super::header::BlockHeader;
 use super::templates::BlockTemplates;
 use super::tokenizer::PLACEHOLDER;
@@ -136,8 +137,14 @@ impl<'a> LineReader<'a> {
     }
 }
 
-/// Appends the encoded lines of sorted rows.
-pub(super) fn write(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>, out: &mut Vec<u8>) {
+/// Appends the encoded lines of sorted rows, and adds their n-grams to `filter`.
+pub(super) fn write<'a>(
+    rows: &[BlockRow<'a>],
+    templates: &'a BlockTemplates<'a>,
+    filter: &mut FilterBuilder<'a>,
+    out: &mut Vec<u8>,
+) {
+    filter.add_templates(rows, templates);
     let (mut content, mut encoder) = (FrameBuilder::default(), ColumnEncoder::default());
     let writer = &mut content.writer();
     writer.u64(templates.columns.len() as u64);
@@ -150,13 +157,15 @@ pub(super) fn write(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>, out: 
     writer.u8(width);
     content.push_planes(&templates.row_templates, width);
     for column in &templates.columns {
-        if column.times.is_empty() || !encoder.push_timestamps(&column.tokens, &column.times) {
-            encoder.push(&column.tokens);
-        }
+        let is_encoded = !column.times.is_empty() && encoder.push_timestamps(&column.tokens, &column.times);
+        let distinct = if is_encoded { None } else { encoder.push(&column.tokens) };
+        filter.add_values(distinct.as_deref().unwrap_or(&column.tokens));
     }
     let verbatim_rows =
         rows.iter().zip(&templates.row_templates).filter(|(_, template_id)| **template_id == 0);
-    encoder.push(&verbatim_rows.map(|(row, _)| row.line).collect::<Vec<_>>());
+    let verbatim_lines: Vec<&str> = verbatim_rows.map(|(row, _)| row.line).collect();
+    let distinct = encoder.push(&verbatim_lines);
+    filter.add_values(distinct.as_deref().unwrap_or(&verbatim_lines));
     out.push(VERSION);
     [&content].into_iter().chain(encoder.sections()).for_each(|section| section.write(out));
 }

@@ -47,8 +47,6 @@ pub(super) enum CaseMode {
     IgnoreCase,
 }
 
-/// The number of slots in the cache of recent runs.
-const RUN_CACHE_SLOTS: usize = 4096;
 /// Longer runs rarely repeat, so they are not cached.
 const MAX_CACHED_RUN_LEN: usize = 32;
 
@@ -62,10 +60,11 @@ pub(super) struct NgramHasher<'a> {
 }
 
 impl<'a> NgramHasher<'a> {
-    pub(super) fn new(case_mode: CaseMode) -> Self {
+    /// Creates a hasher that remembers up to `cache_slots` runs. `cache_slots` must be a power of two.
+    pub(super) fn new(case_mode: CaseMode, cache_slots: usize) -> Self {
         Self {
             case_mode,
-            recent_runs: vec![&[]; RUN_CACHE_SLOTS],
+            recent_runs: vec![&[]; cache_slots],
             hasher: foldhash::fast::FixedState::default(),
             run: Vec::new(),
         }
@@ -97,7 +96,8 @@ impl<'a> NgramHasher<'a> {
             return;
         }
         if bytes.len() <= MAX_CACHED_RUN_LEN {
-            let slot = &mut self.recent_runs[self.hasher.hash_one(bytes) as usize % RUN_CACHE_SLOTS];
+            let index = self.hasher.hash_one(bytes) as usize & (self.recent_runs.len() - 1);
+            let slot = &mut self.recent_runs[index];
             if *slot == bytes {
                 return;
             }
@@ -114,6 +114,11 @@ impl<'a> NgramHasher<'a> {
         }
         hash_folded_run(&self.run, self.case_mode, emit);
     }
+}
+
+/// Returns whether `byte` ends a run regardless of its neighbors, and does not start an escape sequence.
+pub(super) fn is_run_separator(byte: u8) -> bool {
+    CASE_FOLD_TABLE[usize::from(byte)] == 0 && !matches!(byte, b'.' | b'\\')
 }
 
 fn is_between_digits(bytes: &[u8], offset: usize) -> bool {

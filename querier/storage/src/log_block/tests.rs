@@ -254,6 +254,21 @@ fn counts_records_by_minute_and_level() {
     assert!(write_block(&spread).minute_counts.is_empty());
 }
 
+#[test]
+fn filter_has_ngrams_that_span_tokens_and_repeated_segments() {
+    let line = |n: usize| match n % 2 {
+        0 => format!("2025-11-24 10:00:00.5.{n}000000 from 10.{n}.200.3{n} größe{n}ößer \\u00{n} done"),
+        _ => "at first.second.Third(Fourth.java:1234567) ".repeat(50) + &format!("cause{n}reason] é"),
+    };
+    let records: Vec<TestRecord> = (0..40).map(|n| (0, n as i64, line(n), Vec::new())).collect();
+    let block = write_block(&records);
+    let filter = BloomFilter::read(&block.filter).unwrap();
+    for (_, _, line, _) in &records {
+        assert!(filter.may_contain(&FilterProbe::new(line, false)), "{line}");
+    }
+    assert!(!filter.may_contain(&FilterProbe::new("unreachable", false)));
+}
+
 /// Returns a positive, a negative and a case-insensitive line filter for `text`.
 fn filters_for(text: &str) -> Vec<LineFilters> {
     let quoted = text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");

@@ -7,7 +7,8 @@ use tricord_model::codec::Writer;
 use tricord_model::logs::frame;
 use tricord_model::{Labels, LogRow};
 
-use super::{EncodedLogBlock, LEVEL_LABEL, filter, header, lines, minute_counts, row_times, templates};
+use super::filter::FilterBuilder;
+use super::{EncodedLogBlock, LEVEL_LABEL, header, lines, minute_counts, row_times, templates};
 use crate::Error;
 use crate::columns::metadata;
 
@@ -163,11 +164,12 @@ impl LogBlockWriter {
         row_times::write(&rows, &mut block.row_times);
         minute_counts::write(&names, &rows, &mut block.minute_counts);
         let (extracted, mut encoded_lines) = (templates::extract_templates(&rows), Vec::new());
-        lines::write(&rows, &extracted, &mut encoded_lines);
+        let mut filter = FilterBuilder::new();
+        lines::write(&rows, &extracted, &mut filter, &mut encoded_lines);
         Writer::new(&mut block.texts).bytes(&encoded_lines);
         let pairs: Vec<&[(u32, &str)]> = rows.iter().map(|row| row.pairs).collect();
-        metadata::write(&names, &pairs, &mut block.texts, &mut |_, _| {});
-        filter::write(&rows, &extracted, &mut block.filter);
+        metadata::write(&names, &pairs, &mut block.texts, &mut |_, values| filter.add_values(values));
+        filter.finish(&mut block.filter);
         Ok(block)
     }
 }
