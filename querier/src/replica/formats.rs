@@ -21,6 +21,8 @@ const FORMAT_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The cluster format level at which all data nodes can read dense columns.
 const DENSE_COLUMNS_LEVEL: u32 = 3;
+/// The cluster format level at which all data nodes can read version 2 of log blocks.
+const LOG_BLOCKS_V2_LEVEL: u32 = 5;
 
 /// Requests a node's storage format version.
 pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
@@ -37,6 +39,9 @@ impl ReplicaManager {
     pub(super) fn apply_format_level(&self, level: u32) {
         if level >= DENSE_COLUMNS_LEVEL {
             self.store.allow_dense_columns();
+        }
+        if level >= LOG_BLOCKS_V2_LEVEL {
+            self.store.allow_log_blocks_v2();
         }
     }
 

@@ -18,6 +18,8 @@ pub(crate) const SPAN_COLUMNS_SINCE: u32 = 5;
 pub const DENSE_COLUMNS_SINCE: u32 = 6;
 /// The first format that supports archives.
 pub const ARCHIVES_SINCE: u32 = 7;
+/// The first format that supports version 2 of log blocks.
+pub(crate) const LOG_BLOCKS_V2_SINCE: u32 = 7;
 /// The first format that has a ledger.
 pub(crate) const LEDGER_SINCE: u32 = 3;
 const FILE_NAME: &str = "FORMAT";

@@ -48,6 +48,16 @@ pub(crate) use writer::MAX_BLOCK_BYTES;
 /// The name of the stream label or structured metadata that holds a record's level.
 pub const LEVEL_LABEL: &str = tricord_model::logs::DETECTED_LEVEL;
 
+/// Selects the encodings that a writer may use. Readers support all versions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum LogBlockVersion {
+    /// Readable by every release that supports logs.
+    V1,
+    /// Requires storage format [`LOG_BLOCKS_V2_SINCE`](crate::format::LOG_BLOCKS_V2_SINCE).
+    #[default]
+    V2,
+}
+
 /// The encoded parts of a log block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EncodedLogBlock {

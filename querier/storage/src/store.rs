@@ -58,6 +58,12 @@ impl Store {
         self.compactor.allow_dense_columns();
     }
 
+    /// Lets flushes and compactions write version 2 of log blocks. Call this after every node that may
+    /// receive a shard can read it.
+    pub fn allow_log_blocks_v2(&self) {
+        self.core.allows_log_blocks_v2.store(true, Ordering::Relaxed);
+    }
+
     /// Returns the shards that have local state, in ascending order.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardId> {

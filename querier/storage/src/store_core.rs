@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tricord_model::{Epoch, Seq, ShardId};
@@ -24,6 +24,7 @@ use tricord_rocks::RocksDb;
 use crate::config::{StoreConfig, WalEntry};
 use crate::error::Error;
 use crate::locks::MaintenanceLocks;
+use crate::log_block::LogBlockVersion;
 use crate::recovery::corruption::CorruptionRegistry;
 use crate::replay::ensure_replayed;
 use crate::shard::handle::{ShardHandle, ShardRegistry};
@@ -48,6 +49,8 @@ pub(crate) struct StoreCore {
     pub(crate) locks: MaintenanceLocks,
     pub(crate) generations: GenerationAllocator,
     pub(crate) corruptions: CorruptionRegistry,
+    /// Whether every node that may receive a shard can read version 2 of log blocks.
+    pub(crate) allows_log_blocks_v2: AtomicBool,
     /// Records applied since startup, by signal.
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
@@ -70,6 +73,7 @@ impl StoreCore {
             locks: MaintenanceLocks::default(),
             generations: GenerationAllocator::default(),
             corruptions: CorruptionRegistry::default(),
+            allows_log_blocks_v2: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
             wal: OnceLock::new(),
@@ -92,6 +96,15 @@ impl StoreCore {
         let all = self.shards.all();
         all.iter().for_each(|handle| _ = ensure_replayed(self, handle));
         all
+    }
+
+    /// Returns the version in which new log blocks are written.
+    pub(crate) fn log_block_version(&self) -> LogBlockVersion {
+        if self.allows_log_blocks_v2.load(Ordering::Relaxed) {
+            LogBlockVersion::V2
+        } else {
+            LogBlockVersion::V1
+        }
     }
 
     /// The directory for SST files before ingestion. It is on the same file system as the database.

@@ -21,7 +21,11 @@ fn streams() -> [Labels; 3] {
 }
 
 fn write_block(records: &[TestRecord]) -> EncodedLogBlock {
-    let (mut writer, streams) = (LogBlockWriter::new(), streams());
+    write_version(records, LogBlockVersion::V2)
+}
+
+fn write_version(records: &[TestRecord], version: LogBlockVersion) -> EncodedLogBlock {
+    let (mut writer, streams) = (LogBlockWriter::with_version(version), streams());
     for (stream, time_ns, line, metadata) in records {
         let metadata: Vec<_> = metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         writer.push(&streams[*stream], &LogRow { time_ns: *time_ns, line, metadata: &metadata });
@@ -94,7 +98,9 @@ fn records() -> impl Strategy<Value = Vec<TestRecord>> {
 proptest! {
     #[test]
     fn records_round_trip_sorted(records in records()) {
-        prop_assert_eq!(read_block(&write_block(&records)).unwrap(), sorted(&records));
+        for version in [LogBlockVersion::V1, LogBlockVersion::V2] {
+            prop_assert_eq!(read_block(&write_version(&records, version)).unwrap(), sorted(&records));
+        }
     }
 
     #[test]

@@ -8,7 +8,9 @@ use tricord_model::logs::frame;
 use tricord_model::{Labels, LogRow};
 
 use super::filter::FilterBuilder;
-use super::{EncodedLogBlock, LEVEL_LABEL, header, lines, minute_counts, row_times, templates};
+use super::{
+    EncodedLogBlock, LEVEL_LABEL, LogBlockVersion, header, lines, minute_counts, row_times, templates,
+};
 use crate::Error;
 use crate::columns::metadata;
 
@@ -27,6 +29,7 @@ const PAIR_OVERHEAD_BYTES: usize = 8;
 /// arrival. To get a sort order across blocks, the caller must push rows in that order.
 #[derive(Default)]
 pub struct LogBlockWriter {
+    version: LogBlockVersion,
     streams: Vec<Labels>,
     stream_ids: HashMap<Labels, u32, foldhash::fast::RandomState>,
     rows: Vec<RowOffsets>,
@@ -65,6 +68,11 @@ impl LogBlockWriter {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Creates an empty writer that uses only the encodings of `version`.
+    pub(crate) fn with_version(version: LogBlockVersion) -> Self {
+        Self { version, ..Self::default() }
     }
 
     /// Adds a row to the block.
@@ -140,7 +148,9 @@ impl LogBlockWriter {
     /// # Errors
     /// [`Error::Invalid`] if the block would exceed the limits of the decoder.
     pub fn finish(&mut self) -> Result<EncodedLogBlock, Error> {
-        let Self { streams, mut rows, names, pairs, text, .. } = std::mem::take(self);
+        let version = self.version;
+        let Self { streams, mut rows, names, pairs, text, .. } =
+            std::mem::replace(self, Self::with_version(version));
         let fits_read_limits = text.len() < frame::MAX_BYTES / 2 && pairs.len() <= metadata::MAX_PAIRS;
         if !fits_read_limits || rows.len() > 4 * MAX_ROWS {
             return Err(Error::Invalid(

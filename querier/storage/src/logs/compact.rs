@@ -9,7 +9,9 @@ use super::deletes::applicable_tombstones;
 use super::{LogDeleteFilter, retention};
 use crate::Error;
 use crate::catalog::CatalogBuilder;
-use crate::log_block::{BlockHeader, EncodedLogBlock, LogBlockWriter, RowTimes, for_each_row};
+use crate::log_block::{
+    BlockHeader, EncodedLogBlock, LogBlockVersion, LogBlockWriter, RowTimes, for_each_row,
+};
 use crate::metrics::deletes::Tombstone;
 use crate::signal::Signal;
 use crate::window::compact::{CompactionWriter, ShardSources};
@@ -22,7 +24,7 @@ impl CompactionWriter<'_, '_> {
     pub(super) fn compact_logs(&mut self, shard: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
         let prefix = keys::tenant(self.generation, shard.handle.id, tenant);
         let core = self.core;
-        let window_ms = core.config.window_ms;
+        let (window_ms, version) = (core.config.window_ms, core.log_block_version());
         let mut deletes: Vec<Arc<Tombstone>> =
             shard.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
         let expired =
@@ -52,7 +54,9 @@ impl CompactionWriter<'_, '_> {
                 let window = first_window + usize::from(window_index);
                 let Some(block_count) = block_counts.get_mut(window) else { continue };
                 for (number, header) in reader.log_headers(source.1.is_compacted.then_some(window_index))? {
-                    let Some((block, rows)) = surviving_block(&reader, number, &header, &mut deletes)? else {
+                    let Some((block, rows)) =
+                        surviving_block(&reader, number, &header, &mut deletes, version)?
+                    else {
                         continue;
                     };
                     if *block_count >= BLOCKS_PER_WINDOW {
@@ -96,6 +100,7 @@ fn surviving_block(
     number: u32,
     header: &BlockHeader,
     deletes: &mut LogDeleteFilter,
+    version: LogBlockVersion,
 ) -> Result<Option<(EncodedLogBlock, u64)>, Error> {
     let get = |family, section| Ok::<_, Error>(reader.required_block(family, section, number)?.to_vec());
     let mut streams = header.streams.iter();
@@ -111,7 +116,7 @@ fn surviving_block(
     }
     let row_times = reader.log_row_times(header, number)?;
     let texts = get(keys::DATA, KeySection::LogTexts)?;
-    let (mut block, mut rows, mut last_stream) = (LogBlockWriter::new(), 0, None);
+    let (mut block, mut rows, mut last_stream) = (LogBlockWriter::with_version(version), 0, None);
     reader.attribute_corruption(for_each_row(header, &row_times, &texts, &mut |stream, row| {
         let labels = &header.streams[stream].labels;
         if last_stream.replace(stream) != Some(stream) {

@@ -13,7 +13,7 @@ use tricord_model::{Labels, Tenant};
 
 use super::entry::ns_to_ms;
 use crate::Error;
-use crate::log_block::{EncodedLogBlock, LogBlockWriter, MAX_BLOCK_BYTES};
+use crate::log_block::{EncodedLogBlock, LogBlockVersion, LogBlockWriter, MAX_BLOCK_BYTES};
 use crate::window::flush::{FlushJob, FlushWriter};
 use crate::window::keys::{self, KeySection};
 
@@ -23,8 +23,13 @@ pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Err
     let window = start_ms..start_ms.saturating_add(job.window_len_ms);
     let mut count = 0;
     for (tenant, chunks) in chunks_by_tenant(writer.generation.class, job) {
-        count +=
-            write_blocks(&keys::tenant(writer.generation, job.shard, &tenant), &chunks, &window, writer)?;
+        count += write_blocks(
+            &keys::tenant(writer.generation, job.shard, &tenant),
+            &chunks,
+            &window,
+            job.log_block_version,
+            writer,
+        )?;
     }
     Ok(count)
 }
@@ -56,6 +61,7 @@ fn write_blocks(
     prefix: &[u8],
     chunks: &[Arc<LogsChunk>],
     window: &Range<i64>,
+    version: LogBlockVersion,
     writer: &mut FlushWriter,
 ) -> Result<u64, Error> {
     // Order streams by service, because most queries select a service.
@@ -84,7 +90,7 @@ fn write_blocks(
     }
     // The chunk and row indexes keep records with equal timestamps in arrival order.
     sort_keys.sort_unstable();
-    let (mut block, mut number, mut pairs) = (LogBlockWriter::new(), 0, Vec::new());
+    let (mut block, mut number, mut pairs) = (LogBlockWriter::with_version(version), 0, Vec::new());
     let mut last = (0, 0);
     for ((slice, stream), _, chunk, row) in &sort_keys {
         let (service, labels) = &streams[*stream as usize];

@@ -10,8 +10,11 @@ use std::sync::Arc;
 use tricord_model::codec::Writer;
 use tricord_model::{Seq, ShardId};
 
-use crate::format::{ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, LOGS_SINCE, SPAN_COLUMNS_SINCE};
+use crate::format::{
+    ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, SPAN_COLUMNS_SINCE,
+};
 use crate::locks::SnapshotPin;
+use crate::log_block::LogBlockVersion;
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
@@ -158,10 +161,14 @@ impl Store {
     /// [`Error::UnknownShard`].
     pub fn required_format(&self, shard: ShardId) -> Result<u32, Error> {
         let (handle, is_dense) = (self.core.handle(shard)?, self.compactor.writes_dense_columns());
+        let logs_format = match self.core.log_block_version() {
+            LogBlockVersion::V1 => LOGS_SINCE,
+            LogBlockVersion::V2 => LOG_BLOCKS_V2_SINCE,
+        };
         let state = handle.state.read();
         let formats = state.manifest.values().flatten().flat_map(|entry| {
             [
-                (entry.records[Signal::Logs] > 0).then_some(LOGS_SINCE),
+                (entry.records[Signal::Logs] > 0).then_some(logs_format),
                 (entry.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
                 (entry.is_compacted && is_dense).then_some(DENSE_COLUMNS_SINCE),
                 (entry.class == ARCHIVE_CLASS).then_some(ARCHIVES_SINCE),

@@ -542,3 +542,11 @@ fn rule_adds_no_reads_when_it_hides_nothing() {
     assert_eq!(node.clean_at(now_ms), 1);
     assert!(bytes("a", &expired) < bytes("a", &[]) + 100, "cleanup has already applied the rule");
 }
+
+#[test]
+fn snapshot_with_logs_requires_current_block_format() {
+    let node = TestNode::new();
+    node.write_logs(0, &[("a", DAY_START_MS, "x".to_owned())]);
+    node.store().flush().unwrap();
+    assert_eq!(node.store().required_format(ShardId(0)).unwrap(), crate::format::LOG_BLOCKS_V2_SINCE);
+}

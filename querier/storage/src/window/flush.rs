@@ -16,6 +16,7 @@ use tricord_model::{Seq, ShardId, Tenant};
 use super::keys::{self, GenerationId, KeySection};
 use crate::config::{FlushReport, StoreStats};
 use crate::error::Error;
+use crate::log_block::LogBlockVersion;
 use crate::metrics::label_sets::LabelSnapshot;
 use crate::metrics::registry::SeriesRegistry;
 use crate::recovery::ledger_writer::LedgerWriter;
@@ -46,6 +47,7 @@ pub(crate) struct FlushJob {
     pub(crate) window_len_ms: i64,
     /// The retention class number under which each tenant's data is written.
     pub(crate) classes: BTreeMap<Tenant, u8>,
+    pub(crate) log_block_version: LogBlockVersion,
 }
 
 /// Resolves the series and tenant IDs that memtables use.
@@ -134,6 +136,7 @@ impl Shard {
             existing_spans,
             window_len_ms,
             classes,
+            log_block_version: LogBlockVersion::V1,
         })
     }
 }
@@ -223,6 +226,7 @@ impl Flusher {
             return Ok(false);
         }
         jobs.iter_mut().try_for_each(|job| self.choose_classes(job))?;
+        jobs.iter_mut().for_each(|job| job.log_block_version = self.core.log_block_version());
         jobs.iter_mut().for_each(|job| job.existing_spans = ExistingSpans::for_flush(&self.core, job));
         // After a power loss, the SST files must not contain entries that the WAL has lost.
         self.core.sync_wal()?;
