@@ -24,11 +24,18 @@ pub(crate) const ZSTD_LEVEL: i32 = 3;
 
 /// Consumes the version byte. Fails unless it equals `version`.
 pub(crate) fn check_version(input: &mut Reader<'_>, version: u8) -> Result<(), Error> {
-    if input.u8()? == version {
-        return Ok(());
-    }
-    Err(Error::corrupt(
+    if input.u8()? == version { Ok(()) } else { Err(unknown_version()) }
+}
+
+/// Consumes and returns the version byte. Fails unless it is between 1 and `max_version`.
+pub(crate) fn read_version(input: &mut Reader<'_>, max_version: u8) -> Result<u8, Error> {
+    let version = input.u8()?;
+    if (1..=max_version).contains(&version) { Ok(version) } else { Err(unknown_version()) }
+}
+
+fn unknown_version() -> Error {
+    Error::corrupt(
         "log or span block has an unknown format version; it may have been written by a newer Tricord \
          version",
-    ))
+    )
 }

@@ -1,11 +1,15 @@
 //! A Bloom filter over the [n-grams](super::ngrams) of a log block, with two bits per n-gram.
 //!
-//! Layout: version `1`, the base-2 logarithm of the number of bits (`power`), four bytes of XXH3 over the
+//! Layout: the version, the base-2 logarithm of the number of bits (`power`), four bytes of XXH3 over the
 //! bits, and the bits.
 //!
-//! The writer picks the smallest size at which at most 40% of the bits are set, or 20% below 8 KiB. A bit
-//! position is the low bits of a hash, so concatenating a filter with itself gives a valid larger filter for
-//! the same n-grams. Filters of different blocks can therefore be expanded to a common size.
+//! In version `2`, an n-gram of a hex ID sets only its first bit. Trace IDs and UUIDs often contribute most
+//! n-grams of a block, and a search for one tests several n-grams, so its false positive rate stays low.
+//!
+//! The writer picks the smallest size at which at most 20% of the bits are set, or 40% for version `1` from
+//! 8 KiB. It uses version `2` only if that is smaller. A bit position is the low bits of a hash, so
+//! concatenating a filter with itself gives a valid larger filter for the same n-grams. Filters of different
+//! blocks can therefore be expanded to a common size.
 
 use std::collections::HashSet;
 
@@ -13,14 +17,17 @@ use memchr::memchr3;
 use tricord_model::codec::Reader;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::LogBlockVersion;
 use super::ngrams::{CaseMode, NgramHasher, is_run_separator};
 use super::templates::BlockTemplates;
 use super::tokenizer::PLACEHOLDER;
 use super::writer::BlockRow;
 use crate::Error;
-use crate::columns::check_version;
+use crate::columns::read_version;
 
 const VERSION: u8 = 1;
+/// The version in which the n-grams of hex IDs set one bit.
+const SPARSE_IDS_VERSION: u8 = 2;
 /// The base-2 logarithm of the maximum number of bits. Filters have between 32 bytes and 64 KiB.
 const MAX_POWER: u8 = 19;
 const MIN_POWER: u8 = 8;
@@ -39,7 +46,8 @@ const MIN_SEGMENT_BYTES: usize = 32;
 /// The n-gram hashes of a search string, for testing against a [`BloomFilter`].
 #[derive(Clone, Debug)]
 pub struct FilterProbe {
-    hashes: Vec<u64>,
+    /// Each hash, and whether its n-gram is part of a hex ID.
+    hashes: Vec<(u64, bool)>,
 }
 
 impl FilterProbe {
@@ -49,7 +57,7 @@ impl FilterProbe {
     pub fn new(text: &str, ignore_case: bool) -> Self {
         let (mut hashes, case_mode) =
             (Vec::new(), if ignore_case { CaseMode::IgnoreCase } else { CaseMode::Exact });
-        NgramHasher::new(case_mode, 1).for_each_hash(text, |hash| hashes.push(hash));
+        NgramHasher::new(case_mode, 1).for_each_hash(text, |hash, is_id| hashes.push((hash, is_id)));
         hashes.sort_unstable();
         hashes.dedup();
         Self { hashes }
@@ -75,6 +83,7 @@ fn checksum(power: u8, bits: &[u8]) -> [u8; 4] {
 /// The Bloom filter of a log block.
 #[derive(Clone, Copy, Debug)]
 pub struct BloomFilter<'a> {
+    has_sparse_ids: bool,
     power: u8,
     bits: &'a [u8],
 }
@@ -104,10 +113,10 @@ impl<'a> BloomFilter<'a> {
 
     fn parse(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), Error> {
         let input = &mut Reader::new(bytes);
-        check_version(input, VERSION)?;
+        let has_sparse_ids = read_version(input, SPARSE_IDS_VERSION)? == SPARSE_IDS_VERSION;
         let (power, expected, bits) = (input.u8()?, input.raw(4)?, input.rest());
         if (MIN_POWER..=MAX_POWER).contains(&power) && bits.len() == 1 << (power - 3) {
-            Ok((Self { power, bits }, expected))
+            Ok((Self { has_sparse_ids, power, bits }, expected))
         } else {
             Err(Error::corrupt("log block filter has an invalid size"))
         }
@@ -118,13 +127,19 @@ impl<'a> BloomFilter<'a> {
     #[must_use]
     pub fn may_contain(&self, probe: &FilterProbe) -> bool {
         let is_set = |position: usize| self.bits[position / 8] >> (position % 8) & 1 == 1;
-        probe.hashes.iter().all(|hash| bit_positions(*hash, self.power).into_iter().all(is_set))
+        probe.hashes.iter().all(|(hash, is_id)| {
+            let [first, second] = bit_positions(*hash, self.power);
+            is_set(first) && ((*is_id && self.has_sparse_ids) || is_set(second))
+        })
     }
 }
 
 /// Builds a filter at the maximum size, and then halves it while the fill ratio allows.
 pub(super) struct FilterBuilder<'a> {
+    /// The bits that all versions set.
     bits: Vec<u64>,
+    /// The second bit of each n-gram of a hex ID.
+    id_bits: Vec<u64>,
     ngram_hasher: NgramHasher<'a>,
     /// The segments of long strings that have been hashed.
     segments: HashSet<&'a str, foldhash::fast::RandomState>,
@@ -134,6 +149,7 @@ impl<'a> FilterBuilder<'a> {
     pub(super) fn new() -> Self {
         Self {
             bits: vec![0; 1 << (MAX_POWER - 6)],
+            id_bits: vec![0; 1 << (MAX_POWER - 6)],
             ngram_hasher: NgramHasher::new(CaseMode::Exact, RUN_CACHE_SLOTS),
             segments: HashSet::default(),
         }
@@ -205,31 +221,46 @@ impl<'a> FilterBuilder<'a> {
     }
 
     fn add_ngrams(&mut self, text: &'a str) {
-        let bits = &mut self.bits;
-        self.ngram_hasher.for_each_hash(text, |hash| {
-            bit_positions(hash, MAX_POWER)
-                .into_iter()
-                .for_each(|position| bits[position / 64] |= 1 << (position % 64));
+        let (bits, id_bits) = (&mut self.bits, &mut self.id_bits);
+        self.ngram_hasher.for_each_hash(text, |hash, is_id| {
+            let [first, second] = bit_positions(hash, MAX_POWER);
+            bits[first / 64] |= 1 << (first % 64);
+            let word = if is_id { &mut id_bits[second / 64] } else { &mut bits[second / 64] };
+            *word |= 1 << (second % 64);
         });
     }
 
-    pub(super) fn finish(mut self, out: &mut Vec<u8>) {
-        let mut power = MAX_POWER;
-        while power > MIN_POWER {
-            let (lower, upper) = self.bits.split_at(self.bits.len() / 2);
-            let half: Vec<u64> = lower.iter().zip(upper).map(|(lower, upper)| lower | upper).collect();
-            let set_bits: usize = half.iter().map(|word| word.count_ones() as usize).sum();
-            let max_fill_tenths = if half.len() < SMALL_FILTER_WORDS { 2 } else { 4 };
-            if set_bits * 10 > half.len() * 64 * max_fill_tenths {
-                break;
-            }
-            (self.bits, power) = (half, power - 1);
-        }
-        let bits: Vec<u8> = self.bits.iter().flat_map(|word| word.to_le_bytes()).collect();
-        out.extend([VERSION, power]);
+    pub(super) fn finish(self, block_version: LogBlockVersion, out: &mut Vec<u8>) {
+        let Self { bits, id_bits: mut all_bits, .. } = self;
+        all_bits.iter_mut().zip(&bits).for_each(|(all, word)| *all |= *word);
+        let all_bits = shrink(all_bits, |words| if words < SMALL_FILTER_WORDS { 2 } else { 4 });
+        let sparse_bits = (block_version == LogBlockVersion::V2).then(|| shrink(bits, |_| 2));
+        let (version, words) = match sparse_bits {
+            Some(sparse_bits) if sparse_bits.len() < all_bits.len() => (SPARSE_IDS_VERSION, sparse_bits),
+            _ => (VERSION, all_bits),
+        };
+        let power = (words.len() * 64).ilog2() as u8;
+        let bits: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();
+        out.extend([version, power]);
         out.extend(checksum(power, &bits));
         out.extend(bits);
     }
+}
+
+/// Halves a filter while its fill ratio stays within `max_fill_tenths`, which receives the number of words.
+fn shrink(mut words: Vec<u64>, max_fill_tenths: fn(usize) -> usize) -> Vec<u64> {
+    while words.len() * 64 > 1 << MIN_POWER {
+        let len = words.len() / 2;
+        let (lower, upper) = words.split_at_mut(len);
+        let set_bits: usize =
+            lower.iter().zip(upper.iter()).map(|(a, b)| (*a | *b).count_ones() as usize).sum();
+        if set_bits * 10 > len * 64 * max_fill_tenths(len) {
+            break;
+        }
+        lower.iter_mut().zip(upper.iter()).for_each(|(a, b)| *a |= *b);
+        words.truncate(len);
+    }
+    words
 }
 
 /// Returns whether an n-gram may span the placeholder at `offset` and the adjacent text.

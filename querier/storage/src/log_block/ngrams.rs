@@ -70,7 +70,8 @@ impl<'a> NgramHasher<'a> {
         }
     }
 
-    pub(super) fn for_each_hash(&mut self, text: &'a str, mut emit: impl FnMut(u64)) {
+    /// Calls `emit` with each hash, and with whether its n-gram looks like part of a hex ID.
+    pub(super) fn for_each_hash(&mut self, text: &'a str, mut emit: impl FnMut(u64, bool)) {
         let (bytes, mut offset) = (text.as_bytes(), 0);
         while offset < bytes.len() {
             let start = offset;
@@ -82,15 +83,15 @@ impl<'a> NgramHasher<'a> {
             }
             self.hash_run(&bytes[start..offset], &mut emit);
             match bytes.get(offset) {
-                Some(0x1b) => emit(COLOR_HASHES[0]),
-                Some(b'\\') if matches!(bytes.get(offset + 1), Some(b'u' | b'U')) => emit(ESCAPE_HASH),
+                Some(0x1b) => emit(COLOR_HASHES[0], false),
+                Some(b'\\') if matches!(bytes.get(offset + 1), Some(b'u' | b'U')) => emit(ESCAPE_HASH, false),
                 _ => {}
             }
             offset += 1;
         }
     }
 
-    fn hash_run(&mut self, bytes: &'a [u8], emit: &mut impl FnMut(u64)) {
+    fn hash_run(&mut self, bytes: &'a [u8], emit: &mut impl FnMut(u64, bool)) {
         let is_ascii = bytes.is_ascii();
         if bytes.len() < NGRAM_LEN && is_ascii {
             return;
@@ -104,7 +105,7 @@ impl<'a> NgramHasher<'a> {
             *slot = bytes;
         }
         if !is_ascii && bytes.windows(2).any(|pair| pair == [0xc2, 0x9b]) {
-            emit(COLOR_HASHES[1]);
+            emit(COLOR_HASHES[1], false);
         }
         self.run.clear();
         // A period between digits maps to 0 in the table, and `max` restores it.
@@ -126,7 +127,7 @@ fn is_between_digits(bytes: &[u8], offset: usize) -> bool {
     offset > 0 && is_digit(offset - 1) && is_digit(offset + 1)
 }
 
-fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64)) {
+fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64, bool)) {
     let (mut ngram, mut hashes) = (0u64, [u64::MAX; MINIMIZER_WINDOW]);
     // The lengths of two suffixes of the bytes read so far: the longest one with only ASCII letters and `_`,
     // and the longest one with only ASCII characters.
@@ -142,7 +143,7 @@ fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64)) 
         let hash = mix(ngram);
         hashes[offset % MINIMIZER_WINDOW] = hash;
         if letter_count >= NGRAM_LEN {
-            emit(hash);
+            emit(hash, false);
         }
         let is_window_full = offset + 1 >= NGRAM_LEN + MINIMIZER_WINDOW - 1;
         if is_window_full
@@ -151,11 +152,24 @@ fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64)) 
         {
             let min_hash = hashes.iter().copied().min().unwrap_or(hash);
             if min_hash != last_minimizer {
-                emit(min_hash);
+                let is_minimizer = |end: &usize| hashes[end % MINIMIZER_WINDOW] == min_hash;
+                let end = (offset + 1 - MINIMIZER_WINDOW..offset).find(is_minimizer).unwrap_or(offset);
+                emit(min_hash, is_hex_id(&run[end + 1 - NGRAM_LEN..=end]));
                 last_minimizer = min_hash;
             }
         }
     }
+}
+
+/// Returns whether an n-gram has only hex digits, and is neither a word nor a decimal number.
+fn is_hex_id(ngram: &[u8]) -> bool {
+    // Avoid branches, which random digits make unpredictable.
+    let (mut digit_count, mut letter_count) = (0usize, 0usize);
+    for byte in ngram {
+        digit_count += usize::from(byte.is_ascii_digit());
+        letter_count += usize::from((b'a'..=b'f').contains(byte));
+    }
+    digit_count + letter_count == ngram.len() && digit_count > 0 && letter_count > 0
 }
 
 /// Replaces the two non-ASCII characters that case-fold to ASCII letters: the long s (U+017F) and the Kelvin

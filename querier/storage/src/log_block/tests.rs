@@ -1,6 +1,8 @@
 //! Tests that log blocks round-trip, that corrupt blocks cause no panic, and that filters have no false
 //! negatives.
 
+mod versions;
+
 use proptest::prelude::*;
 use tricord_logql::ast::Expr;
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};

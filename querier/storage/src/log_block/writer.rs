@@ -179,7 +179,7 @@ impl LogBlockWriter {
         Writer::new(&mut block.texts).bytes(&encoded_lines);
         let pairs: Vec<&[(u32, &str)]> = rows.iter().map(|row| row.pairs).collect();
         metadata::write(&names, &pairs, &mut block.texts, &mut |_, values| filter.add_values(values));
-        filter.finish(&mut block.filter);
+        filter.finish(version, &mut block.filter);
         Ok(block)
     }
 }
