@@ -25,6 +25,7 @@ mod row_times;
 mod rows;
 mod search;
 mod templates;
+mod token_reader;
 mod tokenizer;
 mod writer;
 

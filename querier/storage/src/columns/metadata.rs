@@ -113,15 +113,7 @@ impl<'a> MetadataReader<'a> {
         let Some(name_index) = self.names.iter().position(|candidate| candidate == name) else {
             return Ok(None);
         };
-        let shapes = 0..self.row_index.shape_count();
-        let count = |shape| {
-            self.row_index
-                .columns(shape)
-                .iter()
-                .filter(|candidate| **candidate as usize == name_index)
-                .count() as u32
-        };
-        let counts: Vec<u32> = shapes.map(count).collect();
+        let counts = self.value_counts(name_index);
         let reader = self.columns[name_index].open()?;
         let (value_codes, is_in_every_row) = (reader.value_codes(0)?, counts.iter().all(|count| *count == 1));
         let (mut codes_by_value_code, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
@@ -156,6 +148,37 @@ impl<'a> MetadataReader<'a> {
             position += count;
         }
         Ok(Some(column))
+    }
+
+    /// Returns the number of values that the rows of each shape have for a name.
+    fn value_counts(&self, name_index: usize) -> Vec<u32> {
+        let count = |shape| {
+            self.row_index
+                .columns(shape)
+                .iter()
+                .filter(|candidate| **candidate as usize == name_index)
+                .count() as u32
+        };
+        (0..self.row_index.shape_count()).map(count).collect()
+    }
+
+    /// Returns a reader for the column of a name, and the position of each row's first value in it. The
+    /// position is meaningless if the row has no value. Call this before any value is loaded.
+    pub(crate) fn open_by_row(
+        &self,
+        name_index: usize,
+        row_count: usize,
+    ) -> Result<(ColumnReader<'a>, Vec<u32>), Error> {
+        let Some(LazyColumn::Compressed(compressed)) = self.columns.get(name_index) else {
+            return Err(Error::corrupt("metadata column is missing"));
+        };
+        let (counts, mut next) = (self.value_counts(name_index), 0u32);
+        let positions = (0..row_count).map(|row| {
+            let position = next;
+            next = next.saturating_add(counts[self.row_index.shape(row)]);
+            position
+        });
+        Ok((read_column(&frame::read(&mut compressed.clone())?)?, positions.collect()))
     }
 
     /// Returns the names that any of `rows` has.

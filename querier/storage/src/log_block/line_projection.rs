@@ -197,7 +197,7 @@ impl LineReader<'_> {
             if tokens.next_if(|token| **token == index).is_some() {
                 let placeholder = memchr(1, text).unwrap_or(text.len());
                 out.extend_from_slice(&text[..placeholder]);
-                columns.append_value(column, position, time_ns, out)?;
+                columns.append_token((column, position), (row, time_ns), out)?;
                 text = text.get(placeholder + 1..).unwrap_or_default();
             }
         }
@@ -217,7 +217,7 @@ impl LineReader<'_> {
         let mut tokens = projection.word_indexes.iter().peekable();
         for (index, (column, position)) in self.row_index.row_positions(row).enumerate() {
             if tokens.next_if(|token| **token == index).is_some() && !excluded.contains(&index) {
-                let Some(code) = columns.value_code(column, position)? else { return Ok(false) };
+                let Some(code) = columns.token_code((column, position), row)? else { return Ok(false) };
                 // Include the column, because templates with the same projected text may use different
                 // columns.
                 out.push(u64::from(column) << u16::BITS | u64::from(code));

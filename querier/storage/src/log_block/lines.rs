@@ -4,10 +4,11 @@
 //! in columns, in row order. A line is stored verbatim if its template is rare or if it contains a byte `1`
 //! itself. Such a line is the only token of template 0, which has no constant text.
 //!
-//! Layout: version `1` and a frame with the index of the last column, the number of templates (excluding
+//! Layout: the version and a frame with the index of the last column, the number of templates (excluding
 //! template 0), each template's text with the column index of each placeholder, and each row's template ID
 //! (the width in bytes, then the byte planes). The six sections of [`columns`](crate::columns::encode)
-//! follow, one frame each. The last column holds the verbatim lines.
+//! follow, one frame each. The last column holds the verbatim lines. In version `2`, a placeholder may refer
+//! to a [metadata column](super::token_reader) instead.
 
 use std::ops::Range;
 
@@ -15,20 +16,23 @@ use memchr::{memchr, memchr_iter};
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame;
 
+use super::LogBlockVersion;
 use super::filter::FilterBuilder;
 use super::header::BlockHeader;
-use super::templates::BlockTemplates;
+use super::templates::{BlockTemplates, TokenColumn};
+use super::token_reader::{TokenReader, find_equal_metadata};
 use super::tokenizer::PLACEHOLDER;
 use super::writer::BlockRow;
 use crate::Error;
-use crate::columns::check_version;
 use crate::columns::decode::ColumnReader;
 use crate::columns::encode::ColumnEncoder;
 use crate::columns::frame_builder::{FrameBuilder, byte_width};
 use crate::columns::lazy_frame::LazyFrame;
+use crate::columns::metadata::MetadataReader;
 use crate::columns::row_index::RowIndex;
+use crate::columns::{read_version, timestamps};
 
-const VERSION: u8 = 1;
+const MAX_VERSION: u8 = 2;
 
 /// Reconstructs the log lines of a block on demand. The token columns are decompressed on first use.
 #[derive(Debug)]
@@ -38,8 +42,14 @@ pub struct LineReader<'a> {
     templates: Vec<Range<usize>>,
     pub(super) row_index: RowIndex,
     frames: Reader<'a>,
+    /// The encoded metadata of the block.
+    metadata: Reader<'a>,
+    row_count: usize,
+    verbatim_column: u32,
+    /// The distinct column indexes that refer to metadata. They are greater than `verbatim_column`.
+    shared_columns: Vec<u32>,
     /// `None` until the first token is read.
-    pub(super) columns: Option<ColumnReader<'a>>,
+    pub(super) columns: Option<TokenReader<'a>>,
 }
 
 fn corrupt() -> Error {
@@ -52,8 +62,9 @@ impl<'a> LineReader<'a> {
     /// # Errors
     /// [`Error::Corrupt`] if the data is corrupt or belongs to another block.
     pub fn read(header: &BlockHeader, texts: &'a [u8]) -> Result<Self, Error> {
-        let frames = &mut Reader::new(Reader::new(texts).bytes()?);
-        check_version(frames, VERSION)?;
+        let mut metadata = Reader::new(texts);
+        let frames = &mut Reader::new(metadata.bytes()?);
+        let version = read_version(frames, MAX_VERSION)?;
         let content = frame::read(frames)?;
         let input = &mut Reader::new(&content);
         let verbatim_column = input.u32()?;
@@ -69,12 +80,29 @@ impl<'a> LineReader<'a> {
             }
             ends.push(columns.len() as u32);
         }
-        if columns.iter().any(|column| *column > verbatim_column) {
+        let mut shared_columns: Vec<u32> =
+            columns.iter().copied().filter(|column| *column > verbatim_column).collect();
+        shared_columns.sort_unstable();
+        shared_columns.dedup();
+        // The metadata has fewer names than bytes. The exact number is checked when it is opened.
+        let max_names = if version == 1 { 0 } else { metadata.rest().len() };
+        if shared_columns.last().is_some_and(|column| (*column - verbatim_column) as usize > max_names) {
             return Err(corrupt());
         }
+        let row_count = header.row_count();
         let width = input.u8()?;
-        let row_index = RowIndex::new((columns, ends), input.rest(), header.row_count(), width)?;
-        Ok(Self { templates, row_index, frames: frames.clone(), columns: None, content })
+        let row_index = RowIndex::new((columns, ends), input.rest(), row_count, width)?;
+        Ok(Self {
+            templates,
+            row_index,
+            frames: frames.clone(),
+            metadata,
+            row_count,
+            verbatim_column,
+            shared_columns,
+            columns: None,
+            content,
+        })
     }
 
     /// Returns the number of templates, including template 0.
@@ -105,7 +133,15 @@ impl<'a> LineReader<'a> {
             if !self.frames.is_empty() {
                 return Err(corrupt());
             }
-            self.columns = Some(ColumnReader::read(sections)?);
+            let mut tokens = TokenReader::new(ColumnReader::read(sections)?);
+            if !self.shared_columns.is_empty() {
+                let metadata = MetadataReader::open(&mut self.metadata.clone(), self.row_count)?;
+                for column in self.shared_columns.iter().copied() {
+                    let name_index = (column - self.verbatim_column - 1) as usize;
+                    tokens.add_shared_column(column, &metadata, name_index, self.row_count)?;
+                }
+            }
+            self.columns = Some(tokens);
         }
         Ok(())
     }
@@ -126,10 +162,10 @@ impl<'a> LineReader<'a> {
             &self.content[self.templates[template_id].clone()]
         };
         let Some(columns) = &mut self.columns else { return Ok(()) };
-        for (column, position) in self.row_index.row_positions(row) {
+        for location in self.row_index.row_positions(row) {
             let (literal, rest) = text.split_at(memchr(PLACEHOLDER as u8, text).ok_or_else(corrupt)?);
             out.extend_from_slice(literal);
-            columns.append_value(column, position, time_ns, out)?;
+            columns.append_token(location, (row, time_ns), out)?;
             text = &rest[PLACEHOLDER.len_utf8()..];
         }
         out.extend_from_slice(text);
@@ -137,35 +173,65 @@ impl<'a> LineReader<'a> {
     }
 }
 
-/// Appends the encoded lines of sorted rows, and adds their n-grams to `filter`.
+/// Appends the encoded lines of sorted rows, and adds their n-grams to `filter`, except those of tokens that
+/// are stored in the metadata.
 pub(super) fn write<'a>(
+    version: LogBlockVersion,
     rows: &[BlockRow<'a>],
     templates: &'a BlockTemplates<'a>,
     filter: &mut FilterBuilder<'a>,
     out: &mut Vec<u8>,
 ) {
     filter.add_templates(rows, templates);
+    let is_v2 = version == LogBlockVersion::V2;
+    let equal_names: Vec<Option<u32>> = templates
+        .columns
+        .iter()
+        .map(|column| if is_v2 { find_equal_metadata(column, rows) } else { None })
+        .collect();
+    let verbatim_column = equal_names.iter().filter(|name| name.is_none()).count() as u64;
     let (mut content, mut encoder) = (FrameBuilder::default(), ColumnEncoder::default());
+    let (mut stored_indexes, mut next_index) = (Vec::with_capacity(equal_names.len()), 0u64);
+    for (column, name) in templates.columns.iter().zip(equal_names) {
+        if let Some(name) = name {
+            stored_indexes.push(verbatim_column + 1 + u64::from(name));
+            continue;
+        }
+        stored_indexes.push(next_index);
+        next_index += 1;
+        let is_encoded = push_relative_to_time(column, rows, &mut encoder);
+        let distinct = if is_encoded { None } else { encoder.push(&column.tokens) };
+        filter.add_values(distinct.as_deref().unwrap_or(&column.tokens));
+    }
     let writer = &mut content.writer();
-    writer.u64(templates.columns.len() as u64);
+    writer.u64(verbatim_column);
     writer.u64(templates.templates.len() as u64);
     for (text, columns) in &templates.templates {
         writer.str(text);
-        columns.iter().for_each(|column| writer.u64(u64::from(*column)));
+        columns.iter().for_each(|column| writer.u64(stored_indexes[*column as usize]));
     }
     let width = byte_width(&templates.row_templates);
     writer.u8(width);
     content.push_planes(&templates.row_templates, width);
-    for column in &templates.columns {
-        let is_encoded = !column.times.is_empty() && encoder.push_timestamps(&column.tokens, &column.times);
-        let distinct = if is_encoded { None } else { encoder.push(&column.tokens) };
-        filter.add_values(distinct.as_deref().unwrap_or(&column.tokens));
-    }
     let verbatim_rows =
         rows.iter().zip(&templates.row_templates).filter(|(_, template_id)| **template_id == 0);
     let verbatim_lines: Vec<&str> = verbatim_rows.map(|(row, _)| row.line).collect();
     let distinct = encoder.push(&verbatim_lines);
     filter.add_values(distinct.as_deref().unwrap_or(&verbatim_lines));
-    out.push(VERSION);
+    out.push(if is_v2 { 2 } else { 1 });
     [&content].into_iter().chain(encoder.sections()).for_each(|section| section.write(out));
+}
+
+/// Appends a column as offsets from the timestamps of its rows. Returns `false` if its tokens are not times.
+fn push_relative_to_time(
+    column: &TokenColumn<'_>,
+    rows: &[BlockRow<'_>],
+    encoder: &mut ColumnEncoder,
+) -> bool {
+    let time_ns = |position: usize| rows[column.rows[position] as usize].time_ns;
+    if column.tokens.first().is_some_and(|token| timestamps::match_len(token.as_bytes()).is_some()) {
+        let times: Vec<i64> = (0..column.rows.len()).map(time_ns).collect();
+        return encoder.push_timestamps(&column.tokens, &times);
+    }
+    false
 }

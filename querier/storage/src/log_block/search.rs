@@ -339,7 +339,7 @@ fn any_token_contains(
     for (column, position) in
         lines.row_index.row_positions(row).filter(|(column, _)| columns.contains(column))
     {
-        let code = values.value_code(column, position)?;
+        let code = values.token_code((column, position), row)?;
         if let Some(cached) = code.and_then(|code| token_matches.get(&(column, code))) {
             if *cached {
                 return Ok(true);
@@ -347,7 +347,7 @@ fn any_token_contains(
             continue;
         }
         token.clear();
-        values.append_value(column, position, time_ns, token)?;
+        values.append_token((column, position), (row, time_ns), token)?;
         let contains = literals.iter().any(|literal| literal.occurs_in(token));
         if let Some(code) = code {
             token_matches.insert((column, code), contains);

@@ -15,7 +15,6 @@ use std::hash::BuildHasher;
 use super::tokenizer::{LineToken, PLACEHOLDER, ends_with_key_separator, tokenize};
 use super::writer::BlockRow;
 use crate::columns::ascii::is_word_byte;
-use crate::columns::timestamps;
 
 /// A template with fewer lines uses more space than it saves.
 const MIN_LINES_PER_TEMPLATE: usize = 4;
@@ -38,19 +37,8 @@ pub(super) struct BlockTemplates<'a> {
 #[derive(Default)]
 pub(super) struct TokenColumn<'a> {
     pub(super) tokens: Vec<&'a str>,
-    /// The row timestamp for each token if the first token is a timestamp, and otherwise empty.
-    pub(super) times: Vec<i64>,
-}
-
-impl<'a> TokenColumn<'a> {
-    fn push(&mut self, token: &'a str, time_ns: i64) {
-        if self.tokens.is_empty() && timestamps::match_len(token.as_bytes()).is_some()
-            || !self.times.is_empty()
-        {
-            self.times.push(time_ns);
-        }
-        self.tokens.push(token);
-    }
+    /// The row of each token.
+    pub(super) rows: Vec<u32>,
 }
 
 /// Lines that differ only in tokens that the tokenizer classifies as variable.
@@ -104,7 +92,7 @@ pub(super) fn extract_templates<'a>(rows: &[BlockRow<'a>]) -> BlockTemplates<'a>
     for cluster in clusters.iter_mut().filter(|cluster| cluster.line_count >= MIN_LINES_PER_TEMPLATE) {
         result.add_template(cluster, &mut columns);
     }
-    result.fill_columns(&groups, &clusters, rows, &row_groups, &variable_tokens);
+    result.fill_columns(&groups, &clusters, &row_groups, &variable_tokens);
     result
 }
 
@@ -200,13 +188,12 @@ impl<'a> BlockTemplates<'a> {
         &mut self,
         groups: &[LineGroup<'a>],
         clusters: &[GroupCluster<'a>],
-        rows: &[BlockRow<'a>],
         row_groups: &[Option<usize>],
         mut variable_tokens: &[&'a str],
     ) {
         let mappings: Vec<ColumnMapping<'a>> =
             groups.iter().map(|group| self.column_mapping(group, clusters)).collect();
-        for (row, group) in rows.iter().zip(row_groups) {
+        for (group, row) in row_groups.iter().zip(0u32..) {
             let Some(mapping) = group.map(|group| &mappings[group]) else {
                 self.row_templates.push(0);
                 continue;
@@ -216,7 +203,9 @@ impl<'a> BlockTemplates<'a> {
             let mut row_tokens = row_tokens.iter();
             for (column, token) in &mapping.tokens {
                 if let Some(token) = token.or_else(|| row_tokens.next().copied()) {
-                    self.columns[*column as usize].push(token, row.time_ns);
+                    let column = &mut self.columns[*column as usize];
+                    column.tokens.push(token);
+                    column.rows.push(row);
                 }
             }
             variable_tokens = rest;

@@ -175,7 +175,7 @@ impl LogBlockWriter {
         minute_counts::write(&names, &rows, &mut block.minute_counts);
         let (extracted, mut encoded_lines) = (templates::extract_templates(&rows), Vec::new());
         let mut filter = FilterBuilder::new();
-        lines::write(&rows, &extracted, &mut filter, &mut encoded_lines);
+        lines::write(version, &rows, &extracted, &mut filter, &mut encoded_lines);
         Writer::new(&mut block.texts).bytes(&encoded_lines);
         let pairs: Vec<&[(u32, &str)]> = rows.iter().map(|row| row.pairs).collect();
         metadata::write(&names, &pairs, &mut block.texts, &mut |_, values| filter.add_values(values));

@@ -27,3 +27,62 @@ fn hex_ids_use_less_filter_space() {
         "{sizes:?}"
     );
 }
+
+/// Returns records whose lines repeat their trace ID, mixed with records that have other metadata.
+fn records_with_trace_ids() -> Vec<TestRecord> {
+    let pair = |name: &str, value: String| (name.to_owned(), value);
+    let record = |n: usize| {
+        let (id, other_id) = (hex_id(n), hex_id(n + 1000));
+        let (line, metadata) = match n % 4 {
+            0 => (format!("paid in trace {id}"), vec![pair("a", n.to_string()), pair("trace_id", id)]),
+            1 => (format!("[{id}] shipped: done"), vec![pair("trace_id", id), pair("trace_id", other_id)]),
+            2 => (format!("cache miss, {n} keys"), Vec::new()),
+            // One token differs from the metadata, so this template must keep its own column.
+            _ => (
+                format!("retry <{}>", if n == 203 { &other_id } else { &id }),
+                vec![pair("trace_id", id.clone())],
+            ),
+        };
+        (n % 3, n as i64, line, metadata)
+    };
+    (0..400).map(record).collect()
+}
+
+#[test]
+fn tokens_that_repeat_metadata_are_stored_once() {
+    let records = records_with_trace_ids();
+    let (old, new) = (write_version(&records, LogBlockVersion::V1), write_block(&records));
+    assert_eq!(read_block(&new).unwrap(), sorted(&records));
+    assert!(new.texts.len() + 200 * 14 < old.texts.len(), "{} of {} bytes", new.texts.len(), old.texts.len());
+}
+
+#[test]
+fn finds_tokens_that_are_stored_in_metadata() {
+    let records = records_with_trace_ids();
+    let block = write_block(&records);
+    let header = BlockHeader::read(&block.header).unwrap();
+    for id in [0, 201, 203, 1001, 1203].map(hex_id) {
+        assert!(BloomFilter::read(&block.filter).unwrap().may_contain(&FilterProbe::new(&id, false)));
+        let filters = filters_for(&id).remove(0);
+        let (mut lines, mut matcher) =
+            (LineReader::read(&header, &block.texts).unwrap(), BlockMatcher::new(&filters));
+        lines.seek(0..records.len());
+        for (row, (_, time_ns, line, _)) in sorted(&records).into_iter().enumerate() {
+            let expected = if line.contains(&id) { MatchResult::Yes } else { MatchResult::No };
+            let found = matcher.match_row(&mut lines, row, time_ns).unwrap();
+            assert!(found == expected || found == MatchResult::Maybe, "{id} in {line}: {found:?}");
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn corrupt_shared_columns_do_not_panic(flips in prop::collection::vec((any::<usize>(), any::<u8>()), 1..4)) {
+        let mut block = write_block(&records_with_trace_ids()[..24]);
+        let original = std::mem::take(&mut block.texts);
+        let texts = &mut Reader::new(&original);
+        Writer::new(&mut block.texts).bytes(&corrupt_frames(texts.bytes().unwrap(), 1, &flips));
+        block.texts.extend(corrupt_frames(texts.rest(), 1, &flips[1..]));
+        let _ = read_block(&block);
+    }
+}
