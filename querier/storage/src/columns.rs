@@ -7,6 +7,7 @@
 
 pub(crate) mod ascii;
 pub(crate) mod byte_planes;
+mod clock_field;
 pub(crate) mod decode;
 pub(crate) mod encode;
 pub(crate) mod frame_builder;

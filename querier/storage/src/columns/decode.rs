@@ -5,9 +5,10 @@ use std::ops::Range;
 use tricord_model::codec::Reader;
 
 use super::byte_planes::BytePlanes;
+use super::clock_field::ClockField;
 use super::encode::{
-    AFFIX_FLAG, CONSTANT, DICTIONARY, INTEGERS, LOWER_HEX, MAX_DIGITS, SECTION_COUNT, STRINGS, TIMESTAMPS,
-    UPPER_HEX, UUIDS,
+    AFFIX_FLAG, CLOCK_FIELDS, CONSTANT, DICTIONARY, INTEGERS, LOWER_HEX, MAX_DIGITS, SECTION_COUNT, STRINGS,
+    TIMESTAMPS, UPPER_HEX, UUIDS,
 };
 use super::lazy_frame::LazyFrame;
 use super::timestamps::TimestampFormat;
@@ -92,6 +93,7 @@ enum ColumnEncoding {
         base: i64,
         planes: BytePlanes,
     },
+    ClockFields(ClockField, BytePlanes),
 }
 
 fn corrupt() -> Error {
@@ -162,7 +164,7 @@ impl<'a> ColumnReader<'a> {
         Ok((sections, &column.values, position))
     }
 
-    /// Appends the value at `position` in a column to `out`. Timestamp columns need the row's `time_ns`.
+    /// Appends the value at `position` in a column to `out`. Columns of times need the row's `time_ns`.
     #[inline]
     pub(crate) fn append_value(
         &mut self,
@@ -215,7 +217,9 @@ impl<'a> ColumnReader<'a> {
         let (alphabet, text): (&[u8], &[u8]) = match &values.encoding {
             ColumnEncoding::Constant(text) => (b"", &sections.kinds[text.clone()]),
             ColumnEncoding::Strings { text, .. } => (b"", &sections.text.get()?[text.clone()]),
-            ColumnEncoding::Integers { .. } | ColumnEncoding::Deltas { .. } => (b"0123456789", b""),
+            ColumnEncoding::Integers { .. }
+            | ColumnEncoding::Deltas { .. }
+            | ColumnEncoding::ClockFields(..) => (b"0123456789", b""),
             ColumnEncoding::Hex { digits, .. } => (&digits[..], b""),
             ColumnEncoding::Uuids { .. } => (b"0123456789abcdef-", b""),
             ColumnEncoding::Timestamps { .. } => (b"0123456789-+:.,TZ ", b""),
@@ -323,6 +327,12 @@ impl ColumnSections<'_> {
                 )?;
                 ColumnEncoding::Timestamps { format, base, planes }
             }
+            CLOCK_FIELDS => {
+                let field = ClockField::with_digits(usize::from(input.u8()?)).ok_or_else(corrupt)?;
+                let (size, width) = (self.numbers.size(), input.u8()?);
+                let planes = BytePlanes::locate_by_size(&mut offsets.numbers, size, count, width)?;
+                ColumnEncoding::ClockFields(field, planes)
+            }
             _ => return Err(corrupt()),
         };
         Ok(ColumnValues { count, prefix, suffix, encoding })
@@ -424,6 +434,10 @@ impl ColumnValues {
                 let ticks = time_ns.div_euclid(format.resolution_ns()).wrapping_add(*base);
                 let ticks = ticks.wrapping_add(planes.get(sections.numbers.get()?, position) as i64);
                 format.write(ticks, out).ok_or_else(corrupt)?;
+            }
+            ColumnEncoding::ClockFields(field, planes) => {
+                let lag = zigzag_decode(planes.get(sections.numbers.get()?, position));
+                push_decimal(field.value(lag, time_ns), field.digits, out);
             }
         }
         Ok(())

@@ -20,14 +20,17 @@
 //! | 5 dictionary | entry count, the entries as a column, bytes per index |
 //! | 6 lowercase UUIDs | none |
 //! | 7 timestamps | `separator`, `decimal_mark` and `digits` (one byte each), time zone, minimum offset (zigzag), bytes per value |
+//! | 8 clock fields | number of digits, bytes per value |
 //! | + `0x80` | for kinds 2 to 4: the common prefix and suffix precede the header |
 //!
 //! Dictionary index 0 selects the next unused entry, and index `n` the `n`th entry before it. A timestamp
-//! is stored as its offset from the row's time, in units of its last digit.
+//! is stored as its offset from the row's time, in units of its last digit. A clock field is stored as the
+//! zigzag of its lag behind the same field of the row's time.
 
 use std::collections::HashMap;
 
 use super::ascii::{UUID_LEN, is_uuid};
+use super::clock_field::ClockField;
 use super::frame_builder::{FrameBuilder, byte_width};
 use super::timestamps::TimestampFormat;
 use crate::block::integers::zigzag_encode;
@@ -40,6 +43,7 @@ pub(super) const UPPER_HEX: u8 = 4;
 pub(super) const DICTIONARY: u8 = 5;
 pub(super) const UUIDS: u8 = 6;
 pub(super) const TIMESTAMPS: u8 = 7;
+pub(super) const CLOCK_FIELDS: u8 = 8;
 pub(super) const AFFIX_FLAG: u8 = 0x80;
 
 /// The number of sections in a [`ColumnEncoder`].
@@ -112,6 +116,21 @@ impl ColumnEncoder {
         writer.i64(base);
         writer.u8(byte_width(&numbers));
         self.numbers.push_planes(&numbers, byte_width(&numbers));
+        true
+    }
+
+    /// Appends a column of seconds or fractions of a second as offsets from the row times, which `time_ns`
+    /// returns by position. Returns `false` if the values do not follow the row times.
+    pub(crate) fn push_clock_fields(&mut self, values: &[&str], time_ns: &dyn Fn(usize) -> i64) -> bool {
+        let Some(field) = ClockField::detect(values, time_ns) else { return false };
+        let lags = values.iter().enumerate().map(|(position, value)| {
+            field.parse(value).map(|value| zigzag_encode(field.lag(value, time_ns(position))))
+        });
+        let Some(lags) = lags.collect::<Option<Vec<u64>>>() else { return false };
+        let writer = &mut self.kinds.writer();
+        writer.u64(values.len() as u64);
+        writer.raw(&[CLOCK_FIELDS, field.digits as u8, byte_width(&lags)]);
+        self.numbers.push_planes(&lags, byte_width(&lags));
         true
     }
 

@@ -199,7 +199,7 @@ pub(super) fn write<'a>(
         }
         stored_indexes.push(next_index);
         next_index += 1;
-        let is_encoded = push_relative_to_time(column, rows, &mut encoder);
+        let is_encoded = push_relative_to_time(version, column, rows, &mut encoder);
         let distinct = if is_encoded { None } else { encoder.push(&column.tokens) };
         filter.add_values(distinct.as_deref().unwrap_or(&column.tokens));
     }
@@ -224,6 +224,7 @@ pub(super) fn write<'a>(
 
 /// Appends a column as offsets from the timestamps of its rows. Returns `false` if its tokens are not times.
 fn push_relative_to_time(
+    version: LogBlockVersion,
     column: &TokenColumn<'_>,
     rows: &[BlockRow<'_>],
     encoder: &mut ColumnEncoder,
@@ -233,5 +234,5 @@ fn push_relative_to_time(
         let times: Vec<i64> = (0..column.rows.len()).map(time_ns).collect();
         return encoder.push_timestamps(&column.tokens, &times);
     }
-    false
+    version == LogBlockVersion::V2 && encoder.push_clock_fields(&column.tokens, &time_ns)
 }

@@ -86,3 +86,25 @@ proptest! {
         let _ = read_block(&block);
     }
 }
+
+#[test]
+fn time_of_day_is_stored_relative_to_row_time() {
+    for (digits, start_ns) in [(3u32, 1_700_000_000_000_000_000i64), (6, -500_000_000_000), (9, 0)] {
+        let record = |n: i64| {
+            let time_ns = start_ns + n * 1_000_000_000 + (xxh3_128(&n.to_le_bytes()) % 1_000_000_000) as i64;
+            // A few lines were written long before or after the row's time.
+            let logged_ns = time_ns + if n % 100 == 7 { (n - 500) * 123_456_789 } else { 0 };
+            let seconds = logged_ns.div_euclid(1_000_000_000).rem_euclid(60);
+            let fraction = logged_ns.rem_euclid(1_000_000_000) / 10i64.pow(9 - digits);
+            let width = digits as usize;
+            (0, time_ns, format!("17:29:{seconds:02}.{fraction:0width$} done"), Vec::new())
+        };
+        let mut records: Vec<TestRecord> = (0..1000).map(record).collect();
+        let (old, new) = (write_version(&records, LogBlockVersion::V1), write_block(&records));
+        assert_eq!(read_block(&new).unwrap(), records);
+        assert!(new.texts.len() * 2 < old.texts.len(), "{} of {} bytes", new.texts.len(), old.texts.len());
+        // A leap second is outside the range of the field.
+        records[1].2.replace_range(6..8, "60");
+        assert_eq!(read_block(&write_block(&records)).unwrap(), records);
+    }
+}
