@@ -17,6 +17,11 @@ pub(crate) struct RowIndex {
     /// Whether all rows have the same shape without repeated columns, so that a position equals the row
     /// number.
     is_uniform: bool,
+    /// Whether the first shape has a single column that no other shape uses. Its rows, such as the verbatim
+    /// lines of a log block, can then be read without computing the positions of other rows.
+    is_first_shape_separate: bool,
+    /// For each row, the number of earlier rows with the first shape. Empty until it is needed.
+    first_shape_positions: Vec<u32>,
     /// The shape of each row, as byte planes.
     row_shapes: Vec<u8>,
     planes: BytePlanes,
@@ -53,6 +58,8 @@ impl RowIndex {
         Ok(Self {
             is_uniform: ends.len() == 1
                 && columns.iter().enumerate().all(|(index, column)| !columns[..index].contains(column)),
+            is_first_shape_separate: ends.first() == Some(&1) && !columns[1..].contains(&columns[0]),
+            first_shape_positions: Vec::new(),
             columns,
             ends,
             row_shapes: row_shapes.to_vec(),
@@ -96,15 +103,36 @@ impl RowIndex {
     /// Returns the columns of a row, with its position in each.
     #[inline]
     pub(crate) fn row_positions(&mut self, row: usize) -> impl Iterator<Item = (u32, u32)> {
-        if !self.has_positions && !self.is_uniform {
-            self.compute_positions();
-        }
-        let (positions, uniform_position) = match self.is_uniform {
-            true => (&[][..], Some(row as u32)),
-            false => (&self.positions[self.row_offsets[row - self.range.start] as usize..], None),
+        let shape = self.shape(row);
+        let known_position = if self.is_uniform {
+            Some(row as u32)
+        } else if shape == 0 && self.is_first_shape_separate {
+            if self.first_shape_positions.is_empty() {
+                self.compute_first_shape_positions();
+            }
+            Some(self.first_shape_positions[row])
+        } else {
+            if !self.has_positions {
+                self.compute_positions();
+            }
+            None
         };
-        let columns = self.columns(self.shape(row)).iter().enumerate();
-        columns.map(move |(index, column)| (*column, uniform_position.unwrap_or_else(|| positions[index])))
+        let positions: &[u32] = match known_position {
+            Some(_) => &[],
+            None => &self.positions[self.row_offsets[row - self.range.start] as usize..],
+        };
+        let columns = self.columns(shape).iter().enumerate();
+        columns.map(move |(index, column)| (*column, known_position.unwrap_or_else(|| positions[index])))
+    }
+
+    #[cold]
+    fn compute_first_shape_positions(&mut self) {
+        let (mut positions, mut count) = (Vec::with_capacity(self.planes.count()), 0u32);
+        self.planes.for_each(&self.row_shapes, |shape| {
+            positions.push(count);
+            count += u32::from(shape == 0);
+        });
+        self.first_shape_positions = positions;
     }
 
     #[cold]
