@@ -8,9 +8,32 @@ use tricord_model::DeletionSpec;
 use super::deletes::applies_to_any_stream;
 use crate::Error;
 use crate::log_block::{BlockHeader, MinuteCounts, RowTimes};
-use crate::window::cache::{BlockMinuteCounts, CacheKeyKind, LogBlockHeaders};
+use crate::shard::ManifestEntry;
+use crate::signal::Signal;
+use crate::window::cache::{BlockMinuteCounts, CacheKeyKind, LogBlockFilters, LogBlockHeaders};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
+
+/// The maximum number of log records in a shard's generation for [`is_small_generation`].
+const MAX_SMALL_GENERATION_RECORDS: u64 = 32 << 10;
+/// The maximum total size of a generation's filters in the read cache.
+const MAX_CACHED_FILTER_BYTES: usize = 256 << 10;
+
+/// Returns whether a generation has so few log records that finding its blocks costs more than reading their
+/// headers and filters. These are then read and cached for all its windows together.
+pub(super) fn is_small_generation(entry: &ManifestEntry) -> bool {
+    entry.records[Signal::Logs] <= MAX_SMALL_GENERATION_RECORDS
+}
+
+/// Returns the headers of one window of a compacted generation, or all headers if `window_index` is `None`.
+pub(super) fn headers_in_window(
+    headers: &[(u32, Arc<BlockHeader>)],
+    window_index: Option<u16>,
+) -> &[(u32, Arc<BlockHeader>)] {
+    let Some(window_index) = window_index.map(u32::from) else { return headers };
+    let start = |index: u32| headers.partition_point(|(number, _)| *number / keys::BLOCKS_PER_WINDOW < index);
+    &headers[start(window_index)..start(window_index + 1)]
+}
 
 impl GenerationReader<'_> {
     /// Returns the number and header of each block. For a compacted generation, `window_index` restricts the
@@ -30,7 +53,7 @@ impl GenerationReader<'_> {
     fn log_minute_counts(
         &self,
         window_index: Option<u16>,
-        headers: &LogBlockHeaders,
+        headers: &[(u32, Arc<BlockHeader>)],
     ) -> Result<BlockMinuteCounts, Error> {
         let (from, to) = self.block_range(KeySection::LogMinutes, window_index);
         let (mut counts, mut blocks) = (vec![None; headers.len()], headers.iter().zip(0..).peekable());
@@ -56,7 +79,7 @@ impl GenerationReader<'_> {
     pub(super) fn cached_log_minute_counts(
         &self,
         window_index: Option<u16>,
-        headers: &LogBlockHeaders,
+        headers: &[(u32, Arc<BlockHeader>)],
     ) -> Result<Arc<BlockMinuteCounts>, Error> {
         let mut key = self.cache_key(CacheKeyKind::LogMinutes);
         key.number(window_index.map_or(u64::MAX, u64::from));
@@ -71,6 +94,22 @@ impl GenerationReader<'_> {
         let mut key = self.cache_key(CacheKeyKind::LogHeaders);
         key.number(window_index.map_or(u64::MAX, u64::from));
         self.cache.log_headers(key.finish(), || self.log_headers(window_index))
+    }
+
+    /// Returns the filters of all blocks from the read cache, or `None` if they are too large to be cached.
+    pub(super) fn cached_log_filters(&self) -> Result<Option<Arc<LogBlockFilters>>, Error> {
+        let load = || -> Result<LogBlockFilters, Error> {
+            let (from, to) = self.block_range(KeySection::LogFilters, None);
+            let (mut filters, mut bytes) = (Vec::new(), 0usize);
+            self.scan(keys::INDEX, &from, &to, &mut |key, filter| {
+                bytes += filter.len();
+                filters.push((keys::block_number(key)?, filter.to_vec()));
+                Ok(bytes <= MAX_CACHED_FILTER_BYTES)
+            })?;
+            Ok(if bytes <= MAX_CACHED_FILTER_BYTES { filters } else { Vec::new() })
+        };
+        let filters = self.cache.log_filters(self.cache_key(CacheKeyKind::LogFilters).finish(), load)?;
+        Ok((!filters.is_empty()).then_some(filters))
     }
 
     /// Returns whether any block has a stream that matches the selectors and time range of a deletion.

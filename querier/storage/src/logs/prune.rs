@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 
 use tricord_model::ShardId;
 
+use super::disk::is_small_generation;
 use super::reader::{RecordLocation, RecordSource, SelectedBlock};
 use super::{LogsQuery, RequiredStrings};
 use crate::log_block::BloomFilter;
@@ -39,24 +40,35 @@ impl StoreReader {
         for ((shard, _), (generation, blocks)) in generations {
             self.check_cancel()?;
             let reader = self.generation_reader(generation, shard);
-            let key = |number| keys::block(reader.prefix(), KeySection::LogFilters, number);
             let (Some((first, _)), Some((last, _))) = (blocks.first_key_value(), blocks.last_key_value())
             else {
                 continue;
             };
-            let (from, to) = (key(*first), key(last + 1));
-            // One range scan reads the filters in half the time that point reads need.
             let mut pending = blocks.iter().peekable();
-            reader.scan(keys::INDEX, &from, &to, &mut |key, filter| {
-                if let Some((_, (list, index))) =
-                    pending.next_if(|(number, _)| key.ends_with(&number.to_be_bytes()))
+            // Returns whether more filters are needed.
+            let mut test_filter = |number: u32, filter: &[u8]| -> Result<bool, Error> {
+                if let Some((_, (list, index))) = pending.next_if(|(candidate, _)| **candidate == number)
                     && let RecordLocation::Block(block) = &lists[*list][*index].location
                 {
                     reader.bytes_read.fetch_add(filter.len() as u64, Ordering::Relaxed);
                     is_pruned[*list][*index] = !may_match(query, filter, block)?;
                 }
                 Ok(pending.peek().is_some())
-            })?;
+            };
+            if is_small_generation(&generation.1)
+                && let Some(filters) = reader.cached_log_filters()?
+            {
+                for (number, filter) in filters.iter() {
+                    reader.attribute_corruption(test_filter(*number, filter.as_slice()))?;
+                }
+            } else {
+                // One range scan reads the filters in half the time that point reads need.
+                let block_key = |number| keys::block(reader.prefix(), KeySection::LogFilters, number);
+                let (from, to) = (block_key(*first), block_key(last + 1));
+                reader.scan(keys::INDEX, &from, &to, &mut |key, filter| {
+                    test_filter(keys::block_number(key)?, filter)
+                })?;
+            }
             if pending.next().is_some() {
                 return Err(reader.report_corruption("log block filter is missing".to_owned()));
             }

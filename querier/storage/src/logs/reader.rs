@@ -1,6 +1,8 @@
 //! Scans log records window by window, selecting them by stream labels, time range and required strings.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use tricord_logql::pipeline::{LineProjector, RequiredColumns};
@@ -9,6 +11,7 @@ use tricord_model::{Labels, LogRow, Matcher, ShardId};
 
 use super::counts::StreamTotals;
 use super::deletes::{applicable_tombstones, applies_to_any_stream};
+use super::disk::{headers_in_window, is_small_generation};
 use super::entry::ns_to_ms;
 use super::minute_counts::MinuteTotals;
 use super::visit::wants_pattern;
@@ -18,6 +21,7 @@ use crate::reader::TimeRange;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
+use crate::window::cache::LogBlockHeaders;
 use crate::{Error, StoreReader};
 
 /// A set of strings, one of which must occur in a record's line, metadata or stream labels. It is used to
@@ -273,7 +277,7 @@ impl StoreReader {
             if !query.required_strings.is_empty() {
                 self.prune_blocks(query, batch.iter_mut().map(|(_, sources)| sources))?;
             }
-            for (window, mut sources) in batch {
+            for (window, mut sources) in batch.into_iter().filter(|(_, sources)| !sources.is_empty()) {
                 let mut minute_totals = MinuteTotals::new(window);
                 match query.forward {
                     // The sort is stable, so a stream's records at the start of the range stay in arrival
@@ -392,6 +396,7 @@ impl StoreReader {
         );
         deletes.extend(self.log_retention_tombstones.iter().cloned());
         for generation in self.generations(&shard, range, |entry| entry.records[Signal::Logs] > 0)? {
+            let all_headers = is_small_generation(&generation.1).then(|| Rc::new(OnceCell::new()));
             for window_index in 0..generation.1.window_count {
                 let start_ms = generation.0.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
                 if start_ms <= range.until_ms && start_ms.saturating_add(window_ms) > range.from_ms {
@@ -402,13 +407,13 @@ impl StoreReader {
                         generation.1.deletes_applied_through,
                         start_ms,
                         end_ms,
-                    )
-                    .into();
+                    );
                     windows.entry(start_ms).or_default().push(WindowData::Disk {
                         handle,
                         generation,
                         window_index,
                         tombstones,
+                        all_headers: all_headers.clone(),
                     });
                 }
             }
@@ -458,13 +463,32 @@ impl StoreReader {
                         });
                     }
                 }
-                WindowData::Disk { handle, generation, window_index, tombstones: window_tombstones } => {
+                WindowData::Disk {
+                    handle,
+                    generation,
+                    window_index,
+                    tombstones: window_tombstones,
+                    all_headers,
+                } => {
                     let reader = self.generation_reader(generation, handle.id);
+                    let loaded = match all_headers.as_deref() {
+                        None => reader.cached_log_headers(window_index)?,
+                        Some(cell) => match cell.get() {
+                            Some(loaded) => Arc::clone(loaded),
+                            None => {
+                                let loaded = reader.cached_log_headers(None)?;
+                                Arc::clone(cell.get_or_init(|| loaded))
+                            }
+                        },
+                    };
+                    let headers = headers_in_window(&loaded, window_index);
+                    if headers.is_empty() {
+                        continue;
+                    }
                     let window_tombstones = reader.pending_tombstones(&window_tombstones)?;
-                    let headers = reader.cached_log_headers(window_index)?;
                     let minute_counts = match query.uses_minute_counts() || query.uses_metadata_names() {
-                        true => reader.cached_log_minute_counts(window_index, &headers)?,
-                        false => Arc::default(),
+                        true => Some(reader.cached_log_minute_counts(window_index, headers)?),
+                        false => None,
                     };
                     for (index, (number, header)) in headers.iter().enumerate() {
                         let is_selected = |stream: &StreamSummary| {
@@ -495,7 +519,8 @@ impl StoreReader {
                                 window_tombstones.iter().filter(is_applicable).cloned().collect();
                             block.tombstones = applicable;
                             if block.tombstones.is_empty() {
-                                block.minute_counts = minute_counts.get(index).cloned().flatten();
+                                block.minute_counts =
+                                    minute_counts.as_ref().and_then(|counts| counts.get(index)?.clone());
                             }
                             sources.push(RecordSource {
                                 order,
@@ -521,7 +546,9 @@ enum WindowData<'r> {
         /// The index of the window within a compacted generation, or `None` if the generation is not
         /// compacted.
         window_index: Option<u16>,
-        tombstones: Arc<[Arc<Tombstone>]>,
+        tombstones: Vec<Arc<Tombstone>>,
+        /// For a small generation, the block headers of all its windows, which are loaded on first use.
+        all_headers: Option<Rc<OnceCell<Arc<LogBlockHeaders>>>>,
     },
 }
 

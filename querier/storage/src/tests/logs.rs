@@ -550,3 +550,21 @@ fn snapshot_with_logs_requires_current_block_format() {
     node.store().flush().unwrap();
     assert_eq!(node.store().required_format(ShardId(0)).unwrap(), crate::format::LOG_BLOCKS_V2_SINCE);
 }
+
+#[test]
+fn search_selects_blocks_of_each_compacted_window() {
+    let node = TestNode::new();
+    let words = ["apricot", "blueberry", "cranberry"];
+    let record = |index: usize| ("a", DAY_START_MS + 2 * index as i64 * WINDOW_MS, words[index].to_owned());
+    node.write_logs(0, &[0, 1, 2].map(record));
+    node.store().flush().unwrap();
+    assert!(node.store().compact(LATER_MS, true, &|_| true).unwrap().windows > 0);
+    // The second round reads the headers and filters from the cache.
+    for index in [0, 1, 2, 0, 1, 2] {
+        let required_strings = vec![required_string(words[index])];
+        assert_eq!(node.query_logs(&LogsQuery { required_strings, ..match_all_query() }), [record(index)]);
+        let start_ns = record(index).1 * NANOS_PER_MS;
+        let one_window = LogsQuery { start_ns, end_ns: start_ns + 1, ..match_all_query() };
+        assert_eq!(node.query_logs(&one_window), [record(index)]);
+    }
+}

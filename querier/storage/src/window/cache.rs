@@ -36,6 +36,9 @@ pub(crate) struct CachedSeries {
 /// The block number and header of each log block.
 pub(crate) type LogBlockHeaders = Vec<(u32, Arc<BlockHeader>)>;
 
+/// The block number and Bloom filter of each log block.
+pub(crate) type LogBlockFilters = Vec<(u32, Vec<u8>)>;
+
 /// The per-minute counts of each log block, in the order of [`LogBlockHeaders`]. `None` if a block has no
 /// counts.
 pub(crate) type BlockMinuteCounts = Vec<Option<Arc<MinuteCounts>>>;
@@ -88,6 +91,7 @@ enum CacheItem {
     Strings(Arc<Vec<String>>),
     Positions(Arc<RoaringBitmap>),
     LogBlockHeaders(Arc<LogBlockHeaders>),
+    LogBlockFilters(Arc<LogBlockFilters>),
     MinuteCounts(Arc<BlockMinuteCounts>),
     SpanContexts(Arc<CachedSpanContexts>),
     SpanFilters(Arc<SpanFilters>),
@@ -118,6 +122,9 @@ impl Weighter<u128, CacheItem> for ByteWeighter {
                 CacheItem::Positions(positions) => positions.serialized_size() as u64,
                 CacheItem::LogBlockHeaders(headers) => {
                     headers.iter().map(|(_, header)| header.memory_bytes() as u64).sum()
+                }
+                CacheItem::LogBlockFilters(filters) => {
+                    filters.iter().map(|(_, filter)| 32 + filter.len() as u64).sum()
                 }
                 CacheItem::MinuteCounts(blocks) => blocks
                     .iter()
@@ -159,6 +166,7 @@ pub(crate) enum CacheKeyKind {
     /// Traces that are stored in several runs of blocks.
     ScatteredTraces = 8,
     LogMinutes = 9,
+    LogFilters = 20,
     SpanContexts = 10,
     SpanFilters = 11,
     /// The indexes, in the list of shards that a query scans, of those that have matching series.
@@ -295,6 +303,17 @@ impl ReadCache {
         let extract =
             |item| if let CacheItem::LogBlockHeaders(headers) = item { Some(headers) } else { None };
         self.get_or_load(key, load, extract, CacheItem::LogBlockHeaders)
+    }
+
+    /// Gets or loads the Bloom filters of log blocks.
+    pub(crate) fn log_filters<E>(
+        &self,
+        key: u128,
+        load: impl FnOnce() -> Result<LogBlockFilters, E>,
+    ) -> Result<Arc<LogBlockFilters>, E> {
+        let extract =
+            |item| if let CacheItem::LogBlockFilters(filters) = item { Some(filters) } else { None };
+        self.get_or_load(key, load, extract, CacheItem::LogBlockFilters)
     }
 
     /// Gets or loads per-minute log record counts.
