@@ -1,6 +1,8 @@
 //! Tests that log blocks round-trip, that corrupt blocks cause no panic, and that filters have no false
 //! negatives.
 
+mod versions;
+
 use proptest::prelude::*;
 use tricord_logql::ast::Expr;
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};
@@ -21,7 +23,11 @@ fn streams() -> [Labels; 3] {
 }
 
 fn write_block(records: &[TestRecord]) -> EncodedLogBlock {
-    let (mut writer, streams) = (LogBlockWriter::new(), streams());
+    write_version(records, LogBlockVersion::V2)
+}
+
+fn write_version(records: &[TestRecord], version: LogBlockVersion) -> EncodedLogBlock {
+    let (mut writer, streams) = (LogBlockWriter::with_version(version), streams());
     for (stream, time_ns, line, metadata) in records {
         let metadata: Vec<_> = metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         writer.push(&streams[*stream], &LogRow { time_ns: *time_ns, line, metadata: &metadata });
@@ -94,7 +100,9 @@ fn records() -> impl Strategy<Value = Vec<TestRecord>> {
 proptest! {
     #[test]
     fn records_round_trip_sorted(records in records()) {
-        prop_assert_eq!(read_block(&write_block(&records)).unwrap(), sorted(&records));
+        for version in [LogBlockVersion::V1, LogBlockVersion::V2] {
+            prop_assert_eq!(read_block(&write_version(&records, version)).unwrap(), sorted(&records));
+        }
     }
 
     #[test]
@@ -252,6 +260,21 @@ fn counts_records_by_minute_and_level() {
     // Counts are omitted if there would be one per row.
     let spread: Vec<TestRecord> = (0..9).map(|n| (0, n * MINUTE_NS, String::new(), Vec::new())).collect();
     assert!(write_block(&spread).minute_counts.is_empty());
+}
+
+#[test]
+fn filter_has_ngrams_that_span_tokens_and_repeated_segments() {
+    let line = |n: usize| match n % 2 {
+        0 => format!("2025-11-24 10:00:00.5.{n}000000 from 10.{n}.200.3{n} größe{n}ößer \\u00{n} done"),
+        _ => "at first.second.Third(Fourth.java:1234567) ".repeat(50) + &format!("cause{n}reason] é"),
+    };
+    let records: Vec<TestRecord> = (0..40).map(|n| (0, n as i64, line(n), Vec::new())).collect();
+    let block = write_block(&records);
+    let filter = BloomFilter::read(&block.filter).unwrap();
+    for (_, _, line, _) in &records {
+        assert!(filter.may_contain(&FilterProbe::new(line, false)), "{line}");
+    }
+    assert!(!filter.may_contain(&FilterProbe::new("unreachable", false)));
 }
 
 /// Returns a positive, a negative and a case-insensitive line filter for `text`.
