@@ -36,10 +36,11 @@ pub struct Config {
     /// Memory limit for data that has not been flushed yet. 0 uses a quarter of the machine's memory.
     #[serde(skip)]
     pub memory_limit_bytes: ByteSize,
-    /// Size of the RocksDB block cache. 0 uses 1/16 of the machine's memory, between 16 MiB and 4 GiB.
+    /// Size of the RocksDB block cache. 0 uses 1/8 of the part of `memory_limit` above 128 MiB, but at most
+    /// 1/16 of the machine's memory, and between 16 MiB and 4 GiB.
     pub block_cache_bytes: ByteSize,
     /// Size of the cache of decompressed data and index lookups for queries, in addition to the block cache.
-    /// 0 uses 1/64 of the machine's memory, between 8 MiB and 256 MiB.
+    /// 0 uses 1/32 of `memory_limit`, but at most 1/64 of the machine's memory, and between 8 MiB and 256 MiB.
     pub read_cache_bytes: ByteSize,
     /// Size at which a WAL segment is closed and a new segment is started.
     pub log_segment_bytes: ByteSize,
@@ -156,12 +157,14 @@ impl Config {
     }
 
     pub(crate) fn store_config(&self) -> Result<StoreConfig, Error> {
+        // The store's limit is half of the process's limit.
+        let cache_basis = self.memory_limit().min(tricord_runtime::machine_memory_bytes() / 4);
         let block_cache_bytes = match self.block_cache_bytes.as_u64() {
-            0 => (tricord_runtime::machine_memory_bytes() / 16).clamp(16 << 20, 4 << 30),
+            0 => (cache_basis.saturating_sub(64 << 20) / 4).clamp(16 << 20, 4 << 30),
             bytes => bytes,
         };
         let read_cache_bytes = match self.read_cache_bytes.as_u64() {
-            0 => (tricord_runtime::machine_memory_bytes() / 64).clamp(8 << 20, 256 << 20),
+            0 => (cache_basis / 16).clamp(8 << 20, 256 << 20),
             bytes => bytes,
         };
         Ok(StoreConfig {
@@ -207,5 +210,15 @@ mod tests {
     fn rejects_grace_shorter_than_lease() {
         let config = Config { lease: HumanDuration::from_secs(3), ..Config::default() };
         assert!(config.timing().is_err());
+    }
+
+    #[test]
+    fn default_caches_follow_memory_limit() {
+        let cache_mib = |store_limit_mib| {
+            let config = Config { memory_limit_bytes: ByteSize::mib(store_limit_mib), ..Config::default() };
+            let store = config.store_config().unwrap();
+            (store.block_cache_bytes >> 20, store.read_cache_bytes >> 20)
+        };
+        assert_eq!((cache_mib(128), cache_mib(256)), ((16, 8), (48, 16)));
     }
 }
