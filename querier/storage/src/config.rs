@@ -72,6 +72,11 @@ impl StoreConfig {
             count_spans: false,
         }
     }
+
+    /// Returns the approximate size limit for each large buffer of a flush or a compaction, in bytes.
+    pub(crate) fn work_buffer_bytes(&self) -> u64 {
+        self.memory_limit_bytes / 16
+    }
 }
 
 /// One entry of a shard's WAL.

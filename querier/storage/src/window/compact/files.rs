@@ -6,9 +6,10 @@ use tricord_rocks::{RocksDb, SstWriter};
 
 use crate::Error;
 
-/// Approximate size of the keys and values in one file. They are buffered in memory until the file is
-/// written.
-const TARGET_FILE_BYTES: u64 = 64 << 20;
+/// Bounds for the approximate size of the keys and values in one file. They are buffered in memory until the
+/// file is written.
+const MIN_FILE_BYTES: u64 = 4 << 20;
+const MAX_FILE_BYTES: u64 = 64 << 20;
 
 /// Writes the SST files for one column family. Files that were not ingested are removed on drop.
 pub(crate) struct RollingSstWriter<'a> {
@@ -17,6 +18,8 @@ pub(crate) struct RollingSstWriter<'a> {
     /// The common path prefix of the files.
     stem: PathBuf,
     current_file: Option<SstWriter>,
+    /// The size at which a file is full.
+    target_bytes: u64,
     /// Bytes buffered for the current file.
     buffered_bytes: u64,
     paths: Vec<PathBuf>,
@@ -26,12 +29,13 @@ pub(crate) struct RollingSstWriter<'a> {
 }
 
 impl<'a> RollingSstWriter<'a> {
-    pub(crate) fn new(rocks: &'a RocksDb, family: &'static str, stem: PathBuf) -> Self {
+    pub(crate) fn new(rocks: &'a RocksDb, family: &'static str, stem: PathBuf, buffer_bytes: u64) -> Self {
         Self {
             rocks,
             family,
             stem,
             current_file: None,
+            target_bytes: buffer_bytes.clamp(MIN_FILE_BYTES, MAX_FILE_BYTES),
             buffered_bytes: 0,
             paths: Vec::new(),
             unreported_bytes: 0,
@@ -60,7 +64,7 @@ impl<'a> RollingSstWriter<'a> {
 
     /// Finishes the current file if it is full. All subsequent keys must sort after the keys added so far.
     pub(crate) fn roll_if_full(&mut self) -> Result<(), Error> {
-        if self.buffered_bytes >= TARGET_FILE_BYTES { self.finish_file() } else { Ok(()) }
+        if self.buffered_bytes >= self.target_bytes { self.finish_file() } else { Ok(()) }
     }
 
     /// Writes the current file to disk.
