@@ -12,6 +12,7 @@ use tricord_model::logs::{LogRows, LogsChunk};
 use tricord_model::{Labels, Tenant};
 
 use super::entry::ns_to_ms;
+use super::table::uncompressed_size;
 use crate::Error;
 use crate::log_block::{EncodedLogBlock, LogBlockWriter, MAX_BLOCK_BYTES};
 use crate::window::flush::{FlushJob, FlushWriter};
@@ -23,10 +24,25 @@ pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Err
     let window = start_ms..start_ms.saturating_add(job.window_len_ms);
     let mut count = 0;
     for (tenant, chunks) in chunks_by_tenant(writer.generation.class, job) {
-        count +=
-            write_blocks(&keys::tenant(writer.generation, job.shard, &tenant), &chunks, &window, writer)?;
+        let prefix = keys::tenant(writer.generation, job.shard, &tenant);
+        let (mut rest, mut next_block) = (chunks.as_slice(), 0);
+        while !rest.is_empty() {
+            let (group, later) = rest.split_at(group_len(rest, writer.max_decoded_bytes));
+            count += write_blocks(&prefix, group, &window, &mut next_block, writer)?;
+            rest = later;
+        }
     }
     Ok(count)
+}
+
+/// Returns the number of leading chunks to decompress and sort together: the fewest that reach `max_bytes`.
+fn group_len(chunks: &[Arc<LogsChunk>], max_bytes: u64) -> usize {
+    let mut bytes = 0;
+    let last = chunks.iter().position(|chunk| {
+        bytes += uncompressed_size(chunk) + chunk.rows() as u64 * DECODED_ROW_BYTES;
+        bytes >= max_bytes
+    });
+    last.map_or(chunks.len(), |last| last + 1)
 }
 
 fn chunks_by_tenant(class: u8, job: &FlushJob) -> BTreeMap<Tenant, Vec<Arc<LogsChunk>>> {
@@ -48,14 +64,19 @@ const SERVICE_LABEL: &str = "service_name";
 /// The number of timestamps to sample per slice when choosing slice boundaries.
 const SAMPLES_PER_SLICE: usize = 64;
 
+/// Approximate memory per decompressed record in addition to its text: its row key, offsets and sort key.
+const DECODED_ROW_BYTES: u64 = 64;
+
 /// The sort order of a record: time slice and stream, timestamp, chunk index, row index.
 type SortKey = ((u32, u32), i64, u32, u32);
 
-/// Writes the records of `chunks` that are in `window` as blocks, and returns their number.
+/// Writes the records of `chunks` that are in `window` as blocks, and returns their number. Numbers the
+/// blocks from `next_block`, and advances it.
 fn write_blocks(
     prefix: &[u8],
     chunks: &[Arc<LogsChunk>],
     window: &Range<i64>,
+    next_block: &mut u32,
     writer: &mut FlushWriter,
 ) -> Result<u64, Error> {
     // Order streams by service, because most queries select a service.
@@ -84,7 +105,7 @@ fn write_blocks(
     }
     // The chunk and row indexes keep records with equal timestamps in arrival order.
     sort_keys.sort_unstable();
-    let (mut block, mut number, mut pairs) = (LogBlockWriter::new(), 0, Vec::new());
+    let (mut block, mut number, mut pairs) = (LogBlockWriter::new(), *next_block, Vec::new());
     let mut last = (0, 0);
     for ((slice, stream), _, chunk, row) in &sort_keys {
         let (service, labels) = &streams[*stream as usize];
@@ -98,7 +119,9 @@ fn write_blocks(
     }
     if !block.is_empty() {
         put_block(prefix, number, block.finish()?, writer);
+        number += 1;
     }
+    *next_block = number;
     Ok(sort_keys.len() as u64)
 }
 

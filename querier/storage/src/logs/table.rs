@@ -75,7 +75,8 @@ fn memory_size(chunk: &LogsChunk) -> usize {
     chunk.encoded().len() + chunk.streams().len() * STREAM_OVERHEAD_BYTES
 }
 
-fn uncompressed_size(chunk: &LogsChunk) -> u64 {
+/// Returns the size of a chunk's lines and metadata after decompression.
+pub(super) fn uncompressed_size(chunk: &LogsChunk) -> u64 {
     chunk.streams().iter().map(|stream| stream.bytes).sum()
 }
 

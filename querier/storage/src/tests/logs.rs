@@ -121,6 +121,23 @@ fn sorted(mut records: Vec<TestLogRecord>) -> Vec<TestLogRecord> {
 }
 
 #[test]
+fn flush_in_several_groups_keeps_all_records_in_order() {
+    // A group has about 64 KiB of text, and each write has 40 KiB.
+    let node = TestNode::with_config(|config| config.memory_limit_bytes = 1 << 20);
+    let mut all = Vec::new();
+    for write in 0..7 {
+        let record = |n: usize| {
+            (["a", "b"][n % 2], DAY_START_MS + n as i64 / 4, format!("{write} {n} {}", "x".repeat(1000)))
+        };
+        let records: Vec<TestLogRecord> = (0..20).map(record).collect();
+        node.write_logs(0, &records);
+        all.extend(records);
+    }
+    assert_eq!(node.store().flush().unwrap().logs, 140);
+    assert_eq!(node.query_logs(&match_all_query()), sorted(all));
+}
+
+#[test]
 fn records_are_readable_from_head_through_compaction() {
     let mut node = TestNode::new();
     let mut all = Vec::new();

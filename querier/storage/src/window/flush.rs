@@ -234,7 +234,7 @@ impl Flusher {
                 continue;
             }
             let generation = GenerationId { class, window_ms, number };
-            let mut writer = FlushWriter::create(&self.core.rocks, &self.core.staging_dir(), generation)?;
+            let mut writer = FlushWriter::create(&self.core, generation)?;
             for job in class_jobs {
                 manifest.push((job.shard, writer.write(job)?));
             }

@@ -1,19 +1,22 @@
 //! Writes the two SST files of a flushed generation: the index, and the data with the manifest entries that
 //! commit it.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tricord_rocks::{RocksDb, SstWriter};
 
 use super::FlushJob;
 use crate::shard::ManifestEntry;
 use crate::signal::SIGNALS;
+use crate::store_core::StoreCore;
 use crate::window::keys::{self, GenerationId};
 use crate::{Error, catalog};
 
 /// Writes one generation of a window.
 pub(crate) struct FlushWriter {
     pub(crate) generation: GenerationId,
+    /// The approximate limit for memtable data that is decompressed at the same time, in bytes.
+    pub(crate) max_decoded_bytes: u64,
     index: (SstWriter, PathBuf),
     data: (SstWriter, PathBuf),
 }
@@ -41,8 +44,9 @@ pub(super) fn ingest(rocks: &RocksDb, files: Vec<FlushOutput>) -> Result<u64, Er
 }
 
 impl FlushWriter {
-    /// Creates both files in the staging directory `dir`.
-    pub(super) fn create(rocks: &RocksDb, dir: &Path, generation: GenerationId) -> Result<Self, Error> {
+    /// Creates both files in the staging directory.
+    pub(super) fn create(core: &StoreCore, generation: GenerationId) -> Result<Self, Error> {
+        let (rocks, dir) = (&core.rocks, &core.staging_dir());
         std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
         let file = |family: &str| -> Result<(SstWriter, PathBuf), Error> {
             let path = dir.join(format!(
@@ -51,7 +55,8 @@ impl FlushWriter {
             ));
             Ok((rocks.sst_writer(family, &path)?, path))
         };
-        Ok(Self { generation, index: file(keys::INDEX)?, data: file(keys::DATA)? })
+        let max_decoded_bytes = core.config.work_buffer_bytes();
+        Ok(Self { generation, max_decoded_bytes, index: file(keys::INDEX)?, data: file(keys::DATA)? })
     }
 
     /// Adds a shard's data for this writer's retention class, and returns its manifest entry.
