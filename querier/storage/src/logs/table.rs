@@ -13,6 +13,10 @@ use crate::catalog::CatalogBuilder;
 
 /// The estimated memory usage of each stream in a chunk, excluding its labels, in bytes.
 const STREAM_OVERHEAD_BYTES: usize = 160;
+/// The estimated memory usage of a chunk's struct and of the rest of the WAL payload that it keeps alive.
+const CHUNK_OVERHEAD_BYTES: usize = 224;
+/// The memory usage of a label's two offsets.
+const LABEL_OVERHEAD_BYTES: usize = 8;
 
 /// The log data of a memtable.
 #[derive(Clone, Default)]
@@ -72,7 +76,10 @@ impl LogTable {
 }
 
 fn memory_size(chunk: &LogsChunk) -> usize {
-    chunk.encoded().len() + chunk.streams().len() * STREAM_OVERHEAD_BYTES
+    let labels = chunk.streams().iter().flat_map(|stream| stream.labels.iter());
+    let label_bytes: usize =
+        labels.map(|(name, value)| name.len() + value.len() + LABEL_OVERHEAD_BYTES).sum();
+    CHUNK_OVERHEAD_BYTES + chunk.encoded().len() + chunk.streams().len() * STREAM_OVERHEAD_BYTES + label_bytes
 }
 
 /// Returns the size of a chunk's lines and metadata after decompression.
