@@ -4,13 +4,16 @@
 //! keeps the most recent hashes so that it stores each part only once. The hashes are part of the shard's
 //! state, so this also works after a failover or a restart.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::VecDeque;
+use std::hash::BuildHasher;
 
+use hashbrown::HashTable;
 use tricord_model::{Seq, Tenant};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The number of hashes that a shard keeps, which covers a few minutes at a typical write rate.
 const MAX_HASHES: usize = 1 << 15;
+const _: () = assert!(MAX_HASHES <= u16::MAX as usize);
 /// The size of a hash in the shard's state row.
 const HASH_BYTES: usize = 8;
 
@@ -18,8 +21,13 @@ const HASH_BYTES: usize = 8;
 /// applied the same entries have the same hashes.
 #[derive(Default)]
 pub(crate) struct DedupWindow {
-    hashes: HashSet<u64, foldhash::fast::RandomState>,
-    order: VecDeque<u64>,
+    /// A ring buffer of at most [`MAX_HASHES`] hashes.
+    hashes: Vec<u64>,
+    /// The position in `hashes` for the next hash. If the buffer is full, the oldest hash is there.
+    next_position: usize,
+    /// The positions in `hashes`, by hash.
+    positions: HashTable<u16>,
+    hasher: foldhash::fast::RandomState,
     /// The hashes that are not yet in the shard's state row, with the sequence numbers of their entries.
     pending: VecDeque<(Seq, u64)>,
 }
@@ -33,7 +41,7 @@ pub(crate) struct TenantDedupWindow<'r> {
 impl TenantDedupWindow<'_> {
     /// Returns whether a part with this hash has already been accepted.
     pub(crate) fn contains(&self, hash: u64) -> bool {
-        self.window.hashes.contains(&(hash ^ self.tenant_hash))
+        self.window.contains(hash ^ self.tenant_hash)
     }
 
     /// Records the hash of a part that is about to be appended to the WAL.
@@ -44,10 +52,10 @@ impl TenantDedupWindow<'_> {
     /// Records the hash of a part in the applied entry `seq`, and queues it for the state row.
     pub(crate) fn apply(&mut self, seq: Seq, hash: u64) {
         self.insert(hash);
-        self.window.pending.push_back((seq, hash ^ self.tenant_hash));
-        if self.window.pending.len() > MAX_HASHES {
+        if self.window.pending.len() >= MAX_HASHES {
             self.window.pending.pop_front();
         }
+        self.window.pending.push_back((seq, hash ^ self.tenant_hash));
     }
 }
 
@@ -57,16 +65,28 @@ impl DedupWindow {
         TenantDedupWindow { window: self, tenant_hash: xxh3_64(tenant.as_str().as_bytes()) }
     }
 
+    fn contains(&self, hash: u64) -> bool {
+        let is_match = |position: &u16| self.hashes[usize::from(*position)] == hash;
+        self.positions.find(self.hasher.hash_one(hash), is_match).is_some()
+    }
+
     fn insert(&mut self, hash: u64) {
-        if !self.hashes.insert(hash) {
+        if self.contains(hash) {
             return;
         }
-        self.order.push_back(hash);
-        if self.order.len() > MAX_HASHES
-            && let Some(oldest) = self.order.pop_front()
-        {
-            self.hashes.remove(&oldest);
+        let Self { hashes, next_position, positions, hasher, .. } = self;
+        let position = *next_position as u16;
+        if let Some(slot) = hashes.get_mut(*next_position) {
+            let oldest = std::mem::replace(slot, hash);
+            if let Ok(entry) = positions.find_entry(hasher.hash_one(oldest), |other| *other == position) {
+                entry.remove();
+            }
+        } else {
+            hashes.push(hash);
         }
+        let rehash = |other: &u16| hasher.hash_one(hashes[usize::from(*other)]);
+        positions.insert_unique(hasher.hash_one(hash), position, rehash);
+        *next_position = (*next_position + 1) % MAX_HASHES;
     }
 
     /// Returns the state row to persist so that replay can skip the entries up to `through`, or `None` if the
@@ -85,6 +105,7 @@ impl DedupWindow {
     /// Records that the state row has the hashes of all entries up to `through`.
     pub(crate) fn mark_persisted(&mut self, through: Seq) {
         self.pending.drain(..self.pending.partition_point(|(seq, _)| *seq <= through));
+        self.pending.shrink_to(2 * self.pending.len());
     }
 
     /// Loads the hashes from a state row.
@@ -112,7 +133,7 @@ mod tests {
                     && tenant_window.contains(10)
                     && tenant_window.contains(MAX_HASHES as u64 + 9)
             );
-            assert_eq!(window.hashes.len(), MAX_HASHES);
+            assert_eq!((window.hashes.len(), window.positions.len()), (MAX_HASHES, MAX_HASHES));
         };
         let mut row = window.updated_row(Seq(20_000), Vec::new).unwrap();
         window.mark_persisted(Seq(20_000));
