@@ -9,6 +9,9 @@ use crate::error::Error;
 
 /// Retry delay after a rejection. In-flight requests usually complete within seconds.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// A request cannot reserve more memory while other requests hold more than the process' memory limit divided
+/// by this value. Its own size does not count, so that a large request can succeed under a small limit.
+const MEMORY_DIVISOR: u64 = 4;
 
 /// Reserves memory from the ingester's budget and the process' budget together.
 #[derive(Clone)]
@@ -45,7 +48,13 @@ impl InFlightReservation {
     /// Reserves `bytes` more, or fails with [`Error::Overloaded`].
     pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Error> {
         let bytes = bytes as u64;
+        let other_bytes = self.limiter.ingester.usage().saturating_sub(self.bytes);
+        let is_crowded = other_bytes > self.limiter.process.limit() / MEMORY_DIVISOR;
         let is_reserved = match &mut self.reservations {
+            _ if is_crowded && bytes > 0 => {
+                self.limiter.process.record_rejection();
+                false
+            }
             Some((ingester, process)) => ingester.try_grow(bytes) && process.try_grow(bytes),
             None => {
                 let reservations =
@@ -75,6 +84,15 @@ impl Drop for InFlightReservation {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn concurrent_requests_share_a_quarter_of_the_process_limit() {
+        let limiter = InFlightLimiter::new(1000, MemoryBudget::new(400), Gauge::default());
+        let (mut first, mut second) = (limiter.begin(), limiter.begin());
+        assert!(first.grow(100).is_ok() && second.grow(1).is_ok());
+        assert!(matches!(limiter.begin().grow(1), Err(Error::Overloaded { .. })));
+        assert!(first.grow(200).is_ok(), "a single request may exceed the share");
+    }
 
     #[test]
     fn enforces_both_limits_and_releases_on_drop() {
