@@ -20,6 +20,7 @@ mod error;
 mod execution;
 mod ha;
 mod maintenance;
+mod memory_guard;
 mod metrics;
 mod node;
 mod replica;

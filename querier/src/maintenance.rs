@@ -2,6 +2,7 @@
 //!
 //! - `store-maintenance` finishes the WAL replay. It then periodically seals old windows, applies retention
 //!   and trims the WAL.
+//! - `store-memory` runs the [`MemoryGuard`], which flushes memtables early if memory is low.
 //! - `store-merge` compacts completed windows and removes deleted or expired data from disk, at a limited
 //!   rate.
 //! - `store-warm` loads the newest indexes once after startup.
@@ -15,6 +16,7 @@ use std::time::{Duration, Instant};
 use tricord_runtime::{ByteThrottle, MemoryBudget, now_ms};
 
 use crate::error::Error;
+use crate::memory_guard::MemoryGuard;
 use crate::metrics::QuerierMetrics;
 use tricord_storage::{self as storage, ReplayProgress, Store};
 
@@ -70,12 +72,15 @@ pub(crate) struct MaintenanceThreads {
 impl MaintenanceThreads {
     pub(crate) fn start(
         store: Arc<Store>,
-        memory: MemoryBudget,
+        memory_guard: Arc<MemoryGuard>,
         metrics: QuerierMetrics,
         compaction_bytes_per_s: u64,
     ) -> Result<Self, Error> {
         let mut maintenance = Self { stop: Vec::new(), threads: Vec::new() };
         let (maintained_store, failure_metrics) = (Arc::clone(&store), metrics.clone());
+        let (memory, guard_metrics) = (memory_guard.budget.clone(), metrics.clone());
+        maintenance
+            .spawn("store-memory", move |stop_signal| memory_guard.run(stop_signal, &guard_metrics))?;
         maintenance.spawn_warmup(Arc::clone(&store))?;
         maintenance.spawn("store-maintenance", move |stop_signal| {
             if let Err(error) = finish_replay(&maintained_store, &memory, stop_signal) {

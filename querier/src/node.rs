@@ -22,6 +22,7 @@ use crate::error::Error;
 use crate::execution::FragmentExecutor;
 use crate::ha::HaCoordinator;
 use crate::maintenance::{MaintenanceThreads, replay_progress_logger};
+use crate::memory_guard::MemoryGuard;
 use crate::metrics::{QuerierMetrics, StoreCollector};
 use crate::replica::{ReplicaDeps, ReplicaManager};
 use crate::sampling::{self, TraceRules};
@@ -126,11 +127,12 @@ pub async fn start_with_gate(
         shutdown: background_shutdown.clone(),
     });
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
+    let memory_guard = Arc::new(MemoryGuard::new(store.clone(), deps.memory, &config));
     let writer = ShardWriter::new(
         replicas.clone(),
         config.max_concurrent_writes,
         config.write_timeout.into(),
-        deps.memory.clone(),
+        memory_guard.clone(),
         deps.scheduler.clone(),
         &deps.metrics,
         metrics.clone(),
@@ -169,7 +171,7 @@ pub async fn start_with_gate(
     let health_replicas = replicas.clone();
     deps.health.add_check("shards", move || health_replicas.check_ready());
     let maintenance =
-        MaintenanceThreads::start(store, deps.memory, metrics, config.merge_bytes_per_s.as_u64())?;
+        MaintenanceThreads::start(store, memory_guard, metrics, config.merge_bytes_per_s.as_u64())?;
     Ok(Querier {
         service,
         replicas,

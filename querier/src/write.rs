@@ -15,11 +15,12 @@ use tricord_model::codec::Reader;
 use tricord_model::{BatchView, DeletionSpec, Epoch, Seq, ShardId, Tenant};
 use tricord_replication::{ShardStateMachine, WriteRejection};
 use tricord_runtime::{
-    BlockingPool, FairScheduler, MemoryBudget, MemoryReservation, Metrics as Registry, fair_scheduler, now_ms,
+    BlockingPool, FairScheduler, MemoryReservation, Metrics as Registry, fair_scheduler, now_ms,
 };
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
+use crate::memory_guard::MemoryGuard;
 use crate::metrics::QuerierMetrics;
 use crate::replica::{AckPosition, ReplicaHandle, ReplicaManager, shard_not_hosted};
 use tricord_storage::{self as storage, SeriesQuota, Store, ValidatedBatch, WalEntry, WriteCounts};
@@ -31,6 +32,8 @@ const BATCH_MEMORY_FACTOR: u64 = 3;
 const MAX_INLINE_BYTES: u64 = 256 << 10;
 /// Retry delay suggested to a client whose write was rejected temporarily.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
+/// Maximum time for which a write waits for memory. It never waits for more than half of its timeout.
+const MEMORY_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Accepts writes and deletes for the shards on this node.
 pub(crate) struct ShardWriter {
@@ -38,7 +41,7 @@ pub(crate) struct ShardWriter {
     /// Threads for validation. It is CPU-bound, so the pool is only slightly larger than the CPU count.
     pool: BlockingPool,
     in_flight: Arc<Semaphore>,
-    memory: MemoryBudget,
+    pub(crate) memory: Arc<MemoryGuard>,
     write_timeout: Duration,
     metrics: QuerierMetrics,
     scheduler: FairScheduler,
@@ -55,6 +58,7 @@ struct PendingAppend {
 /// An admitted request: the state that its per-shard appends share on a blocking thread.
 struct WriteJob {
     replicas: Arc<ReplicaManager>,
+    memory: Arc<MemoryGuard>,
     tenant: Tenant,
     /// The concurrency permit and memory reservation. They are held until all entries of the request are
     /// durable.
@@ -86,7 +90,7 @@ impl ShardWriter {
         replicas: Arc<ReplicaManager>,
         max_concurrent: usize,
         write_timeout: Duration,
-        memory: MemoryBudget,
+        memory: Arc<MemoryGuard>,
         scheduler: FairScheduler,
         registry: &Registry,
         metrics: QuerierMetrics,
@@ -112,6 +116,9 @@ impl ShardWriter {
         self.metrics.write_bytes.observe(bytes as f64);
         let shards: Vec<u32> = request.shards.iter().map(|part| part.shard).collect();
         let job = self.admit(tenant, bytes)?;
+        if !request.internal {
+            self.wait_for_memory(&request, started).await?;
+        }
         let _write = self.scheduler.begin_write();
         let scheduler = self.scheduler.clone();
         let validate = move || {
@@ -123,6 +130,18 @@ impl ShardWriter {
         let response = self.append_and_wait(shards, run_inline, validate, started, request.timeout_ms).await;
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
         Ok(response)
+    }
+
+    /// Waits briefly for a flush if the memtables are full.
+    async fn wait_for_memory(&self, request: &pb::WriteRequest, started: Instant) -> Result<(), Error> {
+        let deadline = started + MEMORY_WAIT_TIMEOUT.min(self.effective_timeout(request.timeout_ms) / 2);
+        if self.memory.wait_for_memtables(deadline).await { Ok(()) } else { Err(memory_limit_error()) }
+    }
+
+    /// Returns the timeout of a request. `timeout_ms` is the caller's timeout, or 0 if it has none.
+    fn effective_timeout(&self, timeout_ms: u64) -> Duration {
+        let requested = Duration::from_millis(timeout_ms);
+        if requested.is_zero() { self.write_timeout } else { requested.min(self.write_timeout) }
     }
 
     /// Checks that this node is the shard's primary in `epoch` and currently accepts writes.
@@ -163,9 +182,7 @@ impl ShardWriter {
         started: Instant,
         timeout_ms: u64,
     ) -> pb::WriteResponse {
-        let requested = Duration::from_millis(timeout_ms);
-        let deadline = started
-            + if requested.is_zero() { self.write_timeout } else { requested.min(self.write_timeout) };
+        let deadline = started + self.effective_timeout(timeout_ms);
         let replicas = self.replicas.clone();
         // Once started, validation continues even if the caller disconnects, so that every appended entry is
         // recorded.
@@ -193,12 +210,14 @@ impl ShardWriter {
                 RETRY_AFTER,
             )
         })?;
-        let reservation =
-            self.memory.try_reserve(bytes.saturating_mul(BATCH_MEMORY_FACTOR)).ok_or_else(|| {
-                Error::overloaded("this data node has reached its memory limit; retry later", RETRY_AFTER)
-            })?;
+        let reservation = self
+            .memory
+            .budget
+            .try_reserve(bytes.saturating_mul(BATCH_MEMORY_FACTOR))
+            .ok_or_else(memory_limit_error)?;
         let admission = Arc::new((permit, reservation));
-        Ok(WriteJob { replicas: self.replicas.clone(), tenant, admission, runtime: Handle::current() })
+        let (replicas, memory) = (self.replicas.clone(), self.memory.clone());
+        Ok(WriteJob { replicas, memory, tenant, admission, runtime: Handle::current() })
     }
 
     /// Waits until one shard's part is acknowledged.
@@ -269,6 +288,9 @@ impl WriteJob {
         let handle = self.writable_replica(shard, epoch)?;
         let batch = BatchView::read(&part.batch)
             .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
+        if !is_internal && !batch.series.is_empty() && self.memory.has_too_many_series() {
+            return Err(memory_limit_error());
+        }
         if !batch.logs.is_empty() {
             self.replicas.check_logs_supported(&handle)?;
         }
@@ -384,6 +406,10 @@ impl WriteJob {
             }
         })
     }
+}
+
+fn memory_limit_error() -> Error {
+    Error::overloaded("this data node has reached its memory limit; retry later", RETRY_AFTER)
 }
 
 fn rejection_error(shard: ShardId, reason: WriteRejection) -> Error {

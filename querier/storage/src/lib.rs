@@ -21,6 +21,7 @@ mod locks;
 pub mod log_block;
 pub mod logs;
 mod maintain;
+mod memory;
 pub mod metrics;
 mod open;
 mod parallel;
@@ -45,6 +46,7 @@ pub use crate::config::{
 };
 pub use crate::error::Error;
 pub use crate::format::{ARCHIVES_SINCE, DENSE_COLUMNS_SINCE, LOGS_SINCE, TRACE_SAMPLING_SINCE};
+pub use crate::memory::MemoryUsage;
 pub use crate::reader::StoreReader;
 #[doc(hidden)]
 pub use crate::recovery::check::read_entry;

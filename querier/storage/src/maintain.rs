@@ -1,5 +1,7 @@
 //! Entry points for background maintenance: the periodic round, compaction and tombstone cleanup.
 
+use std::sync::atomic::Ordering;
+
 use crate::config::{CleanupReport, CompactionReport, FlushReport};
 use crate::error::Error;
 use crate::metrics::deletes::retire::retire_tombstones;
@@ -69,7 +71,8 @@ impl Store {
 /// least two windows newer than the series' last window, so that series do not accumulate during a backfill.
 fn find_idle_series(core: &StoreCore, now_ms: i64) {
     let idle_ms = 2 * core.config.window_ms;
-    let is_memory_low = core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_WATERMARK_PERCENT;
+    let is_memory_low = core.is_process_memory_low.load(Ordering::Relaxed)
+        || core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_WATERMARK_PERCENT;
     let last_write_before_ms =
         now_ms.saturating_sub(if is_memory_low { LOW_MEMORY_IDLE_TIMEOUT_MS } else { idle_ms });
     for handle in core.handles() {

@@ -15,7 +15,7 @@
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tricord_model::{Epoch, Seq, ShardId};
@@ -52,6 +52,8 @@ pub(crate) struct StoreCore {
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
     pub(crate) deleted_samples: AtomicU64,
+    /// Whether the resident memory of the process is near its limit.
+    pub(crate) is_process_memory_low: AtomicBool,
     /// Unset until startup has restored the shards.
     pub(crate) wal: OnceLock<Arc<Wal>>,
 }
@@ -72,6 +74,7 @@ impl StoreCore {
             corruptions: CorruptionRegistry::default(),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
+            is_process_memory_low: AtomicBool::new(false),
             wal: OnceLock::new(),
         }
     }

@@ -63,6 +63,23 @@ fn memory_limit_rejects_writes_until_early_flush() {
 }
 
 #[test]
+fn shrinking_memtables_flushes_only_the_oldest_windows() {
+    let node = TestNode::new();
+    for window in 0..3 {
+        node.write(0, batch((0..20).map(|n| series("a", n, &[(T0 + window * WINDOW_MS, 1.0)])).collect()));
+    }
+    let store = node.store();
+    store.commit(ShardId(0), Seq(3));
+    let used = store.memory_usage().memtable_bytes;
+    assert_eq!(store.shrink_memtables(used + 1, 0).unwrap().windows, 0, "usage is below the high mark");
+    assert_eq!(store.shrink_memtables(used, used - 1).unwrap().windows, 1);
+    assert_eq!(store.shrink_memtables(0, 0).unwrap().windows, 2);
+    let usage = store.memory_usage();
+    assert!(usage.memtable_bytes == 0 && usage.series_bytes > 0, "{usage:?}");
+    assert_eq!(node.all_samples().values().map(Vec::len).collect::<Vec<_>>(), [3; 20]);
+}
+
+#[test]
 fn maintenance_flushes_old_windows_and_trims_wal() {
     let mut node = TestNode::with_config(|config| {
         config.segment_bytes = 4096;

@@ -61,6 +61,28 @@ fn relieve_memory_pressure(
     }
 }
 
+/// Returns the start times of the oldest windows to seal so that the open memtables use at most `max_bytes`.
+pub(crate) fn oldest_windows_above(core: &StoreCore, max_bytes: u64) -> HashSet<i64> {
+    let mut open_bytes: BTreeMap<i64, u64> = BTreeMap::new();
+    for handle in core.handles() {
+        let shard = handle.state.read();
+        for (window_ms, window) in &shard.windows {
+            if let Some(memtable) = &window.open {
+                *open_bytes.entry(*window_ms).or_default() += memtable.tables.bytes() as u64;
+            }
+        }
+    }
+    let (mut remaining, mut chosen) = (open_bytes.values().sum::<u64>(), HashSet::new());
+    for (window_ms, bytes) in open_bytes {
+        if remaining <= max_bytes {
+            break;
+        }
+        remaining -= bytes;
+        chosen.insert(window_ms);
+    }
+    chosen
+}
+
 /// If the WAL is too large, chooses the windows that prevent trimming its oldest segment.
 fn unpin_wal(core: &StoreCore, chosen: &mut HashSet<(ShardId, i64)>) {
     let Some(wal) = core.wal.get() else { return };

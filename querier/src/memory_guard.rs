@@ -1,0 +1,123 @@
+//! Keeps the resident memory of a data node near the process's memory limit.
+//!
+//! The store's estimates do not cover caches, code, queries or memory that the allocator retains. The guard
+//! therefore measures resident memory and gives the memtables what is left. It starts a flush when they reach
+//! two thirds of that amount, and writes wait for the flush when they reach all of it. Memtables always get
+//! a minimum, so writes continue even if a flush cannot bring the process below its limit.
+//!
+//! A flush does not free series. If they keep growing at the limit, samples are rejected until idle series
+//! are evicted.
+
+mod policy;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tricord_runtime::{MemoryBudget, resident_bytes};
+use tricord_storage::{self as storage, Store};
+
+use crate::config::Config;
+use crate::metrics::QuerierMetrics;
+use policy::MemoryPolicy;
+
+/// Interval between measurements while the store's memory usage changes quickly.
+const MIN_INTERVAL: Duration = Duration::from_millis(25);
+/// Interval between measurements while it is steady.
+const MAX_INTERVAL: Duration = Duration::from_secs(1);
+/// Usage changes quickly if two measurements differ by the process's limit divided by this value.
+const FAST_CHANGE_DIVISOR: u64 = 1024;
+/// Interval at which a waiting write checks whether it can continue.
+const WRITE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// Decides when writes must wait for memory, and flushes memtables to free it.
+pub(crate) struct MemoryGuard {
+    store: Arc<Store>,
+    /// The budget from which requests reserve memory.
+    pub(crate) budget: MemoryBudget,
+    store_limit: u64,
+    /// Writes wait while the store uses more than this number of bytes.
+    write_limit: AtomicU64,
+    has_too_many_series: AtomicBool,
+}
+
+impl MemoryGuard {
+    pub(crate) fn new(store: Arc<Store>, budget: MemoryBudget, config: &Config) -> Self {
+        Self {
+            store,
+            store_limit: config.memory_limit(),
+            write_limit: AtomicU64::new(u64::MAX),
+            has_too_many_series: AtomicBool::new(false),
+            budget,
+        }
+    }
+
+    /// Waits until the memtables have room for a write. Returns `false` if they are still full at `deadline`.
+    pub(crate) async fn wait_for_memtables(&self, deadline: Instant) -> bool {
+        wait_while(deadline, || self.store.memory() > self.write_limit.load(Ordering::Relaxed)).await
+    }
+
+    /// Returns whether samples must be rejected, because they might create more series.
+    pub(crate) fn has_too_many_series(&self) -> bool {
+        self.has_too_many_series.load(Ordering::Relaxed)
+    }
+
+    /// Measures memory and flushes memtables until the sender of `stop_signal` is dropped.
+    pub(crate) fn run(&self, stop_signal: &Receiver<()>, metrics: &QuerierMetrics) {
+        let mut policy = MemoryPolicy::new(self.budget.limit(), self.store_limit);
+        let (mut interval, mut last_used) = (MIN_INTERVAL, 0);
+        while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(interval) {
+            // A flush would wait for the replay. Until then, only the store's own limit applies.
+            if !self.store.is_replayed() {
+                continue;
+            }
+            let result = self.enforce_limits(&mut policy);
+            let used = self.store.memory();
+            self.budget.set_store_usage(used);
+            let is_changing = used.abs_diff(last_used) >= self.budget.limit() / FAST_CHANGE_DIVISOR;
+            last_used = used;
+            interval = match result {
+                Ok(has_flushed) if has_flushed || is_changing => MIN_INTERVAL,
+                Ok(_) => (interval * 2).min(MAX_INTERVAL),
+                Err(error) => {
+                    metrics.maintenance_failures.inc();
+                    tracing::error!(%error, "cannot flush memtables to free memory");
+                    MAX_INTERVAL
+                }
+            };
+        }
+    }
+
+    /// Updates the limits for writes, and flushes if necessary. Returns whether anything was flushed.
+    fn enforce_limits(&self, policy: &mut MemoryPolicy) -> Result<bool, storage::Error> {
+        let usage = self.store.memory_usage();
+        let limits = policy.update(resident_bytes(), usage);
+        self.write_limit.store(usage.series_bytes + limits.memtable_bytes, Ordering::Relaxed);
+        self.store.set_process_memory_low(limits.is_above_ceiling);
+        let had_too_many_series =
+            self.has_too_many_series.swap(limits.has_too_many_series, Ordering::Relaxed);
+        let third = limits.memtable_bytes / 3;
+        let report = if limits.has_too_many_series && !had_too_many_series {
+            // A series can be evicted only after all of its samples are flushed.
+            self.store.shrink_memtables(0, 0)?
+        } else if usage.memtable_bytes >= 2 * third {
+            self.store.shrink_memtables(2 * third, third)?
+        } else {
+            return Ok(false);
+        };
+        Ok(report.windows > 0)
+    }
+}
+
+/// Waits until `is_blocked` returns `false`. Returns `false` if that has not happened by `deadline`.
+async fn wait_while(deadline: Instant, is_blocked: impl Fn() -> bool) -> bool {
+    while is_blocked() {
+        if Instant::now() >= deadline {
+            return false;
+        }
+        tokio::time::sleep(WRITE_POLL_INTERVAL).await;
+    }
+    true
+}
