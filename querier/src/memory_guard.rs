@@ -9,6 +9,7 @@
 //! are evicted.
 
 mod policy;
+mod span_load;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,9 +20,9 @@ use tokio::time::Instant;
 use tricord_runtime::{MemoryBudget, resident_bytes};
 use tricord_storage::{self as storage, Store};
 
-use crate::config::Config;
 use crate::metrics::QuerierMetrics;
 use policy::MemoryPolicy;
+use span_load::SpanLoad;
 
 /// Interval between measurements while the store's memory usage changes quickly.
 const MIN_INTERVAL: Duration = Duration::from_millis(25);
@@ -41,15 +42,18 @@ pub(crate) struct MemoryGuard {
     /// Writes wait while the store uses more than this number of bytes.
     write_limit: AtomicU64,
     has_too_many_series: AtomicBool,
+    pub(crate) spans: SpanLoad,
 }
 
 impl MemoryGuard {
-    pub(crate) fn new(store: Arc<Store>, budget: MemoryBudget, config: &Config) -> Self {
+    /// Creates a guard. `store_limit` is the store's own memory limit in bytes.
+    pub(crate) fn new(store: Arc<Store>, budget: MemoryBudget, store_limit: u64, counts_spans: bool) -> Self {
         Self {
             store,
-            store_limit: config.memory_limit(),
+            store_limit,
             write_limit: AtomicU64::new(u64::MAX),
             has_too_many_series: AtomicBool::new(false),
+            spans: SpanLoad::new(if counts_spans { budget.limit() } else { u64::MAX }),
             budget,
         }
     }
@@ -57,6 +61,12 @@ impl MemoryGuard {
     /// Waits until the memtables have room for a write. Returns `false` if they are still full at `deadline`.
     pub(crate) async fn wait_for_memtables(&self, deadline: Instant) -> bool {
         wait_while(deadline, || self.store.memory() > self.write_limit.load(Ordering::Relaxed)).await
+    }
+
+    /// Waits until the span metrics period has room for more spans, or until `deadline`.
+    pub(crate) async fn wait_for_span_period(&self, deadline: Instant) {
+        // Periods do not end during the replay.
+        wait_while(deadline, || self.spans.is_period_full() && self.store.is_replayed()).await;
     }
 
     /// Returns whether samples must be rejected, because they might create more series.
@@ -95,6 +105,7 @@ impl MemoryGuard {
         let usage = self.store.memory_usage();
         let limits = policy.update(resident_bytes(), usage);
         self.write_limit.store(usage.series_bytes + limits.memtable_bytes, Ordering::Relaxed);
+        self.spans.set_memory_low(limits.is_near_ceiling);
         self.store.set_process_memory_low(limits.is_above_ceiling);
         let had_too_many_series =
             self.has_too_many_series.swap(limits.has_too_many_series, Ordering::Relaxed);

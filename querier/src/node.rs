@@ -127,7 +127,12 @@ pub async fn start_with_gate(
         shutdown: background_shutdown.clone(),
     });
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
-    let memory_guard = Arc::new(MemoryGuard::new(store.clone(), deps.memory, &config));
+    let memory_guard = Arc::new(MemoryGuard::new(
+        store.clone(),
+        deps.memory,
+        config.memory_limit(),
+        config.span_metrics.enabled,
+    ));
     let writer = ShardWriter::new(
         replicas.clone(),
         config.max_concurrent_writes,

@@ -93,15 +93,27 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
         outbox: PeriodOutbox::new(&config),
         overflow_log_limiter: LogLimiter::new(Duration::from_secs(600)),
     };
-    let mut period_start = Instant::now();
+    let started = Instant::now();
+    let (mut period_start, mut interval_start) = (started, started);
+    let span_load = &service.writer.memory.spans;
     loop {
-        tokio::time::sleep(READ_INTERVAL.min(interval)).await;
+        tokio::select! {
+            () = tokio::time::sleep(READ_INTERVAL.min(interval)) => {}
+            () = span_load.wait_until_due() => {}
+        }
         if !service.replicas.store.is_replayed() {
             continue;
         }
-        let is_period_end = period_start.elapsed() >= interval;
+        let now = Instant::now();
+        let ends_period = now - period_start >= interval || span_load.is_period_full();
+        span_load.mark_read(ends_period);
+        // Idle label sets age and get their samples once per interval, even if periods end early.
+        let is_period_end = ends_period && now - interval_start >= interval;
         if is_period_end {
-            period_start = Instant::now();
+            interval_start = now;
+        }
+        if ends_period {
+            period_start = now;
             service.writer.end_span_periods(generator.periods_to_end(&service.replicas)).await;
         }
         let replicas = Arc::clone(&service.replicas);

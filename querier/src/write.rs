@@ -128,13 +128,20 @@ impl ShardWriter {
         };
         let run_inline = bytes <= MAX_INLINE_BYTES && self.replicas.store.is_replayed();
         let response = self.append_and_wait(shards, run_inline, validate, started, request.timeout_ms).await;
+        let counts = response.shards.iter().filter_map(|result| result.counts.as_ref());
+        self.memory.spans.record(counts.map(|counts| counts.spans).sum(), bytes);
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
         Ok(response)
     }
 
-    /// Waits briefly for a flush if the memtables are full.
+    /// Waits briefly for a flush if the memtables are full. Spans also wait for a full period to end.
     async fn wait_for_memory(&self, request: &pb::WriteRequest, started: Instant) -> Result<(), Error> {
         let deadline = started + MEMORY_WAIT_TIMEOUT.min(self.effective_timeout(request.timeout_ms) / 2);
+        let has_spans =
+            |part: &pb::ShardWrite| BatchView::read(&part.batch).is_ok_and(|batch| !batch.spans.is_empty());
+        if self.memory.spans.is_period_full() && request.shards.first().is_some_and(has_spans) {
+            self.memory.wait_for_span_period(deadline).await;
+        }
         if self.memory.wait_for_memtables(deadline).await { Ok(()) } else { Err(memory_limit_error()) }
     }
 

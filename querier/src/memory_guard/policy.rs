@@ -4,6 +4,8 @@ use tricord_storage::MemoryUsage;
 
 /// The percentage of the process's memory limit at which writes stop. The working set of a flush comes on top.
 const CEILING_PERCENT: u64 = 95;
+/// The percentage of the process's memory limit from which resident memory is near the ceiling.
+const NEAR_CEILING_PERCENT: u64 = 75;
 /// The percentage of the store's free memory that memtables may use. The rest is for writes that are already
 /// admitted, so that the store does not reject a part of a request.
 const STORE_PERCENT: u64 = 95;
@@ -20,6 +22,8 @@ const MIN_SERIES_DIVISOR: u64 = 8;
 pub(super) struct MemoryLimits {
     /// The memory that memtables may use, in bytes.
     pub(super) memtable_bytes: u64,
+    /// Whether resident memory is near the ceiling or above it.
+    pub(super) is_near_ceiling: bool,
     /// Whether resident memory exceeds the ceiling.
     pub(super) is_above_ceiling: bool,
     /// Whether series have grown too much since resident memory exceeded the ceiling.
@@ -54,6 +58,7 @@ impl MemoryPolicy {
         let max_series_bytes = (self.series_baseline + slack).max(self.process_limit / MIN_SERIES_DIVISOR);
         MemoryLimits {
             memtable_bytes: by_process.min(by_store).max(slack).max(MIN_MEMTABLE_BYTES),
+            is_near_ceiling: resident_bytes > self.process_limit / 100 * NEAR_CEILING_PERCENT,
             is_above_ceiling,
             has_too_many_series: series_bytes > max_series_bytes,
         }

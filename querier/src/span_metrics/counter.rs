@@ -217,6 +217,7 @@ impl TenantCounter {
     fn end_period(&mut self, config: &CounterConfig) -> PeriodCounts {
         let is_odd_period = self.is_odd_period;
         self.seen.retain(|_, seen_in_odd| *seen_in_odd == is_odd_period);
+        self.seen.shrink_to(2 * self.seen.len());
         self.is_odd_period = !is_odd_period;
         for (PendingSpan { key, span, bytes }, root) in self.roots.end_period() {
             let key = self.key.resume(&key);

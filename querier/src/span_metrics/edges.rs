@@ -286,8 +286,9 @@ impl ServiceGraph {
 
     /// Ends the current period and returns its edges.
     pub(super) fn end_period(&mut self, bounds: &BucketBounds) -> HashMap<LabelKey, EdgeStats> {
-        let mut expired = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
-        for (_, caller) in expired.callers.drain().filter(|(_, caller)| !caller.is_paired) {
+        // The tables are not reused, because each would keep the size of its busiest period.
+        let expired = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
+        for caller in expired.callers.into_values().filter(|caller| !caller.is_paired) {
             if let Some(peer) = &caller.peer {
                 let (endpoint, service) = (Some(&caller.endpoint), &caller.endpoint.service);
                 self.record_edge(
@@ -300,9 +301,6 @@ impl ServiceGraph {
                 );
             }
         }
-        expired.callees.clear();
-        // Reuse the allocations, which are about the size that the next period needs.
-        self.current = expired;
         std::mem::take(&mut self.edges)
     }
 
