@@ -272,7 +272,11 @@ fn init_command_logging() -> Result<()> {
 
 async fn run_role(role: ProcessRole, parent: ParentArguments, overrides: &CliOverrides) -> Result<()> {
     os::exit_with_parent(parent.pid)?;
-    let process = ProcessContext::new(overrides.load_settings()?);
+    let settings = overrides.load_settings()?;
+    if overrides.can_reload() {
+        os::configure_allocator(settings.memory_limit.bytes())?;
+    }
+    let process = ProcessContext::new(settings);
     let settings = &process.settings;
     let telemetry_buffers = settings.own_telemetry.then(|| process.telemetry_buffers.clone());
     tricord_telemetry::init_logging(settings.log_format, &settings.log, telemetry_buffers)?;

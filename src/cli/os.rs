@@ -1,4 +1,7 @@
-//! Operating system setup of the process: resource limits, huge pages and signals.
+//! Operating system setup of the process: resource limits, the allocator, huge pages and signals.
+
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 use rustix::process::{
@@ -8,6 +11,30 @@ use tokio::signal::unix::{SignalKind, signal};
 use tricord_runtime::Shutdown;
 
 use crate::cli::stderr;
+
+/// The variable that sets how long mimalloc keeps freed pages, in milliseconds. The default is one second.
+const PURGE_DELAY_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
+/// Settings for glibc's allocator, which RocksDB and zstd use: one heap for all threads, and a fixed size from
+/// which blocks are mapped separately. Otherwise each thread's heap keeps the size of its own peak.
+const GLIBC_VARIABLES: [(&str, &str); 2] = [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072")];
+/// With a memory limit below this size, the allocator returns freed pages immediately.
+const SMALL_MEMORY_LIMIT_BYTES: u64 = 1 << 30;
+
+/// Under a small memory limit, replaces the process with the same command, configured to return freed pages
+/// immediately. Otherwise about 100 MiB of them stay resident under write load. mimalloc reads its options
+/// before `main`, and changing them later would need unsafe code.
+pub(super) fn configure_allocator(memory_limit_bytes: u64) -> Result<()> {
+    if memory_limit_bytes >= SMALL_MEMORY_LIMIT_BYTES || std::env::var_os(PURGE_DELAY_VARIABLE).is_some() {
+        return Ok(());
+    }
+    let mut arguments = std::env::args_os();
+    let (Ok(executable), Some(name)) = (std::env::current_exe(), arguments.next()) else { return Ok(()) };
+    let mut command = Command::new(executable);
+    command.arg0(name).args(arguments).env(PURGE_DELAY_VARIABLE, "0");
+    command.envs(GLIBC_VARIABLES.into_iter().filter(|(variable, _)| std::env::var_os(variable).is_none()));
+    let error = command.exec();
+    bail!("cannot re-execute tricord: {error}; set the environment variable {PURGE_DELAY_VARIABLE}=0")
+}
 
 /// Disables transparent huge pages for this process. The allocator requests huge pages, so even a short-lived
 /// buffer makes the kernel clear 2 MiB. With huge pages enabled, creating a series took three times as long

@@ -52,6 +52,11 @@ impl CliOverrides {
         Ok(overrides)
     }
 
+    /// Returns whether the settings can be loaded a second time, which is not possible from a pipe.
+    pub(crate) fn can_reload(&self) -> bool {
+        self.file.as_ref().is_none_or(|path| path.is_file())
+    }
+
     /// Loads the settings from the file, the environment and these flags.
     pub(crate) fn load_settings(&self) -> Result<Settings> {
         settings::load(&SettingsSources {
