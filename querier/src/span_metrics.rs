@@ -117,18 +117,16 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
             service.writer.end_span_periods(generator.periods_to_end(&service.replicas)).await;
         }
         let replicas = Arc::clone(&service.replicas);
-        let (shard_count, interval_ms) = (cluster.map().shard_count(), config.interval.as_millis());
-        let messages;
-        (generator, messages) = blocking(move || {
+        generator = blocking(move || {
             generator.count_new_spans(&replicas);
-            let messages = generator.build_messages(shard_count, interval_ms, is_period_end);
-            (generator, messages)
+            if is_period_end {
+                generator.outbox.begin_period();
+            }
+            generator
         })
         .await;
-        if !messages.is_empty() {
-            generator.send(&cluster, messages).await;
-            service.metrics.spans_over_limit.inc_by(generator.take_over_limit());
-        }
+        generator = generator.send(&cluster, config.interval.as_millis(), is_period_end).await;
+        service.metrics.spans_over_limit.inc_by(generator.take_over_limit());
     }
 }
 
@@ -176,21 +174,6 @@ impl SpanMetricsGenerator {
         }
     }
 
-    fn build_messages(
-        &mut self,
-        shard_count: u32,
-        interval_ms: u64,
-        is_period_end: bool,
-    ) -> Vec<TenantMessage> {
-        if is_period_end {
-            self.outbox.begin_period();
-        }
-        if self.outbox.pending.is_empty() && !is_period_end {
-            return Vec::new();
-        }
-        self.outbox.build_messages(shard_count, interval_ms, is_period_end.then(rand::random))
-    }
-
     /// Returns the number of spans and calls that exceeded the label set limit since the last call.
     fn take_over_limit(&mut self) -> u64 {
         let count = std::mem::take(&mut self.outbox.over_limit);
@@ -204,10 +187,22 @@ impl SpanMetricsGenerator {
         count
     }
 
-    /// Sends the messages. Undelivered periods stay in the outbox for the next call.
-    async fn send(&mut self, cluster: &ClusterHandle, messages: Vec<TenantMessage>) {
-        let mut sent = Vec::with_capacity(messages.len());
-        for mut message in messages {
+    /// Sends the pending counts and, if `includes_idle` is set, zero samples for idle series. Builds the message
+    /// of one tenant at a time, to limit memory. Undelivered periods stay in the outbox for the next call.
+    async fn send(mut self, cluster: &ClusterHandle, interval_ms: u64, includes_idle: bool) -> Self {
+        let mut sent: Vec<(TenantMessage, BTreeSet<ShardId>)> = Vec::new();
+        for tenant in self.outbox.tenants_to_send(includes_idle) {
+            let shard_count = cluster.map().shard_count();
+            let idle_hash: Option<u64> = includes_idle.then(rand::random);
+            let (generator, mut message) = blocking(move || {
+                let message = self.outbox.build_message(tenant, shard_count, interval_ms, idle_hash);
+                (self, message)
+            })
+            .await;
+            self = generator;
+            if message.batches.is_empty() {
+                continue;
+            }
             let deadline = Instant::now() + SEND_TIMEOUT;
             let batches = std::mem::take(&mut message.batches);
             let results = cluster.call_primaries(&DeltaWrite(&message.tenant), batches, deadline).await;
@@ -225,6 +220,7 @@ impl SpanMetricsGenerator {
                 source.mark_delivered(end);
             }
         }
+        self
     }
 }
 

@@ -179,24 +179,19 @@ impl PeriodOutbox {
         });
     }
 
-    /// Builds one message per tenant. If `idle_hash` is set, idle series get zero samples in a part with that
-    /// hash, which must be unique for each call.
-    pub(super) fn build_messages(
-        &mut self,
-        shard_count: u32,
-        interval_ms: u64,
-        idle_hash: Option<u64>,
-    ) -> Vec<TenantMessage> {
+    /// Returns the tenants with undelivered counts and, if `includes_idle` is set, those with active label
+    /// sets.
+    pub(super) fn tenants_to_send(&self, includes_idle: bool) -> BTreeSet<Tenant> {
         let mut tenants: BTreeSet<Tenant> = self.pending.iter().map(|period| period.tenant.clone()).collect();
-        if idle_hash.is_some() {
+        if includes_idle {
             tenants.extend(self.active.keys().cloned());
         }
-        let messages =
-            tenants.into_iter().map(|tenant| self.build_message(tenant, shard_count, interval_ms, idle_hash));
-        messages.filter(|message| !message.batches.is_empty()).collect()
+        tenants
     }
 
-    fn build_message(
+    /// Builds a tenant's message. If `idle_hash` is set, idle series get zero samples in a part with that
+    /// hash, which must be unique for each call.
+    pub(super) fn build_message(
         &mut self,
         tenant: Tenant,
         shard_count: u32,
