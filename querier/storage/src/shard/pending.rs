@@ -90,7 +90,7 @@ impl PendingRows {
     }
 
     pub(crate) fn bytes(&self) -> usize {
-        self.pending.len() * 64 + self.evicted_bytes
+        self.pending.len() * size_of::<(Seq, PendingRow)>() + self.evicted_bytes
     }
 }
 
