@@ -3,6 +3,7 @@
 pub(crate) mod demo;
 pub(crate) mod manual;
 pub(crate) mod memory;
+mod memory_limit;
 mod self_monitoring;
 mod settings;
 mod single_process;
