@@ -55,6 +55,8 @@ pub(crate) struct StoreCore {
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
     pub(crate) deleted_samples: AtomicU64,
+    /// Whether the resident memory of the process is near its limit.
+    pub(crate) is_process_memory_low: AtomicBool,
     /// Unset until startup has restored the shards.
     pub(crate) wal: OnceLock<Arc<Wal>>,
 }
@@ -76,6 +78,7 @@ impl StoreCore {
             allows_log_blocks_v2: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
+            is_process_memory_low: AtomicBool::new(false),
             wal: OnceLock::new(),
         }
     }
