@@ -40,6 +40,8 @@ pub struct StoreConfig {
     pub segment_bytes: u64,
     /// The maximum number of fully flushed WAL segments to retain for lagging replicas.
     pub max_retained_segments: usize,
+    /// Maintenance writes checkpoints if more than this number of samples would be replayed after a crash.
+    pub max_replay_samples: u64,
     /// The size of RocksDB's block cache, in bytes.
     pub block_cache_bytes: usize,
     /// The size of the read cache, in bytes. It is separate from the block cache.
@@ -66,6 +68,8 @@ impl StoreConfig {
             max_future_ms: 10 * 60_000,
             segment_bytes: 64 << 20,
             max_retained_segments: 8,
+            // Replaying this many samples takes about 0.1 s of CPU time.
+            max_replay_samples: 2_000_000,
             block_cache_bytes: 256 << 20,
             read_cache_bytes: 64 << 20,
             hash_seed: 0,

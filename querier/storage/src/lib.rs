@@ -12,6 +12,7 @@
 
 pub mod block;
 mod catalog;
+mod checkpoint;
 pub mod columns;
 mod config;
 mod durable;

@@ -1,5 +1,6 @@
 //! Entry points for background maintenance: the periodic round, compaction and tombstone cleanup.
 
+use crate::checkpoint;
 use crate::config::{CleanupReport, CompactionReport, FlushReport};
 use crate::error::Error;
 use crate::metrics::deletes::retire::retire_tombstones;
@@ -19,7 +20,8 @@ const BACKFILL_QUIET_PERIOD_MS: i64 = 15_000;
 
 impl Store {
     /// Runs one round of maintenance: applies retention, spills large memtables, flushes windows that have
-    /// ended or whose memory is needed, trims the WAL and finds idle series. Call this every few seconds.
+    /// ended or whose memory is needed, trims the WAL, finds idle series and writes checkpoints. Call this
+    /// every few seconds.
     ///
     /// # Errors
     /// [`Error`] if the disk is full or fails. The next call retries.
@@ -35,6 +37,8 @@ impl Store {
         find_idle_series(core, now_ms);
         self.ledger.refresh()?;
         self.recovery.repair_if_lossless();
+        checkpoint::remove_expired(core)?;
+        checkpoint::write_due(core)?;
         spill_result.map(|()| report)
     }
 

@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use tricord_model::ShardId;
 
+use crate::checkpoint;
 use crate::error::Error;
 use crate::store_core::StoreCore;
 use crate::window::keys;
@@ -53,9 +54,11 @@ impl Recovery {
         self.erase(shard)
     }
 
-    /// Deletes a shard's generations, then its rows, so that startup can finish an interrupted removal.
+    /// Deletes a shard's checkpoint and generations, then its rows, so that startup can finish an interrupted
+    /// removal.
     pub(crate) fn erase(&self, shard: ShardId) -> Result<(), Error> {
         self.core.state_rows.mark_void(shard)?;
+        checkpoint::remove(&self.core, shard)?;
         self.erase_windows(shard)?;
         let mut rows = self.core.rocks.batch();
         let prefix = keys::state(shard);

@@ -1,25 +1,33 @@
-//! Replays shards after startup: loads their state rows, then applies their WAL entries.
+//! Replays shards after startup: loads their state rows and checkpoints, then applies their WAL entries.
 //!
 //! The store opens before the replay. A caller that needs a shard's in-memory state replays the shard or
 //! waits for the thread that does, so a partly replayed shard is never visible. Epoch, WAL base and manifest
 //! are available from the start.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 
 use tricord_model::{Seq, ShardId};
 
+use crate::checkpoint;
 use crate::parallel::parallel_map;
-use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::shard::state::ShardMeta;
+use crate::shard::{ManifestEntry, Shard, head_directory};
+use crate::signal::{RecordCounts, Signal};
 use crate::store_core::StoreCore;
 use crate::window::keys;
 use crate::{Error, ReplayProgress, Store, WalEntry};
 
 /// Bytes of entries to read per batch, small enough to still be in the CPU cache when they are applied.
 const REPLAY_BATCH_BYTES: usize = 256 << 10;
+/// Batch size per remaining entry, so that a batch does not extend far beyond a short range of entries.
+const BATCH_BYTES_PER_ENTRY: u64 = 1 << 10;
+
+/// A shard at the position of its checkpoint, and the number of records in its memtables.
+type RestoredShard = (Shard, RecordCounts);
 
 impl Store {
     /// Replays all shards in parallel. Calls `should_continue` after each shard and stops if it returns
@@ -71,7 +79,7 @@ impl Store {
 #[inline]
 pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Result<(), Error> {
     handle.replay_result.get_or_init(|| {
-        let result = load_state_rows(core, handle).and_then(|()| apply_pending_entries(core, handle));
+        let result = load_shard(core, handle).and_then(|()| apply_pending_entries(core, handle));
         if let Err(error) = &result {
             tracing::error!(shard = handle.id.0, %error, "cannot replay shard; fencing it");
             handle.state.write().corruption = Some(error.clone());
@@ -82,6 +90,79 @@ pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> 
         core.shards.finish_replay();
         result
     })
+}
+
+/// Loads the state from which a shard's replay starts: its checkpoint if that is usable, or else only its
+/// state rows.
+fn load_shard(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
+    let (meta, manifest) = {
+        let state = handle.state.read();
+        if state.corruption.is_some() {
+            return Ok(());
+        }
+        (ShardMeta::from_shard(&state), state.manifest.clone())
+    };
+    let Some((mut shard, records)) = restore_checkpoint(core, handle.id, meta, manifest) else {
+        return load_state_rows(core, handle);
+    };
+    for (counter, count) in core.applied_records.iter().zip(records.iter()) {
+        counter.fetch_add(count, Ordering::Relaxed);
+    }
+    let state = &mut *handle.state.write();
+    shard.inherit_from(state);
+    *state = shard;
+    Ok(())
+}
+
+/// Returns a shard at the position of its checkpoint, or `None` if it has no usable checkpoint. An unusable
+/// checkpoint is removed.
+fn restore_checkpoint(
+    core: &StoreCore,
+    id: ShardId,
+    meta: ShardMeta,
+    manifest: BTreeMap<i64, Vec<ManifestEntry>>,
+) -> Option<RestoredShard> {
+    try_restore_checkpoint(core, id, meta, manifest).unwrap_or_else(|error| {
+        tracing::info!(shard = id.0, %error, "cannot use checkpoint; replaying the shard from the WAL");
+        if let Err(error) = checkpoint::remove(core, id) {
+            tracing::warn!(shard = id.0, %error, "cannot remove unusable checkpoint");
+        }
+        None
+    })
+}
+
+fn try_restore_checkpoint(
+    core: &StoreCore,
+    id: ShardId,
+    meta: ShardMeta,
+    manifest: BTreeMap<i64, Vec<ManifestEntry>>,
+) -> Result<Option<RestoredShard>, Error> {
+    let dir = head_directory(&core.config.dir, id);
+    let Some(bytes) = checkpoint::read(&dir)? else {
+        return checkpoint::remove_unused_files(&dir, Vec::new()).map(|()| None);
+    };
+    let mut shard = core.state_rows.load(id, meta)?;
+    shard.manifest = manifest;
+    let mut checkpoint = shard.decode_checkpoint(&bytes, &dir)?;
+    drop(bytes);
+    // Two WALs that have the same sequence number in the same epoch also have the same earlier entries.
+    let position = checkpoint.position;
+    if core.wal_epoch_at(id, position.seq) != Some(position.epoch) {
+        let (seq, epoch) = (position.seq, position.epoch);
+        return Err(Error::Invalid(format!("the WAL no longer has entry {seq} of epoch {epoch}")));
+    }
+    checkpoint::remove_unused_files(&dir, std::mem::take(&mut checkpoint.scratch_paths))?;
+    let mut records = RecordCounts::default();
+    records[Signal::Metrics] = checkpoint.sample_count();
+    for &(after, through) in &checkpoint.required {
+        visit_entries(core, id, after, through, |entry| {
+            let applied = shard.apply_with_checkpoint(entry, Some(&checkpoint))?;
+            records = [records, applied.records].into_iter().sum();
+            Ok(true)
+        })?;
+    }
+    shard.install_checkpoint(checkpoint)?;
+    Ok(Some((shard, records)))
 }
 
 fn load_state_rows(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
@@ -115,13 +196,13 @@ pub(crate) fn fence_for_corrupt_rows(core: &StoreCore, shard: &mut Shard, error:
 
 /// Applies the entries that were in the WAL at startup. The WAL's apply thread handles later entries.
 fn apply_pending_entries(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
-    let (after, through) = (handle.state.read().base.seq, handle.pending_replay.through);
+    let (after, through) = (handle.state.read().applied.seq, handle.pending_replay.through);
     // An entry that fails to apply has already fenced the shard.
     visit_entries(core, handle.id, after, through, |entry| Ok(core.apply_to(handle, entry).is_ok()))
 }
 
-/// Rebuilds a shard from its state rows and its truncated WAL. A failure fences the shard, because its memory
-/// still holds the truncated entries.
+/// Rebuilds a shard from its state rows, its checkpoint and its truncated WAL. A failure fences the shard,
+/// because its memory still holds the truncated entries.
 pub(crate) fn rebuild(core: &StoreCore, handle: &Arc<ShardHandle>) -> Result<(), Error> {
     {
         let mut state = handle.state.write();
@@ -142,9 +223,13 @@ fn reload_shard(core: &StoreCore, state: &Shard) -> Result<Shard, Error> {
         core.rocks.get(keys::STATE, &keys::row(state.id, keys::StateRowKind::Meta)).map_err(Error::from);
     let meta = core.state_rows.health.observe(meta)?;
     let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no meta row", state.id)))?;
-    let mut shard = core.state_rows.load(state.id, ShardMeta::decode(&meta)?)?;
+    let meta = ShardMeta::decode(&meta)?;
+    let mut shard = match restore_checkpoint(core, state.id, meta, state.manifest.clone()) {
+        Some((shard, _)) => shard,
+        None => core.state_rows.load(state.id, meta)?,
+    };
     shard.inherit_from(state);
-    let (after, last) = (shard.base.seq, core.wal()?.position(state.id).seq);
+    let (after, last) = (shard.applied.seq, core.wal()?.position(state.id).seq);
     visit_entries(core, state.id, after, last, |entry| shard.apply(entry).map(|_| true))?;
     Ok(shard)
 }
@@ -158,8 +243,9 @@ fn visit_entries(
     mut visit: impl FnMut(&WalEntry) -> Result<bool, Error>,
 ) -> Result<(), Error> {
     while after < through {
-        let entries =
-            core.wal()?.entries(shard, after, REPLAY_BATCH_BYTES)?.filter(|entries| !entries.is_empty());
+        let range_bytes = (through.0 - after.0).saturating_mul(BATCH_BYTES_PER_ENTRY);
+        let max_bytes = range_bytes.min(REPLAY_BATCH_BYTES as u64) as usize;
+        let entries = core.wal()?.entries(shard, after, max_bytes)?.filter(|entries| !entries.is_empty());
         let gap_error = || Error::corrupt(format!("the WAL has a gap in the entries of shard {shard}"));
         for entry in entries.ok_or_else(gap_error)? {
             if entry.seq > through || !visit(&entry)? {

@@ -7,6 +7,7 @@
 //! `state`).
 
 mod apply;
+pub(crate) mod checkpoint;
 mod delete;
 pub(crate) mod handle;
 mod idempotent_batches;
@@ -32,10 +33,12 @@ use crate::traces::SpanMetricsBacklog;
 use crate::window::keys::GenerationId;
 use crate::{Error, WalPosition};
 pub(crate) use apply::ApplyContext;
+use checkpoint::CheckpointTracker;
 use idle::IdleThresholds;
 use memtable::HeadWindow;
 pub(crate) use payload::SectionChunks;
 pub(crate) use pending::{PendingRow, PendingRows};
+pub(crate) use spill::{has_disk_space, head_directory};
 pub(crate) use state::put_tombstone;
 pub(crate) use validate::{ValidationRules, add_rejection_reason};
 
@@ -122,6 +125,8 @@ pub(crate) struct Shard {
     pub(crate) corruption: Option<Error>,
     /// The time of the last scan for idle series.
     pub(crate) last_idle_scan_ms: Option<i64>,
+    /// The changes that the next checkpoint must cover.
+    pub(crate) checkpoint: CheckpointTracker,
     /// The total size of all memtables.
     pub(crate) memtable_bytes: usize,
     window_len_ms: i64,

@@ -9,6 +9,7 @@ use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId, Tenant};
 use tricord_rocks::RocksDb;
 
+use crate::checkpoint;
 use crate::config::{ClassStats, FlushReport, StoreStats, WalEntry, WalPosition};
 use crate::error::Error;
 use crate::reader::StoreReader;
@@ -80,6 +81,7 @@ impl Store {
             }
             self.recovery.remove_shard(shard)?;
         }
+        checkpoint::remove(&self.core, shard)?;
         self.core.wal()?.write_control(RecordKind::Reset, shard, WalPosition::default())?;
         let handle =
             ShardHandle::new(Shard::new(shard, WalPosition::default(), Epoch(0), self.core.config.window_ms));
@@ -242,6 +244,7 @@ impl Store {
         let report = self.flusher.flush_while(&|_, _| true, &|| started.elapsed() < timeout)?;
         self.core.wal()?.roll()?;
         self.flusher.trim_wal()?;
+        checkpoint::remove_expired(&self.core)?;
         Ok(report)
     }
 

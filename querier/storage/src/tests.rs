@@ -2,6 +2,7 @@
 
 mod archives;
 mod catalog;
+mod checkpoints;
 mod compaction;
 mod corruption;
 mod crash;
@@ -144,6 +145,21 @@ impl TestNode {
             .append(vec![WalEntry { shard, seq, epoch, payload: validated.payload }])
             .blocking_recv()
             .unwrap()
+    }
+
+    /// Writes a checkpoint of every shard, regardless of its size.
+    fn checkpoint(&self) {
+        let core = &self.store().core;
+        let _flush_guard = core.locks.flush();
+        core.handles().iter().for_each(|handle| crate::checkpoint::write(core, handle).unwrap());
+    }
+
+    /// Returns the files in a shard's head directory in sorted order: its checkpoint and its scratch files.
+    fn head_files(&self, shard: u32) -> Vec<std::path::PathBuf> {
+        let entries = std::fs::read_dir(crate::shard::head_directory(&self.config.dir, ShardId(shard)));
+        let mut paths: Vec<_> = entries.into_iter().flatten().map(|entry| entry.unwrap().path()).collect();
+        paths.sort();
+        paths
     }
 
     fn reader(&self) -> StoreReader {

@@ -1,5 +1,7 @@
 //! Collects catalog records in memory, for one table of a memtable or for a generation that is being written.
 
+mod checkpoint;
+
 use std::collections::HashSet;
 use std::hash::BuildHasher;
 

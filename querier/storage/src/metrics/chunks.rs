@@ -4,6 +4,7 @@
 //! would fragment the heap.
 
 use smallvec::SmallVec;
+use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::paged_vec::{ITEMS_PER_PAGE, PagedVec};
 
@@ -127,9 +128,47 @@ impl ChunkPool {
         let pending = (u32::from(row.fill) % WORD_BITS).div_ceil(u8::BITS) as usize;
         out.extend_from_slice(&{ row.pending }.to_le_bytes()[..pending]);
     }
+
+    /// Encodes all chunks for a checkpoint. They keep their indexes, so links to them stay valid.
+    pub(super) fn encode(&self, out: &mut Writer<'_>) {
+        out.u64(u64::from(self.free_list));
+        out.u64(self.used_chunks as u64);
+        out.u64(self.chunks.len() as u64);
+        for chunk in self.chunks.iter() {
+            out.raw(chunk.words.as_flattened());
+            out.raw(&chunk.previous.to_le_bytes());
+        }
+    }
+
+    /// Decodes the output of [`ChunkPool::encode`].
+    pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let (free_list, used_chunks) = (input.u32()?, input.u64()? as usize);
+        let mut chunks = PagedVec::default();
+        for _ in 0..input.count(size_of::<BitChunk>())? {
+            let mut words = [[0u8; 4]; WORDS_PER_CHUNK];
+            words.as_flattened_mut().copy_from_slice(input.raw(WORDS_PER_CHUNK * size_of::<u32>())?);
+            chunks.push(BitChunk { words, previous: input.u32_le()? });
+        }
+        Ok(Self { chunks, free_list, used_chunks })
+    }
 }
 
 impl BitRow {
+    /// Encodes the row for a checkpoint, without its chunks.
+    #[inline]
+    pub(super) fn encode(self, out: &mut Writer<'_>) {
+        let Self { last, pending, fill } = self;
+        out.raw(&last.to_le_bytes());
+        out.raw(&pending.to_le_bytes());
+        out.u8(fill);
+    }
+
+    /// Decodes the output of [`BitRow::encode`].
+    #[inline]
+    pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
+        Ok(Self { last: input.u32_le()?, pending: input.u32_le()?, fill: input.u8()? })
+    }
+
     /// Returns a row with only the pending bits, for use after its [complete words](ChunkPool::copy_words)
     /// were spilled.
     pub(crate) fn without_words(self) -> Self {

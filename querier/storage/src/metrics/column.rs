@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use smallvec::SmallVec;
-use tricord_model::{Exemplar, FloatHistogram, Sample, SampleValue, SeriesPoints};
+use tricord_model::codec::{CodecError, Reader, Writer};
+use tricord_model::{
+    Exemplar, FloatHistogram, Sample, SampleValue, SeriesPoints, decode_exemplars, encode_exemplars,
+};
 
 use super::chunks::RowBytes;
 use super::sample_encoding::EncodedSamples;
@@ -212,6 +215,39 @@ impl NonFloatData {
             + self.histograms.iter().map(|(_, histogram)| histogram_bytes(histogram)).sum::<usize>()
             + self.starts.len() * size_of::<(u32, i64)>()
             + self.exemplars.iter().map(exemplar_bytes).sum::<usize>()
+    }
+
+    /// Encodes the non-float data of a column for a checkpoint. `None` is a column with only floats.
+    pub(super) fn encode(non_float: Option<&Self>, out: &mut Writer<'_>) {
+        out.u8(u8::from(non_float.is_some()));
+        let Some(Self { histograms, starts, exemplars }) = non_float else { return };
+        out.u64(histograms.len() as u64);
+        for (index, histogram) in histograms {
+            out.u64(u64::from(*index));
+            histogram.encode(out);
+        }
+        out.u64(starts.len() as u64);
+        for (index, start_ms) in starts {
+            out.u64(u64::from(*index));
+            out.i64(*start_ms);
+        }
+        encode_exemplars(exemplars, out);
+    }
+
+    /// Decodes the output of [`NonFloatData::encode`].
+    pub(super) fn decode(input: &mut Reader<'_>) -> Result<Option<Box<Self>>, CodecError> {
+        if input.u8()? == 0 {
+            return Ok(None);
+        }
+        let mut non_float = Self::default();
+        for _ in 0..input.count(2)? {
+            non_float.histograms.push((input.u32()?, Arc::new(FloatHistogram::decode(input)?)));
+        }
+        for _ in 0..input.count(2)? {
+            non_float.starts.push((input.u32()?, input.i64()?));
+        }
+        non_float.exemplars = decode_exemplars(input)?;
+        Ok(Some(Box::new(non_float)))
     }
 
     /// Returns the start timestamp of the sample at `index`, or 0 if it is unknown.

@@ -4,6 +4,8 @@
 //! series first arrived. Packed columns use less memory and must be unpacked before a write. Both kinds can
 //! spill all but their newest bits to a scratch file.
 
+mod checkpoint;
+
 use std::path::Path;
 
 use hashbrown::HashTable;
@@ -89,6 +91,11 @@ impl MemtableColumns {
     /// Whether there is a scratch file.
     pub(crate) fn has_file(&self) -> bool {
         self.spilled.is_some()
+    }
+
+    /// Returns the path of the scratch file.
+    pub(crate) fn file_path(&self) -> Option<&Path> {
+        self.spilled.as_ref().map(SpillIndex::path)
     }
 
     /// Returns the size of the scratch file in bytes.
@@ -352,16 +359,18 @@ mod tests {
     use std::collections::BTreeSet;
 
     use proptest::prelude::*;
+    use tricord_model::codec::{Reader, Writer};
 
     use super::*;
 
     proptest! {
-        /// Compares against columns that are never packed or spilled, over random operations.
+        /// Compares against columns that are never packed, spilled or checkpointed, over random operations.
         #[test]
         fn packing_and_spilling_preserve_contents(
             steps in prop::collection::vec((0u8..24, prop::sample::select(vec![0, 1, 2, 5, 9, u32::MAX]), 0i64..50), 0..200),
         ) {
             let (mut plain, mut packed) = (MemtableColumns::default(), MemtableColumns::default());
+            let dir = tempfile::tempdir().unwrap();
             for (operation, id, t_ms) in steps {
                 let step = |columns: &mut MemtableColumns| {
                     if operation == 0 {
@@ -382,7 +391,11 @@ mod tests {
                 if operation == 3 {
                     packed.pack();
                 } else if operation == 4 {
-                    packed.spill(&std::env::temp_dir()).unwrap();
+                    packed.spill(dir.path()).unwrap();
+                } else if operation == 5 {
+                    let mut bytes = Vec::new();
+                    packed.encode(&mut Writer::new(&mut bytes));
+                    packed = MemtableColumns::decode(&mut Reader::new(&bytes), dir.path()).unwrap();
                 }
                 let ids: BTreeSet<u32> = plain.keys().copied().collect();
                 prop_assert_eq!(&packed.keys().copied().collect::<BTreeSet<_>>(), &ids);

@@ -1,6 +1,8 @@
 //! Contiguous storage for columns that have stopped growing. The overhead per series is 10 bytes, compared
 //! with about 80 for a growing column.
 
+use tricord_model::codec::{CodecError, Reader, Writer};
+
 use super::chunks::{self, ChunkPool};
 use super::column::NonFloatData;
 use super::sample_encoding::{EncodedSamples, SampleEncoder};
@@ -66,6 +68,28 @@ pub(super) fn index_of_id(series: &[(u32, u32)], id: u32) -> Option<usize> {
         Some((guessed_id, _)) if *guessed_id == id => Some(guess),
         _ => series.binary_search_by_key(&id, |(id, _)| *id).ok(),
     }
+}
+
+/// Encodes a list of series IDs in ascending order, each with an offset.
+pub(super) fn encode_offsets(series: &[(u32, u32)], out: &mut Writer<'_>) {
+    out.u64(series.len() as u64);
+    let (mut previous_id, mut previous_offset) = (0u32, 0u32);
+    for &(id, offset) in series {
+        out.u64(u64::from(id.wrapping_sub(previous_id)));
+        out.u64(u64::from(offset.wrapping_sub(previous_offset)));
+        (previous_id, previous_offset) = (id, offset);
+    }
+}
+
+/// Decodes the output of [`encode_offsets`].
+pub(super) fn decode_offsets(input: &mut Reader<'_>) -> Result<Box<[(u32, u32)]>, CodecError> {
+    let count = input.count(2)?;
+    let (mut series, mut id, mut offset) = (Vec::with_capacity(count), 0u32, 0u32);
+    for _ in 0..count {
+        (id, offset) = (id.wrapping_add(input.u32()?), offset.wrapping_add(input.u32()?));
+        series.push((id, offset));
+    }
+    Ok(series.into_boxed_slice())
 }
 
 impl PackedColumns {
@@ -150,6 +174,33 @@ impl PackedColumns {
         self.series[index].1 = REMOVED_OFFSET;
         self.removed += 1;
         self.non_floats.get_mut(index)?.take()
+    }
+
+    /// Encodes the columns for a checkpoint.
+    pub(super) fn encode(&self, out: &mut Writer<'_>) {
+        let Self { series, pages, non_floats, removed, is_spilled } = self;
+        encode_offsets(series, out);
+        out.u64(pages.pages.len() as u64);
+        pages.pages.iter().for_each(|page| out.bytes(page));
+        out.u64(non_floats.len() as u64);
+        non_floats.iter().for_each(|non_float| NonFloatData::encode(non_float.as_deref(), out));
+        out.u64(*removed as u64);
+        out.u8(u8::from(*is_spilled));
+    }
+
+    /// Decodes the output of [`PackedColumns::encode`].
+    pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let (series, mut pages, mut non_floats) =
+            (decode_offsets(input)?, PackedPages::default(), Vec::new());
+        for _ in 0..input.count(1)? {
+            let page = input.bytes()?;
+            pages.bytes += page.len();
+            pages.pages.push(page.to_vec());
+        }
+        for _ in 0..input.count(1)? {
+            non_floats.push(NonFloatData::decode(input)?);
+        }
+        Ok(Self { series, pages, non_floats, removed: input.u64()? as usize, is_spilled: input.u8()? != 0 })
     }
 }
 

@@ -9,9 +9,10 @@
 //! - Otherwise: a one bit, two bits for the step encoding, and one bit for whether a new layout follows. Then
 //!   come the step, the layout and the difference.
 //!
-//! This encoding never outlives the process. Blocks on disk use different codecs.
+//! Only checkpoints store this encoding, and only the release that wrote a checkpoint reads it. Blocks on
+//! disk use different codecs.
 
-use tricord_model::codec::{Reader, Writer};
+use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::chunks::{BitRow, ChunkPool, RowBytes};
 use crate::block::bits::{BitReader, PEEK_BITS, bit_width, mask};
@@ -146,6 +147,28 @@ impl SampleEncoder {
     /// spilled.
     pub(crate) fn mark_spilled(&mut self) {
         (self.row, self.is_spilled) = (self.row.without_words(), true);
+    }
+
+    /// Encodes the state of the encoder for a checkpoint, without its chunks.
+    #[inline]
+    pub(super) fn encode(&self, out: &mut Writer<'_>) {
+        let Self { last, len, offset, step, row, layout, wasted_bits, is_unsorted, is_spilled } = *self;
+        out.u64(last);
+        [len, offset, step].into_iter().for_each(|number| out.u64(u64::from(number)));
+        row.encode(out);
+        let flags = u8::from(is_spilled) << 1 | u8::from(is_unsorted);
+        out.raw(&[layout.scale, layout.width, layout.shift, wasted_bits, flags]);
+    }
+
+    /// Decodes the output of [`SampleEncoder::encode`].
+    #[inline]
+    pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let (last, len, offset, step) = (input.u64()?, input.u32()?, input.u32()?, input.u32()?);
+        let row = BitRow::decode(input)?;
+        let layout = ValueLayout { scale: input.u8()?, width: input.u8()?, shift: input.u8()? };
+        let (wasted_bits, flags) = (input.u8()?, input.u8()?);
+        let (is_unsorted, is_spilled) = (flags & 1 != 0, flags & 2 != 0);
+        Ok(Self { last, len, offset, step, row, layout, wasted_bits, is_unsorted, is_spilled })
     }
 
     /// Removes all samples and releases their chunks.

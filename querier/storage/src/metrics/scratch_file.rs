@@ -1,18 +1,22 @@
 //! Scratch files, which hold the older encoded samples of a memtable. The kernel keeps them in the page cache
 //! while memory is available.
 //!
-//! A scratch file has no name and is never synced, because the WAL contains the same data. It disappears with
-//! the memtable or the process. The file is immutable: each spill replaces it with a longer one, so that
+//! A scratch file is never synced, because the WAL contains the same data. It is removed with its memtable,
+//! unless a checkpoint refers to it. The file is immutable: each spill replaces it with a longer one, so that
 //! every series stays contiguous.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
+use tricord_model::codec::{Reader, Writer};
+use xxhash_rust::xxh3::Xxh3;
+
 use super::chunks::RowBytes;
-use super::packed::index_of_id;
+use super::packed::{decode_offsets, encode_offsets, index_of_id};
 use crate::Error;
 
 /// Size of the write buffer, and maximum size of a readahead.
@@ -30,7 +34,12 @@ pub(super) struct SpillIndex {
 
 struct ScratchFile {
     file: File,
+    path: PathBuf,
     len: usize,
+    /// The XXH3 hash of the entire file.
+    hash: u64,
+    /// Whether a checkpoint refers to the file. The file is then removed with that checkpoint.
+    is_checkpointed: AtomicBool,
     /// The first read error.
     corruption: OnceLock<Error>,
 }
@@ -52,9 +61,10 @@ impl SpillIndex {
         rows: impl ExactSizeIterator<Item = (u32, Option<SpilledRow<'a>>, impl FnOnce(&mut RowBytes))>,
     ) -> Result<Self, Error> {
         let io_error = |error: io::Error| Error::io("write a scratch file in", dir, &error);
-        let file = tempfile::tempfile_in(dir).map_err(io_error)?;
-        let mut out = BufWriter::with_capacity(BUFFER_BYTES, &file);
-        let (mut series, mut end) = (Vec::with_capacity(rows.len()), 0);
+        std::fs::create_dir_all(dir).map_err(io_error)?;
+        let file = tempfile::Builder::new().prefix("scratch-").tempfile_in(dir).map_err(io_error)?;
+        let mut out = BufWriter::with_capacity(BUFFER_BYTES, file.as_file());
+        let (mut series, mut end, mut hasher) = (Vec::with_capacity(rows.len()), 0, Xxh3::new());
         let (mut previous_file, mut bytes) = (ScratchFileReader::default(), RowBytes::new());
         for (id, spilled_row, append) in rows {
             bytes.clear();
@@ -64,6 +74,7 @@ impl SpillIndex {
             append(&mut bytes);
             if !bytes.is_empty() {
                 bytes.extend_from_slice(&checksum(id, &bytes));
+                hasher.update(&bytes);
                 out.write_all(&bytes).map_err(io_error)?;
             }
             end += bytes.len();
@@ -71,10 +82,45 @@ impl SpillIndex {
         }
         out.flush().map_err(io_error)?;
         drop(out);
-        Ok(Self {
-            scratch: Arc::new(ScratchFile { file, len: end, corruption: OnceLock::new() }),
-            series: series.into(),
-        })
+        let (file, path) = file.keep().map_err(|failure| io_error(failure.error))?;
+        let (hash, is_checkpointed) = (hasher.digest(), AtomicBool::new(false));
+        let scratch =
+            ScratchFile { file, path, len: end, hash, is_checkpointed, corruption: OnceLock::new() };
+        Ok(Self { scratch: Arc::new(scratch), series: series.into() })
+    }
+
+    /// Encodes the index and a reference to the file for a checkpoint. The file then outlives its memtable.
+    pub(super) fn encode(&self, out: &mut Writer<'_>) {
+        self.scratch.is_checkpointed.store(true, Ordering::Relaxed);
+        out.str(&self.scratch.path.file_name().unwrap_or_default().to_string_lossy());
+        out.u64(self.scratch.hash);
+        encode_offsets(&self.series, out);
+    }
+
+    /// Decodes the output of [`SpillIndex::encode`] and opens its file in `dir`. Verifies the entire file,
+    /// because a power loss may have discarded any part of it.
+    pub(super) fn decode(input: &mut Reader<'_>, dir: &Path) -> Result<Self, Error> {
+        let (path, hash, series) = (dir.join(input.str()?), input.u64()?, decode_offsets(input)?);
+        let len = series.last().map_or(0, |(_, end)| *end as usize);
+        let io_error = |error: io::Error| Error::io("read", &path, &error);
+        let file = File::open(&path).map_err(io_error)?;
+        let (mut hasher, mut buffer) = (Xxh3::new(), vec![0u8; BUFFER_BYTES]);
+        for start in (0..len).step_by(BUFFER_BYTES) {
+            let bytes = &mut buffer[..BUFFER_BYTES.min(len - start)];
+            file.read_exact_at(bytes, start as u64).map_err(io_error)?;
+            hasher.update(bytes);
+        }
+        if hasher.digest() != hash {
+            return Err(Error::corrupt(format!("{} has a checksum mismatch", path.display())));
+        }
+        let is_checkpointed = AtomicBool::new(true);
+        let scratch = ScratchFile { file, path, len, hash, is_checkpointed, corruption: OnceLock::new() };
+        Ok(Self { scratch: Arc::new(scratch), series })
+    }
+
+    /// Returns the path of the file.
+    pub(super) fn path(&self) -> &Path {
+        &self.scratch.path
     }
 
     /// Returns the memory usage of the index in bytes.
@@ -107,6 +153,15 @@ impl ScratchFile {
         let message =
             format!("scratch file with recent samples {reason}; restart to replay the samples from the WAL");
         self.corruption.get_or_init(|| Error::corrupt(message)).clone()
+    }
+}
+
+impl Drop for ScratchFile {
+    fn drop(&mut self) {
+        if !*self.is_checkpointed.get_mut() {
+            // On failure, the shard's next checkpoint or replay removes the file.
+            let _ = std::fs::remove_file(&self.path);
+        }
     }
 }
 

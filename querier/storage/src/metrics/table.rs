@@ -1,6 +1,9 @@
 //! The in-memory samples and exemplars of one window, by series.
 
+use std::path::Path;
+
 use roaring::RoaringBitmap;
+use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Exemplar, Sample};
 
 use super::columns::MemtableColumns;
@@ -117,6 +120,24 @@ impl MetricsTable {
             })?;
         }
         Ok(())
+    }
+
+    /// Encodes the table for a checkpoint.
+    pub(crate) fn encode(&self, registry: &SeriesRegistry, out: &mut Writer<'_>) {
+        let Self { columns, samples, catalog } = self;
+        columns.encode(out);
+        out.u64(*samples);
+        catalog.encode_checkpoint(registry, out);
+    }
+
+    /// Decodes the output of [`MetricsTable::encode`]. `dir` is the directory of the scratch file.
+    pub(crate) fn decode(
+        input: &mut Reader<'_>,
+        dir: &Path,
+        registry: &mut SeriesRegistry,
+    ) -> Result<Self, Error> {
+        let (columns, samples) = (MemtableColumns::decode(input, dir)?, input.u64()?);
+        Ok(Self { columns, samples, catalog: CatalogBuilder::decode_checkpoint(input, registry)? })
     }
 }
 

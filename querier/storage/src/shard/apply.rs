@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tricord_model::{Epoch, Exemplar, Sample, Seq, Tenant, span_note};
 
+use super::checkpoint::Checkpoint;
 use super::memtable::MemTable;
 use super::payload::{DecodedSeries, NonSeriesSections, PayloadReader, SingleSample};
 use super::{ApplyStats, PendingRow, Shard};
@@ -130,14 +131,25 @@ impl Shard {
     /// Applies an entry. Data that is already in a flushed generation is skipped, which makes replay after a
     /// crash safe.
     pub(crate) fn apply(&mut self, entry: &WalEntry) -> Result<ApplyStats, Error> {
+        self.apply_with_checkpoint(entry, None)
+    }
+
+    /// Like [`Shard::apply`], but skips the entry's samples and exemplars if there is a `checkpoint`, which
+    /// must cover the entry.
+    pub(crate) fn apply_with_checkpoint(
+        &mut self,
+        entry: &WalEntry,
+        checkpoint: Option<&Checkpoint>,
+    ) -> Result<ApplyStats, Error> {
         if entry.seq <= self.base.seq {
             return Ok(ApplyStats::default());
         }
         let applied = if is_delete(&entry.payload) {
+            self.checkpoint.require(entry.seq);
             self.apply_delete(entry)
         } else {
             let mut samples = std::mem::take(&mut self.scratch);
-            let applied = self.apply_payload(entry, &mut samples);
+            let applied = self.apply_payload(entry, checkpoint, &mut samples);
             samples.clear();
             self.scratch = samples;
             applied
@@ -147,6 +159,7 @@ impl Shard {
             other => other,
         })?;
         self.applied = WalPosition { seq: entry.seq, epoch: entry.epoch };
+        self.checkpoint.add_samples(applied.records[Signal::Metrics]);
         Ok(applied)
     }
 
@@ -154,20 +167,34 @@ impl Shard {
         Error::corrupt(format!("cannot apply entry {} of shard {}: {reason}", entry.seq, self.id))
     }
 
-    fn apply_payload(&mut self, entry: &WalEntry, samples: &mut Vec<Sample>) -> Result<ApplyStats, Error> {
+    fn apply_payload(
+        &mut self,
+        entry: &WalEntry,
+        checkpoint: Option<&Checkpoint>,
+        samples: &mut Vec<Sample>,
+    ) -> Result<ApplyStats, Error> {
         let mut payload = PayloadReader::new(&entry.payload)?;
         let mut applied = ApplyStats::default();
         let tenant_name = payload.tenant.clone();
         let tenant = self.registry.intern_tenant(&tenant_name);
         let mut cursor = ApplyCursor::default();
-        loop {
-            applied.records[Signal::Metrics] +=
-                self.apply_single_samples(tenant, &mut payload, &mut cursor, entry)?;
-            let Some(series) = payload.next(samples)? else { break };
-            applied.records[Signal::Metrics] +=
-                self.apply_series(tenant, series, samples, &mut cursor, entry)?;
+        if checkpoint.is_some() {
+            while let Some(series) = payload.next_skipping_single_samples(samples)? {
+                self.apply_series_state(tenant, &series, samples, &mut cursor, entry)?;
+            }
+        } else {
+            loop {
+                applied.records[Signal::Metrics] +=
+                    self.apply_single_samples(tenant, &mut payload, &mut cursor, entry)?;
+                let Some(series) = payload.next(samples)? else { break };
+                applied.records[Signal::Metrics] +=
+                    self.apply_series(tenant, series, samples, &mut cursor, entry)?;
+            }
         }
         let sections = payload.finish()?;
+        if !sections.is_empty() {
+            self.checkpoint.require(entry.seq);
+        }
         self.has_client_data = self.has_client_data || is_client_data(entry, &tenant_name, &sections);
         for (family, metadata) in sections.metadata {
             self.pending_rows
@@ -183,7 +210,14 @@ impl Shard {
             events.apply(section.as_slice(), &mut context)?;
             applied.records[signal] += context.record_count;
         }
-        sections.evicted.iter().for_each(|id| self.registry.evict(*id, entry.epoch));
+        for id in &sections.evicted {
+            // The memtables of a checkpoint hold no references to their series until they are installed.
+            if checkpoint.is_some_and(|checkpoint| checkpoint.has_series(*id)) {
+                self.registry.begin_eviction(*id, entry.epoch);
+            } else {
+                self.registry.evict(*id, entry.epoch);
+            }
+        }
         self.pending_rows.evict(entry.seq, &sections.evicted);
         self.pack_previous_window();
         Ok(applied)
@@ -237,15 +271,19 @@ impl Shard {
         Ok(count)
     }
 
-    /// Applies one series of an entry and returns the number of samples added to memtables.
-    fn apply_series(
+    /// Applies the labels and running totals of one series of an entry, and returns its registry slot.
+    #[inline]
+    fn apply_series_state(
         &mut self,
         tenant: u32,
-        series: DecodedSeries<'_>,
+        series: &DecodedSeries<'_>,
         samples: &[Sample],
         cursor: &mut ApplyCursor,
         entry: &WalEntry,
-    ) -> Result<u64, Error> {
+    ) -> Result<Option<u32>, Error> {
+        if series.labels.is_some() || series.increments.is_some() {
+            self.checkpoint.require(entry.seq);
+        }
         let id = series.id;
         let slot = match series.labels {
             Some(labels) => {
@@ -262,6 +300,22 @@ impl Shard {
             None => self.registry.slot_of(id, cursor.slot),
         };
         cursor.slot = slot.map_or(cursor.slot, |slot| slot + 1);
+        if let (Some(increments), Some(slot)) = (&series.increments, slot) {
+            self.apply_totals(slot, samples, increments, entry.seq);
+        }
+        Ok(slot)
+    }
+
+    /// Applies one series of an entry and returns the number of samples added to memtables.
+    fn apply_series(
+        &mut self,
+        tenant: u32,
+        series: DecodedSeries<'_>,
+        samples: &[Sample],
+        cursor: &mut ApplyCursor,
+        entry: &WalEntry,
+    ) -> Result<u64, Error> {
+        let (id, slot) = (series.id, self.apply_series_state(tenant, &series, samples, cursor, entry)?);
         let (mut rest, mut count) = (samples, 0);
         while let Some(first) = rest.first() {
             let window = self.window_at(first.t_ms, entry.seq, cursor);
@@ -281,9 +335,6 @@ impl Shard {
         }
         for exemplar in series.exemplars {
             self.apply_exemplar(id, slot, exemplar, cursor, entry.seq)?;
-        }
-        if let (Some(increments), Some(slot)) = (&series.increments, slot) {
-            self.apply_totals(slot, samples, increments, entry.seq);
         }
         Ok(count)
     }

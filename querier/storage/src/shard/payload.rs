@@ -71,6 +71,14 @@ pub(crate) struct NonSeriesSections<'a> {
     pub(crate) events: [SectionChunks<'a>; EVENT_SIGNALS.len()],
 }
 
+impl NonSeriesSections<'_> {
+    /// Returns whether the entry has nothing but series.
+    pub(crate) fn is_empty(&self) -> bool {
+        let Self { evicted, metadata, events } = self;
+        evicted.is_empty() && metadata.is_empty() && events.iter().all(SectionChunks::is_empty)
+    }
+}
+
 /// One signal's section of an entry, as chunks that are concatenated when the payload is encoded.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct SectionChunks<'a>(pub(crate) Vec<Cow<'a, [u8]>>);
@@ -285,6 +293,16 @@ impl<'a> PayloadReader<'a> {
         let increments = if flags & IS_DELTA != 0 { Some(decode_samples(input)?) } else { None };
         let exemplars = if flags & HAS_EXEMPLARS != 0 { decode_exemplars(input)? } else { Vec::new() };
         Ok(Some(DecodedSeries { id, labels, increments, exemplars }))
+    }
+
+    /// Like [`PayloadReader::next`], but first skips the series that [`PayloadReader::next_single_sample`]
+    /// decodes.
+    pub(crate) fn next_skipping_single_samples(
+        &mut self,
+        samples: &mut Vec<Sample>,
+    ) -> Result<Option<DecodedSeries<'a>>, Error> {
+        while self.next_single_sample()?.is_some() {}
+        self.next(samples)
     }
 
     /// Decodes the ID and flags of the next series.

@@ -1,6 +1,8 @@
 //! Selects the memtables of a shard whose samples are spilled to scratch files.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+
+use tricord_model::ShardId;
 
 use super::Shard;
 use super::memtable::HeadWindow;
@@ -23,12 +25,17 @@ impl Shard {
         self.columns().map(|columns| columns.file_bytes() as u64).sum()
     }
 
+    /// Returns the paths of the shard's scratch files.
+    pub(crate) fn scratch_paths(&self) -> Vec<PathBuf> {
+        self.columns().filter_map(MemtableColumns::file_path).map(Path::to_path_buf).collect()
+    }
+
     /// Spills the open memtables that have enough samples, newest first. Samples that cannot be spilled stay
     /// in memory.
     ///
     /// A shard with an unreadable scratch file is fenced, because it would otherwise block the flush of that
     /// window for all shards.
-    pub(crate) fn spill(&mut self, dir: &Path) -> Result<(), Error> {
+    pub(crate) fn spill(&mut self, store_dir: &Path) -> Result<(), Error> {
         if self.corruption.is_some() {
             return Ok(());
         }
@@ -44,9 +51,10 @@ impl Shard {
             let new_files = usize::from(!columns.has_file());
             if file_count + new_files <= MAX_SPILL_FILES
                 && columns.should_spill()
-                && has_disk_space(dir, columns)
+                && has_disk_space(store_dir, columns.file_bytes() + columns.bytes())
             {
-                memtable.update(&mut self.memtable_bytes, |tables| tables.metrics.columns.spill(dir))?;
+                let dir = head_directory(store_dir, self.id);
+                memtable.update(&mut self.memtable_bytes, |tables| tables.metrics.columns.spill(&dir))?;
                 file_count += new_files;
             }
         }
@@ -54,8 +62,13 @@ impl Shard {
     }
 }
 
-/// Returns whether the disk has enough free space for a new file with all samples of `columns`.
-fn has_disk_space(dir: &Path, columns: &MemtableColumns) -> bool {
-    let needed = (columns.file_bytes() + columns.bytes()) as u64 + MIN_FREE_DISK_BYTES;
+/// Returns the directory of a shard's scratch files and checkpoint. It is created on first use.
+pub(crate) fn head_directory(store_dir: &Path, shard: ShardId) -> PathBuf {
+    store_dir.join("head").join(shard.0.to_string())
+}
+
+/// Returns whether the disk has enough free space for an optional file of `file_bytes`.
+pub(crate) fn has_disk_space(dir: &Path, file_bytes: usize) -> bool {
+    let needed = file_bytes as u64 + MIN_FREE_DISK_BYTES;
     rustix::fs::statvfs(dir).is_ok_and(|disk| disk.f_bavail.saturating_mul(disk.f_frsize) >= needed)
 }

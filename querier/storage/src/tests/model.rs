@@ -1,5 +1,5 @@
 //! Compares query results with a naive reference model after random writes, deletes, flushes, compactions,
-//! restarts and shard moves.
+//! checkpoints, restarts and shard moves.
 
 use std::collections::BTreeSet;
 
@@ -16,6 +16,7 @@ enum ModelStep {
     Maintain(i64),
     /// Compacts the windows that have ended at this time, or all windows if `None`.
     Compact(Option<i64>),
+    Checkpoint,
     Reopen,
     /// Copies the shards to a new node, which takes over.
     Move(u32),
@@ -39,7 +40,7 @@ fn step() -> impl Strategy<Value = ModelStep> {
         2 => (0i64..10).prop_map(|hours| ModelStep::Maintain(NOW_MS + hours * 3_600_000)),
         3 => prop::option::of(0i64..10)
             .prop_map(|hours| ModelStep::Compact(hours.map(|hours| NOW_MS + hours * 3_600_000))),
-        2 => Just(ModelStep::Reopen),
+        5 => prop_oneof![3 => Just(ModelStep::Checkpoint), 2 => Just(ModelStep::Reopen)],
         1 => (0u32..3).prop_map(ModelStep::Move),
         1 => (0u32..3, 0u32..6).prop_map(|(shard, instance)| ModelStep::Truncate(shard, instance)),
         4 => (0u32..3, 0usize..4, -4 * WINDOW_MS..WINDOW_MS, 0..3 * WINDOW_MS).prop_map(|(shard, pattern, from, len)| {
@@ -99,6 +100,7 @@ fn run_step(node: &mut TestNode, model: &mut ReferenceModel, step: &ModelStep) {
             let _open_reader = now.is_some().then(|| node.reader());
             node.store().compact(now.unwrap_or(NOW_MS), now.is_none(), &|_| true).unwrap();
         }
+        ModelStep::Checkpoint => node.checkpoint(),
         ModelStep::Reopen => {
             node.reopen();
             // The commit position is unknown after a restart, until the primary has reconciled with its

@@ -4,7 +4,7 @@
 use super::*;
 
 /// Copies a shard's entries from one node to another, as replication does.
-fn replicate(from: &TestNode, to: &TestNode, shard: u32) {
+pub(super) fn replicate(from: &TestNode, to: &TestNode, shard: u32) {
     let shard = ShardId(shard);
     loop {
         let after = to.store().position(shard).seq;

@@ -1,6 +1,5 @@
 //! Tests of spilling the samples of large memtables to scratch files.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use super::deletes::metric_deletion;
@@ -8,14 +7,14 @@ use super::*;
 
 const SERIES_COUNT: u32 = 500;
 /// Enough samples per series to trigger a spill.
-const SAMPLES_TO_SPILL: i64 = 150;
+pub(super) const SAMPLES_TO_SPILL: i64 = 150;
 
 /// Returns an incompressible value, which takes eight bytes.
 fn value(instance: u32, t_ms: i64) -> f64 {
     (f64::from(instance) + (t_ms - T0) as f64 * 0.7).sin()
 }
 
-fn write(node: &TestNode, times: std::ops::Range<i64>) {
+pub(super) fn write(node: &TestNode, times: std::ops::Range<i64>) {
     let samples = |instance| times.clone().map(|t_ms| (t_ms, value(instance, t_ms))).collect::<Vec<_>>();
     node.write(
         0,
@@ -24,7 +23,7 @@ fn write(node: &TestNode, times: std::ops::Range<i64>) {
 }
 
 #[track_caller]
-fn check(node: &TestNode, times: impl Iterator<Item = i64> + Clone) {
+pub(super) fn check(node: &TestNode, times: impl Iterator<Item = i64> + Clone) {
     let samples = |instance| times.clone().map(|t_ms| Sample::float(t_ms, value(instance, t_ms))).collect();
     assert!(
         node.all_samples()
@@ -36,15 +35,6 @@ fn check(node: &TestNode, times: impl Iterator<Item = i64> + Clone) {
 fn maintain_and_measure(node: &TestNode) -> u64 {
     assert_eq!(node.store().maintain(NOW_MS).unwrap(), FlushReport::default());
     node.store().memory() / u64::from(SERIES_COUNT)
-}
-
-/// Returns the descriptors of the unlinked files that this process has open in a node's directory.
-fn scratch_files(node: &TestNode) -> Vec<PathBuf> {
-    let dir = node.config.dir.canonicalize().unwrap();
-    let is_scratch =
-        |target: PathBuf| target.parent() == Some(&dir) && target.to_string_lossy().ends_with("(deleted)");
-    let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten().map(|fd| fd.path());
-    open.filter(|fd| fd.read_link().is_ok_and(is_scratch)).collect()
 }
 
 #[test]
@@ -86,29 +76,27 @@ fn spilled_samples_support_packing_writes_deletes_and_flush() {
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "requires /proc")]
 fn scratch_files_are_limited_and_removed_on_flush() {
     let node = TestNode::new();
     write(&node, T0..T0 + 10);
     maintain_and_measure(&node);
-    assert_eq!(scratch_files(&node).len(), 0, "a small memtable is not spilled");
+    assert_eq!(node.head_files(0).len(), 0, "a small memtable is not spilled");
     for window in 1..6 {
         write(&node, T0 - window * WINDOW_MS..T0 - window * WINDOW_MS + SAMPLES_TO_SPILL);
         maintain_and_measure(&node);
-        assert_eq!(scratch_files(&node).len(), window.min(3) as usize);
+        assert_eq!(node.head_files(0).len(), window.min(3) as usize);
     }
     node.store().flush().unwrap();
-    assert_eq!(scratch_files(&node).len(), 0);
+    assert_eq!(node.head_files(0).len(), 0);
 }
 
 #[test]
-#[cfg_attr(not(target_os = "linux"), ignore = "requires /proc")]
 fn corrupt_scratch_file_fences_only_its_shard_until_restart() {
     let mut node = TestNode::new();
     write(&node, T0..T0 + SAMPLES_TO_SPILL);
     node.write(1, batch(vec![series("b", 0, &[(T0, 1.0)])]));
     maintain_and_measure(&node);
-    std::fs::write(&scratch_files(&node)[0], b"cut short").unwrap();
+    std::fs::write(&node.head_files(0)[0], b"cut short").unwrap();
     assert!(node.reader().select(&[], T0 - 1, T0, u64::MAX).unwrap_err().is_corruption());
     maintain_and_measure(&node);
     assert!(node.store().corruption(ShardId(0)).is_some());
