@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use crate::checkpoint;
 use crate::config::{CleanupReport, CompactionReport, FlushReport};
 use crate::error::Error;
 use crate::metrics::deletes::retire::retire_tombstones;
@@ -21,7 +22,8 @@ const BACKFILL_QUIET_PERIOD_MS: i64 = 15_000;
 
 impl Store {
     /// Runs one round of maintenance: applies retention, spills large memtables, flushes windows that have
-    /// ended or whose memory is needed, trims the WAL and finds idle series. Call this every few seconds.
+    /// ended or whose memory is needed, trims the WAL, finds idle series and writes checkpoints. Call this
+    /// every few seconds.
     ///
     /// # Errors
     /// [`Error`] if the disk is full or fails. The next call retries.
@@ -37,6 +39,8 @@ impl Store {
         find_idle_series(core, now_ms);
         self.ledger.refresh()?;
         self.recovery.repair_if_lossless();
+        checkpoint::remove_expired(core)?;
+        checkpoint::write_due(core)?;
         spill_result.map(|()| report)
     }
 
