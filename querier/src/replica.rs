@@ -78,6 +78,8 @@ pub(crate) struct ReplicaManager {
     snapshot_log_limiter: LogLimiter,
     /// Whether the state machines were notified that the WAL has failed.
     wal_failed: AtomicBool,
+    /// Notified when a state machine needs ticks, or the WAL has failed.
+    tick_notify: tokio::sync::Notify,
     /// Number of lease release notifications in flight.
     pending_releases: AtomicUsize,
     /// Whether the node is shutting down and handing over all its shards.
@@ -136,6 +138,7 @@ impl ReplicaManager {
             proposal_log_limiter: LogLimiter::new(Duration::from_secs(10)),
             snapshot_log_limiter: LogLimiter::new(Duration::from_secs(10)),
             wal_failed: AtomicBool::new(false),
+            tick_notify: tokio::sync::Notify::new(),
             pending_releases: AtomicUsize::new(0),
             stopping: AtomicBool::new(false),
             shutdown: deps.shutdown,
@@ -176,7 +179,13 @@ impl ReplicaManager {
         work: impl FnOnce(&mut ReplicaState, u64) -> R,
     ) -> R {
         let now_ms = self.now_ms();
-        let (result, actions) = handle.with_state(&self.store, now_ms, |state| work(state, now_ms));
+        let (result, actions) = handle.with_state(&self.store, now_ms, |state| {
+            let result = work(state, now_ms);
+            if !state.machine.is_quiescent(now_ms) {
+                self.request_tick();
+            }
+            result
+        });
         for action in actions {
             self.run_action(handle, action);
         }

@@ -380,7 +380,10 @@ impl WriteJob {
                     handle.durable_notify.notify_waiters();
                 }
                 // Do not touch the state machine here, because the appending thread may still hold its lock.
-                Err(error) => tracing::error!(shard = handle.id.0, %error, "cannot append to the WAL"),
+                Err(error) => {
+                    tracing::error!(shard = handle.id.0, %error, "cannot append to the WAL");
+                    replicas.request_tick();
+                }
             }
         })
     }

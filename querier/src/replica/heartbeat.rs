@@ -17,6 +17,9 @@ use super::send::PeerState;
 
 /// Interval between clock ticks of the state machines.
 const TICK_INTERVAL: Duration = Duration::from_millis(20);
+/// Interval between ticks while all state machines are quiescent. These ticks only detect a WAL failure that
+/// no write has reported.
+const QUIESCENT_TICK_INTERVAL: Duration = Duration::from_secs(2);
 /// Factor by which the heartbeat rate increases while a primary waits for its first lease.
 const STARTUP_HEARTBEAT_FACTOR: u64 = 5;
 /// Maximum number of concurrent heartbeats to one peer. A peer that reaches this limit is unresponsive
@@ -54,7 +57,19 @@ impl ReplicaManager {
                 next_heartbeat_ms = now_ms + interval_ms;
                 self.send_heartbeats();
             }
+            // Ticking a state machine that is not quiescent has already requested the next tick.
+            tokio::select! {
+                biased;
+                () = self.tick_notify.notified() => {}
+                () = self.shutdown.cancelled() => return,
+                () = tokio::time::sleep(QUIESCENT_TICK_INTERVAL) => {}
+            }
         }
+    }
+
+    /// Makes the ticker tick all state machines within [`TICK_INTERVAL`].
+    pub(crate) fn request_tick(&self) {
+        self.tick_notify.notify_one();
     }
 
     /// Returns `true` once, on the first call after the WAL has failed.

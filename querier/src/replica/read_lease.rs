@@ -27,11 +27,12 @@ impl ReadLease {
 
     /// Caches the state machine's lease after a change. The caller must hold the state lock. An unchanged
     /// state machine permits reads during one contiguous interval, so it is enough to check the start and the
-    /// end of the cache TTL.
+    /// end of the cache TTL. The lease of a quiescent state machine does not expire.
     pub(super) fn renew(&self, machine: &ShardStateMachine, now_ms: u64) {
-        if machine.may_read(now_ms) && machine.may_read(now_ms + CACHE_TTL_MS) {
+        let until_ms = if machine.is_quiescent(now_ms) { u64::MAX - 1 } else { now_ms + CACHE_TTL_MS };
+        if machine.may_read(now_ms) && machine.may_read(until_ms) {
             self.epoch.store(machine.stored_epoch().0, SeqCst);
-            self.until_ms.store(now_ms + CACHE_TTL_MS, SeqCst);
+            self.until_ms.store(until_ms, SeqCst);
         }
     }
 
@@ -60,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn lease_is_valid_briefly_after_renewal() {
+    fn lease_is_valid_briefly_unless_the_replica_is_alone() {
         let (node, epoch, now_ms) = (NodeId(1), Epoch(1), 10_000);
         let (end, epoch_lookup) = (LogPosition { seq: Seq(0), epoch: Epoch(0) }, Box::new(TrimmedLog));
         let boot = BootState {
@@ -79,7 +80,7 @@ mod tests {
         assert!(!lease.is_valid(epoch, now_ms), "the replica has no role yet");
         machine.configure(
             now_ms,
-            ReplicaConfig { epoch, primary: Some(node), in_sync: vec![node], joining: vec![] },
+            ReplicaConfig { epoch, primary: Some(node), in_sync: vec![node], joining: vec![NodeId(2)] },
             1,
         );
         lease.renew(&machine, now_ms);
@@ -92,5 +93,13 @@ mod tests {
             !lease.is_valid(epoch, now_ms) && !lease.is_valid(Epoch(2), now_ms),
             "another replica may be primary now"
         );
+        assert!(!machine.is_quiescent(now_ms));
+        let sole =
+            ReplicaConfig { epoch: Epoch(2), primary: Some(node), in_sync: vec![node], joining: vec![] };
+        machine.configure(now_ms, sole.clone(), 1);
+        lease.renew(&machine, now_ms);
+        assert!(lease.is_valid(Epoch(2), now_ms + 86_400_000), "a sole replica gets no ticks that renew it");
+        machine.configure(now_ms, sole, 2);
+        assert!(!machine.is_quiescent(now_ms), "acknowledgements wait for min_insync to change");
     }
 }

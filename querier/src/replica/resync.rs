@@ -38,10 +38,15 @@ impl ReplicaManager {
     pub(super) async fn resync_corrupt_replicas(self: Arc<Self>) {
         let mut corrupt = CorruptReplicas::default();
         let mut ticks = tokio::time::interval(CORRUPTION_CHECK_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut maps = self.cluster.subscribe();
         loop {
+            // The only node of a cluster has no replica to copy from.
+            let is_alone = maps.borrow_and_update().nodes.len() == 1 && corrupt.leaving.is_empty();
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
-                _ = ticks.tick() => {}
+                Ok(()) = maps.changed(), if is_alone => {}
+                _ = ticks.tick(), if !is_alone => {}
             }
             // A node that is shutting down leaves all its shards anyway.
             if self.stopping.load(Ordering::Acquire) {

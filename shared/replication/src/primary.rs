@@ -439,7 +439,7 @@ impl ShardStateMachine {
     }
 
     /// Performs time-based work: handles lease expiry, retries messages and proposes configuration changes.
-    /// Call it every few tens of milliseconds.
+    /// Call it every few tens of milliseconds, unless [`ShardStateMachine::is_quiescent`].
     pub fn tick(&mut self, now_ms: u64) {
         self.advance_commit(now_ms);
         self.propose_if_needed(now_ms);
@@ -449,6 +449,21 @@ impl ShardStateMachine {
         }
         let peers: Vec<NodeId> = primary.peers.keys().copied().collect();
         peers.into_iter().for_each(|peer| self.schedule_send(now_ms, peer));
+    }
+
+    /// Returns whether this replica is a serving primary without other replicas or leases to wait for. Time
+    /// then changes nothing: it needs no ticks, sends no heartbeats and may serve queries until its state
+    /// changes.
+    #[must_use]
+    pub fn is_quiescent(&self, now_ms: u64) -> bool {
+        let RoleState::Primary(primary) = &self.role else { return false };
+        primary.peers.is_empty()
+            && self.granted_until_ms.is_empty()
+            && self.view.in_sync == [self.node]
+            && self.min_insync == 1
+            && self.view.epoch == self.stored_epoch
+            && primary.is_serving(now_ms)
+            && !primary.is_delaying_acks(now_ms)
     }
 
     /// Returns a peer's replication lag in entries, for status reports.
