@@ -33,6 +33,9 @@ use crate::state::{ClusterState, MetadataCommand};
 /// times per second.
 const LIVENESS_TIMEOUT_MS: u64 = 3_000;
 
+/// Maximum interval between leader ticks in a single process. See `MetadataMember::is_standalone`.
+const MAX_STANDALONE_TICK_INTERVAL: Duration = Duration::from_secs(1);
+
 /// The dependencies of a metadata member.
 #[derive(Clone)]
 pub struct MemberDeps {
@@ -200,11 +203,16 @@ impl MetadataMember {
     /// Calls `tick` periodically and when woken, until shutdown.
     async fn run_leader_loop(self: Arc<Self>) {
         let tick_interval = Duration::from_millis((self.config.node_lease.as_millis() / 15).clamp(10, 200));
+        // A gap of half a lease between two ticks counts as a stall.
+        let shortest_lease_ms = self.config.node_lease.as_millis().min(self.config.rule_lease.as_millis());
+        let standalone_interval =
+            Duration::from_millis(shortest_lease_ms / 5 * 2).min(MAX_STANDALONE_TICK_INTERVAL);
         loop {
+            let interval = if self.is_standalone() { standalone_interval } else { tick_interval };
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 () = self.wake.notified() => {}
-                () = tokio::time::sleep(tick_interval) => {}
+                () = tokio::time::sleep(interval) => {}
             }
             self.tick().await;
         }
@@ -212,6 +220,17 @@ impl MetadataMember {
         if let Some(group) = group {
             group.stop().await;
         }
+    }
+
+    /// Returns whether this process is the whole cluster and has finished starting. There is then no other
+    /// node to fail over to, and the registration of one wakes the leader loop.
+    fn is_standalone(&self) -> bool {
+        let state = self.state();
+        self.config.auto_init
+            && state.nodes.len() == 1
+            && state.format_level >= tricord_routing::FORMAT_LEVEL
+            && state.shards.iter().all(|shard| shard.primary.is_some_and(|node| state.is_alive(node)))
+            && self.group().is_some_and(|group| group.members().len() == 1)
     }
 
     /// Updates the metrics and, if this member is the leader, proposes the commands that are due.
