@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch as channel};
 use tricord_metadata_client::{Dialer, TcpDialer};
-use tricord_runtime::{Metrics, Shutdown};
+use tricord_runtime::{Metrics, Shutdown, sleep_aligned};
 use tricord_wire::{Error, ErrorKind};
 
 use crate::config::Config;
@@ -212,7 +212,7 @@ impl MetadataMember {
             tokio::select! {
                 () = self.shutdown.cancelled() => break,
                 () = self.wake.notified() => {}
-                () = tokio::time::sleep(interval) => {}
+                () = sleep_aligned(interval) => {}
             }
             self.tick().await;
         }

@@ -18,7 +18,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tricord_model::Tenant;
-use tricord_runtime::{LogLimiter, Metrics as Registry, Shutdown, blocking};
+use tricord_runtime::{LogLimiter, Metrics as Registry, Shutdown, blocking, sleep_aligned};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
@@ -165,7 +165,7 @@ impl HaCoordinator {
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 () = self.owner_changed.notified() => {}
-                () = tokio::time::sleep(SAVE_INTERVAL) => {}
+                () = sleep_aligned(SAVE_INTERVAL) => {}
             }
             let coordinator = self.clone();
             blocking(move || {

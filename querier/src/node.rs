@@ -14,7 +14,9 @@ use tricord_metadata_client::{
     ClusterHandle, HeartbeatHandle, HeartbeatReport, NodeAddress, NodeIdentity, ReplicaReport,
 };
 use tricord_model::HumanDuration;
-use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking};
+use tricord_runtime::{
+    FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking, sleep_aligned,
+};
 use tricord_wire::{DataNode, DataNodeServer};
 
 use crate::config::Config;
@@ -323,7 +325,7 @@ async fn spawn_reporter(
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(REPORT_INTERVAL) => {}
+                () = sleep_aligned(REPORT_INTERVAL) => {}
             }
             let report = refresh().await;
             *shared.lock() = report;

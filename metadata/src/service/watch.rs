@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream;
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::timeout_at;
 use tricord_metadata_client::convert;
-use tricord_runtime::GaugeGuard;
+use tricord_runtime::{GaugeGuard, next_aligned_instant};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
@@ -75,7 +75,7 @@ impl MapWatcher {
             tokio::select! {
                 () = self.shutdown.cancelled() => return Err(unavailable("this metadata member is shutting down")),
                 // The code below handles both a new state and a timeout.
-                _ = timeout(KEEPALIVE_INTERVAL, newer) => {}
+                _ = timeout_at(next_aligned_instant(KEEPALIVE_INTERVAL), newer) => {}
             }
         }
         // A partitioned member must not confirm a map that may be stale.

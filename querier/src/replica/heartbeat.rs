@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::{MissedTickBehavior, timeout};
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{HeartbeatAck, HeartbeatHeader, HeartbeatVerdict};
+use tricord_runtime::sleep_aligned;
 use tricord_wire::Error;
 use tricord_wire::proto::datanode as pb;
 
@@ -62,7 +63,7 @@ impl ReplicaManager {
                 biased;
                 () = self.tick_notify.notified() => {}
                 () = self.shutdown.cancelled() => return,
-                () = tokio::time::sleep(QUIESCENT_TICK_INTERVAL) => {}
+                () = sleep_aligned(QUIESCENT_TICK_INTERVAL) => {}
             }
         }
     }

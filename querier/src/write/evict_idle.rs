@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tricord_model::Tenant;
-use tricord_runtime::{Shutdown, now_ms};
+use tricord_runtime::{Shutdown, now_ms, sleep_aligned};
 
 use super::{AppendOutcome, ShardWriter, WalWakeGuard, WriteJob};
 use crate::replica::ReplicaHandle;
@@ -24,7 +24,7 @@ impl ShardWriter {
         loop {
             tokio::select! {
                 () = shutdown.cancelled() => return,
-                () = tokio::time::sleep(EVICTION_INTERVAL) => {}
+                () = sleep_aligned(EVICTION_INTERVAL) => {}
             }
             if !self.replicas.store.is_replayed() {
                 continue;

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use tricord_routing::FORMAT_LEVEL;
+use tricord_runtime::sleep_aligned;
 use tricord_wire::proto::metadata as pb;
 
 use crate::members::MemberClient;
@@ -34,7 +35,7 @@ impl StatelessHeartbeatSender {
             self.send_heartbeat(session, cluster_id(), report(), false).await;
             tokio::select! {
                 () = &mut shutdown => break,
-                () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
+                () = sleep_aligned(HEARTBEAT_INTERVAL) => {}
             }
         }
         self.send_heartbeat(session, cluster_id(), HeartbeatReport::default(), true).await;

@@ -7,10 +7,10 @@ use std::time::Duration;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tricord_routing::ShardMap;
-use tricord_runtime::Backoff;
+use tricord_runtime::{Backoff, sleep_aligned};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
@@ -58,14 +58,13 @@ impl RegisteredCluster {
 
 impl ShardMapWatcher {
     pub(crate) async fn run(self, cancellation: CancellationToken) {
-        let mut age_ticker = interval(Duration::from_secs(1));
         let watching = self.watch_with_failover();
         tokio::pin!(watching);
         loop {
             tokio::select! {
                 () = cancellation.cancelled() => return,
                 () = &mut watching => return,
-                _ = age_ticker.tick() => {
+                () = sleep_aligned(Duration::from_secs(1)) => {
                     self.metrics.map_age_seconds.set(self.map_confirmed_at.lock().elapsed().as_secs_f64());
                 }
             }

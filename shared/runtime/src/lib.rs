@@ -3,6 +3,7 @@
 //!
 //! The query engine depends on this crate, so it must stay free of HTTP, gRPC and TLS.
 
+mod aligned_timer;
 mod backoff;
 mod budget;
 mod clock;
@@ -17,6 +18,7 @@ mod shutdown;
 mod throttle;
 mod token_bucket;
 
+pub use aligned_timer::{next_aligned_instant, sleep_aligned};
 pub use backoff::Backoff;
 pub use budget::{MemoryBudget, MemoryReservation, machine_memory_bytes};
 pub use clock::{now_ms, since_epoch};

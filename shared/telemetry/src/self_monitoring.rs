@@ -17,7 +17,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, Key
 use opentelemetry_proto::tonic::logs::v1::{LogRecord, ResourceLogs, ScopeLogs};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
-use tricord_runtime::{Metrics, Shutdown};
+use tricord_runtime::{Metrics, Shutdown, next_aligned_instant};
 
 pub use line::LineBuffer;
 pub(crate) use line::LineLayer;
@@ -109,15 +109,15 @@ async fn run_periodically<F: Future<Output = ()>>(
     shutdown: &Shutdown,
     work: impl Fn() -> F,
 ) {
-    let mut ticks = tokio::time::interval(interval);
-    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut next_run = tokio::time::Instant::now();
     let mut in_flight = pin!(None);
-    // The first tick fires immediately, so the first run covers only the process's startup.
+    // The first run starts immediately, so it covers only the process's startup.
     loop {
         tokio::select! {
-            _ = ticks.tick() => in_flight.set(Some(work())),
+            () = tokio::time::sleep_until(next_run) => in_flight.set(Some(work())),
             () = shutdown.cancelled() => break,
         }
+        next_run = next_aligned_instant(interval);
         let Some(current_run) = in_flight.as_mut().as_pin_mut() else { continue };
         tokio::select! {
             () = current_run => in_flight.set(None),
