@@ -102,7 +102,7 @@ bench-sql: build ## compares SQL with LogQL, TraceQL and DuckDB (ARGS="--spans 1
 
 bench-migration: build ## compares scraping with Prometheus, and importing with vmctl (ARGS="--parts scrape --targets 100")
 	@scripts/install-deps.sh test
-	python3 bench/migration/run.py --tricord $(TRICORD) $(ARGS)
+	python3 -m bench.migration.run --tricord $(TRICORD) $(ARGS)
 
 bench-ui: browser-deps build ## measures the web UI against its performance budgets
 	$(UI_NPM) run bench

@@ -8,7 +8,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from servers import Server, start, start_tricord
+from bench.servers import Server, start, start_tricord
 
 INTERVAL_S = 15
 BLOCK_S = 2 * 3600

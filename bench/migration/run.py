@@ -6,8 +6,7 @@ import os
 import tempfile
 from pathlib import Path
 
-import importing
-import scraping
+from bench.migration import importing, scraping
 
 
 def main() -> None:

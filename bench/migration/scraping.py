@@ -9,7 +9,7 @@ import resource
 import time
 from pathlib import Path
 
-from servers import Server, start, start_tricord
+from bench.servers import Server, start, start_tricord
 
 INTERVAL_S = 15
 # Scrapes before this time create series, and are left out of the CPU time.

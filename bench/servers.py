@@ -1,4 +1,4 @@
-"""Starts the servers of the benchmark on loopback ports, and reads their resource usage."""
+"""Starts the servers of the Python benchmarks on loopback ports, and reads their resource usage."""
 
 import contextlib
 import json
