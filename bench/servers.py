@@ -2,7 +2,6 @@
 
 import contextlib
 import json
-import os
 import socket
 import subprocess
 import time
@@ -17,16 +16,17 @@ START_TIMEOUT_S = 60
 
 @dataclass
 class Server:
-    """A running process with a Prometheus-compatible query API."""
+    """A running process with an HTTP API."""
 
     process: subprocess.Popen[bytes]
     url: str
+    log: Path
 
     def cpu_s(self) -> float:
         """Returns the user and system CPU time since the start."""
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().split(")")[-1]
-        user, system = fields.split()[11:13]
-        return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
+        # Linux's ID of a process's CPU clock, as from clock_getcpuclockid(3). The 10 ms ticks in /proc are too
+        # coarse for an idle server.
+        return time.clock_gettime(~self.process.pid << 3 | 2)
 
     def peak_mib(self) -> float:
         """Returns the peak resident set size, including mapped files."""
@@ -38,7 +38,7 @@ class Server:
             return response.read()
 
     def value(self, query: str, time_s: float) -> float:
-        """Runs an instant query that has at most one result."""
+        """Runs an instant PromQL query that has at most one result."""
         parameters = urllib.parse.urlencode({"query": query, "time": time_s})
         result = json.loads(self.get(f"/api/v1/query?{parameters}"))["data"]["result"]
         return float(result[0]["value"][1]) if result else 0.0
@@ -59,7 +59,7 @@ def start(
         process = subprocess.Popen(
             [*command, f"{listen_flag}={address}"], stdout=output, stderr=output
         )
-    server = Server(process, f"http://{address}")
+    server = Server(process, f"http://{address}", log)
     try:
         deadline = time.monotonic() + START_TIMEOUT_S
         while True:
