@@ -170,7 +170,6 @@ pub(crate) enum CacheKeyKind {
     /// Traces that are stored in several runs of blocks.
     ScatteredTraces = 8,
     LogMinutes = 9,
-    LogFilters = 20,
     SpanContexts = 10,
     SpanFilters = 11,
     /// The indexes, in the list of shards that a query scans, of those that have matching series.
@@ -186,6 +185,8 @@ pub(crate) enum CacheKeyKind {
     SpanWindow = 17,
     /// A window that stores no roll-up with enough detail. The flag is set if it also has no spans.
     MissingRollup = 18,
+    /// The Bloom filters of all log blocks of a small generation.
+    LogFilters = 19,
 }
 
 /// Builds a cache key.
