@@ -49,8 +49,8 @@ pub(crate) fn write_due(core: &StoreCore) -> Result<(), Error> {
     Ok(())
 }
 
-/// Replaces a shard's checkpoint. Does nothing if the shard is fenced, its metrics are being flushed, or the
-/// disk is almost full. The caller holds the flush lock.
+/// Replaces a shard's checkpoint. Does nothing if the shard is fenced, its metrics are being flushed, it has
+/// an uncommitted delete, or the disk is almost full. The caller holds the flush lock.
 pub(crate) fn write(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
     let mut shard = handle.state.write();
     let estimated_bytes = shard.checkpoint_bytes();

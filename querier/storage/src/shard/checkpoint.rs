@@ -99,11 +99,18 @@ impl Shard {
         self.metric_tables().map(|table| table.bytes() + table.catalog.bytes()).sum()
     }
 
-    /// Returns whether all unflushed metrics are in open memtables. Sealed memtables are about to be flushed,
-    /// so checkpoints wait for that flush instead of storing them.
+    /// Returns whether all unflushed metrics are in open memtables, and all deletes from memtables are
+    /// committed.
+    ///
+    /// Sealed memtables are about to be flushed, so checkpoints wait for that flush instead of storing them.
+    /// A checkpoint omits a memtable that a delete has emptied. After a restart, nothing would keep the
+    /// deleted samples in the WAL, although truncating an uncommitted delete must restore them.
     pub(crate) fn can_checkpoint(&self) -> bool {
         let mut sealed = self.windows.values().flat_map(|window| &window.sealed);
-        self.corruption.is_none() && !sealed.any(|memtable| has_metrics(memtable))
+        let mut memtables = self.windows.values().flat_map(HeadWindow::memtables);
+        self.corruption.is_none()
+            && !sealed.any(|memtable| has_metrics(memtable))
+            && memtables.all(|memtable| memtable.last_delete_seq <= self.committed)
     }
 
     /// Stops tracking the entries up to the base, and the checkpoint if all of its tables are flushed.

@@ -201,6 +201,22 @@ fn truncation_discards_only_a_checkpoint_with_truncated_entries() {
 }
 
 #[test]
+fn truncating_a_delete_after_a_restart_restores_its_samples() {
+    let mut node = new_node();
+    node.write(0, scrape(T0 - 1));
+    node.write(0, scrape(T0));
+    // The delete empties the memtable of the first entry.
+    node.append_delete(0, &metric_deletion("a", T0 - 1, T0 - 1)).unwrap();
+    node.checkpoint();
+    node.reopen();
+    node.store().commit(SHARD, Seq(2));
+    // This advances the base past the entries that no memtable needs.
+    node.store().flusher.flush(&|_, _| false).unwrap();
+    node.store().truncate(SHARD, Seq(2)).unwrap();
+    assert_eq!(node.sample_count(&Tenant::default()), 20);
+}
+
+#[test]
 fn checkpoint_that_is_not_in_the_wal_is_removed() {
     // The first checkpoint is ahead of the WAL, as after a power loss. The second is from another epoch.
     for (epoch, entries) in [(1, 3), (2, 2)] {
