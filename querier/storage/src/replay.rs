@@ -102,7 +102,8 @@ fn load_shard(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
         }
         (ShardMeta::from_shard(&state), state.manifest.clone())
     };
-    let Some((mut shard, records)) = restore_checkpoint(core, handle.id, meta, manifest) else {
+    let last = handle.pending_replay.through;
+    let Some((mut shard, records)) = restore_checkpoint(core, handle.id, meta, manifest, last) else {
         return load_state_rows(core, handle);
     };
     for (counter, count) in core.applied_records.iter().zip(records.iter()) {
@@ -115,14 +116,16 @@ fn load_shard(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
 }
 
 /// Returns a shard at the position of its checkpoint, or `None` if it has no usable checkpoint. An unusable
-/// checkpoint is removed.
+/// checkpoint is removed. `last` is the last entry to replay. A checkpoint must not cover later entries,
+/// because the WAL's apply thread would apply them again.
 fn restore_checkpoint(
     core: &StoreCore,
     id: ShardId,
     meta: ShardMeta,
     manifest: BTreeMap<i64, Vec<ManifestEntry>>,
+    last: Seq,
 ) -> Option<RestoredShard> {
-    try_restore_checkpoint(core, id, meta, manifest).unwrap_or_else(|error| {
+    try_restore_checkpoint(core, id, meta, manifest, last).unwrap_or_else(|error| {
         tracing::info!(shard = id.0, %error, "cannot use checkpoint; replaying the shard from the WAL");
         if let Err(error) = checkpoint::remove(core, id) {
             tracing::warn!(shard = id.0, %error, "cannot remove unusable checkpoint");
@@ -136,6 +139,7 @@ fn try_restore_checkpoint(
     id: ShardId,
     meta: ShardMeta,
     manifest: BTreeMap<i64, Vec<ManifestEntry>>,
+    last: Seq,
 ) -> Result<Option<RestoredShard>, Error> {
     let dir = head_directory(&core.config.dir, id);
     let Some(bytes) = checkpoint::read(&dir)? else {
@@ -147,7 +151,7 @@ fn try_restore_checkpoint(
     drop(bytes);
     // Two WALs that have the same sequence number in the same epoch also have the same earlier entries.
     let position = checkpoint.position;
-    if core.wal_epoch_at(id, position.seq) != Some(position.epoch) {
+    if position.seq > last || core.wal_epoch_at(id, position.seq) != Some(position.epoch) {
         let (seq, epoch) = (position.seq, position.epoch);
         return Err(Error::Invalid(format!("the WAL no longer has entry {seq} of epoch {epoch}")));
     }
@@ -224,12 +228,13 @@ fn reload_shard(core: &StoreCore, state: &Shard) -> Result<Shard, Error> {
     let meta = core.state_rows.health.observe(meta)?;
     let meta = meta.ok_or_else(|| Error::corrupt(format!("shard {} has no meta row", state.id)))?;
     let meta = ShardMeta::decode(&meta)?;
-    let mut shard = match restore_checkpoint(core, state.id, meta, state.manifest.clone()) {
+    let last = core.wal()?.position(state.id).seq;
+    let mut shard = match restore_checkpoint(core, state.id, meta, state.manifest.clone(), last) {
         Some((shard, _)) => shard,
         None => core.state_rows.load(state.id, meta)?,
     };
     shard.inherit_from(state);
-    let (after, last) = (shard.applied.seq, core.wal()?.position(state.id).seq);
+    let after = shard.applied.seq;
     visit_entries(core, state.id, after, last, |entry| shard.apply(entry).map(|_| true))?;
     Ok(shard)
 }

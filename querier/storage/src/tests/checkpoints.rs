@@ -231,6 +231,21 @@ fn checkpoint_that_is_not_in_the_wal_is_removed() {
 }
 
 #[test]
+fn checkpoint_does_not_cover_entries_appended_before_the_replay() {
+    let (primary, mut follower) = (new_node(), new_node());
+    primary.write(0, scrape(T0));
+    replicate(&primary, &follower, 0);
+    primary.write(0, scrape(T0 + 1));
+    primary.checkpoint();
+    // The follower's checkpoint is ahead of its WAL, and the follower receives the missing entry again.
+    follower.store = None;
+    copy_dir(&primary.config.dir.join("head"), &follower.config.dir.join("head"));
+    follower.store = Some(Store::open_with_deferred_replay(follower.config.clone()).unwrap());
+    replicate(&primary, &follower, 0);
+    assert_eq!((checkpoint_seq(&follower), follower.store().stats().samples), (None, 20));
+}
+
+#[test]
 fn installing_or_dropping_a_shard_removes_its_checkpoint() {
     let (source, mut node) = (new_node(), new_node());
     source.write(0, scrape(T0));
