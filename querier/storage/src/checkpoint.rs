@@ -52,21 +52,43 @@ pub(crate) fn write_due(core: &StoreCore) -> Result<(), Error> {
 /// Replaces a shard's checkpoint. Does nothing if the shard is fenced, its metrics are being flushed, it has
 /// an uncommitted delete, or the disk is almost full. The caller holds the flush lock.
 pub(crate) fn write(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
-    let mut shard = handle.state.write();
-    let estimated_bytes = shard.checkpoint_bytes();
-    if !shard.can_checkpoint() || !has_disk_space(&core.config.dir, estimated_bytes) {
-        return Ok(());
+    PendingCheckpoint::encode(core, handle)?.map_or(Ok(()), |pending| pending.write(core))
+}
+
+/// An encoded checkpoint that is not on disk yet.
+pub(crate) struct PendingCheckpoint {
+    dir: PathBuf,
+    bytes: Vec<u8>,
+    /// The files to remove once the previous checkpoint is replaced.
+    unused_files: Vec<PathBuf>,
+}
+
+impl PendingCheckpoint {
+    /// Encodes a checkpoint while the shard is locked. Returns `None` if no checkpoint can be written now.
+    pub(crate) fn encode(core: &StoreCore, handle: &ShardHandle) -> Result<Option<Self>, Error> {
+        let mut shard = handle.state.write();
+        let estimated_bytes = shard.checkpoint_bytes();
+        if !shard.can_checkpoint() || !has_disk_space(&core.config.dir, estimated_bytes) {
+            return Ok(None);
+        }
+        let dir = head_directory(&core.config.dir, handle.id);
+        let unused_files = list_unused_files(&dir, shard.scratch_paths())?;
+        let mut bytes = Vec::with_capacity(HEADER.len() + estimated_bytes);
+        bytes.extend_from_slice(HEADER);
+        shard.encode_checkpoint(&mut Writer::new(&mut bytes));
+        Ok(Some(Self { dir, bytes, unused_files }))
     }
-    let mut bytes = Vec::with_capacity(HEADER.len() + estimated_bytes);
-    bytes.extend_from_slice(HEADER);
-    shard.encode_checkpoint(&mut Writer::new(&mut bytes));
-    let scratch_paths = shard.scratch_paths();
-    drop(shard);
-    let hash = xxh3_64(&bytes);
-    bytes.extend_from_slice(&hash.to_le_bytes());
-    let dir = head_directory(&core.config.dir, handle.id);
-    replace_file(&dir, &bytes).map_err(|error| Error::io("write a checkpoint in", &dir, &error))?;
-    remove_unused_files(&dir, scratch_paths)
+
+    /// Replaces the previous checkpoint on disk. The shard need not be locked.
+    pub(crate) fn write(self, core: &StoreCore) -> Result<(), Error> {
+        let Self { dir, mut bytes, unused_files } = self;
+        // After a power loss, the checkpoint must not contain entries that the WAL has lost.
+        core.sync_wal()?;
+        let hash = xxh3_64(&bytes);
+        bytes.extend_from_slice(&hash.to_le_bytes());
+        replace_file(&dir, &bytes).map_err(|error| Error::io("write a checkpoint in", &dir, &error))?;
+        remove_files(&unused_files)
+    }
 }
 
 fn replace_file(dir: &Path, bytes: &[u8]) -> io::Result<()> {
@@ -100,9 +122,10 @@ pub(crate) fn remove_expired(core: &StoreCore) -> Result<(), Error> {
     for handle in core.handles() {
         let mut shard = handle.state.write();
         if shard.expire_checkpoint() {
-            let scratch_paths = shard.scratch_paths();
+            let dir = head_directory(&core.config.dir, handle.id);
+            let expired_files = list_files_except(&dir, &shard.scratch_paths())?;
             drop(shard);
-            remove_files_except(&head_directory(&core.config.dir, handle.id), &scratch_paths)?;
+            remove_files(&expired_files)?;
         }
     }
     Ok(())
@@ -112,24 +135,39 @@ pub(crate) fn remove_expired(core: &StoreCore) -> Result<(), Error> {
 /// reach the position of the checkpoint again, with different entries.
 pub(crate) fn remove(core: &StoreCore, shard: ShardId) -> Result<(), Error> {
     let dir = head_directory(&core.config.dir, shard);
-    remove_files_except(&dir, &[])?;
+    remove_files(&list_files_except(&dir, &[])?)?;
     let synced = std::fs::File::open(&dir).and_then(|dir| dir.sync_all());
     ignore_missing(synced).map(drop).map_err(|error| Error::io("sync", &dir, &error))
 }
 
-/// Removes all files from a shard's head directory except for the checkpoint and `scratch_paths`.
-pub(crate) fn remove_unused_files(dir: &Path, mut scratch_paths: Vec<PathBuf>) -> Result<(), Error> {
-    scratch_paths.push(dir.join(CHECKPOINT_FILE));
-    remove_files_except(dir, &scratch_paths)
+/// Removes all files from a shard's head directory except for the checkpoint and `scratch_paths`. The shard
+/// must not spill concurrently.
+pub(crate) fn remove_unused_files(dir: &Path, scratch_paths: Vec<PathBuf>) -> Result<(), Error> {
+    remove_files(&list_unused_files(dir, scratch_paths)?)
 }
 
-fn remove_files_except(dir: &Path, used: &[PathBuf]) -> Result<(), Error> {
-    let io_error = |error: io::Error| Error::io("remove files from", dir, &error);
+fn list_unused_files(dir: &Path, mut scratch_paths: Vec<PathBuf>) -> Result<Vec<PathBuf>, Error> {
+    scratch_paths.push(dir.join(CHECKPOINT_FILE));
+    list_files_except(dir, &scratch_paths)
+}
+
+/// Lists the files in `dir` that are not in `used`. If the shard can spill, the caller must hold its lock, or
+/// the list could include a new scratch file.
+fn list_files_except(dir: &Path, used: &[PathBuf]) -> Result<Vec<PathBuf>, Error> {
+    let io_error = |error: io::Error| Error::io("list", dir, &error);
+    let mut paths = Vec::new();
     for entry in ignore_missing(std::fs::read_dir(dir)).map_err(io_error)?.into_iter().flatten() {
         let path = entry.map_err(io_error)?.path();
         if !used.iter().any(|used| used.file_name() == path.file_name()) {
-            ignore_missing(std::fs::remove_file(&path)).map_err(io_error)?;
+            paths.push(path);
         }
+    }
+    Ok(paths)
+}
+
+fn remove_files(paths: &[PathBuf]) -> Result<(), Error> {
+    for path in paths {
+        ignore_missing(std::fs::remove_file(path)).map_err(|error| Error::io("remove", path, &error))?;
     }
     Ok(())
 }

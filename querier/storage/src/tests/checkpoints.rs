@@ -283,6 +283,23 @@ fn scratch_file_is_kept_until_its_checkpoint_is_replaced() {
 }
 
 #[test]
+fn writing_a_checkpoint_keeps_the_file_of_a_concurrent_spill() {
+    let mut node = new_node();
+    spilling::write(&node, T0..T0 + SAMPLES_TO_SPILL);
+    {
+        let core = &node.store().core;
+        let handle = core.handle(SHARD).unwrap();
+        let pending = crate::checkpoint::PendingCheckpoint::encode(core, &handle).unwrap().unwrap();
+        core.spill(&handle).unwrap();
+        pending.write(core).unwrap();
+    }
+    assert_eq!(node.head_files(0).len(), 2);
+    let seq = write_checkpoint(&node);
+    node.reopen();
+    assert_eq!(checkpoint_seq(&node), seq);
+}
+
+#[test]
 fn corrupt_checkpoint_or_scratch_file_causes_full_replay() {
     let flip_bit = |path: &Path| {
         let mut bytes = std::fs::read(path).unwrap();
