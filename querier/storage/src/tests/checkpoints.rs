@@ -201,6 +201,22 @@ fn truncation_discards_only_a_checkpoint_with_truncated_entries() {
 }
 
 #[test]
+fn truncating_a_delete_after_a_restart_restores_its_samples() {
+    let mut node = new_node();
+    node.write(0, scrape(T0 - 1));
+    node.write(0, scrape(T0));
+    // The delete empties the memtable of the first entry.
+    node.append_delete(0, &metric_deletion("a", T0 - 1, T0 - 1)).unwrap();
+    node.checkpoint();
+    node.reopen();
+    node.store().commit(SHARD, Seq(2));
+    // This advances the base past the entries that no memtable needs.
+    node.store().flusher.flush(&|_, _| false).unwrap();
+    node.store().truncate(SHARD, Seq(2)).unwrap();
+    assert_eq!(node.sample_count(&Tenant::default()), 20);
+}
+
+#[test]
 fn checkpoint_that_is_not_in_the_wal_is_removed() {
     // The first checkpoint is ahead of the WAL, as after a power loss. The second is from another epoch.
     for (epoch, entries) in [(1, 3), (2, 2)] {
@@ -212,6 +228,21 @@ fn checkpoint_that_is_not_in_the_wal_is_removed() {
         restart_and_check(&mut node, None);
         assert_eq!(node.head_files(0).len(), 0);
     }
+}
+
+#[test]
+fn checkpoint_does_not_cover_entries_appended_before_the_replay() {
+    let (primary, mut follower) = (new_node(), new_node());
+    primary.write(0, scrape(T0));
+    replicate(&primary, &follower, 0);
+    primary.write(0, scrape(T0 + 1));
+    primary.checkpoint();
+    // The follower's checkpoint is ahead of its WAL, and the follower receives the missing entry again.
+    follower.store = None;
+    copy_dir(&primary.config.dir.join("head"), &follower.config.dir.join("head"));
+    follower.store = Some(Store::open_with_deferred_replay(follower.config.clone()).unwrap());
+    replicate(&primary, &follower, 0);
+    assert_eq!((checkpoint_seq(&follower), follower.store().stats().samples), (None, 20));
 }
 
 #[test]
@@ -249,6 +280,23 @@ fn scratch_file_is_kept_until_its_checkpoint_is_replaced() {
     node.reopen();
     assert_eq!(checkpoint_seq(&node), seq);
     spilling::check(&node, T0..T0 + 2 * SAMPLES_TO_SPILL);
+}
+
+#[test]
+fn writing_a_checkpoint_keeps_the_file_of_a_concurrent_spill() {
+    let mut node = new_node();
+    spilling::write(&node, T0..T0 + SAMPLES_TO_SPILL);
+    {
+        let core = &node.store().core;
+        let handle = core.handle(SHARD).unwrap();
+        let pending = crate::checkpoint::PendingCheckpoint::encode(core, &handle).unwrap().unwrap();
+        core.spill(&handle).unwrap();
+        pending.write(core).unwrap();
+    }
+    assert_eq!(node.head_files(0).len(), 2);
+    let seq = write_checkpoint(&node);
+    node.reopen();
+    assert_eq!(checkpoint_seq(&node), seq);
 }
 
 #[test]
