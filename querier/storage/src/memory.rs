@@ -41,8 +41,11 @@ impl Store {
     /// [`Error`] if the disk is full or fails. No data is lost.
     pub fn shrink_memtables(&self, high_bytes: u64, low_bytes: u64) -> Result<FlushReport, Error> {
         let core = &self.core;
+        // Checkpoint maintenance holds this lock while it removes the scratch files that it does not know.
+        let flush_guard = core.locks.flush();
         // The flush frees the memory even if spilling fails.
         let spill_result = core.handles().iter().map(|handle| core.spill(handle)).fold(Ok(()), Result::and);
+        drop(flush_guard);
         let mut report = FlushReport::default();
         if self.memory_usage().memtable_bytes >= high_bytes {
             let chosen = oldest_windows_above(core, low_bytes);
