@@ -66,6 +66,10 @@ pub(crate) fn oldest_windows_above(core: &StoreCore, max_bytes: u64) -> HashSet<
     let mut open_bytes: BTreeMap<i64, u64> = BTreeMap::new();
     for handle in core.handles() {
         let shard = handle.state.read();
+        // A fenced shard is not flushed. Counting it would seal the small memtables of the others repeatedly.
+        if shard.corruption.is_some() {
+            continue;
+        }
         for (window_ms, window) in &shard.windows {
             if let Some(memtable) = &window.open {
                 *open_bytes.entry(*window_ms).or_default() += memtable.tables.bytes() as u64;
