@@ -108,8 +108,8 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
         let ends_period = now - period_start >= interval || span_load.is_period_full();
         span_load.mark_read(ends_period);
         // Idle label sets age and get their samples once per interval, even if periods end early.
-        let is_period_end = ends_period && now - interval_start >= interval;
-        if is_period_end {
+        let ends_interval = ends_period && now - interval_start >= interval;
+        if ends_interval {
             interval_start = now;
         }
         if ends_period {
@@ -119,13 +119,13 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
         let replicas = Arc::clone(&service.replicas);
         generator = blocking(move || {
             generator.count_new_spans(&replicas);
-            if is_period_end {
+            if ends_interval {
                 generator.outbox.begin_period();
             }
             generator
         })
         .await;
-        generator = generator.send(&cluster, config.interval.as_millis(), is_period_end).await;
+        generator = generator.send(&cluster, config.interval.as_millis(), ends_interval).await;
         service.metrics.spans_over_limit.inc_by(generator.take_over_limit());
     }
 }
