@@ -84,7 +84,6 @@ fn fenced_shard_does_not_cause_flushes_of_small_memtables() {
     let node = TestNode::new();
     let store = node.store();
     node.write(0, batch(vec![series("a", 0, &[(T0, 1.0)])]));
-    store.commit(ShardId(0), Seq(1));
     let small_bytes = store.memory_usage().memtable_bytes;
     node.write(1, batch((0..20).map(|n| series("b", n, &[(T0, 1.0)])).collect()));
     store.core.find(ShardId(1)).unwrap().state.write().corruption = Some(Error::corrupt("test"));
