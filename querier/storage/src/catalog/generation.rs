@@ -71,7 +71,8 @@ impl CompactionWriter<'_, '_> {
         }
         let Some(value) = encode(&catalog) else { return Ok(()) };
         let prefix = keys::tenant(self.generation, input.handle.id, tenant);
-        self.index.put(keys::section(&prefix, KeySection::Catalog), value)
+        self.index.put(keys::section(&prefix, KeySection::Catalog), value);
+        Ok(())
     }
 }
 

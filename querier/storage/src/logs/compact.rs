@@ -31,8 +31,8 @@ impl CompactionWriter<'_, '_> {
             retention::expired_rule_tombstones(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
         deletes.extend(expired.iter().cloned());
         let (mut block_counts, mut records) = (vec![0u32; usize::from(self.plan.windows)], 0);
+        let mut sources = Vec::new();
         for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
-            let first_window = self.plan.window_index(source.0, window_ms);
             let reader = GenerationReader::new(
                 core.read_context(),
                 &self.cache,
@@ -42,46 +42,44 @@ impl CompactionWriter<'_, '_> {
                 &self.bytes_read,
             );
             let deletes = reader.pending_tombstones(&deletes)?;
-            for window_index in 0..source.1.window_count {
-                let start_ms = source.0.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
-                let tombstones = applicable_tombstones(
-                    &deletes,
-                    source.1.deletes_applied_through,
-                    start_ms,
-                    start_ms.saturating_add(window_ms),
-                );
-                let mut deletes = LogDeleteFilter::new(&tombstones)?;
-                let window = first_window + usize::from(window_index);
-                let Some(block_count) = block_counts.get_mut(window) else { continue };
-                for (number, header) in reader.log_headers(source.1.is_compacted.then_some(window_index))? {
-                    let Some((block, rows)) =
-                        surviving_block(&reader, number, &header, &mut deletes, version)?
-                    else {
-                        continue;
-                    };
-                    if *block_count >= BLOCKS_PER_WINDOW {
-                        return Err(Error::Invalid(
-                            "window has too many log blocks to be compacted".to_owned(),
-                        ));
-                    }
-                    reader.attribute_corruption(add_to_catalog(&block, &mut self.catalog))?;
-                    let key = |section| {
-                        keys::block(&prefix, section, window as u32 * BLOCKS_PER_WINDOW + *block_count)
-                    };
-                    self.index.put(key(KeySection::LogHeaders), block.header)?;
-                    self.index.put(key(KeySection::LogFilters), block.filter)?;
-                    if !block.minute_counts.is_empty() {
-                        self.data.put(key(KeySection::LogMinutes), block.minute_counts)?;
-                    }
-                    self.data.put(key(KeySection::LogHeads), block.row_times)?;
-                    self.data.put(key(KeySection::LogTexts), block.texts)?;
-                    CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
-                    (*block_count, records) = (*block_count + 1, records + rows);
+            sources.push((*source, reader, deletes));
+        }
+        for (window, source_index, window_index) in
+            self.plan.source_windows(sources.iter().map(|source| source.0), window_ms)
+        {
+            let (source, reader, deletes) = &sources[source_index];
+            let start_ms = source.0.saturating_add(window_ms.saturating_mul(i64::from(window_index)));
+            let tombstones = applicable_tombstones(
+                deletes,
+                source.1.deletes_applied_through,
+                start_ms,
+                start_ms.saturating_add(window_ms),
+            );
+            let mut deletes = LogDeleteFilter::new(&tombstones)?;
+            let Some(block_count) = block_counts.get_mut(window) else { continue };
+            for (number, header) in reader.log_headers(source.1.is_compacted.then_some(window_index))? {
+                let Some((block, rows)) = surviving_block(reader, number, &header, &mut deletes, version)?
+                else {
+                    continue;
+                };
+                if *block_count >= BLOCKS_PER_WINDOW {
+                    return Err(Error::Invalid("window has too many log blocks to be compacted".to_owned()));
                 }
+                reader.attribute_corruption(add_to_catalog(&block, &mut self.catalog))?;
+                let number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
+                self.index.put_block(&prefix, KeySection::LogHeaders, number, block.header)?;
+                self.index.put_block(&prefix, KeySection::LogFilters, number, block.filter)?;
+                if !block.minute_counts.is_empty() {
+                    self.data.put_block(&prefix, KeySection::LogMinutes, number, block.minute_counts)?;
+                }
+                self.data.put_block(&prefix, KeySection::LogHeads, number, block.row_times)?;
+                self.data.put_block(&prefix, KeySection::LogTexts, number, block.texts)?;
+                CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
+                (*block_count, records) = (*block_count + 1, records + rows);
             }
         }
         if records > 0 && !expired.is_empty() {
-            self.index.put(keys::section(&prefix, KeySection::LogRules), retention::encode(&expired))?;
+            self.index.put(keys::section(&prefix, KeySection::LogRules), retention::encode(&expired));
         }
         Ok(records)
     }

@@ -47,14 +47,14 @@ impl CompactionWriter<'_, '_> {
             self.catalog.add_series(&series_labels, times_number, &points.t_ms);
             labels.push(series_labels);
             if block.is_full() {
-                self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?)?;
+                self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?);
                 self.data.roll_if_full()?;
                 CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
                 block_number += 1;
             }
         }
         if !block.is_empty() {
-            self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?)?;
+            self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?);
         }
         self.duplicate_samples += merged.duplicates;
         self.deleted_samples += merged.deleted;
@@ -62,17 +62,11 @@ impl CompactionWriter<'_, '_> {
         drop(merged);
         self.compact_exemplars(input, tenant, new_positions.into_iter().zip(deleted_exemplars))?;
         for (number, block) in times.finish()?.into_iter().enumerate() {
-            self.data.put(keys::block(&prefix, KeySection::LongTimes, number as u32), block)?;
+            self.data.put(keys::block(&prefix, KeySection::LongTimes, number as u32), block);
         }
         if !labels.is_empty() {
             let labels: Vec<&Labels> = labels.iter().collect();
-            let mut result = Ok(());
-            build_index(&prefix, &labels, &locations, &mut |key, value| {
-                if result.is_ok() {
-                    result = self.index.put(key, value);
-                }
-            })?;
-            result?;
+            build_index(&prefix, &labels, &locations, &mut |key, value| self.index.put(key, value))?;
         }
         CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
         Ok(samples)
@@ -140,7 +134,7 @@ impl CompactionWriter<'_, '_> {
                 self.data.put(
                     keys::block(&prefix, KeySection::Exemplars, block_number),
                     compress_block(INDEX_VERSION, &body)?,
-                )?;
+                );
                 block_number += 1;
                 body.clear();
             }

@@ -27,9 +27,8 @@ impl CompactionWriter<'_, '_> {
         let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
         let (core, rocks) = (self.core, &self.core.rocks);
         let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
-        let (mut sources, mut long_spans) = (Vec::new(), BTreeSet::new());
+        let (mut readers, mut long_spans) = (Vec::new(), BTreeSet::new());
         for generation in &shard_sources.sources {
-            let first_window = self.plan.window_index(generation.0, core.config.window_ms);
             let reader = GenerationReader::new(
                 core.read_context(),
                 &self.cache,
@@ -45,64 +44,66 @@ impl CompactionWriter<'_, '_> {
                 long_spans.insert(long_span);
                 true
             })?;
-            let mut remaps = Vec::new();
-            for source_window in 0..generation.1.window_count {
-                let window = first_window + usize::from(source_window);
-                let Some(block_count) = block_counts.get_mut(window) else {
-                    return Err(Error::corrupt(
-                        "source generation has spans outside the windows being compacted",
-                    ));
-                };
-                let first_number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
-                let compacted_index = generation.1.is_compacted.then_some(source_window);
-                let (from, to) = reader.block_range(KeySection::Spans, compacted_index);
-                let start_ms = generation
-                    .0
-                    .saturating_add(core.config.window_ms.saturating_mul(i64::from(source_window)));
-                let until_ms = start_ms.saturating_add(core.config.window_ms - 1);
-                let sampling = PendingSampling::new(
-                    shard_sources.tombstones.iter(),
-                    tenant,
-                    generation.1.deletes_applied_through,
-                    start_ms,
-                    until_ms,
-                );
-                let mut put = |number, encoded: block::EncodedBlock| {
-                    self.index.put(keys::block(&prefix, KeySection::SpanFilters, number), encoded.filter)?;
-                    self.data.put(keys::block(&prefix, KeySection::Spans, number), encoded.block)?;
-                    CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
-                };
-                let count = if sampling.is_empty() {
-                    let mut count = 0;
-                    rocks.scan::<Error>(keys::DATA, &from, &to, &mut |key, block| {
-                        let encoded = match spans::is_legacy(block) {
-                            true => block::encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN)?,
-                            false => block::EncodedBlock {
-                                block: block.to_vec(),
-                                filter: reader.span_filter(key)?,
-                                error_indexes: Vec::new(),
-                            },
-                        };
-                        put(first_number + count, encoded)?;
-                        count += 1;
-                        Ok(true)
-                    })?;
-                    remaps.push(BlockRemap::Offset(window as u32 * BLOCKS_PER_WINDOW + *block_count));
-                    count
-                } else {
-                    let sampled =
-                        write_sampled_blocks(&reader, (&from, &to), &sampling, first_number, &mut put)?;
-                    self.dropped_spans += sampled.dropped_spans;
-                    remaps.push(sampled.remap);
-                    sampled.block_count
-                };
-                if *block_count + count >= BLOCKS_PER_WINDOW {
-                    return Err(Error::Invalid(format!(
-                        "cannot compact a window with {BLOCKS_PER_WINDOW} or more span blocks"
-                    )));
-                }
-                *block_count += count;
+            readers.push((*generation, reader, Vec::<BlockRemap>::new()));
+        }
+        let windows = self.plan.source_windows(readers.iter().map(|source| source.0), core.config.window_ms);
+        for (window, source_index, source_window) in windows {
+            let (generation, reader, remaps) = &mut readers[source_index];
+            let Some(block_count) = block_counts.get_mut(window) else {
+                return Err(Error::corrupt(
+                    "source generation has spans outside the windows being compacted",
+                ));
+            };
+            let first_number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
+            let compacted_index = generation.1.is_compacted.then_some(source_window);
+            let (from, to) = reader.block_range(KeySection::Spans, compacted_index);
+            let start_ms =
+                generation.0.saturating_add(core.config.window_ms.saturating_mul(i64::from(source_window)));
+            let until_ms = start_ms.saturating_add(core.config.window_ms - 1);
+            let sampling = PendingSampling::new(
+                shard_sources.tombstones.iter(),
+                tenant,
+                generation.1.deletes_applied_through,
+                start_ms,
+                until_ms,
+            );
+            let mut put = |number, encoded: block::EncodedBlock| {
+                self.index.put_block(&prefix, KeySection::SpanFilters, number, encoded.filter)?;
+                self.data.put_block(&prefix, KeySection::Spans, number, encoded.block)?;
+                CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
+            };
+            let count = if sampling.is_empty() {
+                let mut count = 0;
+                rocks.scan::<Error>(keys::DATA, &from, &to, &mut |key, block| {
+                    let encoded = match spans::is_legacy(block) {
+                        true => block::encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN)?,
+                        false => block::EncodedBlock {
+                            block: block.to_vec(),
+                            filter: reader.span_filter(key)?,
+                            error_indexes: Vec::new(),
+                        },
+                    };
+                    put(first_number + count, encoded)?;
+                    count += 1;
+                    Ok(true)
+                })?;
+                remaps.push(BlockRemap::Offset(window as u32 * BLOCKS_PER_WINDOW + *block_count));
+                count
+            } else {
+                let sampled = write_sampled_blocks(reader, (&from, &to), &sampling, first_number, &mut put)?;
+                self.dropped_spans += sampled.dropped_spans;
+                remaps.push(sampled.remap);
+                sampled.block_count
+            };
+            if *block_count + count >= BLOCKS_PER_WINDOW {
+                return Err(Error::Invalid(format!(
+                    "cannot compact a window with {BLOCKS_PER_WINDOW} or more span blocks"
+                )));
             }
+            *block_count += count;
+        }
+        let mut sources = Vec::new();
+        for (_, reader, remaps) in readers {
             sources.push((TraceIndexCursor::new(rocks, &reader)?, remaps));
         }
         if !sources.is_empty() {
@@ -112,7 +113,7 @@ impl CompactionWriter<'_, '_> {
             self.compact_error_spans(shard_sources, tenant, window)?;
         }
         for long_span in long_spans {
-            self.index.put(long_span.key(&prefix), Vec::new())?;
+            self.index.put(long_span.key(&prefix), Vec::new());
         }
         self.merge_trace_indexes(&prefix, sources)
     }
@@ -142,7 +143,7 @@ impl CompactionWriter<'_, '_> {
             }
             for (level, encoded) in merger.encode().into_iter().enumerate() {
                 if let Some(encoded) = encoded {
-                    self.data.put(rollup::rollup_key(prefix, window as u16, level), encoded)?;
+                    self.data.put(rollup::rollup_key(prefix, window as u16, level), encoded);
                 }
             }
         }
@@ -205,7 +206,7 @@ impl CompactionWriter<'_, '_> {
             }
             let mut key = keys::section(prefix, KeySection::Traces);
             key.extend_from_slice(&id);
-            self.index.put(key, value)?;
+            self.index.put(key, value);
             CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
         }
     }

@@ -103,7 +103,7 @@ impl CompactionWriter<'_, '_> {
             blocks.push(Vec::new());
         }
         for (block, number) in blocks.into_iter().zip(window as u32 * BLOCKS_PER_WINDOW..) {
-            self.data.put(key(number), block)?;
+            self.data.put(key(number), block);
             Self::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
         }
         Ok(())

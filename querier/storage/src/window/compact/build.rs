@@ -120,7 +120,7 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
         self.data.finish_file()?;
         for (shard_sources, entry) in self.plan.shards.iter().zip(&manifest) {
             let value = encode_manifest_entry(entry, &self.replaced_generations(shard_sources));
-            self.data.put(keys::manifest_entry(self.generation, shard_sources.handle.id), value)?;
+            self.data.put(keys::manifest_entry(self.generation, shard_sources.handle.id), value);
         }
         let Self { index, data, duplicate_samples, deleted_samples, .. } = self;
         Ok(CompactionOutput { index, data, manifest, duplicate_samples, deleted_samples })

@@ -84,6 +84,22 @@ pub(crate) struct CompactionPlan {
 }
 
 impl CompactionPlan {
+    /// Lists the windows of `sources` in the order of their output blocks. Each element has the window's index
+    /// in the plan, the index of its source, and the window's index in that source.
+    pub(crate) fn source_windows(
+        &self,
+        sources: impl Iterator<Item = (i64, ManifestEntry)>,
+        window_len_ms: i64,
+    ) -> Vec<(usize, usize, u16)> {
+        let mut windows = Vec::new();
+        for (source_index, (start_ms, entry)) in sources.enumerate() {
+            let first = self.window_index(start_ms, window_len_ms);
+            windows.extend((0..entry.window_count).map(|n| (first + usize::from(n), source_index, n)));
+        }
+        windows.sort_unstable();
+        windows
+    }
+
     /// Returns the end of the last window, in milliseconds.
     pub(crate) fn end_ms(&self, window_len_ms: i64) -> i64 {
         self.start_ms.saturating_add(window_len_ms.saturating_mul(i64::from(self.windows)))
