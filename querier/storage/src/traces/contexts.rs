@@ -72,8 +72,8 @@ impl StoreReader {
         let mut visited = BTreeSet::new();
         for source in windows.values().flatten() {
             let (handle, generation, window_index) = match source {
-                SpanSource::Head(_, spans) => {
-                    visit_record_contexts(spans, (start_ns, end_ns), visit);
+                SpanSource::Head(_, snapshot) => {
+                    visit_record_contexts(&snapshot.decode(), (start_ns, end_ns), visit);
                     continue;
                 }
                 SpanSource::HeadRollup(..) => continue,

@@ -141,8 +141,8 @@ impl DistinctSpanScan<'_> {
             if self.is_finished {
                 break;
             }
-            if let SpanSource::Head(_, spans) = source {
-                self.visit_records(spans, &mut duplicates)?;
+            if let SpanSource::Head(_, snapshot) = source {
+                self.visit_records(&snapshot.decode(), &mut duplicates)?;
                 continue;
             }
             let range = self.time_range();

@@ -93,12 +93,12 @@ impl StoreReader {
             filter.shared_traces.extend(shared.iter().copied());
         }
         for source in sources {
-            let SpanSource::Head(_, spans) = source else { continue };
-            for trace in spans.chunk_by(|a, b| a.trace_id == b.trace_id) {
+            let SpanSource::Head(_, snapshot) = source else { continue };
+            for id in snapshot.trace_ids() {
                 self.check_cancel()?;
                 for (_, reader) in &generations {
-                    if reader.has_trace(&trace[0].trace_id)? {
-                        filter.shared_traces.insert(trace[0].trace_id);
+                    if reader.has_trace(&id)? {
+                        filter.shared_traces.insert(id);
                         break;
                     }
                 }

@@ -8,9 +8,8 @@ use std::sync::Arc;
 use tricord_model::{ShardId, SpanRecord, TraceId};
 
 use super::PendingSampling;
-use super::flush::sort_head_spans;
 use super::rollup::{RollupResolution, SpanRollup};
-use super::table::HeadSpan;
+use super::table::{HeadSnapshot, HeadSpan};
 use super::truncate::EarliestSpans;
 use crate::Error;
 use crate::reader::{StoreReader, TimeRange};
@@ -190,7 +189,7 @@ impl StoreReader {
                 };
                 let mut should_continue = true;
                 match source {
-                    SpanSource::Head(_, spans) => should_continue = visit_spans(spans)?,
+                    SpanSource::Head(_, snapshot) => should_continue = visit_spans(snapshot.decode())?,
                     // Not produced, because this scan requests no roll-ups.
                     SpanSource::HeadRollup(..) => {}
                     SpanSource::Disk(handle, generation, window_index, sampling) => {
@@ -214,8 +213,8 @@ impl StoreReader {
         Ok(())
     }
 
-    /// Adds a shard's span sources to `windows`. Spans in memory are decoded, unless their roll-up can serve
-    /// the query. If `trace_ids` is set, only the spans of those traces are decoded.
+    /// Adds a shard's span sources to `windows`. Spans in memory are selected, unless their roll-up can serve
+    /// the query. If `trace_ids` is set, only the spans of those traces are selected.
     pub(super) fn collect_span_sources<'a>(
         &self,
         handle: &'a ShardHandle,
@@ -267,23 +266,16 @@ impl StoreReader {
                 windows.entry(window_ms).or_default().push(SpanSource::HeadRollup(handle, Arc::new(rollup)));
                 continue;
             }
-            let mut spans = Vec::new();
+            let mut snapshot = HeadSnapshot::default();
             for memtable in window.memtables() {
-                let Some(traces) = memtable.tables.traces.spans.get(&tenant) else { continue };
+                let Some(table) = memtable.tables.traces.spans.get(&tenant) else { continue };
                 let sampling = self.pending_head_sampling(&shard, window_ms, memtable);
-                let is_visible = |span: &HeadSpan<'_>| {
-                    self.is_visible(span.start_ns(), start_ns, end_ns)
-                        && sampling.keeps(&span.trace_id, span.start_ns())
-                };
-                match trace_ids {
-                    Some(ids) => spans.extend(ids.iter().flat_map(|id| traces.trace(*id)).filter(is_visible)),
-                    None => spans.extend(traces.iter().filter(is_visible)),
-                }
+                snapshot.add(table, trace_ids, |id, span_start_ns| {
+                    self.is_visible(span_start_ns, start_ns, end_ns) && sampling.keeps(id, span_start_ns)
+                });
             }
-            if !spans.is_empty() {
-                sort_head_spans(&mut spans);
-                let source = SpanSource::Head(handle, HeadSpan::decode_all(&spans));
-                windows.entry(window_ms).or_default().push(source);
+            if !snapshot.is_empty() {
+                windows.entry(window_ms).or_default().push(SpanSource::Head(handle, snapshot));
             }
         }
         Ok(())
@@ -302,7 +294,7 @@ fn head_rollup(window: &HeadWindow, tenant: u32, resolution: &RollupResolution) 
 
 /// A source of one shard's spans in one window.
 pub(super) enum SpanSource<'a> {
-    Head(&'a ShardHandle, Vec<SpanRecord>),
+    Head(&'a ShardHandle, HeadSnapshot),
     /// The counts from a memtable that holds all of the window's spans.
     HeadRollup(&'a ShardHandle, Arc<SpanRollup>),
     /// A generation with its pending sampling. The window index is set if the generation is compacted, in

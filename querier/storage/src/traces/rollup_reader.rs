@@ -7,6 +7,7 @@ use tricord_model::{ShardId, SpanRecord};
 
 use super::reader::SpanSource;
 use super::rollup::{ExistingSpans, RollupResolution, SpanRollup};
+use super::table::HeadSnapshot;
 use crate::Error;
 use crate::reader::StoreReader;
 
@@ -41,10 +42,10 @@ impl StoreReader {
         shard: ShardId,
         resolution: &RollupResolution,
     ) -> Result<Option<WindowRollups>, Error> {
-        let (mut readers, mut rollups, mut head_spans) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut readers, mut rollups, mut snapshots) = (Vec::new(), Vec::new(), Vec::new());
         for source in sources.iter().filter(|source| source.shard() == shard) {
             match source {
-                SpanSource::Head(_, spans) => head_spans.extend_from_slice(spans),
+                SpanSource::Head(_, snapshot) => snapshots.push(snapshot),
                 SpanSource::HeadRollup(_, rollup) => rollups.push(Arc::clone(rollup)),
                 // Pending sampling is ignored, because roll-ups also count the dropped spans.
                 SpanSource::Disk(handle, generation, window_index, _) => {
@@ -60,6 +61,7 @@ impl StoreReader {
         if rollups.is_empty() {
             return Ok(None);
         }
+        let mut head_spans: Vec<SpanRecord> = snapshots.into_iter().flat_map(HeadSnapshot::decode).collect();
         if !head_spans.is_empty() {
             let ids = head_spans.iter().map(|span| span.trace_id).collect();
             let Some(existing) = ExistingSpans::read(&readers, &ids)? else { return Ok(None) };

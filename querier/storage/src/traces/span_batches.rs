@@ -127,8 +127,9 @@ impl StoreReader {
                 let mut locator = new_locator(source_index, false);
                 let mut should_continue = true;
                 match source {
-                    SpanSource::Head(_, spans) => {
-                        should_continue = visit(SpanBatch::Records(spans), &locator)?.is_continue()
+                    SpanSource::Head(_, snapshot) => {
+                        let records = snapshot.decode();
+                        should_continue = visit(SpanBatch::Records(&records), &locator)?.is_continue();
                     }
                     // Already visited as a roll-up.
                     SpanSource::HeadRollup(..) => {}
@@ -256,7 +257,7 @@ impl<'a> TraceLocator<'a> {
             .get_or_init(|| self.find_other_sources(batch_source, all_windows))
         {
             let has_trace = match source {
-                SpanSource::Head(_, spans) => spans.binary_search_by(|span| span.trace_id.cmp(id)).is_ok(),
+                SpanSource::Head(_, snapshot) => snapshot.contains_trace(id),
                 // This variant is always the only source of its window.
                 SpanSource::HeadRollup(..) => false,
                 SpanSource::Disk(handle, generation, ..) => {

@@ -9,6 +9,7 @@ mod head_span;
 mod names;
 mod rows;
 mod shared_contexts;
+mod snapshot;
 #[cfg(test)]
 mod tests;
 
@@ -27,6 +28,7 @@ use head_span::{DecodedRow, write_row_body};
 use names::NameDictionary;
 use rows::SpanRows;
 use shared_contexts::ContextDictionary;
+pub(super) use snapshot::HeadSnapshot;
 
 /// The maximum number of spans in a trace that are searched for duplicates. If a trace has more, the tenant
 /// has no in-memory roll-up, because it might count a span twice.
@@ -150,9 +152,13 @@ impl TenantSpans {
 
     /// Iterates over all spans, in order of trace ID.
     pub(super) fn iter(&self) -> impl Iterator<Item = HeadSpan<'_>> {
+        self.sorted_trace_ids().into_iter().flat_map(move |id| self.trace(id))
+    }
+
+    fn sorted_trace_ids(&self) -> Vec<TraceId> {
         let mut ids: Vec<TraceId> = self.trace_ids().collect();
         ids.sort_unstable_by_key(|id| u128::from_be_bytes(id.0));
-        ids.into_iter().flat_map(move |id| self.trace(id))
+        ids
     }
 
     /// Returns the roll-up at full resolution, if the table maintains it.

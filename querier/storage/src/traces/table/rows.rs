@@ -1,5 +1,7 @@
 //! Append-only storage for the variable-length rows of a span table.
 
+use std::sync::Arc;
+
 /// Rows are stored in pages, so that a growing table neither moves its rows nor has much unused capacity.
 const ROWS_PER_PAGE: usize = 32;
 
@@ -32,11 +34,11 @@ impl Page {
     }
 }
 
-/// Rows in order of arrival.
+/// Rows in order of arrival. Clones share the full pages.
 #[derive(Clone, Default)]
 pub(super) struct SpanRows {
-    full_pages: Vec<Page>,
-    /// The memory that the pages in `full_pages` have allocated, in bytes.
+    full_pages: Vec<Arc<Page>>,
+    /// The memory that the pages in `full_pages` take, in bytes, including their reference counts.
     full_page_bytes: usize,
     open_page: Page,
 }
@@ -49,7 +51,9 @@ impl SpanRows {
 
     /// Returns the allocated memory in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.full_pages.capacity() * size_of::<Page>() + self.full_page_bytes + self.open_page.heap_bytes()
+        self.full_pages.capacity() * size_of::<Arc<Page>>()
+            + self.full_page_bytes
+            + self.open_page.heap_bytes()
     }
 
     /// Appends a row and returns its index. `write_body` must only append to its buffer.
@@ -62,8 +66,8 @@ impl SpanRows {
         if self.open_page.headers.len() == ROWS_PER_PAGE {
             // A clone has no unused capacity. Shrinking in place might not return any to the allocator.
             let page = self.open_page.clone();
-            self.full_page_bytes += page.heap_bytes();
-            self.full_pages.push(page);
+            self.full_page_bytes += size_of::<Page>() + 2 * size_of::<usize>() + page.heap_bytes();
+            self.full_pages.push(Arc::new(page));
             self.open_page.headers.clear();
             self.open_page.bodies.clear();
         }
@@ -84,7 +88,7 @@ impl SpanRows {
     #[inline]
     pub(super) fn get(&self, index: u32) -> Row<'_> {
         let (page_index, slot) = (index as usize / ROWS_PER_PAGE, index as usize % ROWS_PER_PAGE);
-        let page = self.full_pages.get(page_index).unwrap_or(&self.open_page);
+        let page: &Page = self.full_pages.get(page_index).map_or(&self.open_page, |page| &**page);
         let RowHeader { span_id, start_ns, offset } = page.headers[slot];
         let end = page.headers.get(slot + 1).map_or(page.bodies.len(), |next| next.offset);
         Row { span_id, start_ns, body: &page.bodies[offset..end] }

@@ -177,6 +177,35 @@ fn spans_take_less_memory_than_their_messages() {
 }
 
 #[test]
+fn snapshot_merges_tables_and_outlives_them() {
+    let spans = traces(4, &[resource(0)]);
+    let mut tables = [build_table(&spans[..120]), build_table(&spans[80..170])];
+    let mut snapshot = HeadSnapshot::default();
+    for table in &tables {
+        snapshot.add(&table.spans[&TENANT], None, |_, start_ns| start_ns >= spans[50].start_ns);
+    }
+    push(&mut tables[1], &spans[170..]);
+    drop(tables);
+    assert_eq!(snapshot.decode(), &spans[50..170]);
+    assert_eq!(
+        [0, 50, 100, 150].map(|row| snapshot.contains_trace(&spans[row].trace_id)),
+        [false, true, true, true]
+    );
+    assert_eq!(
+        snapshot.trace_ids().collect::<Vec<_>>(),
+        [50, 100, 50, 100, 150].map(|row| spans[row].trace_id)
+    );
+}
+
+#[test]
+fn snapshot_shares_the_rows_of_full_pages() {
+    let table = build_table(&traces(1, &[resource(0)]));
+    let rows = &table.spans[&TENANT].rows;
+    let copy = rows.clone();
+    assert_eq!(copy.get(0).body.as_ptr(), rows.get(0).body.as_ptr());
+}
+
+#[test]
 fn tables_share_resources() {
     let tables = [0, 1].map(|trace| build_table(&[span(trace, 0, &resource(1000))]));
     let resource_address = |table: &SpanTable| read_all(table)[0].resource.as_ptr();
