@@ -9,11 +9,17 @@ use reqwest::Response;
 const MAX_REASON_BYTES: usize = 4096;
 const MAX_REASON_CHARS: usize = 200;
 
-/// Formats an error with its chain of causes and without the URL.
+/// Formats an error with its chain of causes and without the URL. For a connection error, it omits the
+/// generic outer messages, so that the reason fits in a table cell.
 #[must_use]
 pub fn error_message(error: reqwest::Error) -> String {
     let error = error.without_url();
     let (mut text, mut cause) = (error.to_string(), error.source());
+    if error.is_connect()
+        && let Some(reason) = cause.and_then(|client_error| client_error.source())
+    {
+        (text, cause) = (reason.to_string(), reason.source());
+    }
     while let Some(inner) = cause {
         let inner_text = inner.to_string();
         if !text.contains(&inner_text) {
