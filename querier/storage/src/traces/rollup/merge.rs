@@ -21,7 +21,7 @@ impl SpanRollup {
         let is_selected =
             |group: &&'r RollupGroup| service.is_none_or(|service| service == group.key.service);
         for group in rollups.into_iter().flat_map(|rollup| &rollup.groups).filter(is_selected) {
-            let name = non_dangling(if has_names { &*group.key.name } else { "" });
+            let name = non_dangling(if has_names { &group.key.name } else { "" });
             let key = RollupKey {
                 service: Cow::Borrowed(&*group.key.service),
                 name: Cow::Borrowed(name),
