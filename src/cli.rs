@@ -5,21 +5,27 @@ mod backup;
 mod changes;
 mod check;
 mod check_log_rules;
+mod check_scrape_config;
 mod check_web_config;
 mod client;
 mod cluster;
 mod demo;
 mod flags;
 mod generate;
+mod import;
 mod investigate;
 mod json_response;
 mod local_cluster;
 mod logs;
 mod mcp;
 mod os;
+mod progress;
 mod query;
+mod relabel;
 mod remote_write;
+mod retry;
 mod rules;
+mod server_checks;
 mod services;
 mod sql;
 mod stderr;
@@ -54,6 +60,7 @@ Examples:
   tricord services                          list the services that send data
   tricord investigate checkout              find the likely causes of a problem in a service
   tricord changes                           list the deployments and other changes of the last day
+  tricord import tsdb /var/lib/prometheus   import the history of a Prometheus server
 
 Start a cluster manually, one command per line:
   tricord metadata --data-dir m1 --rpc-listen 127.0.0.1:17301 --http-listen 127.0.0.1:17300
@@ -102,8 +109,11 @@ pub(crate) enum CliCommand {
     Mcp(mcp::McpArguments),
     Check(check::CheckArguments),
     CheckLogRules(check_log_rules::CheckLogRulesArguments),
+    CheckScrapeConfig(check_scrape_config::CheckScrapeConfigArguments),
     CheckWebConfig(check_web_config::CheckWebConfigArguments),
     Rules(rules::RulesArguments),
+    Relabel(relabel::RelabelArguments),
+    Import(Box<import::ImportArguments>),
     #[command(hide = true)]
     Generate(generate::GenerateArguments),
     /// Prints the effective settings as YAML
@@ -170,6 +180,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
     match command {
         CliCommand::Check(arguments) => return Ok(check::run(&arguments).await),
         CliCommand::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
+        CliCommand::CheckScrapeConfig(arguments) => {
+            init_command_logging()?;
+            check_scrape_config::run(&arguments)?;
+        }
         CliCommand::CheckWebConfig(arguments) => check_web_config::run(&arguments)?,
         CliCommand::Rules(arguments) => return rules::run(&arguments, overrides).await,
         CliCommand::Generate(arguments) => generate::run(&arguments)?,
@@ -189,6 +203,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
             init_command_logging()?;
             services::run(&arguments, overrides).await?;
         }
+        CliCommand::Relabel(arguments) => {
+            init_command_logging()?;
+            relabel::run(&arguments, overrides).await?;
+        }
         CliCommand::Investigate(arguments) => {
             init_command_logging()?;
             investigate::run(&arguments, overrides).await?;
@@ -196,6 +214,10 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
         CliCommand::Changes(arguments) => {
             init_command_logging()?;
             return changes::run(&arguments, overrides).await;
+        }
+        CliCommand::Import(arguments) => {
+            init_command_logging()?;
+            return import::run(&arguments, overrides, os::shutdown_on_signals()?).await;
         }
         CliCommand::Mcp(arguments) => {
             init_command_logging()?;

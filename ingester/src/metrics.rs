@@ -6,6 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use tricord_runtime::{Metrics as Registry, latency_histogram, size_histogram};
+use tricord_wire::ErrorKind;
 
 use crate::outcome::{Rejections, WrittenCounts};
 
@@ -55,6 +56,8 @@ pub(crate) struct IngesterMetrics {
     pub(crate) spread_records: Counter,
     rejected: Family<RejectionLabels, Counter>,
     log_rules: Family<LogRuleLabels, Counter>,
+    pub(crate) relabel_dropped: Counter,
+    pub(crate) relabel_collisions: Counter,
     pub(crate) requests: Family<RequestLabels, Counter>,
     pub(crate) durations: ProtocolHistograms,
     pub(crate) body_bytes: ProtocolHistograms,
@@ -68,6 +71,10 @@ pub(crate) struct IngesterMetrics {
 
 impl IngesterMetrics {
     pub(crate) fn new(registry: &Registry) -> Self {
+        let retries: Family<ErrorKindLabel, Counter> = registry
+            .family("tricord_ingester_retries_total", "Shard writes that were retried, by error kind");
+        // A family without series is not exposed, so create one before the first retry.
+        retries.get_or_create(&ErrorKindLabel { kind: ErrorKind::Unavailable.as_str() }).inc_by(0);
         Self {
             samples: registry
                 .family("tricord_ingester_samples_total", "Samples acknowledged by every in-sync replica"),
@@ -86,6 +93,15 @@ impl IngesterMetrics {
             log_rules: registry.family(
                 "tricord_ingester_log_rule_records_total",
                 "Log records that a rule has dropped or changed",
+            ),
+            relabel_dropped: registry.counter(
+                "tricord_ingester_relabel_dropped_samples_total",
+                "Samples that write relabeling rules have dropped",
+            ),
+            relabel_collisions: registry.counter(
+                "tricord_ingester_relabel_collisions_total",
+                "Samples that were not stored because write relabeling gave them the series and timestamp of \
+                 an earlier sample",
             ),
             requests: registry
                 .family("tricord_ingester_requests_total", "Write requests by HTTP status or gRPC code"),
@@ -106,8 +122,7 @@ impl IngesterMetrics {
                 .gauge("tricord_ingester_forward_in_flight_bytes", "Bytes in flight to data nodes"),
             cached_label_sets: registry
                 .gauge("tricord_ingester_cached_label_sets", "Label sets in the label cache"),
-            retries: registry
-                .family("tricord_ingester_retries_total", "Shard writes that were retried, by error kind"),
+            retries,
             failures: registry.family(
                 "tricord_ingester_shard_failures_total",
                 "Shard writes that failed and were not retried again, by error kind",

@@ -3,10 +3,11 @@
 //! A receiver determines the tenant, reads and decompresses the body, passes it to a decoder, and renders the
 //! outcome in the protocol's response format.
 
-mod body;
+pub(crate) mod body;
 mod elasticsearch;
 mod grpc;
 mod journald;
+mod json_lines;
 mod logs;
 mod loki;
 mod not_found;
@@ -20,7 +21,7 @@ mod throttle_delay;
 mod zipkin;
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, OriginalUri};
@@ -29,6 +30,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
 use http::HeaderMap;
 use http::header::RETRY_AFTER;
+use parking_lot::Mutex;
 use tricord_model::Tenant;
 
 use crate::decode::otlp::OtlpSignal;
@@ -52,7 +54,7 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
     };
     let (for_remote_write, for_text) = (Arc::clone(&ingester), Arc::clone(&ingester));
     let (for_loki, for_journald) = (Arc::clone(&ingester), Arc::clone(&ingester));
-    let for_zipkin = Arc::clone(&ingester);
+    let (for_zipkin, for_import) = (Arc::clone(&ingester), Arc::clone(&ingester));
     let elasticsearch = || {
         let ingester = Arc::clone(&ingester);
         any(move |request| elasticsearch::serve(ingester, request))
@@ -60,10 +62,13 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
     let cors = ingester.config().cors();
     let routes = Router::new()
         .route("/api/v1/write", post(move |request| remote_write::write(for_remote_write, request)))
+        .route("/api/v1/import", post(move |request| json_lines::import(for_import, request)))
         .route("/api/v1/import/prometheus", post(move |request| text::import(for_text, request)))
         // Vector checks this before its first push. It always succeeds: if the process is not ready, writes
         // fail and /health/ready reports the reason.
         .route("/ready", get(async || "ready\n"))
+        // vmctl checks this before an import.
+        .route("/health", get(async || "OK\n"))
         .route("/loki/api/v1/push", post(move |request| loki::push(for_loki, request)))
         .route("/journald/upload", post(move |request| journald::upload(for_journald, request)))
         .route(elasticsearch::PREFIX, elasticsearch())
@@ -123,12 +128,14 @@ struct RequestMetricsGuard<'a> {
     ingester: &'a Ingester,
     protocol: &'static str,
     started: Instant,
+    /// Time spent on HA claims. It is excluded from the duration, because a standby's requests are held.
+    claim_time: Mutex<Duration>,
 }
 
 impl<'a> RequestMetricsGuard<'a> {
     fn new(ingester: &'a Ingester, protocol: &'static str) -> Self {
         ingester.metrics.in_flight_requests.inc();
-        Self { ingester, protocol, started: Instant::now() }
+        Self { ingester, protocol, started: Instant::now(), claim_time: Mutex::default() }
     }
 
     /// Counts the request under its HTTP status or gRPC code.
@@ -152,7 +159,8 @@ impl Drop for RequestMetricsGuard<'_> {
         // This also runs if the client disconnects.
         self.ingester.metrics.in_flight_requests.dec();
         let label = ProtocolLabel { protocol: self.protocol };
-        self.ingester.metrics.durations.get_or_create(&label).observe(self.started.elapsed().as_secs_f64());
+        let duration = self.started.elapsed().saturating_sub(*self.claim_time.get_mut());
+        self.ingester.metrics.durations.get_or_create(&label).observe(duration.as_secs_f64());
     }
 }
 
@@ -172,7 +180,7 @@ fn error_response(error: &Error, body: impl IntoResponse) -> Response {
 }
 
 /// Rounds a delay up to whole seconds for `Retry-After`. The minimum is 1.
-fn retry_after_seconds(wait: std::time::Duration) -> u64 {
+fn retry_after_seconds(wait: Duration) -> u64 {
     wait.as_secs_f64().ceil().max(1.0) as u64
 }
 

@@ -16,7 +16,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("logql", &["model", "series", "promql", "template"]),
     ("traceql", &["model", "series", "promql"]),
     ("promqltest", &["model", "promql"]),
-    ("relabel", &["model", "promql"]),
+    ("relabel", &["model", "promql", "yaml"]),
     ("rocks", &["file-io", "model"]),
     ("replication", &["model"]),
     ("fragment", &["model", "routing", "promql", "logql", "traceql"]),
@@ -26,7 +26,8 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("telemetry", &["model", "runtime"]),
     ("auth", &["model", "runtime", "yaml"]),
     ("http-server", &["model", "runtime", "auth", "telemetry"]),
-    ("discovery", &["file-io", "model", "relabel", "runtime", "yaml"]),
+    ("http-client", &["auth", "file-io", "runtime"]),
+    ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
     ("sql", &["model", "promql", "fragment", "wire", "runtime"]),
     ("testkit", &["model"]),
@@ -78,7 +79,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ("postgres", "proxy", &["model", "runtime", "auth", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
-    ("alertmanager", "ruler", &["file-io", "model", "relabel", "discovery", "runtime", "yaml"]),
+    ("alertmanager", "ruler", &["http-client", "model", "relabel", "discovery", "runtime", "yaml"]),
 ];
 
 /// These crates depend only on `shared/` and their own subcrates, never on each other.
@@ -110,6 +111,7 @@ fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
         let allowed: BTreeSet<&str> = match listed.find(|(listed, _)| *listed == name) {
             Some((_, allowed)) => allowed.iter().copied().collect(),
             None if name == "bench" => BTreeSet::from(["model", "testkit"]),
+            None if name == "import" => BTreeSet::from(["file-io", "model"]),
             None if name == "demo" => BTreeSet::new(),
             None if ROLES.contains(&name.as_str()) => {
                 let shared =

@@ -65,6 +65,14 @@ pub(super) fn add_flags(root: Command) -> Command {
         }
         changes.arg(config_flag.clone())
     });
+    let groups =
+        [("relabel", ["get", "set", "delete"]), ("import", ["tsdb", "remote-read", "victoriametrics"])];
+    for (group, names) in groups {
+        root = root.mut_subcommand(group, |group| {
+            let add_flag = |command: Command| command.arg(config_flag.clone());
+            names.into_iter().fold(group, |group, name| group.mut_subcommand(name, add_flag))
+        });
+    }
     root.mut_subcommand("rules", |rules| rules.mut_subcommand("backfill", |command| command.arg(config_flag)))
         .mut_subcommand("cluster", |cluster| with_listed_settings(cluster, &CLUSTER_COMMANDS))
         .mut_subcommand("tenant", |tenant| with_listed_settings(tenant, &TENANT_COMMANDS))

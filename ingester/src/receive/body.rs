@@ -15,7 +15,7 @@ use crate::in_flight::InFlightReservation;
 
 /// The compression of a request body.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ContentEncoding {
+pub(crate) enum ContentEncoding {
     /// Uncompressed.
     None,
     Gzip,
@@ -26,7 +26,7 @@ pub(super) enum ContentEncoding {
 
 impl ContentEncoding {
     /// Parses the value of a `Content-Encoding` or `grpc-encoding` header.
-    pub(super) fn from_name(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         match name {
             "" | "identity" => Some(Self::None),
             name if name.eq_ignore_ascii_case("gzip") => Some(Self::Gzip),
@@ -71,7 +71,7 @@ pub(super) fn with_header_hint(
 }
 
 /// Reads a complete body. Fails if it exceeds `limit` bytes or does not arrive within `timeout`.
-pub(super) async fn read(
+pub(crate) async fn read(
     body: Body,
     limit: usize,
     timeout: Duration,
@@ -121,11 +121,28 @@ pub(super) async fn read(
     }
 }
 
+/// Returns the next data frame of a body, or `None` at its end. `timeout` applies to each frame.
+pub(super) async fn next_data_frame(body: &mut Body, timeout: Duration) -> Result<Option<Bytes>, Error> {
+    loop {
+        let frame = tokio::time::timeout(timeout, body.frame()).await.map_err(|_| {
+            Error::BodyTimeout(format!(
+                "request body timeout: no data received for {} seconds",
+                timeout.as_secs_f64()
+            ))
+        })?;
+        let Some(frame) = frame else { return Ok(None) };
+        let frame = frame.map_err(|error| Error::Invalid(format!("cannot read request body: {error}")))?;
+        if let Ok(data) = frame.into_data() {
+            return Ok(Some(data));
+        }
+    }
+}
+
 /// Reads and discards up to [`MAX_DISCARD_BYTES`] of an oversized body.
 ///
 /// Most clients read the response only after sending the whole body, and would miss the error if the
 /// connection closed earlier.
-async fn discard(mut body: Body, deadline: Instant) {
+pub(super) async fn discard(mut body: Body, deadline: Instant) {
     let mut remaining = MAX_DISCARD_BYTES;
     while let Ok(Some(Ok(frame))) = tokio::time::timeout_at(deadline, body.frame()).await {
         remaining = remaining.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
@@ -136,7 +153,7 @@ async fn discard(mut body: Body, deadline: Instant) {
 }
 
 /// Decompresses a body. Fails if the result exceeds `limit` bytes.
-pub(super) fn decompress(
+pub(crate) fn decompress(
     compression: ContentEncoding,
     body: Bytes,
     limit: usize,

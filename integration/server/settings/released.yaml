@@ -9,6 +9,7 @@ access: /etc/tricord/access.yaml
 log_rules: /etc/tricord/log-rules.yaml
 trace_rules: /etc/tricord/trace-rules.yaml
 traces_full_retention: 36h
+scrape_config: shop@/etc/prometheus/prometheus.yml
 rule_files: [/etc/tricord/rules/*.yaml, shop@/etc/tricord/shop.yaml]
 alertmanager: [http://a:9093, http://b:9093]
 alerting_config: /etc/tricord/alerting.yaml
@@ -43,6 +44,13 @@ ingester:
   cors_origins: [https://a.example, https://b.example]
   spread_streams_above: 5MiB
   syslog_offset: "-03:30"
+  max_scrape_bytes: 9MiB
+  scrape_buffer_bytes: 11MiB
+  scrape_normalize_buckets: true
+  ha_replica_label: replica
+  ha_cluster_label: pair
+  ha_failover_timeout: 45s
+  ha_max_clusters: 7
   otlp:
     strategy: NoTranslation
     promote_resource_attributes: [a.b, c.d]

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use tricord_metadata_client::convert;
 use tricord_model::{Epoch, NodeId, Permission, ShardId, Tenant};
-use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState};
+use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, StoredWriteRules};
 use tricord_runtime::now_ms;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::raft_request::Kind;
@@ -218,6 +218,25 @@ impl Metadata for MetadataMember {
         Ok(pb::SetLimitsResponse { limits })
     }
 
+    async fn set_write_rules(
+        &self,
+        request: pb::SetWriteRulesRequest,
+    ) -> Result<pb::SetWriteRulesResponse, Error> {
+        let group = self.require_leader()?;
+        let pb::SetWriteRulesRequest { tenant, text, expected } = request;
+        if Tenant::new(&tenant)? == Tenant::self_monitoring() {
+            let message = "cannot set write relabeling rules for Tricord's self-monitoring tenant";
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        self.require_level(&group, StoredWriteRules::FORMAT_LEVEL)?;
+        match group.write(MetadataCommand::WriteRules { tenant, text, expected }).await? {
+            CommandReply::Revision(revision) => {
+                Ok(pb::SetWriteRulesResponse { revision, map_version: self.state().version })
+            }
+            _ => Err(Error::internal("unexpected reply to a change of write relabeling rules")),
+        }
+    }
+
     async fn set_credential(
         &self,
         request: pb::SetCredentialRequest,
@@ -245,6 +264,23 @@ impl Metadata for MetadataMember {
 
     async fn lease_rules(&self, request: pb::LeaseRulesRequest) -> Result<pb::LeaseRulesResponse, Error> {
         self.grant_rule_leases(&request).await
+    }
+
+    async fn lease_scraper(
+        &self,
+        request: pb::LeaseScraperRequest,
+    ) -> Result<pb::LeaseScraperResponse, Error> {
+        let group = self.require_leader()?;
+        self.check_cluster(&request.cluster_id)?;
+        let is_valid = |value: &str| !value.is_empty() && value.len() <= MAX_STRING_BYTES;
+        if request.scraper.iter().any(|scraper| !is_valid(&scraper.tenant) || !is_valid(&scraper.address)) {
+            let message =
+                format!("a scraper's tenant and address must each have 1 to {MAX_STRING_BYTES} bytes");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        }
+        // A deposed leader would report the scrapers that have moved to its successor as expired.
+        group.ensure_linearizable().await?;
+        self.scraper_leases.lock().handle(request, Instant::now())
     }
 
     async fn set_restoring(

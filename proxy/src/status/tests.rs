@@ -55,10 +55,12 @@ unused! {
     drain(DrainRequest) -> DrainResponse;
     gone(GoneRequest) -> GoneResponse;
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
+    set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;
     set_credential(SetCredentialRequest) -> SetCredentialResponse;
     rule_groups(RuleGroupsRequest) -> RuleGroupsResponse;
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;
     lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
+    lease_scraper(LeaseScraperRequest) -> LeaseScraperResponse;
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     raft(RaftRequest) -> RaftResponse;
 }

@@ -126,12 +126,15 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         // The other admin routes affect the whole cluster.
         ["api", "v1", "admin", ..] => RequiredPermission::Cluster,
         // Clients that only write also call these routes.
-        ["ready"] | ["loki", "ready"] | ["sampling"] => RequiredPermission::Any,
+        ["ready" | "health"] | ["loki", "ready"] | ["sampling"] => RequiredPermission::Any,
         [.., "delete"] if !is_read => RequiredPermission::ForTenant(Permission::Admin),
         // Changes to rule groups through the Mimir and Loki ruler APIs.
         ["config", "v1", "rules", ..] | ["loki", "api", "v1", "rules", ..] | ["api", "prom", "rules", ..]
             if !is_read =>
         {
+            RequiredPermission::ForTenant(Permission::Admin)
+        }
+        ["api", "v1", "write_relabel_configs"] if !is_read => {
             RequiredPermission::ForTenant(Permission::Admin)
         }
         ["api", "v1", "changes"] if !is_read => RequiredPermission::ForTenant(Permission::Write),
@@ -173,6 +176,7 @@ mod tests {
             ("POST", "/api/v1/changes", write),
             ("POST", "/api/v1/write", write),
             ("POST", "//api//v1/write/", write),
+            ("POST", "/api/v1/import", write),
             ("POST", "/api/v1/import/prometheus", write),
             ("POST", "/api/v1/otlp/v1/logs", write),
             ("POST", "/v1/traces", write),
@@ -192,6 +196,10 @@ mod tests {
             ("POST", "/prometheus/config/v1/rules/shop", admin),
             ("DELETE", "/loki/api/v1/rules/shop/group", admin),
             ("GET", "/api/prom/rules", read),
+            ("GET", "/api/v1/write_relabel_configs", read),
+            ("PUT", "/api/v1/write_relabel_configs", admin),
+            ("DELETE", "/prometheus/api/v1/write_relabel_configs", admin),
+            ("POST", "/api/v1/write_relabel_configs/dry_run", read),
             ("GET", "/api/v1/tags/owners", read),
             ("PUT", "/api/v1/tags/owners", admin),
             ("DELETE", "/api/v1/tags/owners", admin),
@@ -200,6 +208,7 @@ mod tests {
             ("POST", "/api/v1/admin/flush", RequiredPermission::Cluster),
             ("POST", "/api/v1/admin/tsdb/clean_tombstones", RequiredPermission::Cluster),
             ("GET", "/sampling", RequiredPermission::Any),
+            ("GET", "/health", RequiredPermission::Any),
             ("GET", "/ready", RequiredPermission::Any),
         ] {
             assert_eq!(required_permission(&method.parse().unwrap(), path), expected, "{method} {path}");

@@ -3,6 +3,8 @@
 //! A [`RelabelRule`] deserializes from one entry of `relabel_configs` and is validated and compiled at that
 //! point. [`relabel`] applies a list of rules to any label set, such as that of a target or an alert.
 
+mod write_rules;
+
 use std::collections::BTreeMap;
 
 use md5::{Digest, Md5};
@@ -10,6 +12,8 @@ use regex_automata::meta::Regex;
 use serde::Deserialize;
 use tricord_model::compile_anchored;
 use tricord_promql::eval::expand_template;
+
+pub use write_rules::{RelabeledSeries, WriteRules};
 
 /// Label values by name. An empty value is equivalent to a missing label.
 pub type LabelSet = BTreeMap<String, String>;
@@ -42,10 +46,24 @@ pub struct RelabelRule {
     source_labels: Vec<String>,
     separator: String,
     regex: Regex,
+    /// The text of `regex`, because compiled regexes cannot be compared.
+    pattern: String,
     modulus: u64,
     /// The label that the rule writes, or compares with its input for `keepequal` and `dropequal`.
     target_label: String,
     replacement: String,
+}
+
+impl PartialEq for RelabelRule {
+    fn eq(&self, other: &Self) -> bool {
+        self.action == other.action
+            && self.source_labels == other.source_labels
+            && self.separator == other.separator
+            && self.pattern == other.pattern
+            && self.modulus == other.modulus
+            && self.target_label == other.target_label
+            && self.replacement == other.replacement
+    }
 }
 
 /// An entry of `relabel_configs` before validation.
@@ -132,12 +150,14 @@ impl TryFrom<RelabelConfig> for RelabelRule {
         if action == RelabelAction::LabelMap && replacement.is_empty() {
             return Err("action labelmap needs a replacement, which is the new label name".to_owned());
         }
-        let regex = compile_anchored(config.regex.as_deref().unwrap_or(DEFAULT_REGEX));
+        let pattern = config.regex.unwrap_or_else(|| DEFAULT_REGEX.to_owned());
+        let regex = compile_anchored(&pattern);
         Ok(Self {
             action,
             source_labels: config.source_labels,
             separator: config.separator.unwrap_or_else(|| DEFAULT_SEPARATOR.to_owned()),
             regex: regex.map_err(|error| format!("regex: {error}"))?,
+            pattern,
             modulus: config.modulus,
             target_label: config.target_label,
             replacement,

@@ -74,6 +74,8 @@ metadata_service! {
     gone(GoneRequest) -> GoneResponse;
     /// Changes a tenant's limit overrides.
     set_limits(SetLimitsRequest) -> SetLimitsResponse;
+    /// Replaces or deletes a tenant's write relabeling rules.
+    set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;
     /// Creates, updates or revokes an API token.
     set_credential(SetCredentialRequest) -> SetCredentialResponse;
     /// Returns the rule groups that have changed, and the rulers that evaluate them.
@@ -82,6 +84,8 @@ metadata_service! {
     set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;
     /// Grants a ruler a lease on buckets of rule groups.
     lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
+    /// Renews or releases a scraper's lease, and returns the live scrapers.
+    lease_scraper(LeaseScraperRequest) -> LeaseScraperResponse;
     /// Enters or leaves the restoring state.
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     /// Carries Raft messages between members.

@@ -1,0 +1,11 @@
+//! Replacing a Prometheus server: scraping, HA pairs, write relabeling and importing history.
+
+mod guide;
+mod ha_pairs;
+mod import;
+mod kubernetes;
+mod prometheus_file;
+mod scrape_cluster;
+mod scraping;
+mod vmctl;
+mod write_relabeling;

@@ -1,0 +1,41 @@
+//! Starts the scraper for `--scrape-config`, and applies changes of the file to it.
+
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use tokio::signal::unix::{SignalKind, signal};
+use tricord_ingester::{Ingester, Scraper, TargetRegistry};
+use tricord_metadata_client::NodeAddress;
+
+use crate::config::ScrapeConfigFile;
+use crate::server::process::ProcessContext;
+
+/// Keeps SIGHUP from terminating the process. Scripts that were written for Prometheus send it after they
+/// change the file, which Tricord reloads anyway.
+pub(super) fn ignore_reload_signal() -> Result<()> {
+    // The handler stays installed after the stream is dropped.
+    signal(SignalKind::hangup()).map(drop).context("cannot install the signal handler")
+}
+
+/// Scrapes the jobs in `file` until shutdown. Returns the status of this process's targets, or `None` without
+/// a file.
+pub(super) fn start(
+    file: Option<ScrapeConfigFile>,
+    process: &mut ProcessContext,
+    ingester: &Arc<Ingester>,
+    address: &NodeAddress,
+) -> Option<Arc<TargetRegistry>> {
+    let file = file?;
+    let tenant = file.content.tenant().clone();
+    let scraper = Scraper::new(ingester.clone(), tenant, address.http.clone(), &process.metrics);
+    let (targets, scraper_for_reload) = (scraper.targets(), scraper.clone());
+    file.watch(process, "tricord_scrape_config_last_reload_successful", move |config| {
+        scraper_for_reload.apply(config);
+    });
+    let shutdown = process.frontend_shutdown.clone();
+    process.spawn_frontend(async move {
+        scraper.run(shutdown).await;
+        Ok(())
+    });
+    Some(targets)
+}
