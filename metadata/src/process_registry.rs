@@ -125,6 +125,7 @@ fn add_usage(sum: &mut pb::TenantUse, usage: &pb::TenantUse) {
     sum.samples_per_s += usage.samples_per_s;
     sum.spans_per_s += usage.spans_per_s;
     sum.log_records_per_s += usage.log_records_per_s;
+    sum.profiles_per_s += usage.profiles_per_s;
     if sum.configured_limits.is_none() {
         sum.configured_limits.clone_from(&usage.configured_limits);
     }
@@ -141,6 +142,7 @@ fn add_rejected(sum: &mut pb::RefusedItems, rejected: &pb::RefusedItems) {
     sum.samples += rejected.samples;
     sum.spans += rejected.spans;
     sum.log_records += rejected.log_records;
+    sum.profiles += rejected.profiles;
     if rejected.message_time_ms > sum.message_time_ms {
         sum.message.clone_from(&rejected.message);
         sum.message_time_ms = rejected.message_time_ms;

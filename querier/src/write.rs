@@ -451,5 +451,7 @@ fn counts_to_proto(counts: WriteCounts) -> pb::WriteCounts {
             .map(|times| pb::TimeRange { first_ms: *times.start(), last_ms: *times.end() }),
         series: counts.series,
         over_series: counts.over_series_limit,
+        profiles: counts.profiles,
+        rejected_profiles: counts.rejected_profiles,
     }
 }

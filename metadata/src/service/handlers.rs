@@ -207,6 +207,9 @@ impl Metadata for MetadataMember {
             ));
         }
         let limits = convert::limits_from_proto(&request.limits.unwrap_or_default());
+        if limits.profile_rate.is_some() {
+            self.require_level(&group, tricord_routing::PROFILES_FORMAT_LEVEL)?;
+        }
         if !limits.fits_format_level_1() {
             self.require_level_2(&group)?;
         }

@@ -217,7 +217,8 @@ async fn send_rounds(engine: &Engine, tenant: &Tenant, rounds: BatchRounds) -> R
 }
 
 fn check_accepted(counts: &pb::WriteCounts) -> Result<(), Error> {
-    match counts.rejected_samples + counts.rejected_exemplars + counts.rejected_spans + counts.rejected_logs {
+    let events = counts.rejected_spans + counts.rejected_logs + counts.rejected_profiles;
+    match counts.rejected_samples + counts.rejected_exemplars + events {
         0 => Ok(()),
         count => Err(Error::BadData(format!("{count} records were rejected: {}", counts.reasons.join("; ")))),
     }

@@ -129,7 +129,9 @@ pub struct WriteCounts {
     pub spans: u64,
     /// Log records accepted.
     pub logs: u64,
-    /// Delta points and log records that were already stored. They are accepted but have no effect.
+    /// Profiles accepted, including duplicates.
+    pub profiles: u64,
+    /// Delta points, log records and profiles that were already stored. They are accepted but have no effect.
     pub duplicates: u64,
     /// Samples rejected permanently.
     pub rejected_samples: u64,
@@ -139,6 +141,8 @@ pub struct WriteCounts {
     pub rejected_spans: u64,
     /// Log records rejected permanently.
     pub rejected_logs: u64,
+    /// Profiles rejected permanently.
+    pub rejected_profiles: u64,
     /// Human-readable reasons for the first rejections.
     pub reasons: Vec<String>,
     /// For each rejected sample, the index of its series in the batch.
@@ -161,13 +165,15 @@ pub struct SeriesQuota {
 }
 
 impl WriteCounts {
-    /// Adds the span and log counts of `events`.
+    /// Adds the span, log and profile counts of `events`.
     pub(crate) fn add_events(&mut self, events: Self) {
         self.spans += events.spans;
         self.logs += events.logs;
+        self.profiles += events.profiles;
         self.duplicates += events.duplicates;
         self.rejected_spans += events.rejected_spans;
         self.rejected_logs += events.rejected_logs;
+        self.rejected_profiles += events.rejected_profiles;
         self.reasons.extend(events.reasons);
         self.accepted_log_range_ms = self.accepted_log_range_ms.take().or(events.accepted_log_range_ms);
     }

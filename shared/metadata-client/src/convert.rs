@@ -124,7 +124,7 @@ macro_rules! limits {
 
 limits! {
     rate, burst, max_labels, max_label_name_bytes, max_label_value_bytes, max_series, span_rate, log_rate,
-    max_concurrent_queries, max_query_samples, max_query_bytes, max_query_ms,
+    profile_rate, max_concurrent_queries, max_query_samples, max_query_bytes, max_query_ms,
 }
 
 /// Converts a token to protobuf.

@@ -1,5 +1,5 @@
-//! Write batches: the series, metadata, spans and log records of one tenant that an ingester sends to a
-//! shard's primary.
+//! Write batches: the series, metadata, spans, log records and profiles of one tenant that an ingester sends
+//! to a shard's primary.
 //!
 //! An encoded batch is a sequence of tagged items. [`BatchWriter`] writes them and [`BatchView`] reads them
 //! in place. Every series carries its fingerprint, but omits its labels if the data node has received them
@@ -31,8 +31,8 @@ pub struct SeriesBatch {
     pub delta: bool,
 }
 
-/// One tenant's decoded data for one shard. It has no log records, because those are only ever read in
-/// encoded form.
+/// One tenant's decoded data for one shard. It has no log records or profiles, because those are only ever
+/// read in encoded form.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Batch {
     /// Series with their samples.
@@ -71,6 +71,8 @@ const METADATA: u8 = 2;
 const SPANS: u8 = 3;
 const LOGS: u8 = 4;
 const IDEMPOTENCY_KEYS: u8 = 5;
+/// Data nodes without support for profiles reject a batch with this tag.
+const PROFILES: u8 = 6;
 
 /// The series' samples are increments.
 const IS_DELTA: u8 = 1;
@@ -122,11 +124,14 @@ impl Batch {
     ///
     /// # Errors
     /// [`CodecError`] if the input is truncated, malformed or of an unsupported version, or if it contains
-    /// log records or a series without labels.
+    /// log records, profiles or a series without labels.
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
         let view = BatchView::read(bytes)?;
         if !view.logs.is_empty() {
             return Err(CodecError::Invalid("a batch with log records can only be read with BatchView"));
+        }
+        if !view.profiles.is_empty() {
+            return Err(CodecError::Invalid("a batch with profiles can only be read with BatchView"));
         }
         let spans = view.decode_spans()?;
         let mut series = Vec::with_capacity(view.series.len());

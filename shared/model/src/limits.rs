@@ -37,9 +37,9 @@ macro_rules! limits {
 }
 
 limits! {
-    /// Sustained rate of samples, spans and log records per second; 0 for unlimited.
+    /// Sustained rate of samples, spans, log records and profiles per second; 0 for unlimited.
     rate,
-    /// Number of samples, spans and log records that may arrive in a burst above `rate`.
+    /// Number of samples, spans, log records and profiles that may arrive in a burst above `rate`.
     burst,
     /// Maximum number of labels per series, including the metric name.
     max_labels,
@@ -53,6 +53,8 @@ limits! {
     span_rate,
     /// Sustained rate of log records per second; 0 to apply only `rate`.
     log_rate,
+    /// Sustained rate of profiles per second; 0 to apply only `rate`.
+    profile_rate,
     /// Maximum number of concurrent queries per proxy. Further queries wait.
     max_concurrent_queries,
     /// Maximum number of raw samples that one query may read and hold in memory.

@@ -30,11 +30,13 @@ pub enum Signal {
     Logs,
     /// Spans.
     Traces,
+    /// Profiles.
+    Profiles,
 }
 
 impl Signal {
     /// All signals, in ascending order.
-    pub const ALL: [Self; 3] = [Self::Metrics, Self::Logs, Self::Traces];
+    pub const ALL: [Self; 4] = [Self::Metrics, Self::Logs, Self::Traces, Self::Profiles];
 
     /// Returns the lowercase name.
     #[must_use]
@@ -43,6 +45,7 @@ impl Signal {
             Self::Metrics => "metrics",
             Self::Logs => "logs",
             Self::Traces => "traces",
+            Self::Profiles => "profiles",
         }
     }
 }
@@ -124,12 +127,12 @@ name_set!(
     ]
 );
 
-/// Returns the label names (metrics, logs) or OTLP resource attribute names (traces) that the catalog keeps,
-/// in ascending order. For metrics, [`series_identity`] describes the exceptions.
+/// Returns the label names (metrics, logs, profiles) or OTLP resource attribute names (traces) that the
+/// catalog keeps, in ascending order. For metrics, [`series_identity`] describes the exceptions.
 #[must_use]
 pub fn identity_names(signal: Signal) -> &'static [&'static str] {
     match signal {
-        Signal::Metrics | Signal::Logs => IDENTITY_LABELS,
+        Signal::Metrics | Signal::Logs | Signal::Profiles => IDENTITY_LABELS,
         Signal::Traces => IDENTITY_ATTRIBUTES,
     }
 }
@@ -139,7 +142,7 @@ pub fn identity_names(signal: Signal) -> &'static [&'static str] {
 #[inline]
 pub fn is_identity_name(signal: Signal, name: &str) -> bool {
     match signal {
-        Signal::Metrics | Signal::Logs => is_identity_label(name),
+        Signal::Metrics | Signal::Logs | Signal::Profiles => is_identity_label(name),
         Signal::Traces => is_identity_attribute(name),
     }
 }

@@ -7,6 +7,7 @@
 //! - Any other series: the byte `2`, the tenant, and the name and value of every label except `__name__` and
 //!   `le`, sorted by name.
 //! - A span: the byte `3`, the tenant and the 16 bytes of the trace ID.
+//! - A profile: the byte `4`, the tenant and `service_name`. [`profile_shard`] adds an offset to the shard.
 //!
 //! The shard is the hash modulo the number of shards. A target's series are therefore stored together, and
 //! two series that differ only in `__name__` or `le` are always on the same shard. The query planner relies
@@ -17,6 +18,9 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// The version of the sharding rule that this release uses.
 pub const RULE_VERSION: u32 = 1;
+
+/// The number of adjacent shards that store the profiles of one service.
+const SHARDS_PER_PROFILED_SERVICE: u32 = 4;
 
 struct ShardHasher(Xxh3);
 
@@ -132,6 +136,23 @@ pub fn trace_shard(tenant: &Tenant, trace: &TraceId, shards: u32) -> ShardId {
     hasher.shard(shards)
 }
 
+/// Returns the shard of the profiles that a client uploads with `labels`.
+///
+/// Each shard stores its own copy of a service's symbols, so a service uses only a few adjacent shards. The
+/// hash of the byte `5`, the tenant and the labels without a `__` prefix selects one of them. The choice does
+/// not depend on load, so a retry reaches the shard that can recognize it.
+#[must_use]
+pub fn profile_shard(tenant: &Tenant, labels: &Labels, shards: u32) -> ShardId {
+    let mut service = ShardHasher::new(4, tenant);
+    service.write_field(labels.get("service_name").unwrap_or_default().as_bytes());
+    let mut source = ShardHasher::new(5, tenant);
+    for (name, value) in labels.iter().filter(|(name, _)| !name.starts_with("__")) {
+        source.write_field(name.as_bytes());
+        source.write_field(value.as_bytes());
+    }
+    ShardId((service.shard(shards).0 + source.shard(SHARDS_PER_PROFILED_SERVICE).0) % shards.max(1))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -184,6 +205,19 @@ mod tests {
             shard_for(&[("__name__", "up"), target[0], target[1]]),
             shard_for(&[("cpu", "7"), target[0], target[1]])
         );
+    }
+
+    #[test]
+    fn profiles_of_a_service_use_four_shards_and_those_of_a_pod_use_one() {
+        let shard_for = |name: &str, pod: u32| {
+            let pod = pod.to_string();
+            let labels =
+                Labels::from_pairs([("__name__", name), ("pod", pod.as_str()), ("service_name", "a")]);
+            profile_shard(&Tenant::default(), &labels, 64)
+        };
+        let used: std::collections::BTreeSet<_> = (0..100).map(|pod| shard_for("memory", pod)).collect();
+        assert_eq!(used.len(), 4);
+        assert!((0..100).all(|pod| shard_for("memory", pod) == shard_for("process_cpu", pod)));
     }
 
     #[test]

@@ -66,11 +66,14 @@ impl NodeRole {
 /// | 2 | tokens, rule groups, and tenant limits other than rate and label limits |
 /// | 3 | dense columns in compacted windows |
 /// | 4 | [`RestoreState`] |
-/// | 5 | [archives](tricord_model::Tenant::archive), [`StoredWriteRules`] and version 2 log blocks |
+/// | 5 | [archives](tricord_model::Tenant::archive), [`StoredWriteRules`], version 2 log blocks and profiles |
 pub const FORMAT_LEVEL: u32 = 5;
 
 /// The format level from which all data nodes can store archives.
 pub const ARCHIVES_FORMAT_LEVEL: u32 = 5;
+
+/// The format level from which all data nodes can store and query profiles.
+pub const PROFILES_FORMAT_LEVEL: u32 = 5;
 
 /// Progress of a restore from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

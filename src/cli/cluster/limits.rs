@@ -50,6 +50,9 @@ pub(crate) struct LimitsArguments {
     /// Sustained ingestion rate in log records per second; 0 for unlimited
     #[arg(long, value_name = "N", requires = "tenant")]
     log_rate: Option<u64>,
+    /// Sustained ingestion rate in profiles per second; 0 for unlimited
+    #[arg(long, value_name = "N", requires = "tenant")]
+    profile_rate: Option<u64>,
     /// Maximum number of concurrent queries per proxy
     #[arg(long, value_name = "N", requires = "tenant")]
     max_concurrent_queries: Option<u64>,
@@ -83,6 +86,7 @@ impl LimitsArguments {
             max_series: self.max_series,
             span_rate: self.span_rate,
             log_rate: self.log_rate,
+            profile_rate: self.profile_rate,
             max_concurrent_queries: self.max_concurrent_queries,
             max_query_samples: self.max_query_samples,
             max_query_bytes: self.max_query_bytes.map(ByteSize::as_u64),

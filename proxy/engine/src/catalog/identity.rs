@@ -183,7 +183,7 @@ impl<'a> ParsedLabels<'a> {
         let container = first_label(labels, &["k8s.container.name", "k8s_container_name", "container"]);
         let resource = match signal {
             Signal::Traces => resolve_attributes(|name| labels.get(name).map(Cow::Borrowed)),
-            Signal::Metrics | Signal::Logs => read_details(signal, labels),
+            Signal::Metrics | Signal::Logs | Signal::Profiles => read_details(signal, labels),
         };
         let is_target_info = labels.name() == TARGET_INFO;
         let mut parsed =

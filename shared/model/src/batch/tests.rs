@@ -188,6 +188,16 @@ fn rejects_fingerprint_mismatch() {
     assert!(Batch::decode(&bytes).is_err());
 }
 
+#[test]
+fn profile_chunks_are_never_dropped_silently() {
+    let mut out = BatchWriter::default();
+    out.push_profile_chunk(b"first");
+    out.push_profile_chunk(b"second");
+    let bytes = out.finish();
+    assert_eq!(BatchView::read(&bytes).unwrap().profiles, [&b"first"[..], &b"second"[..]]);
+    assert!(Batch::decode(&bytes).is_err());
+}
+
 proptest! {
     #[test]
     fn known_series_omits_only_labels(all_series in prop::collection::vec(any_series(), 0..6), garbage: u8) {

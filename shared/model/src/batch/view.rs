@@ -4,16 +4,16 @@ use bytes::Bytes;
 
 use super::{
     END, HAS_EXEMPLARS, HAS_WIRE_LABELS, IDEMPOTENCY_KEYS, IS_DELTA, IS_PLAIN, IdempotencyKeys,
-    KNOWN_SERIES_BYTES, LOGS, METADATA, OMITS_LABELS, PLAIN_SAMPLE_BYTES, PREVIOUS_VERSION, SERIES, SPANS,
-    VERSION,
+    KNOWN_SERIES_BYTES, LOGS, METADATA, OMITS_LABELS, PLAIN_SAMPLE_BYTES, PREVIOUS_VERSION, PROFILES, SERIES,
+    SPANS, VERSION,
 };
 use crate::codec::{CodecError, Reader};
 use crate::sample_codec::{decode_exemplars, decode_samples};
 use crate::span_codec::decode_spans_with;
 use crate::{Exemplar, Labels, MetricKind, MetricMetadata, Sample, SpanRecord, parse_wire_labels, span_note};
 
-/// A zero-copy view of an encoded batch. Samples and metadata are validated when it is read; labels, spans
-/// and log records are not.
+/// A zero-copy view of an encoded batch. Samples and metadata are validated when it is read; labels, spans,
+/// log records and profiles are not.
 #[derive(Debug, Default)]
 pub struct BatchView<'a> {
     /// Series with their samples.
@@ -27,6 +27,8 @@ pub struct BatchView<'a> {
     pub receipts: Vec<&'a [u8]>,
     /// Encoded log chunks, not yet validated.
     pub logs: Vec<&'a [u8]>,
+    /// Encoded profile chunks, not yet validated. The crate `tricord-profile` decodes them.
+    pub profiles: Vec<&'a [u8]>,
     /// The keys that deduplicate the batch's increments, if it has any.
     pub idempotency_keys: Option<IdempotencyKeys>,
 }
@@ -194,6 +196,7 @@ impl<'a> BatchView<'a> {
                     view.spans.push(section);
                 }
                 LOGS => view.logs.push(input.bytes()?),
+                PROFILES => view.profiles.push(input.bytes()?),
                 IDEMPOTENCY_KEYS if view.idempotency_keys.is_none() => {
                     view.idempotency_keys = Some(read_idempotency_keys(input)?)
                 }

@@ -4,7 +4,7 @@ use std::borrow::Borrow;
 
 use super::{
     END, HAS_EXEMPLARS, HAS_WIRE_LABELS, IDEMPOTENCY_KEYS, IS_DELTA, IS_PLAIN, IdempotencyKeys,
-    KNOWN_SERIES_BYTES, LOGS, METADATA, OMITS_LABELS, SERIES, SERIES_HEADER_BYTES, SPANS, VERSION,
+    KNOWN_SERIES_BYTES, LOGS, METADATA, OMITS_LABELS, PROFILES, SERIES, SERIES_HEADER_BYTES, SPANS, VERSION,
 };
 use crate::codec::Writer;
 use crate::sample_codec::{encode_exemplars, encode_samples};
@@ -178,6 +178,12 @@ impl BatchWriter {
     /// Appends an encoded log chunk.
     pub fn push_log_chunk(&mut self, chunk: &[u8]) {
         self.start_item(LOGS);
+        Writer::new(&mut self.bytes).bytes(chunk);
+    }
+
+    /// Appends an encoded profile chunk.
+    pub fn push_profile_chunk(&mut self, chunk: &[u8]) {
+        self.start_item(PROFILES);
         Writer::new(&mut self.bytes).bytes(chunk);
     }
 
