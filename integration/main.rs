@@ -13,6 +13,7 @@ mod logs;
 mod mcp;
 mod metrics;
 mod migration;
+mod profiles;
 mod rules;
 mod security;
 mod server;

@@ -1,0 +1,1 @@
+//! Tests of profile ingestion, storage and queries, and of the Pyroscope API.
