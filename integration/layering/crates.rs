@@ -10,6 +10,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("model", &[]),
     ("series", &[]),
     ("routing", &["model"]),
+    ("profile", &["model"]),
     ("yaml", &["model"]),
     ("promql", &["model", "series"]),
     ("template", &["model", "promql"]),
@@ -19,7 +20,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("relabel", &["model", "promql", "yaml"]),
     ("rocks", &["file-io", "model"]),
     ("replication", &["model"]),
-    ("fragment", &["model", "routing", "promql", "logql", "traceql"]),
+    ("fragment", &["model", "profile", "routing", "promql", "logql", "traceql"]),
     ("wire", &["model"]),
     ("cluster-status", &["wire"]),
     ("runtime", &["model"]),
@@ -35,12 +36,17 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
 
 /// Crates that belong to one role, each with that role and its permitted dependencies.
 const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
-    ("storage", "querier", &["file-io", "model", "promql", "logql", "traceql", "fragment", "rocks", "wire"]),
+    (
+        "storage",
+        "querier",
+        &["file-io", "model", "profile", "promql", "logql", "traceql", "fragment", "rocks", "wire"],
+    ),
     (
         "proxy-engine",
         "proxy",
         &[
             "model",
+            "profile",
             "routing",
             "series",
             "promql",
@@ -56,13 +62,14 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     (
         "correlation",
         "proxy",
-        &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "proxy-engine"],
+        &["model", "profile", "series", "promql", "logql", "traceql", "fragment", "runtime", "proxy-engine"],
     ),
     (
         "proxy-sql",
         "proxy",
         &[
             "model",
+            "profile",
             "series",
             "promql",
             "logql",

@@ -173,6 +173,7 @@ pub(crate) fn estimate_partial_bytes(partial: &Partial, encoded: u64) -> u64 {
         PartialBody::Raw(series) => series.len(),
         PartialBody::Catalog(records) => records.len(),
         PartialBody::LogSeries(states) => return encoded.max(states.memory_bytes() as u64),
+        PartialBody::Profiles(result) => return encoded.max(result.memory_bytes() as u64),
         PartialBody::LogStreams(streams) => streams.len(),
         PartialBody::LogLines(lines) => {
             return encoded

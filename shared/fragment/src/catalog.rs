@@ -180,6 +180,7 @@ pub fn encode_signal(signal: Signal, out: &mut Writer<'_>) {
         Signal::Metrics => 0,
         Signal::Logs => 1,
         Signal::Traces => 2,
+        Signal::Profiles => 3,
     });
 }
 
@@ -192,6 +193,7 @@ pub fn decode_signal(input: &mut Reader<'_>) -> Result<Signal, CodecError> {
         0 => Ok(Signal::Metrics),
         1 => Ok(Signal::Logs),
         2 => Ok(Signal::Traces),
+        3 => Ok(Signal::Profiles),
         _ => Err(CodecError::Invalid("catalog record has an unknown signal")),
     }
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{ExpiredLogs, Matcher, TagMapping, with_regex_budget};
+use tricord_profile::ProfileQuery;
 use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::EvalGrid;
 
@@ -139,6 +140,8 @@ pub enum FragmentBody {
     Catalog(CatalogQuery),
     /// A table scan of a SQL query, with the operators above it. Returns `Sql`.
     Sql(SqlFragment),
+    /// A query of profiles. Returns `Profiles`.
+    Profiles(ProfileQuery),
 }
 
 /// Selects series by label matchers and a time range.
@@ -245,6 +248,7 @@ fn encoding_error(error: &dyn std::fmt::Display) -> Error {
 #[cfg(test)]
 mod tests {
     use tricord_model::MatchOp;
+    use tricord_profile::{FrameDetail, ProfileId, ProfileOperation, ProfileSelector, ProfileType};
 
     use super::*;
 
@@ -259,6 +263,21 @@ mod tests {
     #[test]
     fn fragment_round_trips() {
         assert_eq!(Fragment::decode(&example().encode().unwrap()), Ok(example()));
+    }
+
+    #[test]
+    fn profile_query_round_trips() {
+        let selector = ProfileSelector {
+            profile_type: Some(ProfileType::cpu()),
+            span_ids: [[1; 8]].into(),
+            trace_ids: [[2; 16]].into(),
+            profile_ids: [ProfileId([3; 16])].into(),
+            ..ProfileSelector::new(1, 2)
+        };
+        let operation = ProfileOperation::Merge { detail: FrameDetail::Line };
+        let body = FragmentBody::Profiles(ProfileQuery { selector, operation });
+        let fragment = Fragment { body, ..example() };
+        assert_eq!(Fragment::decode(&fragment.encode().unwrap()), Ok(fragment));
     }
 
     #[test]

@@ -10,6 +10,7 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{
     Exemplar, Labels, MetricMetadata, SeriesPoints, SpanRecord, decode_spans_batch, write_spans_batch,
 };
+use tricord_profile::ProfileResult;
 use tricord_promql::aggregate::GroupState;
 use tricord_promql::eval::AnnotationCollector;
 use tricord_promql::value::SeriesColumn;
@@ -87,6 +88,8 @@ pub enum PartialBody {
     Catalog(Vec<PartialRecord>),
     /// The rows of a SQL fragment.
     Sql(SqlRows),
+    /// The result of a query of profiles.
+    Profiles(ProfileResult),
 }
 
 /// Cardinality statistics for the `status/tsdb` endpoint. The lists of several shards are merged by summing
@@ -267,6 +270,10 @@ impl PartialBody {
                 out.u8(18);
                 rows.encode(out);
             }
+            Self::Profiles(result) => {
+                out.u8(19);
+                result.encode(out);
+            }
         }
         Ok(())
     }
@@ -293,6 +300,7 @@ impl PartialBody {
             16 => Self::SpanSeries(SpanSeries::decode(input)?),
             17 => Self::Catalog(bulk::read_list(input, PartialRecord::decode)?),
             18 => Self::Sql(SqlRows::decode(input, buffer)?),
+            19 => Self::Profiles(ProfileResult::decode(input)?),
             _ => return Err(encoding_error(&"unknown result type")),
         };
         if input.is_empty() { Ok(body) } else { Err(encoding_error(&"trailing bytes after the result")) }

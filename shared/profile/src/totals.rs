@@ -1,0 +1,156 @@
+//! The totals of profiles over time, by group.
+
+use std::collections::BTreeMap;
+
+use tricord_model::Labels;
+use tricord_model::codec::{CodecError, Reader, Writer};
+
+use crate::call_tree::divide_rounded;
+use crate::profile::{LABELS_BYTES, ProfileHeader};
+use crate::query::ProfileSelector;
+
+/// Estimated memory usage of one step of one group.
+const STEP_BYTES: usize = 48;
+
+/// The totals of one group over time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TotalSeries {
+    /// The labels of the group.
+    pub labels: Labels,
+    /// The steps that have profiles, in ascending order.
+    pub points: Vec<TotalPoint>,
+}
+
+/// The profiles of one group that start in one step.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TotalPoint {
+    /// The start of the step in milliseconds.
+    pub time_ms: i64,
+    /// `sum`, or for levels their [average](crate::MergedProfile::average_levels).
+    pub value: u64,
+    /// The sum of the profiles' totals.
+    pub sum: u64,
+    /// The number of profiles.
+    pub profiles: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct StepTotal {
+    sum: u64,
+    profiles: u64,
+}
+
+impl StepTotal {
+    fn add(&mut self, other: Self) {
+        self.sum = self.sum.saturating_add(other.sum);
+        self.profiles = self.profiles.saturating_add(other.profiles);
+    }
+}
+
+/// The mergeable state of [`ProfileOperation::Totals`](crate::ProfileOperation::Totals). Levels are kept by
+/// series until [`ProfileTotals::finish`], because their average needs the profile count of each series.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ProfileTotals {
+    groups: BTreeMap<Labels, BTreeMap<i64, StepTotal>>,
+    /// The number of steps in all groups.
+    step_count: usize,
+}
+
+impl ProfileTotals {
+    /// Adds a profile that `selector` selects.
+    pub fn add(
+        &mut self,
+        selector: &ProfileSelector,
+        group_by: &[String],
+        step_ms: i64,
+        header: &ProfileHeader,
+    ) {
+        let labels =
+            if selector.is_level() { header.labels.clone() } else { group(&header.labels, group_by) };
+        let offset_ms = header.time_ms.abs_diff(selector.start_ms) % step_ms.max(1).unsigned_abs();
+        let time_ms = header.time_ms.saturating_sub_unsigned(offset_ms);
+        self.add_steps(labels, [(time_ms, StepTotal { sum: header.total, profiles: 1 })]);
+    }
+
+    fn add_steps(&mut self, labels: Labels, added: impl IntoIterator<Item = (i64, StepTotal)>) {
+        let steps = self.groups.entry(labels).or_default();
+        let previous_count = steps.len();
+        for (time_ms, total) in added {
+            steps.entry(time_ms).or_default().add(total);
+        }
+        self.step_count += steps.len() - previous_count;
+    }
+
+    /// Adds the state of other shards.
+    pub fn merge(&mut self, other: Self) {
+        other.groups.into_iter().for_each(|(labels, steps)| self.add_steps(labels, steps));
+    }
+
+    /// Returns the number of groups, or for levels the number of series.
+    #[must_use]
+    pub fn series_count(&self) -> usize {
+        self.groups.len()
+    }
+
+    /// Returns the estimated memory usage in bytes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        self.groups.len() * LABELS_BYTES + self.step_count * STEP_BYTES
+    }
+
+    /// Returns the groups, sorted by labels. Call this after all shards are merged.
+    #[must_use]
+    pub fn finish(self, selector: &ProfileSelector, group_by: &[String]) -> Vec<TotalSeries> {
+        // Each step has its total and the largest profile count of one series.
+        let mut groups: BTreeMap<Labels, BTreeMap<i64, (StepTotal, u64)>> = BTreeMap::new();
+        for (labels, steps) in self.groups {
+            let group_steps = groups.entry(group(&labels, group_by)).or_default();
+            for (time_ms, step) in steps {
+                let (total, divisor) = group_steps.entry(time_ms).or_default();
+                total.add(step);
+                *divisor = step.profiles.max(*divisor);
+            }
+        }
+        let is_level = selector.is_level();
+        let point = |(time_ms, (StepTotal { sum, profiles }, divisor)): (i64, (StepTotal, u64))| {
+            let value = if is_level { divide_rounded(sum, divisor) } else { sum };
+            TotalPoint { time_ms, value, sum, profiles }
+        };
+        groups
+            .into_iter()
+            .map(|(labels, steps)| TotalSeries { labels, points: steps.into_iter().map(point).collect() })
+            .collect()
+    }
+
+    pub(crate) fn encode(&self, out: &mut Writer<'_>) {
+        out.u64(self.groups.len() as u64);
+        for (labels, steps) in &self.groups {
+            labels.encode(out);
+            out.u64(steps.len() as u64);
+            let mut previous_ms = 0;
+            for (time_ms, step) in steps {
+                out.i64(time_ms.wrapping_sub(previous_ms));
+                out.u64(step.sum);
+                out.u64(step.profiles);
+                previous_ms = *time_ms;
+            }
+        }
+    }
+
+    pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
+        let mut totals = Self::default();
+        for _ in 0..input.count(2)? {
+            let (labels, mut steps, mut time_ms) = (Labels::decode(input)?, Vec::new(), 0i64);
+            for _ in 0..input.count(3)? {
+                time_ms = time_ms.wrapping_add(input.i64()?);
+                steps.push((time_ms, StepTotal { sum: input.u64()?, profiles: input.u64()? }));
+            }
+            totals.add_steps(labels, steps);
+        }
+        Ok(totals)
+    }
+}
+
+fn group(labels: &Labels, group_by: &[String]) -> Labels {
+    labels.filtered(|name| group_by.iter().any(|kept| kept == name))
+}
