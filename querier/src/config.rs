@@ -36,8 +36,8 @@ pub struct Config {
     /// Memory limit for data that has not been flushed yet. 0 uses a quarter of the machine's memory.
     #[serde(skip)]
     pub memory_limit_bytes: ByteSize,
-    /// Size of the RocksDB block cache. 0 uses 1/8 of the part of `memory_limit` above 128 MiB, but at most
-    /// 1/16 of the machine's memory, and between 16 MiB and 4 GiB.
+    /// Size of the RocksDB block cache. 0 uses 1/8 of the part of `memory_limit` above 192 MiB, but at most
+    /// 1/16 of the machine's memory, and between 8 MiB and 4 GiB.
     pub block_cache_bytes: ByteSize,
     /// Size of the cache of decompressed data and index lookups for queries, in addition to the block cache.
     /// 0 uses 1/32 of `memory_limit`, but at most 1/64 of the machine's memory, and between 8 MiB and 256 MiB.
@@ -160,7 +160,7 @@ impl Config {
         // The store's limit is half of the process's limit.
         let cache_basis = self.memory_limit().min(tricord_runtime::machine_memory_bytes() / 4);
         let block_cache_bytes = match self.block_cache_bytes.as_u64() {
-            0 => (cache_basis.saturating_sub(64 << 20) / 4).clamp(16 << 20, 4 << 30),
+            0 => (cache_basis.saturating_sub(96 << 20) / 4).clamp(8 << 20, 4 << 30),
             bytes => bytes,
         };
         let read_cache_bytes = match self.read_cache_bytes.as_u64() {
@@ -219,6 +219,6 @@ mod tests {
             let store = config.store_config().unwrap();
             (store.block_cache_bytes >> 20, store.read_cache_bytes >> 20)
         };
-        assert_eq!((cache_mib(128), cache_mib(256)), ((16, 8), (48, 16)));
+        assert_eq!((cache_mib(128), cache_mib(256)), ((8, 8), (40, 16)));
     }
 }

@@ -28,8 +28,10 @@ pub(crate) struct DedupWindow {
     /// The positions in `hashes`, by hash.
     positions: HashTable<u16>,
     hasher: foldhash::fast::RandomState,
-    /// The hashes that are not yet in the shard's state row, with the sequence numbers of their entries.
-    pending: VecDeque<(Seq, u64)>,
+    /// The hashes that are not yet in the shard's state row, in WAL order.
+    pending: VecDeque<u64>,
+    /// The entries of `pending`, each with its number of hashes.
+    pending_entries: VecDeque<(Seq, usize)>,
 }
 
 /// One tenant's view of a [`DedupWindow`]. Identical data from different tenants is not a duplicate.
@@ -52,10 +54,19 @@ impl TenantDedupWindow<'_> {
     /// Records the hash of a part in the applied entry `seq`, and queues it for the state row.
     pub(crate) fn apply(&mut self, seq: Seq, hash: u64) {
         self.insert(hash);
-        if self.window.pending.len() >= MAX_HASHES {
-            self.window.pending.pop_front();
+        let DedupWindow { pending, pending_entries, .. } = self.window;
+        if pending.len() >= MAX_HASHES {
+            pending.pop_front();
+            match pending_entries.front_mut() {
+                Some((_, count)) if *count > 1 => *count -= 1,
+                _ => _ = pending_entries.pop_front(),
+            }
         }
-        self.window.pending.push_back((seq, hash ^ self.tenant_hash));
+        pending.push_back(hash ^ self.tenant_hash);
+        match pending_entries.back_mut() {
+            Some((last_seq, count)) if *last_seq == seq => *count += 1,
+            _ => pending_entries.push_back((seq, 1)),
+        }
     }
 }
 
@@ -92,20 +103,27 @@ impl DedupWindow {
     /// Returns the state row to persist so that replay can skip the entries up to `through`, or `None` if the
     /// row is unchanged. `read_row` returns the current row.
     pub(crate) fn updated_row(&self, through: Seq, read_row: impl FnOnce() -> Vec<u8>) -> Option<Vec<u8>> {
-        let count = self.pending.partition_point(|(seq, _)| *seq <= through);
+        let count = self.pending_count(through);
         if count == 0 {
             return None;
         }
         let mut row = read_row();
-        row.extend(self.pending.iter().take(count).flat_map(|(_, hash)| hash.to_le_bytes()));
+        row.extend(self.pending.iter().take(count).flat_map(|hash| hash.to_le_bytes()));
         row.drain(..row.len().saturating_sub(MAX_HASHES * HASH_BYTES));
         Some(row)
     }
 
     /// Records that the state row has the hashes of all entries up to `through`.
     pub(crate) fn mark_persisted(&mut self, through: Seq) {
-        self.pending.drain(..self.pending.partition_point(|(seq, _)| *seq <= through));
+        self.pending.drain(..self.pending_count(through));
         self.pending.shrink_to(2 * self.pending.len());
+        self.pending_entries.retain(|(seq, _)| *seq > through);
+        self.pending_entries.shrink_to(2 * self.pending_entries.len());
+    }
+
+    /// Returns the number of pending hashes in the entries up to `through`.
+    fn pending_count(&self, through: Seq) -> usize {
+        self.pending_entries.iter().take_while(|(seq, _)| *seq <= through).map(|(_, count)| count).sum()
     }
 
     /// Loads the hashes from a state row.
@@ -143,6 +161,18 @@ mod tests {
         let mut restored = DedupWindow::default();
         restored.restore(&row);
         assert_has_latest(restored);
+    }
+
+    #[test]
+    fn persists_whole_entries_after_the_oldest_hashes_are_dropped() {
+        let (mut window, tenant) = (DedupWindow::default(), Tenant::default());
+        for hash in 0..MAX_HASHES as u64 + 6 {
+            window.for_tenant(&tenant).apply(Seq(hash / 4), hash);
+        }
+        let row_len = |window: &DedupWindow, seq| window.updated_row(Seq(seq), Vec::new).map(|row| row.len());
+        assert_eq!((row_len(&window, 0), row_len(&window, 2)), (None, Some(6 * HASH_BYTES)));
+        window.mark_persisted(Seq(1));
+        assert_eq!(row_len(&window, 2), Some(4 * HASH_BYTES));
     }
 
     #[test]

@@ -18,13 +18,16 @@ pub(crate) const LOST_DIR: &str = "lost";
 
 /// Returns the RocksDB options of a store.
 pub(crate) fn options(config: &StoreConfig, create: bool) -> RocksOptions {
+    let defaults = RocksOptions::default();
     RocksOptions {
         families: keys::FAMILIES.to_vec(),
         small_file_families: &[keys::STATE],
         block_cache_bytes: config.block_cache_bytes,
+        // The block cache follows the memory limit. Only state rows pass through the write buffers.
+        write_buffer_bytes: (config.block_cache_bytes / 2).clamp(4 << 20, defaults.write_buffer_bytes),
         create,
         tolerate_corruption: true,
-        ..RocksOptions::default()
+        ..defaults
     }
 }
 

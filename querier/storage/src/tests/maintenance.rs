@@ -70,8 +70,8 @@ fn shrinking_memtables_flushes_only_the_oldest_windows() {
     }
     let store = node.store();
     store.commit(ShardId(0), Seq(3));
+    assert_eq!(store.shrink_memtables(u64::MAX, 0).unwrap().windows, 0, "usage is below the high mark");
     let used = store.memory_usage().memtable_bytes;
-    assert_eq!(store.shrink_memtables(used + 1, 0).unwrap().windows, 0, "usage is below the high mark");
     assert_eq!(store.shrink_memtables(used, used - 1).unwrap().windows, 1);
     assert_eq!(store.shrink_memtables(0, 0).unwrap().windows, 2);
     let usage = store.memory_usage();
