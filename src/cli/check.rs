@@ -160,7 +160,7 @@ fn summarize_checked_data(report: &CheckReport) -> String {
     let counts = report.looked;
     format!(
         "{} WAL segments with {} entries, {} shards with {} rows, and {} shard windows with {} series, \
-         {} samples, {} spans and {} log records",
+         {} samples, {} spans, {} log records and {} profiles",
         counts.log_segments,
         counts.log_entries,
         counts.shards,
@@ -169,7 +169,8 @@ fn summarize_checked_data(report: &CheckReport) -> String {
         counts.series,
         counts.samples,
         counts.spans,
-        counts.logs
+        counts.logs,
+        counts.profiles
     )
 }
 

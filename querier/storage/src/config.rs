@@ -201,6 +201,8 @@ pub struct FlushReport {
     pub spans: u64,
     /// Log records written.
     pub logs: u64,
+    /// Profiles written.
+    pub profiles: u64,
     /// Memtables that stayed in memory because their last entries are not yet committed.
     pub uncommitted: u64,
 }
@@ -210,6 +212,7 @@ impl FlushReport {
         self.samples += records[Signal::Metrics];
         self.spans += records[Signal::Traces];
         self.logs += records[Signal::Logs];
+        self.profiles += records[Signal::Profiles];
     }
 }
 
@@ -247,6 +250,8 @@ pub struct ClassStats {
     pub spans: u64,
     /// Log records in those generations.
     pub logs: u64,
+    /// Profiles in those generations.
+    pub profiles: u64,
     /// Generations dropped by retention since startup.
     pub dropped: u64,
 }
@@ -257,6 +262,7 @@ impl ClassStats {
         self.samples += records[Signal::Metrics];
         self.spans += records[Signal::Traces];
         self.logs += records[Signal::Logs];
+        self.profiles += records[Signal::Profiles];
     }
 }
 
@@ -277,6 +283,8 @@ pub struct StoreStats {
     pub spans: u64,
     /// Log records appended to the head since startup.
     pub logs: u64,
+    /// Profiles appended to the head since startup.
+    pub profiles: u64,
     /// Entries appended to the WAL since startup.
     pub wal_entries: u64,
     /// WAL syncs since startup.

@@ -18,6 +18,8 @@ pub(crate) const SPAN_COLUMNS_SINCE: u32 = 5;
 pub const DENSE_COLUMNS_SINCE: u32 = 6;
 /// The first format that supports archives.
 pub const ARCHIVES_SINCE: u32 = 7;
+/// The first format that supports profiles.
+pub const PROFILES_SINCE: u32 = 7;
 /// The first format that supports version 2 of log blocks.
 pub(crate) const LOG_BLOCKS_V2_SINCE: u32 = 7;
 /// The first format that has a ledger.

@@ -26,6 +26,7 @@ mod memory;
 pub mod metrics;
 mod open;
 mod parallel;
+mod profiles;
 mod reader;
 mod recovery;
 mod replay;
@@ -46,8 +47,11 @@ pub use crate::config::{
     StoreConfig, StoreStats, ValidatedBatch, WalEntry, WalPosition, WriteCounts,
 };
 pub use crate::error::Error;
-pub use crate::format::{ARCHIVES_SINCE, DENSE_COLUMNS_SINCE, LOGS_SINCE, TRACE_SAMPLING_SINCE};
+pub use crate::format::{
+    ARCHIVES_SINCE, DENSE_COLUMNS_SINCE, LOGS_SINCE, PROFILES_SINCE, TRACE_SAMPLING_SINCE,
+};
 pub use crate::memory::MemoryUsage;
+pub use crate::profiles::ProfileVisitor;
 pub use crate::reader::StoreReader;
 #[doc(hidden)]
 pub use crate::recovery::check::read_entry;

@@ -40,7 +40,7 @@ pub(crate) use payload::SectionChunks;
 pub(crate) use pending::{PendingRow, PendingRows};
 pub(crate) use spill::{has_disk_space, head_directory};
 pub(crate) use state::put_tombstone;
-pub(crate) use validate::{ValidationRules, add_rejection_reason};
+pub(crate) use validate::{ValidationContext, ValidationRules, add_rejection_reason};
 
 /// A shard's manifest record for one on-disk generation of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,5 +1,5 @@
-//! The signals (metrics, traces and logs) and the operations that each must implement: applying entries,
-//! flushing, compaction and integrity checks.
+//! The signals (metrics, traces, logs and profiles) and the operations that each must implement: applying
+//! entries, flushing, compaction and integrity checks.
 //!
 //! Each signal has its own directory and is listed in the tables here. The WAL, retention, snapshots and the
 //! rest of the store treat all signals identically.
@@ -12,11 +12,12 @@ use tricord_model::codec::{CodecError, Reader};
 use tricord_model::{BatchView, Tenant};
 
 use crate::catalog::CatalogBuilder;
-use crate::logs::{self, LogSignal, TenantDedupWindow};
+use crate::logs::{self, LogSignal};
 use crate::metrics::registry::SeriesRegistry;
 use crate::metrics::{self, MetricsSignal};
+use crate::profiles::{self, ProfileSignal};
 use crate::recovery::check::{CheckStats, StoredTenant};
-use crate::shard::{ApplyContext, SectionChunks, ValidationRules};
+use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules};
 use crate::traces::{self, TraceSignal};
 use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::flush::{FlushJob, FlushWriter, MemtableNames};
@@ -28,16 +29,21 @@ pub(crate) enum Signal {
     Metrics,
     Traces,
     Logs,
+    Profiles,
 }
 
 /// All signals, in the order of [`Signal`]. Their record counts on disk have the same order.
-pub(crate) const SIGNALS: [(Signal, &dyn SignalStorage); 3] =
-    [(Signal::Metrics, &MetricsSignal), (Signal::Traces, &TraceSignal), (Signal::Logs, &LogSignal)];
+pub(crate) const SIGNALS: [(Signal, &dyn SignalStorage); 4] = [
+    (Signal::Metrics, &MetricsSignal),
+    (Signal::Traces, &TraceSignal),
+    (Signal::Logs, &LogSignal),
+    (Signal::Profiles, &ProfileSignal),
+];
 
 /// The signals with self-contained records, in the order of their sections in an entry. Metrics are not
 /// listed, because samples refer to the shard's series. They are encoded before these sections.
-pub(crate) const EVENT_SIGNALS: [(Signal, &dyn EventSignal); 2] =
-    [(Signal::Traces, &TraceSignal), (Signal::Logs, &LogSignal)];
+pub(crate) const EVENT_SIGNALS: [(Signal, &dyn EventSignal); 3] =
+    [(Signal::Traces, &TraceSignal), (Signal::Logs, &LogSignal), (Signal::Profiles, &ProfileSignal)];
 
 /// The tables of one memtable, one per signal.
 #[derive(Clone, Default)]
@@ -45,6 +51,7 @@ pub(crate) struct SignalTables {
     pub(crate) metrics: metrics::MetricsTable,
     pub(crate) traces: traces::SpanTable,
     pub(crate) logs: logs::LogTable,
+    pub(crate) profiles: profiles::ProfileTable,
 }
 
 impl SignalTables {
@@ -52,13 +59,13 @@ impl SignalTables {
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         let catalog_bytes: usize = self.catalogs().into_iter().map(CatalogBuilder::bytes).sum();
-        self.metrics.bytes() + self.traces.bytes + self.logs.bytes + catalog_bytes
+        self.metrics.bytes() + self.traces.bytes + self.logs.bytes + self.profiles.bytes + catalog_bytes
     }
 
     /// Returns the catalog records of each table.
     #[inline]
     pub(crate) fn catalogs(&self) -> [&CatalogBuilder; SIGNALS.len()] {
-        [&self.metrics.catalog, &self.traces.catalog, &self.logs.catalog]
+        [&self.metrics.catalog, &self.traces.catalog, &self.logs.catalog, &self.profiles.catalog]
     }
 }
 
@@ -103,11 +110,11 @@ pub(crate) trait EventSignal: Sync {
     /// entry section, which may be empty.
     ///
     /// # Errors
-    /// [`Error::Invalid`] if the batch is malformed. Nothing is recorded in that case.
+    /// [`Error::Invalid`] if the batch is malformed.
     fn validate<'a>(
         &self,
         batch: &mut BatchView<'a>,
-        dedup: &mut TenantDedupWindow<'_>,
+        context: &mut ValidationContext<'_>,
         rules: ValidationRules,
         counts: &mut WriteCounts,
     ) -> Result<SectionChunks<'a>, Error>;
@@ -141,6 +148,12 @@ impl RecordCounts {
         self.0.iter().copied()
     }
 
+    /// Returns the number of signals up to the last one that has records. Encodings omit the later counts, so
+    /// that versions with fewer signals can read them.
+    pub(crate) fn used_signal_count(&self) -> usize {
+        self.0.iter().rposition(|count| *count > 0).map_or(0, |last| last + 1)
+    }
+
     /// Returns the sum over all signals.
     pub(crate) fn total(&self) -> u64 {
         self.iter().fold(0, u64::saturating_add)
@@ -169,13 +182,15 @@ impl Sum for RecordCounts {
     }
 }
 
-/// Formats the counts as, for example, "7 samples, 0 spans and 2 log records".
+/// Formats the counts as, for example, "7 samples, 0 spans and 2 log records". Later signals are listed
+/// only if they have records.
 impl fmt::Display for RecordCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (count, (_, signal))) in self.iter().zip(SIGNALS).enumerate() {
+        let listed = self.used_signal_count().max(Signal::Logs as usize + 1);
+        for (index, (count, (_, signal))) in self.iter().zip(SIGNALS).take(listed).enumerate() {
             let separator = match index {
                 0 => "",
-                _ if index + 1 == SIGNALS.len() => " and ",
+                _ if index + 1 == listed => " and ",
                 _ => ", ",
             };
             write!(f, "{separator}{count} {}", signal.record_noun())?;
@@ -193,6 +208,10 @@ mod tests {
         for (index, (signal, _)) in SIGNALS.into_iter().enumerate() {
             assert_eq!(signal as usize, index);
         }
-        assert_eq!(RecordCounts::new([7, 1, 2]).to_string(), "7 samples, 1 spans and 2 log records");
+        assert_eq!(RecordCounts::new([7, 1, 2, 0]).to_string(), "7 samples, 1 spans and 2 log records");
+        assert_eq!(
+            RecordCounts::new([7, 1, 0, 3]).to_string(),
+            "7 samples, 1 spans, 0 log records and 3 profiles"
+        );
     }
 }

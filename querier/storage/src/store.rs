@@ -303,6 +303,7 @@ impl Store {
             samples: applied_records[Signal::Metrics as usize].load(Ordering::Relaxed),
             spans: applied_records[Signal::Traces as usize].load(Ordering::Relaxed),
             logs: applied_records[Signal::Logs as usize].load(Ordering::Relaxed),
+            profiles: applied_records[Signal::Profiles as usize].load(Ordering::Relaxed),
             wal_entries,
             wal_syncs,
             wal_bytes: wal.get().map_or(0, |wal| wal.bytes()),

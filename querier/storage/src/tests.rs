@@ -19,6 +19,7 @@ mod missing_files;
 mod model;
 mod nonblocking_reads;
 mod packing;
+mod profiles;
 mod removal;
 mod replay;
 mod replicas;

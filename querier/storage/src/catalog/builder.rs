@@ -82,6 +82,11 @@ impl CatalogBuilder {
         self.identity_record(tenant, Signal::Logs, &stream_identity(labels))
     }
 
+    /// Returns the record of a profile series, which has the same identity labels as a log stream.
+    pub(crate) fn profile_record(&mut self, tenant: u32, labels: &Labels) -> RecordId {
+        self.identity_record(tenant, Signal::Profiles, &stream_identity(labels))
+    }
+
     /// Returns the record of an encoded OTLP resource.
     pub(crate) fn resource_record(&mut self, tenant: u32, resource: &Bytes) -> RecordId {
         if let Some((last_tenant, last_resource, id)) = &self.last_resource

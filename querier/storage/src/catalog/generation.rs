@@ -45,7 +45,8 @@ pub(crate) fn flush(job: &FlushJob, writer: &mut FlushWriter) {
 
 impl CompactionWriter<'_, '_> {
     /// Writes a tenant's catalog. Call this after its series and log blocks were compacted, which adds their
-    /// records without the deleted data. The records of spans are copied, so they outlast sampling.
+    /// records without the deleted data. The records of spans are copied, so they outlast sampling. Those
+    /// of profiles are copied too, because profiles are never deleted individually.
     pub(crate) fn compact_catalog(&mut self, input: &ShardSources, tenant: &Tenant) -> Result<(), Error> {
         let mut catalog = std::mem::take(&mut self.catalog);
         for source in &input.sources {
@@ -63,7 +64,7 @@ impl CompactionWriter<'_, '_> {
                 continue;
             };
             reader.attribute_corruption(visit_records(&stored, &mut |key, buckets| {
-                if decode_key(key)?.0 == Signal::Traces {
+                if matches!(decode_key(key)?.0, Signal::Traces | Signal::Profiles) {
                     catalog.add_record(key, buckets);
                 }
                 Ok(())

@@ -13,7 +13,7 @@ use tricord_model::logs::LogsChunk;
 
 use super::stream_times::StreamTimes;
 use super::{LogSignal, TenantDedupWindow};
-use crate::shard::{ApplyContext, SectionChunks, ValidationRules, add_rejection_reason};
+use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
 use crate::signal::EventSignal;
 use crate::{Error, WriteCounts};
 
@@ -21,7 +21,7 @@ impl EventSignal for LogSignal {
     fn validate<'a>(
         &self,
         batch: &mut BatchView<'a>,
-        dedup: &mut TenantDedupWindow<'_>,
+        context: &mut ValidationContext<'_>,
         rules: ValidationRules,
         counts: &mut WriteCounts,
     ) -> Result<SectionChunks<'a>, Error> {
@@ -31,7 +31,6 @@ impl EventSignal for LogSignal {
         }
         counts.accepted_log_range_ms = Some(rules.accepted_range());
         let malformed = |error| Error::Invalid(format!("cannot decode log records: {error}"));
-        // Decode all chunks first, so that a malformed chunk leaves the dedup window unchanged.
         let chunks: Vec<LogsChunk> = encoded_chunks
             .into_iter()
             .map(|chunk| LogsChunk::read(Bytes::copy_from_slice(chunk)))
@@ -39,14 +38,15 @@ impl EventSignal for LogSignal {
             .map_err(malformed)?;
         let (mut section, mut accepted_chunks) = (Vec::new(), Vec::new());
         for chunk in chunks {
-            if let Some(accepted) = filter_chunk(chunk, dedup, rules, counts).map_err(malformed)? {
+            if let Some(accepted) = filter_chunk(chunk, &context.dedup, rules, counts).map_err(malformed)? {
                 Writer::new(&mut section).bytes(accepted.encoded());
                 accepted_chunks.push(accepted);
             }
         }
         // Record only the hashes of accepted streams. A retry of rejected records may succeed after a clock
         // is corrected or retention is extended.
-        accepted_chunks.iter().flat_map(LogsChunk::streams).for_each(|stream| dedup.insert(stream.hash));
+        let streams = accepted_chunks.iter().flat_map(LogsChunk::streams);
+        context.accepted_hashes.extend(streams.map(|stream| stream.hash));
         Ok(section.into())
     }
 

@@ -72,6 +72,8 @@ pub struct CheckStats {
     pub spans: u64,
     /// Log records in those generations.
     pub logs: u64,
+    /// Profiles in those generations.
+    pub profiles: u64,
 }
 
 /// The result of a check.

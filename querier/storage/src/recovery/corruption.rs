@@ -219,7 +219,7 @@ mod tests {
         let registry = CorruptionRegistry::default();
         let generation = GenerationId { class: 0, window_ms: 1_000, number: 2 };
         let entry = ManifestEntry {
-            records: RecordCounts::new([7, 0, 0]),
+            records: RecordCounts::new([7, 0, 0, 0]),
             window_count: 2,
             ..ManifestEntry::from_flush(generation, Seq(5))
         };

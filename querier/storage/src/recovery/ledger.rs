@@ -15,7 +15,7 @@ use tricord_model::{Epoch, Seq, ShardId};
 
 use crate::block::{compress_block, decompress_block};
 use crate::shard::ManifestEntry;
-use crate::signal::RecordCounts;
+use crate::signal::{RecordCounts, SIGNALS};
 use crate::window::keys::{self, GenerationId};
 use crate::window::manifest::StoredManifest;
 use crate::{Error, WalPosition, durable};
@@ -23,9 +23,9 @@ use crate::{Error, WalPosition, durable};
 /// File name, relative to the store directory.
 pub(crate) const LEDGER_FILE: &str = "LEDGER";
 const MAGIC: &[u8; 8] = b"TRCLDGR\x01";
-/// Version 2 added the count of log records.
-const VERSION: u8 = 2;
-const VERSION_WITHOUT_LOGS: u8 = 1;
+/// Minimum number of record counts that are written per generation. The version of a ledger is its number of
+/// counts minus one: version 2 added log records, and version 3 added profiles.
+const MIN_WRITTEN_SIGNALS: usize = 3;
 
 /// The durable end of the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,12 +79,9 @@ impl Ledger {
         if magic != MAGIC || crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
             return Err(corrupt("has a checksum mismatch"));
         }
-        let (version, signal_count) = if body.first() == Some(&VERSION_WITHOUT_LOGS) {
-            (VERSION_WITHOUT_LOGS, 2)
-        } else {
-            (VERSION, 3)
-        };
-        Self::decode(&decompress_block(version, body, "ledger")?, signal_count).map(Some)
+        // `decompress_block` rejects a version outside this range.
+        let version = body.first().map_or(1, |version| (*version).clamp(1, SIGNALS.len() as u8 - 1));
+        Self::decode(&decompress_block(version, body, "ledger")?, usize::from(version) + 1).map(Some)
     }
 
     /// Writes the ledger durably and atomically. After a crash, the file holds either the old or the new
@@ -93,14 +90,18 @@ impl Ledger {
     /// # Errors
     /// [`Error::Io`] if the disk is full or fails.
     pub(crate) fn write(&self, dir: &Path) -> Result<(), Error> {
-        let body = compress_block(VERSION, &self.encode())?;
+        let manifest = self.shards.values().flat_map(|shard_ledger| &shard_ledger.manifest);
+        let signal_count = manifest
+            .map(|(_, entry)| entry.records.used_signal_count())
+            .fold(MIN_WRITTEN_SIGNALS, usize::max);
+        let body = compress_block(signal_count as u8 - 1, &self.encode(signal_count))?;
         let mut bytes = MAGIC.to_vec();
         bytes.extend_from_slice(&crc32c::crc32c(&body).to_le_bytes());
         bytes.extend_from_slice(&body);
         durable::replace(dir, LEDGER_FILE, &bytes)
     }
 
-    fn encode(&self) -> Vec<u8> {
+    fn encode(&self, signal_count: usize) -> Vec<u8> {
         let mut bytes = Vec::new();
         let out = &mut Writer::new(&mut bytes);
         out.u64(self.wal_end.segment);
@@ -116,7 +117,7 @@ impl Ledger {
             for (window_ms, entry) in &shard_ledger.manifest {
                 out.bytes(&keys::generation(entry.generation(*window_ms)));
                 out.u64(entry.through.0);
-                entry.records.iter().for_each(|count| out.u64(count));
+                entry.records.iter().take(signal_count).for_each(|count| out.u64(count));
                 out.u64(u64::from(entry.window_count));
                 out.u64(entry.deletes_applied_through.0);
                 out.u64(u64::from(entry.is_compacted));
@@ -197,7 +198,7 @@ mod tests {
 
     fn example_ledger() -> Ledger {
         let entry = |number| ManifestEntry {
-            records: RecordCounts::new([100, 2, 3]),
+            records: RecordCounts::new([100, 2, 3, 4]),
             window_count: 12,
             is_compacted: true,
             ..ManifestEntry::from_flush(GenerationId { class: 1, window_ms: 0, number }, Seq(9))
@@ -216,6 +217,19 @@ mod tests {
         for ledger in [Ledger::default(), example_ledger()] {
             ledger.write(dir.path()).unwrap();
             assert_eq!(Ledger::read(dir.path()).unwrap(), Some(ledger));
+        }
+    }
+
+    #[test]
+    fn ledger_without_profiles_keeps_version_2() {
+        let (dir, mut ledger) = (tempfile::tempdir().unwrap(), example_ledger());
+        for (profiles, version) in [(0, 2), (1, 3)] {
+            for (_, entry) in &mut ledger.shards.get_mut(&ShardId(0)).unwrap().manifest {
+                entry.records = RecordCounts::new([100, 0, 0, profiles]);
+            }
+            ledger.write(dir.path()).unwrap();
+            assert_eq!(std::fs::read(dir.path().join(LEDGER_FILE)).unwrap()[MAGIC.len() + 4], version);
+            assert_eq!(Ledger::read(dir.path()).unwrap().as_ref(), Some(&ledger));
         }
     }
 

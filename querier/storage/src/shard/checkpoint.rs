@@ -2,8 +2,8 @@
 //!
 //! A checkpoint replaces only the samples and exemplars of the entries up to its position. It lists the
 //! *required* entries, which also have other effects: labels, running totals, metadata, evictions, deletes,
-//! spans or logs. Replay applies those without their samples and does not read the others. All other state of
-//! the shard is therefore rebuilt in the same way with and without a checkpoint.
+//! spans, logs or profiles. Replay applies those without their samples and does not read the others. All
+//! other state of the shard is therefore rebuilt in the same way with and without a checkpoint.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

@@ -1,6 +1,7 @@
 //! Validates a batch on the primary and encodes the accepted data as a WAL payload. Replicas apply entries
 //! without validating them.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use tricord_model::{
@@ -9,9 +10,11 @@ use tricord_model::{
 };
 
 use super::Shard;
+use super::memtable::HeadWindow;
 use super::payload::{NonSeriesSections, PayloadSeries, PayloadWriter};
+use crate::logs::TenantDedupWindow;
 use crate::metrics::delta::{self, DeltaOutcome};
-use crate::signal::EVENT_SIGNALS;
+use crate::signal::{EVENT_SIGNALS, SignalTables};
 use crate::traces::EntryMetadata;
 use crate::{Error, SeriesQuota, ValidatedBatch, WriteCounts};
 
@@ -30,6 +33,26 @@ pub(crate) struct ValidationRules {
     pub(crate) series_quota: Option<SeriesQuota>,
     /// Whether the cluster itself generated the batch.
     pub(crate) is_internal: bool,
+}
+
+/// The state of a shard against which a signal validates its records.
+pub(crate) struct ValidationContext<'s> {
+    /// The tenant's number in the shard.
+    pub(crate) tenant: u32,
+    /// The hashes of earlier batches.
+    pub(crate) dedup: TenantDedupWindow<'s>,
+    /// The hashes of this batch's accepted parts. They are added to `dedup` after all signals are validated,
+    /// so that a malformed batch leaves no trace.
+    pub(crate) accepted_hashes: Vec<u64>,
+    windows: &'s BTreeMap<i64, HeadWindow>,
+}
+
+impl<'s> ValidationContext<'s> {
+    /// Iterates over the tables of all memtables.
+    pub(crate) fn tables(&self) -> impl Iterator<Item = &'s SignalTables> + use<'s> {
+        let windows = self.windows;
+        windows.values().flat_map(HeadWindow::memtables).map(|memtable| &memtable.tables)
+    }
 }
 
 /// The maximum number of rejection reasons reported per batch. Further reasons would mostly be repetitions.
@@ -116,11 +139,19 @@ impl Shard {
         let accepted_range = rules.accepted_range();
         let lookups = self.look_up_series(tenant_number, &series, &accepted_range)?;
         let (mut counts, mut sections) = (WriteCounts::default(), NonSeriesSections::default());
-        // Validate spans and logs before changing any series, because this can fail.
+        // Validate the other signals before changing any series, because this can fail.
         let mut event_counts = WriteCounts::default();
-        let mut dedup = self.dedup.for_tenant(tenant);
+        let mut context = ValidationContext {
+            tenant: tenant_number,
+            dedup: self.dedup.for_tenant(tenant),
+            accepted_hashes: Vec::new(),
+            windows: &self.windows,
+        };
         for ((_, signal), section) in EVENT_SIGNALS.into_iter().zip(&mut sections.events) {
-            *section = signal.validate(&mut batch, &mut dedup, rules, &mut event_counts)?;
+            *section = signal.validate(&mut batch, &mut context, rules, &mut event_counts)?;
+        }
+        for hash in context.accepted_hashes {
+            context.dedup.insert(hash);
         }
         let (mut payload, mut samples) = (PayloadWriter::with_capacity(series.len()), Vec::new());
         for ((index, view), lookup) in (0u32..).zip(&series).zip(lookups) {

@@ -11,7 +11,8 @@ use tricord_model::codec::Writer;
 use tricord_model::{Seq, ShardId};
 
 use crate::format::{
-    ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, SPAN_COLUMNS_SINCE,
+    ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, PROFILES_SINCE,
+    SPAN_COLUMNS_SINCE,
 };
 use crate::locks::SnapshotPin;
 use crate::log_block::LogBlockVersion;
@@ -154,8 +155,8 @@ impl Store {
         Ok(Some((WalPosition { seq: through, epoch }, Box::new(sender))))
     }
 
-    /// Returns the format version needed to read the generations in a shard's snapshot, or 0 if every
-    /// released version can read them.
+    /// Returns the format version needed to read the generations and profiles in a shard's snapshot, or 0 if
+    /// every released version can read them.
     ///
     /// # Errors
     /// [`Error::UnknownShard`].
@@ -170,11 +171,16 @@ impl Store {
             [
                 (entry.records[Signal::Logs] > 0).then_some(logs_format),
                 (entry.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
+                (entry.records[Signal::Profiles] > 0).then_some(PROFILES_SINCE),
                 (entry.is_compacted && is_dense).then_some(DENSE_COLUMNS_SINCE),
                 (entry.class == ARCHIVE_CLASS).then_some(ARCHIVES_SINCE),
             ]
         });
-        Ok(formats.flatten().max().unwrap_or(0))
+        // Unflushed profiles are in the snapshot's WAL entries.
+        let mut memtables = state.windows.values().flat_map(|window| window.memtables());
+        let head_format =
+            memtables.any(|memtable| !memtable.tables.profiles.is_empty()).then_some(PROFILES_SINCE);
+        Ok(formats.flatten().chain(head_format).max().unwrap_or(0))
     }
 
     /// Returns the retention classes in which a shard has data, except the built-in classes.

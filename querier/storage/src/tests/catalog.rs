@@ -25,7 +25,7 @@ fn time_ms(minute: i64) -> i64 {
 fn identity(signal: Signal, name: &str) -> (Signal, Labels) {
     let labels = match signal {
         Signal::Metrics => Labels::from_pairs([("job", name)]),
-        Signal::Logs => Labels::from_pairs([("app", name), ("job", "test")]),
+        Signal::Logs | Signal::Profiles => Labels::from_pairs([("app", name), ("job", "test")]),
         Signal::Traces => Labels::from_pairs([("service.name", name)]),
     };
     (signal, labels)
@@ -85,7 +85,8 @@ fn expected((start, end): (i64, i64)) -> SeenMinutes {
         };
         let included: Vec<i64> = minutes.iter().copied().filter(is_included).collect();
         if let (Some(first), Some(last)) = (included.iter().min(), included.iter().max()) {
-            seen.extend(Signal::ALL.map(|signal| (identity(signal, name), (*first, *last))));
+            let signals = [Signal::Metrics, Signal::Logs, Signal::Traces];
+            seen.extend(signals.map(|signal| (identity(signal, name), (*first, *last))));
         }
     }
     seen

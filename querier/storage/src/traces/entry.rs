@@ -10,8 +10,7 @@ use tricord_model::{
 use xxhash_rust::xxh3::Xxh3;
 
 use super::{EntryMetadata, TraceSignal};
-use crate::logs::TenantDedupWindow;
-use crate::shard::{ApplyContext, SectionChunks, ValidationRules, add_rejection_reason};
+use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
 use crate::signal::EventSignal;
 use crate::{Error, WriteCounts};
 
@@ -19,7 +18,7 @@ impl EventSignal for TraceSignal {
     fn validate<'a>(
         &self,
         batch: &mut BatchView<'a>,
-        dedup: &mut TenantDedupWindow<'_>,
+        context: &mut ValidationContext<'_>,
         rules: ValidationRules,
         counts: &mut WriteCounts,
     ) -> Result<SectionChunks<'a>, Error> {
@@ -44,14 +43,14 @@ impl EventSignal for TraceSignal {
         let mut hasher = Xxh3::new();
         [&spans, receipts.bytes()].into_iter().for_each(|bytes| hasher.update(bytes));
         let hash = hasher.digest();
-        if dedup.contains(hash) {
+        if context.dedup.contains(hash) {
             // Skip the spans of a retried request. Queries deduplicate spans, but span metrics would count
             // them twice.
             counts.duplicates += counts.spans;
             counts.spans = 0;
             return Ok(SectionChunks::default());
         }
-        dedup.insert(hash);
+        context.accepted_hashes.push(hash);
         let mut metadata = EntryMetadata::CountSpans(hash).encode();
         metadata.extend_from_slice(receipts.bytes());
         Ok(match spans {

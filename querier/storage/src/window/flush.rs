@@ -336,9 +336,10 @@ const FLUSHED_MANIFEST_VERSION: u8 = 1;
 const COMPACTED_MANIFEST_VERSION: u8 = 2;
 /// Manifest entry version that also records up to which WAL entry deletes have been applied.
 const PURGED_MANIFEST_VERSION: u8 = 3;
-/// Added to the version if the generation has log records. Their count then follows the sample and span
-/// counts.
-const LOGS_VERSION_OFFSET: u8 = 3;
+/// Every manifest entry has the record counts of this many signals: samples and spans.
+const MIN_MANIFEST_SIGNALS: usize = 2;
+/// Added to the version for each further record count.
+const VERSIONS_PER_SIGNAL: u8 = 3;
 /// Maximum number of windows that one generation covers.
 pub(crate) const MAX_GENERATION_WINDOWS: u64 = 64;
 
@@ -350,9 +351,8 @@ pub(crate) fn encode_manifest_entry(entry: &ManifestEntry, replaced: &[u32]) -> 
         (false, 2..) => COMPACTED_MANIFEST_VERSION,
         _ => PURGED_MANIFEST_VERSION,
     };
-    let (version_offset, signal_count) =
-        if entry.records[Signal::Logs] > 0 { (LOGS_VERSION_OFFSET, 3) } else { (0, 2) };
-    let mut bytes = vec![version + version_offset];
+    let signal_count = entry.records.used_signal_count().max(MIN_MANIFEST_SIGNALS);
+    let mut bytes = vec![version + VERSIONS_PER_SIGNAL * (signal_count - MIN_MANIFEST_SIGNALS) as u8];
     let out = &mut tricord_model::codec::Writer::new(&mut bytes);
     out.u64(entry.through.0);
     entry.records.iter().take(signal_count).for_each(|count| out.u64(count));
@@ -372,20 +372,14 @@ pub(crate) fn decode_manifest_entry(
     bytes: &[u8],
 ) -> Result<(ManifestEntry, Vec<u32>), Error> {
     let input = &mut tricord_model::codec::Reader::new(bytes);
-    let (version, signal_count) = match input.u8()? {
-        version @ FLUSHED_MANIFEST_VERSION..=PURGED_MANIFEST_VERSION => (version, 2),
-        version
-            if (FLUSHED_MANIFEST_VERSION..=PURGED_MANIFEST_VERSION)
-                .contains(&version.wrapping_sub(LOGS_VERSION_OFFSET)) =>
-        {
-            (version - LOGS_VERSION_OFFSET, 3)
-        }
-        _ => {
-            return Err(Error::corrupt(
-                "manifest entry has an unknown version; it may have been written by a newer release",
-            ));
-        }
-    };
+    let version_index = input.u8()?.wrapping_sub(FLUSHED_MANIFEST_VERSION);
+    let version = FLUSHED_MANIFEST_VERSION + version_index % VERSIONS_PER_SIGNAL;
+    let signal_count = MIN_MANIFEST_SIGNALS + usize::from(version_index / VERSIONS_PER_SIGNAL);
+    if signal_count > SIGNALS.len() {
+        return Err(Error::corrupt(
+            "manifest entry has an unknown version; it may have been written by a newer release",
+        ));
+    }
     let through = Seq(input.u64()?);
     let records = RecordCounts::read(input, signal_count)?;
     let deletes_applied_through =

@@ -71,6 +71,16 @@ pub(crate) enum KeySection {
     LongSpans = 20,
     /// Index: the records of the resource catalog.
     Catalog = 21,
+    /// Index: the series and blocks of profile partitions.
+    ProfileSeries = 22,
+    /// Data: the symbol tables of profile partitions.
+    ProfileSymbols = 23,
+    /// Data: the headers of profile blocks.
+    ProfileHeaders = 24,
+    /// Data: the stacks and values of profile blocks.
+    ProfileRows = 25,
+    /// Data: the span and trace IDs of profile blocks.
+    ProfileSpans = 26,
 }
 
 /// In a compacted generation, a span or log block has the number

@@ -1,0 +1,91 @@
+//! Profiles in WAL entries: validation on the primary, and applying entries to the memtables.
+//!
+//! The profile section of an entry is a list of chunks, each with its own symbols. A chunk is a copy of the
+//! one that the ingester sent, unless some of its profiles are rejected or duplicates.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+
+use tricord_model::BatchView;
+use tricord_model::codec::{Reader, Writer};
+use tricord_profile::{Profile, ProfileChunk};
+
+use super::ProfileSignal;
+use super::quota::SeriesLimiter;
+use crate::shard::{ApplyContext, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
+use crate::signal::EventSignal;
+use crate::{Error, WriteCounts};
+
+impl EventSignal for ProfileSignal {
+    fn validate<'a>(
+        &self,
+        batch: &mut BatchView<'a>,
+        context: &mut ValidationContext<'_>,
+        rules: ValidationRules,
+        counts: &mut WriteCounts,
+    ) -> Result<SectionChunks<'a>, Error> {
+        let mut section = SectionChunks::default();
+        if batch.profiles.is_empty() {
+            return Ok(section);
+        }
+        let mut limiter = rules.series_quota.map(|quota| SeriesLimiter::new(context, quota.allowed));
+        let mut accepted_hashes: HashSet<u64> = HashSet::new();
+        for encoded in std::mem::take(&mut batch.profiles) {
+            let mut chunk = ProfileChunk::decode(encoded)
+                .map_err(|error| Error::Invalid(format!("cannot decode profiles: {error}")))?;
+            let original_count = chunk.profiles.len();
+            chunk.profiles.retain(|profile| {
+                let (header, hash) = (&profile.header, profile.header.retry_hash());
+                if context.dedup.contains(hash) || accepted_hashes.contains(&hash) {
+                    counts.profiles += 1;
+                    counts.duplicates += 1;
+                    return false;
+                }
+                let reason = rules.rejection_reason(header.time_ms);
+                if let Some(reason) = reason.or_else(|| limiter.as_mut()?.admit(&header.labels)) {
+                    counts.rejected_profiles += 1;
+                    add_rejection_reason(counts, &header.labels, &reason);
+                    return false;
+                }
+                counts.profiles += 1;
+                accepted_hashes.insert(hash);
+                context.accepted_hashes.push(hash);
+                true
+            });
+            // Unused symbols stay in the chunk. Renumbering could make it exceed its size limit.
+            let accepted: Cow<'a, [u8]> = match chunk.profiles.len() {
+                0 => continue,
+                count if count == original_count => Cow::Borrowed(encoded),
+                _ => Cow::Owned(chunk.encode()),
+            };
+            let mut length = Vec::new();
+            Writer::new(&mut length).u64(accepted.len() as u64);
+            section.0.extend([Cow::Owned(length), accepted]);
+        }
+        Ok(section)
+    }
+
+    fn apply(&self, section: &[u8], context: &mut ApplyContext<'_>) -> Result<(), Error> {
+        let (input, window_len_ms) = (&mut Reader::new(section), context.window_len_ms());
+        while !input.is_empty() {
+            let ProfileChunk { symbols, mut profiles } = ProfileChunk::decode(input.bytes()?)?;
+            context.record_part_hashes(profiles.iter().map(|profile| profile.header.retry_hash()));
+            let compare = |a: &Profile, b: &Profile| {
+                partition_key(a, window_len_ms).cmp(&partition_key(b, window_len_ms))
+            };
+            profiles.sort_by(compare);
+            for run in profiles.chunk_by_mut(|a, b| compare(a, b).is_eq()) {
+                let (time_ms, count) = (run[0].header.time_ms, run.len() as u64);
+                context.insert_records(time_ms, count, |tables, tenant| {
+                    tables.profiles.push(tenant, &symbols, run);
+                });
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the window number and the service of a profile.
+fn partition_key(profile: &Profile, window_len_ms: i64) -> (i64, &str) {
+    (profile.header.time_ms.div_euclid(window_len_ms), profile.header.service())
+}
