@@ -1,0 +1,30 @@
+//! Tests that profiles reach the disk, where `tricord check` verifies them.
+
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use anyhow::{Result, ensure};
+use tricord_testkit::{SingleProcess, TestProfile};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const HOUR_MS: i64 = 3_600_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn check_verifies_flushed_profiles() -> Result<()> {
+    let now_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64;
+    let mut tricord = SingleProcess::start(BINARY).await?;
+    let client = tricord.client();
+    for (service, hours_ago) in [("cart", 1), ("cart", 2), ("bank", 2)] {
+        let profile = TestProfile::cpu(now_ms - hours_ago * HOUR_MS).with_generated_stacks(1, 100, 4);
+        // The second upload is a retry, which must not be stored.
+        for _ in 0..2 {
+            client.push_profile(&[("service_name", service)], &profile).await?;
+        }
+    }
+    ensure!(tricord.terminate().await?.success(), "{}", tricord.log());
+
+    let output = Command::new(BINARY).arg("check").arg(tricord.data_dir()).output()?;
+    let text = String::from_utf8_lossy(&output.stdout);
+    ensure!(output.status.success() && text.contains("and 3 profiles"), "{text}");
+    Ok(())
+}
