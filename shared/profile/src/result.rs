@@ -40,11 +40,19 @@ impl ProfileResult {
             ProfileOperation::Totals { .. } => Self::Totals(ProfileTotals::default()),
             ProfileOperation::Raw => Self::Raw(Vec::new()),
             ProfileOperation::Merge { detail } => {
-                let mut merger = ProfileMerger::new(*detail);
+                let mut profiles: Vec<Box<MergedProfile>> = Vec::new();
                 for result in results {
                     let Self::Merge(profile) = result else { return None };
-                    merger.add_merged(&profile);
+                    if profile.series_count() > 0 {
+                        profiles.push(profile);
+                    }
                 }
+                // A single tree is already in canonical order.
+                if profiles.len() <= 1 {
+                    return Some(Self::Merge(profiles.pop().unwrap_or_default()));
+                }
+                let mut merger = ProfileMerger::new(*detail);
+                profiles.into_iter().for_each(|profile| merger.add_merged(&profile));
                 return Some(Self::Merge(Box::new(merger.finish())));
             }
         };
