@@ -14,6 +14,10 @@ use tricord_model::{
     MetricMetadata, ReceiptReader, Sample, SeriesBatch, ShardId, SpanRecord, SpansView, Tenant, TraceId,
     decode_shared_spans, encode_spans,
 };
+use tricord_profile::{
+    Frame, FrameDetail, Profile, ProfileChunk, ProfileHeader, ProfileMerger, ProfileOperation, ProfileQuery,
+    ProfileResult, ProfileSelector, ProfileTotals, ProfileType, SpanRef, SymbolInterner,
+};
 use tricord_promql::ast::{AggregateOp, Grouping};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_storage::{Store, StoreConfig, WalEntry, WalPosition, read_entry};
@@ -160,6 +164,15 @@ fn fragment_seeds() -> Vec<Vec<u8>> {
         FragmentBody::Series(LabelQuery { matchers: vec![matchers()], start_ms: 1, end_ms: 2, limit: 3 }),
         FragmentBody::TraceById(TraceById { trace_id: [7; 16], start_ns: 0, end_ns: 0 }),
         FragmentBody::TraceSearch(search),
+        FragmentBody::Profiles(ProfileQuery {
+            selector: ProfileSelector {
+                profile_type: Some(ProfileType::cpu()),
+                matchers: vec![matchers()],
+                span_ids: [[7; 8]].into(),
+                ..ProfileSelector::new(1, 2)
+            },
+            operation: ProfileOperation::Merge { detail: FrameDetail::Line },
+        }),
     ];
     let fragment = |body| Fragment {
         now_ms: NOW_MS,
@@ -192,7 +205,29 @@ fn partial_seeds() -> Vec<Vec<u8>> {
         PartialBody::Metadata(vec![("up".to_owned(), MetricMetadata::default())]),
         PartialBody::Spans(vec![span()]),
     ];
-    bodies.into_iter().map(|body| Partial::new(body).encode().unwrap()).collect()
+    let bodies = bodies.into_iter().chain(profile_results().map(PartialBody::Profiles));
+    bodies.map(|body| Partial::new(body).encode().unwrap()).collect()
+}
+
+fn profile_results() -> [ProfileResult; 3] {
+    let mut interner = SymbolInterner::default();
+    let frames = ["main", "work"].map(|function| {
+        interner.intern_frame(Frame { function, file: "app.py", line: 7, is_inlined: false })
+    });
+    let stack = interner.intern_stack(frames);
+    let series = ProfileType::cpu().series_labels(&Labels::empty());
+    let header = ProfileHeader { time_ms: NOW_MS, labels: series, ..ProfileHeader::default() };
+    let profile = Profile::from_samples(header, vec![(stack, None, 3), (stack, Some(SpanRef::default()), 4)]);
+    let (symbols, mut merger) = (interner.into_symbols(), ProfileMerger::new(FrameDetail::Line));
+    merger.add_profile(&symbols, &profile);
+    merger.end_symbols(&symbols);
+    let mut totals = ProfileTotals::default();
+    totals.add(&ProfileSelector::new(0, NOW_MS), &[], 1000, &profile.header);
+    [
+        ProfileResult::Merge(Box::new(merger.finish())),
+        ProfileResult::Totals(totals),
+        ProfileResult::Raw(vec![ProfileChunk { symbols, profiles: vec![profile] }]),
+    ]
 }
 
 fn fuzz_partial(input: &[u8]) {

@@ -8,8 +8,8 @@
 //! partials. `response_stream` encodes the result.
 //!
 //! The core evaluates a fragment over one storage reader, with no async code and no clock. `dispatch` selects
-//! the module for the fragment's signal: `metric`, `log` or `trace`, or `catalog` and `sql` for all signals. `limit`
-//! applies result limits across batches.
+//! the module for the fragment's signal: `metric`, `log`, `trace` or `profile`, or `catalog` and `sql` for
+//! several signals. `limit` applies result limits across batches.
 
 mod catalog;
 mod dispatch;
@@ -18,6 +18,7 @@ mod handler;
 mod limit;
 mod log;
 mod metric;
+mod profile;
 mod response_stream;
 #[cfg(feature = "sql")]
 mod sql;

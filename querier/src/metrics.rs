@@ -28,6 +28,7 @@ pub(crate) struct QuerierMetrics {
     pub(crate) samples: Counter,
     pub(crate) spans: Counter,
     pub(crate) logs: Counter,
+    pub(crate) profiles: Counter,
     pub(crate) rejected: Family<MetricLabels, Counter>,
     pub(crate) fragments: Family<MetricLabels, Counter>,
     pub(crate) cancelled_fragments: Counter,
@@ -84,6 +85,7 @@ impl QuerierMetrics {
             samples: metrics.counter("tricord_querier_samples", "Samples and histograms accepted"),
             spans: metrics.counter("tricord_querier_spans", "Spans accepted"),
             logs: metrics.counter("tricord_querier_log_records", "Log records accepted"),
+            profiles: metrics.counter("tricord_querier_profiles", "Profiles accepted"),
             rejected: metrics.family("tricord_querier_rejected", "Items permanently rejected, by kind"),
             fragments: metrics.family("tricord_querier_fragments", "Query fragments, by outcome"),
             cancelled_fragments: metrics.counter(

@@ -260,10 +260,12 @@ impl ShardWriter {
                 self.metrics.samples.inc_by(counts.samples + counts.histograms);
                 self.metrics.spans.inc_by(counts.spans);
                 self.metrics.logs.inc_by(counts.logs);
+                self.metrics.profiles.inc_by(counts.profiles);
                 self.metrics.record_rejected("samples", counts.rejected_samples);
                 self.metrics.record_rejected("exemplars", counts.rejected_exemplars);
                 self.metrics.record_rejected("spans", counts.rejected_spans);
                 self.metrics.record_rejected("log_records", counts.rejected_logs);
+                self.metrics.record_rejected("profiles", counts.rejected_profiles);
                 pb::ShardWriteResult { shard, failure: None, counts: Some(counts_to_proto(counts)) }
             }
             Err(error) => {
@@ -300,6 +302,9 @@ impl WriteJob {
         }
         if !batch.logs.is_empty() {
             self.replicas.check_logs_supported(&handle)?;
+        }
+        if !batch.profiles.is_empty() {
+            self.replicas.check_profiles_supported(&handle)?;
         }
         let store = &self.replicas.store;
         let series = part.series.map(|quota| SeriesQuota { allowed: quota.allowed, remaining: quota.left });

@@ -11,12 +11,14 @@ use tricord_wire::Error;
 use super::limit::LimitCutoff;
 use super::log::TaggedReader;
 use super::metric::{self, FragmentBudget, PreparedFragment, labels};
+use super::profile::{self, ProfileBudget};
 use super::{catalog, invalid, log, trace};
 
-/// The parsed form of a fragment, which all of its batches share.
+/// The parsed form of a fragment and other state that all of its batches share.
 pub(crate) enum PreparedBody {
     None,
     Promql(Box<PreparedFragment>),
+    Profiles(ProfileBudget),
     #[cfg(feature = "sql")]
     Sql(Box<super::sql::PreparedSql>),
 }
@@ -47,6 +49,10 @@ pub(crate) fn evaluate(
             #[cfg(feature = "sql")]
             PreparedBody::Sql(prepared) => prepared.run(reader, _query, &limits),
             _ => Err(invalid("this data node was built without SQL")),
+        },
+        FragmentBody::Profiles(query) => match prepared {
+            PreparedBody::Profiles(budget) => profile::evaluate(reader, query, budget),
+            _ => Err(invalid("profile fragment was not prepared before evaluation")),
         },
         FragmentBody::Raw(query) => metric::evaluate_raw(reader, query, budget, cutoff),
         FragmentBody::LabelNames(query) => labels::names(reader, query, limits, cutoff),

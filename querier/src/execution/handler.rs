@@ -52,7 +52,7 @@ pub(crate) struct FragmentExecutor {
     max_queued: usize,
     metrics: QuerierMetrics,
     scheduler: FairScheduler,
-    /// The budget for the operators and results of SQL fragments.
+    /// The budget for the operators and results of SQL and profile fragments.
     memory: MemoryBudget,
 }
 

@@ -21,6 +21,7 @@ use tricord_wire::Error;
 use super::dispatch::PreparedBody;
 use super::limit::{self, LimitCutoff};
 use super::metric::{FragmentBudget, PreparedFragment};
+use super::profile::{self, ProfileBudget};
 use super::{dispatch, trace};
 use clock::ThreadClock;
 use merge::PartialMerger;
@@ -105,7 +106,7 @@ impl FragmentTask {
         tenant: Tenant,
         shards: Vec<ShardId>,
         fragment: Fragment,
-        #[cfg_attr(not(feature = "sql"), expect(unused_variables))] memory: &MemoryBudget,
+        memory: &MemoryBudget,
         cancelled: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
         let (fragment, tags) = fragment.split_tags();
@@ -119,6 +120,9 @@ impl FragmentTask {
                 let prepared =
                     super::sql::PreparedSql::new(sql, shards.len(), fragment.limits, memory, &cancelled);
                 PreparedBody::Sql(Box::new(prepared))
+            }
+            FragmentBody::Profiles(_) => {
+                PreparedBody::Profiles(ProfileBudget::new(fragment.limits, memory, &cancelled))
             }
             _ => PreparedBody::None,
         };
@@ -322,9 +326,10 @@ impl FragmentTask {
     }
 
     fn finalize(&self, merger: PartialMerger) -> Result<Partial, Error> {
-        let mut partial = merger.finish();
+        let mut partial = merger.finish()?;
         limit::apply_limit(&self.fragment, &mut partial)?;
         trace::enforce_limits(&self.fragment, &mut partial)?;
+        profile::enforce_limits(self.fragment.limits, &partial)?;
         self.apply_result_limit(&mut partial.body);
         Ok(partial)
     }
@@ -347,6 +352,7 @@ fn can_split_into_batches(body: &FragmentBody) -> bool {
             | FragmentBody::TraceqlSeries(_)
             | FragmentBody::TraceqlValues(_)
             | FragmentBody::Sql(_)
+            | FragmentBody::Profiles(_)
     )
 }
 

@@ -107,6 +107,11 @@ impl ReplicaManager {
         self.check_replicas_support(handle, storage::LOGS_SINCE, "log records")
     }
 
+    /// Like [`ReplicaManager::check_logs_supported`], for profiles.
+    pub(crate) fn check_profiles_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
+        self.check_replicas_support(handle, storage::PROFILES_SINCE, "profiles")
+    }
+
     /// Like [`ReplicaManager::check_logs_supported`], for trace sampling entries.
     pub(crate) fn check_sampling_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
         self.check_replicas_support(handle, storage::TRACE_SAMPLING_SINCE, "trace sampling decisions")

@@ -1,6 +1,7 @@
 //! Merges the partials of a task's batches.
 
-use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody};
+use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody, PromqlFragment};
+use tricord_profile::{ProfileOperation, ProfileResult};
 use tricord_promql::aggregate::MergedGroups;
 use tricord_promql::eval::AnnotationCollector;
 use tricord_runtime::fair_scheduler;
@@ -18,19 +19,33 @@ pub(super) struct PartialMerger {
 
 enum MergedBody {
     Groups(MergedGroups),
+    /// The results are merged together at the end, because every merge of call trees sorts the whole tree.
+    Profiles(ProfileOperation, Vec<ProfileResult>),
     Other(PartialBody),
+}
+
+impl MergedBody {
+    fn finish(self) -> Result<PartialBody, Error> {
+        match self {
+            Self::Groups(groups) => Ok(PartialBody::Groups(groups.finish())),
+            Self::Profiles(operation, results) => ProfileResult::merge(&operation, results)
+                .map(PartialBody::Profiles)
+                .ok_or_else(mismatched_kinds_error),
+            Self::Other(body) => Ok(body),
+        }
+    }
 }
 
 impl PartialMerger {
     pub(super) fn new(fragment: &Fragment, partial: Partial) -> Self {
         let Partial { annotations, stats, truncated, body } = partial;
-        let aggregate = match &fragment.body {
-            FragmentBody::Promql(promql) => promql.aggregate.as_ref(),
-            _ => None,
-        };
-        let body = match (body, aggregate) {
-            (PartialBody::Groups(groups), Some(spec)) => {
-                MergedBody::Groups(MergedGroups::from_distinct(spec.op, groups))
+        let body = match (body, &fragment.body) {
+            (
+                PartialBody::Groups(groups),
+                FragmentBody::Promql(PromqlFragment { aggregate: Some(spec), .. }),
+            ) => MergedBody::Groups(MergedGroups::from_distinct(spec.op, groups)),
+            (PartialBody::Profiles(result), FragmentBody::Profiles(query)) => {
+                MergedBody::Profiles(query.operation.clone(), vec![result])
             }
             (body, _) => MergedBody::Other(body),
         };
@@ -52,6 +67,7 @@ impl PartialMerger {
             (MergedBody::Groups(groups), PartialBody::Groups(incoming)) => {
                 groups.add(incoming).map_err(|error| invalid(error.to_string()))?;
             }
+            (MergedBody::Profiles(_, results), PartialBody::Profiles(incoming)) => results.push(incoming),
             (MergedBody::Other(body), incoming) => extend(body, incoming)?,
             _ => return Err(mismatched_kinds_error()),
         }
@@ -59,28 +75,21 @@ impl PartialMerger {
     }
 
     pub(super) fn merge(self, other: Self) -> Result<Self, Error> {
-        let body = match other.body {
-            MergedBody::Groups(groups) => PartialBody::Groups(groups.finish()),
-            MergedBody::Other(body) => body,
-        };
-        let Self { annotations, stats, truncated, .. } = other;
-        self.merge_partial(Partial { annotations, stats, truncated, body })
+        let Self { annotations, stats, truncated, body } = other;
+        self.merge_partial(Partial { annotations, stats, truncated, body: body.finish()? })
     }
 
-    /// Returns the merged body, unless it consists of aggregation groups.
+    /// Returns the merged body, unless it consists of aggregation groups or profile results.
     pub(super) fn list_body_mut(&mut self) -> Option<&mut PartialBody> {
         match &mut self.body {
-            MergedBody::Groups(_) => None,
+            MergedBody::Groups(_) | MergedBody::Profiles(..) => None,
             MergedBody::Other(body) => Some(body),
         }
     }
 
-    pub(super) fn finish(self) -> Partial {
-        let body = match self.body {
-            MergedBody::Groups(groups) => PartialBody::Groups(groups.finish()),
-            MergedBody::Other(body) => sort_body(body),
-        };
-        Partial { annotations: self.annotations, stats: self.stats, truncated: self.truncated, body }
+    pub(super) fn finish(self) -> Result<Partial, Error> {
+        let body = sort_body(self.body.finish()?);
+        Ok(Partial { annotations: self.annotations, stats: self.stats, truncated: self.truncated, body })
     }
 }
 
