@@ -1,4 +1,4 @@
-//! The query engine: admission, planning, scatter and merge for PromQL, LogQL and TraceQL.
+//! The query engine: admission, planning, scatter and merge for PromQL, LogQL, TraceQL and profiles.
 //!
 //! A client, such as an HTTP handler or the ruler, creates a [`QueryContext`] with [`Engine::context`] and passes it to an
 //! entry point:
@@ -8,6 +8,7 @@
 //! | [`promql`] | PromQL queries and their plans |
 //! | [`logql`] | log lines, metric queries, stream labels, volumes and patterns |
 //! | [`traceql`] | trace lookups, searches, metric queries and tags |
+//! | [`profiles`] | profile series, totals and merged call trees |
 //! | [`lookup`] | series, labels, metadata, exemplars and cardinality of metrics |
 //! | [`catalog`] | the resources that produced data, and selectors for their data |
 //! | [`tags`] | tag tables, and lookups in which their columns act as labels |
@@ -43,6 +44,7 @@ pub mod lookup;
 pub mod merge;
 mod metrics;
 pub mod plan;
+pub mod profiles;
 pub mod promql;
 pub mod resources;
 pub mod rules;

@@ -15,7 +15,10 @@ use tricord_model::{
     BatchWriter, Labels, LogRow, LogsWriter, Sample, SampleValue, SeriesBatch, SeriesData, ShardId,
     SpanRecord, Tenant,
 };
-use tricord_routing::{ARCHIVES_FORMAT_LEVEL, ShardMap, series_shard, trace_shard};
+use tricord_profile::{ChunkBuilder, MAX_CHUNK_BYTES, Profile, ProfileChunk};
+use tricord_routing::{
+    ARCHIVES_FORMAT_LEVEL, PROFILES_FORMAT_LEVEL, ShardMap, profile_shard, series_shard, trace_shard,
+};
 use tricord_wire::Error as WireError;
 use tricord_wire::proto::datanode as pb;
 
@@ -26,7 +29,7 @@ use crate::resources::QueryResources;
 
 /// Upper limit on the timeout of one round of batches.
 const MAX_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a write waits for archives to be enabled. A new cluster raises its format level within seconds.
+/// How long a write waits for the format level that it needs. A new cluster raises its level within seconds.
 const FORMAT_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Approximate maximum size of a batch before compression. A larger item gets a batch of its own.
 const TARGET_BATCH_BYTES: usize = 4 << 20;
@@ -93,18 +96,48 @@ pub async fn write_spans(engine: &Engine, tenant: &Tenant, spans: &[SpanRecord])
     send_rounds(engine, tenant, rounds).await
 }
 
+/// Writes profiles. A shard drops a profile as a retry if it recently stored one with the same ID and labels.
+///
+/// # Errors
+/// Same as [`write_logs`]. [`Error::BadData`] if a single profile exceeds [`MAX_CHUNK_BYTES`].
+pub async fn write_profiles(engine: &Engine, tenant: &Tenant, chunks: &[ProfileChunk]) -> Result<(), Error> {
+    if chunks.iter().all(|chunk| chunk.profiles.is_empty()) {
+        return Ok(());
+    }
+    let shards = wait_until_writable(engine, tenant).await?;
+    wait_for_format_level(engine, PROFILES_FORMAT_LEVEL, "profiles").await?;
+    let mut parts: Vec<(ShardId, Vec<u8>)> = Vec::new();
+    for chunk in chunks {
+        parts.extend(split_profile_chunk(tenant, shards, chunk)?);
+        tokio::task::yield_now().await;
+    }
+    let rounds = build_rounds(
+        &parts,
+        |(shard, encoded)| (*shard, encoded.len()),
+        |parts, _, batch| parts.iter().for_each(|(_, encoded)| batch.push_profile_chunk(encoded)),
+    );
+    drop(parts);
+    send_rounds(engine, tenant, rounds).await
+}
+
 /// Waits until the cluster can store data of `tenant`, and returns its number of shards.
 pub(crate) async fn wait_until_writable(engine: &Engine, tenant: &Tenant) -> Result<u32, Error> {
-    let cluster = engine.scatter().cluster();
-    let map = cluster.map_with_shards(write_deadline(engine)).await?;
-    let is_supported = |map: &ShardMap| map.format_level >= ARCHIVES_FORMAT_LEVEL;
-    if tenant.is_archive() && cluster.wait_for(FORMAT_LEVEL_TIMEOUT, is_supported).await.is_err() {
-        return Err(Error::Unavailable(format!(
-            "storing tag tables and snapshots requires format level {ARCHIVES_FORMAT_LEVEL}; \
-             upgrade all metadata members and data nodes (see `tricord cluster status`)"
-        )));
+    let map = engine.scatter().cluster().map_with_shards(write_deadline(engine)).await?;
+    if tenant.is_archive() {
+        wait_for_format_level(engine, ARCHIVES_FORMAT_LEVEL, "tag tables and snapshots").await?;
     }
     Ok(map.shard_count())
+}
+
+async fn wait_for_format_level(engine: &Engine, level: u32, feature: &str) -> Result<(), Error> {
+    let is_supported = |map: &ShardMap| map.format_level >= level;
+    if engine.scatter().cluster().wait_for(FORMAT_LEVEL_TIMEOUT, is_supported).await.is_ok() {
+        return Ok(());
+    }
+    Err(Error::Unavailable(format!(
+        "storing {feature} requires format level {level}; upgrade all metadata members and data nodes (see \
+         `tricord cluster status`)"
+    )))
 }
 
 fn write_deadline(engine: &Engine) -> Instant {
@@ -182,6 +215,40 @@ fn build_series_rounds(tenant: &Tenant, shards: u32, series: &[SeriesBatch]) -> 
     )
 }
 
+/// Splits a chunk into encoded chunks that each belong to one shard and have only the symbols that they use.
+/// Only a chunk with a single profile can exceed [`TARGET_BATCH_BYTES`].
+fn split_profile_chunk(
+    tenant: &Tenant,
+    shards: u32,
+    chunk: &ProfileChunk,
+) -> Result<Vec<(ShardId, Vec<u8>)>, Error> {
+    let mut by_shard: BTreeMap<ShardId, Vec<&Profile>> = BTreeMap::new();
+    for profile in &chunk.profiles {
+        by_shard.entry(profile_shard(tenant, &profile.header.labels, shards)).or_default().push(profile);
+    }
+    let mut pending: Vec<(ShardId, &[&Profile])> =
+        by_shard.iter().map(|(shard, profiles)| (*shard, profiles.as_slice())).collect();
+    let mut parts = Vec::new();
+    while let Some((shard, profiles)) = pending.pop() {
+        // Profiles share symbols, so their size is known only after they are encoded.
+        let mut builder = ChunkBuilder::default();
+        builder.add(&chunk.symbols, profiles.iter().copied().cloned());
+        let encoded = builder.finish().encode();
+        if encoded.len() > TARGET_BATCH_BYTES && profiles.len() > 1 {
+            let part_len = (profiles.len() / encoded.len().div_ceil(TARGET_BATCH_BYTES)).max(1);
+            pending.extend(profiles.chunks(part_len).map(|part| (shard, part)));
+        } else if encoded.len() > MAX_CHUNK_BYTES {
+            return Err(Error::BadData(format!(
+                "a profile of {} bytes exceeds the limit of {MAX_CHUNK_BYTES} bytes",
+                encoded.len()
+            )));
+        } else {
+            parts.push((shard, encoded));
+        }
+    }
+    Ok(parts)
+}
+
 fn label_bytes(labels: &Labels) -> usize {
     labels.iter().map(|(name, value)| name.len() + value.len()).sum()
 }
@@ -254,6 +321,7 @@ impl PrimaryRequest for WriteCommand<'_> {
 #[cfg(test)]
 mod tests {
     use tricord_model::Batch;
+    use tricord_profile::{Frame, ProfileHeader, ProfileType, SymbolInterner};
 
     use super::*;
 
@@ -272,5 +340,34 @@ mod tests {
             written.extend(Batch::decode(&batch).unwrap().series.into_iter().flat_map(|part| part.samples));
         }
         assert!(written == samples);
+    }
+
+    #[test]
+    fn profile_chunk_is_split_by_shard_and_size() {
+        let (tenant, mut interner, mut profiles) = (Tenant::default(), SymbolInterner::default(), Vec::new());
+        let function_name = |time_ms: i64| format!("{time_ms:04000}");
+        for time_ms in 0..2600i64 {
+            let frame =
+                interner.intern_frame(Frame { function: &function_name(time_ms), ..Frame::default() });
+            // The symbols of the first service exceed the size of a batch.
+            let service = (time_ms - 2500).max(0).to_string();
+            let labels = Labels::from_pairs([("service_name", service.as_str())]);
+            let labels = ProfileType::cpu().series_labels(&labels);
+            let header = ProfileHeader { time_ms, labels, ..ProfileHeader::default() };
+            profiles.push(Profile::from_samples(header, vec![(interner.intern_stack([frame]), None, 1)]));
+        }
+        let chunk = ProfileChunk { symbols: interner.into_symbols(), profiles };
+        let mut times = Vec::new();
+        for (shard, encoded) in split_profile_chunk(&tenant, 7, &chunk).unwrap() {
+            assert!(encoded.len() <= TARGET_BATCH_BYTES);
+            let part = ProfileChunk::decode(&encoded).unwrap();
+            for Profile { header, rows, .. } in &part.profiles {
+                assert_eq!(shard, profile_shard(&tenant, &header.labels, 7));
+                assert!(part.symbols.folded(rows[0].stack) == function_name(header.time_ms));
+                times.push(header.time_ms);
+            }
+        }
+        times.sort_unstable();
+        assert!(times.into_iter().eq(0..2600i64));
     }
 }

@@ -61,6 +61,7 @@ pub fn rewrite_fragment(
     Ok(match body {
         B::Tagged { .. } => return Err(invalid_fragment("tags apply to a single tenant")),
         B::Sql(_) => return Err(invalid_fragment("SQL reads a single tenant")),
+        B::Profiles(_) => return Err(invalid_fragment("profile queries read a single tenant")),
         B::Promql(fragment) => rewrite_promql(tenant, fragment)?,
         // Adding the tenant label can change the order of the series, so the limit is not pushed down.
         B::Raw(query) => {

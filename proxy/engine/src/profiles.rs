@@ -1,0 +1,302 @@
+//! Queries of profiles: series, labels, single profiles, totals over time and merged call trees.
+//!
+//! Every query reads all shards of one tenant. The data nodes return unpruned sums, so a result does not
+//! depend on sharding. Levels are averaged here, after the last merge, and only the caller prunes.
+//!
+//! A result holds its permit. Call [`release_permit`](crate::resources::QueryResources::release_permit)
+//! before a second query, or a tenant with a single permit waits for itself.
+
+mod parse;
+
+use tricord_fragment::{FragmentBody, PartialBody};
+use tricord_model::Labels;
+use tricord_profile::{
+    FrameDetail, MergedProfile, ProfileChunk, ProfileHeader, ProfileOperation, ProfileQuery, ProfileResult,
+    ProfileSelector, ProfileType, TotalSeries,
+};
+
+use crate::context::QueryContext;
+use crate::engine::Engine;
+use crate::error::Error;
+use crate::lookup::LookupResult;
+use crate::resources::MAX_INLINE_MERGE_BYTES;
+use crate::scatter::{ReplicaSelection, ShardSelection};
+use crate::tenant_fanout::fetch;
+
+pub use parse::{parse_matchers, parse_query, parse_span_id, parse_trace_id};
+
+/// A span's samples can be in a profile that started this long before or after the span, because a profile
+/// covers up to a minute and some clients report its end as its time.
+const SPAN_MARGIN_MS: i64 = 120_000;
+/// Maximum number of steps of [`query_totals`], as for PromQL range queries.
+const MAX_STEPS: u64 = 11_000;
+/// Maximum number of profile, span and trace IDs in a selector.
+const MAX_SELECTED_IDS: usize = 10_000;
+/// Maximum number of labels to group by or to keep.
+const MAX_LABEL_NAMES: usize = 256;
+/// Estimated memory usage while call trees are merged, as a multiple of their size.
+const TREE_MERGE_FACTOR: usize = 3;
+
+/// Returns the sorted, distinct label sets of the selected series, reduced to `label_names` unless that is
+/// empty. Series that have none of these labels are omitted.
+///
+/// # Errors
+/// [`Error::BadData`] if the query is invalid or has several tenants. [`Error::Unavailable`] if a data node
+/// does not support profiles, or if a shard is missing and partial results are not allowed. Also fails if the
+/// query exceeds a limit or times out.
+pub async fn list_series(
+    engine: &Engine,
+    context: &QueryContext,
+    selector: ProfileSelector,
+    label_names: Vec<String>,
+) -> Result<LookupResult<Vec<Labels>>, Error> {
+    let query = ProfileQuery { selector, operation: ProfileOperation::Series { label_names } };
+    run_query(engine, context, query, |result| match result {
+        ProfileResult::Series(series) => Some(series.into_iter().collect()),
+        _ => None,
+    })
+    .await
+}
+
+/// Returns the sorted label names of the selected series.
+///
+/// # Errors
+/// Same as [`list_series`].
+pub async fn list_label_names(
+    engine: &Engine,
+    context: &QueryContext,
+    selector: ProfileSelector,
+) -> Result<LookupResult<Vec<String>>, Error> {
+    let query = ProfileQuery { selector, operation: ProfileOperation::LabelNames };
+    run_query(engine, context, query, |result| match result {
+        ProfileResult::LabelNames(names) => Some(names.into_iter().collect()),
+        _ => None,
+    })
+    .await
+}
+
+/// Returns the sorted values of the label `name` in the selected series.
+///
+/// # Errors
+/// Same as [`list_series`].
+pub async fn list_label_values(
+    engine: &Engine,
+    context: &QueryContext,
+    selector: ProfileSelector,
+    name: String,
+) -> Result<LookupResult<Vec<String>>, Error> {
+    let operation = ProfileOperation::Series { label_names: vec![name.clone()] };
+    run_query(engine, context, ProfileQuery { selector, operation }, move |result| {
+        let ProfileResult::Series(series) = result else { return None };
+        let mut values: Vec<String> =
+            series.iter().filter_map(|labels| labels.get(&name)).map(str::to_owned).collect();
+        values.sort_unstable();
+        Some(values)
+    })
+    .await
+}
+
+/// Returns the headers of the `limit` newest profiles, newest first.
+///
+/// # Errors
+/// Same as [`list_series`]. A `limit` of 0 is invalid.
+pub async fn list_profiles(
+    engine: &Engine,
+    context: &QueryContext,
+    selector: ProfileSelector,
+    limit: u64,
+) -> Result<LookupResult<Vec<ProfileHeader>>, Error> {
+    let query = ProfileQuery { selector, operation: ProfileOperation::Headers { limit } };
+    run_query(engine, context, query, |result| match result {
+        ProfileResult::Headers(headers) => Some(headers),
+        _ => None,
+    })
+    .await
+}
+
+/// Returns the totals of the selected profiles by group and step, sorted by labels.
+///
+/// # Errors
+/// Same as [`list_series`]. The selector must have a type, and the range at most 11,000 steps.
+pub async fn query_totals(
+    engine: &Engine,
+    context: &QueryContext,
+    selector: ProfileSelector,
+    group_by: Vec<String>,
+    step_ms: i64,
+) -> Result<LookupResult<Vec<TotalSeries>>, Error> {
+    let operation = ProfileOperation::Totals { group_by: group_by.clone(), step_ms };
+    let query = ProfileQuery { selector: selector.clone(), operation };
+    run_query(engine, context, query, move |result| match result {
+        ProfileResult::Totals(totals) => Some(totals.finish(&selector, &group_by)),
+        _ => None,
+    })
+    .await
+}
+
+/// Returns the unpruned sum of the selected profiles, or their average if the type is a level. If the
+/// selector has a span filter, its time range is widened by two minutes on both sides.
+///
+/// # Errors
+/// Same as [`list_series`]. The selector must have a type.
+pub async fn merge_profiles(
+    engine: &Engine,
+    context: &QueryContext,
+    mut selector: ProfileSelector,
+    detail: FrameDetail,
+) -> Result<LookupResult<MergedProfile>, Error> {
+    if selector.has_span_filter() && selector.start_ms <= selector.end_ms {
+        selector.start_ms = selector.start_ms.saturating_sub(SPAN_MARGIN_MS);
+        selector.end_ms = selector.end_ms.saturating_add(SPAN_MARGIN_MS);
+    }
+    let is_level = selector.is_level();
+    let query = ProfileQuery { selector, operation: ProfileOperation::Merge { detail } };
+    run_query(engine, context, query, move |result| {
+        let ProfileResult::Merge(mut merged) = result else { return None };
+        if is_level {
+            merged.average_levels();
+        }
+        Some(*merged)
+    })
+    .await
+}
+
+/// Returns the selected profiles with their rows and spans. Their order and their division into chunks are
+/// unspecified.
+///
+/// # Errors
+/// Same as [`list_series`].
+pub async fn read_profiles(
+    engine: &Engine,
+    context: &QueryContext,
+    selector: ProfileSelector,
+) -> Result<LookupResult<Vec<ProfileChunk>>, Error> {
+    let query = ProfileQuery { selector, operation: ProfileOperation::Raw };
+    run_query(engine, context, query, |result| match result {
+        ProfileResult::Raw(chunks) => Some(chunks),
+        _ => None,
+    })
+    .await
+}
+
+/// Runs a query on all shards. `finish` converts the merged result, and returns `None` for another variant.
+async fn run_query<T: Send + 'static>(
+    engine: &Engine,
+    context: &QueryContext,
+    query: ProfileQuery,
+    finish: impl FnOnce(ProfileResult) -> Option<T> + Send + 'static,
+) -> Result<LookupResult<T>, Error> {
+    context.single_tenant()?;
+    validate(&query)?;
+    let operation = query.operation.clone();
+    let replicas = match operation {
+        ProfileOperation::Series { .. } | ProfileOperation::LabelNames => ReplicaSelection::Few,
+        _ => ReplicaSelection::Even,
+    };
+    let mut resources = engine.admit(context).await?;
+    let scattered = fetch(engine, context, ShardSelection::All, replicas, FragmentBody::Profiles(query))
+        .await
+        .map_err(explain_rejection)?;
+    resources.join(scattered.resources);
+    let missing = context.check_missing(scattered.missing)?;
+    let mut results = Vec::with_capacity(scattered.partials.len());
+    for partial in scattered.partials {
+        let PartialBody::Profiles(result) = partial.body else { return Err(unexpected_result()) };
+        results.push(result);
+    }
+    let bytes: usize = results.iter().map(ProfileResult::memory_bytes).sum();
+    if matches!(operation, ProfileOperation::Merge { .. }) {
+        resources.resize((bytes * TREE_MERGE_FACTOR) as u64, engine.memory())?;
+    }
+    let merge = move || {
+        let merged = ProfileResult::merge(&operation, results)?;
+        Some((merged.memory_bytes(), finish(merged)?))
+    };
+    let merged = tricord_runtime::blocking_when(bytes as u64 > MAX_INLINE_MERGE_BYTES, merge).await;
+    let (merged_bytes, value) = merged.ok_or_else(unexpected_result)?;
+    resources.resize(merged_bytes as u64, engine.memory())?;
+    Ok(LookupResult { value, missing, resources })
+}
+
+fn validate(ProfileQuery { selector, operation }: &ProfileQuery) -> Result<(), Error> {
+    let id_count = selector.profile_ids.len() + selector.span_ids.len() + selector.trace_ids.len();
+    let message = match operation {
+        _ if selector.end_ms < selector.start_ms => "end timestamp must not be before start time".to_owned(),
+        _ if id_count > MAX_SELECTED_IDS => format!(
+            "the query has {id_count} profile, span and trace IDs, which exceeds the limit of \
+             {MAX_SELECTED_IDS}"
+        ),
+        ProfileOperation::Totals { .. } | ProfileOperation::Merge { .. }
+            if selector.profile_type.is_none() =>
+        {
+            format!("the query has no profile type; start it with one, such as {}", ProfileType::CPU)
+        }
+        ProfileOperation::Series { label_names: names }
+        | ProfileOperation::Totals { group_by: names, .. }
+            if names.len() > MAX_LABEL_NAMES =>
+        {
+            format!("the query lists {} labels, which exceeds the limit of {MAX_LABEL_NAMES}", names.len())
+        }
+        ProfileOperation::Totals { step_ms, .. } if *step_ms <= 0 => {
+            "the step must be at least one millisecond".to_owned()
+        }
+        ProfileOperation::Totals { step_ms, .. }
+            if selector.end_ms.abs_diff(selector.start_ms) / step_ms.unsigned_abs() > MAX_STEPS =>
+        {
+            format!("the time range has more than {MAX_STEPS} steps; use a longer step")
+        }
+        ProfileOperation::Headers { limit: 0 } => "the limit must be at least 1".to_owned(),
+        _ => return Ok(()),
+    };
+    Err(Error::BadData(message))
+}
+
+/// The query has been validated, so a data node rejects the fragment only if it cannot decode it.
+fn explain_rejection(error: Error) -> Error {
+    match error {
+        Error::BadData(reason) => Error::Unavailable(format!(
+            "a data node does not support profiles; upgrade all data nodes ({reason})"
+        )),
+        other => other,
+    }
+}
+
+fn unexpected_result() -> Error {
+    Error::Internal("data node returned an unexpected kind of partial; expected profiles".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejects_invalid_queries() {
+        let untyped = ProfileSelector::new(0, 11_000);
+        let cpu = ProfileSelector { profile_type: Some(ProfileType::cpu()), ..untyped.clone() };
+        let span_ids = (0..=MAX_SELECTED_IDS as u64).map(u64::to_be_bytes).collect();
+        let totals = |step_ms| ProfileOperation::Totals { group_by: vec![], step_ms };
+        let label_names = vec![String::new(); MAX_LABEL_NAMES + 1];
+        for (selector, operation, expected) in [
+            (untyped.clone(), ProfileOperation::Raw, None),
+            (cpu.clone(), totals(1), None),
+            (
+                ProfileSelector { end_ms: i64::MAX, start_ms: i64::MIN, ..cpu.clone() },
+                totals(1),
+                Some("steps"),
+            ),
+            (cpu.clone(), totals(0), Some("step must")),
+            (untyped.clone(), totals(1), Some("no profile type")),
+            (untyped, ProfileOperation::Merge { detail: FrameDetail::Name }, Some("no profile type")),
+            (ProfileSelector::new(1, 0), ProfileOperation::LabelNames, Some("before start")),
+            (cpu.clone(), ProfileOperation::Headers { limit: 0 }, Some("at least 1")),
+            (cpu.clone(), ProfileOperation::Series { label_names }, Some("257 labels")),
+            (ProfileSelector { span_ids, ..cpu }, ProfileOperation::Raw, Some("10001 profile")),
+        ] {
+            match (validate(&ProfileQuery { selector, operation }), expected) {
+                (Ok(()), None) => {}
+                (Err(Error::BadData(message)), Some(text)) if message.contains(text) => {}
+                (result, _) => panic!("expected {expected:?}, got {result:?}"),
+            }
+        }
+    }
+}
