@@ -1,3 +1,4 @@
 //! Tests of profile ingestion, storage and queries, and of the Pyroscope API.
 
 mod storage;
+mod cluster;
