@@ -6,7 +6,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_http_server::CorsPolicy;
 use tricord_model::{ByteSize, HumanDuration, LimitOverrides, METRIC_NAME, Tenant};
+use tricord_profile::MAX_STACK_DEPTH;
 
+use crate::decode::profiles::ProfileLimits;
 use crate::error::Error;
 use crate::translate::TranslationConfig;
 use crate::utc_offset::UtcOffset;
@@ -15,7 +17,7 @@ use crate::utc_offset::UtcOffset;
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
-    /// Maximum size of an OTLP, text format or log request body, both before and after decompression.
+    /// Maximum size of an OTLP, text format, log or profile request body, both before and after decompression.
     pub max_body_bytes: ByteSize,
     /// Maximum size of a remote write request body, both before and after decompression.
     pub max_remote_write_bytes: ByteSize,
@@ -53,6 +55,17 @@ pub struct Config {
     pub ha_failover_timeout: HumanDuration,
     /// Maximum number of HA clusters per tenant on each ingester. Samples of further clusters are rejected.
     pub ha_max_clusters: usize,
+    /// Maximum size of an uploaded profile after decompression.
+    pub max_profile_bytes: ByteSize,
+    /// Maximum number of samples in an uploaded profile that differ in type, stack, span or labels.
+    pub max_profile_samples: usize,
+    /// Maximum number of frames in a stack of an uploaded profile. It cannot exceed 4096.
+    pub max_profile_stack_depth: usize,
+    /// Maximum number of distinct sets of sample labels in an uploaded profile. Span and trace IDs do not count.
+    pub max_profile_label_sets: usize,
+    /// Timeout for a write request with profiles, including retries. It should outlast a failover, because
+    /// profiling SDKs do not retry.
+    pub profile_timeout: HumanDuration,
     /// Translation of OTLP metrics to Prometheus series.
     pub otlp: TranslationConfig,
     /// Per-tenant ingestion limits.
@@ -61,6 +74,7 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
+        let profiles = ProfileLimits::default();
         Self {
             max_body_bytes: ByteSize::mib(64),
             max_remote_write_bytes: ByteSize::mib(32),
@@ -79,6 +93,11 @@ impl Default for Config {
             ha_cluster_label: "cluster".to_owned(),
             ha_failover_timeout: HumanDuration::from_secs(30),
             ha_max_clusters: 1000,
+            max_profile_bytes: ByteSize::new(profiles.max_bytes as u64),
+            max_profile_samples: profiles.max_samples,
+            max_profile_stack_depth: profiles.max_stack_depth,
+            max_profile_label_sets: profiles.max_label_sets,
+            profile_timeout: HumanDuration::from_secs(30),
             otlp: TranslationConfig::default(),
             limits: LimitsConfig::default(),
         }
@@ -100,11 +119,19 @@ impl Config {
             ("max_scrape_bytes", self.max_scrape_bytes.as_u64()),
             ("body_timeout", self.body_timeout.as_millis()),
             ("request_timeout", self.request_timeout.as_millis()),
+            ("max_profile_bytes", self.max_profile_bytes.as_u64()),
+            ("max_profile_samples", self.max_profile_samples as u64),
+            ("max_profile_stack_depth", self.max_profile_stack_depth as u64),
+            ("max_profile_label_sets", self.max_profile_label_sets as u64),
+            ("profile_timeout", self.profile_timeout.as_millis()),
         ];
         if let Some((name, _)) = required.iter().find(|(_, value)| *value == 0) {
             return Err(Error::Invalid(format!(
                 "{name} is 0, which would reject every write; set a positive value"
             )));
+        }
+        if self.max_profile_stack_depth > MAX_STACK_DEPTH {
+            return Err(Error::Invalid(format!("max_profile_stack_depth must be at most {MAX_STACK_DEPTH}")));
         }
         self.validate_ha().map_err(|message| Error::Invalid(message.to_owned()))?;
         self.cors().validate().map_err(Error::Invalid)
@@ -122,6 +149,17 @@ impl Config {
             Err("ha_max_clusters is 0, which would reject every HA pair; set a positive value")
         } else {
             Ok(())
+        }
+    }
+
+    /// Returns the limits for an uploaded profile.
+    #[must_use]
+    pub fn profile_limits(&self) -> ProfileLimits {
+        ProfileLimits {
+            max_bytes: self.max_profile_bytes.as_usize(),
+            max_samples: self.max_profile_samples,
+            max_stack_depth: self.max_profile_stack_depth,
+            max_label_sets: self.max_profile_label_sets,
         }
     }
 
@@ -158,12 +196,13 @@ impl LimitsConfig {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct TenantLimits {
-    /// Sustained rate limit for samples, spans and log records combined, per second. 0 means unlimited.
+    /// Sustained rate limit for samples, spans, log records and profiles combined, per second. 0 means
+    /// unlimited.
     pub rate: f64,
-    /// Number of samples, spans and log records that a tenant may send in a burst above `rate`.
+    /// Number of samples, spans, log records and profiles that a tenant may send in a burst above `rate`.
     pub burst: f64,
-    /// Maximum number of labels in a series (including the metric name) or a log stream. The limit for
-    /// `target_info` is at least 256.
+    /// Maximum number of labels in a series (including the metric name), a log stream or a profile. The limit
+    /// for `target_info` is at least 256.
     pub max_labels: usize,
     /// Maximum length of a label name.
     pub max_label_name_bytes: ByteSize,
@@ -178,6 +217,9 @@ pub struct TenantLimits {
     /// Sustained rate limit for log records per second, with a burst of ten times this value. If 0, only
     /// `rate` applies.
     pub log_rate: f64,
+    /// Sustained rate limit for profiles per second, with a burst of ten times this value. An upload has one
+    /// profile per sample type and set of sample labels. If 0, only `rate` applies.
+    pub profile_rate: f64,
     /// Name of the tenant's retention class in `retention_classes`. If empty, `retention` applies.
     pub retention_class: String,
 }
@@ -196,6 +238,7 @@ impl TenantLimits {
             max_series: Some(self.max_series),
             span_rate: round_up(self.span_rate),
             log_rate: round_up(self.log_rate),
+            profile_rate: round_up(self.profile_rate),
             ..LimitOverrides::default()
         }
     }
@@ -214,6 +257,7 @@ impl Default for TenantLimits {
             max_series: 0,
             span_rate: 0.0,
             log_rate: 0.0,
+            profile_rate: 0.0,
             retention_class: String::new(),
         }
     }

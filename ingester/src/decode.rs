@@ -1,5 +1,5 @@
 //! Decoders for request bodies: remote write 1.0 and 2.0, OTLP, the Prometheus exposition formats,
-//! VictoriaMetrics' JSON lines, Zipkin and the log protocols.
+//! VictoriaMetrics' JSON lines, Zipkin, and the log and profile protocols.
 //!
 //! Decoders are pure functions of their input, with no clock and no I/O. They keep the valid parts of a
 //! request, and count the invalid parts together with the first few human-readable reasons. `receive` handles
@@ -12,6 +12,7 @@ pub mod json_lines;
 pub mod labels;
 pub mod logs;
 pub mod otlp;
+pub mod profiles;
 pub mod remote_write;
 pub mod remote_write_v2;
 pub mod text;

@@ -45,7 +45,7 @@ pub(crate) struct ForwardResult {
 }
 
 impl ForwardResult {
-    /// Returns the number of samples rejected because of the tenant's series limit.
+    /// Returns the number of samples and profiles rejected because of the tenant's series limit.
     pub(crate) fn over_series_limit(&self) -> u64 {
         self.counts.iter().map(|(_, counts, _)| counts.over_series).sum()
     }
@@ -59,11 +59,13 @@ impl ForwardResult {
             written.exemplars += counts.exemplars;
             written.spans += counts.spans;
             written.records += records.saturating_sub(counts.rejected_logs);
+            written.profiles += counts.profiles;
             rejected.add(Rejections {
                 samples: counts.rejected_samples,
                 exemplars: counts.rejected_exemplars,
                 spans: counts.rejected_spans,
                 records: counts.rejected_logs,
+                profiles: counts.rejected_profiles,
                 reasons: counts.reasons,
                 accepted_logs: counts.accepted_logs.map(|times| times.first_ms..=times.last_ms),
                 ..Rejections::default()
@@ -218,7 +220,8 @@ impl Forwarder {
                 .unwrap_or_else(|| Err(WireError::internal("write returned no result for this shard")))
             {
                 Ok(mut counts) => {
-                    if max_series > 0 {
+                    // Profile series are limited per shard, and do not use up the quota of metric series.
+                    if max_series > 0 && shard_batch.profiles == 0 {
                         self.series_usage.record_report(tenant, shard_batch.shard, counts.series);
                     }
                     let rejected_auxiliary =
@@ -229,9 +232,11 @@ impl Forwarder {
                 Err(error) if error.kind == ErrorKind::UnknownSeries => {
                     result.needs_labels.insert(shard_batch.shard);
                 }
-                // The ingester builds the log chunks, so an invalid chunk is not the client's fault. Let the
-                // client retry.
-                Err(error) if error.kind == ErrorKind::Invalid && shard_batch.records > 0 => {
+                // The ingester builds the log and profile chunks, so an invalid chunk is not the client's
+                // fault. Let the client retry.
+                Err(error)
+                    if error.kind == ErrorKind::Invalid && shard_batch.records + shard_batch.profiles > 0 =>
+                {
                     let message = format!(
                         "{}; the data node may be running an older version and need an upgrade",
                         error.message

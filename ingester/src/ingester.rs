@@ -218,6 +218,7 @@ impl Ingester {
             items,
             spans,
             records,
+            profiles,
             invalid: mut rejected,
             over_limit,
             limits,
@@ -232,11 +233,11 @@ impl Ingester {
         if rounds.is_empty() {
             return Ok(ForwardedRequest { rejected, relabeled, ..ForwardedRequest::new(tenant) });
         }
-        let counts = limits::RequestCounts { items, spans, records };
+        let counts = limits::RequestCounts { items, spans, records, profiles };
         let charged = self.charge_rate_limits(tenant, &limits, &counts).await;
         charged.inspect_err(|error| {
-            let counts =
-                SignalCounts { samples: items.saturating_sub(spans + records), spans, records, requests: 0 };
+            let samples = items.saturating_sub(spans + records + profiles);
+            let counts = SignalCounts { samples, spans, records, profiles, requests: 0 };
             self.usage.record_rejected(tenant, "rate", counts, Some(&error.to_string()));
         })?;
         let span = forward_span(tenant, &rounds, items);
@@ -427,7 +428,7 @@ impl ForwardedRequest {
 }
 
 /// Returns the error for a request that the client should retry.
-fn unavailable(message: String) -> Error {
+pub(crate) fn unavailable(message: String) -> Error {
     Error::Unavailable {
         message,
         retry_after: Duration::from_secs(1),

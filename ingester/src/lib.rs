@@ -1,5 +1,5 @@
-//! The ingester: receives metrics, traces and logs, and forwards valid data to the primaries of its shards.
-//! It stores nothing and responds after every shard has acknowledged.
+//! The ingester: receives metrics, traces, logs and profiles, and forwards valid data to the primaries of its
+//! shards. It stores nothing and responds after every shard has acknowledged.
 //!
 //! A write passes through these stages:
 //!

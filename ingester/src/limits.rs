@@ -128,7 +128,7 @@ impl TenantLimiter {
 /// another bucket rejects.
 #[must_use]
 pub fn rate_charges(tenant: &Tenant, limits: &TenantLimits, counts: &RequestCounts) -> Vec<RateCharge> {
-    let TenantLimits { rate, burst, span_rate, log_rate, .. } = *limits;
+    let TenantLimits { rate, burst, span_rate, log_rate, profile_rate, .. } = *limits;
     let name = tenant.as_str();
     let candidates = [
         (
@@ -146,10 +146,21 @@ pub fn rate_charges(tenant: &Tenant, limits: &TenantLimits, counts: &RequestCoun
             "log_rate",
         ),
         (
+            format!("{name}#profiles"),
+            TokenRate::with_burst_seconds(profile_rate, 10.0),
+            counts.profiles,
+            "profiles",
+            "profile_rate",
+        ),
+        (
             name.to_owned(),
             TokenRate { rate, burst },
             counts.items,
-            "samples, spans and log records",
+            if counts.profiles > 0 {
+                "samples, spans, log records and profiles"
+            } else {
+                "samples, spans and log records"
+            },
             TOTAL_RATE_SETTING,
         ),
     ];
@@ -165,18 +176,20 @@ pub fn rate_charges(tenant: &Tenant, limits: &TenantLimits, counts: &RequestCoun
     candidates.into_iter().filter(is_limited).map(to_charge).collect()
 }
 
-/// Name of the setting that limits the combined rate of samples, spans and log records.
+/// Name of the setting that limits the combined rate of all signals.
 const TOTAL_RATE_SETTING: &str = "rate";
 
 /// The item counts of a request, for rate limiting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestCounts {
-    /// Total number of samples, spans and log records.
+    /// Total number of samples, spans, log records and profiles.
     pub items: u64,
     /// Number of spans.
     pub spans: u64,
     /// Number of log records.
     pub records: u64,
+    /// Number of profiles.
+    pub profiles: u64,
 }
 
 /// The items of one request to charge to one token bucket.
@@ -219,6 +232,7 @@ fn apply_overrides(limits: TenantLimits, overrides: &LimitOverrides) -> TenantLi
         max_series: overrides.max_series.unwrap_or(limits.max_series),
         span_rate: overrides.span_rate.map_or(limits.span_rate, |rate| rate as f64),
         log_rate: overrides.log_rate.map_or(limits.log_rate, |rate| rate as f64),
+        profile_rate: overrides.profile_rate.map_or(limits.profile_rate, |rate| rate as f64),
         retention_class: limits.retention_class,
     }
 }
@@ -239,6 +253,23 @@ pub(crate) fn check_series_limits(labels: &[(&str, &str)], limits: &TenantLimits
         }
     }
     check_label_lengths(labels, limits, || format!("a series of {:?}", metric()))
+}
+
+/// Returns the rejection reason if the labels of a log stream or profile exceed a limit. `owner` describes the
+/// stream or profile for the message.
+pub(crate) fn check_label_limits(
+    labels: &[(&str, &str)],
+    limits: &TenantLimits,
+    owner: impl Fn() -> String,
+) -> Option<String> {
+    if labels.len() > limits.max_labels {
+        let (owner, count, limit) = (owner(), labels.len(), limits.max_labels);
+        return Some(format!(
+            "{owner} has {count} labels, which exceeds the limit of {limit}; remove labels or raise \
+             max_labels with `tricord tenant limits`"
+        ));
+    }
+    check_label_lengths(labels, limits, owner)
 }
 
 /// Returns the rejection reason if a label name or value is too long. `owner` describes the series or stream
@@ -324,9 +355,10 @@ mod tests {
             let charge = rate_charges(&shop, &limiter.limits_for(&shop), &counts).pop()?;
             Some(limiter.charge_locally(&shop, &charge, seconds(0.0)).map_err(|error| error.to_string()))
         };
-        assert_eq!(charge(RequestCounts { items: 1_000, spans: 1_000, records: 0 }), None);
-        assert_eq!(charge(RequestCounts { items: 50, spans: 0, records: 50 }), Some(Ok(())));
-        let error = charge(RequestCounts { items: 1, spans: 0, records: 1 }).unwrap().unwrap_err();
+        assert_eq!(charge(RequestCounts { items: 1_000, spans: 1_000, records: 0, profiles: 0 }), None);
+        assert_eq!(charge(RequestCounts { items: 50, spans: 0, records: 50, profiles: 0 }), Some(Ok(())));
+        let error =
+            charge(RequestCounts { items: 1, spans: 0, records: 1, profiles: 0 }).unwrap().unwrap_err();
         assert!(error.contains("5 log records per second") && error.contains("--log-rate"), "{error}");
     }
 
@@ -338,7 +370,7 @@ mod tests {
         let charges = rate_charges(
             &shop,
             &limiter.limits_for(&shop),
-            &RequestCounts { items: 1, spans: 0, records: 1 },
+            &RequestCounts { items: 1, spans: 0, records: 1, profiles: 0 },
         );
         let [logs, total] = charges.as_slice() else { panic!("{charges:?}") };
         limiter.throttle(&shop, logs, seconds(20.0), seconds(0.0));

@@ -53,6 +53,7 @@ pub(crate) struct IngesterMetrics {
     exemplars: Family<ProtocolLabel, Counter>,
     spans: Family<ProtocolLabel, Counter>,
     records: Family<ProtocolLabel, Counter>,
+    profiles: Family<ProtocolLabel, Counter>,
     pub(crate) spread_records: Counter,
     rejected: Family<RejectionLabels, Counter>,
     log_rules: Family<LogRuleLabels, Counter>,
@@ -81,6 +82,7 @@ impl IngesterMetrics {
             exemplars: registry.family("tricord_ingester_exemplars_total", "Exemplars acknowledged"),
             spans: registry.family("tricord_ingester_spans_total", "Spans acknowledged"),
             records: registry.family("tricord_ingester_log_records_total", "Log records acknowledged"),
+            profiles: registry.family("tricord_ingester_profiles_total", "Profiles acknowledged"),
             spread_records: registry.counter(
                 "tricord_ingester_spread_log_records_total",
                 "Log records of high-volume streams that were routed to a shard other than the stream's \
@@ -88,7 +90,7 @@ impl IngesterMetrics {
             ),
             rejected: registry.family(
                 "tricord_ingester_rejected_total",
-                "Samples, exemplars, spans and log records rejected permanently",
+                "Samples, exemplars, spans, log records and profiles rejected permanently",
             ),
             log_rules: registry.family(
                 "tricord_ingester_log_rule_records_total",
@@ -138,6 +140,7 @@ impl IngesterMetrics {
             (&self.exemplars, written.exemplars),
             (&self.spans, written.spans),
             (&self.records, written.records),
+            (&self.profiles, written.profiles),
         ];
         for (family, count) in counts {
             // Avoid creating zero-valued series for signals that a protocol does not carry.
@@ -158,6 +161,7 @@ impl IngesterMetrics {
             ("exemplars", rejected.exemplars),
             ("spans", rejected.spans),
             ("log_records", rejected.records),
+            ("profiles", rejected.profiles),
         ];
         for (signal, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
             self.rejected.get_or_create(&RejectionLabels { signal, reason }).inc_by(count);

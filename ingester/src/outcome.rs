@@ -29,12 +29,14 @@ pub struct WrittenCounts {
     pub spans: u64,
     /// Log records.
     pub records: u64,
+    /// Profiles.
+    pub profiles: u64,
 }
 
 impl WrittenCounts {
-    /// Returns the total number of samples, spans and log records.
+    /// Returns the total number of samples, spans, log records and profiles.
     pub(crate) fn items(self) -> u64 {
-        self.samples + self.histograms + self.spans + self.records
+        self.samples + self.histograms + self.spans + self.records + self.profiles
     }
 }
 
@@ -49,6 +51,8 @@ pub struct Rejections {
     pub spans: u64,
     /// Log records.
     pub records: u64,
+    /// Profiles. An upload that cannot be decoded counts as one.
+    pub profiles: u64,
     /// Series without samples, if the protocol forbids them.
     pub series: u64,
     /// The first distinct rejection reasons, as human-readable text.
@@ -74,10 +78,10 @@ impl Rejections {
         }
     }
 
-    /// Returns the total number of samples, spans and log records.
+    /// Returns the total number of samples, spans, log records and profiles.
     #[must_use]
     pub fn items(&self) -> u64 {
-        self.samples + self.spans + self.records
+        self.samples + self.spans + self.records + self.profiles
     }
 
     /// Returns whether nothing was rejected.
@@ -90,7 +94,7 @@ impl Rejections {
     /// not fail a write.
     #[must_use]
     pub fn is_failure(&self) -> bool {
-        self.samples > 0 || self.spans > 0 || self.records > 0 || self.series > 0
+        self.items() > 0 || self.series > 0
     }
 
     /// Adds the rejections of another stage or shard.
@@ -99,6 +103,7 @@ impl Rejections {
         self.exemplars += other.exemplars;
         self.spans += other.spans;
         self.records += other.records;
+        self.profiles += other.profiles;
         self.series += other.series;
         other.reasons.into_iter().for_each(|reason| self.add_reason(reason));
         // Data node clocks differ, so only the intersection of the ranges is certain to have been accepted.

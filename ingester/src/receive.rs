@@ -13,6 +13,7 @@ mod loki;
 mod not_found;
 mod otlp;
 mod pipeline;
+mod pyroscope;
 mod remote_write;
 mod status;
 mod syslog;
@@ -45,8 +46,8 @@ pub(crate) use syslog::run_syslog;
 pub use syslog::split_messages;
 pub use syslog::{SyslogAddress, SyslogListener};
 
-/// Returns the HTTP routes for remote write, OTLP, the Prometheus text format, Zipkin and the log protocols.
-/// Every listener that uses this router serves all of the paths.
+/// Returns the HTTP routes for remote write, OTLP, the Prometheus text format, Zipkin, the log protocols and
+/// profiles. Every listener that uses this router serves all of the paths.
 pub fn router(ingester: Arc<Ingester>) -> Router {
     let otlp = |signal: OtlpSignal| {
         let ingester = Arc::clone(&ingester);
@@ -58,6 +59,11 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
     let elasticsearch = || {
         let ingester = Arc::clone(&ingester);
         any(move |request| elasticsearch::serve(ingester, request))
+    };
+    let for_push = Arc::clone(&ingester);
+    let ingest_profile = || {
+        let ingester = Arc::clone(&ingester);
+        post(move |request| pyroscope::ingest_profile(ingester, request))
     };
     let cors = ingester.config().cors();
     let routes = Router::new()
@@ -75,6 +81,12 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .route(&format!("{}/", elasticsearch::PREFIX), elasticsearch())
         .route(&format!("{}/{{*path}}", elasticsearch::PREFIX), elasticsearch())
         .route("/api/v2/spans", post(move |request| zipkin::post_spans(for_zipkin, request)))
+        .route(
+            "/push.v1.PusherService/Push",
+            post(move |request| pyroscope::push_profiles(for_push, request)),
+        )
+        .route("/ingest", ingest_profile())
+        .route("/pyroscope/ingest", ingest_profile())
         .route("/v1/metrics", otlp(OtlpSignal::Metrics))
         .route("/v1/traces", otlp(OtlpSignal::Traces))
         .route("/v1/logs", otlp(OtlpSignal::Logs))

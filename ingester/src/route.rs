@@ -5,6 +5,7 @@
 
 mod identity;
 mod logs;
+mod profiles;
 mod series;
 mod span_links;
 pub(crate) mod stream_spreading;
@@ -46,6 +47,8 @@ pub struct ShardBatch {
     pub(crate) auxiliary_series: Vec<u32>,
     /// Number of log records.
     pub(crate) records: u64,
+    /// Number of profiles.
+    pub(crate) profiles: u64,
     /// Number of series.
     pub(crate) series: u32,
 }
@@ -70,12 +73,14 @@ pub type BatchRounds = Vec<Vec<ShardBatch>>;
 pub struct RoutedRequest {
     /// The batches to send.
     pub rounds: BatchRounds,
-    /// Total number of samples, spans and log records in the batches.
+    /// Total number of samples, spans, log records and profiles in the batches.
     pub items: u64,
     /// Number of spans.
     pub spans: u64,
     /// Number of log records.
     pub records: u64,
+    /// Number of profiles.
+    pub profiles: u64,
     /// Data rejected as invalid.
     pub invalid: Rejections,
     /// Data rejected because it exceeds a label limit or the record size limit.
@@ -96,9 +101,11 @@ impl RoutedRequest {
     }
 }
 
-/// Encodes the series, spans and log records of one request into per-shard batches.
+/// Encodes the series, spans, log records and profiles of one request into per-shard batches.
 #[derive(Debug)]
 pub struct ShardRouter {
+    tenant: Tenant,
+    shard_count: u32,
     shard_resolver: ShardResolver,
     limits: TenantLimits,
     initial_capacity_bytes: usize,
@@ -128,6 +135,7 @@ struct ShardBatchBuilder {
     series: u32,
     auxiliary_series: Vec<u32>,
     records: u64,
+    profiles: u64,
     /// Number of this shard's finished batches, which is also the round of the current batch.
     finished_batches: usize,
 }
@@ -140,6 +148,7 @@ impl ShardBatchBuilder {
             batch: std::mem::take(&mut self.batch).finish().into(),
             auxiliary_series: std::mem::take(&mut self.auxiliary_series),
             records: std::mem::take(&mut self.records),
+            profiles: std::mem::take(&mut self.profiles),
             series: std::mem::take(&mut self.series),
         }
     }
@@ -151,7 +160,9 @@ impl ShardRouter {
     #[must_use]
     pub fn new(tenant: Tenant, shards: u32, limits: TenantLimits, bytes: usize) -> Self {
         Self {
-            shard_resolver: ShardResolver::new(tenant, shards),
+            shard_resolver: ShardResolver::new(tenant.clone(), shards),
+            tenant,
+            shard_count: shards,
             limits,
             initial_capacity_bytes: (bytes / 16)
                 .clamp(MIN_INITIAL_CAPACITY_BYTES, MAX_INITIAL_CAPACITY_BYTES),
@@ -257,6 +268,7 @@ impl ShardRouter {
                     series: 0,
                     auxiliary_series: Vec::new(),
                     records: 0,
+                    profiles: 0,
                     finished_batches: 0,
                 });
                 self.builders.len() - 1

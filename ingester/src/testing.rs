@@ -10,7 +10,8 @@ use tricord_metadata_client::ClusterHandle;
 use tricord_model::{
     Batch, BatchView, Epoch, Labels, LabelsView, LogsChunk, NodeId, SampleValue, SeriesBatch, ShardId,
 };
-use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
+use tricord_profile::ProfileChunk;
+use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, ShardConfig, ShardMap};
 use tricord_runtime::{MemoryBudget, TokenBuckets, TokenRate};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
@@ -66,6 +67,8 @@ pub(crate) struct FakeNode {
     pub(crate) known_labels: Mutex<BTreeMap<u128, Labels>>,
     /// Log records in arrival order.
     pub(crate) records: Mutex<Vec<ReceivedRecord>>,
+    /// Profile chunks in arrival order, each with the series limit that was sent with it.
+    pub(crate) profiles: Mutex<Vec<(ProfileChunk, Option<u64>)>>,
 }
 
 impl FakeNode {
@@ -125,7 +128,14 @@ impl FakeNode {
     fn store_batch(&self, tenant: &str, write: &pb::ShardWrite, batch: Batch) -> pb::WriteCounts {
         let is_float = |s: &&tricord_model::Sample| matches!(s.value, SampleValue::Float(_));
         let samples = || batch.series.iter().flat_map(|series| &series.samples);
+        let mut profiles = 0;
+        for chunk in BatchView::read(&write.batch).unwrap().profiles {
+            let chunk = ProfileChunk::decode(chunk).unwrap();
+            profiles += chunk.profiles.len() as u64;
+            self.profiles.lock().push((chunk, write.series.map(|quota| quota.allowed)));
+        }
         let counts = pb::WriteCounts {
+            profiles,
             samples: samples().filter(is_float).count() as u64,
             histograms: samples().filter(|s| !is_float(s)).count() as u64,
             exemplars: batch.series.iter().map(|series| series.exemplars.len() as u64).sum(),
@@ -272,6 +282,7 @@ pub(crate) fn shard_map(version: u64, shards: u32, primaries: &[u64]) -> ShardMa
         nodes: primaries.iter().map(node).collect(),
         replicas: 1,
         min_insync: 1,
+        format_level: FORMAT_LEVEL,
         ..ShardMap::default()
     }
 }

@@ -44,13 +44,14 @@ pub(crate) struct SignalCounts {
     pub(crate) samples: u64,
     pub(crate) spans: u64,
     pub(crate) records: u64,
+    pub(crate) profiles: u64,
     /// Requests that were rejected before their items were decoded.
     pub(crate) requests: u64,
 }
 
 impl SignalCounts {
     fn total(self) -> u64 {
-        self.samples + self.spans + self.records + self.requests
+        self.samples + self.spans + self.records + self.profiles + self.requests
     }
 }
 
@@ -59,13 +60,20 @@ impl AddAssign for SignalCounts {
         self.samples += other.samples;
         self.spans += other.spans;
         self.records += other.records;
+        self.profiles += other.profiles;
         self.requests += other.requests;
     }
 }
 
 impl From<&Rejections> for SignalCounts {
     fn from(rejected: &Rejections) -> Self {
-        Self { samples: rejected.samples, spans: rejected.spans, records: rejected.records, requests: 0 }
+        Self {
+            samples: rejected.samples,
+            spans: rejected.spans,
+            records: rejected.records,
+            profiles: rejected.profiles,
+            requests: 0,
+        }
     }
 }
 
@@ -102,12 +110,12 @@ impl UsageTracker {
             tenants: Mutex::default(),
             items: metrics.family(
                 "tricord_ingester_tenant_items_total",
-                "Samples, spans and log records acknowledged, by tenant; tenants after the first 1000 \
-                 are combined as ~others",
+                "Samples, spans, log records and profiles acknowledged, by tenant; tenants after the first \
+                 1000 are combined as ~others",
             ),
             rejected: metrics.family(
                 "tricord_ingester_tenant_refused_total",
-                "Samples, spans and log records rejected, by tenant and reason",
+                "Samples, spans, log records and profiles rejected, by tenant and reason",
             ),
             started: Instant::now(),
         }
@@ -117,8 +125,13 @@ impl UsageTracker {
     pub(crate) fn record_accepted(&self, tenant: &Tenant, written: WrittenCounts) {
         if written.items() > 0 {
             let samples = written.samples + written.histograms;
-            let counts =
-                SignalCounts { samples, spans: written.spans, records: written.records, requests: 0 };
+            let counts = SignalCounts {
+                samples,
+                spans: written.spans,
+                records: written.records,
+                profiles: written.profiles,
+                requests: 0,
+            };
             let tenant =
                 self.update_minute(tenant, self.started.elapsed(), |minute| minute.accepted += counts);
             self.items.get_or_create(&TenantLabel { tenant }).inc_by(written.items());
@@ -130,17 +143,21 @@ impl UsageTracker {
         self.record_rejected(tenant, reason, rejected.into(), rejected.reasons.first().map(String::as_str));
     }
 
-    /// Counts the items that shards rejected: `over_series_limit` samples because of the series limit, and the
-    /// other items because of their timestamps.
+    /// Counts the items that shards rejected: `over_series_limit` samples or profiles because of the series
+    /// limit, and the other items because of their timestamps.
     pub(crate) fn record_shard_rejections(
         &self,
         tenant: &Tenant,
         rejected: &Rejections,
         over_series_limit: u64,
     ) {
-        let series = SignalCounts { samples: over_series_limit, ..SignalCounts::default() };
-        let samples = rejected.samples.saturating_sub(over_series_limit);
-        let time = SignalCounts { samples, ..SignalCounts::from(rejected) };
+        // A request has either samples or profiles.
+        let profiles = over_series_limit.min(rejected.profiles);
+        let series =
+            SignalCounts { samples: over_series_limit - profiles, profiles, ..SignalCounts::default() };
+        let samples = rejected.samples.saturating_sub(series.samples);
+        let time =
+            SignalCounts { samples, profiles: rejected.profiles - profiles, ..SignalCounts::from(rejected) };
         // Shards do not label their messages, so a message can be attributed only if there is one reason.
         let has_one_reason = series.total() == 0 || time.total() == 0;
         let message = rejected.reasons.first().map(String::as_str).filter(|_| has_one_reason);
@@ -241,6 +258,7 @@ impl UsageTracker {
                     samples: counts.samples,
                     spans: counts.spans,
                     log_records: counts.records,
+                    profiles: counts.profiles,
                     message,
                     message_time_ms,
                 }
@@ -252,6 +270,7 @@ impl UsageTracker {
                 samples_per_s: accepted.samples as f64 / window_s,
                 spans_per_s: accepted.spans as f64 / window_s,
                 log_records_per_s: accepted.records as f64 / window_s,
+                profiles_per_s: accepted.profiles as f64 / window_s,
                 refused,
                 ..TenantUse::default()
             })

@@ -62,6 +62,10 @@ fn normalize_path(path: &str) -> Option<String> {
     if parts.starts_with(&["loki", "loki"]) {
         parts.remove(0);
     }
+    // The server address of a profiling SDK included `/pyroscope` or `/ingest`.
+    while matches!(parts.as_slice(), ["pyroscope" | "ingest", "ingest" | "push.v1.PusherService", ..]) {
+        parts.remove(0);
+    }
     let mut normalized = format!("/{}", parts.join("/"));
     for (prefix, suffix) in NAME_PATH_PATTERNS {
         let name = normalized.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
@@ -92,6 +96,9 @@ mod tests {
             ("/tempo/api/api/v2/search/tags", "/tempo/api/v2/search/tags"),
             ("/jaeger/api/api/services/", "/jaeger/api/services"),
             ("/loki/loki/api/v1/query?query=a", "/loki/api/v1/query?query=a"),
+            ("/ingest/ingest?name=a", "/ingest?name=a"),
+            ("/pyroscope//push.v1.PusherService/Push", "/push.v1.PusherService/Push"),
+            ("/pyroscope/render", "/pyroscope/render"),
             ("/loki/api/v1/labels", "/loki/api/v1/labels"),
             ("/api/v1/otlp/v1/metrics", "/api/v1/otlp/v1/metrics"),
             ("/elsewhere/api/v1/query", "/elsewhere/api/v1/query"),

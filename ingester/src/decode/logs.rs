@@ -12,7 +12,7 @@ pub(crate) mod level;
 pub mod otlp;
 pub mod push;
 pub mod syslog;
-mod time;
+pub(super) mod time;
 
 use tricord_model::LogRow;
 
@@ -20,7 +20,7 @@ use super::labels::truncate_for_message;
 use super::{DecodeBudget, Rejections};
 use crate::error::Error;
 
-pub(crate) use fields::{FieldText, RecordFields};
+pub(crate) use fields::{FieldText, RecordFields, push_name};
 
 /// Parses a UTC offset such as `+01:00` into seconds east of UTC.
 pub(crate) fn parse_utc_offset(zone: &str) -> Option<i64> {

@@ -2,7 +2,7 @@
 //! others are kept.
 
 pub(super) mod cursor;
-mod file_encoding;
+pub(super) mod file_encoding;
 pub(super) mod line;
 
 use cursor::{LineCursor, parse_value};

@@ -21,6 +21,7 @@ use crate::testing::{IngesterFixture, InjectedFault, setup};
 
 mod json_lines;
 mod logs;
+mod pyroscope;
 mod rejections;
 mod sockets;
 mod zipkin;

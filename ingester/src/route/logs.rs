@@ -12,7 +12,7 @@ use crate::decode::labels::truncate_for_message;
 use crate::decode::logs::{RecordCollector, RecordSink};
 use crate::decode::{DecodeBudget, SeriesSink};
 use crate::error::Error;
-use crate::limits::check_label_lengths;
+use crate::limits::check_label_limits;
 use crate::log_rules::RuleSink;
 use crate::outcome::Rejections;
 
@@ -89,15 +89,7 @@ fn check_stream_limits(stream: &[(&str, &str)], limits: &TenantLimits) -> Option
         let name = stream.iter().find(|(name, _)| *name == "service_name");
         format!("a stream of {:?}", truncate_for_message(name.map_or("", |(_, value)| value)))
     };
-    if stream.len() > limits.max_labels {
-        let (count, limit) = (stream.len(), limits.max_labels);
-        return Some(format!(
-            "{} has {count} labels, which exceeds the limit of {limit}; remove labels or raise \
-             max_labels with `tricord tenant limits`",
-            describe_stream()
-        ));
-    }
-    check_label_lengths(stream, limits, describe_stream)
+    check_label_limits(stream, limits, describe_stream)
 }
 
 /// Runs a decoder that writes to `sink`. Returns the decoder's result and rejections.

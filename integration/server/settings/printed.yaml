@@ -63,6 +63,11 @@ ingester:
   ha_cluster_label: pair
   ha_failover_timeout: 45s
   ha_max_clusters: 7
+  max_profile_bytes: 6MiB
+  max_profile_samples: 1234
+  max_profile_stack_depth: 512
+  max_profile_label_sets: 77
+  profile_timeout: 40s
   otlp:
     strategy: NoTranslation
     promote_resource_attributes:
@@ -84,6 +89,7 @@ ingester:
       max_series: 10
       span_rate: 11.0
       log_rate: 12.0
+      profile_rate: 16.0
       retention_class: long
     named:
       rate: 6.0
@@ -94,6 +100,7 @@ ingester:
       max_series: 13
       span_rate: 14.0
       log_rate: 15.0
+      profile_rate: 17.0
       retention_class: short
     tenants:
       shop:
@@ -105,6 +112,7 @@ ingester:
         max_series: 0
         span_rate: 0.0
         log_rate: 0.0
+        profile_rate: 0.0
         retention_class: ''
 querier:
   fsync: interval

@@ -51,6 +51,11 @@ ingester:
   ha_cluster_label: pair
   ha_failover_timeout: 45s
   ha_max_clusters: 7
+  max_profile_bytes: 6MiB
+  max_profile_samples: 1234
+  max_profile_stack_depth: 512
+  max_profile_label_sets: 77
+  profile_timeout: 40s
   otlp:
     strategy: NoTranslation
     promote_resource_attributes: [a.b, c.d]
@@ -69,6 +74,7 @@ ingester:
       max_series: 10
       span_rate: 11
       log_rate: 12
+      profile_rate: 16
       retention_class: long
     named:
       rate: 6
@@ -79,6 +85,7 @@ ingester:
       max_series: 13
       span_rate: 14
       log_rate: 15
+      profile_rate: 17
       retention_class: short
     tenants:
       shop: { rate: 50000, burst: 1000000 }

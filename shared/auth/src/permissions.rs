@@ -137,6 +137,9 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
         ["api", "v1", "write_relabel_configs"] if !is_read => {
             RequiredPermission::ForTenant(Permission::Admin)
         }
+        ["ingest"] | ["pyroscope", "ingest"] | ["push.v1.PusherService", ..] => {
+            RequiredPermission::ForTenant(Permission::Write)
+        }
         ["api", "v1", "changes"] if !is_read => RequiredPermission::ForTenant(Permission::Write),
         ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => {
             RequiredPermission::ForTenant(Permission::Write)
@@ -174,6 +177,9 @@ mod tests {
             ("GET", "/api/v1/changes", read),
             ("POST", "/api/v1/changes/verdict", read),
             ("POST", "/api/v1/changes", write),
+            ("POST", "/ingest", write),
+            ("POST", "/pyroscope/ingest", write),
+            ("POST", "/push.v1.PusherService/Push", write),
             ("POST", "/api/v1/write", write),
             ("POST", "//api//v1/write/", write),
             ("POST", "/api/v1/import", write),

@@ -204,7 +204,8 @@ pub(super) fn append_key(key: &str, is_nested: bool, out: &mut String) {
     }
 }
 
-fn push_name(key: &str, out: &mut String) {
+/// Appends `key` as a valid label name.
+pub(crate) fn push_name(key: &str, out: &mut String) {
     if key.starts_with(|c: char| c.is_ascii_digit()) {
         out.push_str("key_");
     }

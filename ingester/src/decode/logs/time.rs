@@ -4,7 +4,7 @@
 ///
 /// As in Elasticsearch's default date format, the seconds, the minutes or the whole time of day may be
 /// omitted, and the default zone is UTC. A space may replace the `T` or precede the zone.
-pub(super) fn parse_rfc3339(text: &str) -> Option<i64> {
+pub(crate) fn parse_rfc3339(text: &str) -> Option<i64> {
     let bytes = text.trim().as_bytes();
     let number = |from: usize, digits: usize| -> Option<i64> {
         bytes
@@ -100,7 +100,7 @@ pub(super) fn year_from_days(epoch_days: i64) -> i64 {
 
 /// Parses a Unix timestamp into nanoseconds. The unit (seconds, milliseconds, microseconds or nanoseconds) is
 /// inferred from the magnitude.
-pub(super) fn parse_epoch_timestamp(number: &str) -> Option<i64> {
+pub(crate) fn parse_epoch_timestamp(number: &str) -> Option<i64> {
     // Formatting a float removes its exponent.
     parse_decimal_epoch(number).or_else(|| parse_decimal_epoch(&number.parse::<f64>().ok()?.to_string()))
 }

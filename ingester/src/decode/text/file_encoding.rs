@@ -13,7 +13,7 @@ const NOT_UTF8_MESSAGE: &str = "body is not UTF-8 and has no UTF-16 byte order m
 /// # Errors
 /// [`Error::Invalid`] for truncated UTF-16, or if zero bytes at the start indicate another encoding.
 /// [`Error::TooLarge`] if the budget is exhausted.
-pub(super) fn to_utf8<'a>(bytes: &'a [u8], budget: &mut DecodeBudget) -> Result<Cow<'a, [u8]>, Error> {
+pub(crate) fn to_utf8<'a>(bytes: &'a [u8], budget: &mut DecodeBudget) -> Result<Cow<'a, [u8]>, Error> {
     match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => Ok(Cow::Borrowed(rest)),
         [0xff, 0xfe, 0, 0, ..] | [0, _, ..] => Err(Error::Invalid(NOT_UTF8_MESSAGE.to_owned())),
@@ -44,7 +44,7 @@ fn decode_utf16<'a>(
 
 /// Trims Unicode whitespace and byte order marks. A line can start with a byte order mark if files were
 /// concatenated.
-pub(super) fn trim_line(line: &str) -> &str {
+pub(crate) fn trim_line(line: &str) -> &str {
     line.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 

@@ -53,6 +53,7 @@ fn render_usage(proxy: &Proxy, tenant: &Tenant, usage: &TenantUse) -> Value {
             "samples": usage.samples_per_s,
             "spans": usage.spans_per_s,
             "log_records": usage.log_records_per_s,
+            "profiles": usage.profiles_per_s,
         },
         "limits": effective_limits(proxy, tenant, usage),
         "retention": { "class": retention.name, "period_ms": retention.period_ms },
@@ -82,6 +83,7 @@ fn render_rejected(rejected: &RefusedItems) -> Value {
         "samples": rejected.samples,
         "spans": rejected.spans,
         "log_records": rejected.log_records,
+        "profiles": rejected.profiles,
         "message": has_message.then_some(&rejected.message),
         "message_time_ms": has_message.then_some(rejected.message_time_ms),
     })
