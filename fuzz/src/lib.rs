@@ -11,6 +11,7 @@
 
 mod files;
 mod ingest;
+mod profiles;
 mod queries;
 mod rpc;
 mod scrape;
@@ -22,5 +23,7 @@ pub use target::FuzzTarget;
 
 /// Returns all fuzz targets.
 pub fn targets() -> impl Iterator<Item = &'static FuzzTarget> {
-    [ingest::TARGETS, scrape::TARGETS, queries::TARGETS, rpc::TARGETS, files::TARGETS].into_iter().flatten()
+    [ingest::TARGETS, profiles::TARGETS, scrape::TARGETS, queries::TARGETS, rpc::TARGETS, files::TARGETS]
+        .into_iter()
+        .flatten()
 }
