@@ -116,7 +116,7 @@ def cluster(folder, base_port):
 
 
 class Load:
-    """Sends metrics, traces and logs and asks for them, all the time until the block ends."""
+    """Sends metrics, traces, logs and profiles, and runs queries, until the block ends."""
 
     def __init__(self, rows):
         of = {row["role"]: row for row in rows}
@@ -156,6 +156,7 @@ class Load:
         }
         for signal_name, request in requests.items():
             http(f"{self.otlp}/v1/{signal_name}", json.dumps(request).encode(), **{"Content-Type": "application/json"})
+        http(f"{self.http}/ingest?name=shop", b"main;buy 1\n")
         # A label that is too long is refused for good, as some sender always has one.
         with contextlib.suppress(RuntimeError):
             http(f"{self.http}/api/v1/import/prometheus", f'stock{{shelf="{"x" * 70_000}"}} 1'.encode())

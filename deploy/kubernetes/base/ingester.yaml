@@ -1,4 +1,4 @@
-# Ingesters accept OTLP and remote write requests. They are stateless.
+# Ingesters accept OTLP, remote write, log and profile requests. They are stateless.
 apiVersion: v1
 kind: Service
 metadata:
