@@ -2,3 +2,4 @@
 
 mod storage;
 mod cluster;
+mod ingest;
