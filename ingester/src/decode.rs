@@ -5,6 +5,7 @@
 //! request, and count the invalid parts together with the first few human-readable reasons. `receive` handles
 //! transport and decompression.
 
+pub(crate) mod expansion_budget;
 pub mod exposition;
 pub mod histogram;
 pub(crate) mod json;
