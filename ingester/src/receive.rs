@@ -12,6 +12,7 @@ mod logs;
 mod loki;
 mod not_found;
 mod otlp;
+mod otlp_profiles;
 mod pipeline;
 mod remote_write;
 mod status;
@@ -59,6 +60,10 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         let ingester = Arc::clone(&ingester);
         any(move |request| elasticsearch::serve(ingester, request))
     };
+    let export_profiles = || {
+        let ingester = Arc::clone(&ingester);
+        post(move |request| otlp_profiles::export(ingester, request))
+    };
     let cors = ingester.config().cors();
     let routes = Router::new()
         .route("/api/v1/write", post(move |request| remote_write::write(for_remote_write, request)))
@@ -78,6 +83,9 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .route("/v1/metrics", otlp(OtlpSignal::Metrics))
         .route("/v1/traces", otlp(OtlpSignal::Traces))
         .route("/v1/logs", otlp(OtlpSignal::Logs))
+        .route("/v1development/profiles", export_profiles())
+        .route("/api/v1/otlp/v1development/profiles", export_profiles())
+        .route("/otlp/v1development/profiles", export_profiles())
         .route("/api/v1/otlp/v1/metrics", otlp(OtlpSignal::Metrics))
         .route("/api/v1/otlp/v1/traces", otlp(OtlpSignal::Traces))
         .route("/api/v1/otlp/v1/logs", otlp(OtlpSignal::Logs))

@@ -1,4 +1,4 @@
-//! The OTLP/gRPC receiver: the three `Export` methods, with hand-written message framing.
+//! The OTLP/gRPC receiver: the `Export` methods, with hand-written message framing.
 //!
 //! A generated service would decompress and decode a message before the ingester could apply its limits, and
 //! would reject an oversized message with a code that clients retry. A unary call is only a five-byte header
@@ -19,28 +19,47 @@ use hyper::body::Frame;
 use tonic::service::Routes;
 
 use super::body::{self, ContentEncoding};
-use super::otlp::write;
 use super::status::{self, OtlpEncoding};
-use super::{RequestMetricsGuard, header_value, tenant_from_headers, throttle_delay};
+use super::{RequestMetricsGuard, header_value, otlp, otlp_profiles, tenant_from_headers, throttle_delay};
 use crate::decode::otlp::OtlpSignal;
 use crate::error::Error;
 use crate::ingester::Ingester;
-use crate::outcome::WriteOutcome;
 
 /// A one-byte compression flag followed by a four-byte message length.
 const FRAME_HEADER_BYTES: usize = 5;
 const ACCEPT_ENCODING: HeaderName = HeaderName::from_static("grpc-accept-encoding");
 const ENCODING: HeaderName = HeaderName::from_static("grpc-encoding");
 
+/// The service of an `Export` call. Profiles have their own decoder and write path.
+#[derive(Clone, Copy, Debug)]
+enum ExportService {
+    Signal(OtlpSignal),
+    Profiles,
+}
+
+impl ExportService {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Signal(signal) => signal.as_str(),
+            Self::Profiles => "profiles",
+        }
+    }
+}
+
 /// Returns the OTLP services as tonic routes, which can be served separately or with other services.
 pub fn routes(ingester: Arc<Ingester>) -> Routes {
     let mut routes = Routes::default();
     let router = std::mem::take(routes.axum_router_mut());
-    let service = |signal: OtlpSignal| {
+    let handler = |service: ExportService| {
         let ingester = Arc::clone(&ingester);
-        post(move |request| export(ingester, signal, request))
+        post(move |request| export(ingester, service, request))
     };
+    let service = |signal: OtlpSignal| handler(ExportService::Signal(signal));
     let router = router
+        .route(
+            "/opentelemetry.proto.collector.profiles.v1development.ProfilesService/Export",
+            handler(ExportService::Profiles),
+        )
         .route(
             "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export",
             service(OtlpSignal::Metrics),
@@ -51,7 +70,7 @@ pub fn routes(ingester: Arc<Ingester>) -> Routes {
     routes
 }
 
-async fn export(ingester: Arc<Ingester>, signal: OtlpSignal, request: Request) -> Response {
+async fn export(ingester: Arc<Ingester>, service: ExportService, request: Request) -> Response {
     if !tricord_http_server::is_grpc(request.headers()) {
         return tricord_http_server::grpc_only_response();
     }
@@ -60,17 +79,18 @@ async fn export(ingester: Arc<Ingester>, signal: OtlpSignal, request: Request) -
     let span = tracing::info_span!(
         target: "tricord::request",
         "otlp_grpc",
-        otel.name = format!("Export {}", signal.as_str()),
+        otel.name = format!("Export {}", service.as_str()),
         otel.kind = "server",
         traceparent = header_value(request.headers(), &HeaderName::from_static("traceparent")),
         tenant = tenant.unwrap_or(tricord_model::Tenant::DEFAULT),
         otel.status = tracing::field::Empty,
     );
-    let result = tracing::Instrument::instrument(ingest(&metrics_guard, signal, request), span.clone()).await;
+    let result =
+        tracing::Instrument::instrument(ingest(&metrics_guard, service, request), span.clone()).await;
     match result {
-        Ok(outcome) => {
+        Ok(message) => {
             metrics_guard.record_code("0".to_owned());
-            success_response(&status::encode_export_response(signal, &outcome.rejected))
+            success_response(&message)
         }
         Err(error) => {
             span.record("otel.status", "error");
@@ -83,11 +103,12 @@ async fn export(ingester: Arc<Ingester>, signal: OtlpSignal, request: Request) -
     }
 }
 
+/// Writes the request of a call, and returns the encoded response message.
 async fn ingest(
     metrics_guard: &RequestMetricsGuard<'_>,
-    signal: OtlpSignal,
+    service: ExportService,
     request: Request,
-) -> Result<WriteOutcome, Error> {
+) -> Result<Vec<u8>, Error> {
     let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let (parts, body) = request.into_parts();
@@ -119,7 +140,20 @@ async fn ingest(
         }
         (true, compression) => compression,
     };
-    write(metrics_guard, &tenant, signal, OtlpEncoding::Protobuf, compression, message, reservation).await
+    match service {
+        ExportService::Signal(signal) => {
+            let encoding = OtlpEncoding::Protobuf;
+            let outcome =
+                otlp::write(metrics_guard, &tenant, signal, encoding, compression, message, reservation)
+                    .await?;
+            Ok(status::encode_export_response(signal, &outcome.rejected))
+        }
+        ExportService::Profiles => {
+            let outcome =
+                otlp_profiles::write(metrics_guard, &tenant, compression, message, reservation).await?;
+            Ok(status::encode_partial_success(outcome.rejected.profiles, &outcome.rejected))
+        }
+    }
 }
 
 /// Parses the body of a unary call. Returns the compression flag and the message.

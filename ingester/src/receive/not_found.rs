@@ -22,6 +22,7 @@ pub fn is_write_path(path: &str) -> bool {
         || path.contains("/import")
         || path.starts_with("/elasticsearch")
         || path.contains("/otlp")
+        || path.contains("/v1development/")
 }
 
 /// Responds to a request for an unknown path. gRPC clients get an error that names the OTLP gRPC port.

@@ -35,7 +35,7 @@ impl OtlpEncoding {
         })
     }
 
-    fn response(self, status: StatusCode, body: Vec<u8>) -> Response {
+    pub(super) fn response(self, status: StatusCode, body: Vec<u8>) -> Response {
         let mut response = Response::new(Body::from(body));
         *response.status_mut() = status;
         response.headers_mut().insert(CONTENT_TYPE, self.content_type());
@@ -91,13 +91,18 @@ pub(super) fn success_response(
     encoding.response(StatusCode::OK, body)
 }
 
-/// Encodes an `Export…ServiceResponse` as protobuf. `partial_success` is set only if there are rejections or
-/// warnings.
+/// Encodes the `Export…ServiceResponse` of a signal as protobuf.
 pub(super) fn encode_export_response(signal: OtlpSignal, rejected: &Rejections) -> Vec<u8> {
+    encode_partial_success(rejected_count(signal, rejected), rejected)
+}
+
+/// Encodes an `Export…ServiceResponse` that reports `count` rejected items. `partial_success` is set only if
+/// there are rejections or warnings.
+pub(super) fn encode_partial_success(count: u64, rejected: &Rejections) -> Vec<u8> {
     let mut out = Vec::new();
     if !rejected.is_empty() {
         let mut partial = Vec::new();
-        put::varint(1, rejected_count(signal, rejected), &mut partial);
+        put::varint(1, count, &mut partial);
         put::bytes(2, error_message(rejected).as_bytes(), &mut partial);
         put::bytes(1, &partial, &mut out);
     }

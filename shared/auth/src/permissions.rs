@@ -138,7 +138,7 @@ fn required_permission(method: &Method, path: &str) -> RequiredPermission {
             RequiredPermission::ForTenant(Permission::Admin)
         }
         ["api", "v1", "changes"] if !is_read => RequiredPermission::ForTenant(Permission::Write),
-        ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] => {
+        ["api", "v1", "write"] | ["v1", "metrics" | "traces" | "logs"] | ["v1development", "profiles"] => {
             RequiredPermission::ForTenant(Permission::Write)
         }
         ["api", "v1", "import" | "otlp", ..]
@@ -180,6 +180,8 @@ mod tests {
             ("POST", "/api/v1/import/prometheus", write),
             ("POST", "/api/v1/otlp/v1/logs", write),
             ("POST", "/v1/traces", write),
+            ("POST", "/v1development/profiles", write),
+            ("POST", "/otlp/v1development/profiles", write),
             ("POST", "/loki/api/v1/push", write),
             ("POST", "/elasticsearch/_bulk", write),
             ("POST", "/journald/upload", write),
