@@ -11,6 +11,7 @@
 
 mod files;
 mod ingest;
+mod profile_formats;
 mod queries;
 mod rpc;
 mod scrape;
@@ -22,5 +23,14 @@ pub use target::FuzzTarget;
 
 /// Returns all fuzz targets.
 pub fn targets() -> impl Iterator<Item = &'static FuzzTarget> {
-    [ingest::TARGETS, scrape::TARGETS, queries::TARGETS, rpc::TARGETS, files::TARGETS].into_iter().flatten()
+    [
+        ingest::TARGETS,
+        scrape::TARGETS,
+        queries::TARGETS,
+        rpc::TARGETS,
+        files::TARGETS,
+        profile_formats::TARGETS,
+    ]
+    .into_iter()
+    .flatten()
 }

@@ -9,6 +9,8 @@ pub mod chunks;
 mod client;
 mod cluster;
 mod histogram;
+pub mod jfr;
+pub mod otlp_profiles;
 mod ports;
 mod process;
 mod profile;
