@@ -3,3 +3,4 @@
 mod storage;
 mod cluster;
 mod ingest;
+mod formats;

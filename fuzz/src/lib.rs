@@ -12,6 +12,7 @@
 mod files;
 mod ingest;
 mod profiles;
+mod profile_formats;
 mod queries;
 mod rpc;
 mod scrape;
@@ -23,7 +24,15 @@ pub use target::FuzzTarget;
 
 /// Returns all fuzz targets.
 pub fn targets() -> impl Iterator<Item = &'static FuzzTarget> {
-    [ingest::TARGETS, profiles::TARGETS, scrape::TARGETS, queries::TARGETS, rpc::TARGETS, files::TARGETS]
-        .into_iter()
-        .flatten()
+    [
+        ingest::TARGETS,
+        scrape::TARGETS,
+        queries::TARGETS,
+        rpc::TARGETS,
+        files::TARGETS,
+        profiles::TARGETS,
+        profile_formats::TARGETS,
+    ]
+    .into_iter()
+    .flatten()
 }

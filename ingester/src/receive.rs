@@ -12,6 +12,7 @@ mod logs;
 mod loki;
 mod not_found;
 mod otlp;
+mod otlp_profiles;
 mod pipeline;
 mod pyroscope;
 mod remote_write;
@@ -65,6 +66,10 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         let ingester = Arc::clone(&ingester);
         post(move |request| pyroscope::ingest_profile(ingester, request))
     };
+    let export_profiles = || {
+        let ingester = Arc::clone(&ingester);
+        post(move |request| otlp_profiles::export(ingester, request))
+    };
     let cors = ingester.config().cors();
     let routes = Router::new()
         .route("/api/v1/write", post(move |request| remote_write::write(for_remote_write, request)))
@@ -90,6 +95,9 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .route("/v1/metrics", otlp(OtlpSignal::Metrics))
         .route("/v1/traces", otlp(OtlpSignal::Traces))
         .route("/v1/logs", otlp(OtlpSignal::Logs))
+        .route("/v1development/profiles", export_profiles())
+        .route("/api/v1/otlp/v1development/profiles", export_profiles())
+        .route("/otlp/v1development/profiles", export_profiles())
         .route("/api/v1/otlp/v1/metrics", otlp(OtlpSignal::Metrics))
         .route("/api/v1/otlp/v1/traces", otlp(OtlpSignal::Traces))
         .route("/api/v1/otlp/v1/logs", otlp(OtlpSignal::Logs))
