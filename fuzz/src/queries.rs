@@ -12,7 +12,7 @@ use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
 use tricord_promql::parser::{ParserOptions, parse, parse_selector};
 use tricord_proxy::api::params::{RequestParams, parse_duration};
-use tricord_proxy::api::{GrafanaOrigin, RequestContext, fuzz_parameters};
+use tricord_proxy::api::{GrafanaOrigin, RequestContext, fuzz_connect_request, fuzz_parameters};
 use tricord_proxy::is_read_request;
 use tricord_testkit::remote_read::{ReadQuery, remote_read_body};
 
@@ -25,6 +25,7 @@ pub(crate) const TARGETS: &[FuzzTarget] = &[
     FuzzTarget::new("parameters", || text_seeds(&PARAMETERS), fuzz_query_string),
     FuzzTarget::new("stack-trace", || text_seeds(&STACK_TRACES), |input| with_text(input, fuzz_stack_trace)),
     FuzzTarget::new("tag-table", || text_seeds(&TAG_TABLES), fuzz_tag_table),
+    FuzzTarget::new("connect-request", || text_seeds(&CONNECT_REQUESTS), fuzz_connect_request),
     FuzzTarget::new("form", || text_seeds(&[FORM]), fuzz_form),
     FuzzTarget::new("remote-read", remote_read_seeds, |input| {
         // Also compress the input, because most mutations of compressed data fail in the Snappy decoder.
@@ -80,7 +81,8 @@ const TRACEQL: [&str; 8] = [
     "{ status = error } | compare({ kind = client }, 10)",
 ];
 
-const PARAMETERS: [&str; 6] = [
+const PARAMETERS: [&str; 7] = [
+    "query=a:b:c:d:e{f=~\"g.*\"}&span_id=a1&trace_id=b2&baseline_query={h=\"i\"}&baseline_end=1700000000&from=now-1h&until=1700000000000",
     "query=up&start=1700000000&end=2023-11-14T23:13:20.5%2B01:00&step=1m30s&time=1700000000.123&limit=7&timeout=5s",
     "start=1700000000000000000&end=1700000001.5&since=1h&interval=15s&direction=forward&limit=100&step=60",
     "service=shop&operation=pay&tags={\"a\":\"b\",\"n\":7}&minDuration=1.2s&maxDuration=500us&start=1700000000000000&lookback=1h&limit=20",
@@ -90,6 +92,12 @@ const PARAMETERS: [&str; 6] = [
      {\"constant\":{\"value\":\"b\"}}]}},{\"call\":{\"name\":\"not\",\"args\":[{\"call\":{\"name\":\"exists\",\"args\":[{\"field\":{\"name\":\
      \"duration\"}}]}}]}}]}",
     "q={ span.a > 1 } | select(span.b)&spss=3&tags=a=b c=\"d e\"&exemplars=5&match[]={a=\"b\"}&match[]=up",
+];
+
+const CONNECT_REQUESTS: [&str; 3] = [
+    r#"{"profileTypeID":"a:b:c:d:e","label_selector":"{f=\"g\"}","start":"1","end":2,"spanSelector":["a1"],"format":4}"#,
+    r#"{"matchers":["{a=~\"b.*\"}"],"step":1.5,"left":{"stackTraceSelector":{"callSite":[{"name":"main"}]}}}"#,
+    "\x0a\x09a:b:c:d:e\x12\x07{f=\"g\"}\x18\x01\x20\x02\x5a\x02a1",
 ];
 
 const FORM: &str = "--x\r\nContent-Disposition: form-data; name=\"query\"\r\n\r\nup\r\n--x\r\nContent-Type: text/plain\r\n\

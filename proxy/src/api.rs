@@ -16,6 +16,7 @@ mod otlp;
 pub mod params;
 mod pin;
 mod prometheus;
+mod pyroscope;
 mod reply;
 mod response;
 mod rules;
@@ -33,15 +34,18 @@ use crate::state::Proxy;
 
 pub use context::{GrafanaOrigin, RequestContext};
 pub use fallback::{method_not_allowed, not_found, not_found_response};
+#[doc(hidden)]
+pub use pyroscope::fuzz_connect_request;
 pub use rules::RuleRoutes;
 pub use targets::target_routes;
 
-/// Fuzzing entry point. Parses the request's parameters as the Jaeger, Loki and Tempo APIs do, without
-/// running a query.
+/// Fuzzing entry point. Parses the request's parameters as the Jaeger, Loki, Tempo and profile APIs do,
+/// without running a query.
 #[doc(hidden)]
 pub fn fuzz_parameters(context: &RequestContext) {
     jaeger::fuzz_parameters(context);
     loki::fuzz_parameters(context);
+    pyroscope::fuzz_parameters(context);
     tempo::fuzz_parameters(context);
 }
 
@@ -67,6 +71,7 @@ fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
         .route("/api/v1/traces/{id}/analysis", get(analysis::analyze_trace))
         .route("/api/v1/traces/pin", post(pin::pin_traces).put(pin::pin_traces))
         .merge(correlation::routes())
+        .merge(pyroscope::routes())
         .merge(prometheus::routes("/prometheus/api/v1", rules.as_ref()))
         .nest("/tempo", tempo::routes())
         .nest("/jaeger", jaeger::routes())

@@ -5,7 +5,8 @@ use axum::response::Response;
 
 use crate::server::role::ProcessRole;
 
-const QUERY_PATH_PREFIXES: [&str; 5] = ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/", "/mcp"];
+const QUERY_PATH_PREFIXES: [&str; 7] =
+    ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/", "/mcp", "/querier.v1.", "/pyroscope/render"];
 
 /// Returns the response for an unknown path.
 pub(crate) async fn not_found(role: ProcessRole, request: Request) -> Response {

@@ -63,7 +63,8 @@ pub(super) fn read_tenants(headers: &HeaderMap) -> Result<TenantSet, Error> {
     }
 }
 
-fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
+/// Returns the value of a header, or an empty string if it is missing or not ASCII.
+pub(super) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 

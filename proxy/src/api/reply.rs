@@ -155,7 +155,8 @@ pub(crate) fn error_response(error: &Error) -> Response {
     with_retry_after(error, json_response(status, Body::from(error_envelope(error))))
 }
 
-/// Renders an error for the Loki, Tempo or Jaeger API. `body` creates the body in that API's format.
+/// Renders an error for the Loki, Tempo, Jaeger or Pyroscope API. `body` creates the body in that API's
+/// format.
 pub(super) fn error_response_with_body<B: IntoResponse>(
     error: &Error,
     body: impl FnOnce(StatusCode) -> B,

@@ -1,4 +1,4 @@
-//! Successful responses of the Loki, Tempo and Jaeger APIs.
+//! Successful responses of the Loki, Tempo, Jaeger and Pyroscope APIs.
 
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
