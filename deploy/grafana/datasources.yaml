@@ -1,4 +1,4 @@
-# Grafana data sources for Tricord, with links between metrics, logs and traces.
+# Grafana data sources for Tricord, with links between metrics, logs, traces and profiles.
 #
 # Copy this file to Grafana's provisioning/datasources directory and replace 127.0.0.1:7300 with the HTTP address of
 # Tricord (in a cluster, of a proxy).
@@ -54,6 +54,16 @@ datasources:
         filterByTraceID: true
         spanStartTimeShift: '-5m'
         spanEndTimeShift: '5m'
+      tracesToProfiles:
+        datasourceUid: tricord-profiles
+        tags: [{key: service.name, value: service_name}]
+        profileTypeId: process_cpu:cpu:nanoseconds:cpu:nanoseconds
+
+  - name: Tricord profiles
+    uid: tricord-profiles
+    type: grafana-pyroscope-datasource
+    access: proxy
+    url: http://127.0.0.1:7300
 
   # Tricord's own metrics, for the dashboards in deploy/monitoring/dashboards.
   - name: Tricord itself

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient};
+use tricord_testkit::{SingleProcess, TestClient, TestProfile};
 
 use crate::traces::apis::{TRACE_ID, now_ns, write_test_trace};
 
@@ -24,7 +24,7 @@ async fn get(client: &TestClient, source: &Value, path: &str, parameters: &[(&st
     client.clone().with_tenant(tenant).get(&path, parameters).await?.success()?.json()
 }
 
-/// Writes the trace [`TRACE_ID`], and a log record and an exemplar that refer to it.
+/// Writes the trace [`TRACE_ID`], and a log record, an exemplar and a profile that refer to it.
 async fn write_linked_signals(client: &TestClient) -> Result<()> {
     let time_ns = now_ns() - 5_000_000_000;
     write_test_trace(client, time_ns).await?;
@@ -41,7 +41,9 @@ async fn write_linked_signals(client: &TestClient) -> Result<()> {
     let scope = json!({ "metrics": [{ "name": "orders", "sum": sum }] });
     let metrics = json!({ "resourceMetrics": [{ "resource": resource, "scopeMetrics": [scope] }] });
     client.post("/v1/metrics", JSON, metrics.to_string()).await?.success()?;
-    Ok(())
+    let profile =
+        TestProfile::cpu((time_ns / 1_000_000) as i64).with_labeled_stacks("pay 7", &[("span_id", span_id)]);
+    client.push_profile(&[("service_name", "shop/cart")], &profile).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,6 +62,7 @@ async fn provisioned_data_sources_and_links_work() -> Result<()> {
         let path = match source["type"].as_str() {
             Some("prometheus") => "/api/v1/labels",
             Some("loki") => "/loki/api/v1/labels",
+            Some("grafana-pyroscope-datasource") => "/api/v1/profiles/types",
             _ => "/api/v2/search/tags",
         };
         get(&client, source, path, &[]).await?;
@@ -97,6 +100,19 @@ async fn provisioned_data_sources_and_links_work() -> Result<()> {
     let found = get(&client, logs, "/loki/api/v1/query_range", &[("query", query.as_str())]).await?;
     let stream = &found["data"]["result"][0];
     ensure!(stream["values"][0][1] == "paid", "{query}: {found}");
+
+    // Traces to profiles, by the same tag.
+    let to_profiles = &traces["jsonData"]["tracesToProfiles"];
+    link_target(sources, to_profiles, "grafana-pyroscope-datasource")?;
+    ensure!(to_profiles["tags"][0] == *tag, "{to_profiles}");
+    let request = json!({
+        "profileTypeID": to_profiles["profileTypeId"],
+        "labelSelector": format!("{{{label}={value}}}"),
+        "spanSelector": ["eee19b7ec3c1b174"],
+    });
+    let path = "/querier.v1.QuerierService/SelectMergeSpanProfile";
+    let profile = client.post(path, JSON, request.to_string()).await?.success()?.json()?;
+    ensure!(profile["flamegraph"]["total"] == "7", "{profile}");
 
     // Logs to traces.
     let fields = logs["jsonData"]["derivedFields"].as_array().context("no derived fields")?;
