@@ -31,7 +31,7 @@ struct ApiFixture {
 }
 
 impl ApiFixture {
-    /// Writes CPU profiles of `cart` with the totals 30, 5 and, one minute later, 70, and heap profiles of `web`.
+    /// Writes CPU profiles of `cart` with totals 30, 5 and (a minute later) 70, and heap profiles of `web`.
     async fn write(client: TestClient) -> Result<Self> {
         let start_ms = (tricord_runtime::now_ms() / 1000 - 600) * 1000;
         let first =

@@ -14,7 +14,7 @@ use super::messages::{FlameGraph, FlameGraphLevel};
 const DEFAULT_MAX_NODES: usize = 8192;
 const ROOT_NAME: &str = "total";
 
-/// Returns the node limit for a Pyroscope request, in which 0 is the default and a negative number is no limit.
+/// Returns the node limit for a Pyroscope request. 0 selects the default, and a negative number the maximum.
 pub(super) fn node_limit(requested: i64) -> usize {
     match usize::try_from(requested) {
         Ok(0) => DEFAULT_MAX_NODES,

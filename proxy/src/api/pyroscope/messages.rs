@@ -1,7 +1,7 @@
 //! The messages of Pyroscope's query API, with the fields that Tricord uses. Times are Unix milliseconds.
 //!
 //! They are not generated from a `.proto` file, because most fields need their own Serde attributes. JSON
-//! requests may use the field names of the protobuf definition, which Profiles Drilldown mixes with camel case.
+//! requests may use the original protobuf field names, which Profiles Drilldown mixes with camel case.
 
 use prost::Message;
 use serde::{Deserialize, Serialize};

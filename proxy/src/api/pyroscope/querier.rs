@@ -196,7 +196,7 @@ fn totals_response(groups: Vec<TotalSeries>, is_average: bool, limit: usize) -> 
     };
     let mut series: Vec<TimeSeries> = groups.into_iter().map(convert).collect();
     if limit > 0 {
-        // The bits of non-negative floats are ordered like their values. Ties stay in the order of their labels.
+        // The bits of non-negative floats are ordered like their values. Ties stay sorted by labels.
         series.sort_by_cached_key(|series| {
             Reverse(series.points.iter().map(|point| point.value).sum::<f64>().to_bits())
         });

@@ -13,7 +13,7 @@ use crate::api::reply::to_json;
 
 /// The parent and the function of the root.
 const NO_INDEX: i64 = -1;
-/// The function of a node that stands for pruned nodes.
+/// The function of a node that replaces pruned nodes.
 const OTHER_FUNCTION: i64 = -2;
 
 /// A function's name and file.

@@ -18,7 +18,7 @@ const MIN_DEFAULT_STEP_MS: i64 = 15_000;
 /// Maximum length of a request's lists of IDs, selectors and label names.
 const MAX_LIST_ITEMS: usize = 1000;
 
-/// Returns the start and end in milliseconds. The end defaults to now, and the start to one hour before the end.
+/// Returns the start and end in milliseconds. The end defaults to now, and the start to one hour earlier.
 pub(super) fn time_range(
     start_ms: Option<i64>,
     end_ms: Option<i64>,
