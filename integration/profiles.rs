@@ -4,3 +4,4 @@ mod storage;
 mod cluster;
 mod ingest;
 mod formats;
+mod api;
