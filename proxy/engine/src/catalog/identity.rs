@@ -255,11 +255,11 @@ impl<'a> ParsedLabels<'a> {
     }
 }
 
-/// Reads every field except the service name from the labels of a series or log stream.
+/// Reads every field except the service name from the labels of a series, log stream or profile.
 fn read_details(signal: Signal, labels: &Labels) -> ResourceIdentity {
     let first = |names: &[&str]| first_label(labels, names).to_owned();
     // On other series, `version` is often the version of a protocol or library.
-    let has_own_version = signal == Signal::Logs || labels.name() == TARGET_INFO;
+    let has_own_version = matches!(signal, Signal::Logs | Signal::Profiles) || labels.name() == TARGET_INFO;
     let version_labels =
         ["service_version", "app_kubernetes_io_version", "container_image_tag", VERSION_LABEL];
     let image = match labels.get("container_image_name") {

@@ -200,7 +200,7 @@ fn match_any(name: &str, values: &[&str]) -> Vec<Matcher> {
     }
 }
 
-/// Formats one alternative as a PromQL or LogQL selector, such as `{a="b", c=~"d|e"}`.
+/// Formats one alternative as a PromQL, LogQL or profile selector, such as `{a="b", c=~"d|e"}`.
 #[must_use]
 pub fn format_selector(matchers: &[Matcher]) -> String {
     let format =

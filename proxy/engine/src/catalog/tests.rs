@@ -41,6 +41,8 @@ logs service_name=mail -> //mail
 traces service.name=search k8s.namespace.name=a -> //search
 metrics job=search namespace=a -> //search
 metrics job=search namespace=b env=test -> test/b/search
+profiles service_name=cart namespace=qa pod=cart-1 -> test/shop/cart
+profiles service_name=pay version=7 -> prod/bank/pay
 ";
 
 fn parse_labels(text: &str) -> Labels {
@@ -51,6 +53,7 @@ fn record(line: &str) -> CatalogRecord {
     let signal = match line.split(' ').next() {
         Some("metrics") => Signal::Metrics,
         Some("logs") => Signal::Logs,
+        Some("profiles") => Signal::Profiles,
         _ => Signal::Traces,
     };
     CatalogRecord { signal, labels: parse_labels(line), first_seen_ms: 0, last_seen_ms: 0 }
@@ -76,6 +79,11 @@ fn series_about_a_pod_get_the_details_of_its_process() {
     let entries = resolve(CATALOG);
     let resource = &entries.iter().find(|entry| entry.labels.get("job") == Some("kubelet")).unwrap().resource;
     assert_eq!([&resource.instance, &resource.version, &resource.node], ["a", "2", "n1"]);
+}
+
+#[test]
+fn version_label_of_a_profile_is_the_version_of_its_service() {
+    assert_eq!(resolve("profiles service_name=pay version=7")[0].resource.version, "7");
 }
 
 #[test]
@@ -156,7 +164,7 @@ proptest! {
     fn selectors_are_exact_and_disjoint(choices in proptest::collection::vec(any::<bool>(), 64)) {
         let entries = resolve(CATALOG);
         let is_selected = |entry: &CatalogEntry| choices[entries.iter().position(|other| other == entry).unwrap()];
-        for signal in [Signal::Metrics, Signal::Logs, Signal::Traces] {
+        for signal in Signal::ALL {
             let alternatives = build_selectors(&entries, signal, is_selected);
             prop_assert!(alternatives.iter().all(|matchers| matchers.iter().any(|matcher| !matcher.matches_empty())));
             for entry in entries.iter().filter(|entry| entry.signal == signal) {
