@@ -106,6 +106,7 @@ pub(super) async fn check_evidence(client: &TestClient, report: &Value) -> Resul
                 Some("logql") => ("/loki/api/v1/query_range", "query", "/data/result"),
                 Some("traceql") if is_metrics_query => ("/tempo/api/metrics/query_range", "q", "/series"),
                 Some("traceql") => ("/tempo/api/search", "q", "/traces"),
+                Some("pyroscope") => ("/api/v1/profiles/totals", "query", "/data/series"),
                 _ => bail!("unknown language: {evidence}"),
             };
             let (start, end) = (evidence["start"].to_string(), evidence["end"].to_string());

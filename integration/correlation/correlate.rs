@@ -320,7 +320,7 @@ async fn bad_parameters_get_clear_errors() -> Result<()> {
         (vec![("id", "1234")], 400, "expected NAME=VALUE"),
         (vec![cart, ("window", "0")], 400, "must be positive"),
         (vec![cart, ("time", "1798308922000")], 400, "between the years 1970 and 2262"),
-        (vec![cart, ("signals", "spans")], 400, "expected metrics, logs or traces"),
+        (vec![cart, ("signals", "spans")], 400, "expected metrics, logs, traces or profiles"),
         (vec![cart, ("limit", "21")], 400, "must be at most 20"),
         (vec![cart], 400, "matches several environments"),
         (vec![("trace_id", "1")], 404, "not found in spans or log records"),

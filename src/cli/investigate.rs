@@ -79,7 +79,8 @@ pub(crate) async fn run(arguments: &InvestigateArguments, overrides: &CliOverrid
     let text = if arguments.json {
         format!("{}\n", json!({ "causes": causes, "impact": impact }))
     } else {
-        report::render(&causes["data"], &impact["data"], &arguments.client.to_flags(&server))
+        let (flags, profiles_url) = (arguments.client.to_flags(&server), server.screen_url("profiles")?);
+        report::render(&causes["data"], &impact["data"], &flags, &profiles_url)
     };
     table::print(&text)?;
     log_annotations(&[&causes, &impact]);

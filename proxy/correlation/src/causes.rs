@@ -3,8 +3,8 @@
 //! 1. [`loader`] loads a bounded number of traces of the affected service from both periods, with their log
 //!    lines. The services that those requests reach are the candidates.
 //! 2. Each detector turns one kind of change into [`finding::Finding`]s: [`latency`], [`behavior`],
-//!    [`errors`], [`error_logs`] and [`resource_usage`]. A finding's score is its statistical surprise
-//!    divided by its detector's threshold, so a score of 1 is just significant.
+//!    [`errors`], [`error_logs`], [`resource_usage`] and [`cpu_profile`]. A finding's score is its statistical
+//!    surprise divided by its detector's threshold, so a score of 1 is just significant.
 //! 3. [`ranking`] orders the services by their strongest finding. Scores are not summed, because a fault
 //!    usually appears in only one signal. [`cause`] narrows each suspect to an instance, a call or a change,
 //!    and [`node`] combines the services that are affected on the same node.
@@ -14,6 +14,7 @@
 
 mod behavior;
 mod cause;
+mod cpu_profile;
 mod error_logs;
 mod errors;
 mod finding;
@@ -25,6 +26,7 @@ mod ranking;
 mod resource_usage;
 mod sample;
 
+use futures::FutureExt;
 use serde::Serialize;
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
@@ -138,13 +140,15 @@ pub async fn find_causes(
         let matching = samples.window.services().into_iter().filter(|other| service.matches(other));
         let error_checks: Vec<_> =
             matching.take(MAX_SCOPES).map(|service| errors::detect(session, service, &samples)).collect();
-        let (errors, error_logs, usage, changes) = futures::try_join!(
+        let (errors, error_logs, usage, functions, changes) = futures::try_join!(
             futures::future::try_join_all(error_checks),
             error_logs::detect(session, &samples),
             resource_usage::detect(session, &samples),
+            cpu_profile::detect(session, &samples).boxed(),
             list_recent_changes(session, &samples),
         )?;
-        let mut findings: Vec<_> = errors.into_iter().flatten().chain(error_logs).chain(usage).collect();
+        let mut findings: Vec<_> =
+            errors.into_iter().flatten().chain(error_logs).chain(usage).chain(functions).collect();
         causes = tricord_runtime::blocking_when(true, move || {
             findings.extend(latency::detect(&samples));
             findings.extend(behavior::detect(&samples));

@@ -5,7 +5,7 @@
 //! 1. `start` resolves the starting point to a time, and to the labels or the span that identify its resource.
 //! 2. The catalog and the service graph of that time are loaded. `scope` chooses one environment, and `groups`
 //!    widens the resource to its instance, pod, service, node, callers and callees.
-//! 3. `metrics`, `logs` and `spans` turn each group into a query, count its data and fetch examples.
+//! 3. `metrics`, `logs`, `spans` and `profiles` turn each group into a query, count its data and fetch examples.
 //!
 //! The changes and the firing alerts are loaded during steps 2 and 3. The catalog builds all selectors, so they
 //! use the labels that the data really has.
@@ -19,6 +19,7 @@ mod logs;
 mod metrics;
 mod neighbor;
 mod origin;
+mod profiles;
 mod scope;
 mod spans;
 mod start;
@@ -211,6 +212,9 @@ async fn find_neighbors(
     let trace_search = start.trace_search();
     let mut neighbors = Vec::new();
     let mut searches: Vec<BoxFuture<'_, Result<Vec<Neighbor>, Error>>> = Vec::new();
+    if signals.contains(&Signal::Profiles) {
+        searches.push(profiles::find_group_profiles(search, groups, period, start.focus_span()).boxed());
+    }
     if signals.contains(&Signal::Traces) {
         neighbors.extend(start.trace.take().map(|trace| trace.neighbor));
         searches.push(spans::find_group_spans(search, groups, period).boxed());

@@ -13,6 +13,8 @@ pub enum QueryLanguage {
     Logql,
     /// TraceQL
     Traceql,
+    /// A profile type ID followed by a label selector. Either part may be missing.
+    Pyroscope,
 }
 
 impl From<Signal> for QueryLanguage {
@@ -21,6 +23,7 @@ impl From<Signal> for QueryLanguage {
             Signal::Metrics => Self::Promql,
             Signal::Logs => Self::Logql,
             Signal::Traces => Self::Traceql,
+            Signal::Profiles => Self::Pyroscope,
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Correlation of metrics, logs and traces.
+//! Correlation of metrics, logs, traces and profiles.
 //!
 //! Everything here is a client of the query engine, so it has the engine's tenant isolation, limits, pushdown
 //! and reporting of missing shards. A request creates a [`CorrelationSession`], which runs its queries and

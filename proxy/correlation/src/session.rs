@@ -3,6 +3,7 @@
 mod catalog;
 mod changes;
 mod lookups;
+mod profiles;
 mod tag_tables;
 
 use std::collections::BTreeSet;
@@ -29,6 +30,7 @@ use tricord_traceql::metric::{PartialSeries, TimeSeries};
 
 use crate::period::Period;
 use crate::trace_analysis::MAX_INLINE_SPANS;
+pub(crate) use profiles::ProfileSelection;
 
 /// The number of traces that one request loads concurrently.
 const TRACE_LOAD_CONCURRENCY: usize = 8;

@@ -1,26 +1,32 @@
 //! Renders the responses of the causes and impact APIs as text.
 
+use reqwest::Url;
 use serde_json::Value;
 
 use crate::cli::json_response::{format_time, items, text};
 use crate::cli::table;
 
 /// Renders the `data` fields of both responses. `client_flags` direct the evidence commands to the server.
-pub(super) fn render(causes: &Value, impact: &Value, client_flags: &[String]) -> String {
+/// Evidence from profiles is a link to the screen at `profiles_url`.
+pub(super) fn render(causes: &Value, impact: &Value, client_flags: &[String], profiles_url: &Url) -> String {
     let mut out = format!("Service:  {}\nVerdict:  {}\n", format_service(impact), text(&causes["verdict"]));
     for (label, period) in [("Window:  ", &causes["window"]), ("Baseline:", &causes["baseline"])] {
         let (start, end) = (format_time(&period["start"]), format_time(&period["end"]));
         let traces = table::format_count(period["traces"].as_u64().unwrap_or(0), "trace");
         out.push_str(&format!("{label} {start} to {end}, {traces} analyzed\n"));
     }
+    let format_query = |evidence: &Value| match evidence["language"].as_str() {
+        Some("pyroscope") => format_diff_link(evidence, &causes["baseline"], profiles_url),
+        _ => format_command(evidence, client_flags),
+    };
     for (index, cause) in items(&causes["causes"]).iter().enumerate() {
-        out.push_str(&render_cause(index + 1, cause, client_flags));
+        out.push_str(&render_cause(index + 1, cause, format_query));
     }
     out.push_str(&render_endpoints(impact));
     out
 }
 
-fn render_cause(rank: usize, cause: &Value, client_flags: &[String]) -> String {
+fn render_cause(rank: usize, cause: &Value, format_query: impl Fn(&Value) -> String) -> String {
     let score = cause["score"].as_f64().unwrap_or(0.0);
     let suspect = match cause["kind"].as_str() {
         Some("node") => format!("node {}", text(&cause["node"])),
@@ -32,7 +38,7 @@ fn render_cause(rank: usize, cause: &Value, client_flags: &[String]) -> String {
         if evidence["description"] != cause["summary"] {
             out.push_str(&format!("   {}\n", text(&evidence["description"])));
         }
-        out.push_str(&format!("     {}\n", format_command(evidence, client_flags)));
+        out.push_str(&format!("     {}\n", format_query(evidence)));
     }
     out
 }
@@ -70,6 +76,19 @@ pub(crate) fn format_command(evidence: &Value, client_flags: &[String]) -> Strin
     format!("tricord query {}", words.join(" "))
 }
 
+/// Returns the URL of the flame graph that compares the profiles of an evidence query with `baseline`.
+fn format_diff_link(evidence: &Value, baseline: &Value, profiles_url: &Url) -> String {
+    let mut url = profiles_url.clone();
+    url.query_pairs_mut().extend_pairs([
+        ("query", text(&evidence["query"])),
+        ("from", evidence["start"].to_string()),
+        ("to", evidence["end"].to_string()),
+        ("baseline_start", baseline["start"].to_string()),
+        ("baseline_end", baseline["end"].to_string()),
+    ]);
+    url.to_string()
+}
+
 /// Quotes a word for a POSIX shell. Always uses single quotes, so that the double quotes and backslashes of a
 /// query stay readable.
 fn shell_quote(word: &str) -> String {
@@ -102,6 +121,10 @@ mod tests {
             "description": description, "language": language, "query": query,
             "start": 1_777_629_300, "end": 1_777_629_600.5,
         })
+    }
+
+    fn profiles_url() -> Url {
+        Url::parse("http://localhost/ui/profiles?tenant=a").unwrap()
     }
 
     fn causes(verdict: &str, causes: &[Value]) -> Value {
@@ -141,12 +164,23 @@ web      POST /buy  3         8      37.5%
 "
         );
         let flags = ["--tenant", "a"].map(str::to_owned);
-        assert_eq!(render(&causes("found", &[cause]), &impact, &flags), expected);
+        assert_eq!(render(&causes("found", &[cause]), &impact, &flags, &profiles_url()), expected);
+    }
+
+    #[test]
+    fn links_to_the_diff_of_a_profile() {
+        let cause =
+            json!({ "service": "pay", "evidence": [evidence("hash grew", "pyroscope", "{a=\"b\"}")] });
+        let report = render(&causes("found", &[cause]), &json!({ "service": "pay" }), &[], &profiles_url());
+        let link = "http://localhost/ui/profiles?tenant=a&query=%7Ba%3D%22b%22%7D&from=1777629300&to=1777629600.5\
+                    &baseline_start=1777622400&baseline_end=1777626000\n";
+        assert!(report.contains(link), "{report}");
     }
 
     #[test]
     fn renders_an_inconclusive_verdict_without_endpoints() {
-        let report = render(&causes("inconclusive", &[]), &json!({ "service": "cart" }), &[]);
+        let report =
+            render(&causes("inconclusive", &[]), &json!({ "service": "cart" }), &[], &profiles_url());
         assert!(report.contains("Verdict:  inconclusive\n"), "{report}");
         assert!(report.ends_with("240 traces analyzed\n\nAffected endpoints: none\n"), "{report}");
     }
@@ -166,7 +200,7 @@ web      POST /buy  3         8      37.5%
         let name = "a\u{1b}[2J\r\nb\u{9b}";
         let cause = json!({ "service": name, "summary": name, "evidence": [evidence("", "logql", name)] });
         let impact = json!({ "service": name, "endpoints": [{ "service": name, "name": name }] });
-        let report = render(&causes("found", &[cause]), &impact, &[]);
+        let report = render(&causes("found", &[cause]), &impact, &[], &profiles_url());
         assert_eq!(report.matches(r"a\u001b[2J\u000d\u000ab\u009b").count(), 6, "{report}");
     }
 }

@@ -97,7 +97,10 @@ pub(super) fn build_cause(
 
     let mut summary = strongest.evidence.description.clone();
     let mut score = strongest.score;
-    if kinds.len() > 1 && kinds.contains(&EvidenceKind::ResourceUsage) {
+    // Metrics and profiles measure the same usage, so they do not corroborate each other.
+    let is_usage =
+        |kind: &EvidenceKind| matches!(kind, EvidenceKind::ResourceUsage | EvidenceKind::CpuProfile);
+    if kinds.iter().any(is_usage) && !kinds.iter().all(is_usage) {
         score *= CORROBORATION_FACTOR;
     }
     let instance = dominant_value(strongest, |resource| &resource.instance);

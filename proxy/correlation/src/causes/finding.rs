@@ -42,6 +42,8 @@ pub enum EvidenceKind {
     ErrorLogs,
     /// CPU usage, memory usage or restarts rose.
     ResourceUsage,
+    /// A function uses more CPU, and a larger share of the service's CPU time.
+    CpuProfile,
     /// The affected requests ran on a version that the baseline does not have.
     NewVersion,
     /// A deployment or another change of the service precedes the problem.

@@ -34,7 +34,7 @@ const SIGNIFICANT_POINTS: f64 = 3.0;
 const LEAK_FACTOR: f64 = 1.5;
 const MIN_LEAK_POINTS: usize = 4;
 /// The highest score. High usage does not prove that requests are affected.
-const MAX_SCORE: f64 = 1.2;
+pub(super) const MAX_SCORE: f64 = 1.2;
 
 /// Returns the values of a gauge, or the rates of a counter.
 fn usage_values(series: &SeriesColumn) -> Vec<f64> {

@@ -37,9 +37,12 @@ pub(super) struct Neighbor {
     signal: Signal,
     language: QueryLanguage,
     pub(super) query: String,
+    /// The span to which the samples of a profile query are restricted, in hex.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) span_id: Option<String>,
     #[serde(flatten)]
     pub(super) period: Period,
-    /// The number of series, log lines or spans.
+    /// The number of series, log lines, spans or profiles.
     pub(super) count: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub(super) errors: u64,
@@ -62,7 +65,18 @@ impl Neighbor {
     ) -> Self {
         let language = QueryLanguage::from(signal);
         let target = target.to_owned();
-        Self { relation, target, signal, language, query, period, count: 0, errors: 0, examples: Vec::new() }
+        Self {
+            relation,
+            target,
+            signal,
+            language,
+            query,
+            span_id: None,
+            period,
+            count: 0,
+            errors: 0,
+            examples: Vec::new(),
+        }
     }
 
     pub(super) fn add_count(&mut self, count: u64, is_error: bool) {

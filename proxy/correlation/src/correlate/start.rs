@@ -24,10 +24,20 @@ const MAX_TRACE_REACH_MS: i64 = 3_600_000;
 /// A stored trace. Its *focus span* determines the resource and the time of the starting point.
 pub(super) struct TraceOverview {
     pub(super) neighbor: Neighbor,
+    focus_id: [u8; 8],
     focus_ms: i64,
     focus_resource: Labels,
     /// Whether the focus span is the one that the starting point names.
     has_named_span: bool,
+}
+
+/// The focus span of a stored trace.
+#[derive(Clone, Copy)]
+pub(super) struct FocusSpan {
+    pub(super) trace_id: TraceId,
+    pub(super) span_id: [u8; 8],
+    /// The period of the trace.
+    pub(super) period: Period,
 }
 
 pub(super) struct ResolvedStart {
@@ -56,6 +66,12 @@ impl ResolvedStart {
             whole_seconds(start_ms - self.window_ms, end_ms + self.window_ms).ok()
         });
         Some(IdSearch::from_trace_id(self.trace_id?, period.unwrap_or(self.period)))
+    }
+
+    /// Returns the focus span, if the trace is stored.
+    pub(super) fn focus_span(&self) -> Option<FocusSpan> {
+        let trace = self.trace.as_ref()?;
+        Some(FocusSpan { trace_id: self.trace_id?, span_id: trace.focus_id, period: trace.neighbor.period })
     }
 
     /// Returns a period that includes the periods of all neighbors.
@@ -232,6 +248,7 @@ fn summarize_trace(
         ranked.into_iter().take(max_examples).map(|(.., index)| Example::from_span(&spans[index])).collect();
     Some(TraceOverview {
         neighbor,
+        focus_id: focus.span_id,
         focus_ms,
         focus_resource: resource_labels(focus),
         has_named_span: named.is_some(),

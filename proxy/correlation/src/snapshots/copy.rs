@@ -4,12 +4,13 @@
 
 mod logs;
 mod metrics;
+mod profiles;
 mod time_slices;
 mod traces;
 
 use std::collections::BTreeSet;
 
-use futures::future::join3;
+use futures::future::join4;
 use parking_lot::Mutex;
 use tricord_model::Tenant;
 use tricord_proxy_engine::{Engine, Error, QueryContext};
@@ -19,10 +20,10 @@ use super::COPY_TIMEOUT_MS;
 use super::document::SnapshotSize;
 use super::selection::DataSelection;
 
-/// A write ends with the series or trace that reaches this size.
+/// A write ends with the series, trace or profile chunk that reaches this size.
 const TARGET_WRITE_BYTES: u64 = 2 << 20;
 
-/// The state that the copies of the three signals share.
+/// The state that the copies of the signals share.
 pub(super) struct CopyJob<'a> {
     engine: &'a Engine,
     source: &'a Tenant,
@@ -53,10 +54,11 @@ impl<'a> CopyJob<'a> {
         traces::pin(&self, selection).await?;
         // After an error, the other signals stop before their next write. Canceling them instead would leave
         // writes in flight that could arrive after the archive has been deleted.
-        join3(
+        join4(
             self.record_failure(metrics::copy(&self, selection)),
             self.record_failure(logs::copy(&self, selection)),
             self.record_failure(traces::copy(&self, selection)),
+            self.record_failure(profiles::copy(&self, selection)),
         )
         .await;
         self.check_running()?;
@@ -96,6 +98,7 @@ impl<'a> CopyJob<'a> {
         size.samples += batch.samples;
         size.lines += batch.lines;
         size.spans += batch.spans;
+        size.profiles += batch.profiles;
         size.bytes += batch.bytes;
         if size.bytes > self.max_bytes { Err(quota_exceeded(self.max_bytes)) } else { Ok(()) }
     }

@@ -63,8 +63,15 @@ pub struct SnapshotSize {
     pub lines: u64,
     /// The number of spans.
     pub spans: u64,
-    /// The uncompressed size of the samples, exemplars, lines and spans, for one replica.
+    /// The number of profiles. It is omitted if it is 0.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub profiles: u64,
+    /// The uncompressed size of the samples, exemplars, lines, spans and profile rows, for one replica.
     pub bytes: u64,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl Snapshot {

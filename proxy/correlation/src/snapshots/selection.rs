@@ -25,6 +25,8 @@ pub(super) struct DataSelection {
     pub(super) streams: Vec<Vec<Matcher>>,
     /// A TraceQL search, if the services have spans.
     pub(super) trace_query: Option<String>,
+    /// Profile selectors. Empty if the services have no profiles.
+    pub(super) profiles: Vec<Vec<Matcher>>,
     pub(super) warnings: Vec<String>,
 }
 
@@ -60,7 +62,8 @@ impl DataSelection {
         let streams = build_selectors(entries, Signal::Logs, is_selected);
         let spans = build_selectors(entries, Signal::Traces, is_selected);
         let trace_query = (!spans.is_empty()).then(|| format!("{{ {} }}", format_span_condition(&spans)));
-        Ok(Self { samples_start_ms, start_ms, end_ms, series, streams, trace_query, warnings })
+        let profiles = build_selectors(entries, Signal::Profiles, is_selected);
+        Ok(Self { samples_start_ms, start_ms, end_ms, series, streams, trace_query, profiles, warnings })
     }
 }
 

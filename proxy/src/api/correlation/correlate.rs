@@ -138,9 +138,10 @@ fn parse_signals(text: &str) -> Result<Vec<Signal>, Error> {
         "metrics" => Ok(Signal::Metrics),
         "logs" => Ok(Signal::Logs),
         "traces" => Ok(Signal::Traces),
+        "profiles" => Ok(Signal::Profiles),
         other => Err(Error::invalid_parameter(
             "signals",
-            format!("expected metrics, logs or traces, got {other:?}"),
+            format!("expected metrics, logs, traces or profiles, got {other:?}"),
         )),
     };
     text.split(',').map(parse).collect()

@@ -1,0 +1,112 @@
+//! The profile queries of a correlation session.
+//!
+//! Callers query only the profiles that the catalog lists, so a tenant without profiles runs no such query.
+
+use tricord_model::Matcher;
+use tricord_profile::{FrameDetail, MergedProfile, PROFILE_TYPE_LABEL, ProfileSelector, ProfileType};
+use tricord_proxy_engine::catalog::format_selector;
+use tricord_proxy_engine::lookup::LookupResult;
+use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::{Error, profiles};
+
+use super::CorrelationSession;
+use crate::period::Period;
+
+/// The profiles of one type whose labels satisfy all matchers.
+pub(crate) struct ProfileSelection {
+    profile_type: ProfileType,
+    matchers: Vec<Matcher>,
+}
+
+impl ProfileSelection {
+    /// Returns whether the values are nanoseconds of CPU time.
+    pub(crate) fn is_cpu_time(&self) -> bool {
+        is_cpu_time(&self.profile_type)
+    }
+
+    /// Returns the query in [`QueryLanguage::Pyroscope`](crate::QueryLanguage::Pyroscope).
+    pub(crate) fn query(&self) -> String {
+        format!("{}{}", self.profile_type, format_selector(&self.matchers))
+    }
+
+    /// Returns the selector of the profiles that start in `period`, including its end.
+    pub(crate) fn selector(&self, period: Period) -> ProfileSelector {
+        ProfileSelector {
+            profile_type: Some(self.profile_type.clone()),
+            ..select_all_types(&self.matchers, period)
+        }
+    }
+}
+
+fn select_all_types(matchers: &[Matcher], period: Period) -> ProfileSelector {
+    ProfileSelector {
+        matchers: vec![matchers.to_vec()],
+        ..ProfileSelector::new(period.start_ms, period.end_ms)
+    }
+}
+
+/// Ignores the name and the period type, which differ between profilers.
+fn is_cpu_time(profile_type: &ProfileType) -> bool {
+    profile_type.sample_type() == "cpu" && profile_type.unit() == "nanoseconds"
+}
+
+/// Ranks CPU time first, then wall time.
+fn rank_type(profile_type: &ProfileType) -> (bool, bool) {
+    (!is_cpu_time(profile_type), profile_type.sample_type() != "wall")
+}
+
+impl CorrelationSession<'_> {
+    /// Selects CPU time if `matchers` have such profiles in `period`, or else wall time, or else the first type.
+    /// Returns `None` if there are no profiles or the query was skipped.
+    pub(crate) async fn select_profiles(
+        &self,
+        matchers: Vec<Matcher>,
+        period: Period,
+    ) -> Result<Option<ProfileSelection>, Error> {
+        let (selector, names) = (select_all_types(&matchers, period), vec![PROFILE_TYPE_LABEL.to_owned()]);
+        let result = profiles::list_series(self.engine, &self.next_context(), selector, names).await;
+        let Some((series, _memory)) = self.finish_profile_query(result)? else { return Ok(None) };
+        let profile_type = series.iter().filter_map(ProfileType::from_labels).min_by_key(rank_type);
+        Ok(profile_type.map(|profile_type| ProfileSelection { profile_type, matchers }))
+    }
+
+    /// Counts profiles without reading their rows. Returns 0 if the query was skipped.
+    pub(crate) async fn count_profiles(
+        &self,
+        selection: &ProfileSelection,
+        period: Period,
+    ) -> Result<u64, Error> {
+        let (selector, step_ms) = (selection.selector(period), period.duration_ms() + 1);
+        let result =
+            profiles::query_totals(self.engine, &self.next_context(), selector, Vec::new(), step_ms).await;
+        let Some((totals, _memory)) = self.finish_profile_query(result)? else { return Ok(0) };
+        Ok(totals.iter().flat_map(|series| &series.points).map(|point| point.profiles).sum())
+    }
+
+    /// Returns the sum of the profiles by function name, and its memory reservation. Returns `None` if the query
+    /// was skipped.
+    pub(crate) async fn merge_profiles(
+        &self,
+        selector: ProfileSelector,
+    ) -> Result<Option<(MergedProfile, QueryResources)>, Error> {
+        let result =
+            profiles::merge_profiles(self.engine, &self.next_context(), selector, FrameDetail::Name).await;
+        self.finish_profile_query(result)
+    }
+
+    /// Releases the permit of a query. Skips the query with a warning if it exceeded a limit, or if partial results
+    /// are allowed and a data node cannot run it, as during an upgrade.
+    fn finish_profile_query<T>(
+        &self,
+        result: Result<LookupResult<T>, Error>,
+    ) -> Result<Option<(T, QueryResources)>, Error> {
+        let result = match result {
+            Err(Error::Unavailable(reason)) if self.context.allows_partial() => Err(Error::Execution(reason)),
+            result => result,
+        };
+        let Some(mut found) = self.skip_over_limit("some profiles", result)? else { return Ok(None) };
+        self.record_missing(found.missing);
+        found.resources.release_permit();
+        Ok(Some((found.value, found.resources)))
+    }
+}
