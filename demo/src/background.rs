@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 use crate::batch::TelemetryBatch;
 use crate::random::Random;
 use crate::scenario::Scenario;
-use crate::topology::{ADS, Pod};
+use crate::topology::{ADS, Pod, Service};
 
 pub(crate) const EXPORT_INTERVAL_MS: f64 = 15_000.0;
 /// The age of the original pods when the incident starts.
@@ -24,6 +24,25 @@ struct ProcessUsage {
     time_ms: f64,
     cpu_seconds: f64,
     memory_bytes: f64,
+}
+
+/// The resource usage of each healthy pod of a service, at night.
+pub(crate) struct ServiceUsage {
+    pub(crate) cores: f64,
+    memory_bytes: f64,
+    /// The phase of the slow wave in CPU usage, in radians.
+    wave_phase: f64,
+}
+
+impl ServiceUsage {
+    pub(crate) fn new(scenario: &Scenario, service: &Service) -> Self {
+        let mut random = Random::new(scenario.seed, service.name, &[]);
+        Self {
+            cores: random.between(0.08, 0.3),
+            memory_bytes: random.between(120e6, 600e6),
+            wave_phase: random.between(0.0, TAU),
+        }
+    }
 }
 
 pub(crate) fn simulate(scenario: &Scenario, range_ms: &Range<f64>, batch: &mut TelemetryBatch<'_>) {
@@ -87,8 +106,7 @@ fn log_jobs(batch: &mut TelemetryBatch<'_>, random: &mut Random, pod: Pod, time_
 }
 
 fn measure_usage(scenario: &Scenario, random: &mut Random, pod: Pod, time_ms: f64) -> ProcessUsage {
-    let mut profile = Random::new(scenario.seed, pod.service.name, &[]);
-    let (cores, memory_bytes) = (profile.between(0.08, 0.3), profile.between(120e6, 600e6));
+    let ServiceUsage { cores, memory_bytes, wave_phase } = ServiceUsage::new(scenario, pod.service);
     // The services of the showcase need 170 to 250 MB, so that one alert threshold suits all of them.
     let memory_bytes = if scenario.is_showcase { 150e6 + memory_bytes / 6.0 } else { memory_bytes };
     let condition = scenario.condition(pod, time_ms);
@@ -98,7 +116,7 @@ fn measure_usage(scenario: &Scenario, random: &mut Random, pod: Pod, time_ms: f6
     // The counter is a closed formula, so that it needs no earlier samples. Its slow wave and its jitter
     // together never subtract more than the steady usage adds, so it does not decrease.
     let (swing, jitter) = if *pod.service == ADS { (0.5, 0.4) } else { (0.1, 0.1) };
-    let wave_ms = swing * 60_000.0 * (age_ms / 60_000.0 + profile.between(0.0, TAU)).sin();
+    let wave_ms = swing * 60_000.0 * (age_ms / 60_000.0 + wave_phase).sin();
     let jitter_ms = random.between(0.0, jitter * EXPORT_INTERVAL_MS);
     let startup_ms = 30_000.0;
     let fault_cpu_ms = condition.extra_cpu_cores * time_ms.min(age_ms);

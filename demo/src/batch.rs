@@ -135,18 +135,23 @@ fn span_resource(scenario: &Scenario, pod: Pod) -> Resource {
 }
 
 fn resource(scenario: &Scenario, pod: Pod) -> Resource {
+    let attributes = resource_attributes(scenario, pod).map(|(key, value)| text_attribute(key, &value));
+    Resource { attributes: attributes.into(), ..Resource::default() }
+}
+
+/// Returns the names and values of the attributes that identify a pod.
+pub(crate) fn resource_attributes(scenario: &Scenario, pod: Pod) -> [(&'static str, String); 8] {
     let pod_name = scenario.pod_name(pod);
-    let attributes = vec![
-        text_attribute("service.name", pod.service.name),
-        text_attribute("service.namespace", NAMESPACE),
-        text_attribute("service.version", &scenario.version(pod)),
-        text_attribute("service.instance.id", &pod_name),
-        text_attribute("deployment.environment.name", &scenario.environment),
-        text_attribute("k8s.namespace.name", NAMESPACE),
-        text_attribute("k8s.pod.name", &pod_name),
-        text_attribute("k8s.node.name", pod.node()),
-    ];
-    Resource { attributes, ..Resource::default() }
+    [
+        ("service.name", pod.service.name.to_owned()),
+        ("service.namespace", NAMESPACE.to_owned()),
+        ("service.version", scenario.version(pod)),
+        ("service.instance.id", pod_name.clone()),
+        ("deployment.environment.name", scenario.environment.clone()),
+        ("k8s.namespace.name", NAMESPACE.to_owned()),
+        ("k8s.pod.name", pod_name),
+        ("k8s.node.name", pod.node().to_owned()),
+    ]
 }
 
 pub(crate) fn text_attribute(key: &str, value: &str) -> KeyValue {

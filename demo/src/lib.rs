@@ -9,7 +9,7 @@
 //! or without a [`Regression`], and any scenario can have a daily traffic pattern.
 //!
 //! [`Showcase`] is the shop of `tricord demo`. It has a fixed [`Incident`], a queue and more attributes, and
-//! derives counters and histograms from its requests, which requires state.
+//! derives counters, histograms and CPU profiles from its requests, which requires state.
 //!
 //! Inside the crate, times are `f64` milliseconds since the start of the incident. A seed therefore produces
 //! the same incident at any time of day.
@@ -19,6 +19,7 @@ mod batch;
 mod counters;
 mod fault;
 mod incident;
+mod profiler;
 mod random;
 mod request;
 mod request_metrics;
@@ -33,6 +34,7 @@ pub use batch::Telemetry;
 pub use counters::{Exemplar, MetricFamily, MetricType, Series};
 pub use fault::{Culprit, FaultKind, Regression};
 pub use incident::Incident;
+pub use profiler::{CpuProfile, CpuSample, StackFrame};
 pub use scenario::{Rollout, SHOWCASE_ENVIRONMENT, Scenario};
 pub use showcase::{Change, Showcase, ShowcaseBatch};
 

@@ -184,7 +184,7 @@ fn count_application_request(counters: &mut Counters, pod: Pod, [job, instance]:
     }
 }
 
-fn is_request(span: &Span) -> bool {
+pub(crate) fn is_request(span: &Span) -> bool {
     matches!(span.kind(), SpanKind::Server | SpanKind::Consumer)
 }
 

@@ -9,6 +9,7 @@ use std::ops::Range;
 use crate::batch::{Telemetry, TelemetryBatch};
 use crate::counters::{Counters, Increments, MetricFamily, MetricType, Series};
 use crate::incident::Incident;
+use crate::profiler::{CpuProfile, Profiler};
 use crate::random::Random;
 use crate::scenario::Scenario;
 use crate::topology::{ADS, PAYMENT, Pod};
@@ -65,6 +66,8 @@ pub struct ShowcaseBatch {
     pub telemetry: Telemetry,
     /// The metrics that are derived from requests, and `tricord_demo_info`.
     pub series: Vec<Series>,
+    /// The CPU profiles that end in the time range.
+    pub profiles: Vec<CpuProfile>,
 }
 
 /// Generator of the data of `tricord demo`.
@@ -72,6 +75,7 @@ pub struct Showcase {
     incident: Incident,
     scenario: Scenario,
     counters: Counters,
+    profiler: Profiler,
     quiet_slices: Vec<Increments>,
     busy_slices: Vec<Increments>,
     /// The end of the last batch, in milliseconds since the start of the incident.
@@ -86,10 +90,19 @@ impl Showcase {
         let mut counters = Counters::default();
         let quiet_slices = record_slices(&scenario, &mut counters, QUIET_RANGE_MS);
         let busy_slices = record_slices(&scenario, &mut counters, BUSY_RANGE_MS);
-        Self { incident, scenario, counters, quiet_slices, busy_slices, position_ms: HISTORY_START_MS }
+        let profiler = Profiler::default();
+        Self {
+            incident,
+            scenario,
+            counters,
+            profiler,
+            quiet_slices,
+            busy_slices,
+            position_ms: HISTORY_START_MS,
+        }
     }
 
-    /// Returns the start of the spans and log records, in Unix milliseconds.
+    /// Returns the start of the spans, log records and profiles, in Unix milliseconds.
     #[must_use]
     pub fn detail_start_ms(&self) -> i64 {
         self.scenario.incident_start_ms + DETAIL_START_MS
@@ -156,12 +169,12 @@ impl Showcase {
         }
         let mut batch = TelemetryBatch::new(scenario);
         background::simulate_usage(scenario, &times_ms, &mut batch);
-        ShowcaseBatch { telemetry: batch.finish(), series: self.counters.take_series() }
+        ShowcaseBatch { telemetry: batch.finish(), series: self.counters.take_series(), profiles: Vec::new() }
     }
 
     fn detailed_batch(&mut self, end_ms: i64) -> ShowcaseBatch {
         let scenario = &self.scenario;
-        let (mut telemetry, mut info_samples) = (Telemetry::default(), Vec::new());
+        let (mut telemetry, mut info_samples, mut profiles) = (Telemetry::default(), Vec::new(), Vec::new());
         while self.position_ms < end_ms {
             let sample_ms = (self.position_ms.div_euclid(SAMPLE_INTERVAL_MS) + 1) * SAMPLE_INTERVAL_MS;
             let range_ms = self.position_ms as f64..sample_ms.min(end_ms) as f64;
@@ -169,6 +182,7 @@ impl Showcase {
             request::simulate(scenario, &range_ms, &mut batch);
             background::simulate(scenario, &range_ms, &mut batch);
             request_metrics::count_spans(scenario, &batch, &mut self.counters);
+            self.profiler.add_spans(scenario, &batch);
             let Telemetry { traces, logs, metrics } = batch.finish();
             telemetry.traces.resource_spans.extend(traces.resource_spans);
             telemetry.logs.resource_logs.extend(logs.resource_logs);
@@ -183,6 +197,7 @@ impl Showcase {
                 let unix_ms = scenario.incident_start_ms + sample_ms;
                 self.counters.sample(unix_ms - SAMPLE_INTERVAL_MS, unix_ms, is_running);
                 info_samples.push((unix_ms, 1.0));
+                profiles.extend(self.profiler.finish_interval(scenario, sample_ms - SAMPLE_INTERVAL_MS));
             }
         }
         let mut series = self.counters.take_series();
@@ -191,7 +206,7 @@ impl Showcase {
                 vec![("__name__", DEMO_INFO.name.to_owned()), ("scenario", self.incident.name().to_owned())];
             series.push(Series { family: &DEMO_INFO, labels, samples: info_samples, exemplars: Vec::new() });
         }
-        ShowcaseBatch { telemetry, series }
+        ShowcaseBatch { telemetry, series, profiles }
     }
 }
 
@@ -236,6 +251,33 @@ mod tests {
             let ratio = (after - boundary) / (boundary - before);
             assert!((0.8..1.25).contains(&ratio), "{name}: {ratio}");
         }
+    }
+
+    #[test]
+    fn profiles_do_not_depend_on_the_batches_and_refer_to_spans() {
+        let run = |step_ms: usize| {
+            let mut showcase = Showcase::new(Incident::CpuRegression, NOW_MS);
+            // Covers the deployment.
+            showcase.position_ms = -MINUTE_MS;
+            let start_ms = NOW_MS - INCIDENT_AGE_MS;
+            let (mut profiles, mut span_ids) = (Vec::new(), HashSet::new());
+            for until_ms in (start_ms - MINUTE_MS..=start_ms + MINUTE_MS).step_by(step_ms) {
+                while let Some(batch) = showcase.next_batch(until_ms) {
+                    let pods = batch.telemetry.traces.resource_spans.iter();
+                    span_ids.extend(
+                        pods.flat_map(|pod| &pod.scope_spans[0].spans).map(|span| span.span_id.clone()),
+                    );
+                    profiles.extend(batch.profiles);
+                }
+            }
+            (profiles, span_ids)
+        };
+        let (profiles, span_ids) = run(120_000);
+        assert!(profiles == run(1_200).0);
+        let samples = profiles.iter().flat_map(|profile| &profile.samples);
+        let spans: Vec<(u128, u64)> = samples.filter_map(|sample| sample.span).collect();
+        assert!(!spans.is_empty());
+        assert!(spans.iter().all(|(_, id)| span_ids.contains(id.to_be_bytes().as_slice())));
     }
 
     #[test]

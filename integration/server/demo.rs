@@ -7,7 +7,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tricord_runtime::now_ms;
-use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports};
+use tricord_testkit::{
+    START_TIMEOUT, SingleProcess, TestClient, TestProcess, TestProfile, eventually, free_ports,
+};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const FRONTEND_CALLS: &str =
@@ -78,12 +80,29 @@ async fn check_cause(client: &TestClient) -> Result<()> {
     Ok(())
 }
 
+/// Checks that a span of `payment` leads to a profile with its function.
+async fn check_span_profile(client: &TestClient) -> Result<()> {
+    let end_s = now_ms() / 1_000 - 120;
+    let (start, end) = ((end_s - 300).to_string(), end_s.to_string());
+    let query = r#"{ resource.service.name = "payment" && kind = server && status != error }"#;
+    let search = [("q", query), ("start", start.as_str()), ("end", end.as_str())];
+    let found = client.get("/tempo/api/search", &search).await?.success()?.json()?;
+    let span_id = found["traces"][0]["spanSets"][0]["spans"][0]["spanID"].as_str().context("no span")?;
+    let query = format!(r#"{}{{service_name="payment"}}"#, TestProfile::CPU);
+    let parameters = [("query", query.as_str()), ("span_id", span_id)];
+    let graph = client.api("/api/v1/profiles/flamegraph", &parameters).await?;
+    ensure!(graph["profiles"] == 1, "{graph}");
+    ensure!(graph["functions"][0]["name"] == "com.shop.payment.TokenVerifier.hashToken", "{graph}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn default_scenario_leads_from_an_alert_to_the_deployment() -> Result<()> {
     let mut demo = LocalDemo::start(&[]).await?;
     let client = TestClient::new(&demo.address);
     check_alert(&client).await?;
     check_cause(&client).await?;
+    check_span_profile(&client).await?;
     assert_eq!(client.value(r#"tricord_demo_info{scenario="bad-deployment"}"#, None).await?, 1.0);
 
     // Six days ago, the same time of day was about twice as busy as the night before it.
@@ -117,6 +136,8 @@ async fn other_scenarios_fire_their_alerts_and_lead_to_their_causes() -> Result<
             let service = alert["labels"]["service"].as_str().context("no service")?;
             let causes = get(&client, "/api/v1/causes", &[("service", service)]).await?;
             ensure!(causes["causes"][0]["service"] == culprit, "{scenario}: {causes}");
+            let names_function = causes.to_string().contains("com.shop.payment.TokenVerifier.hashToken");
+            ensure!(names_function == (scenario == "cpu-regression"), "{scenario}: {causes}");
         }
         names.sort_unstable();
         assert_eq!(names, expected_alerts, "{scenario}");

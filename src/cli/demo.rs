@@ -4,6 +4,7 @@
 //! of the web UI when the rules have caught up, and sends live data until it is interrupted.
 
 mod local_server;
+mod pprof;
 mod setup;
 mod target;
 

@@ -28,7 +28,7 @@ pub(super) fn describe_writes(tenant: Option<&str>) -> String {
     let tenant = tenant.map_or_else(|| "the default tenant".to_owned(), |name| format!("the tenant {name}"));
     format!(
         "Writing a simulated shop to {tenant}, with the environment {SHOWCASE_ENVIRONMENT}:
-  - a week of metrics, an hour of traces, logs and changes, and live data until you press Ctrl-C
+  - a week of metrics, an hour of traces, logs, profiles and changes, and live data until you press Ctrl-C
   - the tag table {TAG_TABLE}
   - the rule namespace {RULE_NAMESPACE}, whose alerts go to the server's Alertmanagers
 All of it stays on the server after the demo stops.

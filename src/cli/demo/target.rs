@@ -10,6 +10,7 @@ use serde_json::Value;
 use tricord_demo::{Exemplar, MetricFamily, MetricType, Series, ShowcaseBatch};
 use tricord_runtime::{Backoff, LogLimiter};
 
+use super::pprof::encode_push_request;
 use crate::cli::client::{ApiClient, ClientOptions};
 use crate::cli::json_response::items;
 use crate::cli::remote_write::{
@@ -23,22 +24,25 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 const MIN_LOGGED_BACKOFF: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_ERROR_CHARS: usize = 500;
+const PUSH_PROFILES_PATH: &str = "/push.v1.PusherService/Push";
 
 /// The request bodies of a [`ShowcaseBatch`]. A body without data is empty.
 pub(super) struct EncodedBatch {
     otlp: [(&'static str, Vec<u8>); 3],
     remote_write: Vec<u8>,
+    profiles: Vec<u8>,
 }
 
 impl EncodedBatch {
     pub(super) fn new(batch: ShowcaseBatch) -> Result<Self> {
-        let ShowcaseBatch { telemetry, series } = batch;
+        let ShowcaseBatch { telemetry, series, profiles } = batch;
         let otlp = [
             ("/v1/traces", telemetry.traces.encode_to_vec()),
             ("/v1/logs", telemetry.logs.encode_to_vec()),
             ("/v1/metrics", telemetry.metrics.encode_to_vec()),
         ];
-        Ok(Self { otlp, remote_write: if series.is_empty() { Vec::new() } else { encode_series(series)? } })
+        let remote_write = if series.is_empty() { Vec::new() } else { encode_series(series)? };
+        Ok(Self { otlp, remote_write, profiles: encode_push_request(&profiles) })
     }
 }
 
@@ -131,13 +135,31 @@ impl Target {
     pub(super) async fn write(&self, batch: &EncodedBatch) -> Result<()> {
         let requests = batch.otlp.iter().filter(|(_, body)| !body.is_empty());
         let otlp = futures::future::try_join_all(requests.map(|(path, body)| self.write_otlp(path, body)));
-        tokio::try_join!(otlp, self.remote_write(&batch.remote_write))?;
+        tokio::try_join!(otlp, self.remote_write(&batch.remote_write), self.push_profiles(&batch.profiles))?;
         Ok(())
     }
 
     async fn write_otlp(&self, path: &str, body: &[u8]) -> Result<()> {
         let send = || self.ingester.send_body(Method::POST, path, "application/x-protobuf", body.to_vec());
         self.check_write(path, self.send_with_retries(send).await)
+    }
+
+    /// Sends a `push.v1` request, unless `body` is empty.
+    async fn push_profiles(&self, body: &[u8]) -> Result<()> {
+        if body.is_empty() {
+            return Ok(());
+        }
+        let send =
+            || self.ingester.send_body(Method::POST, PUSH_PROFILES_PATH, "application/proto", body.to_vec());
+        match self.send_with_retries(send).await {
+            Err(Rejection { status: StatusCode::NOT_FOUND, reason }) => {
+                if self.rejection_log_limiter.should_log().is_some() {
+                    tracing::warn!(reason, "the server does not accept profiles; continuing without them");
+                }
+                Ok(())
+            }
+            result => self.check_write(PUSH_PROFILES_PATH, result),
+        }
     }
 
     /// Sends a remote write request, unless `body` is empty.
