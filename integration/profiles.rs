@@ -5,3 +5,4 @@ mod cluster;
 mod ingest;
 mod formats;
 mod api;
+mod connected;
