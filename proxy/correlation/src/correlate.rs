@@ -13,6 +13,7 @@
 mod calls;
 mod events;
 mod example;
+mod frames;
 mod groups;
 mod id_search;
 mod logs;
@@ -33,6 +34,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
 pub use example::parse_hex_id;
+pub use frames::{FrameLinks, FrameLocation, link_frames};
 
 use crate::changes::list_changes;
 use crate::period::Period;

@@ -155,6 +155,13 @@ impl CodeLocations {
         }
     }
 
+    /// Returns the location of one frame of a profile. It is empty if the frame belongs to a library.
+    pub(crate) fn from_frame(function: &str, path: &str, line: u32) -> Self {
+        let mut locations = Self::default();
+        locations.add(StackFrame::new(function, path, &line.to_string()).into_iter().collect());
+        locations
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -8,6 +8,7 @@ mod correlate;
 mod impact;
 mod request;
 mod snapshots;
+mod source_links;
 mod tags;
 
 use axum::Router;
@@ -29,5 +30,6 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/v1/compare", get(compare::compare).post(compare::compare))
         .route("/api/v1/snapshots", get(snapshots::list).post(snapshots::create))
         .route("/api/v1/snapshots/{name}", get(snapshots::find).delete(snapshots::delete))
+        .route("/api/v1/source_links", get(source_links::link_frames).post(source_links::link_frames))
         .route("/api/v1/correlate", get(correlate::correlate).post(correlate::correlate))
 }

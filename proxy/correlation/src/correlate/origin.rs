@@ -35,17 +35,10 @@ pub(super) async fn link_examples(
         let resource = &mut example.resource;
         complete_from_catalog(resource, entries);
         complete_from_changes(resource, recent_changes);
-        let has_repository = !resource.repository.is_empty()
-            || overrides.iter().any(|entry| entry.service == resource.service);
-        needs_older_changes |= has_repository && resource.revision.is_empty() && !resource.version.is_empty();
+        needs_older_changes |= needs_deployment(resource, overrides);
     }
-    let mut older_changes = Vec::new();
-    if needs_older_changes {
-        let period = period.widen(DEPLOYMENT_LOOKBACK_MS, 0);
-        let result = Box::pin(list_recorded_changes(session, period)).await;
-        older_changes =
-            session.skip_over_limit("the revisions of older deployments", result)?.unwrap_or_default();
-    }
+    let older_changes =
+        if needs_older_changes { list_deployments(session, period).await? } else { Vec::new() };
     for example in examples {
         complete_from_changes(&mut example.resource, &older_changes);
         let ResourceIdentity { service, repository, revision, version, .. } = &example.resource;
@@ -54,6 +47,37 @@ pub(super) async fn link_examples(
             example.locations.link(SourceOrigin { service, repository, revision }, overrides);
     }
     Ok(())
+}
+
+/// Fills in the missing repository and revision of one resource from the catalog and the change events.
+pub(super) async fn complete_origin(
+    session: &CorrelationSession<'_>,
+    resource: &mut ResourceIdentity,
+    overrides: &[SourceLinkOverride],
+    period: Period,
+) -> Result<(), Error> {
+    if resource.repository.is_empty() || resource.revision.is_empty() {
+        let entries = session.list_resources(period).await?;
+        complete_from_catalog(resource, &entries);
+    }
+    if needs_deployment(resource, overrides) {
+        let changes = list_deployments(session, period).await?;
+        complete_from_changes(resource, &changes);
+    }
+    Ok(())
+}
+
+/// Returns whether the resource can be linked, but only the change event of its version can name its revision.
+fn needs_deployment(resource: &ResourceIdentity, overrides: &[SourceLinkOverride]) -> bool {
+    let has_repository =
+        !resource.repository.is_empty() || overrides.iter().any(|entry| entry.service == resource.service);
+    has_repository && resource.revision.is_empty() && !resource.version.is_empty()
+}
+
+/// Returns the recorded changes that may have deployed the versions that run in `period`.
+async fn list_deployments(session: &CorrelationSession<'_>, period: Period) -> Result<Vec<Change>, Error> {
+    let result = Box::pin(list_recorded_changes(session, period.widen(DEPLOYMENT_LOOKBACK_MS, 0))).await;
+    Ok(session.skip_over_limit("the revisions of older deployments", result)?.unwrap_or_default())
 }
 
 /// Fills in the version, revision and repository, if the catalog's entries for the same build agree on them.

@@ -1,10 +1,11 @@
-//! The lookups of `correlate`: one trace by its ID, and the series of a selector.
+//! The lookups of `correlate`: one trace by its ID, the series of a selector, and the newest profile.
 
 use tricord_fragment::LabelQuery;
 use tricord_model::{Labels, Matcher, SpanRecord, TraceId};
+use tricord_profile::ProfileSelector;
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
-use tricord_proxy_engine::{Error, lookup};
+use tricord_proxy_engine::{Error, lookup, profiles};
 
 use super::CorrelationSession;
 use crate::period::Period;
@@ -28,6 +29,16 @@ impl CorrelationSession<'_> {
             inspect(&trace.spans)
         };
         Ok(tricord_runtime::blocking_when(is_large, work).await)
+    }
+
+    /// Returns the labels of the newest selected profile.
+    pub(crate) async fn newest_profile_labels(
+        &self,
+        selector: ProfileSelector,
+    ) -> Result<Option<Labels>, Error> {
+        let result = profiles::list_profiles(self.engine, &self.next_context(), selector, 1).await?;
+        self.record_missing(result.missing);
+        Ok(result.value.into_iter().next().map(|header| header.labels))
     }
 
     /// Returns the sorted series that `/api/v1/series` lists for `matchers`, and their memory reservation.

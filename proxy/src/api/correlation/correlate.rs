@@ -6,7 +6,7 @@ use tricord_model::{Labels, MatchOp, Signal};
 use tricord_promql::parser::parse_selector;
 use tricord_proxy_engine::Error;
 
-use super::request::{reply, start_session};
+use super::request::{reply, source_link_overrides, start_session};
 use crate::api::context::RequestContext;
 use crate::api::params::RequestParams;
 use crate::api::reply::{ErrorReply, JsonReply};
@@ -42,9 +42,7 @@ fn parse_request(proxy: &Proxy, context: &RequestContext) -> Result<CorrelateReq
     if max_examples > MAX_EXAMPLES {
         return Err(Error::invalid_parameter("limit", format!("must be at most {MAX_EXAMPLES}")));
     }
-    let tenant = context.tenants.single()?;
-    let mut source_links = proxy.config().source_links.clone();
-    source_links.retain(|entry| entry.tenant_name() == tenant.owner_name());
+    let source_links = source_link_overrides(proxy, context)?;
     Ok(CorrelateRequest {
         start: parse_start(params)?,
         time_ms: params.time("time")?,

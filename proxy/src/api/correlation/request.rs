@@ -1,6 +1,7 @@
 //! The parameters and the session handling that all correlation routes share.
 
 use serde::Serialize;
+use tricord_correlation::source_links::SourceLinkOverride;
 use tricord_correlation::{CorrelationSession, Period, ServiceId};
 use tricord_proxy_engine::Error;
 
@@ -34,6 +35,17 @@ pub(super) fn parse_baseline(context: &RequestContext) -> Result<Option<Period>,
         (Some(start_ms), Some(end_ms)) => Period::new("baseline", start_ms, end_ms).map(Some),
         _ => Err(Error::BadData("set both baseline_start and baseline_end, or neither".to_owned())),
     }
+}
+
+/// Returns the source link settings of the request's tenant.
+pub(super) fn source_link_overrides(
+    proxy: &Proxy,
+    context: &RequestContext,
+) -> Result<Vec<SourceLinkOverride>, Error> {
+    let tenant = context.tenants.single()?;
+    let mut overrides = proxy.config().source_links.clone();
+    overrides.retain(|entry| entry.tenant_name() == tenant.owner_name());
+    Ok(overrides)
 }
 
 /// Starts a session for a request. Correlation never joins the data of several tenants.
