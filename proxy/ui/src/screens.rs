@@ -10,12 +10,13 @@ use crate::bundle::Bundle;
 use crate::redirect::redirect;
 
 /// The paths of the screens below `/ui/`. The router in `web/src` must have the same list.
-pub(crate) const SCREENS: [&str; 13] = [
+pub(crate) const SCREENS: [&str; 14] = [
     "overview",
     "metrics",
     "logs",
     "traces",
     "trace",
+    "profiles",
     "alerts",
     "investigate",
     "services",

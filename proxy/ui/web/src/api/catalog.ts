@@ -10,7 +10,7 @@ import { type ApiQuery, useApi, useApiOnce } from "./useApi";
 
 const ENVIRONMENT_RELOAD_INTERVAL_MS = 5 * MINUTE_MS;
 
-export type Signal = "metrics" | "logs" | "traces";
+export type Signal = "metrics" | "logs" | "traces" | "profiles";
 
 export interface CatalogService extends ServiceId {
   signals: Signal[];
@@ -37,8 +37,10 @@ export interface CatalogResource extends Partial<ServiceId> {
 
 /** A query that the server suggests, with the range in which it returns the data in question. */
 export interface SuggestedQuery {
-  language: QueryLanguage;
+  language: QueryLanguage | "pyroscope";
   query: string;
+  /** Narrows a profile query to one span. */
+  span_id?: string;
   start: number;
   end: number;
 }

@@ -7,10 +7,16 @@ import { formatOtlpValue, type OtlpAttribute } from "./otlp";
 
 export type QueryLanguage = "promql" | "logql" | "traceql";
 
-/** The languages of the query editor. SQL has no range queries. */
-export type EditorLanguage = QueryLanguage | "sql";
+/** The languages of the query editor. SQL and profile queries have no range queries. */
+export type EditorLanguage = QueryLanguage | "sql" | "pyroscope";
 
-export const LANGUAGE_NAMES = { promql: "PromQL", logql: "LogQL", traceql: "TraceQL", sql: "SQL" } as const;
+export const LANGUAGE_NAMES = {
+  promql: "PromQL",
+  logql: "LogQL",
+  traceql: "TraceQL",
+  sql: "SQL",
+  pyroscope: "Profile",
+} as const;
 
 /** The screen that runs the queries of each language. */
 export const LANGUAGE_SCREENS = { promql: "metrics", logql: "logs", traceql: "traces", sql: "sql" } as const;

@@ -8,6 +8,7 @@ import {
   ChartNoAxesGantt,
   Crosshair,
   Database,
+  Flame,
   LayoutDashboard,
   Logs,
   type LucideIcon,
@@ -109,6 +110,13 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     parent: "traces",
     isLive: false,
     hasTimeRange: false,
+  },
+  profiles: {
+    label: "Profiles",
+    icon: Flame,
+    component: lazyComponent(() => import("../screens/profiles/ProfilesScreen")),
+    isLive: false,
+    hasTimeRange: true,
   },
   sql: {
     label: "SQL",

@@ -44,6 +44,7 @@ function styleName(
     return next?.text === "(" && text !== "by" && text !== "with" ? "function" : "keyword";
   }
   if (isLabel) return "label";
+  if (language === "pyroscope") return "metric";
   if (OPERATOR_KEYWORDS.includes(text) || (language === "logql" && LOGQL_STAGES.includes(text)))
     return "keyword";
   if (/^(\(|by|without)$/.test(next?.text ?? "")) return "function";

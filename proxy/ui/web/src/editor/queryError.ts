@@ -10,7 +10,7 @@ export interface QueryError {
   to: number;
 }
 
-const POSITION_PATTERNS: Record<EditorLanguage, RegExp> = {
+const POSITION_PATTERNS: Partial<Record<EditorLanguage, RegExp>> = {
   promql: /^(\d+):(\d+): parse error: /,
   logql: /^parse error at line (\d+), col (\d+): /,
   traceql: /^line (\d+), character (\d+): /,
@@ -27,7 +27,7 @@ function columnOffset(language: EditorLanguage, line: string, column: number): n
 /** Locates a validation error. An error without a position covers the whole query, except in SQL. */
 export function locateError(language: EditorLanguage, query: string, serverMessage: string): QueryError {
   const text = serverMessage.replace(PREAMBLE, "");
-  const match = POSITION_PATTERNS[language].exec(text);
+  const match = POSITION_PATTERNS[language]?.exec(text);
   if (!match) return { message: text, from: 0, to: language === "sql" ? 0 : query.length };
   const tokens = tokenize(language, query);
   let lineStart = 0;

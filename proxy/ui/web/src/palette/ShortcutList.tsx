@@ -26,6 +26,11 @@ const SHORTCUTS: Record<string, Record<string, string>> = {
     "Collapse or expand a span": "← →",
     "Search the spans of a trace": "/",
   },
+  "Flame graph": {
+    "Move between frames": "↑ ↓ ← →",
+    "Zoom in": "Enter",
+    "Reset the zoom": "Esc",
+  },
 };
 
 export default function ShortcutList({ onClose }: { onClose(): void }): ReactElement {

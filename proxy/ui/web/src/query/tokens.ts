@@ -1,5 +1,5 @@
-// A tokenizer for PromQL, LogQL, TraceQL and SQL that accepts any text. The upstream grammars reject Tricord's
-// extensions, and editing, highlighting and completion need only tokens and their nesting.
+// A tokenizer for PromQL, LogQL, TraceQL, SQL and profile queries that accepts any text. The upstream grammars reject
+// Tricord's extensions, and editing, highlighting and completion need only tokens and their nesting.
 
 import type { EditorLanguage } from "../api/series";
 
@@ -46,6 +46,11 @@ const PATTERNS: Record<EditorLanguage, RegExp> = {
     attribute: `(?:parent|span|resource|event|link|instrumentation)?\\.(?:${QUOTED}|[^\\s{}()=~!<>&|^,"])*`,
     name: "[a-zA-Z_][\\w:]*",
     symbol: "&&|\\|\\||[!<>]=|=~|[&!]?(?:>>?|<<?|~)",
+  }),
+  pyroscope: compile({
+    string: `${STRING}|${QUOTED.replaceAll('"', "'")}`,
+    name: "[a-zA-Z_][^\\s{}\"'`,=!]*",
+    symbol: "[=!][=~]",
   }),
   sql: compile({
     comment: "--[^\\n]*|/\\*.*?(?:\\*/|$)",

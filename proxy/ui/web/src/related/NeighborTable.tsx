@@ -22,10 +22,14 @@ const COLUMNS: readonly { signal: Signal; header: string }[] = [
   { signal: "logs", header: "Log lines" },
   { signal: "traces", header: "Spans" },
   { signal: "metrics", header: "Series" },
+  { signal: "profiles", header: "Profiles" },
 ];
 
 export function NeighborTable({ neighbors }: { neighbors: readonly Neighbor[] }): ReactElement {
   const groups = groupNeighbors(neighbors);
+  // Many tenants send no profiles.
+  const hasProfiles = neighbors.some(({ signal }) => signal === "profiles");
+  const columns = COLUMNS.filter(({ signal }) => signal !== "profiles" || hasProfiles);
   const hasSums = groups.some(
     (group) => new Set(group.neighbors.map(({ signal }) => signal)).size < group.neighbors.length,
   );
@@ -39,7 +43,7 @@ export function NeighborTable({ neighbors }: { neighbors: readonly Neighbor[] })
       <thead>
         <tr className="secondary">
           <th>Relation</th>
-          {COLUMNS.map(({ header }) => (
+          {columns.map(({ header }) => (
             <th key={header} className="numeric">
               {header}
             </th>
@@ -52,7 +56,7 @@ export function NeighborTable({ neighbors }: { neighbors: readonly Neighbor[] })
             <th scope="row" className="truncate" title={target}>
               <span className="related-relation secondary">{RELATION_LABELS[relation]}</span> {target}
             </th>
-            {COLUMNS.map(({ signal, header }) => {
+            {columns.map(({ signal, header }) => {
               const matches = neighbors.filter((neighbor) => neighbor.signal === signal);
               return (
                 <td key={signal} className="numeric">

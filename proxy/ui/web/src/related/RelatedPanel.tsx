@@ -1,4 +1,4 @@
-// The Related panel: the logs, traces, metrics, alerts and changes around a starting point.
+// The Related panel: the logs, traces, metrics, profiles, alerts and changes around a starting point.
 
 import { BellRing, GitCommitHorizontal } from "lucide-react";
 import type { ReactElement } from "react";

@@ -4,6 +4,7 @@ import type { SuggestedQuery } from "../api/catalog";
 import { LANGUAGE_SCREENS } from "../api/series";
 import type { ServiceId } from "../api/serviceId";
 import type { Labels } from "../lib/format";
+import type { TimeRange } from "../lib/time";
 import { rangeParams } from "./timeRange";
 import { type Params, screenHref } from "./url";
 
@@ -27,9 +28,21 @@ export function traceHref(traceId: string, spanId?: string): string {
   return screenHref("trace", { id: traceId, span: spanId });
 }
 
-export function suggestedQueryHref({ language, query, start, end }: SuggestedQuery): string {
-  const range = rangeParams({ startMs: start * 1000, endMs: end * 1000 });
-  return screenHref(LANGUAGE_SCREENS[language], { q: query, ...range });
+/** Returns a link to a query in the current time range, unless `params` has another. */
+export function queryHref({ language, query, span_id }: SuggestedQuery, params?: Params): string {
+  if (language === "pyroscope") return screenHref("profiles", { query, span_id, ...params });
+  return screenHref(LANGUAGE_SCREENS[language], { q: query, ...params });
+}
+
+export function suggestedQueryHref(suggested: SuggestedQuery, params?: Params): string {
+  const range = rangeParams({ startMs: suggested.start * 1000, endMs: suggested.end * 1000 });
+  return queryHref(suggested, { ...range, ...params });
+}
+
+/** Returns the URL parameters that compare a profile with another period. */
+export function baselineRangeParams(range: TimeRange): Params {
+  const { from, to } = rangeParams(range);
+  return { baseline_start: from, baseline_end: to };
 }
 
 /** Returns a link to the map of a service's callers and callees. */

@@ -10,6 +10,7 @@ export type ScreenName =
   | "logs"
   | "traces"
   | "trace"
+  | "profiles"
   | "alerts"
   | "investigate"
   | "services"

@@ -1,4 +1,4 @@
-// Tests of what LogQL, TraceQL and SQL suggest at the cursor, which `§` marks.
+// Tests of what LogQL, TraceQL, SQL and profile queries suggest at the cursor, which `§` marks.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -6,12 +6,16 @@ import type { ApiRequest } from "../../api/client";
 import { SCHEMA_REQUEST } from "../../api/sql";
 import { readCursor } from "./cursor";
 import * as logql from "./logql";
+import * as pyroscope from "./pyroscope";
 import * as sql from "./sql";
 import * as traceql from "./traceql";
 
 /** The responses by the end of the path and the query parameter. */
 const RESPONSES: Record<string, unknown> = {
   "labels ": ["app"],
+  "profiles/types ": [{ id: "a:b:c::" }],
+  "profiles/labels ": ["pod"],
+  'profiles/label/pod/values {app="a"}': ["a-1"],
   'label/env/values {app="a"}': ['pr"od'],
   'detected_fields {app="a"} | json': { fields: [{ label: "status" }] },
   'detected_field/status/values {app="a"} | json': { values: ["500"] },
@@ -31,12 +35,12 @@ async function lookup<T>({ path, params }: ApiRequest): Promise<T> {
 }
 
 async function check(
-  language: "logql" | "traceql" | "sql",
+  language: "logql" | "traceql" | "sql" | "pyroscope",
   cases: [string, string | undefined][],
 ): Promise<void> {
   for (const [text, expected] of cases) {
     const cursor = readCursor(language, text.replace("§", ""), text.indexOf("§"));
-    const suggestions = await { logql, traceql, sql }[language].suggest(cursor, lookup);
+    const suggestions = await { logql, traceql, sql, pyroscope }[language].suggest(cursor, lookup);
     const inserted = suggestions.map(({ label, insert = label }) => insert);
     assert.ok(expected ? inserted.includes(expected) : inserted.length === 0, `${text}: ${inserted}`);
   }
@@ -55,6 +59,14 @@ test("LogQL suggestions depend on the cursor", () =>
     ['rate({app="a"} | json | unwrap §', "status"],
     ['sum(rate({app="a"} | json [5m])) by (§)', "status"],
     ["sum(ra§", "rate()"],
+  ]));
+
+test("profile query suggestions depend on the cursor", () =>
+  check("pyroscope", [
+    ["a:§", "a:b:c::"],
+    ["a:b:c::{§}", "pod"],
+    ['a:b:c::{app="a", pod=§}', '"a-1"'],
+    ["a:b:c::{} §", undefined],
   ]));
 
 test("TraceQL suggestions depend on the cursor", () =>

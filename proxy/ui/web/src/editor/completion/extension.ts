@@ -19,6 +19,7 @@ const CACHE_TTL_MS = 60_000;
 const SUGGESTION_MODULES = {
   logql: () => import("./logql"),
   traceql: () => import("./traceql"),
+  pyroscope: () => import("./pyroscope"),
   sql: () => import("./sql"),
 };
 

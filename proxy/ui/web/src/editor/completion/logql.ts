@@ -59,27 +59,33 @@ function toValues(values: readonly string[] | undefined): Suggestion[] {
     : [];
 }
 
-async function suggestLabels(query: string, lookup: Lookup): Promise<Suggestion[]> {
-  const labels = await lookup<string[]>({ path: `${API}/labels`, params: { query } });
+async function suggestLabels(query: string, lookup: Lookup, api = API): Promise<Suggestion[]> {
+  const labels = await lookup<string[]>({ path: `${api}/labels`, params: { query } });
   return toSuggestions(Array.isArray(labels) ? labels : [], "label");
 }
 
-async function suggestLabelValues(name: string, query: string, lookup: Lookup): Promise<Suggestion[]> {
+async function suggestLabelValues(
+  name: string,
+  query: string,
+  lookup: Lookup,
+  api = API,
+): Promise<Suggestion[]> {
   return toValues(
-    await lookup({ path: `${API}/label/${encodeURIComponent(name)}/values`, params: { query } }),
+    await lookup({ path: `${api}/label/${encodeURIComponent(name)}/values`, params: { query } }),
   );
 }
 
-async function suggestInSelector(body: Token[], lookup: Lookup): Promise<Suggestion[]> {
+/** Suggests a label or a value from the label routes below `api`. */
+export async function suggestInSelector(body: Token[], lookup: Lookup, api = API): Promise<Suggestion[]> {
   // Only equality matchers narrow the suggestions, because a selector of other matchers can be invalid.
   const matchers = splitTokens(body, ",")
     .map((matcher) => matcher.map(({ text }) => text).join(""))
     .filter((matcher) => /^\w+=".+"$/.test(matcher));
   const selector = matchers.length > 0 ? `{${matchers.join(", ")}}` : "";
   const [name, previous = ","] = [body.at(-2), body.at(-1)?.text];
-  if (previous === ",") return suggestLabels(selector, lookup);
+  if (previous === ",") return suggestLabels(selector, lookup, api);
   return name?.kind === "name" && MATCH_OPERATOR.test(previous)
-    ? suggestLabelValues(name.text, selector, lookup)
+    ? suggestLabelValues(name.text, selector, lookup, api)
     : [];
 }
 

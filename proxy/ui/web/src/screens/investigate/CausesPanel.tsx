@@ -63,6 +63,7 @@ export function CausesPanel({ analysis, onsetMs }: { analysis: Analysis; onsetMs
                   key={serviceKey(cause)}
                   cause={cause}
                   rank={index + 1}
+                  baseline={data.baseline}
                   timeMs={period.endMs}
                   markerMs={onsetMs ?? period.startMs}
                 />
@@ -131,8 +132,15 @@ function PeriodControls(): ReactElement {
   );
 }
 
-function CauseItem(props: { cause: Cause; rank: number; timeMs: number; markerMs: number }): ReactElement {
-  const { cause, rank, timeMs, markerMs } = props;
+interface CauseItemProps {
+  cause: Cause;
+  rank: number;
+  baseline: SampledPeriod;
+  timeMs: number;
+  markerMs: number;
+}
+
+function CauseItem({ cause, rank, baseline, timeMs, markerMs }: CauseItemProps): ReactElement {
   const { owner, runbook } = useOwner(cause, timeMs);
   const showsAll = useParam("evidence") === "all" || rank === 1;
   const allEvidence = observedEvidence(cause);
@@ -172,6 +180,7 @@ function CauseItem(props: { cause: Cause; rank: number; timeMs: number; markerMs
             sentence={describeEvidence(evidence, cause)}
             color={evidence.kind.startsWith("error") ? "--error" : serviceColor(cause.service)}
             markerMs={markerMs}
+            baseline={baseline}
           />
         ))}
       </ul>

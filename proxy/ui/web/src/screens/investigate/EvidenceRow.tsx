@@ -1,6 +1,7 @@
 // One piece of evidence: a sentence, a sparkline on the time axis of the symptom chart, and a link to its query.
 
 import type { ReactElement } from "react";
+import { MIN_TOTALS_STEP_MS, type ProfileTotals, toTotalPoints, totalsRequest } from "../../api/profiles";
 import { type RangeQueryData, rangeQueryRequest, type SeriesPoint, toTimeSeries } from "../../api/series";
 import { useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
@@ -8,12 +9,12 @@ import { Link } from "../../components/Link";
 import { QueryResult } from "../../components/Panel";
 import type { ColorToken } from "../../lib/colors";
 import { chooseStepMs, formatClock, type TimeRange } from "../../lib/time";
-import { suggestedQueryHref } from "../../state/links";
+import { baselineRangeParams, suggestedQueryHref } from "../../state/links";
 import { useTimeRange, useTimeZone } from "../../state/timeRange";
-import { type Evidence, evidenceMetricQuery } from "./analysis";
+import { type Evidence, evidenceMetricQuery, type SampledPeriod } from "./analysis";
 
 const SPARKLINE_HEIGHT = 32;
-const LINK_LABELS = { promql: "Metrics", logql: "Logs", traceql: "Traces" };
+const LINK_LABELS = { promql: "Metrics", logql: "Logs", traceql: "Traces", pyroscope: "Profile" };
 
 /** Adds the steps in which a search has no matches. */
 function fillWithZeros(
@@ -34,28 +35,46 @@ interface EvidenceRowProps {
   sentence: string;
   color: ColorToken;
   markerMs: number;
+  /** The period with which a profile is compared. */
+  baseline: SampledPeriod;
 }
 
-export function EvidenceRow({ evidence, sentence, color, markerMs }: EvidenceRowProps): ReactElement {
+export function EvidenceRow({
+  evidence,
+  sentence,
+  color,
+  markerMs,
+  baseline,
+}: EvidenceRowProps): ReactElement {
   const { language } = evidence;
   const range = useTimeRange();
-  const stepMs = chooseStepMs(range, 60, 15_000);
-  const query = useApi<RangeQueryData>(
-    rangeQueryRequest(language, evidenceMetricQuery(evidence, stepMs), range, stepMs),
+  const stepMs = chooseStepMs(range, 60, language === "pyroscope" ? MIN_TOTALS_STEP_MS : 15_000);
+  const query = useApi<RangeQueryData | ProfileTotals>(
+    language === "pyroscope"
+      ? totalsRequest(evidence.query, range, stepMs)
+      : rangeQueryRequest(language, evidenceMetricQuery(evidence, stepMs), range, stepMs),
   );
+  const diffParams = baselineRangeParams({ startMs: baseline.start * 1000, endMs: baseline.end * 1000 });
   return (
     <li className="investigate-evidence">
       <p>{sentence}</p>
       <div>
         <QueryResult query={query} skeletonHeight={SPARKLINE_HEIGHT}>
           {(data) => {
-            const series = toTimeSeries(data)[0]?.points ?? [];
-            const points = language === "promql" ? series : fillWithZeros(series, range, stepMs);
+            const series = "step_ms" in data ? toTotalPoints(data) : (toTimeSeries(data)[0]?.points ?? []);
+            const points =
+              language === "promql" || language === "pyroscope"
+                ? series
+                : fillWithZeros(series, range, stepMs);
             return <Sparkline {...{ points, range, stepMs, color, markerMs }} height={SPARKLINE_HEIGHT} />;
           }}
         </QueryResult>
       </div>
-      <Link className="numeric" href={() => suggestedQueryHref(evidence)} title={evidence.query}>
+      <Link
+        className="numeric"
+        href={() => suggestedQueryHref(evidence, language === "pyroscope" ? diffParams : undefined)}
+        title={evidence.query}
+      >
         {LINK_LABELS[language]}
       </Link>
     </li>

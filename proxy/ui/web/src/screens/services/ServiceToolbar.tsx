@@ -1,9 +1,8 @@
 // The tags of a service, and the links to its data.
 
-import { ChartLine, ChartNoAxesGantt, ChevronDown, Logs, ScanSearch, Waypoints } from "lucide-react";
+import { ChartLine, ChartNoAxesGantt, ChevronDown, Flame, Logs, ScanSearch, Waypoints } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import type { Neighbor } from "../../api/correlate";
-import { LANGUAGE_SCREENS } from "../../api/series";
 import type { MapNode } from "../../api/serviceMap";
 import { useTags } from "../../api/tags";
 import { useApiOnce } from "../../api/useApi";
@@ -13,8 +12,8 @@ import { ActionMenu } from "../../components/Overlay";
 import { Badge } from "../../components/status";
 import { toHttpUrl } from "../../lib/escape";
 import { clip } from "../../lib/format";
-import { investigateServiceHref, mapHref } from "../../state/links";
-import { openHref, screenHref } from "../../state/url";
+import { investigateServiceHref, mapHref, queryHref } from "../../state/links";
+import { openHref } from "../../state/url";
 import { hasSpans } from "./traffic";
 
 /** TraceQL groups by at most five attributes, and needs one of them for the service. */
@@ -25,6 +24,7 @@ const SIGNAL_LINKS = [
   { signal: "logs", label: "Logs", icon: Logs },
   { signal: "traces", label: "Traces", icon: ChartNoAxesGantt },
   { signal: "metrics", label: "Metrics", icon: ChartLine },
+  { signal: "profiles", label: "Profiles", icon: Flame },
 ] as const;
 
 export function ServiceToolbar({
@@ -39,7 +39,12 @@ export function ServiceToolbar({
       {service.kind !== "service" && <Badge>{service.kind}</Badge>}
       {service.namespace && <Badge>namespace: {service.namespace}</Badge>}
       {service.environment && <Badge>environment: {service.environment}</Badge>}
-      <ServiceTags source={queries.find(({ signal }) => signal === "traces") ?? queries[0]} />
+      <ServiceTags
+        source={
+          queries.find(({ signal }) => signal === "traces") ??
+          queries.find(({ signal }) => signal !== "profiles")
+        }
+      />
       <div className="row wrap service-actions">
         {SIGNAL_LINKS.map((link) => (
           <SignalLink
@@ -71,12 +76,12 @@ function SignalLink({
   link: (typeof SIGNAL_LINKS)[number];
   queries: Neighbor[];
 }): ReactNode {
-  const href = ({ language, query }: Neighbor): string =>
-    screenHref(LANGUAGE_SCREENS[language], { q: query });
   const [first, second] = queries;
+  // Many tenants send no profiles.
+  if (!first && link.signal === "profiles") return null;
   if (first && !second) {
     return (
-      <Link className="button default" href={() => href(first)}>
+      <Link className="button default" href={() => queryHref(first)}>
         <link.icon />
         {link.label}
       </Link>
@@ -90,7 +95,10 @@ function SignalLink({
           {first && <ChevronDown />}
         </Button>
       }
-      actions={queries.map((item) => ({ label: clip(item.query, 120), run: () => openHref(href(item)) }))}
+      actions={queries.map((item) => ({
+        label: clip(item.query, 120),
+        run: () => openHref(queryHref(item)),
+      }))}
     />
   );
 }
@@ -104,12 +112,15 @@ function ServiceTags({ source }: { source: Neighbor | undefined }): ReactNode {
     .sort((a, b) => isOwner(b) - isOwner(a))
     .slice(0, MAX_TAGS);
   const { getValues, query } = useTags(
-    source && {
-      ...source,
-      startMs: source.start * 1000,
-      endMs: source.end * 1000 + TAG_STEP_MS,
-      stepMs: TAG_STEP_MS,
-    },
+    source && source.language !== "pyroscope"
+      ? {
+          language: source.language,
+          query: source.query,
+          startMs: source.start * 1000,
+          endMs: source.end * 1000 + TAG_STEP_MS,
+          stepMs: TAG_STEP_MS,
+        }
+      : undefined,
     tags,
   );
   if (query.error ?? tables.error) return <Badge tone="warning">Tags are unavailable</Badge>;

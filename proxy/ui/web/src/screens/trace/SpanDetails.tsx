@@ -24,6 +24,7 @@ import { serviceHref, traceHref } from "../../state/links";
 import { rangeParams, useTimeZone } from "../../state/timeRange";
 import { openHref, screenHref } from "../../state/url";
 import { formatNanos, listFailedSpans, type TraceAnalysis } from "./analysis";
+import { SpanProfile } from "./SpanProfile";
 import { durationNs, type Span, type Trace } from "./trace";
 import { rangeAround } from "./useTraceLogs";
 
@@ -62,6 +63,7 @@ export function SpanDetails({ span, trace, analysis }: SpanDetailsProps): ReactE
         <Notice tone="error">{clip(otlp.status?.message || "The span failed.", MAX_MESSAGE_LENGTH)}</Notice>
       )}
       <SpanOverview span={span} otlp={otlp} trace={trace} />
+      <SpanProfile span={span} trace={trace} />
       <ListSection
         title="Source"
         items={failure?.source_links}

@@ -7,7 +7,7 @@ import { formatOtlpValue, type OtlpSpan, toScalar } from "../../api/otlp";
 import { listFindings, type TraceAnalysis } from "./analysis";
 import { buildRows, listVisibleRows, type Row, searchRows } from "./rows";
 import { chooseTicks, findCriticalPath, findNetworkGaps, parseZoom } from "./timeline";
-import { buildTrace, type Interval, type Span, type Trace } from "./trace";
+import { buildTrace, findProfiledSpanId, type Interval, type Span, type Trace } from "./trace";
 
 /** 2026-05-01T10:00:00Z, which a number cannot represent to the nanosecond. */
 const BASE_NANOS = 1_777_629_600_000_000_000n;
@@ -240,4 +240,16 @@ test("large integers and arrays are shown exactly, but offer no filter", () => {
   const array = { arrayValue: { values: [{ stringValue: "a" }, { boolValue: false }, large] } };
   assert.equal(formatOtlpValue(array), '["a", false, 9007199254740993]');
   assert.deepEqual([large, array, { intValue: "0" }].map(toScalar), [undefined, undefined, 0]);
+});
+
+test("a span's samples belong to the nearest profiled span of its service", () => {
+  const attributes = [{ key: "pyroscope.profile.id", value: { stringValue: "p" } }];
+  const { spans } = toTrace([
+    ["a", ""],
+    ["b", "a", 0, 100, { attributes }],
+    ["c", "b"],
+    ["d", "c", 0, 100, { service: "cart" }],
+    ["e", "d", 0, 100, { service: "cart" }],
+  ]);
+  assert.deepEqual(spans.map(findProfiledSpanId), ["a", "p", "p", "d", "d"]);
 });

@@ -51,6 +51,17 @@ export function durationNs({ startNs, endNs }: Interval): number {
   return endNs - startNs;
 }
 
+/**
+ * Returns the ID with which a profiler labels the samples of a span: the nearest `pyroscope.profile.id` in the same
+ * service, or else the ID of the span that entered the service.
+ */
+export function findProfiledSpanId(start: Span): string {
+  for (let span = start; ; span = span.parent) {
+    const id = findAttribute(span.otlp?.attributes, "pyroscope.profile.id");
+    if (id || !span.parent || span.parent.service !== span.service) return id || span.id;
+  }
+}
+
 /** Returns the smallest interval that contains all of `intervals`. */
 export function extent(intervals: readonly Interval[]): Interval {
   let { startNs, endNs } = intervals[0] ?? { startNs: 0, endNs: 0 };
