@@ -6,3 +6,4 @@ mod ingest;
 mod formats;
 mod api;
 mod connected;
+mod source_links;
