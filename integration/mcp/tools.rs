@@ -90,8 +90,11 @@ async fn check_size_limit(client: &McpClient) -> Result<()> {
 
 async fn check_sql(client: &McpClient) -> Result<()> {
     let result = client.call("discover", json!({"signal": "sql", "search": "DURATION_NS"})).await?;
-    let table = result["data"]["tables"][0].as_str().context("no table")?;
-    ensure!(table.starts_with("spans(time timestamp, trace_id text, "), "{result}");
+    let prefixes = ["profiles(time timestamp, duration_ns int64, ", "spans(time timestamp, trace_id text, "];
+    for (index, prefix) in prefixes.into_iter().enumerate() {
+        let table = result["data"]["tables"][index].as_str().context("no table")?;
+        ensure!(table.starts_with(prefix), "{result}");
+    }
 
     let query =
         "SELECT line, 9007199254740993 AS id FROM logs WHERE time BETWEEN $start AND $end ORDER BY time DESC";

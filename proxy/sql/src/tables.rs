@@ -12,6 +12,7 @@ mod functions;
 pub(crate) mod lazy_table;
 mod logql;
 mod metrics;
+mod profiles;
 mod promql;
 mod resources;
 mod rows;
@@ -36,6 +37,7 @@ pub(crate) fn register(session: &SessionContext, scope: &Arc<QueryScope>) -> Res
             "exemplars",
             LazyTable::new(scope, metrics::exemplars_schema(), metrics::fetch_exemplars).with_filters(),
         ),
+        ("profiles", LazyTable::new(scope, profiles::schema(), profiles::fetch).with_filters()),
         ("resources", LazyTable::new(scope, resources::schema(), resources::fetch)),
         ("changes", LazyTable::new(scope, changes::schema(), changes::fetch).with_filters()),
     ];

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 
 use super::arguments::CallArguments;
 use super::lazy_table::{BatchStream, LazyTable, ScanRequest};
-use super::{attributes, logql, promql, traceql};
+use super::{attributes, logql, profiles, promql, traceql};
 use crate::scope::QueryScope;
 
 /// One form of a table function.
@@ -58,6 +58,14 @@ const FUNCTIONS: &[(&str, &[FunctionSignature])] = &[
             parameters: &["query", "start", "end"],
             schema: traceql::schema,
             fetch: |request, arguments| Box::pin(traceql::fetch(request, arguments)),
+        }],
+    ),
+    (
+        "profile_stacks",
+        &[FunctionSignature {
+            parameters: &["query", "start", "end"],
+            schema: profiles::stacks_schema,
+            fetch: |request, arguments| Box::pin(profiles::fetch_stacks(request, arguments)),
         }],
     ),
     (

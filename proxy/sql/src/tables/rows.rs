@@ -14,6 +14,8 @@ use tricord_sql::schema::timestamp_array;
 use super::lazy_table::{BatchStream, ScanRequest};
 
 pub(super) const MAX_BATCH_ROWS: usize = 8192;
+/// A batch ends once it has this much text. A stack can be far larger than the call tree node that it comes from.
+const MAX_BATCH_TEXT_BYTES: usize = 8 << 20;
 
 /// One cell per column of the table, before the projection.
 pub(super) type Row = Vec<Cell>;
@@ -71,10 +73,24 @@ pub(super) fn stream_rows(
     let (schema, projection) = (Arc::clone(&request.schema), Arc::clone(&request.projection));
     let batches = std::iter::from_fn(move || {
         let _resources = &resources;
-        let chunk: Vec<Row> = rows.by_ref().take(MAX_BATCH_ROWS).collect();
+        let chunk = take_batch(&mut rows, &projection);
         (!chunk.is_empty()).then(|| build_batch(&schema, &projection, &chunk))
     });
     stream::iter(batches).boxed()
+}
+
+/// Takes the rows of the next batch. Only the columns in `projection` count toward its size.
+fn take_batch(rows: &mut impl Iterator<Item = Row>, projection: &[usize]) -> Vec<Row> {
+    let (mut batch, mut text_bytes) = (Vec::new(), 0);
+    for row in rows.take(MAX_BATCH_ROWS) {
+        text_bytes +=
+            projection.iter().filter_map(|index| row[*index].as_text()).map(str::len).sum::<usize>();
+        batch.push(row);
+        if text_bytes >= MAX_BATCH_TEXT_BYTES {
+            break;
+        }
+    }
+    batch
 }
 
 /// Builds a batch from the cells at the indexes in `projection`. `schema` has one field per index.
@@ -96,5 +112,19 @@ fn build_column(data_type: &DataType, index: usize, rows: &[Row]) -> ArrayRef {
             builder.extend(cells.map(Cell::as_text));
             Arc::new(builder.finish())
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_end_at_the_text_limit_of_their_columns() {
+        let row = vec![Cell::Integer(1), Cell::text("x".repeat(MAX_BATCH_TEXT_BYTES / 2))];
+        let mut rows = std::iter::repeat_n(row, MAX_BATCH_ROWS + 3);
+        assert_eq!(take_batch(&mut rows, &[0, 1]).len(), 2);
+        assert_eq!(take_batch(&mut rows, &[0]).len(), MAX_BATCH_ROWS);
+        assert_eq!(take_batch(&mut rows, &[0]).len(), 1);
     }
 }

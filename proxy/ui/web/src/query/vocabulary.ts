@@ -51,5 +51,5 @@ export const SQL_FUNCTIONS = words(`
   regexp_replace now date_bin date_trunc date_part row_number rank lag lead`);
 
 export const SQL_TABLE_FUNCTIONS = words(
-  "promql logql traceql attribute_keys attribute_values generate_series",
+  "promql logql traceql profile_stacks attribute_keys attribute_values generate_series",
 );
