@@ -11,13 +11,13 @@ use tricord_testkit::{HttpResponse, TestClient};
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// Calls tools at `/mcp`, with the protocol revision 2025-11-25.
-struct McpClient {
+pub(crate) struct McpClient {
     http: TestClient,
     headers: Vec<(&'static str, &'static str)>,
 }
 
 impl McpClient {
-    fn new(http: TestClient, extra_headers: &[(&'static str, &'static str)]) -> Self {
+    pub(crate) fn new(http: TestClient, extra_headers: &[(&'static str, &'static str)]) -> Self {
         let mut headers = vec![
             ("Content-Type", "application/json"),
             ("Accept", "application/json, text/event-stream"),
@@ -40,11 +40,11 @@ impl McpClient {
         Ok(serde_json::from_str(response["result"]["content"][0]["text"].as_str().context("no text")?)?)
     }
 
-    async fn call(&self, tool: &str, arguments: Value) -> Result<Value> {
+    pub(crate) async fn call(&self, tool: &str, arguments: Value) -> Result<Value> {
         self.call_expecting(false, tool, arguments).await
     }
 
-    async fn call_failing(&self, tool: &str, arguments: Value) -> Result<Value> {
+    pub(crate) async fn call_failing(&self, tool: &str, arguments: Value) -> Result<Value> {
         self.call_expecting(true, tool, arguments).await
     }
 }

@@ -5,6 +5,7 @@ mod correlate;
 mod discover;
 mod explain;
 mod find_root_cause;
+mod get_profile;
 mod get_trace;
 mod overview;
 mod query;
@@ -26,11 +27,12 @@ use crate::output::{DEFAULT_RESULT_BYTES, MAX_RESULT_BYTES, MIN_RESULT_BYTES, To
 use crate::shrink::clip;
 use crate::time::now_ms;
 
-pub(crate) static TOOLS: [&ToolDefinition; 8] = [
+pub(crate) static TOOLS: [&ToolDefinition; 9] = [
     &overview::TOOL,
     &discover::TOOL,
     &query::TOOL,
     &get_trace::TOOL,
+    &get_profile::TOOL,
     &correlate::TOOL,
     &compare::TOOL,
     &find_root_cause::TOOL,

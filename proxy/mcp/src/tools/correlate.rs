@@ -12,8 +12,8 @@ use crate::time::{TimeRange, format_seconds};
 
 pub(super) static TOOL: ToolDefinition = ToolDefinition {
     name: "correlate",
-    description: "Finds the metrics, logs, traces, alerts and changes related to a starting point. Returns ready \
-                  queries with counts and examples. Set exactly one of labels, trace_id and id.",
+    description: "Finds the metrics, logs, traces, profiles, alerts and changes related to a starting point. \
+                  Returns ready queries with counts and examples. Set exactly one of labels, trace_id and id.",
     parameters: &[
         Parameter::new("labels", ParameterType::Labels, "Labels of an alert, series or log line"),
         Parameter::text("trace_id", ""),
@@ -22,7 +22,7 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
         Parameter::text("time", "Default: the span's time, or now"),
         Parameter::text("window", "Duration to cover before and after that time. Default 2m"),
         Parameter::text("lookback", "How far back to search for id. Default 1h"),
-        Parameter::text("signals", "Comma-separated subset of metrics,logs,traces"),
+        Parameter::text("signals", "Comma-separated subset of metrics,logs,traces,profiles"),
         ENVIRONMENT,
     ],
     examples: &[r#"{"labels": {"service_name": "shop"}, "time": "now-10m"}"#],
@@ -30,7 +30,8 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
 };
 
 const HINT: &str = "Pass a neighbor's language and query to the query tool, with the start and end of this \
-                    result unless the neighbor has its own.";
+                    result unless the neighbor has its own. Pass a pyroscope query and its span_id to \
+                    get_profile.";
 
 async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
     if ["labels", "trace_id", "id"].iter().filter(|name| !arguments.text(name).is_empty()).count() != 1 {

@@ -48,7 +48,8 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
          baseline_start and baseline_end to an earlier period."
     } else {
         "Causes are ranked by score, which is not a probability. To verify one, pass the language, query, start \
-         and end of its evidence to the query tool. Use compare to see what the failing requests share."
+         and end of its evidence to the query tool, or to get_profile for pyroscope. Use compare to see what the \
+         failing requests share."
     };
     let data = json!({
         "verdict": report["verdict"], "causes": causes, "analyzed_traces": report["window"]["traces"],
