@@ -90,10 +90,14 @@ def connect(server: Server) -> http.client.HTTPConnection:
 
 
 def write(
-    connection: http.client.HTTPConnection, path: str, tenant: str, body: bytes
+    connection: http.client.HTTPConnection,
+    path: str,
+    tenant: str,
+    body: bytes,
+    content_type: str = "application/x-protobuf",
 ) -> int:
     """Sends one request until the server accepts all of it, and returns the number of retries."""
-    headers = {"Content-Type": "application/x-protobuf", "X-Scope-OrgID": tenant}
+    headers = {"Content-Type": content_type, "X-Scope-OrgID": tenant}
     deadline, retries = time.monotonic() + TIMEOUT_S, 0
     while time.monotonic() < deadline:
         try:

@@ -1,10 +1,11 @@
-"""Benchmarks Tricord on recorded telemetry and under a light load.
+"""Benchmarks Tricord on recorded telemetry, under a light load and on generated profiles.
 
 Parts:
   recorded    replays the recording to Tricord, VictoriaLogs and VictoriaTraces, then times and checks queries
   attributes  replays the recording with and without 40 Kubernetes resource attributes
   memory      replays copies of the recording to many tenants, and compares peak RSS with --memory-limit
   steady      measures idle servers, then lets Prometheus write to Tricord and VictoriaMetrics at once
+  profiles    sends one hour of generated CPU profiles, then measures their size and the time to merge them
 
 A recording is a directory with the subdirectories logs/ and traces/. Each file in them is the body of one OTLP
 export request, as uncompressed protobuf. Files are sent in the order of their names. Results are checked
@@ -21,12 +22,13 @@ import sys
 import tempfile
 from pathlib import Path
 
-from bench.workloads import attributes, memory, recorded, steady
+from bench.workloads import attributes, memory, profiles, recorded, steady
 from bench.workloads.backends import Backend
 from bench.workloads.recording import Recording
 from bench.workloads.report import Table, progress
 
 REPLAY_PARTS = ["recorded", "attributes", "memory"]
+GENERATED_PARTS = ["steady", "profiles"]
 PEERS = {
     "logs": "VictoriaLogs",
     "traces": "VictoriaTraces",
@@ -62,15 +64,18 @@ def parse_arguments() -> argparse.Namespace:
     add("--idle-seconds", type=int, default=60)
     add("--seconds", type=int, default=1260, help="duration of the load")
     add("--samples-per-second", type=int, default=2000)
+    add = parser.add_argument_group("profiles").add_argument
+    add("--pods", type=int, default=100, help="pods without span IDs")
+    add("--span-pods", type=int, default=25, help="pods with span IDs")
     args = parser.parse_args()
 
-    available = [*REPLAY_PARTS, "steady"] if args.recording else ["steady"]
+    available = REPLAY_PARTS + GENERATED_PARTS if args.recording else GENERATED_PARTS
     args.parts = args.parts.split(",") if args.parts else available
     if not set(args.parts) <= set(available):
         parser.error(
-            f"--parts accepts steady and, with --recording, {', '.join(REPLAY_PARTS)}"
+            f"--parts accepts steady, profiles and, with --recording, {', '.join(REPLAY_PARTS)}"
         )
-    if args.parts == ["steady"]:
+    if set(args.parts) <= set(GENERATED_PARTS):
         args.signals = []
         return args
     available = [
@@ -121,6 +126,8 @@ def main() -> None:
         if "steady" in args.parts:
             backends = builds + find_peer(args, "metrics")
             show(asyncio.run(steady.run(backends, directory, args)))
+        if "profiles" in args.parts:
+            show(profiles.run(builds, directory, args))
     if wrong_results:
         sys.exit(f"wrong results: {'; '.join(wrong_results)}")
 
