@@ -104,7 +104,7 @@ bench-migration: build ## compares scraping with Prometheus, and importing with 
 	@scripts/install-deps.sh test
 	python3 -m bench.migration.run --tricord $(TRICORD) $(ARGS)
 
-bench-workloads: build ## measures recorded logs and spans, resource attributes, the memory limit and a light load (ARGS="--recording DIRECTORY")
+bench-workloads: build ## measures recorded logs and spans, resource attributes, the memory limit, a light load and profiles (ARGS="--recording DIRECTORY")
 	@scripts/install-deps.sh test bench
 	$(TRICORD_CACHE)/venv/bin/python -m bench.workloads.run --tricord $(TRICORD) $(ARGS)
 
@@ -139,7 +139,7 @@ env: ## prints the environment variables for running cargo directly: eval "$$(ma
 	@[ -z "$(ROCKSDB_BUILT)" ] || echo 'export ROCKSDB_LIB_DIR="$(ROCKSDB_LIB_DIR)" ROCKSDB_STATIC=1'
 
 test-deps:
-	@scripts/install-deps.sh build test nextest kube s3
+	@scripts/install-deps.sh build test nextest kube s3 profilers
 
 ui-deps:
 	@scripts/install-deps.sh ui

@@ -2,8 +2,8 @@
 # Installs what is missing on Debian and Ubuntu: `build` (a C++ compiler, libclang, Node.js, …), `test` (prometheus, faketime, a
 # Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `package` (debhelper), `bench`
 # (the servers that Tricord is compared with), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
-# web UI's development tools), `browser` (Chromium and nginx) and `ruff` (the Python linter). Some come from conda-forge, if micromamba
-# is installed. Nothing is changed if everything is present.
+# web UI's development tools), `browser` (Chromium and nginx), `profilers` (Go for its pprof, and Pyroscope's Node.js SDK) and `ruff`
+# (the Python linter). Some come from conda-forge, if micromamba is installed. Nothing is changed if everything is present.
 set -eu
 
 say() { echo "tricord: $*" >&2; }
@@ -79,6 +79,12 @@ test_packages() {
     package_packages
     command -v mmdebstrap >/dev/null 2>&1 || want mmdebstrap
     command -v lintian >/dev/null 2>&1 || want lintian
+}
+
+# Go includes a prebuilt pprof up to version 1.24. Later versions compile it on first use and keep it in Go's build cache.
+profiler_packages() {
+    command -v go >/dev/null 2>&1 || want golang-go
+    node_packages
 }
 
 package_packages() {
@@ -182,6 +188,18 @@ ui_tools() {
     cp "$web/package-lock.json" "$web/node_modules/.installed-lockfile"
 }
 
+# Installs the Node.js packages of integration/clients in the cache, if the lockfile has changed.
+node_clients() {
+    need_node 20 "Pyroscope's SDK needs version 20"
+    dir="$TRICORD_CACHE/node-clients"
+    cmp -s integration/clients/package-lock.json "$dir/node_modules/.installed-lockfile" && return 0
+    say "installing Pyroscope's Node.js SDK in $dir"
+    mkdir -p "$dir"
+    cp integration/clients/package.json integration/clients/package-lock.json "$dir"
+    (cd "$dir" && npm ci --ignore-scripts --no-audit --no-fund >&2)
+    cp integration/clients/package-lock.json "$dir/node_modules/.installed-lockfile"
+}
+
 cd "$(dirname "$0")/.."
 : "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
 PATH="$TRICORD_CACHE/node/bin:$PATH:/usr/sbin"
@@ -194,6 +212,7 @@ for part in "$@"; do
         ui) node_packages ;;
         ruff) python_packages ;;
         browser) browser_packages ;;
+        profilers) profiler_packages ;;
         kube | s3 | nextest) ;;
         lint) lint_tools ;;
         *) fail "unknown part $part" ;;
@@ -205,6 +224,7 @@ if build_needs_node; then
 fi
 case " $* " in *" ui "*) ui_tools ;; esac
 case " $* " in *" test "*) python_environment venv scripts/test-requirements.txt ;; esac
+case " $* " in *" profilers "*) node_clients ;; esac
 case " $* " in *" ruff "*) python_environment ruff scripts/lint-requirements.txt ;; esac
 case " $* " in *" nextest "*) nextest ;; esac
 case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server etcd kubernetes-helm ;; esac

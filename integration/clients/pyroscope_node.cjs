@@ -1,0 +1,35 @@
+// Sends wall, CPU and heap profiles with Pyroscope's Node.js SDK.
+//
+// usage: node pyroscope_node.cjs URL SERVICE
+
+const Pyroscope = require("@pyroscope/nodejs").default;
+
+const [serverAddress, appName] = process.argv.slice(2);
+const pages = [];
+
+function renderPage() {
+  const start = process.cpuUsage();
+  let sum = 0;
+  while (process.cpuUsage(start).user < 1_000_000) {
+    for (let index = 0; index < 1_000_000; index++) sum += Math.sqrt(index);
+    pages.push(new Array(4096).fill(sum));
+  }
+}
+
+async function main() {
+  Pyroscope.init({
+    serverAddress,
+    appName,
+    flushIntervalMs: 500,
+    tags: { region: "eu" },
+    wall: { collectCpuTime: true },
+    heap: { samplingIntervalBytes: 16_384 },
+  });
+  Pyroscope.start();
+  renderPage();
+  // The SDK uploads a heap profile only at a flush interval, so stop after the first one.
+  await new Promise((resolve) => setTimeout(() => setImmediate(resolve), 500));
+  await Pyroscope.stop();
+}
+
+main();
