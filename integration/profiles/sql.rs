@@ -87,7 +87,7 @@ async fn check_mcp(client: &McpClient, start_ms: i64) -> Result<()> {
         json!({"service": "cart", "start": middle_ms, "baseline_start": start_ms, "baseline_end": middle_ms});
     let growth =
         json!({"path": "hash < main", "self": 40, "share": 0.4, "baseline_self": 10, "baseline_share": 0.1});
-    // The span lies within its profile, which started before this range.
+    // The span is within its profile, which started before this range.
     let span_ms = start_ms + 605_000;
     let span = json!({"service": "cart", "span_id": SPAN_ID, "start": span_ms, "end": span_ms + 1000});
     let cases: [(Value, &str, Value); 11] = [

@@ -95,7 +95,7 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
     Ok(ToolOutput { omissions, ..ToolOutput::new(range, data, screen, hint) })
 }
 
-/// Returns the query text of the arguments `service` and `query`, which may lack a type or be empty.
+/// Returns the query text of the arguments `service` and `query`, which may be empty or have no type.
 fn build_query(arguments: &Arguments) -> Result<String, Error> {
     let invalid = |message: &str| Err(Error::InvalidArgument(message.to_owned()));
     match (arguments.text("service"), arguments.text("query")) {
@@ -126,7 +126,7 @@ fn summarize(graph: &Value) -> (Value, Omissions) {
     let mut omissions = Omissions::new();
     let functions = rank(graph, items(&graph["functions"]).iter());
     record_omission(&mut omissions, "functions", functions.len().saturating_sub(MAX_FUNCTIONS));
-    // The root and the nodes that stand for pruned subtrees have no function.
+    // The root and the nodes that replace pruned subtrees have no function.
     let nodes = rank(graph, items(&graph["nodes"]).iter().filter(|node| node["function"].is_u64()));
     record_omission(&mut omissions, "hot_paths", nodes.len().saturating_sub(MAX_PATHS));
 
