@@ -7,3 +7,5 @@ mod formats;
 mod api;
 mod connected;
 mod source_links;
+mod clients;
+mod sql;
