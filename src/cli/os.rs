@@ -14,9 +14,15 @@ use crate::cli::stderr;
 
 /// The variable that sets how long mimalloc keeps freed pages, in milliseconds. The default is one second.
 const PURGE_DELAY_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
-/// Settings for glibc's allocator, which RocksDB and zstd use: one heap for all threads, and a fixed size from
-/// which blocks are mapped separately. Otherwise each thread's heap keeps the size of its own peak.
-const GLIBC_VARIABLES: [(&str, &str); 2] = [("MALLOC_ARENA_MAX", "1"), ("MALLOC_MMAP_THRESHOLD_", "131072")];
+/// Further allocator settings for small memory limits.
+const ALLOCATOR_VARIABLES: [(&str, &str); 4] = [
+    // Release full pages from their thread, so that an idle thread does not keep blocks that others have freed.
+    ("MIMALLOC_PAGE_FULL_RETAIN", "0"),
+    ("MIMALLOC_GENERIC_COLLECT", "1000"),
+    // RocksDB and zstd use glibc's allocator, in which each thread's heap would keep the size of its own peak.
+    ("MALLOC_ARENA_MAX", "1"),
+    ("MALLOC_MMAP_THRESHOLD_", "131072"),
+];
 /// With a memory limit below this size, the allocator returns freed pages immediately.
 const SMALL_MEMORY_LIMIT_BYTES: u64 = 1 << 30;
 
@@ -31,7 +37,8 @@ pub(super) fn configure_allocator(memory_limit_bytes: u64) -> Result<()> {
     let (Ok(executable), Some(name)) = (std::env::current_exe(), arguments.next()) else { return Ok(()) };
     let mut command = Command::new(executable);
     command.arg0(name).args(arguments).env(PURGE_DELAY_VARIABLE, "0");
-    command.envs(GLIBC_VARIABLES.into_iter().filter(|(variable, _)| std::env::var_os(variable).is_none()));
+    command
+        .envs(ALLOCATOR_VARIABLES.into_iter().filter(|(variable, _)| std::env::var_os(variable).is_none()));
     let error = command.exec();
     bail!("cannot re-execute tricord: {error}; set the environment variable {PURGE_DELAY_VARIABLE}=0")
 }
