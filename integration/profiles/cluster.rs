@@ -196,6 +196,9 @@ async fn tenants_retention_and_limits_apply() -> Result<()> {
     shop.push_profile(&labels("new"), &profile(0, 10)).await?;
     bank.push_profile(&labels("vault"), &profile(0, 100)).await?;
     ensure!(sum_metric(&client, "tricord_querier_profiles_total").await? == 3.0);
+    ensure!(sum_metric(&client, "tricord_querier_stored_profiles_total").await? == 3.0);
+    run_admin_action(&client, "flush").await?;
+    ensure!(sum_metric(&client, "tricord_querier_class_profiles").await? == 3.0);
 
     let (range, cpu) = ((now_ms - 20 * DAY_MS, now_ms), [("query", TestProfile::CPU)]);
     for (tenant, total, pods) in

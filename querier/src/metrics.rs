@@ -269,6 +269,7 @@ impl Collector for StoreCollector {
             ),
             ("tricord_querier_stored_spans", "Spans applied, as primary or follower", stats.spans),
             ("tricord_querier_stored_log_records", "Log records applied, as primary or follower", stats.logs),
+            ("tricord_querier_stored_profiles", "Profiles applied, as primary or follower", stats.profiles),
             ("tricord_querier_log_entries", "Entries appended to the WAL", stats.wal_entries),
             ("tricord_querier_log_syncs", "WAL fsyncs", stats.wal_syncs),
             ("tricord_querier_flushed_windows", "Windows flushed to disk", stats.flushed_windows),
@@ -298,7 +299,7 @@ type ClassStatFn = fn(&ClassStats) -> u64;
 
 /// Encodes the metrics of each retention class.
 fn encode_classes(classes: &[ClassStats], encoder: &mut DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-    let gauges: [(&str, &str, ClassStatFn); 4] = [
+    let gauges: [(&str, &str, ClassStatFn); 5] = [
         (
             "tricord_querier_class_windows",
             "Windows on disk, counted per shard, by retention class",
@@ -307,6 +308,7 @@ fn encode_classes(classes: &[ClassStats], encoder: &mut DescriptorEncoder<'_>) -
         ("tricord_querier_class_samples", "Samples on disk, by retention class", |class| class.samples),
         ("tricord_querier_class_spans", "Spans on disk, by retention class", |class| class.spans),
         ("tricord_querier_class_log_records", "Log records on disk, by retention class", |class| class.logs),
+        ("tricord_querier_class_profiles", "Profiles on disk, by retention class", |class| class.profiles),
     ];
     for (name, help, value) in gauges {
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;

@@ -151,7 +151,7 @@ pub struct WriteCounts {
     pub accepted_log_range_ms: Option<RangeInclusive<i64>>,
     /// The tenant's active series in the shard after this batch.
     pub series: u64,
-    /// The number of rejected samples whose series would have exceeded the series limit.
+    /// The number of rejected samples and profiles whose series would have exceeded the series limit.
     pub over_series_limit: u64,
 }
 
@@ -174,6 +174,7 @@ impl WriteCounts {
         self.rejected_spans += events.rejected_spans;
         self.rejected_logs += events.rejected_logs;
         self.rejected_profiles += events.rejected_profiles;
+        self.over_series_limit += events.over_series_limit;
         self.reasons.extend(events.reasons);
         self.accepted_log_range_ms = self.accepted_log_range_ms.take().or(events.accepted_log_range_ms);
     }

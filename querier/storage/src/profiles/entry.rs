@@ -42,8 +42,10 @@ impl EventSignal for ProfileSignal {
                     return false;
                 }
                 let reason = rules.rejection_reason(header.time_ms);
+                let has_valid_time = reason.is_none();
                 if let Some(reason) = reason.or_else(|| limiter.as_mut()?.admit(&header.labels)) {
                     counts.rejected_profiles += 1;
+                    counts.over_series_limit += u64::from(has_valid_time);
                     add_rejection_reason(counts, &header.labels, &reason);
                     return false;
                 }

@@ -29,6 +29,7 @@ fn rejects_only_the_profiles_outside_the_accepted_range() {
     for duplicates in [0, 1] {
         let counts = node.write_profiles(&profiles);
         assert_eq!((counts.profiles, counts.duplicates, counts.rejected_profiles), (1, duplicates, 3));
+        assert_eq!(counts.over_series_limit, 0);
         assert!(counts.reasons[0].contains("retention") && counts.reasons[1].contains("future"));
     }
     assert_selects(&node.reader(), &select_all(), &profiles[1..2]);
@@ -54,6 +55,7 @@ fn series_limit_counts_each_series_once_across_windows() {
         let quota = Some(SeriesQuota { allowed: 3, remaining: 0 });
         let counts = node.write_chunks(tenant, &[encode_chunk(&profiles)], quota).unwrap();
         assert!(counts.reasons.iter().all(|reason| reason.contains("limit of 3 series")));
+        assert_eq!(counts.over_series_limit, counts.rejected_profiles);
         (counts.profiles, counts.rejected_profiles)
     };
     let tenant = Tenant::default();
