@@ -63,9 +63,10 @@ fn normalize_path(path: &str) -> Option<String> {
         parts.remove(0);
     }
     // The server address of a profiling SDK included `/pyroscope` or `/ingest`.
-    while matches!(parts.as_slice(), ["pyroscope" | "ingest", "ingest" | "push.v1.PusherService", ..]) {
-        parts.remove(0);
-    }
+    let is_extra =
+        |pair: &[&str]| matches!(pair, ["pyroscope" | "ingest", "ingest" | "push.v1.PusherService"]);
+    let extra_count = parts.windows(2).take_while(|pair| is_extra(pair)).count();
+    parts.drain(..extra_count);
     let mut normalized = format!("/{}", parts.join("/"));
     for (prefix, suffix) in NAME_PATH_PATTERNS {
         let name = normalized.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
@@ -97,6 +98,7 @@ mod tests {
             ("/jaeger/api/api/services/", "/jaeger/api/services"),
             ("/loki/loki/api/v1/query?query=a", "/loki/api/v1/query?query=a"),
             ("/ingest/ingest?name=a", "/ingest?name=a"),
+            ("/pyroscope/ingest/ingest", "/ingest"),
             ("/pyroscope//push.v1.PusherService/Push", "/push.v1.PusherService/Push"),
             ("/pyroscope/render", "/pyroscope/render"),
             ("/loki/api/v1/labels", "/loki/api/v1/labels"),
