@@ -11,8 +11,8 @@
 
 mod files;
 mod ingest;
-mod profiles;
 mod profile_formats;
+mod profiles;
 mod queries;
 mod rpc;
 mod scrape;
