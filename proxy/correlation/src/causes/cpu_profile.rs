@@ -59,6 +59,8 @@ struct FunctionGrowth<'a> {
     totals: FunctionTotals<'a>,
     window: CpuUsage,
     baseline: CpuUsage,
+    /// The growth without the callees.
+    added_self_cores: f64,
 }
 
 impl FunctionGrowth<'_> {
@@ -96,24 +98,28 @@ impl FunctionGrowth<'_> {
 fn find_regression<'a>(window: &'a MergedProfile, baseline: &MergedProfile) -> Option<FunctionGrowth<'a>> {
     let service_added_cores = CpuUsage::new(window.tree.total(), window)?.cores
         - CpuUsage::new(baseline.tree.total(), baseline)?.cores;
-    let baseline_ns: HashMap<&str, u64> =
-        baseline.tree.functions().into_iter().map(|totals| (totals.function, totals.total)).collect();
+    let baseline_totals: HashMap<&str, FunctionTotals<'_>> =
+        baseline.tree.functions().into_iter().map(|totals| (totals.function, totals)).collect();
     let mut regressions = Vec::new();
     for totals in window.tree.functions() {
-        let previous_ns = baseline_ns.get(totals.function).copied().unwrap_or(0);
+        let previous = baseline_totals.get(totals.function).copied().unwrap_or_default();
         let growth = FunctionGrowth {
             totals,
             window: CpuUsage::new(totals.total, window)?,
-            baseline: CpuUsage::new(previous_ns, baseline)?,
+            baseline: CpuUsage::new(previous.total, baseline)?,
+            added_self_cores: CpuUsage::new(totals.self_value, window)?.cores
+                - CpuUsage::new(previous.self_value, baseline)?.cores,
         };
         if growth.is_regression(service_added_cores) {
             regressions.push(growth);
         }
     }
-    let most_cores = regressions.iter().map(FunctionGrowth::added_cores).reduce(f64::max)?;
-    regressions.retain(|growth| growth.added_cores() >= MIN_EXPLAINED_SHARE * most_cores);
-    // Of equal totals, the first has the largest self value.
-    regressions.into_iter().min_by_key(|growth| growth.totals.total)
+    let min_cores =
+        MIN_EXPLAINED_SHARE * regressions.iter().map(FunctionGrowth::added_cores).reduce(f64::max)?;
+    regressions.retain(|growth| growth.added_cores() >= min_cores);
+    // A function with several callers can have a larger total than each of them, so growth in its own code takes
+    // precedence. Of equal totals, the first has the largest self value.
+    regressions.into_iter().min_by_key(|growth| (growth.added_self_cores < min_cores, growth.totals.total))
 }
 
 pub(super) async fn detect(
@@ -233,6 +239,7 @@ mod tests {
             10,
             Some("audit"),
         );
+        check("main;serve 1000, main;serve;hash 600, main;job;hash 5000, main;gc 1500", 10, Some("hash"));
         // More traffic, a renamed function, less other work, too few samples and an unknown duration.
         check("main;serve 4000, main;serve;hash 2000, main;gc 6000", 10, None);
         check("main;serve 1000, main;serve;hash 500, main;collect 1500", 10, None);
