@@ -6,6 +6,7 @@ import { after, test } from "node:test";
 import { promisify } from "node:util";
 import { msToNanos } from "../src/lib/time";
 import { assertAccessible, closeBrowser, walk } from "./support/browser";
+import { sendProfile } from "./support/profiles";
 import { poll, startServer } from "./support/server";
 import { sendLogs, sendSamples } from "./support/telemetry";
 
@@ -42,5 +43,18 @@ test("a tenant with only old data is led to its jobs and log streams", async () 
     await page.goBack();
     await page.getByRole("link", { name: "Send data to Tricord" }).click();
     await page.getByRole("link", { name: "Read mailer" }).waitFor();
+  });
+});
+
+test("a tenant with only old profiles is not empty", async () => {
+  const target = { url: server.url, headers: { "X-Scope-OrgID": "profiled" } };
+  await sendProfile(target, { service_name: "cart" }, Date.now() - 2 * 86_400_000, [[["main"], 30]]);
+  await walk(`${server.url}/ui/overview?tenant=profiled`, async (page) => {
+    await page.getByRole("button", { name: "Show the latest data" }).click();
+    await page.getByRole("link", { name: "Send data to Tricord" }).click();
+    await page.getByText("Pyroscope SDK", { exact: true }).click();
+    await page.getByText('tenant_id="profiled"').waitFor();
+    await page.getByRole("link", { name: "View cart" }).click();
+    await page.getByRole("row", { name: /main/ }).waitFor();
   });
 });

@@ -20,7 +20,7 @@ import { SNIPPETS } from "./snippets";
 import type { StoredSignals } from "./storedSignals";
 
 const POLL_INTERVAL_MS = 2000;
-const SENDERS = ["curl", "sdk", "collector", "prometheus", "alloy"] as const;
+const SENDERS = ["curl", "sdk", "collector", "prometheus", "alloy", "pyroscope"] as const;
 const RECENT = { from: "now-5m", to: undefined };
 
 const SIGNALS = [
@@ -31,6 +31,12 @@ const SIGNALS = [
     label: "Traces",
     action: "Search",
     href: (name: string) => screenHref("traces", { q: name && `{ resource.service.name = ${quote(name)} }` }),
+  },
+  {
+    signal: "profiles",
+    label: "Profiles",
+    action: "View",
+    href: (name: string) => screenHref("profiles", { query: name && `{service_name=${quote(name)}}` }),
   },
 ] as const;
 
@@ -45,7 +51,7 @@ export function Setup({ signals, onClose }: { signals: StoredSignals; onClose():
             <h2>Send data to Tricord</h2>
             <p className="secondary">
               The tenant <strong>{tenant}</strong> {hasData ? "has data" : "has no data yet"}. Tricord accepts
-              metrics, logs and traces from the clients that you already use.
+              metrics, logs, traces and profiles from the clients that you already use.
             </p>
           </div>
           {hasData && (

@@ -87,6 +87,21 @@ function alloy({ url, tenant, scheme }: SnippetTarget): string {
   );
 }
 
+function pyroscope({ url, tenant, scheme }: SnippetTarget): string {
+  return lines(
+    scheme && "import os",
+    "import pyroscope\n",
+    "pyroscope.configure(",
+    '    application_name="my-service",',
+    `    server_address=${quote(url)},`,
+    `    tenant_id=${quote(tenant)},`,
+    scheme === "Bearer" && '    http_headers={"Authorization": "Bearer " + os.environ["TRICORD_TOKEN"]},',
+    scheme === "Basic" && '    basic_auth_username=os.environ["TRICORD_USER"],',
+    scheme === "Basic" && '    basic_auth_password=os.environ["TRICORD_PASSWORD"],',
+    ")",
+  );
+}
+
 export const SNIPPETS = {
   curl: { label: "curl", description: "Run this in a shell to send one sample.", render: curl },
   sdk: {
@@ -104,5 +119,10 @@ export const SNIPPETS = {
     label: "Alloy",
     description: "Forward logs to this component. Other Loki clients use the same URL.",
     render: alloy,
+  },
+  pyroscope: {
+    label: "Pyroscope SDK",
+    description: "Send profiles from Python with the pyroscope-io package. Other SDKs use the same address.",
+    render: pyroscope,
   },
 } satisfies Record<string, Snippet>;

@@ -1,6 +1,6 @@
 // Finds out which signals a tenant has ever sent, regardless of the selected time range.
 
-import { useResources } from "../../api/catalog";
+import { type Signal, useResources } from "../../api/catalog";
 import { metricNamesRequest } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { useRefreshTimeMs } from "../../state/timeRange";
@@ -11,11 +11,11 @@ const MAX_CLOCK_SKEW_SECONDS = 600;
 
 export interface StoredSignal {
   query: ApiQuery<unknown>;
-  /** The name of a metric, or of a service with logs or spans. It is undefined if the signal has no data. */
+  /** The name of a metric, or of a service with the signal. It is undefined if the signal has no data. */
   example: string | undefined;
 }
 
-export type StoredSignals = Record<"metrics" | "logs" | "traces", StoredSignal>;
+export type StoredSignals = Record<Signal, StoredSignal>;
 
 /** Returns the `start` and `end` parameters that cover all stored data. */
 export function useAllTimeParams(): { start: number; end: number } {
@@ -28,13 +28,17 @@ export function useStoredSignals(isEnabled: boolean): StoredSignals {
   const logs = useApi<string[] | { status: string }>(
     isEnabled ? { path: "/loki/api/v1/label/service_name/values", params } : undefined,
   );
-  const traces = useResources(isEnabled ? params : undefined);
+  const catalog = useResources(isEnabled ? params : undefined);
   const [names, streams] = [metrics.response?.data, logs.response?.data];
-  const traced = traces.response?.data.resources.find(({ signals }) => signals.includes("traces"));
+  function findInCatalog(signal: Signal): StoredSignal {
+    const resource = catalog.response?.data.resources.find(({ signals }) => signals.includes(signal));
+    return { query: catalog, example: resource && (resource.service ?? "") };
+  }
   return {
     metrics: { query: metrics, example: names?.includes(SAMPLE_METRIC) ? SAMPLE_METRIC : names?.[0] },
     logs: { query: logs, example: Array.isArray(streams) ? streams[0] : undefined },
-    traces: { query: traces, example: traced && (traced.service ?? "") },
+    traces: findInCatalog("traces"),
+    profiles: findInCatalog("profiles"),
   };
 }
 

@@ -18,8 +18,8 @@ import { countRejected, type Rejection, type TenantUsage, useUsage } from "./usa
 const RATE_REMEDY = (
   <>
     Clients retry these writes, but lose data once their queues are full. Send less, or raise the limit with{" "}
-    <code>tricord tenant limits</code> and <code>--rate</code>, <code>--span-rate</code> or{" "}
-    <code>--log-rate</code>.
+    <code>tricord tenant limits</code> and <code>--rate</code>, <code>--span-rate</code>,{" "}
+    <code>--log-rate</code> or <code>--profile-rate</code>.
   </>
 );
 
@@ -81,8 +81,8 @@ export function RejectedTab(): ReactElement {
         {({ rejected }) =>
           rejected.length === 0 ? (
             <EmptyState icon={CircleCheck} title="No data was rejected">
-              Samples, spans and log records appear here if they exceed a limit or are invalid. Requests that
-              cannot be decoded are not counted.
+              Samples, spans, log records and profiles appear here if they exceed a limit or are invalid.
+              Requests that cannot be decoded are not counted.
             </EmptyState>
           ) : (
             <ul aria-label="Reasons">
@@ -114,13 +114,14 @@ export function RejectedTab(): ReactElement {
 }
 
 /** Describes the counts by signal. Their sum can be less than the total. */
-function describeCounts({ reason, items, samples, spans, log_records }: Rejection): string[] {
+function describeCounts({ reason, items, samples, spans, log_records, profiles }: Rejection): string[] {
   const otherNoun = reason === "requests over the rate" ? "request" : "item";
   const counts = {
     sample: samples,
     span: spans,
     "log record": log_records,
-    [otherNoun]: items - samples - spans - log_records,
+    profile: profiles,
+    [otherNoun]: items - samples - spans - log_records - profiles,
   };
   return Object.entries(counts).flatMap(([noun, count]) => (count > 0 ? pluralize(count, noun) : []));
 }

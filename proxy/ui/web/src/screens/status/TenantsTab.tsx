@@ -31,9 +31,10 @@ interface Quota {
 function listQuotas({ series, rates, limits }: TenantUsage): Quota[] {
   return [
     { name: "Active series", used: series, limit: limits.max_series, format: formatCount },
-    { name: "Samples, spans and log records", used: rates.items, limit: limits.rate, format: formatRate },
+    { name: "All signals", used: rates.items, limit: limits.rate, format: formatRate },
     { name: "Spans", used: rates.spans, limit: limits.span_rate, format: formatRate },
     { name: "Log records", used: rates.log_records, limit: limits.log_rate, format: formatRate },
+    { name: "Profiles", used: rates.profiles, limit: limits.profile_rate, format: formatRate },
   ];
 }
 
@@ -68,6 +69,7 @@ const TENANT_COLUMNS: readonly TableColumn<TenantUsage>[] = [
     numberColumn<TenantUsage>("Samples", ({ rates }) => rates.samples, formatRate),
     numberColumn<TenantUsage>("Spans", ({ rates }) => rates.spans, formatRate),
     numberColumn<TenantUsage>("Log records", ({ rates }) => rates.log_records, formatRate),
+    numberColumn<TenantUsage>("Profiles", ({ rates }) => rates.profiles, formatRate),
     { ...numberColumn("Rejected", countRejected), render: renderRejected },
     {
       ...numberColumn<TenantUsage>("Retention", ({ retention }) => retention.period_ms ?? Number.MAX_VALUE),

@@ -10,6 +10,7 @@ export interface Rejection {
   samples: number;
   spans: number;
   log_records: number;
+  profiles: number;
   message: string | null;
   message_time_ms: number | null;
 }
@@ -17,13 +18,14 @@ export interface Rejection {
 export interface TenantUsage {
   tenant: string;
   series: number;
-  rates: { items: number; samples: number; spans: number; log_records: number };
-  /** For the three rates and `max_series`, 0 means unlimited. */
+  rates: { items: number; samples: number; spans: number; log_records: number; profiles: number };
+  /** For the four rates and `max_series`, 0 means unlimited. */
   limits: {
     rate: number;
     burst: number;
     span_rate: number;
     log_rate: number;
+    profile_rate: number;
     max_series: number;
     max_labels: number;
     max_label_name_bytes: number;
