@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tricord
-description: A Tricord cluster, an observability backend for metrics, traces and logs
+description: A Tricord cluster, an observability backend for metrics, traces, logs and profiles
 type: application
 version: 0.1.0
 appVersion: 0.1.0
