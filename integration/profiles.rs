@@ -1,11 +1,11 @@
 //! Tests of profile ingestion, storage and queries, and of the Pyroscope API.
 
-mod storage;
-mod cluster;
-mod ingest;
-mod formats;
 mod api;
-mod connected;
-mod source_links;
 mod clients;
+mod cluster;
+mod connected;
+mod formats;
+mod ingest;
+mod source_links;
 mod sql;
+mod storage;

@@ -73,7 +73,7 @@ Write a sample to the default single process and query it:
   echo 'hello{from=\"me\"} 42' | curl --data-binary @- http://127.0.0.1:7300/api/v1/import/prometheus
   curl 'http://127.0.0.1:7300/api/v1/query?query=hello'";
 
-/// Stores metrics, traces and logs from OTLP, Prometheus remote write and log shippers, and serves them to
+/// Stores metrics, traces, logs and profiles from OTLP, Prometheus and other agents, and serves them to
 /// Grafana
 #[derive(Debug, Parser)]
 #[command(name = "tricord", version, after_help = EXAMPLES, disable_help_subcommand = true, max_term_width = 120)]

@@ -30,7 +30,7 @@ const HEADERS: [&str; 10] = [
 /// The table shows only the newest versions.
 const MAX_VERSIONS: usize = 3;
 
-/// Lists the services that send metrics, logs or traces, with their request rates, errors and latencies
+/// Lists the services that send telemetry, with their request rates, errors and latencies
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ServicesArguments {

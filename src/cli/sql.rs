@@ -28,7 +28,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The default `--limit` of a table, which is held in memory to align its columns.
 const DEFAULT_TABLE_ROWS: u64 = 10_000;
 
-/// Runs a SQL query over metrics, logs and traces, and prints or saves the result
+/// Runs a SQL query over metrics, logs, traces and profiles, and prints or saves the result
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct SqlArguments {
