@@ -1,11 +1,12 @@
 //! Retries the HTTP requests of long-running commands after transient errors.
 
+use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use reqwest::header::HeaderMap;
 use reqwest::{Response, StatusCode};
-use tricord_runtime::Backoff;
+use tricord_runtime::{Backoff, LogLimiter};
 
 use crate::cli::progress;
 
@@ -22,6 +23,9 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// Error messages from the server are truncated to this length.
 const MAX_ERROR_CHARS: usize = 1000;
 const MAX_ERROR_BODY_BYTES: usize = 64 << 10;
+
+/// Limits the retry messages of all requests together, because a rate limit delays most of them.
+static REPORT_LIMITER: LazyLock<LogLimiter> = LazyLock::new(|| LogLimiter::new(REPORT_INTERVAL));
 
 /// The delays between the attempts of one request.
 pub(super) struct RetrySchedule {
@@ -68,20 +72,9 @@ pub(super) async fn send<F: Future<Output = Result<Response>>>(attempt: impl Fn(
                 (read_error(response).await, delay)
             }
         };
-        retries.has_reported = !should_report();
+        retries.has_reported = REPORT_LIMITER.should_log().is_none();
         retries.wait(&message, delay).await?;
     }
-}
-
-/// Limits the retry messages of all requests together, because a rate limit delays most of them.
-fn should_report() -> bool {
-    static LAST_REPORT: parking_lot::Mutex<Option<Instant>> = parking_lot::Mutex::new(None);
-    let mut last_report = LAST_REPORT.lock();
-    let is_due = last_report.is_none_or(|time| time.elapsed() >= REPORT_INTERVAL);
-    if is_due {
-        *last_report = Some(Instant::now());
-    }
-    is_due
 }
 
 /// Returns the delay that a `Retry-After` header requests.
