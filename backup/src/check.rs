@@ -5,8 +5,8 @@ use std::path::Path;
 
 use anyhow::Result;
 use futures::StreamExt;
+use tricord_object_storage::{StorageLocation, is_url};
 
-use crate::location::{self, BackupLocation};
 use crate::manifest::{self, BackupManifest, PartFile};
 use crate::parts::{self, MAX_CONCURRENT_TRANSFERS};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
@@ -46,13 +46,13 @@ pub struct BackupFinding {
 
 /// Returns whether `target` is a URL, or a directory with backups, including unfinished ones.
 pub async fn is_backup(target: &Path) -> bool {
-    if location::is_url(target) {
+    if is_url(target) {
         return true;
     }
     let is_backup_entry = |name: &String| {
         name == manifest::FILE_NAME || manifest::is_part_name(name) || manifest::is_backup_name(name)
     };
-    match BackupLocation::open(target, []) {
+    match StorageLocation::open(target, []) {
         Ok(location) => location.list_names().await.is_ok_and(|names| names.iter().any(is_backup_entry)),
         Err(_) => false,
     }
@@ -60,7 +60,7 @@ pub async fn is_backup(target: &Path) -> bool {
 
 /// The results of a check so far.
 struct CheckState {
-    location: BackupLocation,
+    location: StorageLocation,
     findings: Vec<BackupFinding>,
     /// The size of each file that was read.
     file_sizes: HashMap<String, u64>,
@@ -73,11 +73,11 @@ struct CheckState {
 ///
 /// # Errors
 /// If there is no finished backup, or the manifest of the only backup is unusable.
-pub async fn check_backups(target: &BackupLocation, reporter: ProgressReporter) -> Result<CheckSummary> {
+pub async fn check_backups(target: &StorageLocation, reporter: ProgressReporter) -> Result<CheckSummary> {
     repository::with_files_pinned(target, check_pinned(target, reporter)).await
 }
 
-async fn check_pinned(target: &BackupLocation, reporter: ProgressReporter) -> Result<CheckSummary> {
+async fn check_pinned(target: &StorageLocation, reporter: ProgressReporter) -> Result<CheckSummary> {
     let (location, names) = repository::resolve_backups(target).await?;
     let mut state = CheckState {
         location,

@@ -10,13 +10,13 @@ use tokio::time::timeout;
 use tricord_cluster_status::pluralize;
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::{ByteSize, NodeId, ShardId};
+use tricord_object_storage::StorageLocation;
 use tricord_routing::ShardMap;
 use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
 use crate::consistent_point;
-use crate::location::BackupLocation;
 use crate::manifest::{self, BackupManifest, ShardBackup, StoredRuleGroup};
 use crate::manifest_cache::ManifestCache;
 use crate::parts::{MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, PartWriter, RETRY_DELAY, ShardWriter};
@@ -70,7 +70,7 @@ enum CopyError {
 pub async fn create_backup(
     cluster: &ClusterHandle,
     map: &ShardMap,
-    location: &BackupLocation,
+    location: &StorageLocation,
     options: BackupOptions,
     reporter: ProgressReporter,
 ) -> Result<BackupManifest> {

@@ -1,7 +1,7 @@
 //! Backup and restore of a cluster or a single process.
 //!
-//! [`create_backup`] copies every shard from one in-sync replica to a [`BackupLocation`], which is a
-//! directory or a prefix in object storage. [`restore_backup`] loads a backup into an empty cluster, and
+//! [`create_backup`] copies every shard from one in-sync replica to a directory or to a prefix in object
+//! storage. [`restore_backup`] loads a backup into an empty cluster, and
 //! [`check_backups`] verifies backups without a cluster.
 //!
 //! A backup is a directory with checksummed files and a [`BackupManifest`], which is written last. Backups
@@ -14,7 +14,6 @@ mod check;
 mod chunker;
 mod consistent_point;
 mod create;
-mod location;
 mod manifest;
 mod manifest_cache;
 mod node_status;
@@ -22,11 +21,9 @@ mod parts;
 mod progress;
 mod repository;
 mod restore;
-mod retry;
 
 pub use check::{BackupFinding, CheckSummary, check_backups, is_backup};
 pub use create::{BackupOptions, create_backup};
-pub use location::BackupLocation;
 pub use manifest::{BackupManifest, decode_manifest_body};
 pub use progress::{OperationPhase, ProgressEvent, ProgressReport, ProgressReporter};
 pub use repository::{BackupDirectory, list_backups, newest_backup_time};

@@ -7,9 +7,8 @@ use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tricord_model::{TenantOverrides, TokenCredentials};
+use tricord_object_storage::StorageLocation;
 use xxhash_rust::xxh3::xxh3_128;
-
-use crate::location::BackupLocation;
 
 /// The file name of a manifest.
 pub(crate) const FILE_NAME: &str = "backup.json";
@@ -204,7 +203,7 @@ impl BackupManifest {
 
     /// Writes the manifest to the backup's directory, which commits the backup. Then replaces the top-level
     /// manifest, which describes the newest backup.
-    pub(crate) async fn write(&self, location: &BackupLocation) -> Result<()> {
+    pub(crate) async fn write(&self, location: &StorageLocation) -> Result<()> {
         let backup = serde_json::to_value(self)?;
         let envelope = ManifestEnvelope {
             kind: KIND.to_owned(),
@@ -224,7 +223,7 @@ impl BackupManifest {
     ///
     /// # Errors
     /// If the manifest is missing, is corrupt or was written by a newer release.
-    pub(crate) async fn read(location: &BackupLocation, name: &str) -> Result<Self> {
+    pub(crate) async fn read(location: &StorageLocation, name: &str) -> Result<Self> {
         let Some(manifest) = Self::find(location, name).await? else {
             let display_name = if name.is_empty() {
                 location.display_name().to_owned()
@@ -238,7 +237,7 @@ impl BackupManifest {
 
     /// Reads and validates the manifest of the backup `name`, or the top-level one if `name` is empty.
     /// Returns `None` if it is missing.
-    pub async fn find(location: &BackupLocation, name: &str) -> Result<Option<Self>> {
+    pub async fn find(location: &StorageLocation, name: &str) -> Result<Option<Self>> {
         let file = Self::path_for(name);
         let display_name = location.display_file(&file);
         let text = location.read_all(&file, MAX_MANIFEST_BYTES).await?;

@@ -4,8 +4,8 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use anyhow::Result;
+use tricord_object_storage::StorageLocation;
 
-use crate::location::BackupLocation;
 use crate::manifest::{BackupManifest, PartFile};
 
 /// The fields of a manifest that file reuse and cleanup need.
@@ -30,7 +30,7 @@ impl ManifestCache {
     /// Like [`BackupManifest::find`]. Missing and unreadable manifests are not cached.
     pub(crate) async fn find(
         &mut self,
-        location: &BackupLocation,
+        location: &StorageLocation,
         name: &str,
     ) -> Result<Option<Arc<ManifestSummary>>> {
         if let Some(summary) = self.summaries.get(name) {

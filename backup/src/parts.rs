@@ -13,13 +13,13 @@ use sha2::{Digest, Sha256};
 use tokio::sync::{Mutex, mpsc};
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
+use tricord_object_storage::{CHUNK_BYTES, StorageLocation};
 use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::chunker::{SnapshotChunker, StreamChunk};
-use crate::location::{BackupLocation, CHUNK_BYTES};
 use crate::manifest::{PartEncoding, PartFile, ShardBackup, part_name};
 use crate::progress::ProgressCounters;
 
@@ -42,7 +42,7 @@ fn sha256(data: &[u8]) -> String {
 
 /// Writes the part files of a new backup, deduplicating them against the existing files of the location.
 pub(crate) struct PartWriter {
-    location: BackupLocation,
+    location: StorageLocation,
     /// The directory of the new backup.
     backup_name: String,
     /// Files by the SHA-256 of their uncompressed content.
@@ -55,7 +55,7 @@ impl PartWriter {
     /// Creates a writer for the backup `backup_name`. The files in `reusable` must exist until the backup is
     /// finished.
     pub(crate) fn new(
-        location: BackupLocation,
+        location: StorageLocation,
         backup_name: String,
         reusable: HashMap<String, PartFile>,
     ) -> Self {
@@ -132,7 +132,7 @@ impl<'a> ShardWriter<'a> {
 /// Reads a part file and passes its uncompressed data to `on_data`, until `on_data` returns false. Fails if
 /// the size or the checksum differs from the manifest.
 async fn read_part<F: Future<Output = bool>>(
-    location: &BackupLocation,
+    location: &StorageLocation,
     part: &PartFile,
     mut on_data: impl FnMut(Bytes) -> F,
 ) -> Result<()> {
@@ -188,7 +188,7 @@ async fn read_part<F: Future<Output = bool>>(
 
 /// Reads a part file only to verify its size and checksum.
 pub(crate) async fn verify_part(
-    location: &BackupLocation,
+    location: &StorageLocation,
     part: &PartFile,
     progress: &ProgressCounters,
 ) -> Result<()> {
@@ -202,7 +202,7 @@ pub(crate) async fn verify_part(
 /// Streams a shard to a data node, with `header` in the first chunk. The final chunk is sent only after all
 /// files have passed verification. If a file fails verification, the returned task yields the error.
 pub(crate) fn stream_shard(
-    location: BackupLocation,
+    location: StorageLocation,
     copy: ShardBackup,
     header: pb::SnapshotHeader,
     throttle: Arc<ByteThrottle>,
@@ -272,7 +272,7 @@ mod tests {
     #[tokio::test]
     async fn reuses_existing_parts_and_detects_corruption() {
         let dir = tempfile::tempdir().unwrap();
-        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
         let first = PartWriter::new(location.clone(), "first".to_owned(), HashMap::new());
         let old = write(&first, 3, &[stream(1, b"one"), stream(2, b"two")].concat()).await;
         assert_eq!(old.len(), 2);
@@ -305,7 +305,7 @@ mod tests {
 
     #[tokio::test]
     async fn verifies_uncompressed_legacy_parts() {
-        let location = BackupLocation::open(Path::new(env!("CARGO_MANIFEST_DIR")), []).unwrap();
+        let location = StorageLocation::open(Path::new(env!("CARGO_MANIFEST_DIR")), []).unwrap();
         let data = std::fs::read(concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")).unwrap();
         let mut hash = Xxh3::new();
         hash.update(&data);

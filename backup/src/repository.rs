@@ -15,8 +15,8 @@ use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
+use tricord_object_storage::{ObjectInfo, StorageLocation};
 
-use crate::location::{BackupLocation, ObjectInfo};
 use crate::manifest::{self, BackupManifest, PartFile};
 use crate::manifest_cache::ManifestCache;
 
@@ -61,7 +61,7 @@ impl BackupDirectory {
 }
 
 /// Lists the backup directories of a location, oldest first.
-pub async fn list_backups(location: &BackupLocation) -> Result<Vec<BackupDirectory>> {
+pub async fn list_backups(location: &StorageLocation) -> Result<Vec<BackupDirectory>> {
     let mut names = location.list_names().await?;
     names.retain(|name| manifest::is_backup_name(name));
     names.sort_unstable();
@@ -75,7 +75,7 @@ pub async fn list_backups(location: &BackupLocation) -> Result<Vec<BackupDirecto
 
 /// Returns the start time of a cluster's newest backup. Backups with an unreadable manifest are ignored.
 pub async fn newest_backup_time(
-    location: &BackupLocation,
+    location: &StorageLocation,
     cluster_id: &str,
 ) -> Result<Option<jiff::Timestamp>> {
     for directory in list_backups(location).await?.iter().rev().filter(|directory| directory.has_manifest()) {
@@ -93,7 +93,7 @@ pub async fn newest_backup_time(
 /// If there is no backup, its manifest is unusable, or the location has backups of several clusters. In the
 /// last case the user must choose, because after a data loss the newest backup could belong to the empty
 /// replacement cluster.
-pub(crate) async fn find_backup(target: &BackupLocation) -> Result<(BackupLocation, BackupManifest)> {
+pub(crate) async fn find_backup(target: &StorageLocation) -> Result<(StorageLocation, BackupManifest)> {
     let (location, names) = resolve_backups(target).await?;
     let manifest = BackupManifest::read(&location, names.last().map_or("", String::as_str)).await?;
     let mut newest_by_cluster = BTreeMap::from([(manifest.cluster_id.clone(), manifest.name.clone())]);
@@ -118,7 +118,7 @@ pub(crate) async fn find_backup(target: &BackupLocation) -> Result<(BackupLocati
 }
 
 /// Runs `work` while a marker keeps other processes from deleting files of the backups in `target`.
-pub(crate) async fn with_files_pinned<T>(target: &BackupLocation, work: impl Future<Output = T>) -> T {
+pub(crate) async fn with_files_pinned<T>(target: &StorageLocation, work: impl Future<Output = T>) -> T {
     let marker = pin_files(target).await;
     let output = work.await;
     if let Some(marker) = marker {
@@ -130,7 +130,7 @@ pub(crate) async fn with_files_pinned<T>(target: &BackupLocation, work: impl Fut
 
 /// Writes a marker that protects the files of the backups in `target`. Returns `None` if the location is not
 /// writable, in which case the files are unprotected.
-async fn pin_files(target: &BackupLocation) -> Option<InProgressMarker> {
+async fn pin_files(target: &StorageLocation) -> Option<InProgressMarker> {
     let (location, names) = resolve_backups(target).await.ok()?;
     if names.iter().all(String::is_empty) {
         return None;
@@ -141,7 +141,7 @@ async fn pin_files(target: &BackupLocation) -> Option<InProgressMarker> {
 /// Resolves `target` to a location and the names of its finished backups, oldest first. If `target` is a
 /// backup directory, only that backup is returned. If there are no backups, the result is a single empty
 /// name, which refers to a possible backup in the legacy layout.
-pub(crate) async fn resolve_backups(target: &BackupLocation) -> Result<(BackupLocation, Vec<String>)> {
+pub(crate) async fn resolve_backups(target: &StorageLocation) -> Result<(StorageLocation, Vec<String>)> {
     if let Some((parent, name)) = target.parent().filter(|(_, name)| manifest::is_backup_name(name)) {
         return Ok((parent, vec![name]));
     }
@@ -155,7 +155,7 @@ pub(crate) async fn resolve_backups(target: &BackupLocation) -> Result<(BackupLo
 
 /// Rejects a location that is not empty and has no backups in the current layout. It may hold unrelated files
 /// or a legacy backup.
-pub(crate) async fn check_usable(location: &BackupLocation) -> Result<()> {
+pub(crate) async fn check_usable(location: &StorageLocation) -> Result<()> {
     let names = location.list_names().await?;
     let mut has_backups = names.iter().any(|name| manifest::is_backup_name(name));
     if !has_backups && names.iter().any(|name| name == manifest::FILE_NAME) {
@@ -175,7 +175,7 @@ pub(crate) async fn check_usable(location: &BackupLocation) -> Result<()> {
 
 /// A periodically renewed file that keeps other processes from deleting files in the location.
 pub(crate) struct InProgressMarker {
-    location: BackupLocation,
+    location: StorageLocation,
     name: String,
     renew_task: JoinHandle<()>,
     last_renewal: watch::Receiver<SystemTime>,
@@ -186,7 +186,7 @@ pub(crate) struct InProgressMarker {
 impl InProgressMarker {
     /// Writes a marker to the directory `name`. The caller must do this before it searches for reusable
     /// files.
-    pub(crate) async fn acquire(location: &BackupLocation, name: &str) -> Result<Self> {
+    pub(crate) async fn acquire(location: &StorageLocation, name: &str) -> Result<Self> {
         let file = format!("{name}/{MARKER_FILE}");
         let text = Bytes::from_static(b"backups are being written or read here\n");
         location.write(&file, text.clone()).await?;
@@ -227,7 +227,7 @@ impl InProgressMarker {
 }
 
 /// Deletes the files of a failed backup. No other backup refers to them.
-pub(crate) async fn delete_failed_backup(location: &BackupLocation, name: &str) -> Result<()> {
+pub(crate) async fn delete_failed_backup(location: &StorageLocation, name: &str) -> Result<()> {
     for file in location.list_files(name).await?.iter().filter(|file| file.name != MARKER_FILE) {
         location.remove(&format!("{name}/{}", file.name)).await?;
     }
@@ -247,7 +247,7 @@ pub(crate) struct ReusableFiles {
 /// Collects the files of earlier backups. Files that are missing or have the wrong size are skipped, so that
 /// the next backup writes them again.
 pub(crate) async fn reusable_files(
-    location: &BackupLocation,
+    location: &StorageLocation,
     manifests: &mut ManifestCache,
     cluster_id: &str,
 ) -> Result<ReusableFiles> {
@@ -295,7 +295,7 @@ fn expired_backups(backups: &[RetentionCandidate], keep: usize) -> BTreeSet<&str
 /// If a deletion fails, or a manifest is unreadable and could refer to any file. A later call continues the
 /// work.
 pub(crate) async fn clean_up(
-    location: &BackupLocation,
+    location: &StorageLocation,
     manifests: &mut ManifestCache,
     marker: &InProgressMarker,
     cluster_id: &str,
@@ -371,7 +371,7 @@ mod tests {
     }
 
     /// Writes a backup of a cluster with one shard.
-    async fn add_backup(location: &BackupLocation, name: &str, cluster: &str, files: Vec<PartFile>) {
+    async fn add_backup(location: &StorageLocation, name: &str, cluster: &str, files: Vec<PartFile>) {
         for file in files.iter().filter(|file| file.name.starts_with(name)) {
             location.write(&file.name, Bytes::from_static(b"data")).await.unwrap();
         }
@@ -411,7 +411,7 @@ mod tests {
         format!("{}/{}", name(day), manifest::part_name(0, number))
     }
 
-    async fn data_files(location: &BackupLocation) -> Vec<String> {
+    async fn data_files(location: &StorageLocation) -> Vec<String> {
         let directories = list_backups(location).await.unwrap();
         let files_in = |directory: BackupDirectory| {
             let files = directory.files.into_iter().filter(|file| file.name != manifest::FILE_NAME);
@@ -425,7 +425,7 @@ mod tests {
     #[tokio::test]
     async fn cleanup_keeps_a_marker_that_is_being_written() {
         let dir = tempfile::tempdir().unwrap();
-        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
         let marker = InProgressMarker::acquire(&location, &name(1)).await.unwrap();
         let temporary = format!("{}/{MARKER_FILE}.0000abcd.new", name(2));
         location.write(&temporary, Bytes::new()).await.unwrap();
@@ -436,7 +436,7 @@ mod tests {
     #[tokio::test]
     async fn cleanup_deletes_expired_backups_and_unreferenced_files() {
         let dir = tempfile::tempdir().unwrap();
-        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
         let (shared, old) = (file(&part(1, 0), "a"), file(&part(1, 1), "b"));
         add_backup(&location, &name(1), "ours", vec![shared.clone(), old]).await;
         add_backup(&location, &name(2), "other", vec![file(&part(2, 0), "c")]).await;
@@ -472,20 +472,20 @@ mod tests {
     #[tokio::test]
     async fn requires_backup_name_if_location_has_several_clusters() {
         let dir = tempfile::tempdir().unwrap();
-        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
         add_backup(&location, &name(1), "lost", vec![file(&part(1, 0), "a")]).await;
         assert_eq!(find_backup(&location).await.unwrap().1.name, name(1));
         add_backup(&location, &name(2), "new", Vec::new()).await;
         let error = find_backup(&location).await.unwrap_err().to_string();
         assert!(error.contains(&format!("{} of cluster lost", name(1))), "{error}");
-        let first = BackupLocation::open(&dir.path().join(name(1)), []).unwrap();
+        let first = StorageLocation::open(&dir.path().join(name(1)), []).unwrap();
         assert_eq!(find_backup(&first).await.unwrap().1.cluster_id, "lost");
     }
 
     #[tokio::test]
     async fn cleanup_keeps_files_pinned_by_a_reader() {
         let dir = tempfile::tempdir().unwrap();
-        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
         add_backup(&location, &name(1), "ours", vec![file(&part(1, 0), "a")]).await;
         add_backup(&location, &name(2), "ours", vec![file(&part(2, 0), "b")]).await;
         let manifests = &mut ManifestCache::default();
@@ -525,7 +525,7 @@ mod tests {
     #[tokio::test]
     async fn rejects_location_with_unrelated_files() {
         let dir = tempfile::tempdir().unwrap();
-        let location = BackupLocation::open(dir.path(), []).unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
         std::fs::create_dir(dir.path().join("lost+found")).unwrap();
         check_usable(&location).await.unwrap();
         std::fs::write(dir.path().join("backup.json"), "of an older build").unwrap();

@@ -7,11 +7,11 @@ use anyhow::{Context, Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt};
 use tricord_metadata_client::{ClusterHandle, RuleKey, convert};
 use tricord_model::{ShardId, Tenant};
+use tricord_object_storage::StorageLocation;
 use tricord_routing::{RestoreState, ShardMap};
 use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::{datanode as pb, metadata};
 
-use crate::location::BackupLocation;
 use crate::manifest::{BackupManifest, ShardBackup, StoredRuleGroup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
@@ -36,7 +36,7 @@ pub struct RestoreOptions {
 /// State shared by the shard transfers of one restore.
 struct RestoreJob<'a> {
     cluster: &'a ClusterHandle,
-    location: BackupLocation,
+    location: StorageLocation,
     manifest: BackupManifest,
     throttle: Arc<ByteThrottle>,
     /// Timeout of each metadata request and state change.
@@ -50,7 +50,7 @@ struct RestoreJob<'a> {
 /// Returns the manifest, without the shards that were skipped.
 pub async fn restore_backup(
     cluster: &ClusterHandle,
-    from: &BackupLocation,
+    from: &StorageLocation,
     options: RestoreOptions,
     reporter: ProgressReporter,
 ) -> Result<BackupManifest> {
@@ -59,7 +59,7 @@ pub async fn restore_backup(
 
 async fn restore_pinned(
     cluster: &ClusterHandle,
-    from: &BackupLocation,
+    from: &StorageLocation,
     options: RestoreOptions,
     reporter: ProgressReporter,
 ) -> Result<BackupManifest> {

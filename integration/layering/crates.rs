@@ -24,6 +24,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("wire", &["model"]),
     ("cluster-status", &["wire"]),
     ("runtime", &["model"]),
+    ("object-storage", &["runtime"]),
     ("telemetry", &["model", "runtime"]),
     ("auth", &["model", "runtime", "yaml"]),
     ("http-server", &["model", "runtime", "auth", "telemetry"]),

@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use tricord_backup::{BackupLocation, OperationPhase, ProgressEvent, ProgressReport, ProgressReporter};
+use tricord_backup::{OperationPhase, ProgressEvent, ProgressReport, ProgressReporter};
 use tricord_model::ByteSize;
+use tricord_object_storage::StorageLocation;
 
 use crate::cli::{self, stderr, table};
 
@@ -38,8 +39,8 @@ impl ThrottleArguments {
 }
 
 /// Opens a directory or URL with the object storage configuration from the environment.
-pub(super) fn open_location(path: &Path) -> Result<BackupLocation> {
-    BackupLocation::open(path, std::env::vars_os())
+pub(super) fn open_location(path: &Path) -> Result<StorageLocation> {
+    StorageLocation::open(path, std::env::vars_os())
 }
 
 fn print_event(event: ProgressEvent) {

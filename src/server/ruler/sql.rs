@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
-use tricord_backup::BackupLocation;
 use tricord_model::Tenant;
+use tricord_object_storage::StorageLocation;
 use tricord_proxy::Proxy;
 use tricord_proxy_sql::SqlEngine;
 use tricord_proxy_sql::{ScheduledJob, scheduled};
@@ -19,13 +19,13 @@ const NO_LOCATION: &str = "the server has no location for Parquet files; set rul
 /// Runs SQL rules in the proxy's SQL engine.
 pub(super) struct ProxySqlBackend {
     sql: Arc<SqlEngine>,
-    files: Option<BackupLocation>,
+    files: Option<StorageLocation>,
 }
 
 impl ProxySqlBackend {
     pub(super) fn new(proxy: &Proxy, config: &Config) -> anyhow::Result<Self> {
         let location = Some(config.parquet_location.as_str()).filter(|location| !location.is_empty());
-        let files = location.map(|location| BackupLocation::open(Path::new(location), std::env::vars_os()));
+        let files = location.map(|location| StorageLocation::open(Path::new(location), std::env::vars_os()));
         Ok(Self { sql: Arc::clone(proxy.sql()), files: files.transpose().context("rules.parquet_location")? })
     }
 

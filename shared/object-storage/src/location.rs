@@ -1,5 +1,4 @@
-//! File access for backups, in a directory or under a prefix in object storage. Every write is atomic and
-//! durable.
+//! A directory or a prefix in object storage. Every write is atomic and durable.
 
 use std::ffi::OsString;
 use std::fs::{DirBuilder, File};
@@ -20,8 +19,8 @@ use reqwest::Url;
 use crate::retry::RequestRetrier;
 
 /// Bytes per read from a file, and per message to a data node.
-pub(crate) const CHUNK_BYTES: usize = 1 << 20;
-/// Only the owner may read a backup, because it contains the data of all tenants.
+pub const CHUNK_BYTES: usize = 1 << 20;
+/// Only the owner may read the files, because they contain the data of all tenants.
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 /// URL schemes of the supported object stores.
@@ -31,9 +30,9 @@ const ENV_PREFIXES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 /// Timeout of one object storage request.
 const REQUEST_TIMEOUT: &str = "300s";
 
-/// A directory, or a prefix in object storage, that holds backups.
+/// A directory, or a prefix in object storage.
 #[derive(Clone, Debug)]
-pub struct BackupLocation {
+pub struct StorageLocation {
     display_name: String,
     backend: StorageBackend,
 }
@@ -46,22 +45,24 @@ enum StorageBackend {
 
 /// The metadata of a stored file.
 #[derive(Clone, Debug)]
-pub(crate) struct ObjectInfo {
-    pub(crate) name: String,
-    pub(crate) bytes: u64,
+pub struct ObjectInfo {
+    /// The name without its directory.
+    pub name: String,
+    /// The size.
+    pub bytes: u64,
     /// The modification time since the Unix epoch, by the clock of the storage system.
-    pub(crate) modified: Duration,
+    pub modified: Duration,
 }
 
 /// The content of a file as a stream.
-pub(crate) type ByteStream = BoxStream<'static, Result<Bytes>>;
+pub type ByteStream = BoxStream<'static, Result<Bytes>>;
 
 /// Returns whether an argument is a URL instead of a directory.
-pub(crate) fn is_url(argument: &Path) -> bool {
+pub fn is_url(argument: &Path) -> bool {
     argument.to_str().is_some_and(|text| text.contains("://"))
 }
 
-impl BackupLocation {
+impl StorageLocation {
     /// Parses a directory or a URL, without accessing it. `variables` are the environment variables that
     /// configure object storage.
     ///
@@ -112,7 +113,7 @@ impl BackupLocation {
     }
 
     /// Returns the parent location and the name of this location in it, or `None` for a root.
-    pub(crate) fn parent(&self) -> Option<(Self, String)> {
+    pub fn parent(&self) -> Option<(Self, String)> {
         match &self.backend {
             StorageBackend::Dir(dir) => {
                 // Canonicalize the path so that `.` also has a parent and a name.
@@ -139,13 +140,13 @@ impl BackupLocation {
     }
 
     /// Returns the path or URL of a file for messages.
-    pub(crate) fn display_file(&self, name: &str) -> String {
+    pub fn display_file(&self, name: &str) -> String {
         format!("{}/{name}", self.display_name)
     }
 
     /// Lists the names of the top-level files and directories. The list is empty if the location does not
     /// exist.
-    pub(crate) async fn list_names(&self) -> Result<Vec<String>> {
+    pub async fn list_names(&self) -> Result<Vec<String>> {
         let listed = match &self.backend {
             StorageBackend::Dir(dir) => {
                 let dir = dir.clone();
@@ -166,7 +167,7 @@ impl BackupLocation {
     }
 
     /// Lists the files in a subdirectory of the location.
-    pub(crate) async fn list_files(&self, directory: &str) -> Result<Vec<ObjectInfo>> {
+    pub async fn list_files(&self, directory: &str) -> Result<Vec<ObjectInfo>> {
         let listed = match &self.backend {
             StorageBackend::Dir(dir) => {
                 let dir = dir.join(directory);
@@ -196,7 +197,7 @@ impl BackupLocation {
     }
 
     /// Opens a file for streaming. Returns `None` if it does not exist.
-    pub(crate) async fn read(&self, name: &str) -> Result<Option<ByteStream>> {
+    pub async fn read(&self, name: &str) -> Result<Option<ByteStream>> {
         let display_name = self.display_file(name);
         match &self.backend {
             StorageBackend::Dir(dir) => match tokio::fs::File::open(dir.join(name)).await {
@@ -218,7 +219,7 @@ impl BackupLocation {
     }
 
     /// Reads an entire file, and fails if it is larger than `max_bytes`. Returns `None` if it does not exist.
-    pub(crate) async fn read_all(&self, name: &str, max_bytes: u64) -> Result<Option<Vec<u8>>> {
+    pub async fn read_all(&self, name: &str, max_bytes: u64) -> Result<Option<Vec<u8>>> {
         let display_name = self.display_file(name);
         let buffer = match &self.backend {
             StorageBackend::Dir(_) => match self.read(name).await? {
@@ -261,7 +262,7 @@ impl BackupLocation {
     }
 
     /// Deletes a file, and its directory if that becomes empty. A missing file is not an error.
-    pub(crate) async fn remove(&self, name: &str) -> Result<()> {
+    pub async fn remove(&self, name: &str) -> Result<()> {
         let removed = match &self.backend {
             StorageBackend::Dir(dir) => {
                 let path = dir.join(name);
@@ -420,7 +421,7 @@ mod tests {
     #[tokio::test]
     async fn directory_backend_stores_owner_only_files() {
         let dir = tempfile::tempdir().unwrap();
-        let location = BackupLocation::open(&dir.path().join("a/b"), []).unwrap();
+        let location = StorageLocation::open(&dir.path().join("a/b"), []).unwrap();
         assert!(location.list_names().await.unwrap().is_empty());
         location.write("one/file", Bytes::from_static(b"old")).await.unwrap();
         location.write("one/file", Bytes::from_static(b"new one")).await.unwrap();
@@ -444,7 +445,7 @@ mod tests {
 
     #[test]
     fn rejects_urls_with_credentials_or_unknown_scheme() {
-        let error_for = |url: &str| format!("{:#}", BackupLocation::open(Path::new(url), []).unwrap_err());
+        let error_for = |url: &str| format!("{:#}", StorageLocation::open(Path::new(url), []).unwrap_err());
         assert!(error_for("s3://key:secret@bucket/x").contains("must not contain credentials"));
         for url in [
             "s3://key:secret@bucket/x",
@@ -460,7 +461,7 @@ mod tests {
         }
         assert!(error_for("ftp://host/x").contains("unsupported URL scheme"));
         assert_eq!(
-            BackupLocation::open(Path::new("file:///srv/backup"), []).unwrap().display_name(),
+            StorageLocation::open(Path::new("file:///srv/backup"), []).unwrap().display_name(),
             "/srv/backup"
         );
     }

@@ -2,7 +2,7 @@
 //! a restore.
 //!
 //! The storage client has built-in retries, but they stop after a few seconds, are not logged, and do not
-//! cover deletes that time out or listings that are interrupted. All requests of a backup are idempotent, so
+//! cover deletes that time out or listings that are interrupted. All requests are idempotent, so
 //! [`RequestRetrier`] repeats the entire request.
 
 use std::error::Error;

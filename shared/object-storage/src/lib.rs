@@ -1,0 +1,9 @@
+//! File access in a directory or under a prefix in object storage, for backups, the cold tier and the output
+//! of scheduled SQL.
+//!
+//! Errors are `anyhow` chains, because callers only display them.
+
+mod location;
+mod retry;
+
+pub use location::{ByteStream, CHUNK_BYTES, ObjectInfo, StorageLocation, is_url};
