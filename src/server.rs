@@ -337,6 +337,7 @@ async fn start_querier(
         address: address.clone(),
         is_single_process: role == ProcessRole::All,
         scheduler: process.scheduler.clone(),
+        cold_storage: process.settings.cold_storage()?,
     };
     tricord_querier::start_with_gate(startup_gate, config, deps, process.backend_shutdown.clone())
         .await

@@ -15,6 +15,7 @@ const KIND_STATE: u8 = 1;
 const KIND_INDEX: u8 = 2;
 const KIND_DATA: u8 = 3;
 const KIND_ENTRY: u8 = 4;
+const KIND_COLD_FILE: u8 = 6;
 /// The key byte after the shard number that marks a row with series labels.
 const SERIES_ROW: u8 = 3;
 /// Log2 of the number of series IDs per range. The rows of one range take a few hundred KiB.
@@ -37,6 +38,16 @@ enum ItemGroup {
     Generation([u8; GENERATION_PREFIX_BYTES]),
     /// One range of WAL entries.
     Entries(u64),
+    /// One file of the cold tier, which gets a chunk of its own.
+    ColdFile(ColdFileItem),
+}
+
+/// The item of a file in cold storage.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ColdFileItem {
+    pub(crate) name: String,
+    /// Whether the data node has omitted the content, because an earlier backup has it.
+    pub(crate) is_omitted: bool,
 }
 
 /// A sequence of complete items of one group.
@@ -45,6 +56,8 @@ pub(crate) struct StreamChunk {
     pub(crate) data: Vec<u8>,
     /// Whether a restore must send this chunk before all chunks without the flag.
     pub(crate) is_first: bool,
+    /// Set if the chunk is one file of the cold tier.
+    pub(crate) cold_file: Option<ColdFileItem>,
 }
 
 /// Regroups arbitrary slices of a snapshot stream into [`StreamChunk`]s.
@@ -92,6 +105,9 @@ impl SnapshotChunker {
     }
 
     fn append_item(&mut self, group: ItemGroup, item: &[u8], chunks: &mut Vec<StreamChunk>) {
+        if let ItemGroup::ColdFile(cold_file) = group {
+            return chunks.push(StreamChunk { data: item.to_vec(), is_first: false, cold_file: Some(cold_file) });
+        }
         let is_first = group == ItemGroup::Volatile;
         if !is_first && group != self.current_group {
             chunks.extend(take_chunk(&mut self.current_chunk, false));
@@ -117,7 +133,7 @@ impl SnapshotChunker {
 
 fn take_chunk(buffer: &mut Vec<u8>, is_first: bool) -> Option<StreamChunk> {
     let data = std::mem::take(buffer);
-    (!data.is_empty()).then_some(StreamChunk { data, is_first })
+    (!data.is_empty()).then_some(StreamChunk { data, is_first, cold_file: None })
 }
 
 /// Returns the group and length of the first item in `buffer`, or `None` if the item is incomplete.
@@ -125,14 +141,18 @@ fn next_item(buffer: &[u8]) -> Result<Option<(ItemGroup, usize)>, CodecError> {
     let input = &mut Reader::new(buffer);
     let parsed = (|| -> Result<_, CodecError> { Ok((input.u8()?, input.bytes()?, input.bytes()?)) })();
     match parsed {
-        Ok((kind, key, _)) => Ok(Some((item_group(kind, key), buffer.len() - input.rest().len()))),
+        Ok((kind, key, value)) => Ok(Some((item_group(kind, key, value), buffer.len() - input.rest().len()))),
         Err(CodecError::Truncated) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
-fn item_group(kind: u8, key: &[u8]) -> ItemGroup {
+fn item_group(kind: u8, key: &[u8], value: &[u8]) -> ItemGroup {
     match (kind, key) {
+        (KIND_COLD_FILE, _) => ItemGroup::ColdFile(ColdFileItem {
+            name: String::from_utf8_lossy(key).into_owned(),
+            is_omitted: value.is_empty(),
+        }),
         (KIND_ENTRY, _) => {
             ItemGroup::Entries(split_varint(key).map_or(0, |(seq, _)| seq) >> ENTRY_RANGE_BITS)
         }

@@ -95,6 +95,9 @@ pub(crate) struct PartFile {
     /// The path relative to the backup location.
     pub(crate) name: String,
     pub(crate) bytes: u64,
+    /// The name of the cold storage file that this file holds, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) cold_file: Option<String>,
     #[serde(flatten)]
     pub(crate) content: PartEncoding,
 }
@@ -125,7 +128,12 @@ fn checksum(backup: &Value) -> Result<String> {
 
 /// Returns the name of a part file.
 pub(crate) fn part_name(shard: u32, number: u64) -> String {
-    format!("{PART_PREFIX}{shard:05}-{number:05}{PART_SUFFIX}")
+    format!("{}{number:05}{PART_SUFFIX}", part_prefix(shard))
+}
+
+/// Returns the start of the names of a shard's part files.
+pub(crate) fn part_prefix(shard: u32) -> String {
+    format!("{PART_PREFIX}{shard:05}-")
 }
 
 /// Returns whether `name` has the format of a part file name.

@@ -17,10 +17,10 @@ use tricord_object_storage::{CHUNK_BYTES, StorageLocation};
 use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-use crate::chunker::{SnapshotChunker, StreamChunk};
-use crate::manifest::{PartEncoding, PartFile, ShardBackup, part_name};
+use crate::chunker::{ColdFileItem, SnapshotChunker, StreamChunk};
+use crate::manifest::{PartEncoding, PartFile, ShardBackup, part_name, part_prefix};
 use crate::progress::ProgressCounters;
 
 /// Maximum number of concurrent shard transfers or file verifications. Each needs a few MiB of memory.
@@ -47,6 +47,8 @@ pub(crate) struct PartWriter {
     backup_name: String,
     /// Files by the SHA-256 of their uncompressed content.
     files_by_hash: Mutex<HashMap<String, PartFile>>,
+    /// The files of earlier backups that hold a cold storage file, by the name of that file.
+    cold_files: HashMap<String, PartFile>,
     /// The number for the next file name.
     next_number: AtomicU64,
 }
@@ -59,11 +61,22 @@ impl PartWriter {
         backup_name: String,
         reusable: HashMap<String, PartFile>,
     ) -> Self {
-        Self { location, backup_name, files_by_hash: Mutex::new(reusable), next_number: AtomicU64::new(0) }
+        let cold_files = reusable.values().filter_map(|file| Some((file.cold_file.clone()?, file.clone()))).collect();
+        Self { location, backup_name, files_by_hash: Mutex::new(reusable), cold_files, next_number: AtomicU64::new(0) }
+    }
+
+    /// Returns the hashes of the names of a shard's cold storage files that need not be copied again.
+    pub(crate) fn known_cold_files(&self, shard: u32) -> Vec<u64> {
+        let of_shard = self.cold_files.iter().filter(|(_, file)| file.name.contains(&part_prefix(shard)));
+        of_shard.map(|(name, _)| xxh3_64(name.as_bytes())).collect()
     }
 
     /// Returns the file that contains `data`, writing it if no such file exists.
-    async fn get_or_write(&self, shard: u32, data: Vec<u8>) -> Result<PartFile> {
+    async fn get_or_write(&self, shard: u32, data: Vec<u8>, cold_file: Option<ColdFileItem>) -> Result<PartFile> {
+        if let Some(ColdFileItem { name, is_omitted: true }) = &cold_file {
+            let earlier = self.cold_files.get(name).cloned();
+            return earlier.with_context(|| format!("the data node omitted the cold storage file {name}"));
+        }
         let (sha256, data) = spawn_blocking(move || (sha256(&data), data)).await?;
         if let Some(file) = self.files_by_hash.lock().await.get(&sha256) {
             return Ok(file.clone());
@@ -77,6 +90,7 @@ impl PartWriter {
         let file = PartFile {
             name,
             bytes: compressed.len() as u64,
+            cold_file: cold_file.map(|item| item.name),
             content: PartEncoding::Compressed { sha256: sha256.clone(), length },
         };
         self.location.write(&file.name, compressed).await?;
@@ -112,8 +126,8 @@ impl<'a> ShardWriter<'a> {
     }
 
     async fn write_chunks(&mut self, chunks: Vec<StreamChunk>) -> Result<()> {
-        for StreamChunk { data, is_first } in chunks {
-            let file = self.part_writer.get_or_write(self.shard, data).await?;
+        for StreamChunk { data, is_first, cold_file } in chunks {
+            let file = self.part_writer.get_or_write(self.shard, data, cold_file).await?;
             if is_first { self.leading_files.push(file) } else { self.other_files.push(file) }
         }
         Ok(())
@@ -310,6 +324,7 @@ mod tests {
         let mut hash = Xxh3::new();
         hash.update(&data);
         let part_with_digest = |digest: u128| PartFile {
+            cold_file: None,
             name: "Cargo.toml".to_owned(),
             bytes: data.len() as u64,
             content: PartEncoding::Uncompressed { xxh3_128: format!("{digest:032x}") },

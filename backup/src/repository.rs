@@ -367,7 +367,7 @@ mod tests {
 
     fn file(name: &str, sha256: &str) -> PartFile {
         let content = PartEncoding::Compressed { sha256: sha256.to_owned(), length: 4 };
-        PartFile { name: name.to_owned(), bytes: 4, content }
+        PartFile { name: name.to_owned(), bytes: 4, cold_file: None, content }
     }
 
     /// Writes a backup of a cluster with one shard.

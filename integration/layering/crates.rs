@@ -40,7 +40,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     (
         "storage",
         "querier",
-        &["file-io", "model", "profile", "promql", "logql", "traceql", "fragment", "rocks", "wire"],
+        &["file-io", "model", "profile", "promql", "logql", "traceql", "fragment", "replication", "rocks", "wire"],
     ),
     (
         "proxy-engine",

@@ -46,6 +46,9 @@ pub struct Config {
     /// Additional retention classes and their tenants. Must match the data nodes' settings.
     #[serde(skip)]
     pub retention_classes: RetentionSettings,
+    /// Whether the data nodes have cold storage.
+    #[serde(skip)]
+    pub has_cold_storage: bool,
     /// Queries slower than this are logged, with the Grafana dashboard and panel that sent them. 0 disables
     /// the slow query log.
     pub slow_query: HumanDuration,
@@ -97,6 +100,7 @@ impl Default for Config {
             default_subquery_step: HumanDuration::from_secs(60),
             retention: HumanDuration::from_days(30),
             retention_classes: RetentionSettings::default(),
+            has_cold_storage: false,
             slow_query: HumanDuration::from_secs(5),
             experimental_functions: true,
             delayed_name_removal: false,
@@ -151,6 +155,7 @@ impl Config {
             max_concurrent_queries: self.max_concurrent_queries,
             max_queued_queries: self.max_queued_queries,
             query_timeout: self.query_timeout.into(),
+            rotates_replicas: !self.has_cold_storage,
             limits: QueryLimits {
                 max_samples: self.max_samples,
                 max_series: self.max_series,

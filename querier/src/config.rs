@@ -14,6 +14,8 @@ use tricord_storage::{FsyncMode, StoreConfig};
 
 /// A shorter lease would expire between two responses from a busy follower.
 const MIN_LEASE: HumanDuration = HumanDuration::from_millis(100);
+/// A smaller cache would evict the prefetched data of a single query before it is read.
+const MIN_COLD_CACHE: ByteSize = ByteSize::mib(64);
 
 /// Settings of a data node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -47,9 +49,21 @@ pub struct Config {
     /// Maximum number of fully flushed WAL segments to retain for lagging replicas. A replica that lags
     /// further catches up from a snapshot. If no replica lags, no flushed segments are retained.
     pub log_keep_segments: usize,
-    /// Rate limit for the compaction of past time windows into longer windows, in bytes written per second. 0
-    /// is unlimited.
+    /// Rate limit for the compaction of past time windows into longer windows, and separately for uploads to
+    /// cold storage, in bytes written per second. 0 is unlimited.
     pub merge_bytes_per_s: ByteSize,
+    /// The age at which a day moves to cold storage, if there is any.
+    #[serde(skip)]
+    pub cold_after: HumanDuration,
+    /// Size of the disk cache for data from cold storage, in the data directory.
+    pub cold_cache_bytes: ByteSize,
+    /// Timeout of a request to cold storage, excluding the time to transfer its data.
+    pub cold_timeout: HumanDuration,
+    /// How long a replaced or expired object stays in cold storage, for the queries and backups that still
+    /// read it.
+    pub cold_delete_delay: HumanDuration,
+    /// Maximum amount of data that one query fragment may download from cold storage on a data node.
+    pub max_cold_read_bytes: ByteSize,
     /// This node's failure domain. The replicas of a shard are spread across zones. May be empty.
     #[serde(skip)]
     pub zone: String,
@@ -103,6 +117,11 @@ impl Default for Config {
             log_segment_bytes: ByteSize::mib(64),
             log_keep_segments: 8,
             merge_bytes_per_s: ByteSize::mib(8),
+            cold_after: HumanDuration::from_days(7),
+            cold_cache_bytes: ByteSize::mib(10 << 10),
+            cold_timeout: HumanDuration::from_secs(5),
+            cold_delete_delay: HumanDuration::from_days(1),
+            max_cold_read_bytes: ByteSize::mib(32 << 10),
             zone: String::new(),
             lease: HumanDuration::from_millis(timing.lease_ms),
             grace: HumanDuration::from_millis(timing.grace_ms),
@@ -152,6 +171,10 @@ impl Config {
         if self.max_concurrent_writes == 0 || self.max_concurrent_queries == 0 {
             let message = "max_concurrent_writes and max_concurrent_queries must be at least 1";
             return Err(Error::Config(message.to_owned()));
+        }
+        if self.cold_cache_bytes < MIN_COLD_CACHE || self.cold_timeout.is_zero() {
+            let message = format!("cold_cache_bytes must be at least {MIN_COLD_CACHE}, and cold_timeout must not be 0");
+            return Err(Error::Config(message));
         }
         Ok(())
     }

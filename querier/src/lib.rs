@@ -7,7 +7,8 @@
 //! the `DataNode` trait.
 //!
 //! Background tasks replay the WAL and compact the store (`maintenance`), derive metrics from spans
-//! (`span_metrics`) and apply trace sampling rules (`sampling`). The WAL, memtables and RocksDB are in
+//! (`span_metrics`), apply trace sampling rules (`sampling`) and move old data to object storage (`cold`).
+//! The WAL, memtables and RocksDB are in
 //! `tricord_storage`.
 //!
 //! [`start`] opens the store, registers the node and returns a running [`Querier`]. Other roles call it
@@ -16,6 +17,7 @@
 
 mod agent_states;
 mod check;
+mod cold;
 mod config;
 mod error;
 mod execution;

@@ -32,6 +32,11 @@ const CLEANUP_DELAY_MS: i64 = 2 * 3_600_000;
 /// Interval between progress messages during a WAL replay.
 const PROGRESS_LOG_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Returns a number that increases whenever the daily cleanup is due.
+pub(crate) fn cleanup_day(now_ms: i64) -> i64 {
+    now_ms.saturating_sub(CLEANUP_DELAY_MS).div_euclid(CLEANUP_INTERVAL_MS)
+}
+
 /// Returns a callback that logs the WAL replay progress at most once per [`PROGRESS_LOG_INTERVAL`].
 pub(crate) fn replay_progress_logger() -> impl Fn(ReplayProgress) {
     let last_logged = Cell::new(Instant::now());
@@ -119,7 +124,7 @@ impl MaintenanceThreads {
                     Ok(_) => {}
                     Err(error) => report_failure(error, "cannot compact windows"),
                 }
-                let day = now_ms().saturating_sub(CLEANUP_DELAY_MS).div_euclid(CLEANUP_INTERVAL_MS);
+                let day = cleanup_day(now_ms());
                 // Sampling may drop most of a day's traces, which is worth an immediate cleanup.
                 if last_cleanup_day == Some(day) && !store.has_pending_sampling() {
                     continue;

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -206,6 +207,49 @@ impl QuerierMetrics {
     }
 }
 
+/// The metrics of the cold tier, which exist only if cold storage is configured. Clones share the same values.
+#[derive(Clone, Debug)]
+pub(crate) struct ColdTierMetrics {
+    requests: Family<MetricLabels, Counter>,
+    request_seconds: Histogram,
+    pub(crate) downloaded_bytes: Counter,
+    pub(crate) uploaded_bytes: Counter,
+    pub(crate) moved_days: Counter,
+    pub(crate) failures: Counter,
+    pub(crate) missing_objects: Gauge,
+}
+
+impl ColdTierMetrics {
+    /// Creates and registers the metrics.
+    pub(crate) fn new(metrics: &tricord_runtime::Metrics) -> Self {
+        Self {
+            requests: metrics.family("tricord_cold_requests", "Requests to cold storage, by operation and outcome"),
+            request_seconds: metrics.histogram(
+                "tricord_cold_request_seconds",
+                "Latency of requests to cold storage",
+                &LATENCY_BUCKETS,
+            ),
+            downloaded_bytes: metrics.counter("tricord_cold_downloaded_bytes", "Bytes read from cold storage"),
+            uploaded_bytes: metrics.counter("tricord_cold_uploaded_bytes", "Bytes written to cold storage"),
+            moved_days: metrics
+                .counter("tricord_cold_moved_days", "Days that this node has uploaded, counted per shard"),
+            failures: metrics.counter("tricord_cold_failures", "Failed maintenance runs of the cold tier"),
+            missing_objects: metrics.gauge(
+                "tricord_cold_missing_objects",
+                "Objects that the last listing did not find, in the shards for which this node is primary",
+            ),
+        }
+    }
+
+    /// Counts one request and records its latency.
+    pub(crate) fn record_request(&self, operation: &str, is_success: bool, elapsed: Duration) {
+        let outcome = if is_success { "success" } else { "failure" };
+        let labels = [("operation", operation), ("outcome", outcome)];
+        self.requests.get_or_create(&labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into()).inc();
+        self.request_seconds.observe(elapsed.as_secs_f64());
+    }
+}
+
 /// Collects the store's statistics on each scrape.
 #[derive(Clone)]
 pub(crate) struct StoreCollector(pub(crate) Arc<Store>);
@@ -218,7 +262,7 @@ impl fmt::Debug for StoreCollector {
 
 impl Collector for StoreCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let stats = self.0.stats();
+        let (stats, cold) = (self.0.stats(), self.0.cold_stats());
         let gauges = [
             (
                 "tricord_querier_memory_bytes",
@@ -253,6 +297,14 @@ impl Collector for StoreCollector {
                 "tricord_querier_tombstones",
                 "Tombstones that may hide samples on disk, across all shards",
                 stats.tombstones,
+            ),
+            ("tricord_cold_objects", "Objects in cold storage that this node's shards refer to", cold.objects),
+            ("tricord_cold_bytes", "Size of the objects that this node's shards refer to", cold.bytes),
+            ("tricord_cold_cache_bytes", "Size of the disk cache of cold storage", cold.cache_bytes),
+            (
+                "tricord_cold_moving_days",
+                "Days whose move to cold storage has started but not finished, counted per shard",
+                cold.moving_days,
             ),
         ];
         for (name, help, value) in gauges {

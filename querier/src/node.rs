@@ -14,12 +14,14 @@ use tricord_metadata_client::{
     ClusterHandle, HeartbeatHandle, HeartbeatReport, NodeAddress, NodeIdentity, ReplicaReport,
 };
 use tricord_model::HumanDuration;
+use tricord_object_storage::StorageLocation;
 use tricord_runtime::{
     FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking, sleep_aligned,
 };
 use tricord_wire::{DataNode, DataNodeServer};
 
 use crate::agent_states::AgentStates;
+use crate::cold::{self, ColdTier};
 use crate::config::Config;
 use crate::error::Error;
 use crate::execution::FragmentExecutor;
@@ -62,6 +64,8 @@ pub struct QuerierDeps {
     pub address: NodeAddress,
     /// Whether all roles run in this process. If so, the node accepts requests while it replays the WAL.
     pub is_single_process: bool,
+    /// The bucket or directory to which old data moves, if any. Clusters use separate subdirectories of it.
+    pub cold_storage: Option<StorageLocation>,
 }
 
 /// A running data node.
@@ -104,6 +108,10 @@ pub async fn start_with_gate(
     // In a cluster, replay the WAL before joining. Other replicas serve in the meantime, and their writes
     // would have to wait for this node if it joined earlier.
     let store = open_store(&config, deps.is_single_process).await?;
+    if deps.cold_storage.is_none() && store.cold_stats().objects > 0 {
+        let message = "the data directory refers to data in cold storage; set --cold-storage to its URL";
+        return Err(Error::Config(message.to_owned()));
+    }
     deps.metrics.registry().register_collector(Box::new(StoreCollector(store.clone())));
     let dir = config.data_dir.join("querier");
     std::fs::create_dir_all(&dir)
@@ -118,6 +126,12 @@ pub async fn start_with_gate(
     let background_shutdown = Shutdown::new();
     let ha = Arc::new(HaCoordinator::open(&dir, &deps.metrics));
     tokio::spawn(ha.clone().run(background_shutdown.clone()));
+    let cold_bucket = match deps.cold_storage.map(|location| location.child(&identity.cluster_id)) {
+        Some(location) => {
+            Some(cold::attach(&store, location, &config, &deps.metrics, background_shutdown.clone()).await?)
+        }
+        None => None,
+    };
     let replicas = ReplicaManager::start(ReplicaDeps {
         node: identity.node_id,
         cluster_id: identity.cluster_id.clone(),
@@ -129,6 +143,8 @@ pub async fn start_with_gate(
         metrics: metrics.clone(),
         shutdown: background_shutdown.clone(),
     });
+    let cold = cold_bucket
+        .map(|bucket| Arc::new(ColdTier::new(bucket, replicas.clone(), &config, background_shutdown.clone())));
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
     let memory_guard = Arc::new(MemoryGuard::new(
         store.clone(),
@@ -147,8 +163,7 @@ pub async fn start_with_gate(
     );
     let executor = FragmentExecutor::new(
         replicas.clone(),
-        config.max_concurrent_queries,
-        config.max_queued_queries,
+        &config,
         deps.scheduler.clone(),
         deps.query_memory,
         &deps.metrics,
@@ -164,10 +179,15 @@ pub async fn start_with_gate(
         rate_limits: (TokenBuckets::default(), std::time::Instant::now()),
         ha,
         agents: AgentStates::new(&deps.metrics),
+        cold: cold.clone(),
     });
     gate.open(service.clone());
     let (cleanup_service, cleanup_shutdown) = (service.clone(), background_shutdown.clone());
     tokio::spawn(async move { cleanup_service.writer.run_idle_eviction(cleanup_shutdown).await });
+    if let Some(cold) = cold {
+        let service = service.clone();
+        tokio::spawn(async move { cold.run(&service.writer).await });
+    }
     deps.cluster.set_local(identity.node_id, service.clone());
     if config.span_metrics.enabled {
         let (cluster, settings) = (deps.cluster.clone(), config.span_metrics.clone());

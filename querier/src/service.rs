@@ -11,6 +11,7 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
 use crate::agent_states::AgentStates;
+use crate::cold::ColdTier;
 use crate::execution::FragmentExecutor;
 use crate::ha::HaCoordinator;
 use crate::metrics::QuerierMetrics;
@@ -34,6 +35,7 @@ pub(crate) struct QuerierService {
     pub(crate) ha: Arc<HaCoordinator>,
     pub(crate) agents: AgentStates,
     pub(crate) scheduler: FairScheduler,
+    pub(crate) cold: Option<Arc<ColdTier>>,
 }
 
 #[async_trait::async_trait]
@@ -119,8 +121,11 @@ impl DataNode for QuerierService {
         loop {
             let (store, draining) = (self.replicas.store.clone(), self.draining.clone());
             let response = blocking(move || flush_store(&store, request, &draining)).await?;
+            if let Some(cold) = self.cold.as_ref().filter(|_| request.merge || request.clean) {
+                cold.run_now(&self.writer, request.clean).await?;
+            }
             // Retry while deletes are pending, because a follower flushes only committed entries and learns
-            // the commit position with a delay.
+            // the commit position with a delay. A tombstone also stays until its cold objects are rewritten.
             if response.deletes_left == 0 || started.elapsed() > CLEANUP_TIMEOUT {
                 return Ok(response);
             }

@@ -1,8 +1,8 @@
 //! The write path on a shard's primary. A write is validated and appended to the WAL under the shard's
 //! `append_lock`, and is acknowledged when every in-sync replica has stored it.
 
+mod background;
 mod evict_idle;
-mod sampling;
 mod span_periods;
 
 use std::sync::Arc;
@@ -327,8 +327,13 @@ impl WriteJob {
                 self.replicas.check_sampling_supported(&handle)?;
                 return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
             }
+            // A write thread must not wait for cold storage, so uncached cold data counts as matching.
+            let reader = store.reader(&[shard], &self.tenant, i64::MIN).with_cold_reads(Some(Arc::default()));
             let has_matching_series = deletion.is_whole_archive()
-                || store.reader(&[shard], &self.tenant, i64::MIN).has_matching_data(deletion)?;
+                || match reader.has_matching_data(deletion) {
+                    Err(storage::Error::ColdReadDeferred) => true,
+                    found => found?,
+                };
             // Check again, because another primary may have accepted writes during the lookup.
             self.writable_replica(shard, epoch)?;
             match has_matching_series {

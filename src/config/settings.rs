@@ -148,6 +148,13 @@ pub struct Settings {
     /// period: 7d}].
     #[schemars(extend("x-value" = "[{selector: QUERY, period: DURATION},…]"))]
     pub(crate) retention_logs: Vec<LogRetention>,
+    /// Object storage to which data nodes move old data: s3://BUCKET/PREFIX, gs://…, az://… or a directory that
+    /// all data nodes share. Credentials come from the provider's environment variables. Set it on query
+    /// proxies too. Disabled by default.
+    #[schemars(extend("x-value" = "URL"))]
+    pub(crate) cold_storage: String,
+    /// How long after its end a day (UTC) moves to cold_storage.
+    pub(crate) cold_after: HumanDuration,
     /// How long a data node can be unreachable before its replicas are recreated on other nodes.
     pub(crate) node_gone_after: HumanDuration,
     /// Memory limit for data and requests, such as 4GiB or 500MiB; auto uses half of the machine's memory.
@@ -209,6 +216,8 @@ impl Default for Settings {
             retention: HumanDuration::from_days(30),
             retention_classes: BTreeMap::new(),
             retention_logs: Vec::new(),
+            cold_storage: String::new(),
+            cold_after: tricord_querier::Config::default().cold_after,
             node_gone_after: HumanDuration::from_secs(15 * 60),
             memory_limit: MemoryLimit::Auto,
             own_telemetry: true,

@@ -40,6 +40,7 @@ impl Engine {
             max_in_flight: settings.max_fragments_in_flight.max(1),
             retry_timeout: settings.missing_shard_wait,
             hedge_after: settings.hedge_after,
+            rotates_replicas: settings.rotates_replicas,
         };
         let scatter = ScatterExecutor::new(cluster, scatter_config, metrics.clone(), memory.clone());
         let admission = AdmissionLimit::new(

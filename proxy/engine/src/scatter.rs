@@ -116,6 +116,8 @@ pub struct ScatterConfig {
     /// Maximum delay before a call is also sent to another replica. The delay is shorter if the recent p95
     /// latency is lower. `None` disables hedging.
     pub hedge_after: Option<Duration>,
+    /// Whether successive queries prefer different replicas of a shard.
+    pub rotates_replicas: bool,
 }
 
 impl Default for ScatterConfig {
@@ -124,6 +126,7 @@ impl Default for ScatterConfig {
             max_in_flight: 256,
             retry_timeout: Duration::from_secs(2),
             hedge_after: Some(Duration::from_secs(2)),
+            rotates_replicas: true,
         }
     }
 }
@@ -198,7 +201,10 @@ impl ScatterExecutor {
 
     async fn run_with_retries(&self, job: &ScatterJob) -> Result<ScatterResult, Error> {
         let waiting = self.resolve_shards(job).await?;
-        let rotation = self.rotation.fetch_add(1, Ordering::Relaxed);
+        let rotation = match self.config.rotates_replicas {
+            true => self.rotation.fetch_add(1, Ordering::Relaxed),
+            false => waiting.first().map_or(0, |shard| shard.0.into()),
+        };
         let encoded: bytes::Bytes = job.fragment.encode()?.into();
         let mut state = RetryState::new(waiting, Instant::now());
         let mut result = ScatterResult::default();
@@ -242,6 +248,7 @@ impl ScatterExecutor {
         }
         self.run_stale_reads(job, &encoded, &mut state, &mut result).await?;
         result.missing.extend(collect_missing(state)?);
+        result.missing.extend(MissingShard::from_cold_gaps(&result.calls));
         self.report_missing(&result.missing);
         Ok(result)
     }
@@ -259,7 +266,7 @@ impl ScatterExecutor {
                 unavailable,
                 stale,
                 suppressed,
-                "returning partial results: shards have no live replica, are corrupt or are possibly stale"
+                "returning partial results: shards are unavailable, corrupt, possibly stale or lack cold data"
             );
         }
     }

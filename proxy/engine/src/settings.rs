@@ -25,6 +25,9 @@ pub struct EngineSettings {
     pub missing_shard_wait: Duration,
     /// Maximum delay before a slow fragment is also sent to another replica. `None` disables hedging.
     pub hedge_after: Option<Duration>,
+    /// Whether successive queries prefer different replicas of a shard. Without rotation, the cold data that a
+    /// query reads is cached on one replica and found there again.
+    pub rotates_replicas: bool,
     /// Default lookback of PromQL instant selectors.
     pub lookback_ms: i64,
     /// Step of PromQL subqueries that specify none.

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use tricord_fragment::FragmentStats;
+use tricord_fragment::{ColdReadStats, FragmentStats};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::execution_stats::ExecutionStats;
 use tricord_proxy_engine::plan::tree::PlanStep;
@@ -33,6 +33,15 @@ pub(super) fn should_analyze(context: &RequestContext, time_params: &[&str]) -> 
     }
 }
 
+/// Adds the field `cold` to the statistics in `value` if the query has read cold data.
+pub(super) fn with_cold_reads(mut value: Value, stats: &FragmentStats) -> Value {
+    let ColdReadStats { requests, bytes, cached_bytes, .. } = stats.cold;
+    if requests > 0 || cached_bytes > 0 {
+        value["cold"] = json!({ "requests": requests, "bytes": bytes, "cached_bytes": cached_bytes });
+    }
+    value
+}
+
 /// Adds `parts` and `totals` to `data`. `render_stats` renders the statistics that are relevant to the query
 /// language.
 pub(super) fn write_stats<R: Serialize>(
@@ -42,7 +51,7 @@ pub(super) fn write_stats<R: Serialize>(
     render_stats: fn(&FragmentStats) -> Value,
 ) {
     let call = |call: &CallReport| {
-        let mut value = render_stats(&call.stats);
+        let mut value = with_cold_reads(render_stats(&call.stats), &call.stats);
         value["node"] = call.node.0.into();
         value["shards"] = call.shards.iter().map(|shard| shard.0).collect::<Vec<_>>().into();
         value["node_micros"] = call.stats.micros.into();
@@ -55,7 +64,7 @@ pub(super) fn write_stats<R: Serialize>(
         json!({ "part": id, "pushed": tree.pushed_down_description(id), "ran": call_reports })
     };
     data["parts"] = stats.subplans.iter().enumerate().map(subplan_to_json).collect::<Vec<_>>().into();
-    let mut totals = render_stats(&stats.stats);
+    let mut totals = with_cold_reads(render_stats(&stats.stats), &stats.stats);
     totals["micros"] = stats.total_micros.into();
     totals["scatter_micros"] = stats.scatter_micros.into();
     totals["evaluate_micros"] = stats.total_micros.saturating_sub(stats.scatter_micros).into();

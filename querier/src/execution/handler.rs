@@ -9,6 +9,7 @@ use tracing::{Instrument, Span};
 use tricord_fragment::{Fragment, LocalNode, Partial};
 use tricord_model::{Epoch, ShardId, Tenant};
 use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, fair_scheduler};
+use tricord_storage::ColdReads;
 use tricord_telemetry::current_traceparent;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
@@ -18,6 +19,7 @@ use super::invalid;
 use super::response_stream::{EncodedResponse, ResponseEncoding};
 use super::task::FragmentTask;
 use super::workers::{QueryPools, run_parallel};
+use crate::config::Config;
 use crate::metrics::QuerierMetrics;
 use crate::replica::ReplicaManager;
 
@@ -50,6 +52,7 @@ pub(crate) struct FragmentExecutor {
     fast_path: Arc<FastPathCache>,
     /// New fragments are rejected while this many are waiting for a thread.
     max_queued: usize,
+    max_cold_read_bytes: u64,
     metrics: QuerierMetrics,
     scheduler: FairScheduler,
     /// The budget for the operators and results of SQL and profile fragments.
@@ -57,18 +60,24 @@ pub(crate) struct FragmentExecutor {
 }
 
 impl FragmentExecutor {
-    /// Creates an executor that runs `max_concurrent` fragments at a time and queues up to `max_queued` more.
     pub(crate) fn new(
         replicas: Arc<ReplicaManager>,
-        max_concurrent: usize,
-        max_queued: usize,
+        config: &Config,
         scheduler: FairScheduler,
         memory: MemoryBudget,
         registry: &Registry,
         metrics: QuerierMetrics,
     ) -> Self {
-        let pools = QueryPools::new(max_concurrent, registry);
-        Self { replicas, pools, scheduler, memory, fast_path: Arc::default(), max_queued, metrics }
+        Self {
+            replicas,
+            pools: QueryPools::new(config.max_concurrent_queries, registry),
+            fast_path: Arc::default(),
+            max_queued: config.max_queued_queries,
+            max_cold_read_bytes: config.max_cold_read_bytes.as_u64(),
+            metrics,
+            scheduler,
+            memory,
+        }
     }
 
     /// Executes the fragment of a request and records its metrics.
@@ -98,11 +107,6 @@ impl FragmentExecutor {
         let shards: Vec<(ShardId, Epoch)> =
             request.shards.iter().map(|entry| (ShardId(entry.shard), Epoch(entry.epoch))).collect();
         self.replicas.check_all_readable(&shards, request.may_be_behind)?;
-        if self.pools.compute.waiting() >= self.max_queued {
-            let message = "too many query fragments are queued on this data node; retry later or raise \
-                 querier.max_queued_queries";
-            return Err(Error::overloaded(message, Duration::from_secs(1)));
-        }
         let time_limit = match request.timeout_ms {
             0 => MAX_FRAGMENT_TIMEOUT,
             ms => Duration::from_millis(ms).min(MAX_FRAGMENT_TIMEOUT),
@@ -112,11 +116,25 @@ impl FragmentExecutor {
             self.is_fast_path(&context).then(|| self.run_inline(&context, &fragment)).flatten();
         let response = match inline_partial {
             Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
-            None => self.run_in_pool(&context, fragment, encoding, time_limit).await?,
+            None => {
+                let attempts = self.run_attempts(&context, &fragment, encoding, request.allows_cold_gaps);
+                let timed_out =
+                    |_| Error::new(ErrorKind::Timeout, format!("query fragment timed out after {time_limit:?}"));
+                timeout(time_limit, attempts).await.map_err(timed_out)??
+            }
         };
         // This process may have been paused during the query and lost its shards to other replicas.
         self.replicas.check_all_readable(&shards, request.may_be_behind)?;
         Ok(response)
+    }
+
+    fn check_queue(&self, pools: &QueryPools) -> Result<(), Error> {
+        if pools.compute.waiting() >= self.max_queued {
+            let message = "too many query fragments are queued on this data node; retry later or raise \
+                 querier.max_queued_queries";
+            return Err(Error::overloaded(message, Duration::from_secs(1)));
+        }
+        Ok(())
     }
 
     fn context<'a>(
@@ -170,14 +188,38 @@ impl FragmentExecutor {
         Some(partial)
     }
 
-    /// Executes a fragment on the thread pools. Times out after `time_limit`.
+    /// Executes a fragment on the thread pools. Repeats it if it needs cold storage or cannot read it; see
+    /// [`ColdReads`].
+    async fn run_attempts(
+        &self,
+        context: &FragmentContext<'_>,
+        fragment: &Fragment,
+        encoding: ResponseEncoding,
+        allows_cold_gaps: bool,
+    ) -> Result<EncodedResponse, Error> {
+        let mut attempt = Arc::new(ColdReads::new(self.max_cold_read_bytes));
+        loop {
+            let result = self.run_in_pool(context, fragment.clone(), encoding, Arc::clone(&attempt)).await;
+            match attempt.next_attempt() {
+                // An older proxy would not report the gaps.
+                Some(next) if next.omits_data() && !allows_cold_gaps => {
+                    return Err(Error::new(ErrorKind::Unavailable, "cannot read data from cold storage"));
+                }
+                Some(next) => attempt = Arc::new(next),
+                None => return result,
+            }
+        }
+    }
+
     async fn run_in_pool(
         &self,
         context: &FragmentContext<'_>,
         fragment: Fragment,
         encoding: ResponseEncoding,
-        time_limit: Duration,
+        attempt: Arc<ColdReads>,
     ) -> Result<EncodedResponse, Error> {
+        let pools = if attempt.may_send_requests() { self.pools.for_cold_reads() } else { self.pools.clone() };
+        self.check_queue(&pools)?;
         let cancelled = Arc::new(AtomicBool::new(false));
         let _guard = CancelOnDrop(cancelled.clone());
         let (max_bytes, fast_path) = (fragment.limits.max_bytes, Arc::clone(&self.fast_path));
@@ -194,11 +236,8 @@ impl FragmentExecutor {
             }
             Ok(response)
         };
-        let task = self.create_task(context, fragment, cancelled)?;
-        let work = run_parallel(task, &self.pools, self.metrics.cancelled_fragments.clone(), finish);
-        let timed_out =
-            |_| Error::new(ErrorKind::Timeout, format!("query fragment timed out after {time_limit:?}"));
-        timeout(time_limit, work).await.map_err(timed_out)?
+        let task = self.create_task(context, fragment, cancelled)?.with_cold_reads(attempt);
+        run_parallel(task, &pools, self.metrics.cancelled_fragments.clone(), finish).await
     }
 }
 

@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::{ShardId, TagMapping, Tenant};
 use tricord_runtime::{MemoryBudget, fair_scheduler};
-use tricord_storage::{Store, StoreReader};
+use tricord_storage::{ColdReads, Store, StoreReader};
 use tricord_wire::Error;
 
 use super::dispatch::PreparedBody;
@@ -91,6 +91,8 @@ pub(crate) struct FragmentTask {
     budget: FragmentBudget,
     cutoff: LimitCutoff,
     cancelled: Arc<AtomicBool>,
+    /// `None` for an inline run, which reads no files.
+    cold_reads: Option<Arc<ColdReads>>,
     merged: Mutex<Option<PartialMerger>>,
     /// The total duration of all batches, or `None` after a batch has read files.
     compute_time: Mutex<Option<Duration>>,
@@ -148,9 +150,15 @@ impl FragmentTask {
             budget,
             cutoff,
             cancelled,
+            cold_reads: None,
             merged,
             compute_time,
         })
+    }
+
+    /// Makes the task one attempt of its query.
+    pub(crate) fn with_cold_reads(self, attempt: Arc<ColdReads>) -> Self {
+        Self { cold_reads: Some(attempt), ..self }
     }
 
     /// Evaluates all shards as one batch on this thread. Returns `None` if that needs files, runs past
@@ -294,7 +302,8 @@ impl FragmentTask {
         let reader = self.store.reader(shards, &self.tenant, self.fragment.horizon_ms);
         let reader = reader
             .with_pause_hook(fair_scheduler::yield_if_throttled)
-            .with_cancel(Arc::clone(&self.cancelled));
+            .with_cancel(Arc::clone(&self.cancelled))
+            .with_cold_reads(self.cold_reads.clone());
         Ok(reader.with_log_retention(&self.fragment.expired_logs)?)
     }
 
@@ -331,6 +340,9 @@ impl FragmentTask {
         trace::enforce_limits(&self.fragment, &mut partial)?;
         profile::enforce_limits(self.fragment.limits, &partial)?;
         self.apply_result_limit(&mut partial.body);
+        if let Some(attempt) = &self.cold_reads {
+            partial.stats.cold = attempt.stats(&self.store, &self.tenant);
+        }
         Ok(partial)
     }
 }

@@ -43,6 +43,11 @@ impl QueryPools {
             threads_per_fragment: std::thread::available_parallelism().map_or(1, usize::from),
         }
     }
+
+    /// Returns pools that use only the I/O threads, so that slow cold storage cannot delay other queries.
+    pub(crate) fn for_cold_reads(&self) -> Self {
+        Self { compute: self.io.clone(), ..self.clone() }
+    }
 }
 
 /// The state that the workers of one task share.

@@ -26,6 +26,8 @@ const DENSE_COLUMNS_LEVEL: u32 = 3;
 const LOG_BLOCKS_V2_LEVEL: u32 = 5;
 /// The cluster format level at which all data nodes can read sampling decisions that hash trace IDs.
 const HASHED_SAMPLING_LEVEL: u32 = 5;
+/// The cluster format level at which all data nodes support the cold tier.
+const COLD_TIER_LEVEL: u32 = 5;
 
 /// Requests a node's storage format version.
 pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
@@ -131,6 +133,19 @@ impl ReplicaManager {
     /// Like [`ReplicaManager::check_logs_supported`], for the entries of an archive.
     pub(crate) fn check_archives_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
         self.check_replicas_support(handle, storage::ARCHIVES_SINCE, "tag tables and snapshots")
+    }
+
+    /// Like [`ReplicaManager::check_logs_supported`], for the freezes and records of the cold tier.
+    pub(crate) fn check_cold_tier_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
+        self.check_replicas_support(handle, storage::COLD_TIER_SINCE, "cold tier entries")
+    }
+
+    /// Returns whether this node is a shard's serving primary in a cluster that can use the cold tier.
+    pub(crate) fn may_append_tiering_entries(&self, handle: &ReplicaHandle) -> bool {
+        let now_ms = self.now_ms();
+        self.cluster.map().format_level >= COLD_TIER_LEVEL
+            && !self.cluster.is_restoring()
+            && handle.inspect_machine(|machine| machine.check_writable(now_ms, machine.view().epoch).is_ok())
     }
 
     /// Returns whether every replica that can become primary labels service graph edges with namespaces and

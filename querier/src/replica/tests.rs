@@ -148,6 +148,7 @@ async fn start_node(cluster: &ClusterHandle, dir: &Path, node: u64, config: Conf
             health: HealthChecks::new(),
             address: address(node),
             is_single_process: false,
+            cold_storage: None,
             scheduler: tricord_runtime::FairScheduler::new(),
         };
         // Tasks of a node that was just killed may still hold the directory.

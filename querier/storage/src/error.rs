@@ -4,6 +4,8 @@ use tricord_model::codec::CodecError;
 use tricord_model::{Seq, ShardId};
 use tricord_wire::ErrorKind;
 
+use crate::cold::BucketError;
+
 /// A failed or rejected storage operation.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
@@ -92,6 +94,22 @@ pub enum Error {
         /// The end of the removed range, in human-readable form.
         until: String,
     },
+    /// A request to cold storage failed. This is not corruption of the replica, because all replicas share the
+    /// bucket.
+    #[error(transparent)]
+    Cold(#[from] BucketError),
+    /// A read needs a request to cold storage, which the current attempt of its query does not permit.
+    #[error("the query needs data from cold storage that is not cached")]
+    ColdReadDeferred,
+    /// A query exceeds the limit on reads from cold storage.
+    #[error(
+        "the query reads more than {limit} bytes from cold storage on one data node; narrow its selectors or \
+         its time range, or raise querier.max_cold_read_bytes"
+    )]
+    ColdReadLimit {
+        /// The maximum number of bytes.
+        limit: u64,
+    },
     /// The data directory was written by a newer version of Tricord.
     #[error(
         "the data directory has format {found}, but this version supports formats up to {supported}; \
@@ -127,7 +145,7 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Overloaded { .. } => ErrorKind::Overloaded,
-            Self::QueryLimit { .. } | Self::TooManyDeletes { .. } | Self::TooManyPins { .. } => {
+            Self::QueryLimit { .. } | Self::ColdReadLimit { .. } | Self::TooManyDeletes { .. } | Self::TooManyPins { .. } => {
                 ErrorKind::Limit
             }
             Self::UnknownShard(_) => ErrorKind::NotServing,
@@ -136,7 +154,7 @@ impl Error {
             Self::Corrupt(_) | Self::CorruptRange { .. } => ErrorKind::Corrupt,
             Self::Invalid(_) => ErrorKind::Invalid,
             Self::Cancelled => ErrorKind::Cancelled,
-            Self::Closed(_) | Self::Removed { .. } => ErrorKind::Unavailable,
+            Self::Closed(_) | Self::Removed { .. } | Self::Cold(_) | Self::ColdReadDeferred => ErrorKind::Unavailable,
             Self::NewerFormat { .. } | Self::Io(_) => ErrorKind::Internal,
             Self::Rocks(error) if error.is_corruption() => ErrorKind::Corrupt,
             Self::Rocks(error) if error.is_disk_full() => ErrorKind::Unavailable,

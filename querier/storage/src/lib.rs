@@ -3,7 +3,7 @@
 //! [`Store`] is the API. A write passes through four steps: the primary validates it, every replica appends
 //! it to the WAL and applies it to the head once it is durable, the entry is committed, and a flush writes
 //! its window to RocksDB as SST files. Compaction later combines finished windows into longer ones, and
-//! retention drops entire windows. A [`StoreReader`] gives one view of the head and the files.
+//! retention drops entire windows. Old days can move to object storage (`cold`). A [`StoreReader`] gives one view of the head and the files.
 //!
 //! The crate is synchronous and thread-safe, and takes the current time as an argument. It does not decide
 //! which replica is the primary or when an entry is committed.
@@ -13,6 +13,7 @@
 pub mod block;
 mod catalog;
 mod checkpoint;
+mod cold;
 pub mod columns;
 mod config;
 mod durable;
@@ -42,13 +43,16 @@ mod window;
 #[cfg(test)]
 mod tests;
 
+pub use crate::cold::{
+    BucketError, BucketFile, ColdBucket, ColdProgress, ColdReads, ColdStats, ColdUpload, SweepReport,
+};
 pub use crate::config::{
     ClassStats, CleanupReport, CompactionReport, FlushReport, FsyncMode, ReplayProgress, SeriesQuota,
     StoreConfig, StoreStats, ValidatedBatch, WalEntry, WalPosition, WriteCounts,
 };
 pub use crate::error::Error;
 pub use crate::format::{
-    ARCHIVES_SINCE, DENSE_COLUMNS_SINCE, LOGS_SINCE, PROFILES_SINCE, TRACE_SAMPLING_SINCE,
+    ARCHIVES_SINCE, COLD_TIER_SINCE, DENSE_COLUMNS_SINCE, LOGS_SINCE, PROFILES_SINCE, TRACE_SAMPLING_SINCE,
 };
 pub use crate::memory::MemoryUsage;
 pub use crate::profiles::ProfileVisitor;

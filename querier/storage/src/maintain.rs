@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::checkpoint;
+use crate::cold::entry::retire_tiering_entries;
 use crate::config::{CleanupReport, CompactionReport, FlushReport};
 use crate::error::Error;
 use crate::metrics::deletes::retire::retire_tombstones;
@@ -36,6 +37,7 @@ impl Store {
         self.flusher.trim_wal()?;
         self.compactor.remove_obsolete()?;
         retire_tombstones(core, now_ms)?;
+        retire_tiering_entries(core)?;
         find_idle_series(core, now_ms);
         self.ledger.refresh()?;
         self.recovery.repair_if_lossless();

@@ -13,6 +13,7 @@ use parking_lot::RwLockReadGuard;
 use tricord_model::{ShardId, Tenant};
 
 use crate::Error;
+use crate::cold::ColdReads;
 use crate::metrics::deletes::Tombstone;
 use crate::shard::handle::ShardHandle;
 use crate::shard::{ManifestEntry, Shard};
@@ -110,6 +111,13 @@ impl StoreReader {
     #[must_use]
     pub fn with_cache_only(mut self, deadline: Instant) -> Self {
         self.io_policy.deadline = Some(deadline);
+        self
+    }
+
+    /// Makes the reader part of one attempt of a query, which limits and counts its reads from cold storage.
+    #[must_use]
+    pub fn with_cold_reads(mut self, attempt: Option<Arc<ColdReads>>) -> Self {
+        self.io_policy.cold.attempt = attempt;
         self
     }
 
@@ -215,7 +223,10 @@ impl StoreReader {
         let first = range.from_ms.saturating_sub(self.max_generation_span_ms());
         for (window_ms, manifest) in shard.manifest.range(first..=range.until_ms) {
             for entry in manifest {
-                if filter(entry) && window_ms.saturating_add(self.span_ms(entry)) > range.from_ms {
+                if filter(entry)
+                    && window_ms.saturating_add(self.span_ms(entry)) > range.from_ms
+                    && self.io_policy.cold.includes(shard.id, *window_ms, entry)
+                {
                     generations.push((*window_ms, *entry));
                 }
             }

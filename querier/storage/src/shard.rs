@@ -23,7 +23,10 @@ mod validate;
 use std::collections::BTreeMap;
 
 use tricord_model::{Epoch, MetricMetadata, Sample, Seq, ShardId, Tenant};
+use tricord_replication::TieringLog;
 
+use crate::cold::entry::RecordedObject;
+use crate::cold::object::ColdObject;
 use crate::logs::DedupWindow;
 use crate::metrics::deletes::TombstoneSet;
 use crate::metrics::delta::{DeltaState, DeltaTotals};
@@ -62,6 +65,8 @@ pub(crate) struct ManifestEntry {
     /// Whether the generation has the compacted layout. This also applies to a single window that was
     /// rewritten.
     pub(crate) is_compacted: bool,
+    /// The object in cold storage that has the generation's data, or `None` if the data is in RocksDB.
+    pub(crate) cold: Option<ColdObject>,
 }
 
 impl ManifestEntry {
@@ -77,7 +82,14 @@ impl ManifestEntry {
             records: RecordCounts::default(),
             window_count: 1,
             is_compacted: false,
+            cold: None,
         }
+    }
+
+    /// Returns the position of the generation among those of its window, oldest data first. A cold generation
+    /// comes first, although late data may have been flushed before it got its number.
+    pub(crate) fn write_order(&self) -> impl Ord + use<> {
+        (self.cold.is_none(), self.number, self.class)
     }
 
     /// Returns the ID of this generation in the window that starts at `window_ms`.
@@ -95,10 +107,12 @@ pub(crate) struct Shard {
     pub(crate) windows: BTreeMap<i64, HeadWindow>,
     /// Metric metadata by tenant and metric family.
     pub(crate) metadata: BTreeMap<(Tenant, String), MetricMetadata>,
-    /// On-disk generations by window start time, in ascending order within each window.
+    /// On-disk generations by window start time, in write order within each window.
     pub(crate) manifest: BTreeMap<i64, Vec<ManifestEntry>>,
     /// Deletes that may still hide data on disk.
     pub(crate) tombstones: TombstoneSet,
+    /// The freezes and records of the days that are moving to cold storage.
+    pub(crate) tiering: TieringLog<RecordedObject>,
     /// The position of the last applied entry.
     pub(crate) applied: WalPosition,
     /// The last entry known to be committed.
@@ -181,10 +195,10 @@ impl Shard {
         time_ms.div_euclid(self.window_len_ms) * self.window_len_ms
     }
 
-    /// Returns the last entry up to which a window's data is on disk.
+    /// Returns the last entry up to which a window's data is on disk or in cold storage.
     pub(crate) fn flushed_through(&self, window_ms: i64) -> Seq {
         let manifest = self.manifest.get(&window_ms).into_iter().flatten();
-        manifest.map(|entry| entry.through).max().unwrap_or_default()
+        manifest.map(|entry| entry.through).chain(self.cold_through(window_ms)).max().unwrap_or_default()
     }
 
     /// Adds a flushed generation to the manifest and drops the sealed memtables that it contains.

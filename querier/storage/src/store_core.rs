@@ -21,6 +21,8 @@ use std::sync::{Arc, OnceLock};
 use tricord_model::{Epoch, Seq, ShardId};
 use tricord_rocks::RocksDb;
 
+use crate::cold::ColdConnection;
+use crate::cold::source::ColdReadContext;
 use crate::config::{StoreConfig, WalEntry};
 use crate::error::Error;
 use crate::locks::MaintenanceLocks;
@@ -36,7 +38,6 @@ use crate::window::classes::RetentionClasses;
 use crate::window::disk::DiskReadContext;
 use crate::window::generations::GenerationAllocator;
 use crate::window::manifest::{IsSuspectFn, StoredManifest};
-use crate::window::source::GenerationSource;
 
 /// Shared state of a store.
 pub(crate) struct StoreCore {
@@ -49,6 +50,7 @@ pub(crate) struct StoreCore {
     pub(crate) locks: MaintenanceLocks,
     pub(crate) generations: GenerationAllocator,
     pub(crate) corruptions: CorruptionRegistry,
+    pub(crate) cold: ColdConnection,
     /// Whether every node that may receive a shard can read version 2 of log blocks.
     pub(crate) allows_log_blocks_v2: AtomicBool,
     /// Records applied since startup, by signal.
@@ -75,6 +77,7 @@ impl StoreCore {
             locks: MaintenanceLocks::default(),
             generations: GenerationAllocator::default(),
             corruptions: CorruptionRegistry::default(),
+            cold: ColdConnection::new(),
             allows_log_blocks_v2: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
@@ -119,15 +122,20 @@ impl StoreCore {
         self.shards.memory_bytes() + self.wal.get().map_or(0, |wal| wal.queued_bytes())
     }
 
-    /// The storage from which generations are read.
-    pub(crate) fn source(&self) -> &dyn GenerationSource {
-        &*self.rocks
+    pub(crate) fn cold_context(&self) -> ColdReadContext<'_> {
+        ColdReadContext { connection: &self.cold, classes: &self.classes }
     }
 
     /// The context for a `GenerationReader` that may block on I/O.
     pub(crate) fn read_context(&self) -> DiskReadContext<'_> {
-        let (source, corruptions, window_len_ms) = (self.source(), &self.corruptions, self.config.window_ms);
-        DiskReadContext { source, corruptions, shards: Some(&self.shards), window_len_ms, io_policy: None }
+        DiskReadContext {
+            rocks: &self.rocks,
+            cold: Some(self.cold_context()),
+            corruptions: &self.corruptions,
+            shards: Some(&self.shards),
+            window_len_ms: self.config.window_ms,
+            io_policy: None,
+        }
     }
 
     pub(crate) fn wal(&self) -> Result<&Arc<Wal>, Error> {
@@ -189,7 +197,7 @@ impl StoreCore {
     pub(crate) fn next_generation(&self, window_ms: i64) -> u32 {
         let last_generation = |handle: &Arc<ShardHandle>| {
             let state = handle.state.read();
-            state.manifest.get(&window_ms).and_then(|manifest| Some(manifest.last()?.number))
+            state.manifest.get(&window_ms).and_then(|manifest| manifest.iter().map(|entry| entry.number).max())
         };
         let highest = self.handles().iter().filter_map(last_generation).max();
         self.generations.allocate(window_ms, highest.unwrap_or(0))

@@ -21,7 +21,7 @@ use tricord_model::{Epoch, ShardId, Tenant};
 
 pub use error::Error;
 pub use fragment::{AggregateSpec, FRAGMENT_VERSION, Fragment, FragmentBody, LabelQuery, PromqlFragment};
-pub use limits::{CostEstimate, FragmentStats, QueryLimits};
+pub use limits::{ColdGap, ColdReadStats, CostEstimate, FragmentStats, QueryLimits};
 pub use partial::{CardinalityStats, Partial, PartialBody};
 
 /// A data node in the same process as the query engine, which can be called without encoding.

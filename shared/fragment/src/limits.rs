@@ -1,6 +1,7 @@
 //! The resource limits that are sent with a fragment, and the statistics that are returned with its result.
 
 use serde::{Deserialize, Serialize};
+use tricord_model::ShardId;
 use tricord_promql::eval::StepSamples;
 
 /// Resource limits for one fragment on one data node.
@@ -74,11 +75,39 @@ pub struct FragmentStats {
     /// Sample counts for each step of the fragment's grid, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<StepSamples>,
+    /// Reads from cold storage.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub cold: ColdReadStats,
+}
+
+/// The reads of a fragment from cold storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ColdReadStats {
+    /// Requests to the bucket.
+    pub requests: u64,
+    /// Bytes requested from the bucket.
+    pub bytes: u64,
+    /// Bytes of objects that were read from the data node's caches.
+    pub cached_bytes: u64,
+    /// The data that could not be read, with at most one entry per shard.
+    pub gaps: Vec<ColdGap>,
+}
+
+/// A time range in which a result lacks some or all of a shard's cold data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ColdGap {
+    /// The shard.
+    pub shard: ShardId,
+    /// The start of the first omitted day, in milliseconds.
+    pub from_ms: i64,
+    /// The end of the last omitted day, in milliseconds.
+    pub until_ms: i64,
 }
 
 impl FragmentStats {
-    /// Adds another fragment's statistics, except for `steps`, which refers to that fragment's own grid.
-    /// Fragments run concurrently, so their peak sample counts are summed.
+    /// Adds another fragment's statistics, except for `steps`, which refers to that fragment's own grid, and
+    /// the cold gaps, which are reported as missing shards. Fragments run concurrently, so their peak sample counts are summed.
     pub fn add(&mut self, other: &Self) {
         self.series += other.series;
         self.samples += other.samples;
@@ -91,6 +120,9 @@ impl FragmentStats {
         self.bytes += other.bytes;
         self.micros += other.micros;
         self.peak_samples += other.peak_samples;
+        self.cold.requests += other.cold.requests;
+        self.cold.bytes += other.cold.bytes;
+        self.cold.cached_bytes += other.cold.cached_bytes;
     }
 }
 

@@ -2,7 +2,8 @@
 
 use std::ffi::OsString;
 use std::fs::{DirBuilder, File};
-use std::io::{ErrorKind, Read, Write};
+use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
+use std::ops::Range;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -134,6 +135,20 @@ impl StorageLocation {
         }
     }
 
+    /// Returns the location of a subdirectory.
+    #[must_use]
+    pub fn child(&self, name: &str) -> Self {
+        let backend = match &self.backend {
+            StorageBackend::Dir(dir) => StorageBackend::Dir(dir.join(name)),
+            StorageBackend::ObjectStorage { store, prefix, retrier } => StorageBackend::ObjectStorage {
+                store: store.clone(),
+                prefix: object_key(prefix, name),
+                retrier: retrier.clone(),
+            },
+        };
+        Self { display_name: self.display_file(name), backend }
+    }
+
     /// Returns the path or URL for messages.
     pub fn display_name(&self) -> &str {
         &self.display_name
@@ -237,6 +252,26 @@ impl StorageLocation {
             "{display_name} is corrupt: it is larger than expected"
         );
         Ok(buffer)
+    }
+
+    /// Reads a byte range of a file. The result is shorter if the file ends earlier, and `None` if the file does
+    /// not exist. Unlike other requests, this one is not repeated after the client's own retries, because a
+    /// query is waiting for it.
+    pub async fn read_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
+        let result = match &self.backend {
+            StorageBackend::Dir(dir) => {
+                let path = dir.join(name);
+                run_blocking(move || read_file_range(&path, range)).await
+            }
+            StorageBackend::ObjectStorage { store, prefix, .. } => {
+                match none_if_not_found(store.get_range(&object_key(prefix, name), range).await) {
+                    // The client exposes the status of a range beyond the end only in its error message.
+                    Err(error) if error.to_string().contains("status code: 416") => Ok(Some(Bytes::new())),
+                    result => result.map_err(anyhow::Error::new),
+                }
+            }
+        };
+        result.with_context(|| format!("cannot read {}", self.display_file(name)))
     }
 
     /// Creates or replaces a file atomically. The file is durable when this returns. The caller must ensure
@@ -352,6 +387,17 @@ fn stream_file(file: File, display_name: String) -> ByteStream {
     futures::stream::try_unfold(file, next).boxed()
 }
 
+fn read_file_range(path: &Path, range: Range<u64>) -> std::io::Result<Option<Bytes>> {
+    let mut file = match File::open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        file => file?,
+    };
+    file.seek(SeekFrom::Start(range.start))?;
+    let mut data = Vec::with_capacity((range.end - range.start) as usize);
+    file.take(range.end - range.start).read_to_end(&mut data)?;
+    Ok(Some(data.into()))
+}
+
 fn list_dir_names(dir: &Path) -> std::io::Result<Vec<String>> {
     let entries = match std::fs::read_dir(dir) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
@@ -436,6 +482,8 @@ mod tests {
             assert_eq!(metadata.permissions().mode() & 0o777, mode, "{path}");
         }
         assert_eq!(location.read_all("one/file", 7).await.unwrap().unwrap(), b"new one");
+        assert_eq!(location.child("one").read_range("file", 4..99).await.unwrap().unwrap(), "one");
+        assert!(location.read_range("one/other", 0..1).await.unwrap().is_none());
         assert!(location.read_all("one/file", 6).await.is_err());
         assert!(location.read_all("one/other", 7).await.unwrap().is_none());
         location.remove("one/file").await.unwrap();

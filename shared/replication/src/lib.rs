@@ -22,6 +22,8 @@
 //! - The primary acknowledges writes and serves queries only while every in-sync follower has responded to a
 //!   heartbeat within the lease duration. A new primary starts only after every lease that it helped to renew
 //!   has expired.
+//!
+//! [`TieringLog`] interprets the entries through which the replicas agree on a shard's data in cold storage.
 
 mod follower;
 mod handover;
@@ -34,6 +36,7 @@ mod propose;
 mod resync;
 mod shard;
 mod slow_replica;
+mod tiering;
 
 pub use follower::{AckResult, AppendAck, AppendMessage, AppendVerdict, HeartbeatVerdict, SnapshotVerdict};
 pub use heartbeat::{HeartbeatHeader, HeartbeatReceiver, HeartbeatSender};
@@ -47,3 +50,4 @@ pub use shard::{
     ShardStateMachine,
 };
 pub use slow_replica::PeerLatencies;
+pub use tiering::{DayContents, TieringEntry, TieringLog, TieringStep};

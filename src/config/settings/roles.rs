@@ -1,8 +1,11 @@
 //! Derives each role's configuration from the process settings, and validates the settings.
 
+use std::path::Path;
+
 use anyhow::{Context, Result, bail};
 use tricord_ingester::{ListenAddress, ListenerProtocol, TenantLimits};
 use tricord_model::{ByteSize, HumanDuration, RetentionSettings};
+use tricord_object_storage::StorageLocation;
 
 use super::Settings;
 
@@ -63,10 +66,18 @@ impl Settings {
             retention: self.retention,
             retention_classes: self.retention_settings(),
             zone: self.zone.clone(),
+            cold_after: self.cold_after,
             // The data node gets half of the memory limit. Requests and queries share the rest.
             memory_limit_bytes: ByteSize::new(self.memory_limit.bytes() / 2),
             ..self.querier.clone()
         }
+    }
+
+    /// Returns the location of the cold tier, if there is one. Sends no request.
+    pub(crate) fn cold_storage(&self) -> Result<Option<StorageLocation>> {
+        let url = Some(&self.cold_storage).filter(|url| !url.is_empty());
+        let location = url.map(|url| StorageLocation::open(Path::new(url), std::env::vars_os()));
+        location.transpose().context("setting cold_storage")
     }
 
     /// Returns the retention classes and log retention rules. Data nodes and proxies must use the same
@@ -89,6 +100,7 @@ impl Settings {
         tricord_proxy::Config {
             retention: self.retention,
             retention_classes: self.retention_settings(),
+            has_cold_storage: !self.cold_storage.is_empty(),
             ..self.proxy.clone()
         }
     }
@@ -109,6 +121,7 @@ impl Settings {
             validate_address(address).with_context(|| format!("setting {name}"))?;
         }
         self.optional_listeners()?;
+        self.cold_storage()?;
         if !self.postgres_listen.is_empty() {
             validate_address(&self.postgres_listen).context("setting postgres_listen")?;
         }

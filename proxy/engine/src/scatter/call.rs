@@ -63,6 +63,7 @@ impl ScatterExecutor {
             uncompressed: self.cluster.is_local(node),
             may_be_behind: allow_stale,
             in_parts: true,
+            allows_cold_gaps: true,
         };
         let mut assembler = ResponseAssembler::new(&self.memory);
         let response = async {

@@ -93,6 +93,10 @@ impl RemoteRows {
         count("scanned_rows", |call| call.stats.spans + call.stats.lines + call.stats.samples);
         count("scanned_bytes", |call| call.stats.bytes);
         count("transferred_bytes", |call| call.bytes);
+        if calls.iter().any(|call| call.stats.cold.requests > 0) {
+            count("cold_requests", |call| call.stats.cold.requests);
+            count("cold_bytes", |call| call.stats.cold.bytes);
+        }
     }
 
     pub(super) fn metrics(&self) -> MetricsSet {

@@ -134,7 +134,7 @@ pub(crate) fn has_expired_logs(
         return Ok(false);
     }
     let (cache, bytes_read) = (ReadCache::new(0, 0), AtomicU64::new(0));
-    for tenant in shard.tenants(core.source())? {
+    for tenant in shard.tenants(core)? {
         let expired = expired_rule_tombstones(core, &tenant, end_ms, now_ms)?;
         for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
             let reader = GenerationReader::new(

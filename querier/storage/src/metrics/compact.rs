@@ -122,7 +122,7 @@ impl CompactionWriter<'_, '_> {
                 tenant,
                 &self.bytes_read,
             );
-            sources.push(ExemplarCursor::new(&core.rocks, &reader, positions, deleted)?);
+            sources.push(ExemplarCursor::new(&reader, positions, deleted)?);
         }
         let (mut block_number, mut body) = (0, Vec::new());
         loop {

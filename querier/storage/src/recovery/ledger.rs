@@ -14,6 +14,7 @@ use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Epoch, Seq, ShardId};
 
 use crate::block::{compress_block, decompress_block};
+use crate::cold::object::ColdObject;
 use crate::shard::ManifestEntry;
 use crate::signal::{RecordCounts, SIGNALS};
 use crate::window::keys::{self, GenerationId};
@@ -26,6 +27,8 @@ const MAGIC: &[u8; 8] = b"TRCLDGR\x01";
 /// Minimum number of record counts that are written per generation. The version of a ledger is its number of
 /// counts minus one: version 2 added log records, and version 3 added profiles.
 const MIN_WRITTEN_SIGNALS: usize = 3;
+/// The layout of a cold generation, which its object follows. Flushed generations have 0, compacted ones 1.
+const COLD_LAYOUT: u64 = 2;
 
 /// The durable end of the WAL.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,7 +123,8 @@ impl Ledger {
                 entry.records.iter().take(signal_count).for_each(|count| out.u64(count));
                 out.u64(u64::from(entry.window_count));
                 out.u64(entry.deletes_applied_through.0);
-                out.u64(u64::from(entry.is_compacted));
+                out.u64(entry.cold.map_or(u64::from(entry.is_compacted), |_| COLD_LAYOUT));
+                entry.cold.inspect(|object| object.encode(out));
             }
         }
         bytes
@@ -142,7 +146,8 @@ impl Ledger {
                 let records = RecordCounts::read(input, signal_count)?;
                 let window_count = u16::try_from(input.u32()?)
                     .map_err(|_| Error::corrupt("ledger contains an invalid window count"))?;
-                let (deletes_applied_through, is_compacted) = (Seq(input.u64()?), input.u64()? != 0);
+                let (deletes_applied_through, layout) = (Seq(input.u64()?), input.u64()?);
+                let cold = (layout == COLD_LAYOUT).then(|| ColdObject::decode(input)).transpose()?;
                 let GenerationId { class, number, .. } = generation;
                 let entry = ManifestEntry {
                     class,
@@ -151,7 +156,8 @@ impl Ledger {
                     deletes_applied_through,
                     records,
                     window_count,
-                    is_compacted,
+                    is_compacted: layout != 0,
+                    cold,
                 };
                 shard_ledger.manifest.push((generation.window_ms, entry));
             }
@@ -183,7 +189,7 @@ impl Ledger {
         let mut missing = Vec::new();
         for (shard, shard_ledger) in &self.shards {
             let is_missing = |(window_ms, entry): &&(i64, ManifestEntry)| {
-                !stored.contains(*shard, entry.generation(*window_ms))
+                !stored.contains(*shard, *window_ms, entry)
             };
             let lost = shard_ledger.manifest.iter().filter(is_missing);
             missing.extend(lost.map(|(window_ms, entry)| (*shard, *window_ms, *entry)));

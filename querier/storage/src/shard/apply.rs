@@ -7,6 +7,7 @@ use super::checkpoint::Checkpoint;
 use super::memtable::MemTable;
 use super::payload::{DecodedSeries, NonSeriesSections, PayloadReader, SingleSample};
 use super::{ApplyStats, PendingRow, Shard};
+use crate::cold::entry::is_tiering_entry;
 use crate::metrics;
 use crate::metrics::deletes::is_delete;
 use crate::metrics::registry::{SeriesFlag, SeriesRegistry};
@@ -147,6 +148,9 @@ impl Shard {
         let applied = if is_delete(&entry.payload) {
             self.checkpoint.require(entry.seq);
             self.apply_delete(entry)
+        } else if is_tiering_entry(&entry.payload) {
+            self.checkpoint.require(entry.seq);
+            self.apply_tiering_entry(entry).map(|()| ApplyStats::default())
         } else {
             let mut samples = std::mem::take(&mut self.scratch);
             let applied = self.apply_payload(entry, checkpoint, &mut samples);

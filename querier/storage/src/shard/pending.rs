@@ -20,6 +20,8 @@ pub(crate) enum PendingRow {
     /// The tombstone that the entry with this sequence number created. The row is written only if the shard
     /// still has the tombstone.
     Tombstone(Seq),
+    /// The freeze or record with this sequence number.
+    Tiering(Seq),
 }
 
 /// The state rows to write and to delete, in WAL order.

@@ -20,7 +20,7 @@ use crate::metrics::registry::SeriesRegistry;
 use crate::shard::handle::ShardHandle;
 use crate::wal::Wal;
 use crate::window::keys::{self, StateRowKind};
-use crate::{Error, WalPosition};
+use crate::{Error, WalPosition, cold};
 
 const VERSION: u8 = 1;
 /// Once a write batch reaches this size, the rows of the remaining shards go into another batch.
@@ -117,6 +117,17 @@ pub(crate) fn decode_delta_row(bytes: &[u8]) -> Result<DeltaState, Error> {
 pub(crate) fn parse_series_id(key: &[u8]) -> Result<u32, Error> {
     let id = key.get(5..).and_then(|id| id.try_into().ok()).map(u32::from_be_bytes);
     id.ok_or_else(|| Error::corrupt("malformed state row key"))
+}
+
+/// Returns the sequence number in the key of a tombstone row or a tiering row.
+pub(crate) fn parse_seq(key: &[u8]) -> Result<Seq, Error> {
+    let seq = key.get(5..).and_then(|seq| seq.try_into().ok()).map(u64::from_be_bytes);
+    seq.map(Seq).ok_or_else(|| Error::corrupt("malformed state row key"))
+}
+
+/// Returns the state row of a freeze or a record, given its WAL payload.
+pub(crate) fn encode_tiering_row(payload: &[u8]) -> Vec<u8> {
+    [&[VERSION], payload].concat()
 }
 
 /// Lists the shards that have state rows, plus the `known` shards. A known shard without rows is listed with
@@ -254,9 +265,13 @@ impl StateRows {
         })?;
         let (from, to) = range(StateRowKind::Tombstone);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
-            let seq = key.get(5..).and_then(|seq| seq.try_into().ok()).map(u64::from_be_bytes);
-            let seq = Seq(seq.ok_or_else(|| Error::corrupt("malformed state row key"))?);
-            shard.tombstones.insert(Arc::new(deletes::decode(row_reader(row)?.rest(), seq)?));
+            shard.tombstones.insert(Arc::new(deletes::decode(row_reader(row)?.rest(), parse_seq(key)?)?));
+            Ok(true)
+        })?;
+        let (from, to) = range(StateRowKind::Tiering);
+        self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
+            let seq = parse_seq(key)?;
+            shard.tiering.insert(seq, cold::entry::decode(row_reader(row)?.rest(), seq)?);
             Ok(true)
         })?;
         let (from, to) = range(StateRowKind::Metadata);
@@ -443,6 +458,12 @@ fn put_row(batch: &mut tricord_rocks::RocksBatch<'_>, shard: &Shard, row: &Pendi
         PendingRow::Tombstone(seq) => {
             if let Some(tombstone) = shard.tombstones.get(*seq) {
                 put_tombstone(batch, shard.id, tombstone);
+            }
+        }
+        PendingRow::Tiering(seq) => {
+            if let Some(entry) = shard.tiering.get(*seq) {
+                let row = encode_tiering_row(&cold::entry::encode(entry));
+                batch.put(keys::STATE, &keys::tiering_row(shard.id, *seq), &row);
             }
         }
         PendingRow::Metadata(tenant, family, metadata) => {

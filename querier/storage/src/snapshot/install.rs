@@ -9,11 +9,15 @@ use tricord_model::codec::{CodecError, Reader};
 use tricord_model::{Epoch, Seq, ShardId};
 
 use super::send::ItemKind;
+use crate::cold::entry::{is_tiering_entry, without_objects};
+use crate::cold::object::is_segment_of;
 use crate::shard::handle::ShardHandle;
-use crate::shard::state::{ShardMeta, encode_meta_row};
+use crate::shard::state::{ShardMeta, encode_meta_row, encode_tiering_row, parse_seq, row_reader};
 use crate::store_core::StoreCore;
 use crate::traces::restored_payload;
 use crate::wal::RecordKind;
+use crate::window::classes::RetentionClasses;
+use crate::window::flush::decode_manifest_entry;
 use crate::window::keys::{self, GenerationId, StateRowKind};
 use crate::{Error, Store, WalEntry, WalPosition};
 
@@ -176,6 +180,7 @@ impl<'a> SnapshotInstaller<'a> {
         match item {
             ItemKind::Entry => return self.add_entry(key, value),
             ItemKind::Class => return self.add_class(key, value),
+            ItemKind::ColdFile => return self.add_cold_file(key, value),
             ItemKind::State | ItemKind::Index | ItemKind::Data => {}
         }
         let mut pair = (key.to_vec(), value.to_vec());
@@ -204,6 +209,13 @@ impl<'a> SnapshotInstaller<'a> {
             ItemKind::State if *key == keys::row(self.shard, StateRowKind::Installing) => {
                 return Err(Error::corrupt("snapshot was taken from a partially installed shard"));
             }
+            ItemKind::State
+                if self.origin == SnapshotOrigin::Backup
+                    && key.starts_with(&keys::row(self.shard, StateRowKind::Tiering)) =>
+            {
+                let payload = without_objects(row_reader(value)?.rest(), parse_seq(key)?)?;
+                self.rows.push((pair.0, encode_tiering_row(&payload)));
+            }
             ItemKind::State => self.rows.push(pair),
             ItemKind::Index => {
                 self.reserve_generation(&pair.0)?;
@@ -214,10 +226,13 @@ impl<'a> SnapshotInstaller<'a> {
                     && keys::parse_manifest_entry(&pair.0).is_some()
                 {
                     self.generations.insert(keys::generation(generation));
+                    if decode_manifest_entry(generation, value)?.0.cold.is_some() {
+                        self.core.cold()?;
+                    }
                 }
                 self.data.push(pair);
             }
-            ItemKind::Entry | ItemKind::Class => {}
+            ItemKind::Entry | ItemKind::Class | ItemKind::ColdFile => {}
         }
         self.buffered_bytes += key.len() + value.len();
         if self.buffered_bytes >= MAX_BUFFERED_BYTES { self.ingest() } else { Ok(()) }
@@ -240,14 +255,19 @@ impl<'a> SnapshotInstaller<'a> {
     fn add_class(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let name = String::from_utf8_lossy(value);
         let ([number], Some(local_id)) = (key, self.core.classes.number(&name)) else {
-            return Err(Error::Invalid(format!(
-                "shard {} has data in retention class {name:?}, which is missing from retention_classes \
-                 on this node; configure the same classes on all data nodes",
-                self.shard
-            )));
+            return Err(RetentionClasses::missing_class_error(self.shard, &name));
         };
         self.local_class_ids.insert(*number, local_id);
         Ok(())
+    }
+
+    /// Copies a file of a backup into this cluster's cold storage.
+    fn add_cold_file(&self, name: &[u8], file: &[u8]) -> Result<(), Error> {
+        let name = String::from_utf8_lossy(name);
+        if !is_segment_of(self.shard, &name, file) {
+            return Err(Error::corrupt(format!("snapshot has an invalid cold storage file {name:?}")));
+        }
+        Ok(self.core.cold()?.bucket.write(&name, Bytes::copy_from_slice(file))?)
     }
 
     fn add_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
@@ -255,6 +275,7 @@ impl<'a> SnapshotInstaller<'a> {
         let (seq, epoch) = (Seq(input.u64()?), Epoch(input.u64()?));
         let payload = match self.origin {
             SnapshotOrigin::Replica => Bytes::copy_from_slice(value),
+            SnapshotOrigin::Backup if is_tiering_entry(value) => without_objects(value, seq)?,
             SnapshotOrigin::Backup => restored_payload(Bytes::copy_from_slice(value), epoch),
         };
         self.entries.push(WalEntry {
@@ -302,7 +323,7 @@ impl<'a> SnapshotInstaller<'a> {
             .generations
             .iter()
             .filter_map(|key| keys::parse_generation(key))
-            .all(|generation| manifest.contains(self.shard, generation))
+            .all(|generation| manifest.is_live(self.shard, generation))
         {
             return Err(Error::corrupt(
                 "cannot read the manifest entries of the snapshot after installing them",

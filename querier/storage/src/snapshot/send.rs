@@ -1,22 +1,25 @@
 //! Streams a snapshot of a shard, for a joining replica or a backup. [`Store::install`] consumes the stream.
 //!
 //! The stream is a sequence of items: retention class names, the shard's state rows, the key-value pairs of
-//! its generations, and the committed WAL entries after its base. The store keeps the data that an open
+//! its generations, and the committed WAL entries after its base. Replicas share the objects in cold storage, so
+//! only a backup includes them. The store keeps the data that an open
 //! stream needs. If the entire shard is removed, the stream ends with an error.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use tricord_model::codec::Writer;
 use tricord_model::{Seq, ShardId};
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::format::{
-    ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE,
+    ARCHIVES_SINCE, COLD_TIER_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE,
     LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
 };
 use crate::locks::SnapshotPin;
 use crate::log_block::LogBlockVersion;
-use crate::shard::Shard;
+use crate::shard::{ManifestEntry, Shard};
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
@@ -41,11 +44,13 @@ pub(super) enum ItemKind {
     Entry = 4,
     /// Maps a retention class number in keys to the name of the class.
     Class = 5,
+    /// A file of an object in cold storage. Only backups have these items.
+    ColdFile = 6,
 }
 
 impl ItemKind {
     pub(super) fn from_tag(tag: u8) -> Option<Self> {
-        [Self::State, Self::Index, Self::Data, Self::Entry, Self::Class]
+        [Self::State, Self::Index, Self::Data, Self::Entry, Self::Class, Self::ColdFile]
             .into_iter()
             .find(|item| *item as u8 == tag)
     }
@@ -73,6 +78,10 @@ struct SnapshotSender {
     buffer: Vec<u8>,
     /// The key ranges that remain to be sent: item kind, next key and end key.
     ranges: VecDeque<(ItemKind, Vec<u8>, Vec<u8>)>,
+    /// The segments of cold generations that remain to be sent.
+    cold_files: VecDeque<(i64, ManifestEntry, u64)>,
+    /// The hashes of the names of the segments that are sent without their content.
+    known_cold_files: HashSet<u64>,
     /// The WAL entries in `(after, last]` remain to be sent.
     after: Seq,
     last: Seq,
@@ -86,13 +95,35 @@ impl Store {
     /// [`Error::UnknownShard`] or an I/O error. The chunks can also be errors, such as [`Error::Removed`] if
     /// the shard is dropped or replaced before the last chunk is read.
     pub fn snapshot(&self, shard: ShardId) -> Result<(WalPosition, SnapshotChunks), Error> {
+        self.take_snapshot(shard, None)
+    }
+
+    /// Like [`Store::snapshot`], but includes the files of the shard's objects in cold storage, for
+    /// [`Store::install_backup`]. A file is sent without its content if `known_cold_files` has the XXH3 of its
+    /// name.
+    ///
+    /// # Errors
+    /// Same as [`Store::snapshot`]. A chunk is [`Error::Cold`] if a file cannot be read.
+    pub fn snapshot_for_backup(
+        &self,
+        shard: ShardId,
+        known_cold_files: HashSet<u64>,
+    ) -> Result<(WalPosition, SnapshotChunks), Error> {
+        self.take_snapshot(shard, Some(known_cold_files))
+    }
+
+    fn take_snapshot(
+        &self,
+        shard: ShardId,
+        known_cold_files: Option<HashSet<u64>>,
+    ) -> Result<(WalPosition, SnapshotChunks), Error> {
         let core = &self.core;
         let _flush_guard = core.locks.flush();
         let _rows_guard = core.state_rows.lock();
         // Shard removal takes the same locks, so this handle matches the rows that are read below.
         let handle = core.handle(shard)?;
         let pin = core.locks.pin();
-        let mut ranges = VecDeque::new();
+        let (mut ranges, mut cold_files) = (VecDeque::new(), VecDeque::new());
         let mut buffer = Vec::new();
         let (position, base) = {
             let state = handle.state.read();
@@ -112,6 +143,9 @@ impl Store {
                     ranges.push_back((ItemKind::Data, prefix.clone(), keys::prefix_end(&prefix)));
                     let key = keys::manifest_entry(generation, shard);
                     ranges.push_back((ItemKind::Data, key.clone(), keys::prefix_end(&key)));
+                    if let Some(object) = entry.cold.filter(|_| known_cold_files.is_some()) {
+                        cold_files.extend((0..object.segment_count()).map(|segment| (*window_ms, *entry, segment)));
+                    }
                 }
             }
             let epoch = core.wal_epoch_at(shard, seq).unwrap_or(state.base.epoch);
@@ -130,6 +164,8 @@ impl Store {
             handle,
             buffer,
             ranges,
+            cold_files,
+            known_cold_files: known_cold_files.unwrap_or_default(),
             after: base.seq,
             last: position.seq,
         };
@@ -151,8 +187,8 @@ impl Store {
         let _pin = core.locks.pin();
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
         let Some(epoch) = core.wal_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
-        let (buffer, ranges) = Default::default();
-        let sender = SnapshotSender { core, _pin, handle, buffer, ranges, after, last: through };
+        let (buffer, ranges, cold_files, known_cold_files) = Default::default();
+        let sender = SnapshotSender { core, _pin, handle, buffer, ranges, cold_files, known_cold_files, after, last: through };
         Ok(Some((WalPosition { seq: through, epoch }, Box::new(sender))))
     }
 
@@ -175,6 +211,7 @@ impl Store {
                 (entry.records[Signal::Profiles] > 0).then_some(PROFILES_SINCE),
                 (entry.is_compacted && is_dense).then_some(DENSE_COLUMNS_SINCE),
                 (entry.class == ARCHIVE_CLASS).then_some(ARCHIVES_SINCE),
+                entry.cold.map(|_| COLD_TIER_SINCE),
             ]
         });
         // Unflushed profiles are in the snapshot's WAL entries.
@@ -185,7 +222,8 @@ impl Store {
         let sampling_format = decisions
             .any(|decision| decision.source == RandomnessSource::IdHash)
             .then_some(HASHED_SAMPLING_SINCE);
-        Ok(formats.flatten().chain(head_format).chain(sampling_format).max().unwrap_or(0))
+        let tiering_format = state.tiering.iter().next().map(|_| COLD_TIER_SINCE);
+        Ok(formats.flatten().chain(head_format).chain(sampling_format).chain(tiering_format).max().unwrap_or(0))
     }
 
     /// Returns the retention classes in which a shard has data, except the built-in classes.
@@ -264,6 +302,17 @@ impl SnapshotSender {
             if let Some(key) = resume_key {
                 self.ranges.push_front((item, key, to));
             }
+            return Ok(true);
+        }
+        if let Some((day_ms, entry, segment)) = self.cold_files.pop_front()
+            && let Some(path) = core.cold_context().path(self.handle.id, day_ms, &entry)
+        {
+            let name = path.segment_name(segment);
+            let file = match self.known_cold_files.contains(&xxh3_64(name.as_bytes())) {
+                true => Bytes::new(),
+                false => path.read_segment(&*core.cold()?.bucket, segment)?,
+            };
+            encode_item(&mut self.buffer, ItemKind::ColdFile, name.as_bytes(), &file);
             return Ok(true);
         }
         if self.after >= self.last {

@@ -38,8 +38,8 @@ pub(super) fn check_spans(stored: &StoredTenant<'_>) -> Result<u64, Error> {
 pub(super) fn check_trace_index(stored: &StoredTenant<'_>) -> Result<(), Error> {
     let (reader, manifest_entry) = (stored.reader(), stored.entry);
     let mut blocks: HashMap<u32, HashSet<TraceId>> = HashMap::new();
-    let mut traces = TraceIndexCursor::new(stored.rocks(), &reader)?;
-    while let Some(id) = traces.peek_id()? {
+    let mut traces = TraceIndexCursor::new(reader.source()?, reader.prefix())?;
+    while let Some(id) = traces.peek_id() {
         let id = id
             .try_into()
             .map(TraceId)

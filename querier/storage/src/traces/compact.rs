@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use tricord_model::codec::{Reader as ByteReader, Writer as ByteWriter};
 use tricord_model::{Tenant, TraceId};
-use tricord_rocks::{RangeCursor, RocksDb};
 
 use super::block::{self, BoundaryFlags};
 use super::rollup;
@@ -15,6 +14,7 @@ use crate::Error;
 use crate::window::compact::{CompactionWriter, ShardSources};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, BLOCKS_PER_WINDOW, KeySection};
+use crate::window::source::{GenerationCursor, GenerationSource};
 
 impl CompactionWriter<'_, '_> {
     /// Copies a tenant's span blocks. Each window keeps its own range of block numbers, because most searches
@@ -25,7 +25,7 @@ impl CompactionWriter<'_, '_> {
         tenant: &Tenant,
     ) -> Result<(), Error> {
         let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
-        let (core, rocks) = (self.core, &self.core.rocks);
+        let core = self.core;
         let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
         let (mut readers, mut long_spans) = (Vec::new(), BTreeSet::new());
         for generation in &shard_sources.sources {
@@ -74,7 +74,7 @@ impl CompactionWriter<'_, '_> {
             };
             let count = if sampling.is_empty() {
                 let mut count = 0;
-                rocks.scan::<Error>(keys::DATA, &from, &to, &mut |key, block| {
+                reader.source()?.scan(keys::DATA, &from, &to, &mut |key, block| {
                     let encoded = match spans::is_legacy(block) {
                         true => block::encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN)?,
                         false => block::EncodedBlock {
@@ -103,8 +103,9 @@ impl CompactionWriter<'_, '_> {
             *block_count += count;
         }
         let mut sources = Vec::new();
-        for (_, reader, remaps) in readers {
-            sources.push((TraceIndexCursor::new(rocks, &reader)?, remaps));
+        for (generation, reader, remaps) in readers {
+            let source = core.read_context().source(shard_sources.handle.id, generation);
+            sources.push((TraceIndexCursor::new(source, reader.prefix())?, remaps));
         }
         if !sources.is_empty() {
             self.compact_rollups(shard_sources, tenant, &prefix)?;
@@ -172,13 +173,13 @@ impl CompactionWriter<'_, '_> {
         loop {
             let mut next: Option<Vec<u8>> = None;
             for (source, _) in &sources {
-                next = source.peek_id()?.into_iter().chain(next).min();
+                next = source.peek_id().into_iter().chain(next).min();
             }
             let Some(id) = next else { return Ok(()) };
             // A trace that sampling dropped keeps its index entry, with an empty block list.
             let mut value = Vec::new();
             for (source, remaps) in &mut sources {
-                if source.peek_id()?.as_ref() != Some(&id) {
+                if source.peek_id().as_ref() != Some(&id) {
                     continue;
                 }
                 let (mut rewritten_windows, mut blocks) = (BTreeSet::new(), Vec::new());
@@ -214,23 +215,21 @@ impl CompactionWriter<'_, '_> {
 
 /// Cursor over a generation's trace index, in trace ID order.
 pub(crate) struct TraceIndexCursor<'a> {
-    cursor: RangeCursor<'a>,
+    cursor: GenerationCursor<'a>,
     prefix_len: usize,
 }
 
 impl<'a> TraceIndexCursor<'a> {
-    pub(crate) fn new(rocks: &'a RocksDb, reader: &GenerationReader<'_>) -> Result<Self, Error> {
-        let prefix = keys::section(reader.prefix(), KeySection::Traces);
-        let cursor = rocks.cursor(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
+    /// Creates a cursor for the tenant whose keys start with `tenant_prefix`.
+    pub(crate) fn new(source: GenerationSource<'a>, tenant_prefix: &[u8]) -> Result<Self, Error> {
+        let prefix = keys::section(tenant_prefix, KeySection::Traces);
+        let cursor = source.cursor(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
         Ok(Self { cursor, prefix_len: prefix.len() })
     }
 
     /// Returns the current trace ID, or `None` at the end.
-    pub(crate) fn peek_id(&self) -> Result<Option<Vec<u8>>, Error> {
-        match self.cursor.item() {
-            Some((key, _)) => Ok(Some(key.get(self.prefix_len..).unwrap_or_default().to_vec())),
-            None => self.cursor.status().map(|()| None).map_err(Error::from),
-        }
+    pub(crate) fn peek_id(&self) -> Option<Vec<u8>> {
+        self.cursor.item().map(|(key, _)| key.get(self.prefix_len..).unwrap_or_default().to_vec())
     }
 
     /// Returns the first block of each run of the current trace's spans, and advances the cursor.
@@ -242,7 +241,7 @@ impl<'a> TraceIndexCursor<'a> {
                 first_blocks.push(input.u32()?);
             }
         }
-        self.cursor.advance();
+        self.cursor.advance()?;
         Ok(first_blocks)
     }
 }

@@ -142,6 +142,7 @@ impl StoreReader {
                 if entry.records[Signal::Traces] > 0
                     && until_ms >= self.horizon_ms
                     && self.core.corruptions.check_not_lost(shard.id, *window_ms, until_ms).is_ok()
+                    && self.io_policy.cold.includes(shard.id, *window_ms, entry)
                 {
                     generations.push((*window_ms, *entry));
                 }

@@ -80,7 +80,7 @@ impl Store {
                 continue;
             }
             let shard_sources = ShardSources { handle: Arc::clone(&handle), sources, tombstones: Vec::new() };
-            let mut tenants = shard_sources.tenants(core.source())?;
+            let mut tenants = shard_sources.tenants(core)?;
             let state = handle.state.read();
             let sampled_until = |tenant: &Tenant| state.tombstones.sampled_until(tenant);
             tenants.retain(|tenant| {

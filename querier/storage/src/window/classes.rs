@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use tricord_model::{RetentionClass, RetentionPolicy, Tenant};
+use tricord_model::{RetentionClass, RetentionPolicy, ShardId, Tenant};
 
 use crate::{Error, durable};
 
@@ -125,6 +125,14 @@ impl RetentionClasses {
             (Some(_), None) => false,
             (Some(first), Some(second)) => first >= second,
         }
+    }
+
+    /// Returns the error for a shard that another node has sent with data of a class that is not configured.
+    pub(crate) fn missing_class_error(shard: ShardId, name: &str) -> Error {
+        Error::Invalid(format!(
+            "shard {shard} has data in retention class {name:?}, which is missing from retention_classes on \
+             this node; configure the same classes on all data nodes"
+        ))
     }
 
     /// Checks that a class with data on disk is still configured.

@@ -11,13 +11,13 @@ mod build;
 mod files;
 pub(crate) mod obsolete;
 mod plan;
-mod purge;
+pub(crate) mod purge;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tricord_model::{Seq, ShardId, format_timestamp};
 
 use super::keys::{self, GenerationId};
@@ -27,16 +27,22 @@ use crate::metrics::deletes::retire::retire_tombstones;
 use crate::recovery::ledger_writer::LedgerWriter;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardHandle;
+use crate::signal::RecordCounts;
 use crate::store_core::StoreCore;
 use build::CompactionOutput;
 pub(crate) use build::CompactionWriter;
 use obsolete::ObsoleteGenerations;
-pub(crate) use plan::ShardSources;
-use plan::{CompactionPlan, CorruptRanges};
+pub(crate) use files::KeyValue;
+use files::PairSink;
+use plan::CorruptRanges;
+pub(crate) use plan::{CompactionPlan, LATE_DATA_DIVISOR, ShardSources};
 
 /// Throttling callback. It receives the bytes that a compaction has written, may sleep, and returns `false`
 /// to cancel.
 pub(crate) type ThrottleFn<'p> = &'p dyn Fn(u64) -> bool;
+
+/// A shard, the generations that it loses, and those that replace them.
+type ManifestChange<'a> = (&'a Arc<ShardHandle>, &'a [(i64, ManifestEntry)], Vec<ManifestEntry>);
 
 /// Compacts windows, purges deleted data, and removes the generations that this replaces.
 pub(crate) struct Compactor {
@@ -96,6 +102,11 @@ impl Compactor {
     /// before reading a shard's manifest.
     pub(crate) fn read_guard(&self) -> Arc<()> {
         self.obsolete.guard()
+    }
+
+    /// Excludes compactions and purges until the guard is dropped.
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ()> {
+        self.lock.lock()
     }
 
     /// Runs the compactions that are due. See `Store::compact`.
@@ -191,6 +202,29 @@ impl Compactor {
         self.commit(plan, output).map(Some)
     }
 
+    /// Passes the compacted pairs of a plan to `sink` instead of RocksDB, and returns their record counts. The
+    /// caller holds a [`Compactor::read_guard`].
+    ///
+    /// # Errors
+    /// [`Error::Cancelled`] if a source was removed in the meantime, because the output may then be incomplete.
+    pub(crate) fn export(
+        &self,
+        plan: &CompactionPlan,
+        sink: PairSink<'_>,
+        throttle: ThrottleFn<'_>,
+    ) -> Result<RecordCounts, Error> {
+        let generation = GenerationId { class: plan.class, window_ms: plan.start_ms, number: 0 };
+        let mut writer = CompactionWriter::new(&self.core, &self.writes_dense, plan, generation, throttle)?;
+        (writer.index.sink, writer.data.sink) = (Some(sink), Some(sink));
+        let manifest = writer.write_data()?;
+        if !self.is_current(plan) {
+            return Err(Error::Cancelled);
+        }
+        self.duplicate_samples.fetch_add(writer.duplicate_samples, Ordering::Relaxed);
+        self.deleted_samples.fetch_add(writer.deleted_samples, Ordering::Relaxed);
+        Ok(manifest.iter().map(|entry| entry.records).sum())
+    }
+
     /// Returns whether the shards still have all sources of a plan.
     fn is_current(&self, plan: &CompactionPlan) -> bool {
         plan.shards.iter().all(|shard_sources| {
@@ -213,7 +247,7 @@ impl Compactor {
         plan.shards.iter().all(|shard_sources| {
             let state = shard_sources.handle.state.read();
             let is_planned = |entry: &ManifestEntry| {
-                entry.class != plan.class || shard_sources.sources.contains(&(plan.start_ms, *entry))
+                entry.class != plan.class || entry.cold.is_some() || shard_sources.sources.contains(&(plan.start_ms, *entry))
             };
             state.manifest.get(&plan.start_ms).is_none_or(|manifest| manifest.iter().all(is_planned))
         })
@@ -229,27 +263,35 @@ impl Compactor {
             deleted_samples: deleted,
         } = output;
         let bytes = index.ingest()? + data.ingest()?;
+        self.duplicate_samples.fetch_add(duplicates, Ordering::Relaxed);
+        self.deleted_samples.fetch_add(deleted, Ordering::Relaxed);
+        let changes = plan.shards.iter().zip(manifest);
+        let changes = changes.map(|(sources, entry)| (&sources.handle, &sources.sources[..], vec![entry]));
+        self.replace_generations(plan.start_ms, changes.collect())?;
+        Ok(bytes)
+    }
+
+    /// Replaces generations in the shards' manifests with new ones that start at `start_ms` and are already on
+    /// disk. The caller holds the flush lock.
+    pub(crate) fn replace_generations(&self, start_ms: i64, changes: Vec<ManifestChange<'_>>) -> Result<(), Error> {
         let mut replaced: Vec<(GenerationId, Arc<ShardHandle>)> = Vec::new();
-        for (shard_sources, entry) in plan.shards.iter().zip(manifest) {
-            let mut shard = shard_sources.handle.state.write();
-            for (window_ms, old) in &shard_sources.sources {
+        for (handle, sources, entries) in changes {
+            let mut shard = handle.state.write();
+            for (window_ms, old) in sources {
                 if let Some(manifest) = shard.manifest.get_mut(window_ms) {
-                    manifest.retain(|entry| entry != old);
+                    manifest.retain(|entry| entry.generation(*window_ms) != old.generation(*window_ms));
                     if manifest.is_empty() {
                         shard.manifest.remove(window_ms);
                     }
                 }
-                replaced.push((old.generation(*window_ms), Arc::clone(&shard_sources.handle)));
+                replaced.push((old.generation(*window_ms), Arc::clone(handle)));
             }
-            let manifest = shard.manifest.entry(plan.start_ms).or_default();
-            manifest.push(entry);
-            manifest.sort_unstable_by_key(|entry| entry.number);
+            let manifest = shard.manifest.entry(start_ms).or_default();
+            manifest.extend(entries);
+            manifest.sort_unstable_by_key(ManifestEntry::write_order);
         }
-        self.duplicate_samples.fetch_add(duplicates, Ordering::Relaxed);
-        self.deleted_samples.fetch_add(deleted, Ordering::Relaxed);
         self.obsolete.push(replaced);
-        self.ledger.write()?;
-        Ok(bytes)
+        self.ledger.write()
     }
 
     /// Deletes obsolete generations that have no readers left.
@@ -259,20 +301,19 @@ impl Compactor {
         if self.core.locks.is_pinned() {
             return Ok(());
         }
+        let mut shards_by_generation: BTreeMap<GenerationId, Vec<ShardId>> = BTreeMap::new();
         while let Some(replaced) = self.obsolete.pop() {
-            let mut shards_by_generation: BTreeMap<GenerationId, Vec<ShardId>> = BTreeMap::new();
             for (generation, handle) in replaced {
                 // A shard that was dropped is already erased, and may have been recreated with new data.
                 if self.core.find(handle.id).is_some_and(|found| Arc::ptr_eq(&found, &handle)) {
                     shards_by_generation.entry(generation).or_default().push(handle.id);
                 }
             }
-            obsolete::delete_shard_generations(
-                &self.core,
-                &shards_by_generation,
-                &obsolete::used_generations(&self.core),
-            )?;
         }
-        Ok(())
+        if shards_by_generation.is_empty() {
+            return Ok(());
+        }
+        let used = self.obsolete.used_generations(&self.core);
+        obsolete::delete_shard_generations(&self.core, &shards_by_generation, &used)
     }
 }

@@ -5,12 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
 use std::time::Instant;
 
 use tricord_model::{ShardId, Tenant, format_timestamp};
-use tricord_rocks::ScanVisitor;
+use tricord_rocks::{RocksDb, ScanVisitor};
 
 use super::cache::{CacheKeyBuilder, CacheKeyKind, ReadCache};
 use super::keys::{self, KeySection};
 use super::source::{GenerationSource, StoredValue};
 use crate::Error;
+use crate::cold::reads::ReaderColdState;
+use crate::cold::source::{ColdReadContext, ColdSource};
 use crate::recovery::corruption::CorruptionRegistry;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardRegistry;
@@ -18,7 +20,9 @@ use crate::shard::handle::ShardRegistry;
 /// The store's resources that are needed to read generations.
 #[derive(Clone, Copy)]
 pub(crate) struct DiskReadContext<'a> {
-    pub(crate) source: &'a dyn GenerationSource,
+    pub(crate) rocks: &'a RocksDb,
+    /// `None` in an offline check, which reads no cold generations.
+    pub(crate) cold: Option<ColdReadContext<'a>>,
     /// Records the corruption that a read finds.
     pub(crate) corruptions: &'a CorruptionRegistry,
     /// Used to check whether a generation is still live. If `None`, all generations are assumed to be live.
@@ -28,11 +32,27 @@ pub(crate) struct DiskReadContext<'a> {
     pub(crate) io_policy: Option<&'a IoPolicy>,
 }
 
+impl<'a> DiskReadContext<'a> {
+    /// Returns the storage that holds a shard's generation.
+    pub(crate) fn source(&self, shard: ShardId, (window_ms, entry): (i64, ManifestEntry)) -> GenerationSource<'a> {
+        match entry.cold {
+            None => GenerationSource::Local(self.rocks),
+            Some(_) => GenerationSource::Cold(ColdSource {
+                rocks: self.rocks,
+                context: self.cold,
+                reader: self.io_policy.map(|io_policy| &io_policy.cold),
+                generation: (shard, window_ms, entry),
+            }),
+        }
+    }
+}
+
 /// Controls whether a reader may block on file I/O, and records whether it has read files.
 #[derive(Debug, Default)]
 pub(crate) struct IoPolicy {
     /// If set, the reader must not read files and must finish by this time.
     pub(crate) deadline: Option<Instant>,
+    pub(crate) cold: ReaderColdState,
     has_needed_files: AtomicBool,
     check_count: AtomicU8,
 }
@@ -152,9 +172,9 @@ impl<'a> GenerationReader<'a> {
     }
 
     /// Returns the generation's source, or [`Error::Cancelled`] if the reader must not block on I/O.
-    pub(crate) fn source(&self) -> Result<&'a dyn GenerationSource, Error> {
+    pub(crate) fn source(&self) -> Result<GenerationSource<'a>, Error> {
         self.context.io_policy.map_or(Ok(()), IoPolicy::begin_file_read)?;
-        Ok(self.context.source)
+        Ok(self.context.source(self.shard, (self.window_ms, self.manifest_entry)))
     }
 
     /// Returns the key prefix of the tenant's data in this generation.

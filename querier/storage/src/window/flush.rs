@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use tricord_model::{Seq, ShardId, Tenant};
 
 use super::keys::{self, GenerationId, KeySection};
+use crate::cold::object::ColdObject;
 use crate::config::{FlushReport, StoreStats};
 use crate::error::Error;
 use crate::log_block::LogBlockVersion;
@@ -104,6 +105,7 @@ impl Shard {
         let until_ms = window_ms.saturating_add(self.window_len_ms() - 1);
         let boundary_seq =
             self.tombstones.generation_boundaries(window_ms, until_ms).find(|seq| *seq > first_sealed_seq);
+        let boundary_seq = boundary_seq.into_iter().chain(self.next_freeze(window_ms, first_sealed_seq)).min();
         let is_flushable = |memtable: &&Arc<MemTable>| {
             memtable.last_modified_seq() <= committed && boundary_seq.is_none_or(|seq| memtable.through < seq)
         };
@@ -300,7 +302,8 @@ impl Flusher {
         for (start_ms, entry) in job.existing_generations.iter().filter(|(_, entry)| entry.class == class) {
             let prefix = keys::tenant(entry.generation(*start_ms), job.shard, tenant);
             let header = keys::section(&prefix, KeySection::Header);
-            if entry.window_count < shortest && self.core.source().get(keys::INDEX, &header)?.is_some() {
+            // A cold generation has a page descriptor under the same key.
+            if entry.window_count < shortest && self.core.rocks.get(keys::INDEX, &header)?.is_some() {
                 shortest = entry.window_count;
             }
         }
@@ -340,6 +343,8 @@ const PURGED_MANIFEST_VERSION: u8 = 3;
 const MIN_MANIFEST_SIGNALS: usize = 2;
 /// Added to the version for each further record count.
 const VERSIONS_PER_SIGNAL: u8 = 3;
+/// The flag in the version of a manifest entry that ends with a cold object.
+const COLD_MANIFEST_FLAG: u8 = 0x80;
 /// Maximum number of windows that one generation covers.
 pub(crate) const MAX_GENERATION_WINDOWS: u64 = 64;
 
@@ -352,7 +357,8 @@ pub(crate) fn encode_manifest_entry(entry: &ManifestEntry, replaced: &[u32]) -> 
         _ => PURGED_MANIFEST_VERSION,
     };
     let signal_count = entry.records.used_signal_count().max(MIN_MANIFEST_SIGNALS);
-    let mut bytes = vec![version + VERSIONS_PER_SIGNAL * (signal_count - MIN_MANIFEST_SIGNALS) as u8];
+    let cold_flag = entry.cold.map_or(0, |_| COLD_MANIFEST_FLAG);
+    let mut bytes = vec![cold_flag + version + VERSIONS_PER_SIGNAL * (signal_count - MIN_MANIFEST_SIGNALS) as u8];
     let out = &mut tricord_model::codec::Writer::new(&mut bytes);
     out.u64(entry.through.0);
     entry.records.iter().take(signal_count).for_each(|count| out.u64(count));
@@ -363,6 +369,7 @@ pub(crate) fn encode_manifest_entry(entry: &ManifestEntry, replaced: &[u32]) -> 
         out.u64(replaced.len() as u64);
         replaced.iter().for_each(|number| out.u64(u64::from(*number)));
     }
+    entry.cold.inspect(|object| object.encode(out));
     bytes
 }
 
@@ -372,7 +379,8 @@ pub(crate) fn decode_manifest_entry(
     bytes: &[u8],
 ) -> Result<(ManifestEntry, Vec<u32>), Error> {
     let input = &mut tricord_model::codec::Reader::new(bytes);
-    let version_index = input.u8()?.wrapping_sub(FLUSHED_MANIFEST_VERSION);
+    let first_byte = input.u8()?;
+    let version_index = (first_byte & !COLD_MANIFEST_FLAG).wrapping_sub(FLUSHED_MANIFEST_VERSION);
     let version = FLUSHED_MANIFEST_VERSION + version_index % VERSIONS_PER_SIGNAL;
     let signal_count = MIN_MANIFEST_SIGNALS + usize::from(version_index / VERSIONS_PER_SIGNAL);
     if signal_count > SIGNALS.len() {
@@ -396,6 +404,7 @@ pub(crate) fn decode_manifest_entry(
         }
     }
     let (windows, is_compacted) = (replaced.len().max(1) as u16, !replaced.is_empty());
+    let cold = (first_byte & COLD_MANIFEST_FLAG != 0).then(|| ColdObject::decode(input)).transpose()?;
     let GenerationId { class, number, .. } = generation;
     Ok((
         ManifestEntry {
@@ -406,6 +415,7 @@ pub(crate) fn decode_manifest_entry(
             records,
             window_count: windows,
             is_compacted,
+            cold,
         },
         replaced,
     ))

@@ -169,6 +169,9 @@ pub(crate) fn manifest_end(generation_id: GenerationId) -> Vec<u8> {
     key
 }
 
+/// The length of the prefix that [`shard`] returns.
+pub(crate) const SHARD_PREFIX_BYTES: usize = 18;
+
 /// Returns the key prefix of a shard in a generation.
 pub(crate) fn shard(generation_id: GenerationId, shard: ShardId) -> Vec<u8> {
     let mut key = manifest_end(generation_id);
@@ -283,6 +286,8 @@ pub(crate) enum StateRowKind {
     Tombstone = 6,
     /// Hashes of recent writes, for retry detection.
     RetryHashes = 7,
+    /// A freeze or a record of a day that is moving to cold storage.
+    Tiering = 8,
 }
 
 /// Returns the key prefix of all of a shard's state rows.
@@ -295,6 +300,11 @@ pub(crate) fn row(shard: ShardId, row: StateRowKind) -> Vec<u8> {
     let mut key = state(shard);
     key.push(row as u8);
     key
+}
+
+/// Returns the key of the row of a freeze or a record.
+pub(crate) fn tiering_row(shard: ShardId, seq: Seq) -> Vec<u8> {
+    [&row(shard, StateRowKind::Tiering)[..], &seq.0.to_be_bytes()].concat()
 }
 
 /// Returns the key of a series' row.

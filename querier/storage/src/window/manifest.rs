@@ -3,12 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use tricord_model::ShardId;
+use tricord_model::{Seq, ShardId};
 use tricord_rocks::RocksDb;
 
 use super::flush::decode_manifest_entry;
 use super::keys::{self, GenerationId};
 use crate::Error;
+use crate::cold::day_start;
 use crate::shard::ManifestEntry;
 
 /// All manifest entries in the database.
@@ -22,6 +23,9 @@ pub(crate) struct StoredManifest {
     pub(crate) replaced: BTreeMap<GenerationId, Vec<ShardId>>,
     /// The highest replaced generation number for each shard, class and window.
     replaced_through: HashMap<(ShardId, u8, i64), u32>,
+    /// The last entry in cold storage for each shard and day. It replaces the day's earlier generations.
+    cold_through: HashMap<(ShardId, i64), Seq>,
+    window_len_ms: i64,
     /// The highest generation number seen in each window. These numbers must not be reused.
     pub(crate) highest_numbers: HashMap<i64, u32>,
 }
@@ -105,7 +109,7 @@ impl StoredManifest {
         known_prefixes: &BTreeSet<Vec<u8>>,
         is_suspect: IsSuspectFn<'_>,
     ) -> Result<Self, Error> {
-        let mut manifest = Self::default();
+        let mut manifest = Self { window_len_ms, ..Self::default() };
         scan_generations(rocks, keys::DATA, known_prefixes, &mut |generation, key, value| {
             // A generation's blocks follow its manifest entries, so skip to the next generation.
             let Some(shard) = keys::parse_manifest_entry(key) else { return Ok(ScanStep::NextGeneration) };
@@ -129,6 +133,10 @@ impl StoredManifest {
             if is_suspect {
                 manifest.suspect.push((shard, generation.window_ms, entry));
             } else {
+                if entry.cold.is_some() {
+                    let through = manifest.cold_through.entry((shard, generation.window_ms)).or_default();
+                    *through = entry.through.max(*through);
+                }
                 manifest.live.entry(shard).or_default().entry(generation.window_ms).or_default().push(entry);
             }
             Ok(ScanStep::NextPair)
@@ -141,11 +149,12 @@ impl StoredManifest {
             );
         }
         manifest.replaced_through = replaced_through;
+        manifest.mark_replaced_by_cold();
         manifest.resolve_suspects(window_len_ms);
         // Keys sort by class first, but the entries of a window must be in write order.
         let window_entries = manifest.live.values_mut().flat_map(BTreeMap::values_mut);
         window_entries
-            .for_each(|manifest| manifest.sort_unstable_by_key(|entry| (entry.number, entry.class)));
+            .for_each(|manifest| manifest.sort_unstable_by_key(ManifestEntry::write_order));
         Ok(manifest)
     }
 
@@ -154,18 +163,40 @@ impl StoredManifest {
         *highest = number.max(*highest);
     }
 
-    /// Moves a shard's generations in one window and class, up to `generation.number`, from `live` to
+    /// Moves a shard's local generations in one window and class, up to `generation.number`, from `live` to
     /// `replaced`.
     fn mark_replaced(&mut self, shard: ShardId, generation: GenerationId) {
         let GenerationId { class, window_ms, number: highest } = generation;
         let Some(shard_manifest) = self.live.get_mut(&shard) else { return };
         let Some(manifest) = shard_manifest.get_mut(&window_ms) else { return };
-        for entry in manifest.extract_if(.., |entry| entry.class == class && entry.number <= highest) {
+        let is_replaced =
+            |entry: &mut ManifestEntry| entry.class == class && entry.number <= highest && entry.cold.is_none();
+        for entry in manifest.extract_if(.., is_replaced) {
             self.replaced.entry(entry.generation(window_ms)).or_default().push(shard);
         }
         if manifest.is_empty() {
             shard_manifest.remove(&window_ms);
         }
+    }
+
+    fn is_replaced_by_cold(&self, shard: ShardId, window_ms: i64, entry: &ManifestEntry) -> bool {
+        let cold_through = self.cold_through.get(&(shard, day_start(window_ms, self.window_len_ms)));
+        cold_through.is_some_and(|freeze| entry.precedes_freeze(*freeze))
+    }
+
+    /// Moves the generations that a cold generation has replaced from `live` to `replaced`.
+    fn mark_replaced_by_cold(&mut self) {
+        let mut live = std::mem::take(&mut self.live);
+        for (shard, shard_manifest) in &mut live {
+            shard_manifest.retain(|window_ms, manifest| {
+                let is_replaced = |entry: &mut ManifestEntry| self.is_replaced_by_cold(*shard, *window_ms, entry);
+                for entry in manifest.extract_if(.., is_replaced).collect::<Vec<_>>() {
+                    self.replaced.entry(entry.generation(*window_ms)).or_default().push(*shard);
+                }
+                !manifest.is_empty()
+            });
+        }
+        self.live = live;
     }
 
     /// Moves the suspect entries whose data is fully contained in a live generation to `replaced`.
@@ -188,15 +219,19 @@ impl StoredManifest {
         }
     }
 
-    /// Returns whether a shard's generation is live or has been compacted into a live generation.
-    pub(crate) fn contains(&self, shard: ShardId, generation: GenerationId) -> bool {
+    /// Returns whether a shard's generation is live.
+    pub(crate) fn is_live(&self, shard: ShardId, generation: GenerationId) -> bool {
         let entries =
             self.live.get(&shard).and_then(|shard_manifest| shard_manifest.get(&generation.window_ms));
-        let is_live = entries.is_some_and(|manifest| {
-            manifest.iter().any(|entry| entry.generation(generation.window_ms) == generation)
-        });
-        let replaced_through = self.replaced_through.get(&(shard, generation.class, generation.window_ms));
-        is_live || replaced_through.is_some_and(|highest| generation.number <= *highest)
+        entries.into_iter().flatten().any(|entry| entry.generation(generation.window_ms) == generation)
+    }
+
+    /// Returns whether a shard's generation is live or has been replaced by a live generation.
+    pub(crate) fn contains(&self, shard: ShardId, window_ms: i64, entry: &ManifestEntry) -> bool {
+        let replaced_through = self.replaced_through.get(&(shard, entry.class, window_ms));
+        self.is_live(shard, entry.generation(window_ms))
+            || entry.cold.is_none() && replaced_through.is_some_and(|highest| entry.number <= *highest)
+            || self.is_replaced_by_cold(shard, window_ms, entry)
     }
 }
 

@@ -1,47 +1,30 @@
-//! The storage from which generations are read.
+//! The storage from which a generation is read: RocksDB, or an object in cold storage.
+//!
+//! `family` is `keys::INDEX` or `keys::DATA`. Every key or range is within one generation, and ranges are
+//! `[from, to)`. Calls may block. Data that cannot be read is an error, never a missing key or a shorter range.
 
 use std::ops::Deref;
 
-use tricord_rocks::{PinnedValue, RocksDb, ScanVisitor};
+use bytes::Bytes;
+use tricord_rocks::{PinnedValue, RangeCursor, RocksDb, ScanVisitor};
 
+use crate::cold::source::{ColdCursor, ColdSource};
 use crate::error::Error;
 
 /// Receives a key and returns the greater key at which the scan resumes, or `None` to stop.
 pub(crate) type SkipScanVisitor<'v> = &'v mut dyn FnMut(&[u8]) -> Result<Option<Vec<u8>>, Error>;
 
-/// Sorted key-value storage that holds generations. RocksDB is the only implementation; a cold tier would be
-/// another.
-///
-/// `family` is `keys::INDEX` or `keys::DATA`. Every key or range is within one generation, which its prefix
-/// identifies, so an implementation can route by prefix. Ranges are `[from, to)`. Calls may block.
-///
-/// Dynamic dispatch happens once per point read or range, and each implementation runs its own loop over the
-/// keys.
-///
-/// Data that cannot be read is an error, never a missing key or a shorter range. Report corruption as
-/// [`Error::Corrupt`] or as RocksDB's corruption error, so that `GenerationReader` marks the generation as
-/// corrupt.
-pub(crate) trait GenerationSource: Sync {
-    /// Returns the value of a key.
-    fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'_>>, Error>;
-
-    /// Visits the pairs of a range in key order until the visitor returns `false`.
-    fn scan(&self, family: &str, from: &[u8], to: &[u8], visit: ScanVisitor<'_, Error>) -> Result<(), Error>;
-
-    /// Visits the first key of a range, then seeks to each key that the visitor returns. Lists distinct
-    /// prefixes without reading the keys in between.
-    fn skip_scan(
-        &self,
-        family: &str,
-        from: &[u8],
-        to: &[u8],
-        visit: SkipScanVisitor<'_>,
-    ) -> Result<(), Error>;
+/// Sorted key-value storage that holds a generation.
+#[derive(Clone, Copy)]
+pub(crate) enum GenerationSource<'a> {
+    Local(&'a RocksDb),
+    Cold(ColdSource<'a>),
 }
 
-/// A value in its source's own buffer, so that a point read copies nothing. There is one variant per source.
+/// A value in its source's own buffer, so that a point read copies nothing.
 pub(crate) enum StoredValue<'a> {
-    Rocks(PinnedValue<'a>),
+    Local(PinnedValue<'a>),
+    Cold(Bytes),
 }
 
 impl Deref for StoredValue<'_> {
@@ -50,21 +33,56 @@ impl Deref for StoredValue<'_> {
     #[inline]
     fn deref(&self) -> &[u8] {
         match self {
-            Self::Rocks(value) => value,
+            Self::Local(value) => value,
+            Self::Cold(value) => value,
         }
     }
 }
 
-impl GenerationSource for RocksDb {
-    fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'_>>, Error> {
-        Ok(RocksDb::get(self, family, key)?.map(StoredValue::Rocks))
+impl<'a> GenerationSource<'a> {
+    /// Returns the value of a key.
+    pub(crate) fn get(&self, family: &str, key: &[u8]) -> Result<Option<StoredValue<'a>>, Error> {
+        match *self {
+            Self::Local(rocks) => Ok(rocks.get(family, key)?.map(StoredValue::Local)),
+            Self::Cold(cold) => Ok(cold.get(key)?.map(StoredValue::Cold)),
+        }
     }
 
-    fn scan(&self, family: &str, from: &[u8], to: &[u8], visit: ScanVisitor<'_, Error>) -> Result<(), Error> {
-        RocksDb::scan::<Error>(self, family, from, to, visit)
+    /// Returns a cursor at the first pair of a range.
+    pub(crate) fn cursor(&self, family: &str, from: &[u8], to: &[u8]) -> Result<GenerationCursor<'a>, Error> {
+        match *self {
+            Self::Local(rocks) => {
+                let cursor = rocks.cursor(family, from, to)?;
+                cursor.status()?;
+                Ok(GenerationCursor::Local(cursor))
+            }
+            Self::Cold(cold) => Ok(GenerationCursor::Cold(Box::new(cold.cursor(from, to)?))),
+        }
     }
 
-    fn skip_scan(
+    /// Visits the pairs of a range in key order until the visitor returns `false`.
+    pub(crate) fn scan(
+        &self,
+        family: &str,
+        from: &[u8],
+        to: &[u8],
+        visit: ScanVisitor<'_, Error>,
+    ) -> Result<(), Error> {
+        let mut cursor = match self {
+            Self::Local(rocks) => return rocks.scan::<Error>(family, from, to, visit),
+            Self::Cold(cold) => cold.cursor(from, to)?,
+        };
+        while let Some((key, value)) = cursor.item()
+            && visit(key, value)?
+        {
+            cursor.advance()?;
+        }
+        Ok(())
+    }
+
+    /// Visits the first key of a range, then seeks to each key that the visitor returns. Lists distinct
+    /// prefixes without reading the keys in between.
+    pub(crate) fn skip_scan(
         &self,
         family: &str,
         from: &[u8],
@@ -73,9 +91,41 @@ impl GenerationSource for RocksDb {
     ) -> Result<(), Error> {
         let mut cursor = self.cursor(family, from, to)?;
         while let Some((key, _)) = cursor.item() {
-            let Some(next) = visit(key)? else { return Ok(()) };
-            cursor.seek(&next);
+            let Some(next) = visit(key)? else { break };
+            match &mut cursor {
+                GenerationCursor::Local(cursor) => {
+                    cursor.seek(&next);
+                    cursor.status()?;
+                }
+                GenerationCursor::Cold(_) => cursor = self.cursor(family, &next, to)?,
+            }
         }
-        Ok(cursor.status()?)
+        Ok(())
+    }
+}
+
+/// A cursor over a key range of a generation.
+pub(crate) enum GenerationCursor<'a> {
+    Local(RangeCursor<'a>),
+    Cold(Box<ColdCursor<'a>>),
+}
+
+impl GenerationCursor<'_> {
+    /// Returns the current key and value, or `None` at the end of the range.
+    pub(crate) fn item(&self) -> Option<(&[u8], &[u8])> {
+        match self {
+            Self::Local(cursor) => cursor.item(),
+            Self::Cold(cursor) => cursor.item(),
+        }
+    }
+
+    pub(crate) fn advance(&mut self) -> Result<(), Error> {
+        match self {
+            Self::Local(cursor) => {
+                cursor.advance();
+                Ok(cursor.status()?)
+            }
+            Self::Cold(cursor) => cursor.advance(),
+        }
     }
 }

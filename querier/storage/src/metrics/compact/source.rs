@@ -6,7 +6,6 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use smallvec::SmallVec;
 use tricord_model::{Exemplar, Labels, SeriesPoints};
-use tricord_rocks::{RangeCursor, RocksDb};
 
 use super::tombstone_filter::{DROPPED_POSITION, DeletedExemplars, TombstoneFilter};
 use crate::Error;
@@ -17,6 +16,7 @@ use crate::metrics::merge::SampleMerger;
 use crate::metrics::sample_runs::{LoadedBlocks, SampleRun};
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
+use crate::window::source::GenerationCursor;
 use crate::window::source::StoredValue;
 
 /// Maximum number of timestamp blocks that a source keeps loaded between series.
@@ -197,7 +197,7 @@ impl<'a> SeriesMerger<'a> {
 
 /// A cursor over the exemplars of one source generation, grouped by the new positions of their series.
 pub(crate) struct ExemplarCursor<'a> {
-    cursor: RangeCursor<'a>,
+    cursor: GenerationCursor<'a>,
     block: VecDeque<(u32, Vec<Exemplar>)>,
     new_positions: Vec<u32>,
     deleted: DeletedExemplars,
@@ -205,23 +205,19 @@ pub(crate) struct ExemplarCursor<'a> {
 
 impl<'a> ExemplarCursor<'a> {
     pub(crate) fn new(
-        rocks: &'a RocksDb,
-        reader: &GenerationReader<'_>,
+        reader: &GenerationReader<'a>,
         new_positions: Vec<u32>,
         deleted: DeletedExemplars,
     ) -> Result<Self, Error> {
         let prefix = keys::section(reader.prefix(), KeySection::Exemplars);
-        let cursor = rocks.cursor(keys::DATA, &prefix, &keys::prefix_end(&prefix))?;
+        let cursor = reader.source()?.cursor(keys::DATA, &prefix, &keys::prefix_end(&prefix))?;
         Ok(Self { cursor, block: VecDeque::new(), new_positions, deleted })
     }
 
     /// Returns the new position of the next series that has exemplars, or `None` at the end.
     pub(crate) fn peek_position(&mut self) -> Result<Option<u32>, Error> {
         while self.block.is_empty() {
-            let Some((_, block)) = self.cursor.item() else {
-                self.cursor.status()?;
-                return Ok(None);
-            };
+            let Some((_, block)) = self.cursor.item() else { return Ok(None) };
             self.block = decode_exemplar_block(block)?.into();
             for (id, exemplars) in &mut self.block {
                 if let Some(ranges) = self.deleted.ranges.get(id) {
@@ -229,7 +225,7 @@ impl<'a> ExemplarCursor<'a> {
                 }
             }
             self.block.retain(|(_, exemplars)| !exemplars.is_empty());
-            self.cursor.advance();
+            self.cursor.advance()?;
         }
         let Some((id, _)) = self.block.front() else { return Ok(None) };
         let position = self.new_positions.get(*id as usize).copied();

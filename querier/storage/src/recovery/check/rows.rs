@@ -100,6 +100,9 @@ impl StoreChecker<'_> {
         scan_rows(StateRowKind::Tombstone, &|_, row| {
             deletes::decode(row_reader(row)?.rest(), Seq(0)).map(drop)
         })?;
+        scan_rows(StateRowKind::Tiering, &|_, row| {
+            crate::cold::entry::decode(row_reader(row)?.rest(), Seq(0)).map(drop)
+        })?;
         scan_rows(StateRowKind::Metadata, &|_, row| decode_metadata(&mut row_reader(row)?).map(drop))?;
         scan_rows(StateRowKind::RetryHashes, &|_, row| row_reader(row).map(drop))
     }

@@ -7,6 +7,8 @@ use tricord_model::{Seq, ShardId};
 use super::rows::ShardBases;
 use super::{CheckFinding, RESTORE_DIRECTORY_ADVICE, StoreChecker};
 use crate::Error;
+use crate::cold;
+use crate::metrics::deletes;
 use crate::shard::payload::PayloadReader;
 use crate::wal::files::{OsFileSystem, WalFileSystem};
 use crate::wal::segment::{self, MAGIC, SegmentFile};
@@ -214,6 +216,12 @@ fn find_next_record(bytes: &[u8]) -> Option<(usize, bool)> {
 /// # Errors
 /// [`Error::Corrupt`] if the payload is malformed.
 pub fn read_entry(payload: &[u8]) -> Result<(), Error> {
+    if deletes::is_delete(payload) {
+        return deletes::decode_payload(payload, Seq(0)).map(drop);
+    }
+    if cold::entry::is_tiering_entry(payload) {
+        return cold::entry::decode(payload, Seq(0)).map(drop);
+    }
     let mut payload = PayloadReader::new(payload)?;
     let mut samples = Vec::new();
     while payload.next(&mut samples)?.is_some() {}

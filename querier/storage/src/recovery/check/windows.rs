@@ -9,6 +9,7 @@ use tricord_rocks::RocksDb;
 
 use super::rows::ShardBases;
 use super::{CheckFinding, CheckStats, RESYNC_SHARD_ADVICE, StoreChecker};
+use crate::cold::source::check_descriptors;
 use crate::recovery::corruption::CorruptionRegistry;
 use crate::shard::ManifestEntry;
 use crate::signal::{RecordCounts, SIGNALS};
@@ -202,7 +203,6 @@ pub(crate) struct StoredTenant<'a> {
     pub(crate) window_ms: i64,
     pub(crate) entry: ManifestEntry,
     pub(crate) window_len_ms: i64,
-    rocks: &'a RocksDb,
     context: DiskReadContext<'a>,
     shard: ShardId,
     tenant: &'a Tenant,
@@ -211,10 +211,6 @@ pub(crate) struct StoredTenant<'a> {
 }
 
 impl<'a> StoredTenant<'a> {
-    pub(crate) fn rocks(&self) -> &'a RocksDb {
-        self.rocks
-    }
-
     pub(crate) fn reader(&self) -> GenerationReader<'a> {
         GenerationReader::new(
             self.context,
@@ -233,7 +229,8 @@ impl<'a> StoredTenant<'a> {
     }
 }
 
-/// Reads and verifies an entire generation, and returns its record counts.
+/// Reads and verifies an entire generation, and returns its record counts. For a cold generation, verifies only
+/// the page descriptors.
 fn read_generation(
     rocks: &RocksDb,
     window_len_ms: i64,
@@ -244,9 +241,14 @@ fn read_generation(
     if window_ms.rem_euclid(window_len_ms.max(1)) != 0 {
         return Err(Error::corrupt("generation does not start at a window boundary"));
     }
+    if entry.cold.is_some() {
+        let prefix = keys::shard(entry.generation(window_ms), shard);
+        return check_descriptors(rocks, &prefix).map(|()| entry.records);
+    }
     let corruptions = CorruptionRegistry::quiet();
     let context = DiskReadContext {
-        source: rocks,
+        rocks,
+        cold: None,
         corruptions: &corruptions,
         shards: None,
         window_len_ms,
@@ -259,7 +261,6 @@ fn read_generation(
             window_ms,
             entry,
             window_len_ms,
-            rocks,
             context,
             shard,
             tenant,

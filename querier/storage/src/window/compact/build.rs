@@ -82,8 +82,8 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
         })
     }
 
-    /// Writes all data, and then the manifest entries that commit it, which go into a separate file.
-    pub(super) fn build(mut self) -> Result<CompactionOutput<'a>, Error> {
+    /// Writes all data, and returns the manifest entry of each shard.
+    pub(super) fn write_data(&mut self) -> Result<Vec<ManifestEntry>, Error> {
         let mut manifest = Vec::new();
         for shard_sources in &self.plan.shards {
             let mut entry = ManifestEntry {
@@ -94,10 +94,11 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
                 records: RecordCounts::default(),
                 window_count: self.plan.windows,
                 is_compacted: true,
+                cold: None,
             };
             let source_records: RecordCounts =
                 shard_sources.sources.iter().map(|(_, source)| source.records).sum();
-            for tenant in shard_sources.tenants(self.core.source())? {
+            for tenant in shard_sources.tenants(self.core)? {
                 if shard_sources.is_deleted_archive(&tenant) {
                     self.dropped_spans += self.count_spans(shard_sources, &tenant)?;
                     continue;
@@ -105,7 +106,7 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
                 self.index.roll_if_full()?;
                 self.data.roll_if_full()?;
                 for (signal, signal_storage) in SIGNALS {
-                    match signal_storage.compact(shard_sources, &tenant, &mut self)? {
+                    match signal_storage.compact(shard_sources, &tenant, self)? {
                         Some(count) => entry.records[signal] += count,
                         None => entry.records[signal] = source_records[signal],
                     }
@@ -118,6 +119,12 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
         }
         self.index.finish_file()?;
         self.data.finish_file()?;
+        Ok(manifest)
+    }
+
+    /// Writes all data, and then the manifest entries that commit it, which go into a separate file.
+    pub(super) fn build(mut self) -> Result<CompactionOutput<'a>, Error> {
+        let manifest = self.write_data()?;
         for (shard_sources, entry) in self.plan.shards.iter().zip(&manifest) {
             let value = encode_manifest_entry(entry, &self.replaced_generations(shard_sources));
             self.data.put(keys::manifest_entry(self.generation, shard_sources.handle.id), value);

@@ -13,7 +13,10 @@ use crate::window::keys::{self, KeySection};
 const MIN_FILE_BYTES: u64 = 4 << 20;
 const MAX_FILE_BYTES: u64 = 64 << 20;
 
-type KeyValue = (Vec<u8>, Vec<u8>);
+pub(crate) type KeyValue = (Vec<u8>, Vec<u8>);
+
+/// Receives a column family and the sorted pairs of one file.
+pub(crate) type PairSink<'a> = &'a dyn Fn(&str, &[KeyValue]) -> Result<(), Error>;
 
 /// The buffered blocks of one section, in key order.
 #[derive(Default)]
@@ -26,6 +29,8 @@ struct SectionBuffer {
 pub(crate) struct RollingSstWriter<'a> {
     rocks: &'a RocksDb,
     family: &'static str,
+    /// Receives the output instead of SST files, if set.
+    pub(super) sink: Option<PairSink<'a>>,
     /// The common path prefix of the files.
     stem: PathBuf,
     /// The pairs from [`Self::put`].
@@ -49,6 +54,7 @@ impl<'a> RollingSstWriter<'a> {
         Self {
             rocks,
             family,
+            sink: None,
             stem,
             pairs: Vec::new(),
             sections: BTreeMap::new(),
@@ -100,6 +106,9 @@ impl<'a> RollingSstWriter<'a> {
     fn write_file(&mut self, pairs: Vec<KeyValue>) -> Result<(), Error> {
         if pairs.is_empty() {
             return Ok(());
+        }
+        if let Some(sink) = self.sink {
+            return sink(self.family, &pairs);
         }
         let name = self.stem.file_name().unwrap_or_default().to_string_lossy();
         let path = self.stem.with_file_name(format!("{name}-{}-{}.sst", self.family, self.paths.len()));

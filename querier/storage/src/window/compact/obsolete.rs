@@ -46,15 +46,17 @@ impl ObsoleteGenerations {
         let has_no_readers = waiting.front().is_some_and(|batch| Arc::strong_count(&batch.guard) == 1);
         if has_no_readers { waiting.pop_front().map(|batch| batch.generations) } else { None }
     }
-}
 
-/// Returns the generations that any shard still lists.
-pub(super) fn used_generations(core: &StoreCore) -> HashSet<GenerationId> {
-    let mut used = HashSet::new();
-    for handle in core.handles() {
-        used.extend(generations_of(&handle.state.read().manifest));
+    /// Returns the generations that any shard still lists, or that a reader of any shard may still use.
+    pub(super) fn used_generations(&self, core: &StoreCore) -> HashSet<GenerationId> {
+        let mut used = HashSet::new();
+        for handle in core.handles() {
+            used.extend(generations_of(&handle.state.read().manifest));
+        }
+        let waiting = self.waiting.lock();
+        used.extend(waiting.iter().flat_map(|batch| &batch.generations).map(|(generation, _)| *generation));
+        used
     }
-    used
 }
 
 /// Deletes the shards' data in the given generations. A generation that is not in `used` is deleted as whole

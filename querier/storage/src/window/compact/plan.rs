@@ -21,7 +21,7 @@ const MAX_SOURCES: usize = 256;
 const MIN_LATE_GENERATIONS: usize = 8;
 /// A compacted window is also compacted again if its late generations have at least `1 / LATE_DATA_DIVISOR`
 /// times as many records as the compacted generation.
-const LATE_DATA_DIVISOR: u64 = 8;
+pub(crate) const LATE_DATA_DIVISOR: u64 = 8;
 
 /// The window start and manifest entry of each source generation, in WAL order.
 pub(super) type SourceGenerations = Vec<(i64, ManifestEntry)>;
@@ -51,9 +51,10 @@ impl ShardSources {
         self.tombstones.iter().any(|tombstone| tombstone.tenant == *tenant && tombstone.deletes_archive())
     }
 
-    /// Returns the tenants that have data in the sources.
-    pub(crate) fn tenants(&self, source: &dyn GenerationSource) -> Result<BTreeSet<Tenant>, Error> {
-        let mut tenants = BTreeSet::new();
+    /// Returns the tenants that have data in the sources. For a cold generation, the keys of its page
+    /// descriptors name them.
+    pub(crate) fn tenants(&self, core: &StoreCore) -> Result<BTreeSet<Tenant>, Error> {
+        let (source, mut tenants) = (GenerationSource::Local(&core.rocks), BTreeSet::new());
         for (window_ms, entry) in &self.sources {
             let generation = entry.generation(*window_ms);
             let prefix = keys::shard(generation, self.handle.id);
@@ -73,12 +74,12 @@ impl ShardSources {
 /// A planned compaction.
 pub(crate) struct CompactionPlan {
     /// The number of the retention class.
-    pub(super) class: u8,
+    pub(crate) class: u8,
     /// The start of the first window, in milliseconds.
     pub(crate) start_ms: i64,
     /// The number of windows covered.
     pub(crate) windows: u16,
-    pub(super) shards: Vec<ShardSources>,
+    pub(crate) shards: Vec<ShardSources>,
     /// The time against which log retention rules are evaluated.
     pub(crate) now_ms: i64,
 }
@@ -154,7 +155,7 @@ pub(super) fn plan_compactions(
     plans
 }
 
-/// Groups generations by retention class and by time range, where each range is `windows` windows long. A
+/// Groups local generations by retention class and by time range, where each range is `windows` windows long. A
 /// shard is included in a group if it has several generations in the range and all of them can be compacted.
 fn group_by_range(
     core: &StoreCore,
@@ -171,12 +172,13 @@ fn group_by_range(
             }
             for (window_ms, manifest) in &shard.manifest {
                 let start_ms = window_ms.div_euclid(range_len_ms) * range_len_ms;
-                for entry in manifest {
+                for entry in manifest.iter().filter(|entry| entry.cold.is_none()) {
                     let group = shard_groups.entry((entry.class, start_ms));
                     let (sources, is_compactable) = group.or_insert_with(|| (Vec::new(), true));
                     // WAL replay starts at the shard's base. If a generation has data from later entries,
                     // replay needs its per-window manifest entry, so it cannot be compacted yet.
                     *is_compactable &= entry.window_count <= windows && entry.through <= shard.base.seq;
+                    *is_compactable &= !shard.is_frozen(*window_ms, entry);
                     sources.push((*window_ms, *entry));
                 }
             }

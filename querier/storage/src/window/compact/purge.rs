@@ -18,27 +18,20 @@ use crate::window::disk::GenerationReader;
 use crate::window::flush::{MAX_GENERATION_WINDOWS, decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
 
-/// Returns the generations to rewrite. If tombstones match no data, marks them as applied in the manifest
-/// entries instead.
+/// Where the data of a generation is stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StorageTier {
+    Local,
+    Cold,
+}
+
+/// Returns the local generations to rewrite.
 pub(super) fn plan_purges(core: &StoreCore, now_ms: i64) -> Result<Vec<CompactionPlan>, Error> {
     let mut plans: BTreeMap<(u8, i64, u16), Vec<ShardSources>> = BTreeMap::new();
     for handle in core.handles() {
-        for (group_key, shard_sources) in purge_candidates(core, &handle) {
-            let end_ms = shard_sources
-                .sources
-                .iter()
-                .map(|(start_ms, entry)| generation_end_ms(core, *start_ms, entry))
-                .max();
-            if has_deleted_data(core, &shard_sources)?
-                || has_expired_logs(core, &shard_sources, end_ms.unwrap_or(i64::MAX), now_ms)?
-            {
+        for (group_key, shard_sources) in purge_candidates(core, &handle, StorageTier::Local) {
+            if check_candidate(core, &shard_sources, now_ms)? {
                 plans.entry(group_key).or_default().push(shard_sources);
-            } else if shard_sources
-                .sources
-                .iter()
-                .any(|source| applicable_tombstones(core, &shard_sources.tombstones, source).next().is_some())
-            {
-                mark_tombstones_applied(core, &shard_sources)?;
             }
         }
     }
@@ -47,9 +40,29 @@ pub(super) fn plan_purges(core: &StoreCore, now_ms: i64) -> Result<Vec<Compactio
     Ok(plans.into_iter().map(plan).collect())
 }
 
+/// Returns whether a compaction of the sources would remove data.
+pub(crate) fn needs_rewrite(core: &StoreCore, shard_sources: &ShardSources, now_ms: i64) -> Result<bool, Error> {
+    let ends = shard_sources.sources.iter().map(|(start_ms, entry)| generation_end_ms(core, *start_ms, entry));
+    Ok(has_deleted_data(core, shard_sources)?
+        || has_expired_logs(core, shard_sources, ends.max().unwrap_or(i64::MAX), now_ms)?)
+}
+
+/// Returns whether a candidate must be rewritten. If not, marks its tombstones as applied in the manifest
+/// entries.
+pub(crate) fn check_candidate(core: &StoreCore, candidate: &ShardSources, now_ms: i64) -> Result<bool, Error> {
+    if needs_rewrite(core, candidate, now_ms)? {
+        return Ok(true);
+    }
+    let has_tombstones = |source| applicable_tombstones(core, &candidate.tombstones, source).next().is_some();
+    if candidate.sources.iter().any(has_tombstones) {
+        mark_tombstones_applied(core, candidate)?;
+    }
+    Ok(false)
+}
+
 /// Returns the generations of a shard that tombstones or log retention rules may affect, grouped by retention
 /// class, start time and window count.
-fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i64, u16), ShardSources)> {
+pub(crate) fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>, tier: StorageTier) -> Vec<((u8, i64, u16), ShardSources)> {
     let shard = handle.state.read();
     let base = shard.base.seq;
     let tombstones = shard.tombstones.up_to(base);
@@ -60,7 +73,7 @@ fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i6
     // Late generations overlap a compacted one. Overlapping generations are rewritten together.
     let mut ranges: BTreeMap<u8, Vec<(i64, i64, SourceGenerations)>> = BTreeMap::new();
     for (window_ms, manifest) in &shard.manifest {
-        for entry in manifest {
+        for entry in manifest.iter().filter(|entry| entry.cold.is_some() == (tier == StorageTier::Cold)) {
             let end_ms = generation_end_ms(core, *window_ms, entry);
             let ranges = ranges.entry(entry.class).or_default();
             match ranges.last_mut() {
@@ -86,6 +99,7 @@ fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i6
         let is_intact = !core.corruptions.has_corruption_in(handle.id, start_ms, end_ms);
         let is_eligible = is_covered_by_base
             && is_intact
+            && !sources.iter().any(|(window_ms, entry)| shard.is_frozen(*window_ms, entry))
             && u64::from(windows) <= MAX_GENERATION_WINDOWS
             && sources.iter().any(is_affected);
         let shard_sources =
@@ -126,7 +140,7 @@ fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bo
                 &bytes_read,
             );
             if tombstone.deletes_archive() {
-                if shard_sources.tenants(core.source())?.contains(&tombstone.tenant) {
+                if shard_sources.tenants(core)?.contains(&tombstone.tenant) {
                     return Ok(true);
                 }
                 continue;

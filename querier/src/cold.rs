@@ -1,0 +1,306 @@
+//! Moves old data to cold storage. `tricord_storage` implements the steps; this module schedules them and appends
+//! their WAL entries.
+//!
+//! Every node installs the committed records of its shards. For the shards of which it is primary, it also
+//! completes frozen days, freezes the days that are due, and deletes garbage from the bucket. Steps run one at a
+//! time. After a crash or a change of primary, the shard's state determines the next step.
+
+mod bucket;
+mod queue;
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use tricord_model::{HumanDuration, ShardId};
+use tricord_object_storage::StorageLocation;
+use tricord_runtime::{ByteThrottle, LogLimiter, Metrics as Registry, Shutdown, blocking, now_ms};
+use tricord_storage::{self as storage, BucketError, Store};
+use tricord_wire::Error;
+
+use crate::config::Config;
+use crate::maintenance::cleanup_day;
+use crate::metrics::ColdTierMetrics;
+use crate::replica::{ReplicaHandle, ReplicaManager};
+use crate::write::ShardWriter;
+use bucket::ObjectStorageBucket;
+use queue::{DayQueue, ShardDay};
+
+/// Interval between checks for days to move and records to install.
+const PASS_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay of the first cleanup, which lets a restarted node catch up first.
+const FIRST_CLEANUP_DELAY: Duration = Duration::from_secs(60);
+/// Upper limit for the interval between listings of the bucket.
+const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
+/// The longest uninterrupted sleep of a throttled upload.
+const THROTTLE_SLICE: Duration = Duration::from_millis(100);
+/// Minimum interval between log messages about failures.
+const LOG_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Whether a pass runs in the background or for an administrator, who waits for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PassMode {
+    /// Uploads are throttled, failed days are retried with a backoff, and small amounts of late data stay local.
+    Background,
+    Forced,
+}
+
+/// The cold tier of a data node.
+pub(crate) struct ColdTier {
+    replicas: Arc<ReplicaManager>,
+    bucket: Arc<ObjectStorageBucket>,
+    after_ms: i64,
+    delete_delay: HumanDuration,
+    throttle: ByteThrottle,
+    queue: Mutex<DayQueue>,
+    /// Serializes the steps of background and forced passes.
+    step_lock: tokio::sync::Mutex<()>,
+    metrics: ColdTierMetrics,
+    log_limiter: LogLimiter,
+    shutdown: Shutdown,
+}
+
+/// A store's connection to cold storage, before its replicas have started.
+pub(crate) struct AttachedBucket(Arc<ObjectStorageBucket>, ColdTierMetrics);
+
+/// Connects a store to the cluster's directory in `location`. Sends no request.
+pub(crate) async fn attach(
+    store: &Arc<Store>,
+    location: StorageLocation,
+    config: &Config,
+    registry: &Registry,
+    shutdown: Shutdown,
+) -> Result<AttachedBucket, storage::Error> {
+    let metrics = ColdTierMetrics::new(registry);
+    let bucket = Arc::new(ObjectStorageBucket::new(location, config.cold_timeout.into(), metrics.clone(), shutdown));
+    let (store, shared, cache_bytes) = (store.clone(), bucket.clone(), config.cold_cache_bytes.as_u64());
+    blocking(move || store.attach_cold_storage(shared, cache_bytes)).await?;
+    Ok(AttachedBucket(bucket, metrics))
+}
+
+impl ColdTier {
+    pub(crate) fn new(
+        AttachedBucket(bucket, metrics): AttachedBucket,
+        replicas: Arc<ReplicaManager>,
+        config: &Config,
+        shutdown: Shutdown,
+    ) -> Self {
+        Self {
+            replicas,
+            bucket,
+            after_ms: config.cold_after.as_millis().cast_signed(),
+            delete_delay: config.cold_delete_delay,
+            throttle: ByteThrottle::new(config.merge_bytes_per_s.as_u64()),
+            queue: Mutex::default(),
+            step_lock: tokio::sync::Mutex::default(),
+            metrics,
+            log_limiter: LogLimiter::new(LOG_INTERVAL),
+            shutdown,
+        }
+    }
+
+    /// Runs background passes until shutdown.
+    pub(crate) async fn run(self: Arc<Self>, writer: &ShardWriter) {
+        let sweep_interval = (Duration::from(self.delete_delay) / 4).clamp(PASS_INTERVAL, MAX_SWEEP_INTERVAL);
+        let (started, mut last_sweep, mut last_cleanup_day) = (Instant::now(), Instant::now(), None);
+        loop {
+            tokio::select! {
+                () = self.shutdown.cancelled() => return,
+                () = tokio::time::sleep(PASS_INTERVAL) => {}
+            }
+            if !self.replicas.store.is_replayed() {
+                continue;
+            }
+            let day = cleanup_day(now_ms());
+            if last_cleanup_day != Some(day) && started.elapsed() >= FIRST_CLEANUP_DELAY {
+                last_cleanup_day = self.report(self.find_rewrites().await).then_some(day);
+            }
+            self.report(self.run_pass(writer, PassMode::Background).await);
+            if last_sweep.elapsed() >= sweep_interval && self.report(self.sweep().await) {
+                last_sweep = Instant::now();
+            }
+        }
+    }
+
+    /// Moves all days that are due at full speed. With `clean`, also rewrites the objects that have deleted data.
+    pub(crate) async fn run_now(self: &Arc<Self>, writer: &ShardWriter, clean: bool) -> Result<(), Error> {
+        if clean {
+            self.find_rewrites().await?;
+        }
+        self.run_pass(writer, PassMode::Forced).await
+    }
+
+    /// Logs and counts a failure. Returns whether `result` is a success.
+    fn report(&self, result: Result<(), Error>) -> bool {
+        let Err(error) = result else { return true };
+        if !self.shutdown.is_triggered() {
+            self.metrics.failures.inc();
+            if let Some(suppressed) = self.log_limiter.should_log() {
+                let location = self.bucket.display_name();
+                tracing::warn!(location, %error, suppressed, "cold tier maintenance failed; will retry");
+            }
+        }
+        false
+    }
+
+    /// Runs a step of the store on a blocking thread.
+    async fn with_store<T: Send + 'static>(&self, step: impl FnOnce(&Store) -> T + Send + 'static) -> T {
+        let store = self.replicas.store.clone();
+        blocking(move || step(&store)).await
+    }
+
+    /// Returns the shards whose days this node may move.
+    fn primary_shards(&self) -> Vec<Arc<ReplicaHandle>> {
+        let mut handles = self.replicas.handles();
+        handles.retain(|handle| self.replicas.may_append_tiering_entries(handle));
+        handles
+    }
+
+    async fn run_pass(self: &Arc<Self>, writer: &ShardWriter, mode: PassMode) -> Result<(), Error> {
+        // A wrong URL or wrong credentials are reported at once, and before any day is frozen.
+        self.bucket.check_writable().await.map_err(storage::Error::from)?;
+        let mut result = self.install_records(mode).await;
+        for (day, is_frozen) in self.due_days(mode).await {
+            let Some(handle) = self.replicas.shard(day.shard) else { continue };
+            let moved = self.move_day(writer, &handle, (day, is_frozen), mode).await;
+            self.queue.lock().record_move(day, moved.is_ok(), Instant::now());
+            result = result.and(moved).and(self.install_records(mode).await);
+            if self.shutdown.is_triggered() || self.bucket.is_unavailable() {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Returns the days to move, and whether each is frozen. Frozen days come first. The others are sorted by
+    /// time, because an SST file can be deleted only after all shards have moved its day.
+    async fn due_days(&self, mode: PassMode) -> Vec<(ShardDay, bool)> {
+        let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
+        let (rewrites, after_ms) = (self.queue.lock().rewrites(&shards), self.after_ms);
+        let find = move |store: &Store| {
+            let (now_ms, is_forced) = (now_ms(), mode == PassMode::Forced);
+            let mut days: Vec<_> = rewrites.into_iter().map(|day| (day, false)).collect();
+            for shard in shards {
+                let frozen = store.cold_progress(shard).to_upload.into_iter().map(|day_ms| (day_ms, true));
+                let due = store.days_to_freeze(shard, now_ms.saturating_sub(after_ms), now_ms, is_forced);
+                let all = frozen.chain(due.into_iter().map(|day_ms| (day_ms, false)));
+                days.extend(all.map(|(day_ms, is_frozen)| (ShardDay { day_ms, shard }, is_frozen)));
+            }
+            days
+        };
+        let mut days = self.with_store(find).await;
+        let queue = self.queue.lock();
+        days.retain(|(day, _)| mode == PassMode::Forced || queue.is_ready(*day, Instant::now()));
+        days.sort_unstable_by_key(|(day, is_frozen)| (!is_frozen, *day));
+        days.dedup();
+        days
+    }
+
+    /// Freezes a day if necessary, uploads it and appends its record. Does nothing if the day has changed.
+    async fn move_day(
+        self: &Arc<Self>,
+        writer: &ShardWriter,
+        handle: &Arc<ReplicaHandle>,
+        (ShardDay { day_ms, shard }, is_frozen): (ShardDay, bool),
+        mode: PassMode,
+    ) -> Result<(), Error> {
+        let _step = self.step_lock.lock().await;
+        let (tier, target) = (Arc::clone(self), Arc::clone(handle));
+        let steps = async {
+            if !is_frozen {
+                let is_rewrite = self.queue.lock().is_rewrite(ShardDay { day_ms, shard });
+                // Another pass may have moved the day since it was found.
+                let is_due = move |store: &Store| {
+                    is_rewrite || store.days_to_freeze(shard, i64::MAX, now_ms(), true).contains(&day_ms)
+                };
+                if !self.with_store(is_due).await {
+                    return Ok(());
+                }
+                writer.append_tiering_entry(handle, move |store| store.validate_freeze(shard, day_ms)).await?;
+            }
+            let throttle = move |bytes| tier.pace_upload(&target, bytes, mode);
+            let upload = move |store: &Store| store.upload_day(shard, day_ms, (now_ms(), rand::random()), &throttle);
+            let upload = self.with_store(upload).await?;
+            let bytes = upload.bytes();
+            writer.append_tiering_entry(handle, move |store| store.validate_upload(&upload)).await?;
+            self.metrics.moved_days.inc();
+            let day = tricord_model::format_timestamp(day_ms);
+            tracing::info!(shard = shard.0, day, bytes, "moved a day to cold storage");
+            Ok(())
+        };
+        ignore_cancellation(steps.await)
+    }
+
+    /// Limits the rate of an upload. Returns `false` to cancel it.
+    fn pace_upload(&self, handle: &ReplicaHandle, bytes: u64, mode: PassMode) -> bool {
+        let bytes = if mode == PassMode::Background { usize::try_from(bytes).unwrap_or(usize::MAX) } else { 0 };
+        let resume_at = Instant::now() + self.throttle.reserve(Instant::now(), bytes);
+        while !self.shutdown.is_triggered() && Instant::now() < resume_at {
+            std::thread::sleep(THROTTLE_SLICE.min(resume_at.saturating_duration_since(Instant::now())));
+        }
+        let is_primary = handle.inspect_machine(|machine| machine.view().primary == Some(self.replicas.node));
+        is_primary && !self.shutdown.is_triggered()
+    }
+
+    /// Installs the committed records of all shards. Returns the first error.
+    async fn install_records(&self, mode: PassMode) -> Result<(), Error> {
+        let find = |store: &Store| -> Vec<ShardDay> {
+            let days = |shard| store.cold_progress(shard).to_install.into_iter().map(move |day_ms| ShardDay { day_ms, shard });
+            store.shards().into_iter().flat_map(days).collect()
+        };
+        let mut result = Ok(());
+        for day in self.with_store(find).await {
+            if mode == PassMode::Background && !self.queue.lock().is_ready(day, Instant::now()) {
+                continue;
+            }
+            let installed = self.with_store(move |store| store.install_day(day.shard, day.day_ms)).await;
+            let installed = ignore_cancellation(installed.map_err(Error::from));
+            self.queue.lock().record_attempt(day, installed.is_ok(), Instant::now());
+            result = result.and(installed);
+        }
+        result
+    }
+
+    /// Searches the cold generations for deleted and expired data, and queues the days that have some.
+    async fn find_rewrites(&self) -> Result<(), Error> {
+        let find = |store: &Store| -> Result<Vec<ShardDay>, storage::Error> {
+            let mut days = Vec::new();
+            for shard in store.shards() {
+                let found = store.cold_days_to_rewrite(shard, now_ms())?;
+                days.extend(found.into_iter().map(|day_ms| ShardDay { day_ms, shard }));
+            }
+            Ok(days)
+        };
+        let _step = self.step_lock.lock().await;
+        let days = self.with_store(find).await?;
+        self.queue.lock().set_rewrites(days);
+        Ok(())
+    }
+
+    /// Deletes garbage from the bucket and from the cache, and counts the objects that the bucket has lost.
+    async fn sweep(&self) -> Result<(), Error> {
+        let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
+        let delay_ms = self.delete_delay.as_millis().cast_signed();
+        let sweep = move |store: &Store| {
+            store.trim_cold_cache();
+            let mut missing_objects = 0;
+            for shard in shards {
+                match store.sweep_cold_storage(shard, now_ms(), delay_ms) {
+                    Ok(report) => missing_objects += report.missing_objects,
+                    Err(error @ storage::Error::Cold(BucketError::Unavailable(_))) => return Err(error),
+                    Err(error) => tracing::warn!(shard = shard.0, %error, "cannot delete unused cold objects"),
+                }
+            }
+            Ok(missing_objects)
+        };
+        self.metrics.missing_objects.set(self.with_store(sweep).await?.cast_signed());
+        Ok(())
+    }
+}
+
+/// Treats a step that was canceled, because its day or its shard has changed, as done. The next pass finds the
+/// day again if it still needs the step.
+fn ignore_cancellation(result: Result<(), Error>) -> Result<(), Error> {
+    use tricord_wire::ErrorKind::{Cancelled, NotServing, StaleEpoch};
+    result.or_else(|error| if matches!(error.kind, Cancelled | NotServing | StaleEpoch) { Ok(()) } else { Err(error) })
+}

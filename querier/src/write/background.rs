@@ -1,0 +1,83 @@
+//! Appends the entries that a primary's background tasks create: trace sampling decisions, and the freezes and
+//! records of the cold tier. Their validation depends on all earlier entries of the shard.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+use tricord_model::{Seq, Tenant};
+use tricord_storage::traces::{SamplingDecision, SamplingRange};
+use tricord_storage::{self as storage, Store, ValidatedBatch};
+use tricord_wire::Error;
+
+use super::{AppendOutcome, ShardWriter, WalWakeGuard, WriteJob};
+use crate::replica::ReplicaHandle;
+
+/// Timeout for earlier entries to be applied. Writes to the shard are blocked during this wait.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl ShardWriter {
+    /// Appends the sampling decision for a time range and waits until it is acknowledged. `evaluated_range`
+    /// is the range, with the value that [`storage::Store::last_change_seq`] returned before the traces were
+    /// evaluated.
+    ///
+    /// # Errors
+    /// Returns the same errors as a write.
+    pub(crate) async fn append_sampling(
+        &self,
+        handle: Arc<ReplicaHandle>,
+        tenant: Tenant,
+        evaluated_range: (SamplingRange, Seq),
+        decision: SamplingDecision,
+    ) -> Result<(), Error> {
+        self.replicas.check_sampling_supported(&handle)?;
+        let (job, shard) = (self.admit(tenant.clone(), 0)?, handle.id);
+        let validate = move |store: &Store| store.validate_sampling(shard, &tenant, evaluated_range, decision);
+        self.append_background_entry(job, handle, validate).await
+    }
+
+    /// Appends the freeze or record that `validate` returns, and waits until it is acknowledged.
+    ///
+    /// # Errors
+    /// Returns the same errors as a write.
+    pub(crate) async fn append_tiering_entry(
+        &self,
+        handle: &Arc<ReplicaHandle>,
+        validate: impl FnOnce(&Store) -> Result<ValidatedBatch, storage::Error> + Send + 'static,
+    ) -> Result<(), Error> {
+        self.replicas.check_cold_tier_supported(handle)?;
+        self.append_background_entry(self.admit(Tenant::self_monitoring(), 0)?, Arc::clone(handle), validate).await
+    }
+
+    async fn append_background_entry(
+        &self,
+        job: WriteJob,
+        handle: Arc<ReplicaHandle>,
+        validate: impl FnOnce(&Store) -> Result<ValidatedBatch, storage::Error> + Send + 'static,
+    ) -> Result<(), Error> {
+        let outcome = self.pool.run(move || job.append_after_applied(&handle, validate)).await;
+        self.wait_for_ack(outcome, Instant::now() + self.write_timeout).await.map(drop)
+    }
+}
+
+impl WriteJob {
+    fn append_after_applied(
+        &self,
+        handle: &Arc<ReplicaHandle>,
+        validate: impl FnOnce(&Store) -> Result<ValidatedBatch, storage::Error>,
+    ) -> AppendOutcome {
+        let store = &self.replicas.store;
+        let _wake = WalWakeGuard(store);
+        let validate = || {
+            // Wait until all earlier entries are applied. No other entry can be appended between this wait
+            // and the append, because `append_lock` is held.
+            let last_seq = handle.inspect_machine(|machine| machine.last_position().seq);
+            match store.wait_applied(handle.id, last_seq, APPLY_TIMEOUT) {
+                true => validate(store),
+                false => Err(storage::Error::Cancelled),
+            }
+        };
+        let epoch = handle.inspect_machine(|machine| machine.view().epoch);
+        self.append(handle, epoch, validate).unwrap_or_else(AppendOutcome::Failed)
+    }
+}

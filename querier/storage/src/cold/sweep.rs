@@ -1,0 +1,82 @@
+//! Deletes a shard's garbage from cold storage, and checks that its objects exist.
+//!
+//! A file is deleted only on positive evidence: a committed record has superseded it, or its day has expired. The
+//! mere absence of a reference is not enough, so a stale or incomplete replica cannot delete live data.
+
+use std::collections::HashMap;
+
+use tricord_model::ShardId;
+use tricord_replication::DayContents;
+
+use super::day_len_ms;
+use super::object::{ObjectPath, shard_directory};
+use crate::{Error, Store};
+
+/// The result of a sweep.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SweepReport {
+    /// The files that were deleted.
+    pub removed_files: u64,
+    /// The objects that the shard refers to but whose files are missing or have the wrong size.
+    pub missing_objects: u64,
+}
+
+impl Store {
+    /// Deletes the files that have been garbage for at least `delay_ms`: replaced objects, expired objects and
+    /// the remains of interrupted uploads. The delay protects running queries, backups and lagging replicas.
+    ///
+    /// # Errors
+    /// [`Error::Cold`] if a request fails; [`Error::UnknownShard`]; [`Error`] if the shard is fenced.
+    pub fn sweep_cold_storage(&self, shard: ShardId, now_ms: i64, delay_ms: i64) -> Result<SweepReport, Error> {
+        let (core, handle) = (&self.core, self.core.handle(shard)?);
+        // Read the references before the listing, which then includes all of their files.
+        let (mut live, mut days) = (HashMap::new(), HashMap::<i64, DayContents>::new());
+        {
+            let state = handle.state.read();
+            state.check_not_fenced()?;
+            // A lost manifest entry would make a live object look superseded.
+            core.corruptions.check_not_lost(shard, i64::MIN, i64::MAX)?;
+            for (day_ms, manifest) in &state.manifest {
+                for path in manifest.iter().filter_map(|entry| core.cold_context().path(shard, *day_ms, entry)) {
+                    live.insert(path.object.id, (path, 0));
+                    days.insert(*day_ms, state.day_contents(*day_ms));
+                }
+            }
+        }
+        let (bucket, directory) = (&core.cold()?.bucket, shard_directory(shard));
+        let files = bucket.list(&directory)?;
+        let (mut unreferenced, mut replaced_at) = (Vec::new(), HashMap::<i64, i64>::new());
+        for file in &files {
+            let Some(path) = ObjectPath::parse(shard, &file.name) else { continue };
+            match live.get_mut(&path.object.id) {
+                // A temporary file, which an interrupted restore can leave in a directory.
+                Some(_) if file.name.matches('.').count() > 1 => {}
+                Some((_, listed_bytes)) => {
+                    *listed_bytes += file.bytes;
+                    let latest_ms = replaced_at.entry(path.day_ms).or_insert(file.modified_ms);
+                    *latest_ms = file.modified_ms.max(*latest_ms);
+                }
+                None => unreferenced.push((path, &file.name)),
+            }
+        }
+        let mut report = SweepReport::default();
+        for (path, _) in live.values().filter(|(path, bytes)| *bytes != path.object.stored_bytes()) {
+            tracing::error!(shard = shard.0, error = %path.corruption_at(0), "cold storage has lost data");
+            report.missing_objects += 1;
+            // An older object of the day may help to recover the data.
+            replaced_at.remove(&path.day_ms);
+        }
+        for (ObjectPath { day_ms, class, object, .. }, name) in unreferenced {
+            let is_superseded = days.get(&day_ms).is_some_and(|day| day.supersedes(object.freeze));
+            let superseded_ms = replaced_at.get(&day_ms).copied().filter(|_| is_superseded);
+            let retention_ms = core.classes.number(class).and_then(|class| core.classes.retention_ms(class));
+            let end_ms = day_ms.saturating_add(day_len_ms(core.config.window_ms));
+            let expired_ms = retention_ms.map(|retention_ms| end_ms.saturating_add(retention_ms));
+            if superseded_ms.into_iter().chain(expired_ms).any(|since_ms| since_ms <= now_ms - delay_ms) {
+                bucket.remove(&format!("{directory}/{name}"))?;
+                report.removed_files += 1;
+            }
+        }
+        Ok(report)
+    }
+}
