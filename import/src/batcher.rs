@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use tricord_model::FloatHistogram;
 use tricord_model::codec::Writer;
 use tricord_model::protobuf::put;
+use tricord_remote_read::chunk::SampleSink;
 
-use crate::chunk::SampleSink;
 use crate::error::Error;
 use crate::filter::SeriesFilter;
 

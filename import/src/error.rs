@@ -56,3 +56,16 @@ impl From<WireError> for Error {
         Self::corrupt(error)
     }
 }
+
+impl From<tricord_remote_read::Error> for Error {
+    fn from(error: tricord_remote_read::Error) -> Self {
+        use tricord_remote_read::Error as ReadError;
+        match error {
+            ReadError::Io(message) => Self::Io(message),
+            ReadError::Corrupt(message) => Self::Corrupt(message),
+            ReadError::Unsupported(message) => Self::Unsupported(message),
+            ReadError::TooLarge => Self::Unsupported(format!("{error}; use a shorter --slice")),
+            ReadError::Stopped => Self::Canceled,
+        }
+    }
+}

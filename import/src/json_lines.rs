@@ -4,9 +4,9 @@ use std::io::{BufRead, BufReader, Read};
 
 use flate2::bufread::MultiGzDecoder;
 use tricord_model::{SampleValue, SeriesBatch};
+use tricord_remote_read::chunk::SampleSink;
 
 use crate::batcher::{RequestBatcher, SourcePosition};
-use crate::chunk::SampleSink;
 use crate::error::Error;
 
 const MAX_LINE_BYTES: u64 = 256 << 20;

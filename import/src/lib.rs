@@ -11,7 +11,6 @@
 //! allocated for it.
 
 mod batcher;
-mod chunk;
 mod error;
 mod filter;
 pub mod json_lines;

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 
 use tricord_model::FloatHistogram;
 use tricord_model::codec::Reader;
+use tricord_remote_read::chunk::{self, SampleSink};
 
 use super::file::BufferedFile;
 use super::index::IndexReader;
 use crate::batcher::RequestBatcher;
-use crate::chunk::{self, SampleSink};
 use crate::error::Error;
 
 const SEGMENT_MAGIC: u32 = 0x85BD_40DD;
@@ -92,7 +92,7 @@ impl ChunkSegments {
         file.read_ahead_bytes = read_ahead_bytes;
         // The first byte is the encoding.
         let record = file.read_record(reference & 0xffff_ffff, 1)?;
-        chunk::decode(u64::from(record[0]), &record[1..], sink)
+        Ok(chunk::decode(u64::from(record[0]), &record[1..], sink)?)
     }
 }
 

@@ -13,13 +13,19 @@ use self::histogram::HistogramChunk;
 use crate::error::Error;
 
 /// Receives decoded samples. A `start_ms` of 0 means that the start timestamp is unknown.
-pub(crate) trait SampleSink {
+pub trait SampleSink {
+    /// Adds a float sample.
     fn push_float(&mut self, t_ms: i64, start_ms: i64, value: f64);
+
+    /// Adds a native histogram sample.
     fn push_histogram(&mut self, t_ms: i64, start_ms: i64, histogram: &FloatHistogram);
 }
 
 /// Passes the samples of a chunk to `sink`. `encoding` is Prometheus' number for the chunk encoding.
-pub(crate) fn decode(encoding: u64, data: &[u8], sink: &mut impl SampleSink) -> Result<(), Error> {
+///
+/// # Errors
+/// If the encoding is unknown or the chunk is malformed.
+pub fn decode(encoding: u64, data: &[u8], sink: &mut impl SampleSink) -> Result<(), Error> {
     if !(1..=6).contains(&encoding) {
         return Err(Error::Unsupported(format!(
             "unsupported chunk encoding {encoding}; the supported encodings are XOR (1), histogram (2), float \
