@@ -12,6 +12,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("routing", &["model"]),
     ("profile", &["model"]),
     ("yaml", &["model"]),
+    ("remote-read", &["model"]),
     ("promql", &["model", "series"]),
     ("template", &["model", "promql"]),
     ("logql", &["model", "series", "promql", "template"]),
@@ -87,6 +88,11 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         "proxy",
         &["model", "routing", "runtime", "wire", "metadata-client", "proxy-engine", "correlation"],
     ),
+    (
+        "foreign-backends",
+        "proxy",
+        &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read"],
+    ),
     ("mcp", "proxy", &["model", "traceql"]),
     ("postgres", "proxy", &["model", "runtime", "auth", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
@@ -123,7 +129,7 @@ fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
         let allowed: BTreeSet<&str> = match listed.find(|(listed, _)| *listed == name) {
             Some((_, allowed)) => allowed.iter().copied().collect(),
             None if name == "bench" => BTreeSet::from(["model", "testkit"]),
-            None if name == "import" => BTreeSet::from(["file-io", "model"]),
+            None if name == "import" => BTreeSet::from(["file-io", "model", "remote-read"]),
             None if name == "demo" => BTreeSet::new(),
             None if ROLES.contains(&name.as_str()) => {
                 let shared =

@@ -287,11 +287,7 @@ pub(crate) fn evaluate_raw(
 /// Converts an aggregation to the evaluator's representation. `node_count` is the number of nodes in the
 /// aggregated expression.
 fn partial_spec(spec: &AggregateSpec, node_count: u32) -> PartialSpec {
-    let param = match spec.param.as_slice() {
-        [] => AggregateParam::None,
-        [value] => AggregateParam::Constant(*value),
-        values => AggregateParam::Steps(values.to_vec()),
-    };
+    let param = AggregateParam::from_values(&spec.param);
     PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, node_count)
 }
 

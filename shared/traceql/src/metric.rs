@@ -20,7 +20,7 @@ use exemplar::ExemplarSampler;
 pub use exemplar::{Exemplar, NamedValues};
 pub use finish::{TimeSeries, finish};
 pub use second_stage::evaluate;
-use series_state::SeriesState;
+use series_state::{SeriesState, StateKind};
 
 /// The partial result of a metrics query on one or more shards.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -63,6 +63,16 @@ impl PartialSeries {
             std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(state)),
             std::collections::btree_map::Entry::Occupied(mut entry) => entry.get_mut().merge(state),
         }
+    }
+
+    /// Adds span counts that another server has computed for the series with the group values `key`. `counts`
+    /// has one element per step.
+    pub fn add_counts(&mut self, key: Vec<Value<'static>>, counts: &[u64]) {
+        let mut state = SeriesState::new(StateKind::Counts, counts.len());
+        for (step, count) in counts.iter().enumerate().filter(|(_, count)| **count > 0) {
+            state.add(step, 0.0, *count);
+        }
+        self.merge_state(key, state);
     }
 
     /// Returns the key of each series, which starts with its group values.

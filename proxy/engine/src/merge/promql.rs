@@ -129,11 +129,7 @@ fn finish_groups(
 ) -> Result<Vec<SeriesColumn>, Error> {
     let fragment = &subplan.fragment;
     let Some(spec) = &fragment.aggregate else { return Ok(vec![]) };
-    let param = match spec.param.as_slice() {
-        [] => AggregateParam::None,
-        [value] => AggregateParam::Constant(*value),
-        values => AggregateParam::Steps(values.to_vec()),
-    };
+    let param = AggregateParam::from_values(&spec.param);
     let spec = PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, subplan.node_count);
     let result = finish(&spec, groups, fragment.grid);
     let (columns, final_annotations) = result.map_err(|error| Error::Internal(error.to_string()))?;

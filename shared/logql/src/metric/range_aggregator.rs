@@ -8,6 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::mem::size_of;
 
 use foldhash::fast::RandomState;
+use tricord_model::codec::Writer;
 use tricord_series::StepGrid;
 
 use super::key::LabelProjection;
@@ -206,6 +207,28 @@ impl RangeAggregator {
         }
     }
 
+    /// Adds the counts, sums, minima or maxima that another server has computed for one series. `labels` are
+    /// the final labels of the series, sorted by name. Each point covers an interval that ends at its
+    /// timestamp and has no window boundary inside it.
+    pub fn add_aggregated<'a>(
+        &mut self,
+        labels: impl IntoIterator<Item = (&'a str, &'a str)>,
+        points: impl IntoIterator<Item = (i64, f64)>,
+    ) {
+        self.key.clear();
+        let mut out = Writer::new(&mut self.key);
+        for (name, value) in labels {
+            out.str(name);
+            out.str(value);
+        }
+        for (time_ns, value) in points {
+            if let Some(steps) = self.windows.steps_for_time(time_ns) {
+                let series_index = self.intern_key();
+                self.add(series_index, steps, LineSample { time_ns, order: 0, value }, value as u64);
+            }
+        }
+    }
+
     /// Returns whether every window boundary is a multiple of `unit_ns`. If so, all lines in one such
     /// interval contribute to the same steps, so they can be counted together.
     #[must_use]
@@ -231,6 +254,11 @@ impl RangeAggregator {
     fn intern_series(&mut self, labels: &LineLabels) -> usize {
         self.key.clear();
         self.projection.encode_key(labels, &mut self.key);
+        self.intern_key()
+    }
+
+    /// Returns the index of the series whose labels are in the key buffer.
+    fn intern_key(&mut self) -> usize {
         if let Some((key, series_index)) = &self.previous
             && *key == self.key
         {

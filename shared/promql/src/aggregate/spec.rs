@@ -17,6 +17,16 @@ pub enum AggregateParam {
 }
 
 impl AggregateParam {
+    /// Creates a parameter from no values, one constant value, or one value per step.
+    #[must_use]
+    pub fn from_values(values: &[f64]) -> Self {
+        match values {
+            [] => Self::None,
+            [value] => Self::Constant(*value),
+            values => Self::Steps(values.to_vec()),
+        }
+    }
+
     /// Returns the parameter's value at each step. All values are NaN if the parameter is not numeric or has
     /// a different number of steps.
     pub(crate) fn values(&self, steps: usize) -> Vec<f64> {

@@ -245,6 +245,17 @@ impl GroupState {
         }
     }
 
+    /// Sets the number of series at each step of a `count`, `sum` or `avg` state whose input another server
+    /// has already aggregated. `counts` has one value per step, and [`ABSENT`] counts as 0.
+    pub fn set_series_counts(&mut self, counts: &[f64]) {
+        let stored = match &mut self.steps {
+            StepStates::Count(stored) => stored,
+            StepStates::Sum(sums) => &mut sums.floats.counts,
+            _ => return,
+        };
+        stored.iter_mut().zip(counts).for_each(|(stored, count)| *stored = *count as u64);
+    }
+
     /// Merges a state of the same group that was computed from other series.
     ///
     /// # Errors

@@ -1,0 +1,190 @@
+//! Searches for traces.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use tricord_fragment::trace::{
+    ComparisonOp, ConditionValue, MatchedSpan, SearchQuery, SpanCondition, SpanField, SpanSet, TraceSummary,
+    TraceqlSearch,
+};
+use tricord_fragment::{Partial, PartialBody};
+use tricord_traceql::ast::Stage;
+use tricord_traceql::value::Value;
+
+use super::conditions::{to_attribute, to_filter};
+use super::json::{JobMetrics, JsonAttribute, mark_partial, parse_id, parse_number};
+use super::with_range;
+use crate::error::Error;
+use crate::request::ApiRequest;
+use crate::session::BackendSession;
+
+/// The root service that Tempo reports for a trace without a root span.
+const MISSING_ROOT_SERVICE: &str = "<root span not yet received>";
+
+#[derive(Deserialize)]
+struct SearchResponse {
+    traces: Option<Vec<JsonTrace>>,
+    metrics: Option<JobMetrics>,
+    status: Option<String>,
+    message: Option<String>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct JsonTrace {
+    #[serde(rename = "traceID")]
+    trace_id: String,
+    root_service_name: String,
+    root_trace_name: String,
+    #[serde(deserialize_with = "parse_number")]
+    start_time_unix_nano: u64,
+    duration_ms: u32,
+    /// Older versions report only this set.
+    span_set: Option<JsonSpanSet>,
+    span_sets: Vec<JsonSpanSet>,
+    service_stats: BTreeMap<String, ServiceStats>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ServiceStats {
+    span_count: u32,
+    error_count: u32,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct JsonSpanSet {
+    spans: Vec<JsonSpan>,
+    matched: u32,
+    attributes: Vec<JsonAttribute>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct JsonSpan {
+    #[serde(rename = "spanID")]
+    span_id: String,
+    name: String,
+    #[serde(deserialize_with = "parse_number")]
+    start_time_unix_nano: u64,
+    #[serde(deserialize_with = "parse_number")]
+    duration_nanos: u64,
+    attributes: Vec<JsonAttribute>,
+}
+
+pub(super) async fn search_traceql(
+    session: &mut BackendSession<'_>,
+    query: &TraceqlSearch,
+) -> Result<Partial, Error> {
+    Ok(Partial::new(PartialBody::Traces(fetch_traces(session, query).await?)))
+}
+
+pub(super) async fn search_conditions(
+    session: &mut BackendSession<'_>,
+    query: &SearchQuery,
+) -> Result<Partial, Error> {
+    let search = TraceqlSearch {
+        query: to_traceql(query),
+        start_ns: query.start_ns,
+        end_ns: query.end_ns,
+        limit: query.limit,
+        spans_per_set: query.spans_per_trace,
+    };
+    let mut traces = fetch_traces(session, &search).await?;
+    for trace in &mut traces {
+        // A single span filter yields one span set.
+        let set = std::mem::take(&mut trace.sets).into_iter().next().unwrap_or_default();
+        (trace.matched, trace.matched_total) = (set.spans, set.total);
+    }
+    Ok(Partial::new(PartialBody::Traces(traces)))
+}
+
+fn to_traceql(query: &SearchQuery) -> String {
+    let mut conditions = query.conditions.clone();
+    let bounds =
+        [(ComparisonOp::GreaterOrEqual, query.min_trace_ns), (ComparisonOp::LessOrEqual, query.max_trace_ns)];
+    for (op, nanos) in bounds.into_iter().filter(|(_, nanos)| *nanos > 0) {
+        let value = ConditionValue::Int(i64::try_from(nanos).unwrap_or(i64::MAX));
+        conditions.push(SpanCondition::new(SpanField::TraceDuration, op, value));
+    }
+    // Tempo returns the names of spans only if the query refers to them.
+    let selected = [SpanField::Name].iter().chain(&query.select).map(to_attribute).collect();
+    format!("{} | {}", to_filter(&conditions), Stage::Select(selected))
+}
+
+async fn fetch_traces(
+    session: &mut BackendSession<'_>,
+    query: &TraceqlSearch,
+) -> Result<Vec<TraceSummary>, Error> {
+    let (limit, span_limit, end_ns) = (query.limit as usize, query.spans_per_set as usize, query.end_ns);
+    let mut parsed = tricord_traceql::parse(&query.query).map_err(Error::invalid_fragment)?;
+    // Without the hint, Tempo returns the first traces that it finds.
+    parsed.hints.push(("most_recent".to_owned(), Value::Bool(true)));
+    // A limit of 0 would select Tempo's default.
+    let request = ApiRequest::get("/api/search")
+        .param("q", parsed)
+        .param("limit", limit.max(1))
+        .param("spss", span_limit.max(1));
+    let request = with_range(request, (query.start_ns, end_ns), session.now_ms);
+    let response: SearchResponse = session.fetch_json(request).await?;
+    if response.traces.is_none() && response.metrics.is_none() {
+        return Err(Error::malformed("expected a search result"));
+    }
+    let traces = response.traces.unwrap_or_default();
+    if response.status.as_deref() == Some("PARTIAL") {
+        mark_partial(session, &response.message.unwrap_or_default());
+    } else if traces.len() < limit && response.metrics.unwrap_or_default().has_unfinished_jobs() {
+        session.mark_incomplete("the search ended before all blocks were read");
+    }
+    let convert = move || -> Result<Vec<TraceSummary>, Error> {
+        let summaries = traces.into_iter().map(|trace| to_summary(trace, span_limit));
+        let mut summaries = summaries.collect::<Result<Vec<_>, Error>>()?;
+        // The end of the request was rounded up to a whole second.
+        summaries.retain(|trace| end_ns == 0 || trace.start_ns <= end_ns);
+        summaries.sort_by_key(|trace| (std::cmp::Reverse(trace.start_ns), trace.trace_id));
+        summaries.truncate(limit);
+        Ok(summaries)
+    };
+    session.compute(convert).await
+}
+
+fn to_summary(trace: JsonTrace, span_limit: usize) -> Result<TraceSummary, Error> {
+    let sets: Vec<JsonSpanSet> =
+        if trace.span_sets.is_empty() { trace.span_set.into_iter().collect() } else { trace.span_sets };
+    let sets = sets.into_iter().map(|set| to_span_set(set, span_limit)).collect::<Result<Vec<_>, Error>>()?;
+    let services: Vec<(String, u32, u32)> = trace
+        .service_stats
+        .into_iter()
+        .map(|(name, stats)| (name, stats.span_count, stats.error_count))
+        .collect();
+    let has_root = trace.root_service_name != MISSING_ROOT_SERVICE;
+    Ok(TraceSummary {
+        trace_id: parse_id(&trace.trace_id)?,
+        root_service: if has_root { trace.root_service_name } else { String::new() },
+        root_name: trace.root_trace_name,
+        start_ns: trace.start_time_unix_nano,
+        duration_ns: u64::from(trace.duration_ms) * 1_000_000,
+        spans: services.iter().map(|(_, spans, _)| *spans).fold(0, u32::saturating_add),
+        errors: services.iter().map(|(.., errors)| *errors).fold(0, u32::saturating_add),
+        matched_total: sets.iter().map(|set| set.total).fold(0, u32::saturating_add),
+        services,
+        sets,
+        ..TraceSummary::default()
+    })
+}
+
+fn to_span_set(set: JsonSpanSet, span_limit: usize) -> Result<SpanSet, Error> {
+    let mut spans = Vec::new();
+    for span in set.spans.into_iter().take(span_limit) {
+        spans.push(MatchedSpan {
+            span_id: parse_id(&span.span_id)?,
+            name: span.name,
+            start_ns: span.start_time_unix_nano,
+            duration_ns: span.duration_nanos,
+            attributes: span.attributes.iter().map(JsonAttribute::encode).collect(),
+        });
+    }
+    let attributes = set.attributes.iter().map(JsonAttribute::encode).collect();
+    Ok(SpanSet { spans, total: set.matched, attributes })
+}
