@@ -16,6 +16,7 @@ mod mcp;
 mod metrics;
 mod migration;
 mod profiles;
+mod prometheus_process;
 mod rules;
 mod security;
 mod server;

@@ -1,59 +1,22 @@
 //! Tests of remote read. Debian's Prometheus must return Tricord's results when it reads from Tricord, and
 //! the streamed chunks must be byte-identical to those of Prometheus.
 
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
 use tricord_testkit::remote_read::{
     ReadFrame, ReadHistogram, ReadQuery, ReadSeries, STREAMED_XOR_CHUNKS, decode_frames, decode_samples,
     remote_read_body, remote_write_body_with_histograms,
 };
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually, free_ports};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
+
+use crate::prometheus_process::PrometheusProcess;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const STALE_MARKER: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
-
-/// A running instance of Debian's Prometheus, killed when dropped.
-struct PrometheusProcess {
-    child: Child,
-    client: TestClient,
-}
-
-impl PrometheusProcess {
-    async fn start(dir: &Path, name: &str, config: &str, flags: &[&str]) -> Result<Self> {
-        let [port] = free_ports::<1>()?;
-        let file = dir.join(format!("{name}.yml"));
-        std::fs::write(&file, config)?;
-        let log = std::fs::File::create(dir.join(format!("{name}.log")))?;
-        let child = Command::new("prometheus")
-            .arg(format!("--config.file={}", file.display()))
-            .arg(format!("--storage.tsdb.path={}", dir.join(name).display()))
-            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-            .arg("--enable-feature=native-histograms")
-            .args(flags)
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .context("prometheus is not installed; `make test` installs it")?;
-        let prometheus = Self { child, client: TestClient::new(&format!("127.0.0.1:{port}")) };
-        let ready = || async { prometheus.client.get("/-/ready", &[]).await?.success() };
-        eventually(TIMEOUT, ready).await?;
-        Ok(prometheus)
-    }
-}
-
-impl Drop for PrometheusProcess {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
 
 fn label_set(name: &str, extra: &[(&str, String)]) -> Vec<(String, String)> {
     let mut labels = vec![("__name__".to_owned(), name.to_owned())];

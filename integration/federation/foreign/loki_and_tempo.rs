@@ -1,0 +1,159 @@
+//! Tricord serves the Loki and Tempo APIs, so the same server can be a member of each kind. The results must
+//! not depend on the kind.
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tricord_testkit::{SingleProcess, TestClient};
+
+use super::{BINARY, base_time_s, member, start_entry_point};
+
+const JSON_HEADERS: &[(&str, &str)] = &[("Content-Type", "application/json")];
+const SECOND: i64 = 1_000_000_000;
+/// This trace has spans in both clusters.
+const SHARED_TRACE: &str = "000000000000000000000000000000ff";
+
+/// Writes ten minutes of logs and traces. Each cluster has its own `seed`.
+async fn write_data(client: &TestClient, base_s: i64, seed: i64) -> Result<()> {
+    let time_ns = |index: i64| (base_s + index * 7) * SECOND + seed;
+    let stream = |app: &str| {
+        let line = |index: i64| {
+            let text = format!("path=\"/a&b+{}\" n={}", index % 3, index * seed);
+            json!([time_ns(index).to_string(), text, { "user": format!("u{}", index % 2) }])
+        };
+        json!({ "stream": { "app": app }, "values": (0..85).map(line).collect::<Vec<_>>() })
+    };
+    let logs = json!({ "streams": [stream("web"), stream("db")] });
+    client.post("/loki/api/v1/push", JSON_HEADERS, logs.to_string()).await?.success()?;
+
+    let span = |index: i64| {
+        let id = seed * 1000 + index;
+        let trace_id = if index == 0 { SHARED_TRACE.to_owned() } else { format!("{id:032x}") };
+        let status = if index % 5 == 0 { 2 } else { 0 };
+        json!({
+            "traceId": trace_id, "spanId": format!("{id:016x}"), "name": format!("op {seed} {}", index % 2),
+            "kind": 2, "status": { "code": status },
+            "startTimeUnixNano": time_ns(index).to_string(),
+            "endTimeUnixNano": (time_ns(index) + 5_000_000).to_string(),
+            "attributes": [{ "key": "code", "value": { "intValue": (200 + index % 3).to_string() } }],
+        })
+    };
+    let resource = json!({ "attributes": [{ "key": "service.name", "value": { "stringValue": "shop" } }] });
+    let scope_spans = json!([{ "spans": (0..85).map(span).collect::<Vec<_>>() }]);
+    let traces = json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": scope_spans }] });
+    client.post("/v1/traces", JSON_HEADERS, traces.to_string()).await?.success().map(drop)
+}
+
+/// Two entry points with the same local data and the same member, which has a different kind in each.
+struct KindComparison {
+    native: (SingleProcess, TempDir),
+    foreign: (SingleProcess, TempDir),
+    _member: SingleProcess,
+    base_s: i64,
+}
+
+impl KindComparison {
+    async fn start(kind: &str) -> Result<Self> {
+        let (remote, base_s) = (SingleProcess::start(BINARY).await?, base_time_s());
+        write_data(&remote.client(), base_s, 2).await?;
+        let local = json!({ "name": "hq", "local": true, "tenants": { "default": "default" } });
+        let url = remote.client().url("");
+        let native = start_entry_point(&[local.clone(), member("eu", "tricord", &url)]).await?;
+        let foreign = start_entry_point(&[local, member("eu", kind, &url)]).await?;
+        write_data(&native.0.client(), base_s, 1).await?;
+        write_data(&foreign.0.client(), base_s, 1).await?;
+        Ok(Self { native, foreign, _member: remote, base_s })
+    }
+
+    async fn get(
+        &self,
+        server: &SingleProcess,
+        path: &str,
+        params: &[(&str, &str)],
+    ) -> Result<(u16, String)> {
+        let (start, end) = (self.base_s.to_string(), (self.base_s + 600).to_string());
+        let mut all_params = vec![("start", start.as_str()), ("end", end.as_str())];
+        all_params.extend_from_slice(params);
+        let response = server.client().get(path, &all_params).await?;
+        ensure!(!response.headers.contains_key("x-tricord-missing-clusters"), "{path}: {}", response.text());
+        Ok((response.status, response.text()))
+    }
+
+    /// Checks that both entry points respond alike, and that the response contains `marker`.
+    async fn check(&self, path: &str, params: &[(&str, &str)], marker: &str) -> Result<()> {
+        let (status, expected) = self.get(&self.native.0, path, params).await?;
+        ensure!(status == 200 && expected.contains(marker), "{path} {params:?}: {status} {expected}");
+        let (_, actual) = self.get(&self.foreign.0, path, params).await?;
+        let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
+        ensure!(
+            actual == expected || parse(&actual).is_some_and(|actual| Some(actual) == parse(&expected)),
+            "{path} {params:?}:\n{actual}\n{expected}"
+        );
+        Ok(())
+    }
+
+    async fn check_refused(&self, path: &str, params: &[(&str, &str)], reason: &str) -> Result<()> {
+        let (status, body) = self.get(&self.foreign.0, path, params).await?;
+        ensure!(status == 400 && body.contains(reason), "{path} {params:?}: {status} {body}");
+        Ok(())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_loki_member_gives_the_results_of_a_tricord_member() -> Result<()> {
+    const QUERY_RANGE: &str = "/loki/api/v1/query_range";
+    let servers = KindComparison::start("loki").await?;
+    for query in [r#"{app=~".+"}"#, r#"{app="web"} |= "/a&b+1" | logfmt | n > 10 | user = "u1""#] {
+        for direction in ["forward", "backward"] {
+            let params = [("query", query), ("direction", direction), ("limit", "7")];
+            servers.check(QUERY_RANGE, &params, r#""eu""#).await?;
+        }
+    }
+    for query in [
+        r#"count_over_time({app="web"}[20s])"#,
+        r#"sum(rate({app=~".+"}[3m]))"#,
+        r#"sum by (app, __cluster__) (bytes_over_time({app=~".+"}[100s] offset 13s))"#,
+        r#"sum(count_over_time({app="db"}[15m]))"#,
+        r#"sum by (user) (sum_over_time({app="db"} | logfmt | unwrap n [90s]))"#,
+        r#"max(max_over_time({app="db"} | logfmt | unwrap n [2m]))"#,
+        r#"min_over_time({app="db"} | logfmt | unwrap n [2m]) by (path)"#,
+        r#"absent_over_time({app="web"} |= "n=100" [2m])"#,
+    ] {
+        servers.check(QUERY_RANGE, &[("query", query), ("step", "60")], "values").await?;
+    }
+    let selector = r#"{app=~".+"}"#;
+    servers.check("/loki/api/v1/labels", &[], "__cluster__").await?;
+    servers.check("/loki/api/v1/label/app/values", &[("clusters", "eu")], "web").await?;
+    servers.check("/loki/api/v1/series", &[("match[]", selector)], r#""eu""#).await?;
+    servers.check("/loki/api/v1/index/stats", &[("query", selector)], "340").await?;
+    servers.check("/loki/api/v1/index/volume", &[("query", selector)], "web").await?;
+    servers.check("/loki/api/v1/index/volume_range", &[("query", selector), ("step", "70")], "web").await?;
+    let quantile = r#"quantile_over_time(0.5, {app="db"} | logfmt | unwrap n [2m])"#;
+    servers.check_refused(QUERY_RANGE, &[("query", quantile)], "quantile_over_time").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
+    const QUERY_RANGE: &str = "/api/metrics/query_range";
+    let servers = KindComparison::start("tempo").await?;
+    servers.check(&format!("/api/v2/traces/{SHARED_TRACE}"), &[], "op 2 0").await?;
+    for query in
+        [r#"{ span.code = 201 && name =~ "op.*" }"#, "{ status = error } | select(name) | count() > 0"]
+    {
+        servers.check("/api/search", &[("q", query), ("limit", "9")], "op 2").await?;
+    }
+    servers.check("/api/v2/search/tags", &[("clusters", "eu")], "code").await?;
+    servers.check("/api/v2/search/tag/name/values", &[("q", "{ span.code = 200 }")], "op 2 1").await?;
+    servers.check("/api/services/shop/operations", &[], "op 2 1").await?;
+    for query in [
+        "{} | rate()",
+        "{ span.code > 200 } | count_over_time() by (status, kind, span.code, span.missing)",
+        "{} | rate() by (resource.__cluster__)",
+    ] {
+        let query = format!("{query} with(exemplars=false)");
+        servers.check(QUERY_RANGE, &[("q", query.as_str()), ("step", "60")], "samples").await?;
+        servers.check("/api/metrics/query", &[("q", query.as_str())], "value").await?;
+    }
+    let quantile = "{} | quantile_over_time(duration, 0.9)";
+    servers.check_refused(QUERY_RANGE, &[("q", quantile)], "quantile_over_time").await
+}
