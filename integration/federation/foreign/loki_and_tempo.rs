@@ -79,7 +79,7 @@ impl KindComparison {
         Ok((response.status, response.text()))
     }
 
-    /// Checks that both entry points respond alike, and that the response contains `marker`.
+    /// Checks that both entry points have equal responses, and that the response contains `marker`.
     async fn check(&self, path: &str, params: &[(&str, &str)], marker: &str) -> Result<()> {
         let (status, expected) = self.get(&self.native.0, path, params).await?;
         ensure!(status == 200 && expected.contains(marker), "{path} {params:?}: {status} {expected}");
@@ -92,7 +92,7 @@ impl KindComparison {
         Ok(())
     }
 
-    async fn check_refused(&self, path: &str, params: &[(&str, &str)], reason: &str) -> Result<()> {
+    async fn check_rejected(&self, path: &str, params: &[(&str, &str)], reason: &str) -> Result<()> {
         let (status, body) = self.get(&self.foreign.0, path, params).await?;
         ensure!(status == 400 && body.contains(reason), "{path} {params:?}: {status} {body}");
         Ok(())
@@ -129,7 +129,7 @@ async fn a_loki_member_gives_the_results_of_a_tricord_member() -> Result<()> {
     servers.check("/loki/api/v1/index/volume", &[("query", selector)], "web").await?;
     servers.check("/loki/api/v1/index/volume_range", &[("query", selector), ("step", "70")], "web").await?;
     let quantile = r#"quantile_over_time(0.5, {app="db"} | logfmt | unwrap n [2m])"#;
-    servers.check_refused(QUERY_RANGE, &[("query", quantile)], "quantile_over_time").await
+    servers.check_rejected(QUERY_RANGE, &[("query", quantile)], "quantile_over_time").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -155,5 +155,5 @@ async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
         servers.check("/api/metrics/query", &[("q", query.as_str())], "value").await?;
     }
     let quantile = "{} | quantile_over_time(duration, 0.9)";
-    servers.check_refused(QUERY_RANGE, &[("q", quantile)], "quantile_over_time").await
+    servers.check_rejected(QUERY_RANGE, &[("q", quantile)], "quantile_over_time").await
 }

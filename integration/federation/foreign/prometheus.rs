@@ -126,7 +126,7 @@ async fn compare(
 }
 
 async fn compare_queries(entry: &TestClient, reference: &TestClient, base_s: i64) -> Result<()> {
-    let (start, end) = ((base_s + 420).to_string(), (base_s + 1080).to_string());
+    let (start, end) = ((base_s + 480).to_string(), (base_s + 1080).to_string());
     let (start, end) = (start.as_str(), end.as_str());
     for &query in QUERIES {
         compare(entry, reference, "/api/v1/query", &[("query", query), ("time", start)]).await?;

@@ -139,7 +139,8 @@ fn check_limit(value: u64, limit: u64, unit: &str, setting: &str) -> Result<(), 
         return Ok(());
     }
     Err(Error::Rejected(format!(
-        "the result of one member has more than {limit} {unit}; narrow the query or raise the proxy's {setting}"
+        "the result of one member has more than {limit} {unit}; narrow the query or raise the \
+         proxy's {setting}"
     )))
 }
 

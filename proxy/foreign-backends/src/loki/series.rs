@@ -1,7 +1,7 @@
 //! Computes the states of a LogQL range aggregation from Loki's results.
 //!
 //! The engine merges states by bucket, where a bucket is a time interval between two window boundaries.
-//! Overlapping windows cannot be split into buckets afterwards, so Loki is queried for the buckets themselves.
+//! Overlapping windows cannot be split into buckets afterwards, so Loki is queried for the buckets.
 
 use tricord_fragment::log::LogSeriesQuery;
 use tricord_fragment::{Partial, PartialBody};

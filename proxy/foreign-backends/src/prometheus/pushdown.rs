@@ -37,7 +37,7 @@ pub(super) async fn try_execute(
     for first in (0..grid.steps()).step_by(MAX_STEPS_PER_REQUEST) {
         let last = (first + MAX_STEPS_PER_REQUEST).min(grid.steps()) - 1;
         let response = session.send(build_request(&query, grid, first, last)).await?;
-        // The query is valid, so the backend lacks a function or a syntax feature.
+        // The query is valid, so the backend does not support its functions or syntax.
         if response.status == StatusCode::BAD_REQUEST {
             return Ok(None);
         }
@@ -163,7 +163,7 @@ fn add_series(
 }
 
 /// Aggregating the backend's groups again leaves `sum`, `min`, `max`, `group`, `topk` and `bottomk`
-/// unchanged. The states of `count` and `avg` also need the number of series behind each value.
+/// unchanged. The states of `count` and `avg` also need the number of series in each group.
 fn build_partial(prepared: &PreparedFragment, fetched: ColumnMap) -> Result<Partial, Error> {
     let op = prepared.aggregate.as_ref().map(|spec| spec.op);
     let (mut columns, mut counts) = (Vec::with_capacity(fetched.len()), ColumnMap::new());

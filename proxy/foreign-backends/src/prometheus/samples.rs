@@ -11,8 +11,8 @@ use http::header::CONTENT_TYPE;
 use serde::Deserialize;
 use tricord_fragment::{LabelQuery, QueryLimits};
 use tricord_model::{
-    FloatHistogram, Labels, MatchOp, Matcher, Sample, SampleValue, SeriesPoints, escape_regexp, is_stale,
-    protobuf,
+    FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, Sample, SampleValue, SeriesPoints, escape_regexp,
+    is_stale, protobuf,
 };
 use tricord_promql::storage::set_reset_hints;
 use tricord_remote_read::chunk::SampleSink;
@@ -186,6 +186,10 @@ async fn fetch_external_labels(session: &mut BackendSession<'_>) -> Result<Label
 /// Prometheus' remote read replaces an equality matcher for an external label with one that requires the
 /// label to be absent. It leaves regular expressions unchanged.
 fn protect_matchers(matchers: &[Matcher], external_labels: &LabelMap) -> Result<Vec<Matcher>, Error> {
+    // Prometheus selects nothing without a matcher.
+    if matchers.is_empty() {
+        return Ok(vec![Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").map_err(Error::invalid_fragment)?]);
+    }
     let protect = |matcher: &Matcher| {
         if matcher.op == MatchOp::Equal && external_labels.contains_key(&matcher.name) {
             Matcher::new(&matcher.name, MatchOp::Regex, &escape_regexp(&matcher.value))

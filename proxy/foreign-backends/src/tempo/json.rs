@@ -1,5 +1,5 @@
-//! The parts of Tempo's JSON responses that several endpoints share. They follow the JSON mapping of protobuf,
-//! which omits default values and writes 64-bit integers as strings.
+//! The parts of Tempo's JSON responses that several endpoints share. They follow the JSON mapping of
+//! protobuf, which omits default values and writes 64-bit integers as strings.
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value as OtlpValue;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue};

@@ -77,8 +77,8 @@ fn build_count_query(text: &str) -> Result<(String, Vec<Attribute>), Error> {
     };
     if !matches!(metric.function, MetricFunction::Rate | MetricFunction::CountOverTime) {
         return Err(Error::Unsupported(format!(
-            "{} is not supported for Tempo members, because only the results of rate and count_over_time can be \
-             merged",
+            "{} is not supported for Tempo members, because only the results of rate and count_over_time \
+             can be merged",
             metric.function.name()
         )));
     }

@@ -79,7 +79,8 @@ pub(super) async fn list_operations(
     }
     if services.len() > MAX_OPERATION_SERVICES {
         return Err(Error::Rejected(format!(
-            "a Tempo member has more than {MAX_OPERATION_SERVICES} services; list the operations of one service"
+            "a Tempo member has more than {MAX_OPERATION_SERVICES} services; list the operations of one \
+             service"
         )));
     }
     let mut operations = Vec::new();

@@ -184,7 +184,7 @@ async fn rates_are_sent_as_counts_and_sums_with_their_grouping() {
 }
 
 #[tokio::test]
-async fn functions_that_cannot_be_merged_are_refused_by_name() {
+async fn functions_that_cannot_be_merged_are_rejected_by_name() {
     let query = r#"quantile_over_time(0.5, {app="a"} | unwrap n[1m])"#;
     let backend = FakeBackend::with_json(KIND, json!({}));
     let result = backend.run(series_query(query, StepGrid::instant(SECOND), None)).await;
@@ -192,7 +192,7 @@ async fn functions_that_cannot_be_merged_are_refused_by_name() {
 }
 
 #[tokio::test]
-async fn stream_lookups_escape_values_and_refuse_names_that_logql_cannot_quote() {
+async fn stream_lookups_escape_values_and_reject_names_that_logql_cannot_quote() {
     // Loki omits the data of an empty list.
     let backend = FakeBackend::with_json(KIND, json!({ "status": "success" }));
     let lookup = |name: &str, value: &str| {

@@ -160,8 +160,13 @@ fn metrics(query: &str) -> FragmentBody {
 #[tokio::test]
 async fn rates_are_computed_from_counts_with_typed_groups() {
     let labels = json!([{ "key": "status", "value": { "stringValue": "error" } }]);
-    let samples = json!([{ "timestampMs": "20000", "value": 5 }, { "timestampMs": "30000" }, { "timestampMs": "40000", "value": 20 }]);
-    let response = json!({ "series": [{ "labels": labels, "samples": samples }], "status": "PARTIAL", "message": "cut" });
+    let samples = json!([
+        { "timestampMs": "20000", "value": 5 },
+        { "timestampMs": "30000" },
+        { "timestampMs": "40000", "value": 20 },
+    ]);
+    let series = json!([{ "labels": labels, "samples": samples }]);
+    let response = json!({ "series": series, "status": "PARTIAL", "message": "cut" });
     let (backend, query) = (FakeBackend::with_json(KIND, response), "{ true } | rate() by(status)");
     let mut result = backend.run(metrics(query)).await.unwrap();
     assert!(result.is_incomplete && result.warnings == ["cut"], "{result:?}");
@@ -178,7 +183,7 @@ async fn rates_are_computed_from_counts_with_typed_groups() {
 }
 
 #[tokio::test]
-async fn quantiles_are_refused() {
+async fn quantiles_are_unsupported() {
     let backend = FakeBackend::with_json(KIND, json!({}));
     let result = backend.run(metrics("{ true } | quantile_over_time(duration, 0.9)")).await;
     assert!(matches!(&result, Err(Error::Unsupported(reason)) if reason.starts_with("quantile_over_time")));
