@@ -3,6 +3,7 @@
 //! This module reads and validates. The `server` module applies the results to a running process and reloads
 //! files that change.
 
+mod federation;
 pub(crate) mod file;
 pub(crate) mod glob;
 mod log_rules;
@@ -12,6 +13,7 @@ pub(crate) mod settings;
 mod trace_rules;
 pub(crate) mod web_config;
 
+pub use self::federation::FederationFile;
 pub use self::file::{FileContent, WatchedFile};
 pub use self::log_rules::LogRulesFile;
 pub(crate) use self::overrides::CliOverrides;

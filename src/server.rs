@@ -274,6 +274,13 @@ async fn start_roles(
     routes = routes.merge(targets::routes(role, process, &cluster, address, scrape_targets));
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let proxy = start_proxy(role, process, &cluster)?;
+        // Apply the members before the ruler starts, so that no rule is evaluated on local data only.
+        if let Some(file) = files.federation {
+            let (proxy, metrics) = (proxy.clone(), process.metrics.clone());
+            file.watch(process, "tricord_proxy_federation_last_reload_successful", move |config| {
+                proxy.engine().set_federation(config.connect(&metrics));
+            });
+        }
         routes = routes.merge(whoami::routes(&process.settings, proxy.clone(), otlp_ports));
         routes = routes.merge(trace_sampling::routes(&proxy, trace_rules));
         if let Some(is_replayed) = replay_check {

@@ -4,6 +4,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use tricord_federation::protocol::split_response;
 use tricord_fragment::trace::{SearchQuery, SpanCondition, TraceById};
 use tricord_fragment::{
     AggregateSpec, Fragment, FragmentBody, LabelQuery, Partial, PartialBody, PromqlFragment, QueryLimits,
@@ -29,6 +30,7 @@ pub(crate) const TARGETS: &[FuzzTarget] = &[
     FuzzTarget::new("deletion", deletion_seeds, fuzz_deletion),
     FuzzTarget::new("fragment", fragment_seeds, fuzz_fragment),
     FuzzTarget::new("partial", partial_seeds, fuzz_partial),
+    FuzzTarget::new("member-response", member_response_seeds, fuzz_member_response),
     FuzzTarget::new("log-chunk", || vec![log_chunk_seed()], fuzz_log_chunk),
     FuzzTarget::new("spans", || vec![encode_spans(&full_batch().spans)], fuzz_spans),
     FuzzTarget::new(
@@ -232,6 +234,21 @@ fn profile_results() -> [ProfileResult; 3] {
 
 fn fuzz_partial(input: &[u8]) {
     check_round_trip(input, |bytes| Partial::decode(bytes).ok()?.encode().ok());
+}
+
+fn member_response_seeds() -> Vec<Vec<u8>> {
+    let seed = |partial: Vec<u8>| {
+        let mut body = vec![1];
+        let mut out = Writer::new(&mut body);
+        out.bytes(br#"{"partials":1,"missing":[["NoReplica",3]],"calls":[]}"#);
+        out.bytes(&partial);
+        body
+    };
+    partial_seeds().into_iter().map(seed).collect()
+}
+
+fn fuzz_member_response(input: &[u8]) {
+    let _ = split_response(&Bytes::copy_from_slice(input));
 }
 
 fn log_chunk_seed() -> Vec<u8> {

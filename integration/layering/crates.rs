@@ -60,6 +60,11 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         ],
     ),
     (
+        "federation",
+        "proxy",
+        &["model", "yaml", "fragment", "runtime", "http-client", "proxy-engine", "foreign-backends"],
+    ),
+    (
         "correlation",
         "proxy",
         &["model", "profile", "series", "promql", "logql", "traceql", "fragment", "runtime", "proxy-engine"],

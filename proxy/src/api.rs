@@ -8,6 +8,7 @@ mod context;
 mod correlation;
 mod explain;
 mod fallback;
+mod federation;
 mod form;
 mod grpc;
 mod jaeger;
@@ -66,16 +67,19 @@ impl Proxy {
 }
 
 fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
+    let local_routes = Router::new()
+        .route("/api/v1/sql", get(sql::query).post(sql::query))
+        .merge(correlation::routes())
+        .merge(pyroscope::routes());
     let routes = Router::new()
         .merge(prometheus::routes("/api/v1", rules.as_ref()))
         .route("/api/v1/logs/export", get(loki::export).post(loki::export))
         .route("/api/v1/logs/tail", get(loki::tail_over_http).post(loki::tail_over_http))
-        .route("/api/v1/sql", get(sql::query).post(sql::query))
         .route("/api/v1/traces/{id}/analysis", get(analysis::analyze_trace))
         .route("/api/v1/traces/pin", post(pin::pin_traces).put(pin::pin_traces))
         .merge(agents::routes())
-        .merge(correlation::routes())
-        .merge(pyroscope::routes())
+        .merge(federation::routes())
+        .merge(federation::local_only(proxy, local_routes))
         .merge(prometheus::routes("/prometheus/api/v1", rules.as_ref()))
         .nest("/tempo", tempo::routes())
         .nest("/jaeger", jaeger::routes())

@@ -50,6 +50,8 @@ pub(crate) struct ReadRequest {
     selections: Vec<ReadSelection>,
     /// The first supported response type that the client accepts.
     pub(crate) format: ResponseFormat,
+    /// The federation members to read, separated by commas. If it is empty, all members are read.
+    pub(crate) clusters: String,
 }
 
 impl ReadRequest {
@@ -82,7 +84,7 @@ impl ReadRequest {
             request.queries.into_iter().map(ReadSelection::from_proto).collect::<Result<Vec<_>, _>>()
         });
         let selections = selections.map_err(|error| invalid("matchers", &error))??;
-        Ok(Self { tenants, selections, format })
+        Ok(Self { tenants, selections, format, clusters: String::new() })
     }
 }
 
@@ -122,6 +124,7 @@ impl RemoteReadSession {
     async fn start(proxy: &Proxy, request: ReadRequest) -> Result<Self, Error> {
         let started = Instant::now();
         let reader = SeriesReader::start(proxy.engine(), request.tenants).await?;
+        let reader = reader.with_federation(proxy.engine(), &request.clusters);
         Ok(Self {
             proxy: proxy.clone(),
             reader,

@@ -43,6 +43,20 @@ pub trait QueryBackend: Send + Sync + 'static {
         expression: &RuleExpression,
         grid: EvalGrid,
     ) -> Result<QueryValue, BackendError>;
+
+    /// Evaluates a PromQL expression over the series that rules have written, with the labels that they were
+    /// written with. A backend that also reads other clusters must override this to read only the local one.
+    ///
+    /// # Errors
+    /// See [`BackendError`].
+    async fn evaluate_local_query(
+        &self,
+        tenants: &[Tenant],
+        expression: &RuleExpression,
+        grid: EvalGrid,
+    ) -> Result<QueryValue, BackendError> {
+        self.evaluate_query(tenants, expression, grid).await
+    }
 }
 
 /// Runs scheduled SQL rules and stores their progress. Times are in Unix milliseconds. The ruler retries

@@ -88,7 +88,7 @@ impl GroupEvaluator {
         let expression =
             RuleExpression::parse(query, Some(QueryLanguage::PromQl)).map_err(BackendError::Permanent)?;
         let tenants = std::slice::from_ref(&self.key.tenant);
-        self.context.queries.evaluate_query(tenants, &expression, EvalGrid::instant(time_ms)).await
+        self.context.queries.evaluate_local_query(tenants, &expression, EvalGrid::instant(time_ms)).await
     }
 }
 

@@ -390,7 +390,10 @@ pub(crate) fn describe_missing_data(headers: &HeaderMap) -> String {
         let shards = headers.get(format!("x-tricord-{name}-shards"))?;
         Some(format!("{description} of shards {}", shards.to_str().unwrap_or_default()))
     });
-    descriptions.collect::<Vec<_>>().join(", and ")
+    let clusters = headers.get("x-tricord-missing-clusters");
+    let clusters =
+        clusters.map(|names| format!("data of the clusters {}", names.to_str().unwrap_or_default()));
+    descriptions.chain(clusters).collect::<Vec<_>>().join(", and ")
 }
 
 /// Adds a hint to a connection error. A certificate error means that the server is running, so it gets a

@@ -78,6 +78,10 @@ pub struct Settings {
     /// change.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) access: PathBuf,
+    /// YAML file with the members of a federation: other Tricord clusters and Prometheus, Loki and Tempo servers
+    /// that queries and rules also read. Reloaded on change.
+    #[schemars(extend("x-value" = "FILE"))]
+    pub(crate) federation: PathBuf,
     /// YAML file with rules that drop, mask and relabel log records before they are stored. Reloaded on
     /// change.
     #[schemars(extend("x-value" = "FILE"))]
@@ -188,6 +192,7 @@ impl Default for Settings {
             postgres_listen: String::new(),
             web_config: PathBuf::new(),
             access: PathBuf::new(),
+            federation: PathBuf::new(),
             log_rules: PathBuf::new(),
             trace_rules: PathBuf::new(),
             traces_full_retention: HumanDuration::from_days(1),

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::config::{LogRulesFile, ScrapeConfigFile, Settings, TraceRulesFile};
+use crate::config::{FederationFile, LogRulesFile, ScrapeConfigFile, Settings, TraceRulesFile};
 use crate::server::role::ProcessRole;
 use crate::server::ruler::{self, RulerFiles};
 
@@ -11,12 +11,14 @@ pub(super) struct RoleFiles {
     pub(super) log_rules: Option<LogRulesFile>,
     pub(super) trace_rules: Option<TraceRulesFile>,
     pub(super) scrape_config: Option<ScrapeConfigFile>,
+    pub(super) federation: Option<FederationFile>,
     pub(super) ruler: Option<RulerFiles>,
 }
 
 impl RoleFiles {
     pub(super) fn load(role: ProcessRole, settings: &Settings) -> Result<Self> {
-        let mut files = Self { log_rules: None, trace_rules: None, scrape_config: None, ruler: None };
+        let mut files =
+            Self { log_rules: None, trace_rules: None, scrape_config: None, federation: None, ruler: None };
         if role.has_ingester() {
             files.log_rules = LogRulesFile::open(&settings.log_rules)?;
             files.scrape_config = ScrapeConfigFile::open(&settings.scrape_config)?;
@@ -25,6 +27,7 @@ impl RoleFiles {
             files.trace_rules = TraceRulesFile::open(&settings.trace_rules)?;
         }
         if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+            files.federation = FederationFile::open(&settings.federation)?;
             files.ruler = Some(ruler::load_files(settings)?);
         }
         Ok(files)

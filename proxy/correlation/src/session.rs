@@ -17,6 +17,7 @@ use tricord_logql::metric::{MetricSeries, MetricValue};
 use tricord_model::{SpanRecord, TraceId};
 use tricord_promql::parser::ParserOptions;
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
+use tricord_proxy_engine::federation::LOCAL_ONLY_WARNING;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::plan::logql::{LogRange, build_lines_query};
 use tricord_proxy_engine::promql::{QueryRequest, execute};
@@ -56,10 +57,16 @@ pub struct SessionOutcome {
 }
 
 impl<'a> CorrelationSession<'a> {
-    /// Creates a session whose queries run with `context`.
+    /// Creates a session whose queries run with `context`. They read only the local cluster, because the
+    /// resource catalog is not federated.
     #[must_use]
     pub fn new(engine: &'a Engine, context: QueryContext) -> Self {
-        Self { engine, context, outcome: Mutex::default(), memory: Mutex::default() }
+        let mut outcome = SessionOutcome::default();
+        if context.reads_remote_members() {
+            outcome.warnings.insert(LOCAL_ONLY_WARNING.to_owned());
+        }
+        let context = context.without_federation();
+        Self { engine, context, outcome: Mutex::new(outcome), memory: Mutex::default() }
     }
 
     /// Releases the session's memory and returns its warnings.

@@ -55,8 +55,9 @@ pub(crate) async fn fetch_resources(
     context: &QueryContext,
     query: CatalogQuery,
 ) -> Result<LookupResult<Vec<CatalogEntry>>, Error> {
+    let context = context.clone().without_federation();
     let LookupResult { value: records, missing, mut resources } =
-        records::fetch_records(engine, context, query).await?;
+        records::fetch_records(engine, &context, query).await?;
     let mut memory = QueryResources::default();
     memory.resize(records.len() as u64 * ENTRY_BYTES, engine.memory())?;
     resources.join(memory);

@@ -1,12 +1,15 @@
 //! The parameters that queries in all languages share.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tricord_fragment::QueryLimits;
 use tricord_model::Tenant;
 
 use crate::error::Error;
+use crate::federation::FederatedQuery;
 use crate::limits::TenantQueryLimits;
+use crate::plan::virtual_label::{CLUSTER_LABEL, TENANT_LABEL, VirtualLabel};
 use crate::scatter::{MissingShard, describe_missing};
 use crate::tenants::TenantSet;
 
@@ -22,6 +25,8 @@ pub struct QueryContext {
     pub(crate) awaits_missing_shards: bool,
     /// Whether an enclosing SQL query holds the permit.
     pub(crate) is_admitted: bool,
+    /// `None` if the query reads only the local cluster, without the cluster label.
+    pub(crate) federation: Option<Arc<FederatedQuery>>,
     allows_partial: bool,
 }
 
@@ -37,6 +42,7 @@ impl QueryContext {
             max_concurrent,
             awaits_missing_shards: true,
             is_admitted: false,
+            federation: None,
             allows_partial: false,
         }
     }
@@ -64,6 +70,38 @@ impl QueryContext {
     pub fn without_shard_wait(mut self) -> Self {
         self.awaits_missing_shards = false;
         self
+    }
+
+    /// Makes the query read only the local cluster, without the cluster label.
+    #[must_use]
+    pub fn without_federation(mut self) -> Self {
+        self.federation = None;
+        self
+    }
+
+    /// Returns whether the query reads other members of a federation.
+    #[must_use]
+    pub fn reads_remote_members(&self) -> bool {
+        self.federation.as_ref().is_some_and(|query| query.has_remote_members(&self.tenants))
+    }
+
+    /// Checks the members to which the query is restricted.
+    ///
+    /// # Errors
+    /// [`Error::BadData`] if a name is not that of a member of the query's tenants.
+    pub fn check_clusters(&self) -> Result<(), Error> {
+        self.federation.as_ref().map_or(Ok(()), |query| query.check_selection(&self.tenants))
+    }
+
+    /// Returns the warnings about members of a federation so far, other than missing members.
+    pub(crate) fn federation_warnings(&self) -> Vec<String> {
+        self.federation.as_ref().map(|query| query.warnings()).unwrap_or_default()
+    }
+
+    /// Returns the labels that distinguish the query's tenants and clusters.
+    pub(crate) fn virtual_labels(&self) -> Vec<VirtualLabel> {
+        let tenant = self.tenants.is_multi_tenant().then_some(TENANT_LABEL);
+        tenant.into_iter().chain(self.federation.is_some().then_some(CLUSTER_LABEL)).collect()
     }
 
     /// Returns a context that reads `tenant`, usually an archive, with the same limits and deadline.

@@ -5,16 +5,33 @@ use tricord_model::{DeletionSpec, Tenant};
 use crate::delete_command::delete_in_shards;
 use crate::engine::Engine;
 use crate::error::Error;
+use crate::plan::virtual_label::CLUSTER_LABEL;
 use crate::tags::check_deletion;
 
 /// Applies a client's `deletion` on all shards, unless it selects by tags.
 ///
 /// # Errors
-/// [`Error::BadData`] if `deletion` mentions a tag, the error from loading the tag tables, and the errors of
+/// [`Error::BadData`] if `deletion` mentions a tag or the cluster label, the error from loading the tag tables, and the errors of
 /// [`delete_unchecked`].
 pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
     check_deletion(engine, tenant, deletion).await?;
+    reject_cluster_label(engine, tenant, deletion)?;
     delete_unchecked(engine, tenant, deletion).await
+}
+
+/// Fails if a federated tenant selects by the cluster label. Data nodes compare stored labels only, so a
+/// matcher that is meant to exclude the local cluster would select all of its data.
+fn reject_cluster_label(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+    let name = CLUSTER_LABEL.name;
+    let is_mentioned = deletion.selectors.iter().flatten().any(|matcher| matcher.name == name)
+        || deletion.log_query.iter().chain(&deletion.pin_query).any(|query| query.contains(name));
+    if is_mentioned && engine.federation().members_for(tenant).next().is_some() {
+        return Err(Error::BadData(format!(
+            "deletes and pins apply only to the local cluster; remove {name} from the request, and send it to \
+             each cluster that it applies to"
+        )));
+    }
+    Ok(())
 }
 
 /// Like [`delete`], for a `deletion` that the proxy built from stored labels. The check for tags would reject a

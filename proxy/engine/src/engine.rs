@@ -1,5 +1,8 @@
 //! The state that all queries share.
 
+use std::sync::Arc;
+
+use parking_lot::RwLock;
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::Tenant;
 use tricord_routing::ARCHIVES_FORMAT_LEVEL;
@@ -9,6 +12,7 @@ use crate::admission::AdmissionLimit;
 use crate::context::QueryContext;
 use crate::document_cache::DocumentCache;
 use crate::error::Error;
+use crate::federation::{FederatedQuery, Federation};
 use crate::limits::TenantQueryLimits;
 use crate::metrics::EngineMetrics;
 use crate::resources::QueryResources;
@@ -24,6 +28,7 @@ pub struct Engine {
     memory: MemoryBudget,
     metrics: EngineMetrics,
     documents: DocumentCache,
+    federation: RwLock<Arc<Federation>>,
 }
 
 impl Engine {
@@ -48,7 +53,7 @@ impl Engine {
             metrics.clone(),
         );
         let documents = DocumentCache::new(memory.clone());
-        Self { scatter, settings, admission, memory, metrics, documents }
+        Self { scatter, settings, admission, memory, metrics, documents, federation: RwLock::default() }
     }
 
     /// Returns the context for one query over `tenants`, and starts its timeout. `now_ms` determines which
@@ -57,6 +62,26 @@ impl Engine {
     pub fn context(&self, tenants: TenantSet, now_ms: i64) -> QueryContext {
         let limits = self.limits(&tenants);
         QueryContext::new(tenants, now_ms, limits)
+    }
+
+    /// Like [`Engine::context`], but the query also reads the federation members that `tenants` are mapped to.
+    /// `clusters` restricts it to the members with these comma-separated names, unless it is empty.
+    #[must_use]
+    pub fn federated_context(&self, tenants: TenantSet, now_ms: i64, clusters: &str) -> QueryContext {
+        let mut context = self.context(tenants, now_ms);
+        context.federation = FederatedQuery::new(self.federation(), &context.tenants, clusters).map(Arc::new);
+        context
+    }
+
+    /// Returns the current members of the federation.
+    #[must_use]
+    pub fn federation(&self) -> Arc<Federation> {
+        self.federation.read().clone()
+    }
+
+    /// Replaces the members of the federation. Running queries keep the previous members.
+    pub fn set_federation(&self, federation: Federation) {
+        *self.federation.write() = Arc::new(federation);
     }
 
     pub(crate) fn limits(&self, tenants: &TenantSet) -> TenantQueryLimits {

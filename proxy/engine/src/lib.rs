@@ -15,6 +15,7 @@
 //! | [`sql`] | the table scans of SQL queries |
 //! | [`series_reader`] | raw samples, one selector at a time |
 //! | [`rules`] | complete results for the ruler |
+//! | [`member_query`] | the fragments that the entry point of a [`federation`] sends to this cluster |
 //! | [`delete`] | deletes and trace pins |
 //! | [`write`](mod@write), [`documents`] | writes to archives, and small named documents stored there |
 //! | [`journal`] | the results and progress of scheduled SQL |
@@ -29,6 +30,7 @@
 
 pub mod admission;
 pub mod catalog;
+mod cluster_name;
 mod context;
 pub mod delete;
 mod delete_command;
@@ -37,10 +39,12 @@ pub mod documents;
 mod engine;
 mod error;
 pub mod execution_stats;
+pub mod federation;
 pub mod journal;
 mod limits;
 pub mod logql;
 pub mod lookup;
+pub mod member_query;
 pub mod merge;
 mod metrics;
 pub mod plan;
@@ -59,6 +63,7 @@ mod tenants;
 pub mod traceql;
 pub mod write;
 
+pub use cluster_name::ClusterName;
 pub use context::QueryContext;
 pub use engine::Engine;
 pub use error::{Error, ErrorKind};

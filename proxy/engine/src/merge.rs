@@ -4,5 +4,5 @@ pub mod catalog;
 pub mod lists;
 pub mod logql;
 pub mod promql;
-pub mod tenants;
 pub mod trace;
+pub mod virtual_label;

@@ -5,6 +5,6 @@ pub mod logql;
 pub mod promql;
 pub mod pushdown;
 pub mod target;
-pub mod tenants;
 pub mod traceql;
 pub mod tree;
+pub mod virtual_label;

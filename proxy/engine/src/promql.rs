@@ -22,7 +22,7 @@ use crate::engine::Engine;
 use crate::error::{Error, timed_out, too_many_samples};
 use crate::merge;
 use crate::merge::promql::{MergedColumns, SubplanResults};
-use crate::plan::promql::{PromqlPlan, Subplan, plan, plan_multi_tenant};
+use crate::plan::promql::{PromqlPlan, Subplan, plan_with_virtual_labels};
 use crate::plan::pushdown;
 use crate::plan::tree::{PlanStep, SampleRead, build_tree};
 use crate::resources::{MAX_INLINE_MERGE_BYTES, QueryResources, drop_in_background, estimate_value_bytes};
@@ -189,6 +189,7 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
     output.timings.evaluation = started.elapsed();
     output.resources.resize(estimate_value_bytes(&output.value), engine.memory())?;
     engine.metrics().samples.inc_by(output.stats.samples);
+    output.annotations.warnings.extend(request.context.federation_warnings());
     output.missing = request.context.check_missing(output.missing)?;
     Ok(output)
 }
@@ -408,8 +409,7 @@ impl QueryResult {
 }
 
 fn plan_query(request: &QueryRequest, options: &EvalOptions) -> Result<PromqlPlan, EvalError> {
-    let plan = if request.context.tenants.is_multi_tenant() { plan_multi_tenant } else { plan };
-    plan(&request.expr, request.grid, options)
+    plan_with_virtual_labels(&request.expr, request.grid, options, &request.context.virtual_labels())
 }
 
 /// Returns whether evaluating `rest` over `series` series may be slow.

@@ -83,22 +83,24 @@ impl QueryResources {
 }
 
 /// A memory reservation that grows as the chunks of a data node's response arrive.
-pub(crate) struct GrowingReservation<'a> {
+pub struct GrowingReservation<'a> {
     budget: &'a MemoryBudget,
     memory: Option<MemoryReservation>,
     bytes: u64,
 }
 
 impl<'a> GrowingReservation<'a> {
-    pub(crate) fn new(budget: &'a MemoryBudget) -> Self {
+    /// Creates an empty reservation.
+    #[must_use]
+    pub fn new(budget: &'a MemoryBudget) -> Self {
         Self { budget, memory: None, bytes: 0 }
     }
 
-    /// Reserves `bytes` more. Waits up to [`MEMORY_WAIT_TIMEOUT`] if other queries hold the memory.
+    /// Reserves `bytes` more. Waits up to two seconds if other queries hold the memory.
     ///
     /// # Errors
     /// `Overloaded` if the wait times out, or `Limit` if the total exceeds the entire budget.
-    pub(crate) async fn add(&mut self, bytes: u64) -> Result<(), WireError> {
+    pub async fn add(&mut self, bytes: u64) -> Result<(), WireError> {
         self.bytes = self.bytes.saturating_add(bytes);
         if self.try_grow() {
             return Ok(());
@@ -132,7 +134,8 @@ impl<'a> GrowingReservation<'a> {
     }
 
     /// Converts the reservation into resources without a permit.
-    pub(crate) fn into_resources(self) -> QueryResources {
+    #[must_use]
+    pub fn into_resources(self) -> QueryResources {
         QueryResources { permit: None, memory: self.memory }
     }
 }
@@ -163,7 +166,8 @@ fn reject_reservation(bytes: u64, budget: &MemoryBudget) -> WireError {
 }
 
 /// Estimates the memory size of a partial whose encoding has `encoded` bytes.
-pub(crate) fn estimate_partial_bytes(partial: &Partial, encoded: u64) -> u64 {
+#[must_use]
+pub fn estimate_partial_bytes(partial: &Partial, encoded: u64) -> u64 {
     let items = match &partial.body {
         PartialBody::Columns(columns) => return estimate_columns_bytes(columns),
         // The spans' messages point into the encoded buffer.

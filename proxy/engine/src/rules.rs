@@ -19,9 +19,10 @@ use crate::traceql::TraceQueryExecutor;
 
 const NANOS_PER_MS: i64 = 1_000_000;
 
-/// Returns the context of a query at the current time that allows no partial results.
+/// Returns the context of a query at the current time that reads all members of the federation and allows no
+/// partial results.
 fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, Error> {
-    Ok(engine.context(TenantSet::from_slice(tenants)?, tricord_runtime::now_ms()))
+    Ok(engine.federated_context(TenantSet::from_slice(tenants)?, tricord_runtime::now_ms(), ""))
 }
 
 /// Evaluates a PromQL expression. `text` is its source text, for error messages.
@@ -35,8 +36,32 @@ pub async fn evaluate_promql(
     text: &str,
     grid: EvalGrid,
 ) -> Result<QueryValue, Error> {
+    run_promql(engine, create_context(engine, tenants)?, expr, text, grid).await
+}
+
+/// Like [`evaluate_promql`], but reads only the local cluster, and returns the labels as they are stored.
+///
+/// # Errors
+/// Same as [`evaluate_promql`].
+pub async fn evaluate_local_promql(
+    engine: &Engine,
+    tenants: &[Tenant],
+    expr: &Expr,
+    text: &str,
+    grid: EvalGrid,
+) -> Result<QueryValue, Error> {
+    run_promql(engine, create_context(engine, tenants)?.without_federation(), expr, text, grid).await
+}
+
+async fn run_promql(
+    engine: &Engine,
+    context: QueryContext,
+    expr: &Expr,
+    text: &str,
+    grid: EvalGrid,
+) -> Result<QueryValue, Error> {
     let request = QueryRequest {
-        context: create_context(engine, tenants)?,
+        context,
         expr: expr.clone(),
         text: text.into(),
         grid,

@@ -6,6 +6,7 @@ mod call;
 mod hedge;
 mod local;
 mod missing;
+mod missing_members;
 mod retry;
 mod stale_reads;
 
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
 use tokio::sync::Semaphore;
 use tricord_fragment::{Fragment, FragmentStats, Partial};
 use tricord_metadata_client::ClusterHandle;
@@ -24,6 +26,7 @@ use tricord_routing::{ShardMap, target_shard, trace_shard};
 use tricord_runtime::{LogLimiter, MemoryBudget};
 use tricord_wire::ErrorKind as WireKind;
 
+use crate::cluster_name::ClusterName;
 use crate::error::{Error, timed_out};
 use crate::metrics::EngineMetrics;
 use crate::plan::target::ScrapeTarget;
@@ -34,6 +37,7 @@ use retry::RetryState;
 pub use assign::ReplicaSelection;
 pub(crate) use missing::format_shards;
 pub use missing::{MissingReason, MissingShard, describe_missing, format_shard_ranges};
+pub use missing_members::MemberGap;
 
 /// The shards on which a fragment runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,8 +71,11 @@ pub struct ScatterJob {
 }
 
 /// The cost of one call to a data node.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CallReport {
+    /// The federation member that has the node, or `None` for the local cluster.
+    #[serde(skip)]
+    pub cluster: Option<ClusterName>,
     /// The node.
     pub node: NodeId,
     /// The shards that the response covers.
@@ -95,7 +102,7 @@ pub struct ScatterResult {
 }
 
 impl ScatterResult {
-    /// Adds the result for another tenant.
+    /// Adds the result for another tenant or federation member.
     pub(crate) fn add(&mut self, other: Self) {
         self.partials.extend(other.partials);
         self.calls.extend(other.calls);

@@ -1,5 +1,7 @@
 //! Reads raw series for clients that evaluate queries themselves, such as Prometheus remote read.
 
+use std::sync::Arc;
+
 use tricord_fragment::{FragmentBody, LabelQuery};
 use tricord_model::{Labels, SeriesPoints};
 use tricord_runtime::now_ms;
@@ -7,6 +9,7 @@ use tricord_runtime::now_ms;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::{Error, too_many_samples};
+use crate::federation::FederatedQuery;
 use crate::limits::TenantQueryLimits;
 use crate::merge::lists;
 use crate::resources::QueryResources;
@@ -23,6 +26,7 @@ pub struct SeriesReader {
     tenants: TenantSet,
     limits: TenantQueryLimits,
     remaining_samples: u64,
+    federation: Option<Arc<FederatedQuery>>,
     /// The permit, and the memory that the caller reserves for its response. If the caller releases the
     /// permit, the next read waits for a new one.
     pub resources: QueryResources,
@@ -36,7 +40,20 @@ impl SeriesReader {
     pub async fn start(engine: &Engine, tenants: TenantSet) -> Result<Self, Error> {
         let limits = engine.limits(&tenants);
         let resources = engine.admit(&QueryContext::new(tenants.clone(), now_ms(), limits)).await?;
-        Ok(Self { tenants, limits, remaining_samples: limits.limits.max_samples, resources })
+        Ok(Self {
+            tenants,
+            limits,
+            remaining_samples: limits.limits.max_samples,
+            federation: None,
+            resources,
+        })
+    }
+
+    /// Also reads the members of the federation, as [`Engine::federated_context`] does.
+    #[must_use]
+    pub fn with_federation(mut self, engine: &Engine, clusters: &str) -> Self {
+        self.federation = FederatedQuery::new(engine.federation(), &self.tenants, clusters).map(Arc::new);
+        self
     }
 
     /// Returns the matching series, sorted by labels, and the reservation of their memory. With
@@ -79,6 +96,7 @@ impl SeriesReader {
     fn context(&self) -> QueryContext {
         let mut context = QueryContext::new(self.tenants.clone(), now_ms(), self.limits);
         context.limits.max_samples = self.remaining_samples;
+        context.federation.clone_from(&self.federation);
         context
     }
 }

@@ -23,7 +23,8 @@ pub async fn admit(
     context.single_tenant()?;
     let permit = engine.admit(&context).await?;
     context.is_admitted = true;
-    Ok((context, permit))
+    // Table functions read the same data as table scans, which are not federated.
+    Ok((context.without_federation(), permit))
 }
 
 /// Waits for `work` until the deadline of the query.

@@ -91,6 +91,9 @@ impl QueryTags {
         if columns.is_empty() && tables.is_empty() {
             return Ok(Self::default());
         }
+        if let Some(query) = &context.federation {
+            query.skip_remote_members();
+        }
         let start_ms = range.start_ms.clamp(0, MAX_TIME_MS);
         let range = CatalogQuery { start_ms, end_ms: range.end_ms.clamp(start_ms, MAX_TIME_MS) };
         let catalog = fetch_resources(engine, context, range).await?;

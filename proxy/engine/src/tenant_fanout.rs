@@ -1,5 +1,7 @@
-//! Runs a fragment for all tenants of a query. Every read goes through [`fetch`], so callers need not know
-//! how many tenants there are.
+//! Runs a fragment for all tenants of a query, and on all members of a federation. Every read goes through
+//! [`fetch`], so callers need not know how many tenants and clusters there are.
+
+mod members;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,21 +10,23 @@ use futures::future::try_join_all;
 use tricord_fragment::{Fragment, FragmentBody, Partial, QueryLimits};
 use tricord_model::{NodeId, TagMapping, Tenant};
 
+use crate::cluster_name::ClusterName;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::merge::tenants::{add_tenant_label, join_traces};
+use crate::federation::is_federated;
+use crate::merge::virtual_label::{add_label, join_traces};
 use crate::plan::target::ScrapeTarget;
-use crate::plan::tenants::{TenantFragment, rewrite_fragment};
+use crate::plan::virtual_label::{LabeledSource, Labeling, SourceFragment, TENANT_LABEL, rewrite_fragment};
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{CallReport, ReplicaSelection, ScatterJob, ScatterResult, ShardSelection};
 
-/// Runs a fragment for the tenants of `context`. With several tenants, the partials get a tenant label and
-/// then merge like those of one tenant.
+/// Runs a fragment for the tenants and clusters of `context`. If there are several, the partials get a label
+/// that names their source, and then merge like those of one source.
 ///
 /// # Errors
-/// Same as [`ScatterExecutor::run`](crate::scatter::ScatterExecutor::run), and [`Error::Execution`] if all
-/// tenants together exceed a limit.
+/// Same as [`ScatterExecutor::run`](crate::scatter::ScatterExecutor::run), [`Error::Execution`] if all tenants
+/// together exceed a limit, and the error of a member that rejects the query.
 pub(crate) async fn fetch(
     engine: &Engine,
     context: &QueryContext,
@@ -30,11 +34,11 @@ pub(crate) async fn fetch(
     selection: ReplicaSelection,
     body: FragmentBody,
 ) -> Result<ScatterResult, Error> {
-    let fanout = TenantFanout { engine, context, shards, selection };
+    let fanout = TenantFanout { engine, context, shards, selection, tags: None };
     match context.tenants.all() {
         // Data nodes of earlier releases would reject the name of the archive.
         [tenant] if tenant.is_archive() && !engine.supports_archives() => Ok(ScatterResult::default()),
-        [tenant] => engine.scatter().run(&fanout.build_job(tenant, body)).await,
+        [tenant] => fanout.fetch_tenant(tenant, body).await,
         _ => Box::pin(fanout.fetch_all(body)).await,
     }
 }
@@ -48,11 +52,11 @@ pub(crate) async fn fetch_with_tags(
     body: FragmentBody,
     tags: Option<Arc<TagMapping>>,
 ) -> Result<ScatterResult, Error> {
-    let Some(tags) = tags else { return fetch(engine, context, shards, selection, body).await };
-    let fanout = TenantFanout { engine, context, shards, selection };
-    let mut job = fanout.build_job(context.tenants.single()?, body);
-    job.fragment.body = FragmentBody::Tagged { tags, body: Box::new(job.fragment.body) };
-    engine.scatter().run(&job).await
+    if tags.is_none() {
+        return fetch(engine, context, shards, selection, body).await;
+    }
+    let fanout = TenantFanout { engine, context, shards, selection, tags };
+    fanout.fetch_tenant(context.tenants.single()?, body).await
 }
 
 /// The parameters that the jobs of all tenants share.
@@ -61,56 +65,44 @@ struct TenantFanout<'a> {
     context: &'a QueryContext,
     shards: ShardSelection,
     selection: ReplicaSelection,
+    tags: Option<Arc<TagMapping>>,
 }
 
 impl TenantFanout<'_> {
     async fn fetch_all(&self, body: FragmentBody) -> Result<ScatterResult, Error> {
-        let is_backward = matches!(&body, FragmentBody::LogLines(query) if !query.forward);
-        let has_node_limits = matches!(body, FragmentBody::Promql(_) | FragmentBody::Raw(_));
-        let max_spans = match &body {
-            FragmentBody::TraceSearch(query) => query.spans_per_trace,
-            FragmentBody::Traceql(query) => query.spans_per_set,
-            _ => 0,
-        };
         let mut runs = Vec::new();
-        for (tenant_index, tenant) in self.context.tenants.all().iter().enumerate() {
-            if let Some(fragment) = rewrite_fragment(tenant, tenant_index, body.clone())? {
-                runs.push(self.fetch_one(tenant, tenant_index, fragment));
+        for (index, tenant) in self.context.tenants.all().iter().enumerate() {
+            let source =
+                LabeledSource { label: TENANT_LABEL, value: tenant.to_string(), index, is_foreign: false };
+            if let Some(SourceFragment { body, labeling }) = rewrite_fragment(&source, body.clone())? {
+                runs.push(async move {
+                    let result = self.fetch_tenant(tenant, body).await?;
+                    Ok::<_, Error>(label_result(result, source, labeling).await)
+                });
             }
         }
-        let mut results = try_join_all(runs).await?;
-        if is_backward {
-            // Lines with equal timestamps are ordered by tenant, so a backward query needs the tenants in
-            // reverse.
-            results.reverse();
-        }
-        let mut combined = ScatterResult::default();
-        results.into_iter().for_each(|result| combined.add(result));
-        join_traces(&mut combined.partials, max_spans as usize);
-        if has_node_limits {
+        let combined = combine_results(try_join_all(runs).await?, &body);
+        if matches!(body, FragmentBody::Promql(_) | FragmentBody::Raw(_)) {
             check_node_limits(&combined.calls, self.context.limits)?;
         }
         Ok(combined)
     }
 
-    /// Runs the fragment of one of several tenants and adds the tenant label to its partials.
-    async fn fetch_one(
-        &self,
-        tenant: &Tenant,
-        tenant_index: usize,
-        TenantFragment { body, labeling }: TenantFragment,
-    ) -> Result<ScatterResult, Error> {
-        let mut result = self.engine.scatter().run(&self.build_job(tenant, body)).await?;
-        let is_heavy = result.calls.iter().map(|call| call.bytes).sum::<u64>() > MAX_INLINE_MERGE_BYTES;
-        let (mut partials, tenant) = (std::mem::take(&mut result.partials), tenant.clone());
-        let add_labels = move || -> Vec<Partial> {
-            partials
-                .iter_mut()
-                .for_each(|partial| add_tenant_label(partial, &tenant, tenant_index, labeling));
-            partials
-        };
-        result.partials = tricord_runtime::blocking_when(is_heavy, add_labels).await;
-        Ok(result)
+    async fn fetch_tenant(&self, tenant: &Tenant, body: FragmentBody) -> Result<ScatterResult, Error> {
+        match &self.context.federation {
+            Some(query) if !tenant.is_archive() && is_federated(&body) => {
+                Box::pin(members::fetch_members(self, query, tenant, body)).await
+            }
+            _ => self.fetch_local(tenant, body).await,
+        }
+    }
+
+    async fn fetch_local(&self, tenant: &Tenant, body: FragmentBody) -> Result<ScatterResult, Error> {
+        let mut job = self.build_job(tenant, body);
+        if let Some(tags) = self.tags.clone() {
+            job.fragment.body = FragmentBody::Tagged { tags, body: Box::new(job.fragment.body) };
+        }
+        self.engine.scatter().run(&job).await
     }
 
     fn build_job(&self, tenant: &Tenant, body: FragmentBody) -> ScatterJob {
@@ -147,12 +139,42 @@ impl TenantFanout<'_> {
     }
 }
 
+/// Adds the label of `source` to the partials of `result`.
+async fn label_result(mut result: ScatterResult, source: LabeledSource, labeling: Labeling) -> ScatterResult {
+    let is_heavy = result.calls.iter().map(|call| call.bytes).sum::<u64>() > MAX_INLINE_MERGE_BYTES
+        && labeling != Labeling::Unchanged;
+    let mut partials = std::mem::take(&mut result.partials);
+    let add_labels = move || -> Vec<Partial> {
+        partials.iter_mut().for_each(|partial| add_label(partial, &source, &labeling));
+        partials
+    };
+    result.partials = tricord_runtime::blocking_when(is_heavy, add_labels).await;
+    result
+}
+
+/// Combines the labeled results of `body`, which must be in the order of their sources.
+fn combine_results(mut results: Vec<ScatterResult>, body: &FragmentBody) -> ScatterResult {
+    if matches!(body, FragmentBody::LogLines(query) if !query.forward) {
+        // Lines with equal timestamps are ordered by source, so a backward query needs the sources in reverse.
+        results.reverse();
+    }
+    let max_spans = match body {
+        FragmentBody::TraceSearch(query) => query.spans_per_trace,
+        FragmentBody::Traceql(query) => query.spans_per_set,
+        _ => 0,
+    };
+    let mut combined = ScatterResult::default();
+    results.into_iter().for_each(|result| combined.add(result));
+    join_traces(&mut combined.partials, max_spans as usize);
+    combined
+}
+
 /// Applies the per-node series and byte limits to the sum over all tenants. The errors match those of a
 /// single-tenant query.
 fn check_node_limits(calls: &[CallReport], limits: QueryLimits) -> Result<(), Error> {
-    let mut sums: BTreeMap<NodeId, (u64, u64)> = BTreeMap::new();
+    let mut sums: BTreeMap<(Option<ClusterName>, NodeId), (u64, u64)> = BTreeMap::new();
     for call in calls {
-        let (series, bytes) = sums.entry(call.node).or_default();
+        let (series, bytes) = sums.entry((call.cluster, call.node)).or_default();
         *series += call.stats.series;
         *bytes += call.bytes;
     }

@@ -126,6 +126,9 @@ impl ApiSession {
         } else if let Some(warning) = header("x-tricord-warning") {
             self.warn(warning);
         }
+        if let Some(clusters) = header("x-tricord-missing-clusters") {
+            self.warn(format!("partial result: data of the clusters {clusters} is missing"));
+        }
         let mut warnings = self.warnings.lock();
         warnings.missing_shards.extend(header("x-tricord-missing-shards"));
         warnings.stale_shards.extend(header("x-tricord-behind-shards"));

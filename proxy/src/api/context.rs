@@ -5,6 +5,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
+use tricord_federation::CLUSTERS_HEADER;
 use tricord_model::Tenant;
 use tricord_proxy_engine::{Error, TenantSet};
 use tricord_runtime::now_ms;
@@ -68,6 +69,24 @@ pub(super) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> &'a str {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }
 
+/// The parameter that restricts a query to some members of a federation.
+const CLUSTERS_PARAMETER: &str = "clusters";
+
+/// Sets the `clusters` parameter from the equivalent header, unless the request has the parameter.
+pub(super) fn with_clusters_header(mut params: RequestParams, headers: &HeaderMap) -> RequestParams {
+    if read_clusters(&params).is_empty() {
+        for value in headers.get_all(CLUSTERS_HEADER) {
+            params.push(CLUSTERS_PARAMETER, value.to_str().unwrap_or("\u{fffd}"));
+        }
+    }
+    params
+}
+
+/// Returns the members to which a request is restricted, separated by commas.
+pub(super) fn read_clusters(params: &RequestParams) -> String {
+    params.all(CLUSTERS_PARAMETER).filter(|names| !names.is_empty()).collect::<Vec<_>>().join(",")
+}
+
 /// Values of `partial_response` that allow a partial result with warnings. The numbers and booleans are for
 /// Thanos compatibility.
 const ALLOW_PARTIAL: [&str; 4] = ["", "allow", "true", "1"];
@@ -96,6 +115,7 @@ impl RequestContext {
             }
             None => RequestParams::parse(&[query_string]),
         };
+        let params = with_clusters_header(params, &parts.headers);
         // Reject unknown values instead of defaulting to "allow", so that a typo cannot silently permit
         // partial results.
         let partial = params.get("partial_response");
@@ -114,7 +134,20 @@ impl RequestContext {
         params: Vec<(String, String)>,
     ) -> Result<Self, Error> {
         let (tenants, params) = (read_tenants(headers)?, RequestParams::with_form(params, b""));
+        let params = with_clusters_header(params, headers);
         Ok(Self { tenants, params, origin: GrafanaOrigin::from_headers(headers), now_ms: now_ms() })
+    }
+
+    /// Fails if a delete or pin names members of a federation, because it would apply to the local cluster.
+    pub(super) fn reject_clusters(&self) -> Result<(), Error> {
+        if read_clusters(&self.params).is_empty() {
+            return Ok(());
+        }
+        Err(Error::BadData(
+            "deletes and pins apply only to the local cluster; remove the X-Tricord-Clusters header and the \
+             clusters parameter"
+                .to_owned(),
+        ))
     }
 
     /// Returns whether missing shards must fail the request.
@@ -130,6 +163,12 @@ impl FromRequest<Proxy> for RequestContext {
         let (parts, body) = request.into_parts();
         let context = Self::parse(&parts, body).await.map_err(|error| error_response(&error))?;
         let tenants = resolve_tenants(proxy, &parts, &context.params, context.tenants).await;
-        Ok(Self { tenants: tenants.map_err(|error| error_response(&error))?, ..context })
+        let context = Self { tenants: tenants.map_err(|error| error_response(&error))?, ..context };
+        let clusters = read_clusters(&context.params);
+        if !clusters.is_empty() {
+            let query = proxy.engine().federated_context(context.tenants.clone(), context.now_ms, &clusters);
+            query.check_clusters().map_err(|error| error_response(&error))?;
+        }
+        Ok(context)
     }
 }

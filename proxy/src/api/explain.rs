@@ -43,6 +43,9 @@ pub(super) fn write_stats<R: Serialize>(
 ) {
     let call = |call: &CallReport| {
         let mut value = render_stats(&call.stats);
+        if let Some(cluster) = call.cluster {
+            value["cluster"] = cluster.as_str().into();
+        }
         value["node"] = call.node.0.into();
         value["shards"] = call.shards.iter().map(|shard| shard.0).collect::<Vec<_>>().into();
         value["node_micros"] = call.stats.micros.into();

@@ -28,6 +28,11 @@ impl RequestParams {
         Self(form)
     }
 
+    /// Appends a pair.
+    pub(super) fn push(&mut self, name: &str, value: &str) {
+        self.0.push((name.to_owned(), value.to_owned()));
+    }
+
     /// Returns the first value of `name`, or an empty string if it is not set.
     #[must_use]
     pub fn get(&self, name: &str) -> &str {

@@ -18,6 +18,7 @@ pub(super) async fn pin_traces(
     State(proxy): State<Proxy>,
     context: RequestContext,
 ) -> Result<StatusCode, ErrorReply> {
+    context.reject_clusters()?;
     let (tenant, query) = (context.tenants.single()?, context.params.get("q"));
     match tricord_traceql::parse(query) {
         Ok(parsed) if matches!(parsed.body, Body::Spans(_)) => {}

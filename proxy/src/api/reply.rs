@@ -17,6 +17,8 @@ use crate::response_body::{self, BodyWriter, bytes_writer, chain};
 const MISSING_SHARDS_HEADER: &str = "x-tricord-missing-shards";
 /// Lists the shards whose newest writes may be missing from a response.
 const STALE_SHARDS_HEADER: &str = "x-tricord-behind-shards";
+/// Lists the remote federation members whose data is missing from a response, entirely or in part.
+const MISSING_CLUSTERS_HEADER: &str = "x-tricord-missing-clusters";
 /// Contains the number of spans omitted from truncated traces.
 const MISSING_SPANS_HEADER: &str = "x-tricord-missing-spans";
 /// Contains one warning, in the formats that have no place for warnings.
@@ -111,7 +113,7 @@ impl JsonReply {
     }
 }
 
-/// Sets the headers that list missing and possibly stale shards.
+/// Sets the headers that list missing and possibly stale shards, and missing federation members.
 pub(super) fn set_missing_shard_headers(headers: &mut HeaderMap, missing: &[MissingShard]) {
     let shards_by_header = [
         (MISSING_SHARDS_HEADER, MissingShard::unavailable_ids(missing)),
@@ -121,6 +123,12 @@ pub(super) fn set_missing_shard_headers(headers: &mut HeaderMap, missing: &[Miss
         if let Ok(value) = HeaderValue::from_str(&format_shard_ranges(&shards, ",")) {
             headers.insert(name, value);
         }
+    }
+    let clusters = Vec::from_iter(MissingShard::cluster_names(missing)).join(",");
+    if !clusters.is_empty()
+        && let Ok(value) = HeaderValue::from_str(&clusters)
+    {
+        headers.insert(MISSING_CLUSTERS_HEADER, value);
     }
 }
 

@@ -6,7 +6,7 @@ use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::{Error, QueryContext};
 
-use super::context::RequestContext;
+use super::context::{RequestContext, read_clusters};
 use super::reply::JsonReply;
 use super::response::ApiResponse;
 use crate::state::Proxy;
@@ -42,7 +42,10 @@ impl Proxy {
     /// may combine several results. [`JsonReply::with_missing_shards`] then applies `partial_response` to the
     /// combined reply.
     pub(super) fn query_context(&self, context: &RequestContext) -> QueryContext {
-        self.engine().context(context.tenants.clone(), context.now_ms).with_partial_results(true)
+        let clusters = read_clusters(&context.params);
+        self.engine()
+            .federated_context(context.tenants.clone(), context.now_ms, &clusters)
+            .with_partial_results(true)
     }
 
     /// Returns the context for an executor, which applies `partial_response` to each of its queries.

@@ -123,11 +123,20 @@ fn branch_prefixes(is_last: bool) -> (&'static str, &'static str) {
     if is_last { ("└─ ", "   ") } else { ("├─ ", "│  ") }
 }
 
+/// Names the federation member, the data node and the number of shards. Other products have no nodes or shards.
+fn format_call_target(call: &CallReport) -> String {
+    let node = format!("node {}, {}", call.node.0, format_count(call.shards.len(), "shard"));
+    match call.cluster {
+        None => node,
+        Some(cluster) if call.shards.is_empty() => format!("cluster {cluster}"),
+        Some(cluster) => format!("cluster {cluster}, {node}"),
+    }
+}
+
 fn format_call(call: &CallReport) -> String {
     format!(
-        "node {}, {}: {} of {}, {}, {} on the node, {} round trip, {}",
-        call.node.0,
-        format_count(call.shards.len(), "shard"),
+        "{}: {} of {}, {}, {} on the node, {} round trip, {}",
+        format_call_target(call),
         format_count(call.stats.samples, "sample"),
         format_count(call.stats.series, "series"),
         format_bytes(call.stats.bytes, "decoded"),

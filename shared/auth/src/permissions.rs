@@ -187,6 +187,8 @@ mod tests {
             ("POST", "/prometheus/api/v1/query_range", read),
             ("POST", "/api/v1/read", read),
             ("POST", "/api/v1/sql", read),
+            ("POST", "/api/v1/federation/fragment", read),
+            ("GET", "/api/v1/status/federation", read),
             ("POST", "/mcp", read),
             ("GET", "/jaeger/api/traces", read),
             ("POST", "/api/v1/profiles/flamegraph", read),

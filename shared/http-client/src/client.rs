@@ -91,6 +91,26 @@ impl HttpClient {
         self.send(&session.transport, url, &headers, &credentials, None).await
     }
 
+    /// Like [`HttpClient::get`], for a POST request. It follows only the redirects that preserve the method.
+    ///
+    /// # Errors
+    /// Same as [`HttpClient::get`].
+    pub async fn post(&self, url: &Url, headers: HeaderMap, body: Bytes) -> Result<Response, String> {
+        let session = self.cached_session().await?;
+        let credentials = session.credential_headers().await?;
+        self.send(&session.transport, url, &headers, &credentials, Some(body)).await
+    }
+
+    /// Returns whether `text` contains a password or header value that the client sends, or, with OAuth 2.0,
+    /// any bearer token.
+    #[must_use]
+    pub fn contains_secret(&self, text: &str) -> bool {
+        let Some(session) = self.last_load().and_then(|load| load.session.ok()) else { return false };
+        let is_contained = |secret: &String| !secret.is_empty() && text.contains(secret.as_str());
+        session.credentials.sensitive_values.iter().any(is_contained)
+            || (session.tokens.is_some() && text.contains("Bearer "))
+    }
+
     /// Posts a JSON body, following only the redirects that preserve the method. Unlike [`HttpClient::get`],
     /// it rereads the files for every request. The caller applies a timeout.
     ///

@@ -75,6 +75,8 @@ impl CorsPolicy<'_> {
             header::RETRY_AFTER,
             HeaderName::from_static("x-tricord-missing-shards"),
             HeaderName::from_static("x-tricord-behind-shards"),
+            HeaderName::from_static("x-tricord-missing-clusters"),
+            HeaderName::from_static("x-tricord-warning"),
         ];
         let layer = CorsLayer::new()
             .allow_origin(AllowOrigin::predicate(allowed))

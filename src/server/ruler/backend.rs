@@ -36,6 +36,20 @@ impl QueryBackend for ProxyQueryBackend {
         };
         result.map_err(classify_error)
     }
+
+    async fn evaluate_local_query(
+        &self,
+        tenants: &[Tenant],
+        expression: &RuleExpression,
+        grid: EvalGrid,
+    ) -> Result<QueryValue, BackendError> {
+        let Some(expr) = expression.promql() else {
+            return Err(BackendError::Permanent("expected a PromQL expression".to_owned()));
+        };
+        let result =
+            rules::evaluate_local_promql(self.0.engine(), tenants, expr, expression.text(), grid).await;
+        result.map_err(classify_error)
+    }
 }
 
 pub(super) fn classify_error(error: Error) -> BackendError {

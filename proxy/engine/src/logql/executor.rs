@@ -22,6 +22,7 @@ use crate::merge::{lists, logql as merge};
 use crate::plan::logql::explain::LogRead;
 use crate::plan::logql::{self as plan, LogRange};
 use crate::plan::tree::PlanStep;
+use crate::plan::virtual_label::VirtualLabel;
 use crate::resources::{LINE_BYTES, MAX_INLINE_MERGE_BYTES, QueryResources, SERIES_BYTES};
 use crate::scatter::{CallReport, MissingShard, ReplicaSelection, ShardSelection, describe_missing};
 use crate::session::QuerySession;
@@ -245,8 +246,8 @@ impl<'a> LogQueryExecutor<'a> {
         try_join_all(estimates).await.map(drop)
     }
 
-    pub(super) fn is_multi_tenant(&self) -> bool {
-        self.session.context.tenants.is_multi_tenant()
+    pub(super) fn virtual_labels(&self) -> Vec<VirtualLabel> {
+        self.session.context.virtual_labels()
     }
 
     /// Fetches stream summaries and merges them with `merge`, which must match the detail of `query`.
@@ -268,10 +269,12 @@ impl<'a> LogQueryExecutor<'a> {
         self.missing.lock().iter().copied().collect()
     }
 
-    /// Returns the warning about missing shards, if there are any.
+    /// Returns the warning about missing shards and the warnings of federation members, if there are any.
     pub fn warning(&self) -> Option<String> {
         let missing = self.missing_shards();
-        (!missing.is_empty()).then(|| describe_missing(&missing))
+        let missing = (!missing.is_empty()).then(|| describe_missing(&missing));
+        let warnings = missing.into_iter().chain(self.session.context.federation_warnings());
+        warnings.reduce(|all, next| format!("{all}; {next}"))
     }
 
     /// Returns the missing shards, and the resources to keep until the result has been sent.

@@ -6,14 +6,13 @@ use std::collections::BTreeMap;
 use tricord_fragment::log::{LogStreamSummary, StreamDetail};
 use tricord_logql::ast::MetricExpr;
 use tricord_logql::metric::{MetricSeries, MetricValue};
-use tricord_model::Matcher;
+use tricord_model::{MatchOp, Matcher};
 use tricord_series::StepGrid;
 
 use super::executor::LogQueryExecutor;
 use crate::error::Error;
 use crate::merge::logql as merge;
 use crate::plan::logql::{self as plan, LogRange};
-use crate::plan::tenants::TENANT_LABEL;
 
 type LabelPairs = Vec<(String, String)>;
 
@@ -68,10 +67,12 @@ impl VolumeRequest {
             let series_by_name_set =
                 into_series(executor.evaluate_subplans(expr, vec![aggregation], steps).await?);
             let mut series = merge::sum_by_label_name(series_by_name_set, |name| request.includes(name));
-            if executor.is_multi_tenant() && request.includes(TENANT_LABEL) {
-                // Every stream has the tenant label, but data nodes do not store it.
-                let total_expr = plan::build_volume_expr(request.matchers.clone(), vec![], step_ns);
-                let labels = vec![(TENANT_LABEL.to_owned(), String::new())];
+            // Data nodes do not store the virtual labels.
+            for label in executor.virtual_labels().into_iter().filter(|label| request.includes(label.name)) {
+                let mut matchers = request.matchers.clone();
+                matchers.extend(Matcher::new(label.name, MatchOp::NotEqual, "").ok());
+                let total_expr = plan::build_volume_expr(matchers, vec![], step_ns);
+                let labels = vec![(label.name.to_owned(), String::new())];
                 let total_series = into_series(executor.evaluate(total_expr, steps).await?).into_iter();
                 series.extend(
                     total_series

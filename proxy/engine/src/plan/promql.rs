@@ -23,6 +23,7 @@ use tricord_promql::value::{EvalGrid, QueryValue};
 
 use super::pushdown::{self, Locality};
 use super::target::ScrapeTarget;
+use super::virtual_label::VirtualLabel;
 
 /// A PromQL query that has been split between the proxy and the data nodes.
 #[derive(Clone, Debug)]
@@ -65,29 +66,21 @@ pub enum MergeStrategy {
 /// # Errors
 /// [`EvalError`] if a duration or a constant parameter cannot be resolved.
 pub fn plan(expr: &Expr, grid: EvalGrid, options: &EvalOptions) -> Result<PromqlPlan, EvalError> {
-    build_plan(expr, grid, options, false)
+    plan_with_virtual_labels(expr, grid, options, &[])
 }
 
-/// Plans a multi-tenant query. The tenants' series differ in the tenant label, which the data nodes do not
-/// have, so less can be pushed down.
+/// Plans a query of several tenants or clusters. Their series differ in `virtual_labels`, which the data nodes
+/// do not have, so less can be pushed down.
 ///
 /// # Errors
 /// Same as [`plan`].
-pub fn plan_multi_tenant(
+pub fn plan_with_virtual_labels(
     expr: &Expr,
     grid: EvalGrid,
     options: &EvalOptions,
+    virtual_labels: &[VirtualLabel],
 ) -> Result<PromqlPlan, EvalError> {
-    build_plan(expr, grid, options, true)
-}
-
-fn build_plan(
-    expr: &Expr,
-    grid: EvalGrid,
-    options: &EvalOptions,
-    is_multi_tenant: bool,
-) -> Result<PromqlPlan, EvalError> {
-    let mut planner = PromqlPlanner { options, is_multi_tenant, path: Vec::new(), subplans: Vec::new() };
+    let mut planner = PromqlPlanner { options, virtual_labels, path: Vec::new(), subplans: Vec::new() };
     let rest = planner.split(expr, grid)?;
     Ok(PromqlPlan { rest, subplans: planner.subplans })
 }
@@ -121,7 +114,7 @@ impl PromqlPlan {
 
 struct PromqlPlanner<'a> {
     options: &'a EvalOptions,
-    is_multi_tenant: bool,
+    virtual_labels: &'a [VirtualLabel],
     /// The expression nodes from the root to the current node.
     path: Vec<&'a Expr>,
     subplans: Vec<Subplan>,
@@ -166,10 +159,11 @@ impl<'a> PromqlPlanner<'a> {
         Ok(Expr { pos: expr.pos, kind })
     }
 
-    /// Returns whether the data nodes can compute `expr` for the query's tenants. Only multi-tenant queries
-    /// are restricted.
+    /// Returns whether the data nodes can compute `expr` for the query's sources. Only queries with virtual
+    /// labels are restricted.
     fn can_push_down(&self, expr: &Expr, locality: Locality) -> bool {
-        !self.is_multi_tenant || (locality == Locality::Shard && pushdown::can_run_per_tenant(expr))
+        self.virtual_labels.is_empty()
+            || (locality == Locality::Shard && pushdown::can_run_per_source(expr, self.virtual_labels))
     }
 
     /// Splits a subquery that runs in the proxy. Its body is planned as a distributed query over the
@@ -186,7 +180,8 @@ impl<'a> PromqlPlanner<'a> {
         grid: EvalGrid,
     ) -> Result<Expr, EvalError> {
         if pushdown::can_push_down_aggregate(aggregate)
-            && (!self.is_multi_tenant || pushdown::can_aggregate_per_tenant(aggregate))
+            && (self.virtual_labels.is_empty()
+                || pushdown::can_aggregate_per_source(aggregate, self.virtual_labels))
         {
             let param = self.evaluate_param(aggregate.param.as_ref(), grid)?;
             let spec = AggregateSpec { op: aggregate.op, grouping: aggregate.grouping.clone(), param };

@@ -16,7 +16,7 @@ use tricord_promql::ast::{
 };
 use tricord_promql::functions::Function;
 
-use super::tenants::{STORED_TENANT_LABEL, TENANT_LABEL};
+use super::virtual_label::{CLUSTER_LABEL, VirtualLabel};
 
 /// Where the value of an expression can be computed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -212,34 +212,37 @@ pub fn can_push_down_aggregate(aggregate: &Aggregate) -> bool {
     has_mergeable_state(aggregate.op) && is_param_local && locality(&aggregate.expr) == Locality::Shard
 }
 
-/// Returns whether the data nodes can compute a [`Locality::Shard`] expression separately for each tenant of
-/// a multi-tenant query. Like shards, tenants have no series in common. The tenant label is not stored on the
-/// data nodes, so all selectors must have the same tenant matchers. Each selector must also remain valid
+/// Returns whether the data nodes can compute a [`Locality::Shard`] expression separately for each source
+/// that `labels` distinguish. Like shards, tenants have no series in common. The labels are not stored on the
+/// data nodes, so all selectors must have the same matchers on them. Each selector must also remain valid
 /// without those matchers: it needs a matcher on another label that does not match the empty string.
+///
+/// Matching series can be in different clusters, because the local cluster stores the results of rules with
+/// the label of another member. A federated expression therefore must have only one selector.
 #[must_use]
-pub fn can_run_per_tenant(expr: &Expr) -> bool {
+pub fn can_run_per_source(expr: &Expr, labels: &[VirtualLabel]) -> bool {
     let selectors = expr.selectors();
-    let is_tenant_matcher = |matcher: &&Matcher| matcher.name == TENANT_LABEL;
+    let is_virtual = |matcher: &&Matcher| labels.iter().any(|label| matcher.name == label.name);
     let Some(first) = selectors.first() else { return false };
+    if selectors.len() > 1 && labels.contains(&CLUSTER_LABEL) {
+        return false;
+    }
     selectors.iter().all(|selector| {
-        let narrows = |matcher: &Matcher| !is_tenant_matcher(&matcher) && !matcher.matches_empty();
+        let narrows = |matcher: &Matcher| !is_virtual(&matcher) && !matcher.matches_empty();
         selector.matchers.iter().any(narrows)
-            && selector
-                .matchers
-                .iter()
-                .filter(is_tenant_matcher)
-                .eq(first.matchers.iter().filter(is_tenant_matcher))
+            && selector.matchers.iter().filter(is_virtual).eq(first.matchers.iter().filter(is_virtual))
     })
 }
 
-/// Returns whether the first phase of an aggregation can be pushed down separately for each tenant. Its
-/// states must not contain series, because those series would be missing the tenant label.
+/// Returns whether the first phase of an aggregation can be pushed down separately for each source. Its
+/// states must not contain series, because those series would be missing the virtual labels.
 #[must_use]
-pub fn can_aggregate_per_tenant(aggregate: &Aggregate) -> bool {
+pub fn can_aggregate_per_source(aggregate: &Aggregate, labels: &[VirtualLabel]) -> bool {
     use AggregateOp as A;
-    can_run_per_tenant(&aggregate.expr)
+    let is_renamed = |name: &String| labels.iter().any(|label| name == label.stored_name);
+    can_run_per_source(&aggregate.expr, labels)
         && !matches!(aggregate.op, A::Topk | A::Bottomk | A::Limitk)
-        && !aggregate.grouping.labels.iter().any(|label| label == STORED_TENANT_LABEL)
+        && !aggregate.grouping.labels.iter().any(is_renamed)
 }
 
 /// Rewrites `absent` or `absent_over_time` over a shard-local argument. Returns the expression that each

@@ -96,7 +96,14 @@ impl ScatterExecutor {
         let latency_micros = latency.as_micros() as u64;
         self.metrics.fragment_seconds.observe(latency_micros as f64 / 1e6);
         self.metrics.partial_bytes.inc_by(bytes);
-        CallReport { node, shards, stats: std::mem::take(&mut partial.stats), latency_micros, bytes }
+        CallReport {
+            node,
+            shards,
+            stats: std::mem::take(&mut partial.stats),
+            latency_micros,
+            bytes,
+            cluster: None,
+        }
     }
 
     /// Sends the request and assembles the response. A node in this process passes its buffers without

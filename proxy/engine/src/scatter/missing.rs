@@ -1,12 +1,18 @@
 //! Shards that are missing from a result, or possibly stale in it, and the warning that names them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
+use serde::{Deserialize, Serialize};
 use tricord_model::ShardId;
 
+use super::missing_members::{MemberGap, describe_member};
+use crate::cluster_name::ClusterName;
+
 /// Why a result does not cover a shard completely.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MissingReason {
+    /// The entry stands for a whole member of a federation, and its shard has no meaning.
+    Member(MemberGap),
     /// No live replica responded.
     NoReplica,
     /// The requested data is corrupt on all live replicas.
@@ -22,6 +28,8 @@ pub struct MissingShard {
     pub reason: MissingReason,
     /// The affected shard.
     pub shard: ShardId,
+    /// The federation member that has the shard, or `None` for the local cluster.
+    pub cluster: Option<ClusterName>,
 }
 
 impl MissingShard {
@@ -31,19 +39,33 @@ impl MissingShard {
         let reason_for = |shard: &ShardId| {
             if corrupt.contains(shard) { MissingReason::Corrupt } else { MissingReason::NoReplica }
         };
-        let mut missing: Vec<Self> =
-            shards.into_iter().map(|shard| Self { reason: reason_for(&shard), shard }).collect();
+        let mut missing: Vec<Self> = shards
+            .into_iter()
+            .map(|shard| Self { reason: reason_for(&shard), shard, cluster: None })
+            .collect();
         missing.sort_unstable();
         missing
     }
 
-    /// Returns the shards that are missing entirely, ascending.
+    /// Returns the entry for a whole member of a federation.
+    #[must_use]
+    pub(crate) fn from_member(name: ClusterName, gap: MemberGap) -> Self {
+        Self { reason: MissingReason::Member(gap), shard: ShardId::default(), cluster: Some(name) }
+    }
+
+    /// Returns the remote members of a federation whose data is not covered completely, sorted.
+    #[must_use]
+    pub fn cluster_names(missing: &[Self]) -> BTreeSet<&str> {
+        missing.iter().filter_map(|missing| missing.cluster.as_ref()).map(ClusterName::as_str).collect()
+    }
+
+    /// Returns the local shards that are missing entirely, ascending.
     #[must_use]
     pub fn unavailable_ids(missing: &[Self]) -> Vec<ShardId> {
         sorted_ids(missing.iter().filter(|missing| missing.reason != MissingReason::PossiblyStale))
     }
 
-    /// Returns the possibly stale shards, ascending.
+    /// Returns the possibly stale local shards, ascending.
     #[must_use]
     pub fn stale_ids(missing: &[Self]) -> Vec<ShardId> {
         sorted_ids(missing.iter().filter(|missing| missing.reason == MissingReason::PossiblyStale))
@@ -51,7 +73,8 @@ impl MissingShard {
 }
 
 fn sorted_ids<'a>(missing: impl Iterator<Item = &'a MissingShard>) -> Vec<ShardId> {
-    let mut shards: Vec<ShardId> = missing.map(|missing| missing.shard).collect();
+    let mut shards: Vec<ShardId> =
+        missing.filter(|missing| missing.cluster.is_none()).map(|missing| missing.shard).collect();
     shards.sort_unstable();
     shards.dedup();
     shards
@@ -59,13 +82,29 @@ fn sorted_ids<'a>(missing: impl Iterator<Item = &'a MissingShard>) -> Vec<ShardI
 
 impl From<ShardId> for MissingShard {
     fn from(shard: ShardId) -> Self {
-        Self { reason: MissingReason::NoReplica, shard }
+        Self { reason: MissingReason::NoReplica, shard, cluster: None }
     }
 }
 
 /// Returns the warning or error message that names `missing`.
 #[must_use]
 pub fn describe_missing(missing: &[MissingShard]) -> String {
+    let describe = |cluster: Option<ClusterName>| {
+        let entries: Vec<_> = missing.iter().copied().filter(|missing| missing.cluster == cluster).collect();
+        let shards = describe_shards(&entries);
+        let Some(name) = cluster else { return shards };
+        let gaps = entries.iter().filter_map(|missing| match missing.reason {
+            MissingReason::Member(gap) => Some(gap),
+            _ => None,
+        });
+        describe_member(name, gaps.collect(), &shards)
+    };
+    let clusters: BTreeSet<_> = missing.iter().map(|missing| missing.cluster).collect();
+    format!("partial result: {}", clusters.into_iter().map(describe).collect::<Vec<_>>().join("; "))
+}
+
+/// Describes the missing shards of one cluster.
+fn describe_shards(missing: &[MissingShard]) -> String {
     let describe = |reason: MissingReason, singular: &str, plural: &str| {
         let mut shards: Vec<ShardId> =
             missing.iter().filter(|missing| missing.reason == reason).map(|missing| missing.shard).collect();
@@ -86,7 +125,7 @@ pub fn describe_missing(missing: &[MissingShard]) -> String {
     let stale_text = "may be missing the newest writes because too few replicas are live";
     let stale = describe(MissingReason::PossiblyStale, stale_text, stale_text);
     let clauses: Vec<String> = no_replica.into_iter().chain(corrupt).chain(stale).collect();
-    format!("partial result: {}", clauses.join(", "))
+    clauses.join(", ")
 }
 
 /// Formats ascending shards with runs written as `0-63`, so that thousands of shards still fit in a header.

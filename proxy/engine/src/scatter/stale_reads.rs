@@ -69,6 +69,7 @@ impl ScatterExecutor {
                         let stale = stale.map(|shard| MissingShard {
                             reason: MissingReason::PossiblyStale,
                             shard: *shard,
+                            cluster: None,
                         });
                         result.missing.extend(stale);
                         result.partials.push(partial);

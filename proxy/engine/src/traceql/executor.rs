@@ -23,7 +23,7 @@ use crate::error::Error;
 use crate::execution_stats::{ExecutionRecorder, ExecutionStats};
 use crate::merge;
 use crate::resources::QueryResources;
-use crate::scatter::{MissingReason, MissingShard, ReplicaSelection, ShardSelection};
+use crate::scatter::{MissingReason, MissingShard, ReplicaSelection, ShardSelection, describe_missing};
 use crate::session::QuerySession;
 use crate::tags::mentions::TagMentions;
 use crate::tags::traceql::{plan_scans, rewrite_query};
@@ -175,10 +175,14 @@ impl<'a> TraceQueryExecutor<'a> {
         if spans.is_empty() && scattered.calls.iter().any(|call| call.stats.is_sampled_out) {
             self.is_sampled_out.store(true, Ordering::Relaxed);
         }
-        let is_fatal =
-            |missing: &&MissingShard| spans.is_empty() || missing.reason != MissingReason::PossiblyStale;
-        if let Some(MissingShard { shard, reason }) = scattered.missing.iter().find(is_fatal) {
+        // Other members of a federation may have returned their part of the trace.
+        let is_fatal = |missing: &&MissingShard| {
+            spans.is_empty() || (missing.reason != MissingReason::PossiblyStale && missing.cluster.is_none())
+        };
+        if let Some(MissingShard { shard, reason, cluster }) = scattered.missing.iter().find(is_fatal) {
             let reason = match reason {
+                _ if cluster.is_some() => return Err(incomplete_lookup(id, &scattered.missing)),
+                MissingReason::Member(_) => return Err(incomplete_lookup(id, &scattered.missing)),
                 MissingReason::NoReplica => "has no live replica",
                 MissingReason::Corrupt => "is corrupt on all live replicas",
                 MissingReason::PossiblyStale => {
@@ -222,6 +226,11 @@ impl<'a> TraceQueryExecutor<'a> {
             "part of this result is estimated: spans of traces that sampling kept were extrapolated to \
              account for dropped traces",
         )
+    }
+
+    /// Returns the warnings about the members of a federation, other than missing members.
+    pub fn federation_warning(&self) -> Option<String> {
+        self.session.context.federation_warnings().into_iter().reduce(|all, next| format!("{all}; {next}"))
     }
 
     /// Returns whether a TraceQL search stopped at the limit of scanned spans, or a tag list is incomplete.
@@ -477,6 +486,11 @@ impl<'a> TraceQueryExecutor<'a> {
         missing.dedup();
         self.session.context.check_missing(missing)
     }
+}
+
+/// Returns the error for a trace that was not found while members of a federation are missing.
+fn incomplete_lookup(id: TraceId, missing: &[MissingShard]) -> Error {
+    Error::Unavailable(format!("cannot look up trace {id} in a {}; retry later", describe_missing(missing)))
 }
 
 /// Returns the range in which the tags of a search are resolved. An `end_ns` of 0 means unlimited.

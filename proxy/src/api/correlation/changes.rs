@@ -103,7 +103,8 @@ pub(super) async fn record_change(
 ) -> Result<JsonReply, ErrorReply> {
     let write = async {
         // A misspelled field would otherwise record an incomplete change.
-        let is_known = |name: &&str| CHANGE_FIELDS.contains(name) || *name == "partial_response";
+        let is_known =
+            |name: &&str| CHANGE_FIELDS.contains(name) || ["partial_response", "clusters"].contains(name);
         if let Some(name) = context.params.names().find(|name| !is_known(name)) {
             return Err(Error::BadData(format!("unknown field {name:?}; use {}", CHANGE_FIELDS.join(", "))));
         }

@@ -24,6 +24,7 @@ pub(super) async fn create(
     context: RequestContext,
 ) -> Result<StatusCode, LokiError> {
     proxy.check_admin()?;
+    context.reject_clusters()?;
     let tenant = context.tenants.single()?;
     let Expr::Log(log) = parse(context.params.get("query"))? else {
         return Err(Error::invalid_parameter("query", "expected a log query, not a metric query").into());

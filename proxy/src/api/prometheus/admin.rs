@@ -20,6 +20,7 @@ pub(super) async fn delete_series(
     context: RequestContext,
 ) -> Result<StatusCode, ErrorReply> {
     proxy.check_admin()?;
+    context.reject_clusters()?;
     let tenant = context.tenants.single()?;
     let selectors =
         parse_match_selectors(&context).map_err(|reason| Error::invalid_parameter("match[]", reason))?;

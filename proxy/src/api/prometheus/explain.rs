@@ -117,7 +117,7 @@ fn subplans_to_json(result: &QueryResult) -> Vec<Value> {
 }
 
 fn call_to_json(call: &CallReport) -> Value {
-    json!({
+    let mut value = json!({
         "node": call.node.0,
         "shards": call.shards.iter().map(|shard| shard.0).collect::<Vec<_>>(),
         "series": call.stats.series,
@@ -126,5 +126,9 @@ fn call_to_json(call: &CallReport) -> Value {
         "node_micros": call.stats.micros,
         "micros": call.latency_micros,
         "bytes": call.bytes,
-    })
+    });
+    if let Some(cluster) = call.cluster {
+        value["cluster"] = cluster.as_str().into();
+    }
+    value
 }

@@ -6,7 +6,7 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use tricord_proxy_engine::Error;
 
-use crate::api::context::read_tenants;
+use crate::api::context::{read_clusters, read_tenants, with_clusters_header};
 use crate::api::params::RequestParams;
 use crate::api::reply::ErrorReply;
 use crate::api::snapshot_reads::resolve_tenants;
@@ -26,7 +26,8 @@ pub(super) async fn handle_remote_read(
     let tenants = resolve_tenants(&proxy, &parts, &params, read_tenants(&parts.headers)?).await?;
     let body = to_bytes(body, MAX_BODY_BYTES).await;
     let body = body.map_err(|error| Error::BadData(format!("cannot read the request body: {error}")))?;
-    let request = ReadRequest::decode(tenants, &body)?;
+    let mut request = ReadRequest::decode(tenants, &body)?;
+    request.clusters = read_clusters(&with_clusters_header(params, &parts.headers));
     match request.format {
         ResponseFormat::Samples => {
             let body = remote_read::samples_body(&proxy, request).await?;

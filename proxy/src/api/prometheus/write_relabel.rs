@@ -91,7 +91,9 @@ pub(super) async fn dry_run(
         context.tenants.single()?;
         let query = parse_series_query(&proxy, &context)?;
         let rules = compile(context.params.get("rules").to_owned()).await?;
-        let result = lookup::list_series(proxy.engine(), &proxy.query_context(&context), query).await?;
+        // Write rules apply only to the local cluster.
+        let query_context = proxy.query_context(&context).without_federation();
+        let result = lookup::list_series(proxy.engine(), &query_context, query).await?;
         let (series, is_truncated, resources) =
             (result.value.items, result.value.truncated, result.resources);
         let deadline = Instant::now() + DRY_RUN_TIMEOUT;

@@ -141,6 +141,7 @@ async fn execute(
     let end = bytes_writer(format!(",\"metrics\":{{}}{}}}", message.unwrap_or_default()).into_bytes());
     let body = chain(bytes_writer(b"{\"series\":".to_vec()), chain(rendered_series, end));
     Ok(ApiResponse::streamed("application/json", body)
+        .with_warning_header(executor.federation_warning())
         .with_missing_shards(result.missing)
         .with_resources(executor))
 }

@@ -30,6 +30,7 @@ pub(super) async fn search(
         let executor = proxy.start_trace_query(&context).await?;
         let result = search.run(&executor).await?;
         let response = ApiResponse::streamed("application/json", render::search_response(result.items));
+        let response = response.with_warning_header(executor.federation_warning());
         Ok(response.with_missing_shards(result.missing).with_resources(executor))
     };
     Ok(proxy.observe("trace", handler).await?)

@@ -9,7 +9,7 @@ use tricord_proxy_engine::execution_stats::ExecutionStats;
 use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_proxy_engine::scatter::CallReport;
 
-use super::{NodeAnnotations, format_bytes, format_duration, write_step};
+use super::{NodeAnnotations, format_bytes, format_call_target, format_duration, write_step};
 
 /// The plan of a LogQL or TraceQL query, with its statistics if it was run.
 #[derive(Clone, Copy, Debug)]
@@ -77,9 +77,8 @@ pub fn render_subplans<R: ExplainScan>(output: &SubplanExplainOutput<'_, R>) -> 
 
 fn format_call<R: ExplainScan>(call: &CallReport) -> String {
     format!(
-        "node {}, {}: {}; {} on the node, {} round trip, {}",
-        call.node.0,
-        format_count(call.shards.len(), "shard"),
+        "{}: {}; {} on the node, {} round trip, {}",
+        format_call_target(call),
         R::format_stats(&call.stats),
         format_duration(call.stats.micros),
         format_duration(call.latency_micros),

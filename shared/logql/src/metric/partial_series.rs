@@ -84,6 +84,35 @@ impl PartialSeries {
         );
     }
 
+    /// Changes the labels of every series. `change` must keep them sorted by name. Series whose labels become
+    /// equal are merged.
+    #[must_use]
+    pub fn map_labels(mut self, change: impl Fn(&mut Vec<(String, String)>)) -> Self {
+        for series in &mut self.series {
+            // Keys are validated when they are decoded.
+            let mut labels = decode_key(&series.key).unwrap_or_default();
+            change(&mut labels);
+            let mut key = Vec::new();
+            let mut out = Writer::new(&mut key);
+            for (name, value) in &labels {
+                out.str(name);
+                out.str(value);
+            }
+            series.key = key.into();
+        }
+        self.series.sort_by(|a, b| a.key.cmp(&b.key));
+        let mut duplicates = Vec::new();
+        self.series.dedup_by(|next, previous| {
+            let is_duplicate = next.key == previous.key;
+            if is_duplicate {
+                duplicates.push(next.clone());
+            }
+            is_duplicate
+        });
+        duplicates.into_iter().for_each(|series| self.merge(Self { series: vec![series] }));
+        self
+    }
+
     /// Appends the binary encoding to `out`.
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.series.len() as u64);

@@ -15,7 +15,8 @@ use crate::cli::retry::{self, REQUEST_TIMEOUT, RetrySchedule};
 
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
 /// Headers that mark a response as partial.
-const PARTIAL_RESPONSE_HEADERS: [&str; 2] = ["x-tricord-missing-shards", "x-tricord-behind-shards"];
+const PARTIAL_RESPONSE_HEADERS: [&str; 3] =
+    ["x-tricord-missing-shards", "x-tricord-behind-shards", "x-tricord-missing-clusters"];
 
 /// A request that failed and will not be retried unchanged.
 #[derive(Debug)]

@@ -119,7 +119,9 @@ fn does_not_push_down_expressions_that_need_the_tenant_label() {
     let check = |query: &str, expected: &str| {
         let expr = parse(query, &ParserOptions::default()).unwrap();
         let grid = EvalGrid::instant(0);
-        compare(query, &plan_multi_tenant(&expr, grid, &EvalOptions::new(grid)).unwrap(), expected);
+        let labels = [crate::plan::virtual_label::TENANT_LABEL];
+        let plan = plan_with_virtual_labels(&expr, grid, &EvalOptions::new(grid), &labels).unwrap();
+        compare(query, &plan, expected);
     };
     check("sum by (job) (rate(m[5m]))", "<part 0>\n0: sum by (job) of rate(m[5m])");
     check("sum by (__tenant_id__) (m)", "<part 0>\n0: sum by (__tenant_id__) of m");

@@ -3,25 +3,29 @@
 use tricord_fragment::log::LogLine;
 
 use super::*;
+use crate::plan::virtual_label::TENANT_LABEL;
 
 fn pairs(list: &[(&str, &str)]) -> Vec<(String, String)> {
     list.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-fn labeled(body: PartialBody, labeling: TenantLabeling) -> PartialBody {
+fn labeled(body: PartialBody, labeling: Labeling) -> PartialBody {
     let mut partial = Partial::new(body);
-    add_tenant_label(&mut partial, &Tenant::new("shop").unwrap(), 2, labeling);
+    let source = LabeledSource { label: TENANT_LABEL, value: "shop".to_owned(), index: 2, is_foreign: false };
+    add_label(&mut partial, &source, &labeling);
     partial.body
 }
 
 #[test]
 fn renames_stored_tenant_label() {
-    let stored = Labels::from_pairs([("Z", "1"), (STORED_TENANT_LABEL, "old"), (TENANT_LABEL, "x")]);
-    let expected = Labels::from_pairs([("Z", "1"), (STORED_TENANT_LABEL, "x"), (TENANT_LABEL, "shop")]);
-    assert_eq!(with_tenant_label(&stored, Some("shop")), Some(expected));
-    let expected = Labels::from_pairs([("Z", "1"), (STORED_TENANT_LABEL, "x")]);
-    assert_eq!(with_tenant_label(&stored, None), Some(expected));
-    assert_eq!(with_tenant_label(&Labels::from_pairs([("a", "b")]), None), None);
+    let stored =
+        Labels::from_pairs([("Z", "1"), (TENANT_LABEL.stored_name, "old"), (TENANT_LABEL.name, "x")]);
+    let expected =
+        Labels::from_pairs([("Z", "1"), (TENANT_LABEL.stored_name, "x"), (TENANT_LABEL.name, "shop")]);
+    assert_eq!(with_label(&stored, TENANT_LABEL, Some("shop")), Some(expected));
+    let expected = Labels::from_pairs([("Z", "1"), (TENANT_LABEL.stored_name, "x")]);
+    assert_eq!(with_label(&stored, TENANT_LABEL, None), Some(expected));
+    assert_eq!(with_label(&Labels::from_pairs([("a", "b")]), TENANT_LABEL, None), None);
 }
 
 #[test]
@@ -31,12 +35,15 @@ fn adds_tenant_to_nonempty_name_lists() {
         let PartialBody::Names(names) = labeled(body, labeling) else { panic!("expected a list of names") };
         names
     };
-    assert_eq!(names(&[], TenantLabeling::LabelNames), Vec::<String>::new());
-    assert_eq!(names(&["Z", "a"], TenantLabeling::LabelNames), ["Z", TENANT_LABEL, "a"]);
-    assert_eq!(names(&[TENANT_LABEL], TenantLabeling::LabelNames), [TENANT_LABEL, STORED_TENANT_LABEL]);
-    assert_eq!(names(&["a", "b"], TenantLabeling::LabelValue), ["shop"]);
-    assert_eq!(names(&[], TenantLabeling::LabelValue), Vec::<String>::new());
-    assert_eq!(names(&["a"], TenantLabeling::Unchanged), ["a"]);
+    assert_eq!(names(&[], Labeling::LabelNames), Vec::<String>::new());
+    assert_eq!(names(&["Z", "a"], Labeling::LabelNames), ["Z", TENANT_LABEL.name, "a"]);
+    assert_eq!(
+        names(&[TENANT_LABEL.name], Labeling::LabelNames),
+        [TENANT_LABEL.name, TENANT_LABEL.stored_name]
+    );
+    assert_eq!(names(&["a", "b"], Labeling::LabelValue), ["shop"]);
+    assert_eq!(names(&[], Labeling::LabelValue), Vec::<String>::new());
+    assert_eq!(names(&["a"], Labeling::Unchanged), ["a"]);
 }
 
 #[test]
@@ -44,16 +51,15 @@ fn tenant_label_becomes_a_stream_label() {
     let labels = LineLabels {
         stream: pairs(&[("app", "a")]),
         metadata: vec![],
-        parsed: pairs(&[(TENANT_LABEL, "shop"), ("b", "c")]),
+        parsed: pairs(&[(TENANT_LABEL.name, "shop"), ("b", "c")]),
     };
     let lines = LogLines { labels: vec![labels], lines: vec![LogLine { ordinal: 3, ..LogLine::default() }] };
-    let PartialBody::LogLines(lines) = labeled(PartialBody::LogLines(lines), TenantLabeling::LabelSets)
-    else {
+    let PartialBody::LogLines(lines) = labeled(PartialBody::LogLines(lines), Labeling::Pipeline) else {
         panic!("expected log lines")
     };
-    assert_eq!(lines.labels[0].stream, pairs(&[(TENANT_LABEL, "shop"), ("app", "a")]));
+    assert_eq!(lines.labels[0].stream, pairs(&[(TENANT_LABEL.name, "shop"), ("app", "a")]));
     assert_eq!(lines.labels[0].parsed, pairs(&[("b", "c")]));
-    assert_eq!(lines.lines[0].ordinal, (2 << TENANT_INDEX_SHIFT) | 3);
+    assert_eq!(lines.lines[0].ordinal, (2 << TENANT_LABEL.index_shift) | 3);
 }
 
 #[test]

@@ -1,0 +1,258 @@
+//! Federation: one query over the local cluster and remote members.
+//!
+//! Members are treated like the tenants of a multi-tenant query. Each fragment is rewritten for each member
+//! (`plan::virtual_label`), and its partials get the cluster label before they are merged. The label makes the
+//! members disjoint, so their results are added and never deduplicated.
+//!
+//! The engine reaches a remote member through a [`MemberClient`]. A Tricord member runs the fragment on its
+//! own data only (`member_query`), so queries cannot loop.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::num::NonZeroUsize;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use tricord_fragment::{Fragment, FragmentBody, Partial};
+use tricord_model::Tenant;
+use tricord_runtime::MemoryBudget;
+
+use crate::cluster_name::ClusterName;
+use crate::error::Error;
+use crate::resources::QueryResources;
+use crate::scatter::{CallReport, MissingShard};
+use crate::tenants::TenantSet;
+
+/// Maximum number of members. The index of a member must fit in eight bits of a log line's ordinal.
+pub const MAX_MEMBERS: usize = 128;
+/// The selection of clusters that reads only the local data, as if there were no federation.
+pub const LOCAL_ONLY: &str = "__local__";
+/// The warning of the APIs that are not federated.
+pub const LOCAL_ONLY_WARNING: &str =
+    "this result covers only the local cluster, not the other members of the federation";
+/// Maximum number of warnings of members that one query keeps.
+const MAX_WARNINGS: usize = 20;
+
+/// The product that a member runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberKind {
+    /// Tricord, which returns aggregation states.
+    #[default]
+    Tricord,
+    /// A server with the Prometheus query API.
+    Prometheus,
+    /// A server with the Loki query API.
+    Loki,
+    /// A server with the Tempo query API.
+    Tempo,
+}
+
+impl MemberKind {
+    /// Returns whether this kind of member stores the signal that `body` reads.
+    pub(crate) fn supports(self, body: &FragmentBody) -> bool {
+        self == Self::Tricord || Self::for_signal(body) == Some(self)
+    }
+
+    /// Returns the other product that stores the signal of `body`, or `None` if `body` is not federated.
+    fn for_signal(body: &FragmentBody) -> Option<Self> {
+        use FragmentBody as B;
+        match body {
+            B::Promql(_)
+            | B::Raw(_)
+            | B::LabelNames(_)
+            | B::LabelValues { .. }
+            | B::Series(_)
+            | B::Exemplars(_)
+            | B::Metadata { .. }
+            | B::Cardinality { .. }
+            | B::Estimate(_) => Some(Self::Prometheus),
+            B::LogLines(_) | B::LogSeries(_) | B::LogStreams(_) => Some(Self::Loki),
+            B::TraceById(_)
+            | B::TraceSearch(_)
+            | B::Operations { .. }
+            | B::SpanTags { .. }
+            | B::SpanTagValues { .. }
+            | B::Traceql(_)
+            | B::TraceqlSeries(_)
+            | B::TraceqlValues(_) => Some(Self::Tempo),
+            B::Tagged { .. } | B::Catalog(_) | B::Sql(_) | B::Profiles(_) => None,
+        }
+    }
+}
+
+/// Returns whether fragments of this kind are sent to members.
+pub(crate) fn is_federated(body: &FragmentBody) -> bool {
+    MemberKind::for_signal(body).is_some()
+}
+
+/// A fragment to run on a remote member.
+pub struct MemberRequest {
+    /// The tenant's name in the member.
+    pub tenant: String,
+    /// The fragment, without the cluster label.
+    pub fragment: Fragment,
+    /// If set, only every n-th shard is read.
+    pub shard_stride: Option<NonZeroUsize>,
+    /// The deadline of the query. The client must return before it.
+    pub deadline: Instant,
+    /// The budget to which the response is charged.
+    pub memory: MemoryBudget,
+}
+
+/// The result of a fragment in one cluster.
+#[derive(Debug, Default)]
+pub struct MemberResponse {
+    /// The partials, without the cluster label.
+    pub partials: Vec<Partial>,
+    /// The cost of the calls to the member's data nodes.
+    pub calls: Vec<CallReport>,
+    /// The member's shards that the partials do not cover completely.
+    pub missing: Vec<MissingShard>,
+    /// Whether the member reported missing data without naming shards.
+    pub is_incomplete: bool,
+    /// Warnings for the client.
+    pub warnings: Vec<String>,
+    /// The memory reservation of the partials.
+    pub resources: QueryResources,
+}
+
+/// A failed request to a member.
+#[derive(Debug, thiserror::Error)]
+pub enum MemberError {
+    /// The member counts as missing. The reason is for the operator, because it can contain an address.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The query fails.
+    #[error(transparent)]
+    Query(#[from] Error),
+}
+
+/// The connection to a remote member.
+pub trait MemberClient: Debug + Send + Sync {
+    /// Runs a fragment. Dropping the future cancels the request.
+    fn execute(&self, request: MemberRequest) -> BoxFuture<'_, Result<MemberResponse, MemberError>>;
+
+    /// Returns whether one of the member's addresses passed its last health check.
+    fn is_healthy(&self) -> bool;
+}
+
+/// A member of a federation.
+#[derive(Debug)]
+pub struct Member {
+    /// The value of the cluster label.
+    pub name: ClusterName,
+    /// The product that the member runs.
+    pub kind: MemberKind,
+    /// The local tenants that read the member, each with its name in the member.
+    pub tenants: BTreeMap<Tenant, String>,
+    /// `None` for the local cluster.
+    pub client: Option<Box<dyn MemberClient>>,
+}
+
+/// The members of a federation. The default has none.
+#[derive(Debug, Default)]
+pub struct Federation {
+    /// At most [`MAX_MEMBERS`] members with distinct names, of which at most one is local.
+    pub members: Vec<Member>,
+}
+
+impl Federation {
+    /// Returns the members that `tenant` is mapped to.
+    pub fn members_for<'a>(&'a self, tenant: &'a Tenant) -> impl Iterator<Item = &'a Member> {
+        self.members.iter().filter(move |member| member.tenants.contains_key(tenant))
+    }
+
+    /// Returns the members that any of `tenants` is mapped to.
+    pub fn members_for_any<'a>(&'a self, tenants: &'a TenantSet) -> impl Iterator<Item = &'a Member> {
+        let is_mapped =
+            move |member: &&Member| tenants.all().iter().any(|tenant| member.tenants.contains_key(tenant));
+        self.members.iter().filter(is_mapped)
+    }
+}
+
+/// The state that all fragments of a federated query share.
+#[derive(Debug)]
+pub(crate) struct FederatedQuery {
+    federation: Arc<Federation>,
+    /// The names of the members to read. If it is empty, all members are read.
+    selection: BTreeSet<String>,
+    skips_remote_members: AtomicBool,
+    warnings: Mutex<BTreeSet<String>>,
+}
+
+impl FederatedQuery {
+    /// Returns `None` if the query is not federated. `clusters` is a comma-separated list of names.
+    pub(crate) fn new(federation: Arc<Federation>, tenants: &TenantSet, clusters: &str) -> Option<Self> {
+        if clusters == LOCAL_ONLY || tenants.all().iter().any(Tenant::is_archive) {
+            return None;
+        }
+        let names = clusters.split(',').map(str::trim).filter(|name| !name.is_empty());
+        // With more names than members, one of those that are kept is unknown and fails the query.
+        let mut selection = BTreeSet::new();
+        for name in names {
+            if selection.len() <= MAX_MEMBERS {
+                selection.insert(name.to_owned());
+            }
+        }
+        let is_federated = !selection.is_empty() || federation.members_for_any(tenants).next().is_some();
+        is_federated.then(|| Self {
+            federation,
+            selection,
+            skips_remote_members: AtomicBool::new(false),
+            warnings: Mutex::default(),
+        })
+    }
+
+    pub(crate) fn federation(&self) -> &Federation {
+        &self.federation
+    }
+
+    /// Fails if a selected name is unknown. The members of other tenants count as unknown.
+    pub(crate) fn check_selection(&self, tenants: &TenantSet) -> Result<(), Error> {
+        let is_known =
+            |name: &str| self.federation.members_for_any(tenants).any(|member| member.name.as_str() == name);
+        match self.selection.iter().find(|name| !is_known(name)) {
+            None => Ok(()),
+            Some(name) => Err(Error::BadData(format!(
+                "unknown cluster {:?}; /api/v1/status/federation lists the members",
+                name.chars().take(100).collect::<String>()
+            ))),
+        }
+    }
+
+    pub(crate) fn is_selected(&self, name: &str) -> bool {
+        self.selection.is_empty() || self.selection.contains(name)
+    }
+
+    pub(crate) fn has_remote_members(&self, tenants: &TenantSet) -> bool {
+        self.federation
+            .members_for_any(tenants)
+            .any(|member| member.client.is_some() && self.is_selected(member.name.as_str()))
+    }
+
+    /// Makes later fragments report the remote members as missing. Tags are resolved with the local resource
+    /// catalog, so they would be wrong for the data of other clusters.
+    pub(crate) fn skip_remote_members(&self) {
+        self.skips_remote_members.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn skips_remote_members(&self) -> bool {
+        self.skips_remote_members.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn warn(&self, warning: String) {
+        let mut warnings = self.warnings.lock();
+        if warnings.len() < MAX_WARNINGS {
+            warnings.insert(warning);
+        }
+    }
+
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        self.warnings.lock().iter().cloned().collect()
+    }
+}

@@ -1,0 +1,121 @@
+//! Runs a fragment for the entry point of a federation.
+//!
+//! The fragment comes from a client, so only its operation is used. The tenant, the time, the retention and
+//! the shards are this cluster's own, and the client can only lower the limits.
+
+use std::num::NonZeroUsize;
+
+use tricord_fragment::{Fragment, FragmentBody, QueryLimits};
+use tricord_model::TraceId;
+use tricord_promql::parser::parse;
+use tricord_series::step_count;
+
+use crate::context::QueryContext;
+use crate::engine::Engine;
+use crate::error::Error;
+use crate::federation::{MemberResponse, is_federated};
+use crate::plan::target::ScrapeTarget;
+use crate::scatter::{ReplicaSelection, ShardSelection};
+use crate::tenant_fanout::fetch;
+
+// These limits are above those of the query APIs, which fragments bypass.
+const MAX_STEPS: u64 = 20_000;
+const MAX_LINES: u64 = 1_000_000;
+const MAX_TRACES: u64 = 100_000;
+const MAX_EXEMPLARS: u64 = 10_000;
+
+/// Runs `fragment` on the local data of the context's tenant, and returns its partials without merging them.
+/// With `shard_stride`, only every n-th shard is read.
+///
+/// # Errors
+/// [`Error::BadData`] if the fragment is invalid or of a kind that is not federated, and the errors of a query.
+/// Missing shards are part of the response.
+pub async fn execute(
+    engine: &Engine,
+    context: QueryContext,
+    fragment: Fragment,
+    shard_stride: Option<NonZeroUsize>,
+) -> Result<MemberResponse, Error> {
+    let mut context = context.without_federation();
+    context.single_tenant()?;
+    let (own, requested) = (context.limits, fragment.limits);
+    context.limits = QueryLimits {
+        max_samples: own.max_samples.min(requested.max_samples.max(1)),
+        max_series: own.max_series.min(requested.max_series.max(1)),
+        max_bytes: own.max_bytes.min(requested.max_bytes.max(1)),
+    };
+    let body = fragment.body;
+    validate(&body, context.limits)?;
+    let shards = match &body {
+        FragmentBody::TraceById(query) => ShardSelection::Trace(TraceId(query.trace_id)),
+        FragmentBody::Promql(fragment) => {
+            let expr = parse(&fragment.expr, &engine.settings().parser_options());
+            let expr = expr.map_err(|error| Error::BadData(error.to_string()))?;
+            ScrapeTarget::from_expr(&expr).map_or(ShardSelection::All, ShardSelection::Target)
+        }
+        _ => shard_stride.map_or(ShardSelection::All, ShardSelection::EveryNth),
+    };
+    let mut resources = engine.admit(&context).await?;
+    let result = fetch(engine, &context, shards, select_replicas(&body), body).await?;
+    resources.join(result.resources);
+    engine.metrics().samples.inc_by(result.calls.iter().map(|call| call.stats.samples).sum());
+    Ok(MemberResponse {
+        partials: result.partials,
+        calls: result.calls,
+        missing: result.missing,
+        resources,
+        ..MemberResponse::default()
+    })
+}
+
+/// Rejects the fragments whose size the data nodes trust the proxy to limit.
+fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
+    use FragmentBody as B;
+    let check = |name: &str, count: u64, max: u64| match count <= max {
+        true => Ok(()),
+        false => {
+            Err(Error::BadData(format!("the fragment has {count} {name}, which exceeds the limit of {max}")))
+        }
+    };
+    let check_steps = |start: i64, end: i64, step: i64, max: u64| match end.checked_sub(start) {
+        Some(_) if step > 0 || end <= start => check("steps", step_count(start, end, step) as u64, max),
+        _ => Err(Error::BadData("the fragment has an invalid time range or step".to_owned())),
+    };
+    match body {
+        _ if !is_federated(body) => {
+            Err(Error::BadData("only fragments that read metrics, logs or traces are federated".to_owned()))
+        }
+        B::Promql(fragment) => {
+            let (query, grid) = (fragment.query_grid, fragment.grid);
+            check_steps(query.start_ms, query.end_ms, query.step_ms, MAX_STEPS)?;
+            // Inside a subquery, only the sample limit bounds the number of steps.
+            check_steps(grid.start_ms, grid.end_ms, grid.step_ms, limits.max_samples)
+        }
+        B::LogSeries(query) => check_steps(query.start_ns, query.end_ns, query.step_ns, MAX_STEPS),
+        B::LogLines(query) => check("lines", query.limit.into(), MAX_LINES),
+        B::TraceSearch(query) => check("traces", query.limit.into(), MAX_TRACES),
+        B::Traceql(query) => check("traces", query.limit.into(), MAX_TRACES),
+        B::TraceqlSeries(query) => {
+            check_steps(0, 1, query.step_ns, MAX_STEPS)?;
+            check("steps", query.points.into(), MAX_STEPS)?;
+            check("exemplars", query.exemplars.into(), MAX_EXEMPLARS)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Spreads scans over all replicas, and sends index lookups to few nodes.
+fn select_replicas(body: &FragmentBody) -> ReplicaSelection {
+    use FragmentBody as B;
+    match body {
+        B::LabelNames(_)
+        | B::LabelValues { .. }
+        | B::Series(_)
+        | B::Exemplars(_)
+        | B::Metadata { .. }
+        | B::Cardinality { .. }
+        | B::LogStreams(_)
+        | B::TraceById(_) => ReplicaSelection::Few,
+        _ => ReplicaSelection::Even,
+    }
+}

@@ -1,0 +1,135 @@
+//! Runs the fragment of one tenant on the members of a federation, concurrently.
+
+use futures::future::{try_join, try_join_all};
+use tricord_fragment::{Fragment, FragmentBody};
+use tricord_model::Tenant;
+
+use super::{TenantFanout, combine_results, label_result};
+use crate::error::Error;
+use crate::federation::{FederatedQuery, Member, MemberClient, MemberError, MemberKind, MemberRequest};
+use crate::plan::virtual_label::stored::split_by_stored_label;
+use crate::plan::virtual_label::{
+    CLUSTER_LABEL, LabeledSource, SourceFragment, needs_whole_traces, rewrite_fragment,
+};
+use crate::scatter::{MemberGap, MissingShard, ScatterResult, ShardSelection};
+
+const SPLIT_TRACES_WARNING: &str = "each cluster evaluates structural operators, spanset aggregates and \
+    trace-level conditions on its own part of a trace, so the result can be wrong for traces that cross clusters";
+
+/// Runs `body` on the local cluster and on the remote members of `tenant` that the query does not exclude.
+pub(super) async fn fetch_members(
+    fanout: &TenantFanout<'_>,
+    query: &FederatedQuery,
+    tenant: &Tenant,
+    body: FragmentBody,
+) -> Result<ScatterResult, Error> {
+    query.check_selection(&fanout.context.tenants)?;
+    let members = || query.federation().members_for(tenant);
+    // The local cluster is read even if it is not a member, because rules store their results there.
+    let local_name =
+        members().find(|member| member.client.is_none()).map_or("", |member| member.name.as_str());
+    let mut local_runs = Vec::new();
+    if query.is_selected(local_name) {
+        let source =
+            LabeledSource { label: CLUSTER_LABEL, value: local_name.to_owned(), index: 0, is_foreign: false };
+        for (source, SourceFragment { body, labeling }) in split_by_stored_label(source, body.clone())? {
+            local_runs.push(async move {
+                let result = fanout.fetch_local(tenant, body).await?;
+                Ok::<_, Error>(label_result(result, source, labeling).await)
+            });
+        }
+    }
+    let mut remote_runs = Vec::new();
+    let mut clusters_with_traces = usize::from(!local_name.is_empty() && query.is_selected(local_name));
+    for (position, member) in members().enumerate() {
+        let Some(client) = member.client.as_deref() else { continue };
+        if !query.is_selected(member.name.as_str()) || !member.kind.supports(&body) {
+            continue;
+        }
+        clusters_with_traces += usize::from(matches!(member.kind, MemberKind::Tricord | MemberKind::Tempo));
+        let is_foreign = member.kind != MemberKind::Tricord;
+        let source = LabeledSource {
+            label: CLUSTER_LABEL,
+            value: member.name.to_string(),
+            index: position + 1,
+            is_foreign,
+        };
+        // A sample of the shards only provides optional exemplars, and other products cannot read one.
+        if is_foreign && matches!(fanout.shards, ShardSelection::EveryNth(_)) {
+            continue;
+        }
+        if let Some(SourceFragment { body, labeling }) = rewrite_fragment(&source, body.clone())? {
+            remote_runs.push(async move {
+                let result = fetch_remote(fanout, query, tenant, member, client, body).await?;
+                Ok::<_, Error>(label_result(result, source, labeling).await)
+            });
+        }
+    }
+    if clusters_with_traces > 1 && needs_whole_traces(&body) {
+        query.warn(SPLIT_TRACES_WARNING.to_owned());
+    }
+    // The remote requests start first, because a local fragment may run on this thread.
+    let (remote, mut results) = try_join(try_join_all(remote_runs), try_join_all(local_runs)).await?;
+    results.extend(remote);
+    Ok(combine_results(results, &body))
+}
+
+/// Runs a rewritten fragment on a remote member. A member that does not respond is reported as missing.
+async fn fetch_remote(
+    fanout: &TenantFanout<'_>,
+    query: &FederatedQuery,
+    tenant: &Tenant,
+    member: &Member,
+    client: &dyn MemberClient,
+    body: FragmentBody,
+) -> Result<ScatterResult, Error> {
+    let (context, name) = (fanout.context, member.name);
+    let without_data = |gap| ScatterResult {
+        missing: vec![MissingShard::from_member(name, gap)],
+        ..ScatterResult::default()
+    };
+    if query.skips_remote_members() {
+        return Ok(without_data(MemberGap::Skipped));
+    }
+    let Some(remote_tenant) = member.tenants.get(tenant) else { return Ok(ScatterResult::default()) };
+    let request = MemberRequest {
+        tenant: remote_tenant.clone(),
+        // The member applies its own retention.
+        fragment: Fragment {
+            now_ms: context.now_ms,
+            horizon_ms: i64::MIN,
+            expired_logs: Vec::new(),
+            limits: context.limits,
+            body,
+        },
+        shard_stride: match fanout.shards {
+            ShardSelection::EveryNth(stride) => Some(stride),
+            _ => None,
+        },
+        deadline: context.deadline,
+        memory: fanout.engine.memory().clone(),
+    };
+    let mut response = match client.execute(request).await {
+        Ok(response) => response,
+        Err(MemberError::Unavailable(_)) => return Ok(without_data(MemberGap::Unavailable)),
+        Err(MemberError::Query(Error::BadData(reason))) => {
+            return Err(Error::BadData(format!("cluster {name}: {reason}")));
+        }
+        Err(MemberError::Query(Error::Execution(reason))) => {
+            return Err(Error::Execution(format!("cluster {name}: {reason}")));
+        }
+        Err(MemberError::Query(error)) => return Err(error),
+    };
+    response.calls.iter_mut().for_each(|call| call.cluster = Some(name));
+    response.missing.iter_mut().for_each(|missing| missing.cluster = Some(name));
+    if response.is_incomplete {
+        response.missing.push(MissingShard::from_member(name, MemberGap::Incomplete));
+    }
+    response.warnings.iter().for_each(|warning| query.warn(format!("cluster {name}: {warning}")));
+    Ok(ScatterResult {
+        partials: response.partials,
+        missing: response.missing,
+        calls: response.calls,
+        resources: response.resources,
+    })
+}

@@ -1,0 +1,98 @@
+//! The routes of a federation: the list of members, and the endpoint through which this cluster is a member.
+
+use std::num::NonZeroUsize;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::HeaderMap;
+use axum::middleware::map_response_with_state;
+use axum::response::Response;
+use axum::routing::{get, post};
+use serde_json::{Value, json};
+use tricord_federation::protocol::{CONTENT_TYPE, FRAGMENT_PATH, SHARD_STRIDE_PARAMETER, encode_response};
+use tricord_fragment::Fragment;
+use tricord_proxy_engine::federation::{LOCAL_ONLY_WARNING, Member};
+use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
+use tricord_proxy_engine::{Error, member_query};
+
+use super::context::{RequestContext, read_tenants};
+use super::reply::{ErrorReply, JsonReply, set_warning_headers};
+use super::request_body::read_request_body;
+use super::response::ApiResponse;
+use super::session::context_with_timeout;
+use crate::response_body::bytes_writer;
+use crate::state::Proxy;
+
+/// Maximum size of an encoded fragment.
+const MAX_FRAGMENT_BYTES: usize = 4 << 20;
+/// Partials up to this total size are encoded on the async threads.
+const MAX_INLINE_ENCODE_BYTES: u64 = 32 << 10;
+
+pub(super) fn routes() -> Router<Proxy> {
+    Router::new()
+        .route(FRAGMENT_PATH, post(run_fragment))
+        .route("/api/v1/status/federation", get(list_members))
+        .route("/prometheus/api/v1/status/federation", get(list_members))
+}
+
+/// Marks `routes` as not federated. Their responses get a warning header if the tenant has remote members.
+pub(super) fn local_only(proxy: &Proxy, routes: Router<Proxy>) -> Router<Proxy> {
+    routes.route_layer(map_response_with_state(proxy.clone(), warn_if_federated))
+}
+
+async fn warn_if_federated(
+    State(proxy): State<Proxy>,
+    headers: HeaderMap,
+    mut response: Response,
+) -> Response {
+    let federation = proxy.engine().federation();
+    let has_remote_members = read_tenants(&headers)
+        .is_ok_and(|tenants| federation.members_for_any(&tenants).any(|member| member.client.is_some()));
+    if has_remote_members {
+        set_warning_headers(response.headers_mut(), &[LOCAL_ONLY_WARNING.to_owned()]);
+    }
+    response
+}
+
+/// `GET /api/v1/status/federation`
+async fn list_members(State(proxy): State<Proxy>, headers: HeaderMap) -> Result<JsonReply, ErrorReply> {
+    let (tenants, federation) = (read_tenants(&headers)?, proxy.engine().federation());
+    let describe = |member: &Member| {
+        let is_healthy =
+            member.client.as_ref().map_or_else(|| proxy.ready().is_ok(), |client| client.is_healthy());
+        json!({
+            "name": member.name.as_str(),
+            "kind": member.kind,
+            "local": member.client.is_none(),
+            "healthy": is_healthy,
+        })
+    };
+    let members: Vec<Value> = federation.members_for_any(&tenants).map(describe).collect();
+    Ok(JsonReply::json(&json!({ "label": CLUSTER_LABEL.name, "members": members })))
+}
+
+/// `POST /api/v1/federation/fragment`: runs a fragment on the local data of the request's tenant.
+async fn run_fragment(State(proxy): State<Proxy>, request: Request) -> Result<ApiResponse, ErrorReply> {
+    let handler = async {
+        let (parts, body) = request.into_parts();
+        // Unlike the extractor, this never resolves a snapshot.
+        let context = RequestContext::parse(&parts, Body::empty()).await?;
+        let body = read_request_body(&parts.headers, body, MAX_FRAGMENT_BYTES).await;
+        let body =
+            body.map_err(|reason| Error::BadData(format!("cannot read the request body: {reason}")))?;
+        let fragment = Fragment::decode(&body).map_err(|error| Error::BadData(error.to_string()))?;
+        let stride = usize::try_from(context.params.count(SHARD_STRIDE_PARAMETER)?).unwrap_or(usize::MAX);
+        let query_context = context_with_timeout(&proxy, &context)?;
+        let response =
+            member_query::execute(proxy.engine(), query_context, fragment, NonZeroUsize::new(stride)).await?;
+        let is_heavy = response.calls.iter().map(|call| call.bytes).sum::<u64>() > MAX_INLINE_ENCODE_BYTES;
+        let encode = move || {
+            let response = response;
+            (encode_response(&response), response.resources)
+        };
+        let (body, resources) = tricord_runtime::blocking_when(is_heavy, encode).await;
+        Ok::<_, Error>(ApiResponse::streamed(CONTENT_TYPE, bytes_writer(body?)).with_resources(resources))
+    };
+    Ok(proxy.observe("federation", handler).await?)
+}
