@@ -57,6 +57,11 @@ pub trait QueryBackend: Send + Sync + 'static {
     ) -> Result<QueryValue, BackendError> {
         self.evaluate_query(tenants, expression, grid).await
     }
+
+    /// Returns whether queries of `tenants` can read other clusters.
+    fn is_federated(&self, _tenants: &[Tenant]) -> bool {
+        false
+    }
 }
 
 /// Runs scheduled SQL rules and stores their progress. Times are in Unix milliseconds. The ruler retries

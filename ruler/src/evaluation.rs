@@ -266,7 +266,11 @@ impl GroupEvaluator {
             return Err(BackendError::Transient(reason));
         }
         let result = self.context.queries.evaluate_query(&tenants, expression, grid).await;
-        if let Err(BackendError::Transient(reason)) = &result {
+        // An unavailable member of a federation must not delay the rules that do not read it, and other tenants
+        // must not learn its name.
+        if let Err(BackendError::Transient(reason)) = &result
+            && !self.context.queries.is_federated(&tenants)
+        {
             *self.context.last_unavailable.lock() = Some((Instant::now(), reason.clone()));
         }
         result

@@ -50,6 +50,11 @@ impl QueryBackend for ProxyQueryBackend {
             rules::evaluate_local_promql(self.0.engine(), tenants, expr, expression.text(), grid).await;
         result.map_err(classify_error)
     }
+
+    fn is_federated(&self, tenants: &[Tenant]) -> bool {
+        let federation = self.0.engine().federation();
+        tenants.iter().any(|tenant| federation.members_for(tenant).any(|member| member.client.is_some()))
+    }
 }
 
 pub(super) fn classify_error(error: Error) -> BackendError {
