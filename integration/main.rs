@@ -10,6 +10,7 @@ mod client_scripts;
 mod cluster;
 mod correlation;
 mod faults;
+mod federation;
 mod layering;
 mod logs;
 mod mcp;

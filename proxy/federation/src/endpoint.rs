@@ -20,7 +20,7 @@ const MAX_PROBE_RESPONSE_BYTES: usize = 64 << 10;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Health {
     Healthy,
-    /// The check failed quickly. Trying the address costs little, and detects its recovery at once.
+    /// The check failed quickly. Trying the address costs little, and detects its recovery immediately.
     Failing,
     /// The check timed out. Requests skip the address.
     Unresponsive,

@@ -11,7 +11,7 @@ use crate::cluster_name::ClusterName;
 /// Why a result does not cover a shard completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MissingReason {
-    /// The entry stands for a whole member of a federation, and its shard has no meaning.
+    /// The entry represents a whole member of a federation, and its shard has no meaning.
     Member(MemberGap),
     /// No live replica responded.
     NoReplica,

@@ -1,0 +1,203 @@
+//! Three federated clusters return the same bytes as one server whose data has the cluster label.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use tricord_testkit::remote_read::{ReadQuery, SAMPLES, remote_read_body};
+use tricord_testkit::{SingleProcess, TestClient};
+
+use super::{BINARY, EntryPoint, header, local_member, remote_member};
+
+const QUERIES: &str = include_str!("queries.txt");
+const CLUSTERS: [&str; 3] = ["hq", "eu", "us"];
+const DURATION_S: u64 = 300;
+const NANOS: u64 = 1_000_000_000;
+const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
+
+/// The data of one cluster. All clusters have the same series and streams, with different values.
+struct ClusterData {
+    index: u64,
+    /// The value of the stored cluster label, if there is one.
+    label: Option<&'static str>,
+    start_s: u64,
+}
+
+impl ClusterData {
+    async fn write(&self, client: &TestClient) -> Result<()> {
+        client.import(&self.metrics()).await?;
+        client.post("/loki/api/v1/push", &JSON, self.logs().to_string()).await?.success()?;
+        client.post("/v1/traces", &JSON, self.traces().to_string()).await?.success()?;
+        Ok(())
+    }
+
+    fn metrics(&self) -> String {
+        let cluster = self.label.map(|name| format!(",__cluster__=\"{name}\"")).unwrap_or_default();
+        let mut text = String::new();
+        for (target, (job, instance)) in (0..).zip([("web", 0), ("web", 1), ("db", 0)]) {
+            let labels = format!("job=\"{job}\",instance=\"{instance}\"{cluster}");
+            let factor = 1 + target + 3 * self.index;
+            for step in 0..=DURATION_S / 15 {
+                let time_ms = (self.start_s + 15 * step) * 1000;
+                // These values have no exact sum as floats.
+                let load = factor as f64 / 7.0 + step as f64 * 0.1;
+                writeln!(text, "load{{{labels}}} {load} {time_ms}").unwrap();
+                writeln!(text, "requests_total{{{labels}}} {} {time_ms}", factor * (1 + step % 13)).unwrap();
+                for (le, count) in [("0.1", step), ("1", step * (factor + 1)), ("+Inf", step * (factor + 2))]
+                {
+                    writeln!(text, "latency_bucket{{{labels},le=\"{le}\"}} {count} {time_ms}").unwrap();
+                }
+            }
+        }
+        text
+    }
+
+    fn logs(&self) -> Value {
+        let stream = |(offset, app): (u64, &str)| {
+            let mut labels = json!({ "app": app });
+            if let Some(name) = self.label {
+                labels["__cluster__"] = name.into();
+            }
+            let line = |number: u64| {
+                // The order of lines with equal timestamps depends on the stored labels, so there are none.
+                let time_ns = (self.start_s + 1 + 29 * number) * NANOS + 10 * self.index + offset;
+                let outcome = if (number + self.index) % 3 == 1 { "error" } else { "done" };
+                json!([time_ns.to_string(), format!("outcome={outcome} took={}", 7 * number + self.index)])
+            };
+            json!({ "stream": labels, "values": (0..10).map(line).collect::<Vec<_>>() })
+        };
+        let streams = [(0, "web"), (1, "db")].map(stream);
+        json!({ "streams": streams })
+    }
+
+    fn traces(&self) -> Value {
+        let span = |trace: u64, id: u64, parent: u64, start_s: u64| {
+            let start_ns = start_s * NANOS + id * 1000;
+            let parent_id = if parent == 0 { String::new() } else { format!("{parent:016x}") };
+            let (name, status) = if parent == 0 { ("request", 0) } else { ("query", 2 * (trace % 2)) };
+            json!({
+                "traceId": format!("{trace:032x}"),
+                "spanId": format!("{id:016x}"),
+                "parentSpanId": parent_id,
+                "name": name,
+                "startTimeUnixNano": start_ns.to_string(),
+                "endTimeUnixNano": (start_ns + (trace + 10 - id) * 1_000_000).to_string(),
+                "status": { "code": status },
+            })
+        };
+        // The spans of this trace form a chain through all clusters. It is older than the searched range.
+        let mut spans = vec![span(0xff, self.index + 1, self.index, self.start_s - 600)];
+        for number in 1..=4 {
+            let (trace, start_s) = (10 * self.index + number, self.start_s + 50 * number + self.index);
+            spans.extend([span(trace, 1, 0, start_s), span(trace, 2, 1, start_s)]);
+        }
+        let attribute = |key: &str, value: &str| json!({ "key": key, "value": { "stringValue": value } });
+        let mut attributes = vec![attribute("service.name", "shop")];
+        attributes.extend(self.label.map(|name| attribute("__cluster__", name)));
+        let resource = json!({ "attributes": attributes });
+        json!({ "resourceSpans": [{ "resource": resource, "scopeSpans": [{ "spans": spans }] }] })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn federation_returns_the_same_bytes_as_one_server_with_the_label() -> Result<()> {
+    let start = || SingleProcess::start(BINARY);
+    let (eu, us, single) = tokio::try_join!(start(), start(), start())?;
+    let members = [local_member("hq"), remote_member("eu", &[&eu]), remote_member("us", &[&us])];
+    let entry = EntryPoint::start(&members, &[]).await?;
+    let start_s = (tricord_runtime::now_ms() as u64 / 60_000 - 10) * 60;
+    for ((index, name), client) in (0..).zip(CLUSTERS).zip([entry.client(), eu.client(), us.client()]) {
+        ClusterData { index, label: None, start_s }.write(&client).await?;
+        ClusterData { index, label: Some(name), start_s }.write(&single.client()).await?;
+    }
+    let (federated, single) = (entry.client(), single.client());
+    compare_queries(&federated, &single, start_s).await?;
+
+    let query =
+        ReadQuery::for_metric("load", 0, tricord_runtime::now_ms()).with_matcher(1, "__cluster__", "eu");
+    let body = remote_read_body(&[query], &[SAMPLES])?;
+    let expected = single.post("/api/v1/read", &[], body.clone()).await?.success()?;
+    ensure!(federated.post("/api/v1/read", &[], body).await?.body == expected.body, "remote read differs");
+
+    let (start, end) = (start_s.to_string(), (start_s + DURATION_S).to_string());
+    let structural = [("q", "{} >> {}"), ("start", start.as_str()), ("end", end.as_str())];
+    let response = federated.get("/tempo/api/search", &structural).await?.success()?;
+    ensure!(
+        header(&response, "x-tricord-warning").contains("its own part of a trace"),
+        "{:?}",
+        response.headers
+    );
+
+    let explain = [("query", "sum(load)"), ("time", end.as_str())];
+    let text = federated.get("/api/v1/explain", &explain).await?.success()?.text();
+    ensure!(text.contains(r#""cluster":"eu""#) && text.contains("cluster us, node"), "{text}");
+
+    let services = federated.get("/api/v1/services", &[]).await?.success()?;
+    ensure!(
+        header(&services, "x-tricord-warning").contains("only the local cluster"),
+        "{:?}",
+        services.headers
+    );
+    Ok(())
+}
+
+async fn compare_queries(federated: &TestClient, single: &TestClient, start_s: u64) -> Result<()> {
+    let (start, end) = (start_s.to_string(), (start_s + DURATION_S).to_string());
+    let (mut path, mut differences) = ("", Vec::new());
+    for line in QUERIES.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if line.starts_with('/') {
+            path = line;
+            continue;
+        }
+        let mut parameters: Vec<(&str, &str)> =
+            line.split(" & ").filter_map(|pair| pair.split_once('=')).collect();
+        if !path.contains("/traces/") {
+            parameters.extend([("start", start.as_str()), ("end", end.as_str()), ("time", end.as_str())]);
+            parameters.push(("step", "60"));
+        }
+        let expected = single.get(path, &parameters).await?.success()?.text();
+        let should_be_empty = line.contains(r#"total{__cluster__="nowhere"}"#)
+            || line.contains(r#"absent(load{__cluster__="eu"#);
+        let is_empty = [r#""result":[]"#, r#""data":[]"#, r#""traces":[]"#, r#""series":[]"#]
+            .iter()
+            .any(|empty| expected.contains(empty));
+        let actual = federated.get(path, &parameters).await?.text();
+        if actual != expected || is_empty != should_be_empty {
+            differences
+                .push(format!("{path} {line}\n  expected {expected:.1500}\n  actual   {actual:.1500}"));
+        }
+    }
+    ensure!(differences.is_empty(), "{}", differences.join("\n"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn export_cursors_distinguish_identical_lines_of_several_clusters() -> Result<()> {
+    let (eu, us) = tokio::try_join!(SingleProcess::start(BINARY), SingleProcess::start(BINARY))?;
+    let entry = EntryPoint::start(&[remote_member("eu", &[&eu]), remote_member("us", &[&us])], &[]).await?;
+    let time_ns = ((tricord_runtime::now_ms() - 5000) * 1_000_000).to_string();
+    let push =
+        json!({ "streams": [{ "stream": { "app": "web" }, "values": [[time_ns, "a"], [time_ns, "b"]] }] });
+    for client in [entry.client(), eu.client(), us.client()] {
+        client.post("/loki/api/v1/push", &JSON, push.to_string()).await?.success()?;
+    }
+    for direction in ["forward", "backward"] {
+        let query = [("query", r#"{app="web"}"#), ("direction", direction)];
+        let all = entry.client().get("/api/v1/logs/export", &query).await?.success()?.text();
+        let lines: Vec<Value> = all.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
+        let cursors: Vec<&str> = lines
+            .iter()
+            .filter(|line| line["line"].is_string())
+            .filter_map(|line| line["cursor"].as_str())
+            .collect();
+        ensure!(cursors.iter().collect::<BTreeSet<_>>().len() == 6, "{all}");
+        for pair in cursors.windows(2) {
+            let resumed = [query[0], query[1], ("cursor", pair[0]), ("limit", "1")];
+            let next = entry.client().get("/api/v1/logs/export", &resumed).await?.success()?.text();
+            let first: Value = serde_json::from_str(next.lines().next().unwrap_or_default())?;
+            ensure!(first["cursor"] == pair[1], "{direction} after {}: {next}\n{all}", pair[0]);
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,86 @@
+//! One set of rules covers all members.
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+use tricord_testkit::{SingleProcess, TestClient, eventually};
+
+use super::{BINARY, EntryPoint, TIMEOUT, local_member, query_lines, remote_member};
+
+const RULES: &str = r#"
+groups:
+  - name: all
+    interval: 1s
+    rules:
+      - {record: "cluster:orders:sum", expr: "sum by (__cluster__) (orders)"}
+      - {record: "orders:sum", expr: "sum(orders)"}
+      - {alert: ManyOrders, expr: "cluster:orders:sum > 1", for: 1h}
+  - name: local
+    interval: 1s
+    rules:
+      - {record: "local:time", expr: 'time() * sum(orders{__cluster__="hq"})'}
+"#;
+
+/// Waits for the pending alert of the remote member, and returns the time at which it became active.
+async fn wait_for_alert(client: &TestClient) -> Result<Value> {
+    eventually(TIMEOUT, || async {
+        let response = client.get("/api/v1/alerts", &[]).await?.success()?.json()?;
+        let alerts = response["data"]["alerts"].as_array().context("not a list")?;
+        ensure!(alerts.len() == 1 && alerts[0]["labels"]["__cluster__"] == "eu", "{response}");
+        Ok(alerts[0]["activeAt"].clone())
+    })
+    .await
+}
+
+async fn wait_for_result(client: &TestClient, query: &str, expected: &[&str]) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        let lines = query_lines(client, query).await?;
+        ensure!(lines == expected, "{query}: {lines:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rules_keep_the_cluster_label_and_never_use_partial_data() -> Result<()> {
+    let mut eu = SingleProcess::start(BINARY).await?;
+    eu.client().import("orders 2\n").await?;
+    let rules = eu.dir().join("rules.yaml");
+    std::fs::write(&rules, RULES)?;
+    let members = [local_member("hq"), remote_member("eu", &[&eu])];
+    let mut entry = EntryPoint::start(&members, &[format!("--rule-files={}", rules.display())]).await?;
+    let client = entry.client();
+    client.import("orders 1\n").await?;
+
+    let by_cluster =
+        [r#"cluster:orders:sum{__cluster__="eu"} 2"#, r#"cluster:orders:sum{__cluster__="hq"} 1"#];
+    wait_for_result(&client, "cluster:orders:sum", &by_cluster).await?;
+    wait_for_result(&client, "orders:sum", &[r#"orders:sum{__cluster__="hq"} 3"#]).await?;
+    // The recorded series is stored locally, and matches a series of the member.
+    let ratio = r#"cluster:orders:sum{__cluster__="eu"} / orders{__cluster__="eu"}"#;
+    wait_for_result(&client, ratio, &[r#"{__cluster__="eu"} 1"#]).await?;
+
+    let active_at = wait_for_alert(&client).await?;
+    // Wait for a later evaluation, so that a lost state would show as a later activation time.
+    let evaluations = r#"count_over_time(ALERTS{__cluster__="eu"}[1m]) > bool 1"#;
+    eventually(TIMEOUT, || async {
+        ensure!(client.value(evaluations, None).await? == 1.0);
+        Ok(())
+    })
+    .await?;
+    entry.server.kill().await?;
+    entry.server.restart().await?;
+    ensure!(wait_for_alert(&client).await? == active_at);
+
+    eu.kill().await?;
+    let killed_s = tricord_runtime::now_ms() as f64 / 1000.0;
+    eventually(TIMEOUT, || async {
+        ensure!(client.value(r#"local:time{__cluster__="hq"}"#, None).await? > killed_s + 2.0);
+        let rules = client.get("/api/v1/rules", &[]).await?.success()?.text();
+        ensure!(rules.contains("cluster eu is unavailable"), "{rules}");
+        Ok(())
+    })
+    .await?;
+    let total = client.value(r#"orders:sum{__cluster__="hq"}"#, None).await?;
+    ensure!(total == 3.0, "a rule recorded the partial sum {total}");
+    Ok(())
+}
