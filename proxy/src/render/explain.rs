@@ -8,6 +8,7 @@ mod subplans;
 use std::fmt::Write as _;
 
 use tricord_cluster_status::format_count;
+use tricord_fragment::{ColdReadStats, FragmentStats};
 use tricord_model::format_timestamp;
 use tricord_proxy_engine::plan::tree::{ExecutionSite, PlanStep};
 use tricord_proxy_engine::promql::{QueryResult, QueryTimings, SubplanReport};
@@ -46,7 +47,7 @@ pub fn render_promql_plan(output: &PromqlExplainOutput<'_>) -> String {
             let micros = |time: std::time::Duration| time.as_micros() as u64;
             let _ = writeln!(
                 out,
-                "{steps}; {} total: data nodes {}, merge {}, proxy evaluation {}\n{} of {}, {}\n",
+                "{steps}; {} total: data nodes {}, merge {}, proxy evaluation {}\n{} of {}, {}{}\n",
                 format_duration(output.micros),
                 format_duration(micros(scatter_time)),
                 format_duration(micros(merge_time)),
@@ -54,6 +55,7 @@ pub fn render_promql_plan(output: &PromqlExplainOutput<'_>) -> String {
                 format_count(result.stats.samples, "sample"),
                 format_count(result.stats.series, "series"),
                 format_bytes(result.stats.bytes, "decoded"),
+                format_cold_reads(&result.stats),
             );
         }
     }
@@ -123,18 +125,41 @@ fn branch_prefixes(is_last: bool) -> (&'static str, &'static str) {
     if is_last { ("└─ ", "   ") } else { ("├─ ", "│  ") }
 }
 
+/// Names the federation member, the data node and the number of shards. Other products have no nodes or shards.
+fn format_call_target(call: &CallReport) -> String {
+    let node = format!("node {}, {}", call.node.0, format_count(call.shards.len(), "shard"));
+    match call.cluster {
+        None => node,
+        Some(cluster) if call.shards.is_empty() => format!("cluster {cluster}"),
+        Some(cluster) => format!("cluster {cluster}, {node}"),
+    }
+}
+
 fn format_call(call: &CallReport) -> String {
     format!(
-        "node {}, {}: {} of {}, {}, {} on the node, {} round trip, {}",
-        call.node.0,
-        format_count(call.shards.len(), "shard"),
+        "{}: {} of {}, {}, {} on the node, {} round trip, {}{}",
+        format_call_target(call),
         format_count(call.stats.samples, "sample"),
         format_count(call.stats.series, "series"),
         format_bytes(call.stats.bytes, "decoded"),
         format_duration(call.stats.micros),
         format_duration(call.latency_micros),
         format_bytes(call.bytes, "returned"),
+        format_cold_reads(&call.stats),
     )
+}
+
+/// Formats the reads from cold storage as a suffix, which is empty if there were none.
+fn format_cold_reads(stats: &FragmentStats) -> String {
+    match stats.cold {
+        ColdReadStats { requests: 0, cached_bytes: 0, .. } => String::new(),
+        ColdReadStats { requests, bytes, cached_bytes, .. } => format!(
+            "; cold storage: {}, {}, {}",
+            format_count(requests, "request"),
+            format_bytes(bytes, "downloaded"),
+            format_bytes(cached_bytes, "read from the cache"),
+        ),
+    }
 }
 
 fn format_duration(micros: u64) -> String {

@@ -14,7 +14,7 @@ use tricord_proxy_engine::scatter::CallReport;
 
 use super::query::{parse_instant_request, parse_range_request};
 use crate::api::context::RequestContext;
-use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze};
+use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze, with_cold_reads};
 use crate::api::reply::{ErrorReply, JsonReply};
 use crate::render::{PromqlExplainOutput, render_promql_plan};
 use crate::response_body::bytes_writer;
@@ -90,7 +90,7 @@ fn add_measurements(data: &mut Value, result: &QueryResult, micros: u64) {
     data["proxy"] = json!(result.plan.rest.to_string());
     data["parts"] = subplans_to_json(result).into();
     data["raw"] = result.raw_calls.iter().map(call_to_json).collect::<Vec<_>>().into();
-    data["totals"] = json!({
+    let totals = json!({
         "micros": micros,
         "scatter_micros": result.timings.scatter.as_micros() as u64,
         "merge_micros": result.timings.merge.as_micros() as u64,
@@ -100,6 +100,7 @@ fn add_measurements(data: &mut Value, result: &QueryResult, micros: u64) {
         "peak_samples": result.evaluation.peak_samples,
         "bytes": result.stats.bytes,
     });
+    data["totals"] = with_cold_reads(totals, &result.stats);
 }
 
 fn subplans_to_json(result: &QueryResult) -> Vec<Value> {
@@ -117,7 +118,7 @@ fn subplans_to_json(result: &QueryResult) -> Vec<Value> {
 }
 
 fn call_to_json(call: &CallReport) -> Value {
-    json!({
+    let mut value = json!({
         "node": call.node.0,
         "shards": call.shards.iter().map(|shard| shard.0).collect::<Vec<_>>(),
         "series": call.stats.series,
@@ -126,5 +127,9 @@ fn call_to_json(call: &CallReport) -> Value {
         "node_micros": call.stats.micros,
         "micros": call.latency_micros,
         "bytes": call.bytes,
-    })
+    });
+    if let Some(cluster) = call.cluster {
+        value["cluster"] = cluster.as_str().into();
+    }
+    with_cold_reads(value, &call.stats)
 }
