@@ -146,6 +146,12 @@ impl Config {
             return Err(Error::BadData(text.to_owned()));
         }
         let retention = RetentionPolicy::from_settings(self.retention, &self.retention_classes)
+            .and_then(|policy| {
+                policy.with_downsampling(
+                    &self.retention_classes.downsampling,
+                    tricord_promql::parser::parse_selector,
+                )
+            })
             .map_err(|reason| Error::BadData(format!("setting {reason}")))?;
         Ok(EngineSettings {
             max_concurrent_queries: self.max_concurrent_queries,

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::{ByteSize, HumanDuration, LogRetention, RetentionPolicy, RetentionSettings};
+use tricord_promql::parser::parse_selector;
 use tricord_replication::ReplicationTiming;
 
 use crate::error::Error;
@@ -129,7 +130,9 @@ impl Config {
             parse_retention_selector(selector)
                 .map_err(|reason| Error::Config(format!("retention_logs, {selector}: {reason}")))?;
         }
-        Ok(retention)
+        retention
+            .with_downsampling(&self.retention_classes.downsampling, parse_selector)
+            .map_err(Error::Config)
     }
 
     /// Returns the memory limit for unflushed data, in bytes.

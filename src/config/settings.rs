@@ -17,6 +17,7 @@ use std::str::FromStr;
 use anyhow::Result;
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use tricord_model::downsampling::DownsamplingRule;
 use tricord_model::{ByteSize, HumanDuration, LogRetention, SizeError, deserialize_scalar};
 use tricord_runtime::redact_url;
 use tricord_telemetry::LogFormat;
@@ -148,6 +149,10 @@ pub struct Settings {
     /// period: 7d}].
     #[schemars(extend("x-value" = "[{selector: QUERY, period: DURATION},…]"))]
     pub(crate) retention_logs: Vec<LogRetention>,
+    /// Rules that keep only a few samples per interval of old series, such as [{tenant: shop, selector:
+    /// '{job="api"}', after: 14d, interval: 5m}]. Downsampling cannot be undone.
+    #[schemars(extend("x-value" = "[{selector: SELECTOR, after: DURATION, interval: DURATION},…]"))]
+    pub(crate) downsampling: Vec<DownsamplingRule>,
     /// How long a data node can be unreachable before its replicas are recreated on other nodes.
     pub(crate) node_gone_after: HumanDuration,
     /// Memory limit for data and requests, such as 4GiB or 500MiB; auto uses half of the machine's memory.
@@ -209,6 +214,7 @@ impl Default for Settings {
             retention: HumanDuration::from_days(30),
             retention_classes: BTreeMap::new(),
             retention_logs: Vec::new(),
+            downsampling: Vec::new(),
             node_gone_after: HumanDuration::from_secs(15 * 60),
             memory_limit: MemoryLimit::Auto,
             own_telemetry: true,

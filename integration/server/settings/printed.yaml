@@ -42,6 +42,11 @@ retention_logs:
 - tenant: shop
   selector: '{app="a"} |= "b, c"'
   period: 36h
+downsampling:
+- tenant: shop
+  selector: '{job="a"}'
+  after: 2d
+  interval: 5m
 node_gone_after: 90m
 memory_limit: 1536MiB
 own_telemetry: false

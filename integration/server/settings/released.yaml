@@ -32,6 +32,7 @@ shards: 128
 retention: 2w
 retention_classes: { short: 3d, long: 1y }
 retention_logs: [{ tenant: shop, selector: '{app="a"} |= "b, c"', period: 36h }]
+downsampling: [{ tenant: shop, selector: '{job="a"}', after: 2d, interval: 5m }]
 node_gone_after: 90m
 memory_limit: 1.5GiB
 own_telemetry: false

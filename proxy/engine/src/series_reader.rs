@@ -56,6 +56,7 @@ impl SeriesReader {
         }
         let context = self.context();
         reject_tags(engine, &context, &TagMentions::from_selectors(&query.matchers), "remote read").await?;
+        let (start_ms, end_ms) = (query.start_ms, query.end_ms);
         let body = if labels_only { FragmentBody::Series(query) } else { FragmentBody::Raw(query) };
         let scattered = fetch(engine, &context, ShardSelection::All, ReplicaSelection::Even, body).await?;
         context.check_missing(scattered.missing)?;
@@ -70,7 +71,17 @@ impl SeriesReader {
                 let series = lists::merge_series(partials, 0)?.items;
                 Ok::<_, Error>(series.into_iter().map(|labels| (labels, SeriesPoints::default())).collect())
             }
-            false => lists::merge_raw_samples(partials),
+            false => {
+                let mut series = lists::merge_raw_samples(partials)?;
+                // Downsampled series include samples next to the range.
+                series.retain_mut(|(_, points)| {
+                    if points.downsampling.is_some() {
+                        points.retain_range(start_ms, end_ms);
+                    }
+                    !points.is_empty()
+                });
+                Ok(series)
+            }
         });
         Ok((merged.await?, scattered.resources))
     }

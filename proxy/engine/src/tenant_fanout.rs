@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
+use tricord_fragment::sql::StoredTable;
 use tricord_fragment::{Fragment, FragmentBody, Partial, QueryLimits};
 use tricord_model::{NodeId, TagMapping, Tenant};
 
@@ -125,7 +126,7 @@ impl TenantFanout<'_> {
         );
         let expired_logs =
             if reads_logs { settings.retention.expired_logs(tenant, context.now_ms) } else { Vec::new() };
-        let fragment = Fragment {
+        let mut fragment = Fragment {
             now_ms: context.now_ms,
             horizon_ms: settings.horizon_ms(tenant, context.now_ms),
             expired_logs,
@@ -136,6 +137,11 @@ impl TenantFanout<'_> {
             (ShardSelection::All, Some(target)) => ShardSelection::Target(target),
             (shards, _) => shards.clone(),
         };
+        let cutoffs = settings.retention.downsampling().cutoffs(tenant, context.now_ms);
+        if !cutoffs.is_empty() && reads_samples(&fragment.body) {
+            fragment.body =
+                FragmentBody::Downsampled { cutoffs: Arc::new(cutoffs), body: Box::new(fragment.body) };
+        }
         ScatterJob {
             tenant: tenant.clone(),
             shards,
@@ -144,6 +150,15 @@ impl TenantFanout<'_> {
             replica_selection: self.selection,
             deadline: context.deadline,
         }
+    }
+}
+
+/// Returns whether the result of an operation depends on the downsampling rules.
+fn reads_samples(body: &FragmentBody) -> bool {
+    match body {
+        FragmentBody::Promql(_) | FragmentBody::Raw(_) => true,
+        FragmentBody::Sql(sql) => sql.scan.table == StoredTable::Samples,
+        _ => false,
     }
 }
 

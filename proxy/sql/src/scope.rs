@@ -9,6 +9,7 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span};
 use tricord_fragment::FragmentStats;
+use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 use tricord_proxy_engine::scatter::{CallReport, MissingShard};
 use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
 use tricord_sql::schema::NS_PER_MS;
@@ -90,7 +91,13 @@ impl QueryScope {
     }
 
     pub(crate) fn report(&self) -> QueryReport {
-        self.report.lock().clone()
+        let mut report = self.report.lock().clone();
+        if report.stats.resolution_ms > 0 {
+            report
+                .warnings
+                .push(format!("{RESOLUTION_NOTICE} {}", format_interval(report.stats.resolution_ms)));
+        }
+        report
     }
 
     pub(crate) fn context(&self) -> &QueryContext {

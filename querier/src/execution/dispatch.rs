@@ -41,6 +41,9 @@ pub(crate) fn evaluate(
     let log_reader = TaggedReader { store: reader, tags };
     match &fragment.body {
         FragmentBody::Tagged { .. } => Err(invalid("a fragment can have only one set of tags")),
+        FragmentBody::Downsampled { .. } => {
+            Err(invalid("a fragment can have only one set of downsampling rules"))
+        }
         FragmentBody::Promql(_) => match prepared {
             PreparedBody::Promql(prepared) => prepared.run(reader, budget, cutoff),
             _ => Err(invalid("PromQL fragment was not parsed before evaluation")),

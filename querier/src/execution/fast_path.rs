@@ -61,7 +61,11 @@ impl FastPathCache {
                 query.limit,
             ))
         };
-        let body_hash = match &fragment.body {
+        let body = match &fragment.body {
+            FragmentBody::Downsampled { body, .. } => &**body,
+            body => body,
+        };
+        let body_hash = match body {
             FragmentBody::Promql(promql) => {
                 let grid = promql.grid;
                 let group = promql.aggregate.as_ref().map(|spec| (spec.op as u8, &spec.grouping.labels));

@@ -110,7 +110,8 @@ impl Storage for StorageAdapter<'_> {
     fn select(&self, selection: &SelectRequest<'_>) -> Result<Vec<(Labels, SeriesPoints)>, StorageError> {
         let max_samples = selection.max_samples.min(self.budget.remaining_samples());
         let SelectRequest { matchers, after_ms, until_ms, .. } = *selection;
-        let series = self.reader.select_up_to(matchers, (after_ms, until_ms), max_samples, self.last_series);
+        let series =
+            self.reader.select_with_margin(matchers, (after_ms, until_ms), max_samples, self.last_series);
         let mut series = series.map_err(|error| match error.kind() {
             ErrorKind::Limit => StorageError::Limit(too_many_samples(self.budget.limits.max_samples)),
             ErrorKind::Cancelled => StorageError::Cancelled,
@@ -180,7 +181,9 @@ impl PreparedFragment {
         budget: &FragmentBudget,
         cutoff: &LimitCutoff,
     ) -> Result<Partial, Error> {
-        let Some((selector, range)) = self.limitable_selector() else {
+        // Any downsampled series adds an annotation, so none may be skipped.
+        let limitable = self.limitable_selector().filter(|(_, range)| !reader.has_downsampling_from(range.0));
+        let Some((selector, range)) = limitable else {
             return self.run_up_to(reader, budget, None);
         };
         run_with_series_limit(reader, (&selector.matchers, range), self.series_limit, cutoff, |last_series| {
@@ -257,7 +260,10 @@ pub(crate) fn evaluate_raw(
     let select = |last_series: Option<&Labels>| {
         // The query's start is inclusive, but the reader's start is exclusive.
         let range = (query.start_ms.saturating_sub(1), query.end_ms);
-        let series = reader.select_up_to(matchers, range, budget.remaining_samples(), last_series);
+        let series = match query.limit {
+            0 => reader.select_with_margin(matchers, range, budget.remaining_samples(), last_series),
+            _ => reader.select_up_to(matchers, range, budget.remaining_samples(), last_series),
+        };
         let mut series = series.map_err(|error| match error.kind() {
             ErrorKind::Limit => limit_error(too_many_samples(budget.limits.max_samples)),
             _ => error.into(),

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
+use tricord_model::downsampling::DownsamplingCutoff;
 use tricord_model::{ShardId, TagMapping, Tenant};
 use tricord_runtime::{MemoryBudget, fair_scheduler};
 use tricord_storage::{Store, StoreReader};
@@ -83,6 +84,7 @@ pub(crate) struct FragmentTask {
     fragment: Fragment,
     prepared: PreparedBody,
     tags: Option<Arc<TagMapping>>,
+    downsampling: Option<Arc<Vec<DownsamplingCutoff>>>,
     shards: Vec<ShardId>,
     /// The default number of shards per batch.
     batch_size: usize,
@@ -110,6 +112,8 @@ impl FragmentTask {
         cancelled: Arc<AtomicBool>,
     ) -> Result<Self, Error> {
         let (fragment, tags) = fragment.split_tags();
+        let (fragment, downsampling) =
+            fragment.split_downsampling().map_err(|error| super::invalid(error.to_string()))?;
         let prepared = match &fragment.body {
             FragmentBody::Promql(promql) => {
                 let prepared = PreparedFragment::new(promql, tags.clone(), fragment.limits, &cancelled)?;
@@ -142,6 +146,7 @@ impl FragmentTask {
             fragment,
             prepared,
             tags,
+            downsampling,
             shards,
             batch_size,
             next_shard,
@@ -294,6 +299,7 @@ impl FragmentTask {
         let reader = self.store.reader(shards, &self.tenant, self.fragment.horizon_ms);
         let reader = reader
             .with_pause_hook(fair_scheduler::yield_if_throttled)
+            .with_downsampling(self.downsampling.clone())
             .with_cancel(Arc::clone(&self.cancelled));
         Ok(reader.with_log_retention(&self.fragment.expired_logs)?)
     }

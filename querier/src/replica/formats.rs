@@ -26,6 +26,8 @@ const DENSE_COLUMNS_LEVEL: u32 = 3;
 const LOG_BLOCKS_V2_LEVEL: u32 = 5;
 /// The cluster format level at which all data nodes can read sampling decisions that hash trace IDs.
 const HASHED_SAMPLING_LEVEL: u32 = 5;
+/// The cluster format level at which all data nodes can read downsampled series.
+const DOWNSAMPLING_LEVEL: u32 = 5;
 
 /// Requests a node's storage format version.
 pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
@@ -45,6 +47,9 @@ impl ReplicaManager {
         }
         if level >= LOG_BLOCKS_V2_LEVEL {
             self.store.allow_log_blocks_v2();
+        }
+        if level >= DOWNSAMPLING_LEVEL {
+            self.store.allow_downsampling();
         }
     }
 

@@ -24,6 +24,8 @@ pub const PROFILES_SINCE: u32 = 7;
 pub(crate) const LOG_BLOCKS_V2_SINCE: u32 = 7;
 /// The first format whose sampling decisions can hash trace IDs.
 pub(crate) const HASHED_SAMPLING_SINCE: u32 = 7;
+/// The first format with downsampled series.
+pub(crate) const DOWNSAMPLING_SINCE: u32 = 7;
 /// The first format that has a ledger.
 pub(crate) const LEDGER_SINCE: u32 = 3;
 const FILE_NAME: &str = "FORMAT";

@@ -16,6 +16,7 @@ pub(crate) mod counts;
 pub(crate) mod deletes;
 pub(crate) mod delta;
 pub(crate) mod disk;
+pub(crate) mod downsampling;
 pub(crate) mod flush;
 pub(crate) mod intervals;
 pub(crate) mod label_sets;
@@ -82,6 +83,7 @@ impl SignalStorage for MetricsSignal {
     fn check(&self, stored: &StoredTenant<'_>, stats: &mut CheckStats) -> Result<u64, Error> {
         let counts = check::check_series(stored)?;
         check::check_exemplars(stored)?;
+        stored.reader().applied_downsampling_rules()?;
         stats.series += counts.series;
         stats.samples += counts.samples;
         Ok(counts.samples)

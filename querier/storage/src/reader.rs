@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use parking_lot::RwLockReadGuard;
+use tricord_model::downsampling::DownsamplingCutoff;
 use tricord_model::{ShardId, Tenant};
 
 use crate::Error;
@@ -34,6 +35,8 @@ pub struct StoreReader {
     /// Tombstones for the log retention rules, which expire matching records earlier than the tenant's
     /// retention period does.
     pub(crate) log_retention_tombstones: Vec<Arc<Tombstone>>,
+    /// The downsampling rules of the query, if the tenant has any.
+    pub(crate) downsampling: Option<Arc<Vec<DownsamplingCutoff>>>,
     cancel: Arc<AtomicBool>,
     pub(crate) pause_hook: fn(),
     pub(crate) bytes_read: AtomicU64,
@@ -81,6 +84,7 @@ impl StoreReader {
             tenant,
             horizon_ms,
             log_retention_tombstones,
+            downsampling: None,
             cancel,
             pause_hook,
             bytes_read,

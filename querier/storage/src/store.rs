@@ -65,6 +65,12 @@ impl Store {
         self.core.allows_log_blocks_v2.store(true, Ordering::Relaxed);
     }
 
+    /// Lets compactions store downsampled series. Call this after every node that may receive a shard can read
+    /// them.
+    pub fn allow_downsampling(&self) {
+        self.core.allows_downsampling.store(true, Ordering::Relaxed);
+    }
+
     /// Returns the shards that have local state, in ascending order.
     #[must_use]
     pub fn shards(&self) -> Vec<ShardId> {

@@ -51,6 +51,8 @@ pub(crate) struct StoreCore {
     pub(crate) corruptions: CorruptionRegistry,
     /// Whether every node that may receive a shard can read version 2 of log blocks.
     pub(crate) allows_log_blocks_v2: AtomicBool,
+    /// Whether every node that may receive a shard can read downsampled series.
+    pub(crate) allows_downsampling: AtomicBool,
     /// Records applied since startup, by signal.
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
@@ -76,6 +78,7 @@ impl StoreCore {
             generations: GenerationAllocator::default(),
             corruptions: CorruptionRegistry::default(),
             allows_log_blocks_v2: AtomicBool::new(false),
+            allows_downsampling: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
             is_process_memory_low: AtomicBool::new(false),

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tricord_model::downsampling::{DownsamplingCutoff, INTERVALS_MS};
 use tricord_model::{ExpiredLogs, Matcher, TagMapping, with_regex_budget};
 use tricord_profile::ProfileQuery;
 use tricord_promql::ast::{AggregateOp, Grouping};
@@ -54,11 +55,20 @@ pub enum FragmentBody {
         /// The operation.
         body: Box<FragmentBody>,
     },
+    /// An operation that reads samples of a tenant with downsampling rules. Returns the result of `body`. Like
+    /// `Tagged`, which may enclose it, this is a variant so that a data node without support rejects it.
+    Downsampled {
+        /// The tenant's rules at the time of the query.
+        cutoffs: Arc<Vec<DownsamplingCutoff>>,
+        /// The operation.
+        body: Box<FragmentBody>,
+    },
     /// A PromQL expression that can be evaluated within a shard, optionally aggregated. Returns `Columns` or
     /// `Groups`.
     Promql(PromqlFragment),
     /// Raw samples of a selector, for instant queries of a range selector, exports and remote read. Returns
-    /// `Raw`.
+    /// `Raw`. Without a limit, a downsampled series also has the samples next to the time range, which PromQL
+    /// needs for interpolation.
     Raw(LabelQuery),
     /// Label names of matching series. Returns `Names`.
     LabelNames(LabelQuery),
@@ -210,6 +220,22 @@ impl Fragment {
         match self.body {
             FragmentBody::Tagged { tags, body } => (Self { body: *body, ..self }, Some(tags)),
             _ => (self, None),
+        }
+    }
+
+    /// Replaces a [`FragmentBody::Downsampled`] body with its operation, and returns the cutoffs separately.
+    ///
+    /// # Errors
+    /// [`Error::Encoding`] if this version does not support the interval of a rule.
+    pub fn split_downsampling(self) -> Result<(Self, Option<Arc<Vec<DownsamplingCutoff>>>), Error> {
+        match self.body {
+            FragmentBody::Downsampled { cutoffs, body } => {
+                if cutoffs.iter().any(|cutoff| !INTERVALS_MS.contains(&cutoff.interval_ms)) {
+                    return Err(encoding_error(&"unsupported downsampling interval"));
+                }
+                Ok((Self { body: *body, ..self }, Some(cutoffs)))
+            }
+            _ => Ok((self, None)),
         }
     }
 

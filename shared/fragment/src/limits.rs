@@ -45,6 +45,9 @@ pub struct FragmentStats {
     pub series: u64,
     /// Raw samples read.
     pub samples: u64,
+    /// The longest downsampling interval of the samples that a SQL scan read, in milliseconds; 0 if all are raw.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub resolution_ms: i64,
     /// Spans scanned.
     pub spans: u64,
     /// Scanned spans that also represent spans dropped by sampling.
@@ -82,6 +85,7 @@ impl FragmentStats {
     pub fn add(&mut self, other: &Self) {
         self.series += other.series;
         self.samples += other.samples;
+        self.resolution_ms = self.resolution_ms.max(other.resolution_ms);
         self.spans += other.spans;
         self.weighted_spans += other.weighted_spans;
         self.is_sampled_out |= other.is_sampled_out;

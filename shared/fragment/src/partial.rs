@@ -238,6 +238,9 @@ impl PartialBody {
         match self {
             Self::Columns(columns) => bulk::write_list(0, columns, out, |column, out| column.encode(out)),
             Self::Groups(groups) => bulk::write_list(1, groups, out, |group, out| group.encode(out)),
+            Self::Raw(series) if series.iter().any(|(_, points)| points.downsampling.is_some()) => {
+                bulk::write_list(20, series, out, bulk::encode_downsampled);
+            }
             Self::Raw(series) => bulk::write_list(2, series, out, bulk::encode_raw),
             Self::Names(names) => bulk::write_list(3, names, out, |name, out| out.str(name)),
             Self::Series(series) => bulk::write_list(4, series, out, |labels, out| labels.encode(out)),
@@ -301,6 +304,7 @@ impl PartialBody {
             17 => Self::Catalog(bulk::read_list(input, PartialRecord::decode)?),
             18 => Self::Sql(SqlRows::decode(input, buffer)?),
             19 => Self::Profiles(ProfileResult::decode(input)?),
+            20 => Self::Raw(bulk::read_list(input, bulk::decode_downsampled)?),
             _ => return Err(encoding_error(&"unknown result type")),
         };
         if input.is_empty() { Ok(body) } else { Err(encoding_error(&"trailing bytes after the result")) }

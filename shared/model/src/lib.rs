@@ -18,6 +18,7 @@ pub mod captures;
 pub mod codec;
 mod credentials;
 mod deletion;
+pub mod downsampling;
 mod histogram;
 mod ids;
 mod labels;

@@ -6,7 +6,8 @@ use std::collections::BTreeMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{HumanDuration, Tenant};
+use crate::downsampling::{DownsamplingPolicy, DownsamplingRule};
+use crate::{HumanDuration, Matcher, Tenant};
 
 /// A named retention period.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -67,6 +68,8 @@ pub struct RetentionSettings {
     pub tenants: BTreeMap<String, String>,
     /// Rules that expire log records early.
     pub logs: Vec<LogRetention>,
+    /// Rules that downsample old samples. [`RetentionPolicy::with_downsampling`] validates them.
+    pub downsampling: Vec<DownsamplingRule>,
 }
 
 /// The validated retention policy for all tenants.
@@ -79,6 +82,7 @@ pub struct RetentionPolicy {
     named: usize,
     tenants: BTreeMap<String, usize>,
     logs: Vec<LogRetention>,
+    downsampling: DownsamplingPolicy,
 }
 
 /// Each class has its own files, so the number of classes is kept small.
@@ -96,7 +100,8 @@ impl RetentionPolicy {
     pub fn with_period_ms(period_ms: Option<i64>) -> Self {
         let classes = vec![RetentionClass { name: RetentionClass::DEFAULT.to_owned(), period_ms }];
         let archive = RetentionClass { name: RetentionClass::ARCHIVE.to_owned(), period_ms: None };
-        Self { classes, archive, unnamed: 0, named: 0, tenants: BTreeMap::new(), logs: Vec::new() }
+        let (tenants, logs, downsampling) = Default::default();
+        Self { classes, archive, unnamed: 0, named: 0, tenants, logs, downsampling }
     }
 
     /// Builds a policy from the settings. `retention` is the period of the default class; 0 keeps data
@@ -147,6 +152,29 @@ impl RetentionPolicy {
         }
         validate_log_rules(&settings.logs)?;
         Ok(Self { unnamed, named, tenants, logs: settings.logs.clone(), ..policy })
+    }
+
+    /// Adds downsampling rules. `parse` converts a selector to its matchers.
+    ///
+    /// # Errors
+    /// A message that describes the first invalid rule.
+    pub fn with_downsampling<E: std::fmt::Display>(
+        self,
+        rules: &[DownsamplingRule],
+        parse: impl Fn(&str) -> Result<Vec<Matcher>, E>,
+    ) -> Result<Self, String> {
+        let period_ms = |tenant: Option<&Tenant>| match tenant {
+            Some(tenant) => self.class_for(tenant).period_ms.unwrap_or(i64::MAX),
+            None => self.classes.iter().map(|class| class.period_ms.unwrap_or(i64::MAX)).max().unwrap_or(0),
+        };
+        let downsampling = DownsamplingPolicy::new(rules, &period_ms, parse)?;
+        Ok(Self { downsampling, ..self })
+    }
+
+    /// Returns the downsampling rules of all tenants.
+    #[must_use]
+    pub fn downsampling(&self) -> &DownsamplingPolicy {
+        &self.downsampling
     }
 
     /// Returns the retention class of a tenant.
@@ -247,6 +275,7 @@ mod tests {
             named: "short".to_owned(),
             tenants: pairs(&[("audit", "all"), ("shop", ""), ("test", "default")]),
             logs: vec![log_rule(None, "{a=\"1\"}", 7), log_rule(Some("audit"), "{a=\"2\"}", 500)],
+            downsampling: Vec::new(),
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::downsampling::DownsamplingInfo;
 use crate::{FloatHistogram, Labels};
 
 /// Prometheus' staleness marker, the NaN with the bits `0x7ff0000000000002`.
@@ -56,6 +57,8 @@ pub struct SeriesPoints {
     /// Start timestamps in milliseconds. Empty if none is known; otherwise one per sample, with 0 for
     /// unknown.
     pub start_ms: Vec<i64>,
+    /// The downsampled parts of the series, or `None` if all samples are raw.
+    pub downsampling: Option<Box<DownsamplingInfo>>,
 }
 
 impl SeriesPoints {
@@ -114,10 +117,31 @@ impl SeriesPoints {
         Some(&self.histograms[position].1)
     }
 
+    /// Removes the samples outside `[from_ms, until_ms]`, and the downsampling information about them.
+    pub fn retain_range(&mut self, from_ms: i64, until_ms: i64) {
+        let to = self.t_ms.partition_point(|t_ms| *t_ms <= until_ms);
+        let from = self.t_ms.partition_point(|t_ms| *t_ms < from_ms).min(to);
+        retain_slice(&mut self.t_ms, from, to);
+        retain_slice(&mut self.floats, from, to);
+        retain_slice(&mut self.start_ms, from, to);
+        self.histograms.retain(|(index, _)| (from..to).contains(&(*index as usize)));
+        self.histograms.iter_mut().for_each(|(index, _)| *index -= from as u32);
+        if let Some(info) = &mut self.downsampling {
+            info.restrict_to(&self.t_ms);
+        }
+        self.downsampling.take_if(|info| info.ranges.is_empty());
+    }
+
     /// Iterates over the samples in timestamp order.
     pub fn iter(&self) -> impl Iterator<Item = Sample> + '_ {
         (0..self.len()).filter_map(|index| self.get(index))
     }
+}
+
+/// Keeps the elements in `from..to` of a column, which may be empty.
+fn retain_slice<T>(column: &mut Vec<T>, from: usize, to: usize) {
+    column.truncate(to);
+    column.drain(..from.min(column.len()));
 }
 
 impl FromIterator<Sample> for SeriesPoints {

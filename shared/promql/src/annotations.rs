@@ -9,6 +9,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 
 use crate::ast::Pos;
 use crate::calendar;
@@ -234,6 +235,14 @@ impl AnnotationCollector {
         let text = "sample has start time that overlaps with previous sample timestamp";
         let text = format!("{text} for metric {}", quote_string(name));
         self.add(AnnotationLevel::Warning, pos, text, AnnotationDetail::Overlap { count: 1 });
+    }
+
+    pub(crate) fn warn_approximate(&mut self, function: &str) {
+        self.warn(self.node, format!("{function} is approximate over downsampled data"));
+    }
+
+    pub(crate) fn info_downsampled(&mut self, interval_ms: i64) {
+        self.info(self.node, format!("{RESOLUTION_NOTICE} {}", format_interval(interval_ms)));
     }
 
     pub(crate) fn info_possible_non_counter(&mut self, pos: Pos, name: &str) {

@@ -9,6 +9,7 @@ mod aggregate;
 mod binary;
 mod call;
 mod count_values;
+mod downsampled;
 mod duration;
 mod evaluator;
 mod histogram_functions;

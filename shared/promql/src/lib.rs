@@ -12,6 +12,7 @@ pub mod aggregate;
 mod annotations;
 pub mod ast;
 mod calendar;
+pub mod downsampling;
 mod error;
 pub mod eval;
 pub mod format;

@@ -69,8 +69,8 @@ impl Settings {
         }
     }
 
-    /// Returns the retention classes and log retention rules. Data nodes and proxies must use the same
-    /// values.
+    /// Returns the retention classes, log retention rules and downsampling rules. Data nodes and proxies must
+    /// use the same values.
     fn retention_settings(&self) -> RetentionSettings {
         let limits = &self.ingester.limits;
         let class =
@@ -81,6 +81,7 @@ impl Settings {
             named: limits.named.retention_class.clone(),
             tenants: limits.tenants.iter().map(class).collect(),
             logs: self.retention_logs.clone(),
+            downsampling: self.downsampling.clone(),
         }
     }
 

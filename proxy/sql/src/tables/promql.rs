@@ -2,6 +2,7 @@
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
+use tricord_model::downsampling::RESOLUTION_NOTICE;
 use tricord_model::{FloatHistogram, Labels, SeriesPoints};
 use tricord_promql::ast::ValueType;
 use tricord_promql::parser::parse;
@@ -70,6 +71,10 @@ async fn evaluate(
     });
     let result = run.await?;
     request.scope.report_missing(result.missing);
+    // A SQL result has no infos, so the resolution of downsampled data becomes a warning.
+    for info in result.annotations.infos.iter().filter(|info| info.contains(RESOLUTION_NOTICE)) {
+        request.scope.warn(info.clone());
+    }
     for warning in result.annotations.limited(MAX_WARNINGS).warnings {
         request.scope.warn(warning);
     }

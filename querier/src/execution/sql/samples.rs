@@ -10,6 +10,7 @@ use std::sync::Arc;
 use foldhash::HashSet;
 use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan};
 use tricord_fragment::{FragmentStats, QueryLimits};
+use tricord_model::downsampling::MAX_INTERVAL_MS;
 use tricord_model::{FloatHistogram, Labels, SeriesPoints, is_stale};
 use tricord_sql::datafusion::arrow::array::{ArrayRef, Float64Array};
 use tricord_sql::json;
@@ -52,7 +53,9 @@ pub(super) fn scan(
             false => (first_ms.max(last_ms.saturating_sub(slice_ms - 1)), last_ms),
         };
         // A series has at most one sample per millisecond, so the shortest slice needs no limit of its own.
-        let max_samples = if from_ms == until_ms { u64::MAX } else { MAX_SLICE_SAMPLES };
+        // Downsampling reads whole intervals, so a shorter slice would not read less.
+        let shortest_ms = if reader.has_downsampling_from(from_ms) { MAX_INTERVAL_MS } else { 1 };
+        let max_samples = if until_ms - from_ms < shortest_ms { u64::MAX } else { MAX_SLICE_SAMPLES };
         let mut series = match reader.select_unsorted(&matchers, from_ms - 1, until_ms, max_samples) {
             Err(storage::Error::QueryLimit { .. }) if from_ms < until_ms => {
                 slice_ms = ((until_ms - from_ms) / 4).max(1);
@@ -64,6 +67,9 @@ pub(super) fn scan(
         stats.samples += samples;
         stats.peak_samples = stats.peak_samples.max(samples);
         series.retain(|(labels, _)| is_selected(scan, labels));
+        for info in series.iter().filter_map(|(_, points)| points.downsampling.as_ref()) {
+            stats.resolution_ms = stats.resolution_ms.max(info.max_interval_ms(from_ms, until_ms));
+        }
         fingerprints.extend(series.iter().map(|(labels, _)| labels.fingerprint()));
         if fingerprints.len() as u64 > limits.max_series {
             return Err(storage::Error::QueryLimit { resource: "series", limit: limits.max_series }.into());

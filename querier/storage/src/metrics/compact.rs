@@ -7,9 +7,12 @@ pub(crate) mod tombstone_filter;
 use std::sync::atomic::Ordering;
 
 use tricord_model::codec::Writer;
+use tricord_model::downsampling::DownsamplingCutoff;
 use tricord_model::{Labels, Tenant};
+use tricord_promql::downsampling::{BucketResets, downsample};
 
 use super::deletes::TombstoneMatcher;
+use super::downsampling::compact::{due_rules, encode_rules};
 use super::flush::{EXEMPLAR_BLOCK_BYTES, INDEX_VERSION, build_index, sort_exemplars};
 use super::values::ValueBlockBuilder;
 use crate::Error;
@@ -28,6 +31,8 @@ impl CompactionWriter<'_, '_> {
     pub(crate) fn compact_series(&mut self, input: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
         let prefix = keys::tenant(self.generation, input.handle.id, tenant);
         let core = self.core;
+        let rules = due_rules(core, input, tenant, self.plan.now_ms);
+        let bucket_resets = self.find_bucket_resets(input, tenant, &rules)?;
         let (shard, cache, bytes_read) = (input.handle.id, &self.cache, &self.bytes_read);
         let open_reader = |generation: &(i64, ManifestEntry)| {
             GenerationReader::new(core.read_context(), cache, *generation, shard, tenant, bytes_read)
@@ -39,7 +44,8 @@ impl CompactionWriter<'_, '_> {
         let is_dense = self.writes_dense.load(Ordering::Relaxed);
         let mut block = if is_dense { ValueBlockBuilder::dense() } else { ValueBlockBuilder::sliced() };
         let (mut block_number, mut samples) = (0, 0);
-        while let Some((series_labels, points)) = merged.next()? {
+        while let Some((series_labels, mut points)) = merged.next()? {
+            downsample(&series_labels, &mut points, &rules, &bucket_resets);
             samples += points.len() as u64;
             locations.push((block_number, block.len() as u32));
             let times_number = times.intern(&points.t_ms)?;
@@ -67,9 +73,43 @@ impl CompactionWriter<'_, '_> {
         if !labels.is_empty() {
             let labels: Vec<&Labels> = labels.iter().collect();
             build_index(&prefix, &labels, &locations, &mut |key, value| self.index.put(key, value))?;
+            if !rules.is_empty() {
+                self.index.put(keys::section(&prefix, KeySection::DownsamplingRules), encode_rules(&rules));
+            }
         }
         CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
         Ok(samples)
+    }
+
+    /// Finds the resets of a tenant's classic histograms if there are downsampling rules to apply. The buckets
+    /// of a histogram are not adjacent in storage order, so this takes a separate pass.
+    fn find_bucket_resets(
+        &self,
+        input: &ShardSources,
+        tenant: &Tenant,
+        rules: &[DownsamplingCutoff],
+    ) -> Result<BucketResets, Error> {
+        let mut resets = BucketResets::default();
+        if rules.is_empty() {
+            return Ok(resets);
+        }
+        let (core, shard) = (self.core, input.handle.id);
+        let open_reader = |generation: &(i64, ManifestEntry)| {
+            GenerationReader::new(
+                core.read_context(),
+                &self.cache,
+                *generation,
+                shard,
+                tenant,
+                &self.bytes_read,
+            )
+        };
+        let (filter, _) = self.tombstone_filter(input, tenant)?;
+        let mut merged = SeriesMerger::new(input.sources.iter().map(open_reader).collect(), filter)?;
+        while let Some((labels, points)) = merged.next()? {
+            resets.add(&labels, &points);
+        }
+        Ok(resets)
     }
 
     /// Returns the tombstone filter for a tenant's samples, and the deleted exemplars of each source

@@ -53,7 +53,12 @@ impl SampleMerger {
         }
         let mut columns = self.out_of_order;
         columns.insert(0, self.sorted);
-        merge(columns).0
+        let infos = columns.iter_mut().filter_map(|column| column.downsampling.take());
+        let downsampling = infos.reduce(|mut combined, info| {
+            combined.merge(*info);
+            combined
+        });
+        SeriesPoints { downsampling, ..merge(columns).0 }
     }
 }
 

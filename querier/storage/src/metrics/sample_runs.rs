@@ -53,6 +53,8 @@ pub(crate) struct LoadedBlocks {
     time_blocks: FastMap<u32, u32>,
     loaded_bytes: usize,
     scratch: DecodeBuffers,
+    /// Whether [`LoadedBlocks::find_run`] was called for a downsampled series, even if it found no run.
+    pub(crate) has_downsampled: bool,
 }
 
 impl LoadedBlocks {
@@ -69,7 +71,8 @@ impl LoadedBlocks {
 
     /// Releases all blocks, which invalidates all runs.
     pub(crate) fn clear(&mut self) {
-        *self = Self { scratch: std::mem::take(&mut self.scratch), ..Self::default() };
+        let (scratch, has_downsampled) = (std::mem::take(&mut self.scratch), self.has_downsampled);
+        *self = Self { scratch, has_downsampled, ..Self::default() };
     }
 
     /// Releases all value blocks but the current one, and all timestamp blocks if there are more than
@@ -99,7 +102,8 @@ impl LoadedBlocks {
         let values = self.values(block)?;
         let slot = location.slot as usize;
         let from_ms = if values.has_histograms(slot)? { i64::MIN } else { from_ms };
-        let number = values.times_number(slot)?;
+        let (number, is_downsampled) = (values.times_number(slot)?, values.is_downsampled(slot)?);
+        self.has_downsampled |= is_downsampled;
         let per_block = reader.columns_per_block() as u32;
         let times = self.load_time_block(reader, number / per_block)?;
         let column = number % per_block;

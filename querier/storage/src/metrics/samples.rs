@@ -6,6 +6,7 @@ use std::collections::hash_map::Entry;
 
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
+use tricord_model::downsampling::READ_MARGIN_MS;
 use tricord_model::{Exemplar, Labels, Matcher, Seq, SeriesPoints, ShardId};
 use tricord_promql::storage::set_reset_hints;
 
@@ -30,6 +31,20 @@ const CACHE_MIN_GENERATIONS: usize = 4;
 /// that runs in batches reads fewer shards per batch. Those batches vary over time, so they are not worth
 /// caching.
 const CACHE_MIN_SHARDS: usize = if cfg!(test) { 2 } else { 20 };
+
+/// The series that a query reads, and its limit.
+#[derive(Clone, Copy)]
+pub(crate) struct SampleSelection<'a> {
+    pub(crate) matchers: &'a [Matcher],
+    pub(crate) max_samples: u64,
+    /// Series whose labels sort after this label set are skipped.
+    pub(crate) max_labels: Option<&'a Labels>,
+}
+
+/// Series with their samples, in unspecified order.
+type SeriesList = Vec<(Labels, SeriesPoints)>;
+/// Processes each series as soon as it is decoded, so that the samples it removes do not accumulate.
+type FinishSeriesFn<'a> = &'a dyn Fn(&Labels, &mut SeriesPoints);
 
 /// The generations that a query must read in one shard.
 struct ShardScan {
@@ -182,15 +197,47 @@ impl StoreReader {
     pub fn select_up_to(
         &self,
         matchers: &[Matcher],
-        (after_ms, until_ms): (i64, i64),
+        range: (i64, i64),
         max_samples: u64,
         max_labels: Option<&Labels>,
     ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
+        self.select_retained(SampleSelection { matchers, max_samples, max_labels }, range, 0)
+    }
+
+    /// Like [`StoreReader::select_up_to`], but a downsampled series also has its samples up to
+    /// [`READ_MARGIN_MS`] before and after the range, between which PromQL interpolates.
+    pub fn select_with_margin(
+        &self,
+        matchers: &[Matcher],
+        range: (i64, i64),
+        max_samples: u64,
+        max_labels: Option<&Labels>,
+    ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
+        self.select_retained(SampleSelection { matchers, max_samples, max_labels }, range, READ_MARGIN_MS)
+    }
+
+    fn select_retained(
+        &self,
+        selection: SampleSelection<'_>,
+        (after_ms, until_ms): (i64, i64),
+        margin_ms: i64,
+    ) -> Result<SeriesList, Error> {
         let from_ms = after_ms.saturating_add(1);
         let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(Vec::new()) };
         if after_ms == i64::MAX {
             return Ok(Vec::new());
         }
+        self.select_downsampled(selection, range, margin_ms)
+    }
+
+    /// Reads the samples in `range` as they are stored. Series with histograms may start earlier. Also returns
+    /// whether any matching series is stored downsampled in a generation that overlaps the range.
+    pub(crate) fn read_series(
+        &self,
+        SampleSelection { matchers, max_samples, max_labels }: SampleSelection<'_>,
+        range: TimeRange,
+        finish: FinishSeriesFn<'_>,
+    ) -> Result<(SeriesList, bool), Error> {
         let mut collector = SampleCollector::new(max_samples, max_labels.cloned());
         let (mut generations, mut shards) = (Vec::new(), Vec::with_capacity(self.handles.len()));
         for handle in self.handles.iter() {
@@ -227,7 +274,8 @@ impl StoreReader {
                 Ok(has_any)
             },
         )?;
-        self.assemble_series(collector, range)
+        let has_downsampled = collector.blocks.has_downsampled;
+        Ok((self.assemble_series(collector, finish)?, has_downsampled))
     }
 
     /// Returns the key of the cache entry that lists which of `generations` have matching series, or which of
@@ -273,7 +321,7 @@ impl StoreReader {
     fn assemble_series(
         &self,
         collector: SampleCollector,
-        range: TimeRange,
+        finish: FinishSeriesFn<'_>,
     ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
         let SampleCollector { series, mut blocks, .. } = collector;
         let mut result = Vec::with_capacity(series.len());
@@ -284,10 +332,7 @@ impl StoreReader {
             blocks.read(&pending_runs, &mut decoded)?;
             head.into_iter().for_each(|batch| decoded.push(batch));
             let mut points = decoded.finish();
-            if !points.histograms.is_empty() {
-                set_reset_hints(&mut points);
-                drop_before(&mut points, range.from_ms);
-            }
+            finish(&labels, &mut points);
             if !points.is_empty() {
                 result.push((labels, points));
             }
@@ -495,6 +540,15 @@ impl StoreReader {
             })?;
         }
         Ok(())
+    }
+}
+
+/// Sets the counter reset hints of a series with histograms, and drops the samples before `range`, which were
+/// read only for the hints.
+pub(crate) fn finish_histograms(points: &mut SeriesPoints, range: TimeRange) {
+    if !points.histograms.is_empty() {
+        set_reset_hints(points);
+        drop_before(points, range.from_ms);
     }
 }
 

@@ -13,6 +13,7 @@ use smallvec::SmallVec;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{FloatHistogram, SeriesPoints};
 
+use super::downsampling::encoding as downsampling;
 use crate::Error;
 use crate::block::{compress_block, compress_block_with_level, decompress_block, floats};
 use dense::{DenseBuilder, DenseColumns};
@@ -39,6 +40,7 @@ const HAS_HISTOGRAMS: u8 = 2;
 const HAS_STARTS: u8 = 4;
 /// Set instead of [`HAS_FLOATS`] for a dense column.
 const IS_DENSE: u8 = 8;
+const IS_DOWNSAMPLED: u8 = 16;
 
 /// Builds value blocks.
 #[derive(Default)]
@@ -74,6 +76,10 @@ impl ValueBlockBuilder {
             Writer::new(&mut self.data).bytes(&header);
         }
         encode_histograms_and_starts(points, &mut self.data);
+        if let Some(info) = &points.downsampling {
+            self.data[start] |= IS_DOWNSAMPLED;
+            downsampling::encode(info, &points.t_ms, &mut self.data);
+        }
         self.directory.push((times_number, self.data.len() - start));
     }
 
@@ -201,9 +207,17 @@ impl ValueBlock {
 
     /// Returns whether the series in `slot` has any histogram samples.
     pub fn has_histograms(&self, slot: usize) -> Result<bool, Error> {
-        Ok(self.body[self.entry(slot)?.bytes.clone()]
-            .first()
-            .is_some_and(|flags| flags & HAS_HISTOGRAMS != 0))
+        self.has_flag(slot, HAS_HISTOGRAMS)
+    }
+
+    /// Returns whether the series in `slot` is downsampled.
+    pub fn is_downsampled(&self, slot: usize) -> Result<bool, Error> {
+        self.has_flag(slot, IS_DOWNSAMPLED)
+    }
+
+    #[inline]
+    fn has_flag(&self, slot: usize, flag: u8) -> Result<bool, Error> {
+        Ok(self.body[self.entry(slot)?.bytes.clone()].first().is_some_and(|flags| flags & flag != 0))
     }
 
     /// Returns the size of the decompressed block in bytes.
@@ -321,6 +335,9 @@ impl EncodedSeries<'_> {
             })?;
         } else if !out.start_ms.is_empty() {
             out.start_ms.resize(base + to - from, 0);
+        }
+        if flags & IS_DOWNSAMPLED != 0 {
+            downsampling::append(input, times, from..to, out)?;
         }
         if input.is_empty() { Ok(()) } else { Err(Error::corrupt("trailing bytes after value column")) }
     }

@@ -70,6 +70,7 @@ impl Store {
                 series_quota,
                 is_internal,
             },
+            &retention.downsampling().cutoffs(tenant, now_ms),
         )
     }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use tricord_model::downsampling::{DownsamplingCutoff, format_interval};
 use tricord_model::{
     BatchView, Epoch, Exemplar, Labels, LabelsView, MetricMetadata, PlainSamples, Sample, SampleValue,
     SeriesView, Tenant, format_timestamp,
@@ -127,6 +128,7 @@ impl Shard {
         tenant: &Tenant,
         mut batch: BatchView<'_>,
         rules: ValidationRules,
+        cutoffs: &[DownsamplingCutoff],
     ) -> Result<ValidatedBatch, Error> {
         if let Some(parts) = batch.idempotency_keys.take() {
             return self.validate_idempotent_batch(tenant, &batch, &parts, rules);
@@ -138,6 +140,11 @@ impl Shard {
         });
         let accepted_range = rules.accepted_range();
         let lookups = self.look_up_series(tenant_number, &series, &accepted_range)?;
+        // Whether a sample before a downsampling cutoff is accepted depends on its labels, so it takes the slow
+        // path.
+        let raw_from_ms =
+            cutoffs.iter().map(|cutoff| cutoff.before_ms).fold(*accepted_range.start(), i64::max);
+        let accepted_range = raw_from_ms..=*accepted_range.end();
         let (mut counts, mut sections) = (WriteCounts::default(), NonSeriesSections::default());
         // Validate the other signals before changing any series, because this can fail.
         let mut event_counts = WriteCounts::default();
@@ -184,7 +191,7 @@ impl Shard {
                             tenant_number,
                             view,
                             lookup,
-                            rules,
+                            (rules, cutoffs),
                             &mut payload,
                             &mut counts,
                         ),
@@ -321,7 +328,7 @@ impl Shard {
         tenant: u32,
         view: &SeriesView<'_>,
         lookup: SeriesLookup,
-        rules: ValidationRules,
+        (rules, cutoffs): (ValidationRules, &[DownsamplingCutoff]),
         payload: &mut PayloadWriter,
         counts: &mut WriteCounts,
     ) {
@@ -342,7 +349,13 @@ impl Shard {
             return;
         }
         let mut samples: Vec<Sample> = samples.iter().collect();
-        samples.retain(|sample| match rules.rejection_reason(sample.t_ms) {
+        let cutoff =
+            cutoffs.iter().filter(|cutoff| cutoff.matches(&labels)).max_by_key(|cutoff| cutoff.before_ms);
+        let rejection_reason = |t_ms: i64| {
+            let passed = cutoff.filter(|cutoff| t_ms < cutoff.before_ms);
+            rules.rejection_reason(t_ms).or_else(|| passed.map(|cutoff| downsampled_reason(t_ms, cutoff)))
+        };
+        samples.retain(|sample| match rejection_reason(sample.t_ms) {
             None => true,
             Some(reason) => {
                 counts.rejected_samples += 1;
@@ -509,6 +522,17 @@ fn count_accepted(samples: &[Sample], exemplars: &[Exemplar], counts: &mut Write
             SampleValue::Histogram(_) => counts.histograms += 1,
         }
     }
+}
+
+/// Returns the reason for rejecting a sample before a downsampling cutoff.
+fn downsampled_reason(time_ms: i64, cutoff: &DownsamplingCutoff) -> String {
+    format!(
+        "timestamp {} is before {}, up to which the series is downsampled to {}; import history before adding \
+         the downsampling rule",
+        format_timestamp(time_ms),
+        format_timestamp(cutoff.before_ms),
+        format_interval(cutoff.interval_ms)
+    )
 }
 
 /// Rejects all samples of an unknown series that is identified only by its fingerprint.

@@ -11,8 +11,8 @@ use tricord_model::codec::Writer;
 use tricord_model::{Seq, ShardId};
 
 use crate::format::{
-    ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE,
-    LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
+    ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE, HASHED_SAMPLING_SINCE,
+    LOG_BLOCKS_V2_SINCE, LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
 };
 use crate::locks::SnapshotPin;
 use crate::log_block::LogBlockVersion;
@@ -167,6 +167,7 @@ impl Store {
             LogBlockVersion::V1 => LOGS_SINCE,
             LogBlockVersion::V2 => LOG_BLOCKS_V2_SINCE,
         };
+        let has_downsampling = self.core.writes_downsampled();
         let state = handle.state.read();
         let formats = state.manifest.values().flatten().flat_map(|entry| {
             [
@@ -174,6 +175,7 @@ impl Store {
                 (entry.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
                 (entry.records[Signal::Profiles] > 0).then_some(PROFILES_SINCE),
                 (entry.is_compacted && is_dense).then_some(DENSE_COLUMNS_SINCE),
+                (entry.is_compacted && has_downsampling).then_some(DOWNSAMPLING_SINCE),
                 (entry.class == ARCHIVE_CLASS).then_some(ARCHIVES_SINCE),
             ]
         });

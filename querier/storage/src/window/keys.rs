@@ -81,6 +81,8 @@ pub(crate) enum KeySection {
     ProfileRows = 25,
     /// Data: the span and trace IDs of profile blocks.
     ProfileSpans = 26,
+    /// Index: the downsampling rules that have been applied.
+    DownsamplingRules = 27,
 }
 
 /// In a compacted generation, a span or log block has the number

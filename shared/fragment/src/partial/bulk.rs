@@ -1,6 +1,7 @@
 //! The binary encoding of lists, and of raw samples and exemplars with their labels.
 
 use tricord_model::codec::{CodecError, Reader, Writer};
+use tricord_model::downsampling::DownsamplingInfo;
 use tricord_model::{Exemplar, Labels, Sample, SeriesPoints, decode_samples, encode_samples};
 
 /// Writes the result type tag, the item count and the items.
@@ -32,6 +33,19 @@ pub(super) fn encode_raw((labels, points): &(Labels, SeriesPoints), out: &mut Wr
 
 pub(super) fn decode_raw(input: &mut Reader<'_>) -> Result<(Labels, SeriesPoints), CodecError> {
     Ok((Labels::decode(input)?, decode_samples(input)?.into_iter().collect()))
+}
+
+/// Like [`encode_raw`], followed by the downsampling information, which is empty for a raw series.
+pub(super) fn encode_downsampled(series: &(Labels, SeriesPoints), out: &mut Writer<'_>) {
+    encode_raw(series, out);
+    series.1.downsampling.as_deref().unwrap_or(&DownsamplingInfo::default()).encode(out);
+}
+
+pub(super) fn decode_downsampled(input: &mut Reader<'_>) -> Result<(Labels, SeriesPoints), CodecError> {
+    let (labels, mut points) = decode_raw(input)?;
+    let info = DownsamplingInfo::decode(input)?;
+    points.downsampling = (!info.ranges.is_empty()).then(|| Box::new(info));
+    Ok((labels, points))
 }
 
 pub(super) fn encode_exemplars((labels, exemplars): &(Labels, Vec<Exemplar>), out: &mut Writer<'_>) {

@@ -3,13 +3,16 @@
 
 use std::sync::Arc;
 
+use tricord_model::downsampling::DownsamplingInfo;
 use tricord_model::{FloatHistogram, Labels, Sample, SampleValue, SeriesPoints};
 
+use super::downsampled::{DownsampledCursor, is_inside_interval};
 use super::metric_schema::drop_metric_schema;
 use super::sample_stats::OuterSteps;
 use super::selector::{TimeModifiers, remove_stale_markers};
 use super::{EvalError, Evaluator, Result, require_unique_labels};
 use crate::ast::{Call, Expr, ExprKind, MatrixSelector, Pos, RangeMode};
+use crate::downsampling::is_counter_name;
 use crate::eval::duration::{resolve_at_ms, resolve_duration_ms};
 use crate::functions::Function;
 use crate::histogram::sample_weight;
@@ -42,16 +45,18 @@ pub(super) struct RangeSeries {
     pub(super) drop_name: bool,
     pub(super) floats: SampleColumns<f64>,
     pub(super) histograms: SampleColumns<Arc<FloatHistogram>>,
+    pub(super) downsampling: Option<Box<DownsamplingInfo>>,
 }
 
 impl RangeSeries {
     pub(super) fn new(labels: Labels, points: SeriesPoints) -> Self {
-        let points = remove_stale_markers(points);
+        let mut points = remove_stale_markers(points);
         let mut series = Self {
             labels,
             drop_name: false,
             floats: SampleColumns::default(),
             histograms: SampleColumns::default(),
+            downsampling: points.downsampling.take(),
         };
         if points.histograms.is_empty() {
             series.floats =
@@ -143,8 +148,8 @@ struct ScratchBuffers {
 /// The index range of the current window in a [`SampleColumns`]. It only moves forward.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct WindowBounds {
-    from: usize,
-    to: usize,
+    pub(super) from: usize,
+    pub(super) to: usize,
 }
 
 impl WindowBounds {
@@ -165,7 +170,7 @@ impl WindowBounds {
 }
 
 #[inline]
-fn slice_window<'a>(
+pub(super) fn slice_window<'a>(
     series: &'a RangeSeries,
     floats: WindowBounds,
     histograms: WindowBounds,
@@ -216,7 +221,12 @@ impl Evaluator<'_> {
         let spec = self.range_spec(matrix)?;
         let mut out = Vec::new();
         let end = spec.time_modifiers.time(grid, 0);
-        for mut series in self.select_range_series(matrix, spec, grid)? {
+        let (after, until) = spec.bounds(grid, 0);
+        for (labels, mut points) in self.select_with_tags(&matrix.selector.matchers, after, until)? {
+            if points.downsampling.is_some() {
+                points.retain_range(after.saturating_add(1), until);
+            }
+            let mut series = RangeSeries::new(labels, points);
             let Some(labels) = self.tagged_labels(&series.labels, &matrix.selector, end) else { continue };
             if spec.mode != RangeMode::Default {
                 let mode = if spec.mode == RangeMode::Anchored { "anchored" } else { "smoothed" };
@@ -266,6 +276,7 @@ impl Evaluator<'_> {
             series.iter().for_each(|series| self.count_window_samples(series, spec, grid, is_selector));
         }
         if call.func == Function::AbsentOverTime {
+            self.warn_if_downsampled(call.func, series.iter());
             let is_selected = |labels: &Labels, time_ms: i64| match &arg.kind {
                 ExprKind::MatrixSelector(matrix) if self.options.tags.is_some() => {
                     self.tagged_labels(labels, &matrix.selector, time_ms).is_some()
@@ -388,7 +399,8 @@ impl Evaluator<'_> {
         let name = series.labels.name();
         let rate_kind = RateKind::from_function(call.func, spec.range_ms).filter(|_| {
             let uses_start_times = self.options.start_timestamps && !series.floats.start_ms.is_empty();
-            spec.mode == RangeMode::Default && series.histograms.t_ms.is_empty() && !uses_start_times
+            let has_raw_floats = series.histograms.t_ms.is_empty() && series.downsampling.is_none();
+            spec.mode == RangeMode::Default && has_raw_floats && !uses_start_times
         });
         if let Some(rate_kind) = rate_kind {
             let windows = || (0..steps).map(|step| spec.bounds(grid, step)).collect();
@@ -401,14 +413,15 @@ impl Evaluator<'_> {
         let mut column = SeriesColumn { labels, drop_name, floats: vec![ABSENT; steps], histograms: vec![] };
         let (mut floats, mut histograms) = (WindowBounds::default(), WindowBounds::default());
         let all_samples = full_window(series);
-        // Sliding state has no benefit if there is only one window.
-        let (mut sliding, mut sliding_initialized) = (None, steps == 1);
+        let mut downsampled = series.downsampling.as_deref().map(|info| DownsampledCursor::new(series, info));
+        // Sliding state has no benefit if there is only one window, and needs raw samples.
+        let (mut sliding, mut sliding_initialized) = (None, steps == 1 || downsampled.is_some());
         for step in 0..steps {
             let (after, until) = spec.bounds(grid, step);
             floats.advance(&series.floats.t_ms, after, until);
             histograms.advance(&series.histograms.t_ms, after, until);
             let window = slice_window(series, floats, histograms);
-            if window.is_empty() {
+            if window.is_empty() && downsampled.is_none() {
                 continue;
             }
             let end_ms = spec.time_modifiers.time(grid, step);
@@ -432,9 +445,10 @@ impl Evaluator<'_> {
                 sliding = SlidingState::new(&context, &all_samples);
                 sliding_initialized = true;
             }
-            let value = match &mut sliding {
-                Some(sliding) => sliding.advance(&mut context, &window, floats.from, all_samples.floats),
-                None => kernels::apply(&mut context, &window)?,
+            let value = match (&mut sliding, &mut downsampled) {
+                (Some(sliding), _) => sliding.advance(&mut context, &window, floats.from, all_samples.floats),
+                (None, None) => kernels::apply(&mut context, &window)?,
+                (None, Some(cursor)) => cursor.evaluate(&mut context, floats, histograms)?,
             };
             match value {
                 Some(WindowValue::Float(value)) => column.floats[step] = value,
@@ -445,14 +459,16 @@ impl Evaluator<'_> {
                 None => {}
             }
         }
+        if downsampled.is_some_and(|cursor| cursor.is_approximate) {
+            self.annotations.warn_approximate(call.func.as_str());
+        }
         self.annotate_non_counter(call.func, name, arg.pos, &column);
         Ok(column)
     }
 
     fn annotate_non_counter(&mut self, function: Function, name: &str, pos: Pos, column: &SeriesColumn) {
         let expects_counter = matches!(function, Function::Rate | Function::Increase);
-        let suffixes = ["_total", "_sum", "_count", "_bucket"];
-        if !expects_counter || name.is_empty() || suffixes.iter().any(|suffix| name.ends_with(suffix)) {
+        if !expects_counter || name.is_empty() || is_counter_name(name) {
             return;
         }
         if column.floats.iter().any(|value| !crate::value::is_absent(*value)) {
@@ -504,7 +520,8 @@ fn absent_over_time(
             float_bounds.advance(&series.floats.t_ms, after, until);
             histogram_bounds.advance(&series.histograms.t_ms, after, until);
             if !is_absent(*value)
-                && !slice_window(series, float_bounds, histogram_bounds).is_empty()
+                && (!slice_window(series, float_bounds, histogram_bounds).is_empty()
+                    || is_inside_interval(series, until))
                 && is_selected(&series.labels, spec.time_modifiers.time(grid, step))
             {
                 *value = ABSENT;

@@ -53,6 +53,7 @@ impl Evaluator<'_> {
             return Err(EvalError::BadData("expected a range vector".to_owned()));
         };
         let periods = self.read_periods(call, range_arg, grid)?;
+        self.warn_if_downsampled(call.func, periods.reads.iter().flatten());
         if self.sample_counter.is_enabled() {
             let is_selector = matches!(range_arg.kind, ExprKind::MatrixSelector(_));
             for (spec, read_index) in &periods.ranges {

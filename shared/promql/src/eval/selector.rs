@@ -78,6 +78,7 @@ impl Evaluator<'_> {
         if self.histogram_usage.is_stats_only() {
             series.iter_mut().for_each(|(_, points)| histogram::strip_buckets(points));
         }
+        self.annotate_resolutions(&series, after_ms, until_ms);
         self.stats.series += series.len() as u64;
         self.stats.samples_read += series.iter().map(|(_, points)| points.len() as u64).sum::<u64>();
         Ok(series)
@@ -134,7 +135,7 @@ impl Evaluator<'_> {
         let steps = grid.steps();
         let mut column =
             SeriesColumn { labels, drop_name: false, floats: vec![ABSENT; steps], histograms: vec![] };
-        if field == SampleField::Value && points.histograms.is_empty() {
+        if field == SampleField::Value && points.histograms.is_empty() && points.downsampling.is_none() {
             let times = (0..steps).map(|step| time_modifiers.time(grid, step));
             fill_latest_floats(points, times, self.options.lookback_ms, &mut column.floats);
             return column;
@@ -147,7 +148,9 @@ impl Evaluator<'_> {
             }
             let Some(index) = next.checked_sub(1) else { continue };
             let t_ms = points.t_ms[index];
-            if t_ms <= now.saturating_sub(self.options.lookback_ms) || is_stale_at(points, index) {
+            let is_too_old =
+                t_ms <= now.saturating_sub(self.options.lookback_ms) && extra_lookback_ms(points, index) == 0;
+            if is_too_old || is_stale_at(points, index) {
                 continue;
             }
             match field {
@@ -207,7 +210,12 @@ impl Evaluator<'_> {
         step: usize,
         column: &mut SeriesColumn,
     ) {
-        let lookback = self.options.lookback_ms;
+        let mut lookback = self.options.lookback_ms;
+        if points.downsampling.is_some()
+            && let Some(previous) = points.t_ms.partition_point(|t| *t <= now).checked_sub(1)
+        {
+            lookback = lookback.saturating_add(extra_lookback_ms(points, previous));
+        }
         let from = points.t_ms.partition_point(|t| *t <= now.saturating_sub(lookback));
         let to = points.t_ms.partition_point(|t| *t <= now.saturating_add(lookback));
         let histogram_count = (from..to).filter(|index| points.histogram_at(*index).is_some()).count();
@@ -270,6 +278,12 @@ impl Evaluator<'_> {
     }
 }
 
+/// Returns the interval length if downsampling may have dropped samples after the sample at `index`, and
+/// otherwise 0. The last sample of each interval is kept, so a series that ends gets no additional lookback.
+fn extra_lookback_ms(points: &SeriesPoints, index: usize) -> i64 {
+    points.downsampling.as_ref().and_then(|info| info.shared_interval_ms(&points.t_ms, index)).unwrap_or(0)
+}
+
 /// Writes the latest float within the lookback delta at each of `times` to `out`. `times` must be
 /// nondecreasing.
 fn fill_latest_floats(
@@ -308,8 +322,9 @@ pub(super) fn remove_stale_markers(points: SeriesPoints) -> SeriesPoints {
     if !has_stale {
         return points;
     }
-    (0..points.len())
+    let live: SeriesPoints = (0..points.len())
         .filter(|index| !is_stale_at(&points, *index))
         .filter_map(|index| points.get(index))
-        .collect()
+        .collect();
+    SeriesPoints { downsampling: points.downsampling, ..live }
 }

@@ -79,7 +79,7 @@ fn to_series(column: SeriesColumn, grid: EvalGrid) -> RangeSeries {
         histograms.t_ms.push(grid.time(step as usize));
         histograms.values.push(without_reset_hint(histogram));
     }
-    RangeSeries { labels: column.labels, drop_name: column.drop_name, floats, histograms }
+    RangeSeries { labels: column.labels, drop_name: column.drop_name, floats, histograms, downsampling: None }
 }
 
 /// Clears a `Reset` or `NotReset` hint. A hint refers to the previous stored sample, which the subquery's

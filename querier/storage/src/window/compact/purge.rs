@@ -9,6 +9,7 @@ use super::plan::{CompactionPlan, ShardSources, SourceGenerations};
 use crate::error::Error;
 use crate::logs::retention::has_expired_logs;
 use crate::metrics::deletes::Tombstone;
+use crate::metrics::downsampling::compact::has_pending_downsampling;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
@@ -31,6 +32,7 @@ pub(super) fn plan_purges(core: &StoreCore, now_ms: i64) -> Result<Vec<Compactio
                 .max();
             if has_deleted_data(core, &shard_sources)?
                 || has_expired_logs(core, &shard_sources, end_ms.unwrap_or(i64::MAX), now_ms)?
+                || has_pending_downsampling(core, &shard_sources, now_ms)?
             {
                 plans.entry(group_key).or_default().push(shard_sources);
             } else if shard_sources
@@ -54,7 +56,8 @@ fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i6
     let base = shard.base.seq;
     let tombstones = shard.tombstones.up_to(base);
     let has_rules = !core.config.retention.log_rules().is_empty();
-    if tombstones.is_empty() && !has_rules || shard.corruption.is_some() {
+    let has_downsampling = core.writes_downsampled();
+    if tombstones.is_empty() && !has_rules && !has_downsampling || shard.corruption.is_some() {
         return Vec::new();
     }
     // Late generations overlap a compacted one. Overlapping generations are rewritten together.
@@ -81,6 +84,7 @@ fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>) -> Vec<((u8, i6
         let is_affected = |source: &(i64, ManifestEntry)| {
             applicable_tombstones(core, &tombstones, source).next().is_some()
                 || has_rules && source.1.records[Signal::Logs] > 0
+                || has_downsampling && source.1.records[Signal::Metrics] > 0
         };
         // A rewrite would fail on corrupt data, and its output would appear to include lost data.
         let is_intact = !core.corruptions.has_corruption_in(handle.id, start_ms, end_ms);

@@ -1,0 +1,147 @@
+//! Downsampling rules: the setting, its validation, and the cutoff of each rule at a given time.
+
+use std::sync::Arc;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{INTERVALS_MS, format_interval, interval_end, interval_start};
+use crate::{DeletionSpec, HumanDuration, Labels, Matcher, Tenant};
+
+/// Every metric query carries its tenant's rules, so their number is limited.
+const MAX_RULES: usize = 256;
+/// Minimum age of downsampled data. Younger samples are mostly in memory, and clients may still send them.
+const MIN_AGE: HumanDuration = HumanDuration::from_secs(3_600);
+/// Data nodes accept no earlier sample. A delete without a start time starts before it.
+const MIN_SAMPLE_TIME_MS: i64 = -(1 << 52);
+
+/// Returns a tenant's retention period in milliseconds, or the longest period of any tenant for `None`.
+pub(crate) type RetentionPeriodFn<'a> = &'a dyn Fn(Option<&Tenant>) -> i64;
+
+/// Keeps only a few samples per interval of the matching series after they reach an age.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DownsamplingRule {
+    /// Tenant that the rule applies to. If unset, the rule applies to all tenants.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tenant: Option<String>,
+    /// PromQL series selector.
+    pub selector: String,
+    /// Age from which samples are downsampled.
+    pub after: HumanDuration,
+    /// Resolution of the downsampled data: 1m, 5m or 10m.
+    pub interval: HumanDuration,
+}
+
+/// A downsampling rule at one point in time.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DownsamplingCutoff {
+    /// The rule applies to the series that satisfy all matchers.
+    pub matchers: Arc<Vec<Matcher>>,
+    /// The length of the intervals, one of [`INTERVALS_MS`].
+    pub interval_ms: i64,
+    /// Samples before this time are downsampled. It is a multiple of the interval.
+    pub before_ms: i64,
+}
+
+impl DownsamplingCutoff {
+    /// Returns whether the rule applies to a series.
+    #[must_use]
+    pub fn matches(&self, labels: &Labels) -> bool {
+        self.matchers.iter().all(|matcher| matcher.matches(labels.get(&matcher.name).unwrap_or("")))
+    }
+
+    /// Returns the part of a sample deletion that the rule applies to, widened to whole intervals. Returns
+    /// `None` if the deletion does not start or end inside a downsampled interval.
+    #[must_use]
+    pub fn widen(&self, deletion: &DeletionSpec) -> Option<DeletionSpec> {
+        let DeletionSpec { mut start_ms, mut end_ms, .. } = *deletion;
+        if deletion.log_query.is_some() || deletion.pin_query.is_some() || start_ms > end_ms {
+            return None;
+        }
+        let is_downsampled = |t_ms: i64| (MIN_SAMPLE_TIME_MS..self.before_ms).contains(&t_ms);
+        if is_downsampled(start_ms) {
+            start_ms = interval_start(start_ms, self.interval_ms);
+        }
+        if is_downsampled(end_ms) {
+            end_ms = interval_end(end_ms, self.interval_ms);
+        }
+        let narrow = |selector: &Vec<Matcher>| [selector.as_slice(), self.matchers.as_slice()].concat();
+        ((start_ms, end_ms) != (deletion.start_ms, deletion.end_ms)).then(|| DeletionSpec {
+            selectors: deletion.selectors.iter().map(narrow).collect(),
+            start_ms,
+            end_ms,
+            ..DeletionSpec::default()
+        })
+    }
+}
+
+/// The validated downsampling rules of all tenants.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DownsamplingPolicy {
+    rules: Vec<(DownsamplingRule, Arc<Vec<Matcher>>)>,
+}
+
+impl DownsamplingPolicy {
+    /// Validates `rules` against the retention periods. `parse` converts a selector to its matchers.
+    pub(crate) fn new<E: std::fmt::Display>(
+        rules: &[DownsamplingRule],
+        retention: RetentionPeriodFn<'_>,
+        parse: impl Fn(&str) -> Result<Vec<Matcher>, E>,
+    ) -> Result<Self, String> {
+        if rules.len() > MAX_RULES {
+            let count = rules.len();
+            return Err(format!("downsampling has {count} rules, which exceeds the limit of {MAX_RULES}"));
+        }
+        let mut parsed = Vec::with_capacity(rules.len());
+        for rule in rules {
+            let describe = |reason: String| format!("downsampling rule {}: {reason}", rule.selector);
+            validate_rule(rule, retention).map_err(describe)?;
+            let matchers = parse(&rule.selector).map_err(|error| describe(error.to_string()))?;
+            parsed.push((rule.clone(), Arc::new(matchers)));
+        }
+        Ok(Self { rules: parsed })
+    }
+
+    /// Returns whether no tenant has a rule.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.rules.is_empty()
+    }
+
+    /// Returns the cutoffs of a tenant's rules at `now_ms`. Archives are never downsampled.
+    #[must_use]
+    pub fn cutoffs(&self, tenant: &Tenant, now_ms: i64) -> Vec<DownsamplingCutoff> {
+        let mut cutoffs = Vec::new();
+        for (rule, matchers) in &self.rules {
+            if !tenant.is_archive() && rule.tenant.as_deref().is_none_or(|name| name == tenant.as_str()) {
+                let interval_ms = rule.interval.as_millis().cast_signed();
+                let oldest_raw_ms = now_ms.saturating_sub(rule.after.as_millis().cast_signed());
+                let before_ms = interval_start(oldest_raw_ms, interval_ms);
+                cutoffs.push(DownsamplingCutoff { matchers: Arc::clone(matchers), interval_ms, before_ms });
+            }
+        }
+        cutoffs
+    }
+}
+
+/// Validates a rule, except for its selector.
+fn validate_rule(rule: &DownsamplingRule, retention: RetentionPeriodFn<'_>) -> Result<(), String> {
+    let DownsamplingRule { tenant, after, interval, .. } = rule;
+    if !INTERVALS_MS.contains(&interval.as_millis().cast_signed()) {
+        let supported = INTERVALS_MS.map(format_interval).join(", ");
+        return Err(format!("interval {interval} is not supported; use one of {supported}"));
+    }
+    if *after < MIN_AGE {
+        return Err(format!("after {after} is too short; use at least {MIN_AGE}"));
+    }
+    let tenant = tenant.as_deref().map(Tenant::new).transpose().map_err(|error| error.to_string())?;
+    let longest_ms = retention(tenant.as_ref());
+    if after.as_millis().cast_signed() >= longest_ms {
+        let period = HumanDuration::from_millis(longest_ms.unsigned_abs());
+        return Err(format!(
+            "after {after} is not shorter than the retention period of {period}; lower it or raise the retention"
+        ));
+    }
+    Ok(())
+}

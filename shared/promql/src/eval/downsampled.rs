@@ -1,0 +1,206 @@
+//! Evaluates range functions over series that are partly or entirely downsampled.
+//!
+//! Storage returns such a series with its neighboring samples on both sides of the requested range. A step
+//! whose window has only raw samples is evaluated as usual. At the other steps, `rate`, `increase` and `delta`
+//! interpolate at the edges of the window, and sums, counts and averages include the dropped samples.
+
+use std::ops::Range;
+
+use smallvec::SmallVec;
+use tricord_model::downsampling::{DownsamplingInfo, DroppedSamples, MAX_SCRAPE_GAP_MS};
+use tricord_model::{Labels, SeriesPoints};
+
+use super::range::{RangeSeries, WindowBounds, slice_window};
+use super::{Evaluator, Result};
+use crate::ast::RangeMode;
+use crate::downsampling::is_counter_name;
+use crate::functions::Function;
+use crate::kernels::{self, KernelContext, SampleWindow, WindowValue};
+use crate::summation::KahanSum;
+
+impl Evaluator<'_> {
+    /// Adds an annotation for each resolution that `series` have in `(after_ms, until_ms]`.
+    pub(super) fn annotate_resolutions(
+        &mut self,
+        series: &[(Labels, SeriesPoints)],
+        after_ms: i64,
+        until_ms: i64,
+    ) {
+        let mut intervals_ms: SmallVec<[i64; 4]> = SmallVec::new();
+        for (_, points) in series {
+            let Some(info) = &points.downsampling else { continue };
+            let t_ms = &points.t_ms;
+            let samples = t_ms.partition_point(|t| *t <= after_ms)..t_ms.partition_point(|t| *t <= until_ms);
+            if samples.is_empty() {
+                intervals_ms.push(window_interval_ms(info, t_ms, samples));
+            } else {
+                let ranges = info.overlapping(t_ms[samples.start], t_ms[samples.end - 1]);
+                intervals_ms.extend(ranges.map(|range| range.interval_ms));
+            }
+            intervals_ms.sort_unstable();
+            intervals_ms.dedup();
+        }
+        for interval_ms in intervals_ms.into_iter().filter(|interval_ms| *interval_ms > 0) {
+            self.annotations.info_downsampled(interval_ms);
+        }
+    }
+
+    /// Warns that `function` is approximate if any of `series` is downsampled.
+    pub(super) fn warn_if_downsampled<'s>(
+        &mut self,
+        function: Function,
+        mut series: impl Iterator<Item = &'s RangeSeries>,
+    ) {
+        if series.any(|series| series.downsampling.is_some()) {
+            self.annotations.warn_approximate(function.as_str());
+        }
+    }
+}
+
+/// Returns the longest interval of the window `samples`, or 0 if it is raw. An empty window is downsampled if
+/// it lies between two downsampled samples that are close enough to interpolate.
+#[inline]
+fn window_interval_ms(info: &DownsamplingInfo, t_ms: &[i64], samples: Range<usize>) -> i64 {
+    if !samples.is_empty() {
+        return info.max_interval_ms(t_ms[samples.start], t_ms[samples.end - 1]);
+    }
+    let previous = samples.start.checked_sub(1).and_then(|index| t_ms.get(index));
+    let Some((&previous_ms, &next_ms)) = previous.zip(t_ms.get(samples.start)) else { return 0 };
+    let interval_ms =
+        info.max_interval_ms(previous_ms, previous_ms).min(info.max_interval_ms(next_ms, next_ms));
+    if next_ms.saturating_sub(previous_ms) <= interval_ms + MAX_SCRAPE_GAP_MS { interval_ms } else { 0 }
+}
+
+/// Returns whether a series has samples on both sides of `time_ms` in the same downsampled interval.
+pub(super) fn is_inside_interval(series: &RangeSeries, time_ms: i64) -> bool {
+    let Some(info) = &series.downsampling else { return false };
+    [&series.floats.t_ms, &series.histograms.t_ms].into_iter().any(|t_ms| {
+        let previous = t_ms.partition_point(|t| *t <= time_ms).checked_sub(1);
+        previous.and_then(|index| info.shared_interval_ms(t_ms, index)).is_some()
+    })
+}
+
+/// Evaluates one range function over one downsampled series, step by step.
+pub(super) struct DownsampledCursor<'a> {
+    series: &'a RangeSeries,
+    info: &'a DownsamplingInfo,
+    is_counter: bool,
+    /// The dropped samples that the current or a later window can overlap.
+    dropped: &'a [DroppedSamples],
+    /// Whether the result of any step so far is approximate.
+    pub(super) is_approximate: bool,
+}
+
+impl<'a> DownsampledCursor<'a> {
+    pub(super) fn new(series: &'a RangeSeries, info: &'a DownsamplingInfo) -> Self {
+        Self {
+            series,
+            info,
+            is_counter: is_counter_name(series.labels.name()),
+            dropped: &info.dropped,
+            is_approximate: false,
+        }
+    }
+
+    /// Evaluates one window, which may be empty. It must not be earlier than the previous one.
+    pub(super) fn evaluate(
+        &mut self,
+        context: &mut KernelContext<'_>,
+        mut floats: WindowBounds,
+        mut histograms: WindowBounds,
+    ) -> Result<Option<WindowValue>> {
+        use Function as F;
+        let (series, info) = (self.series, self.info);
+        let (float_t_ms, histogram_t_ms) = (&series.floats.t_ms[..], &series.histograms.t_ms[..]);
+        let float_interval_ms = window_interval_ms(info, float_t_ms, floats.from..floats.to);
+        let histogram_interval_ms = window_interval_ms(info, histogram_t_ms, histograms.from..histograms.to);
+        if float_interval_ms > 0 || histogram_interval_ms > 0 {
+            let is_gauge = !self.is_counter && histogram_interval_ms == 0 && histograms.from == histograms.to;
+            self.is_approximate |= !is_exact(context.function, is_gauge);
+            if is_gauge && matches!(context.function, F::SumOverTime | F::CountOverTime | F::AvgOverTime) {
+                return Ok(self.aggregate(context, &slice_window(series, floats, histograms)));
+            }
+            if context.mode == RangeMode::Default
+                && matches!(context.function, F::Rate | F::Increase | F::Delta)
+            {
+                context.mode = RangeMode::Smoothed;
+            }
+            floats = self.widen(context, float_t_ms, floats, float_interval_ms);
+            histograms = self.widen(context, histogram_t_ms, histograms, histogram_interval_ms);
+        }
+        let window = slice_window(series, floats, histograms);
+        if window.is_empty() { Ok(None) } else { kernels::apply(context, &window) }
+    }
+
+    /// Adds the neighboring samples that a downsampled window needs: those to interpolate from, or the previous
+    /// sample if all samples of the window were dropped.
+    #[inline]
+    fn widen(
+        &self,
+        context: &KernelContext<'_>,
+        t_ms: &[i64],
+        mut bounds: WindowBounds,
+        interval_ms: i64,
+    ) -> WindowBounds {
+        if interval_ms == 0 {
+            return bounds;
+        }
+        let (previous, is_empty) = (bounds.from.checked_sub(1), bounds.from == bounds.to);
+        if context.mode == RangeMode::Default {
+            if is_empty && previous.and_then(|index| self.info.shared_interval_ms(t_ms, index)).is_some() {
+                bounds.from -= 1;
+            }
+            return bounds;
+        }
+        let reach_ms = interval_ms + MAX_SCRAPE_GAP_MS;
+        if (is_empty || t_ms[bounds.from] > context.start_ms)
+            && previous.is_some_and(|index| t_ms[index] > context.start_ms.saturating_sub(reach_ms))
+        {
+            bounds.from -= 1;
+        }
+        if context.mode == RangeMode::Smoothed
+            && (is_empty || t_ms[bounds.to - 1] < context.end_ms)
+            && t_ms.get(bounds.to).is_some_and(|next_ms| *next_ms <= context.end_ms.saturating_add(reach_ms))
+        {
+            bounds.to += 1;
+        }
+        bounds
+    }
+
+    /// Computes the sum, count or average of a gauge. If the window covers only a part of an interval, the
+    /// dropped samples of that interval count in proportion.
+    fn aggregate(&mut self, context: &KernelContext<'_>, window: &SampleWindow<'_>) -> Option<WindowValue> {
+        let (start_ms, end_ms) = (context.start_ms, context.end_ms);
+        let passed = self.dropped.iter().take_while(|dropped| dropped.last_ms <= start_ms).count();
+        self.dropped = &self.dropped[passed..];
+        let (mut sum, mut count) = (KahanSum::default(), window.floats.len() as f64);
+        window.floats.iter().for_each(|value| sum.add(*value));
+        for dropped in self.dropped.iter().take_while(|dropped| dropped.first_ms < end_ms) {
+            let overlap_ms = dropped.last_ms.min(end_ms).saturating_sub(dropped.first_ms.max(start_ms));
+            if overlap_ms > 0 {
+                let share = overlap_ms as f64 / dropped.last_ms.saturating_sub(dropped.first_ms) as f64;
+                sum.add(dropped.sum * share);
+                count += f64::from(dropped.count) * share;
+            }
+        }
+        (count > 0.0).then(|| {
+            WindowValue::Float(match context.function {
+                Function::SumOverTime => sum.value(),
+                Function::CountOverTime => count.round().max(1.0),
+                _ => sum.value() / count,
+            })
+        })
+    }
+}
+
+/// Returns whether downsampling keeps everything that `function` needs in a range of whole intervals.
+#[inline]
+fn is_exact(function: Function, is_gauge: bool) -> bool {
+    use Function as F;
+    match function {
+        F::Rate | F::Increase | F::MaxOverTime | F::LastOverTime | F::PresentOverTime => true,
+        F::MinOverTime | F::SumOverTime | F::CountOverTime | F::AvgOverTime => is_gauge,
+        F::Resets => !is_gauge,
+        _ => false,
+    }
+}
