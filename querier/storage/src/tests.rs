@@ -9,6 +9,7 @@ mod crash;
 mod deletes;
 mod deltas;
 mod directories;
+mod downsampling;
 mod error_spans;
 mod idempotent_batches;
 mod idle_series;

@@ -164,3 +164,6 @@ fn retain_samples(points: &mut SeriesPoints, keep: &[bool]) {
         Err(_) => false,
     });
 }
+
+#[cfg(test)]
+mod tests;

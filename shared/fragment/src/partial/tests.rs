@@ -85,3 +85,19 @@ fn omits_zero_statistics() {
     assert!(bytes.len() < 64, "{} bytes", bytes.len());
     assert_same(&Partial::decode(&bytes).unwrap(), &partial);
 }
+
+#[test]
+fn downsampled_series_round_trips() {
+    use tricord_model::downsampling::{DownsampledRange, DownsamplingInfo, DroppedSamples};
+
+    let raw = SeriesPoints { t_ms: vec![5, 50_000], floats: vec![1.0, 2.0], ..SeriesPoints::default() };
+    let info = DownsamplingInfo {
+        ranges: vec![DownsampledRange { from_ms: 0, until_ms: 59_999, interval_ms: 60_000 }],
+        dropped: vec![DroppedSamples { first_ms: 5, last_ms: 50_000, count: 3, sum: 4.5 }],
+    };
+    let downsampled = SeriesPoints { downsampling: Some(Box::new(info)), ..raw.clone() };
+    let series =
+        vec![(Labels::from_pairs([("a", "1")]), raw), (Labels::from_pairs([("a", "2")]), downsampled)];
+    let bytes = Partial::new(PartialBody::Raw(series.clone())).encode().unwrap();
+    assert!(matches!(Partial::decode(&bytes).unwrap().body, PartialBody::Raw(decoded) if decoded == series));
+}

@@ -145,3 +145,65 @@ fn validate_rule(rule: &DownsamplingRule, retention: RetentionPeriodFn<'_>) -> R
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn rule() -> DownsamplingRule {
+        let (after, interval) = (HumanDuration::from_days(1), HumanDuration::from_secs(300));
+        DownsamplingRule { tenant: Some("shop".to_owned()), selector: "api".to_owned(), after, interval }
+    }
+
+    fn policy(rules: &[DownsamplingRule]) -> Result<DownsamplingPolicy, String> {
+        let parse =
+            |job: &str| if job.is_empty() { Err("empty") } else { Ok(vec![Matcher::equal("job", job)]) };
+        DownsamplingPolicy::new(rules, &|_| 30 * 86_400_000, parse)
+    }
+
+    #[test]
+    fn reports_invalid_rules() {
+        for (rules, text) in [
+            (
+                vec![DownsamplingRule { interval: HumanDuration::from_secs(7), ..rule() }],
+                "one of 1m, 5m, 10m",
+            ),
+            (vec![DownsamplingRule { after: HumanDuration::from_secs(60), ..rule() }], "at least 1h"),
+            (
+                vec![DownsamplingRule { after: HumanDuration::from_days(30), ..rule() }],
+                "retention period of 30d",
+            ),
+            (vec![DownsamplingRule { tenant: Some("a b".to_owned()), ..rule() }], "letters"),
+            (vec![DownsamplingRule { selector: String::new(), ..rule() }], "empty"),
+            (vec![rule(); 257], "exceeds the limit of 256"),
+        ] {
+            let error = policy(&rules).unwrap_err();
+            assert!(error.contains(text), "{error}");
+        }
+    }
+
+    #[test]
+    fn deletes_are_widened_only_before_the_cutoff_and_for_matching_series() {
+        let policy = policy(&[rule()]).unwrap();
+        assert!(policy.cutoffs(&Tenant::default(), 0).is_empty());
+        let cutoff = policy.cutoffs(&Tenant::new("shop").unwrap(), 86_400_000 + 1_000_000).remove(0);
+        assert_eq!(cutoff.before_ms, 900_000);
+        let widen = |start_ms, end_ms| {
+            let selectors = vec![vec![Matcher::equal("a", "b")]];
+            cutoff.widen(&DeletionSpec { selectors, start_ms, end_ms, ..DeletionSpec::default() })
+        };
+        for (start_ms, end_ms, expected) in [
+            (1, 300_000, Some((0, 599_999))),
+            (899_999, 900_001, Some((600_000, 900_001))),
+            (0, 299_999, None),
+            (900_001, 900_002, None),
+            (i64::MIN + 1, i64::MAX, None),
+        ] {
+            assert_eq!(widen(start_ms, end_ms).map(|widened| (widened.start_ms, widened.end_ms)), expected);
+        }
+        assert_eq!(
+            widen(1, 2).unwrap().selectors,
+            [[Matcher::equal("a", "b"), Matcher::equal("job", "api")]]
+        );
+    }
+}

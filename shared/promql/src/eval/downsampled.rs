@@ -58,7 +58,7 @@ impl Evaluator<'_> {
 }
 
 /// Returns the longest interval of the window `samples`, or 0 if it is raw. An empty window is downsampled if
-/// it lies between two downsampled samples that are close enough to interpolate.
+/// it is between two downsampled samples that are close enough to interpolate.
 #[inline]
 fn window_interval_ms(info: &DownsamplingInfo, t_ms: &[i64], samples: Range<usize>) -> i64 {
     if !samples.is_empty() {
