@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::try_join_all;
+use tricord_fragment::sql::StoredTable;
 use tricord_fragment::{Fragment, FragmentBody, Partial, QueryLimits};
 use tricord_model::{NodeId, TagMapping, Tenant};
 
@@ -117,7 +118,7 @@ impl TenantFanout<'_> {
         );
         let expired_logs =
             if reads_logs { settings.retention.expired_logs(tenant, context.now_ms) } else { Vec::new() };
-        let fragment = Fragment {
+        let mut fragment = Fragment {
             now_ms: context.now_ms,
             horizon_ms: settings.horizon_ms(tenant, context.now_ms),
             expired_logs,
@@ -128,6 +129,11 @@ impl TenantFanout<'_> {
             (ShardSelection::All, Some(target)) => ShardSelection::Target(target),
             (shards, _) => shards.clone(),
         };
+        let cutoffs = settings.retention.downsampling().cutoffs(tenant, context.now_ms);
+        if !cutoffs.is_empty() && reads_samples(&fragment.body) {
+            fragment.body =
+                FragmentBody::Downsampled { cutoffs: Arc::new(cutoffs), body: Box::new(fragment.body) };
+        }
         ScatterJob {
             tenant: tenant.clone(),
             shards,
@@ -167,6 +173,15 @@ fn combine_results(mut results: Vec<ScatterResult>, body: &FragmentBody) -> Scat
     results.into_iter().for_each(|result| combined.add(result));
     join_traces(&mut combined.partials, max_spans as usize);
     combined
+}
+
+/// Returns whether the result of an operation depends on the downsampling rules.
+fn reads_samples(body: &FragmentBody) -> bool {
+    match body {
+        FragmentBody::Promql(_) | FragmentBody::Raw(_) => true,
+        FragmentBody::Sql(sql) => sql.scan.table == StoredTable::Samples,
+        _ => false,
+    }
 }
 
 /// Applies the per-node series and byte limits to the sum over all tenants. The errors match those of a

@@ -28,6 +28,8 @@ const LOG_BLOCKS_V2_LEVEL: u32 = 5;
 const HASHED_SAMPLING_LEVEL: u32 = 5;
 /// The cluster format level at which all data nodes support the cold tier.
 const COLD_TIER_LEVEL: u32 = 5;
+/// The cluster format level at which all data nodes can read downsampled series.
+const DOWNSAMPLING_LEVEL: u32 = 5;
 
 /// Requests a node's storage format version.
 pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
@@ -47,6 +49,9 @@ impl ReplicaManager {
         }
         if level >= LOG_BLOCKS_V2_LEVEL {
             self.store.allow_log_blocks_v2();
+        }
+        if level >= DOWNSAMPLING_LEVEL {
+            self.store.allow_downsampling();
         }
     }
 

@@ -53,6 +53,8 @@ pub(crate) struct StoreCore {
     pub(crate) cold: ColdConnection,
     /// Whether every node that may receive a shard can read version 2 of log blocks.
     pub(crate) allows_log_blocks_v2: AtomicBool,
+    /// Whether every node that may receive a shard can read downsampled series.
+    pub(crate) allows_downsampling: AtomicBool,
     /// Records applied since startup, by signal.
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
@@ -79,6 +81,7 @@ impl StoreCore {
             corruptions: CorruptionRegistry::default(),
             cold: ColdConnection::new(),
             allows_log_blocks_v2: AtomicBool::new(false),
+            allows_downsampling: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
             is_process_memory_low: AtomicBool::new(false),

@@ -9,6 +9,7 @@ mod crash;
 mod deletes;
 mod deltas;
 mod directories;
+mod downsampling;
 mod error_spans;
 mod idempotent_batches;
 mod idle_series;
@@ -80,6 +81,7 @@ impl TestNode {
         self.store = Some(Store::open_with(self.config.clone(), Arc::clone(&self.files), &|_| {})?);
         self.store().allow_dense_columns();
         self.store().allow_log_blocks_v2();
+        self.store().allow_downsampling();
         Ok(())
     }
 

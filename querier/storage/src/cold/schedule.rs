@@ -7,6 +7,7 @@ use tricord_replication::{TieringEntry, TieringStep};
 
 use super::entry::{self, ColdEntry};
 use super::{BucketError, day_len_ms, day_start};
+use crate::metrics::downsampling::compact::has_pending_downsampling;
 use crate::window::compact::LATE_DATA_DIVISOR;
 use crate::window::compact::purge::{self, StorageTier};
 use crate::{Error, Store, ValidatedBatch};
@@ -101,8 +102,18 @@ impl Store {
         let (core, Some(handle)) = (&self.core, self.core.find(shard)) else { return Ok(Vec::new()) };
         let _read_guard = self.compactor.read_guard();
         let mut days = Vec::new();
-        for ((_, day_ms, _), sources) in purge::purge_candidates(core, &handle, StorageTier::Cold) {
-            match purge::check_candidate(core, &sources, now_ms) {
+        for ((class, day_ms, _), mut input) in purge::purge_candidates(core, &handle, StorageTier::Cold) {
+            let mut check = || {
+                if purge::check_candidate(core, &input, now_ms)? {
+                    return Ok(true);
+                }
+                // Downsampling needs all samples of an interval, and a rewrite includes the late data.
+                let state = handle.state.read();
+                input.sources = state.day_generations(day_ms).filter(|(_, entry)| entry.class == class).collect();
+                drop(state);
+                Ok(input.sources.len() > 1 && has_pending_downsampling(core, &input, now_ms)?)
+            };
+            match check() {
                 Ok(needs_rewrite) => days.extend(needs_rewrite.then_some(day_ms)),
                 Err(Error::Cold(error @ BucketError::Corrupt(_))) => {
                     tracing::error!(shard = shard.0, %error, "cannot search a cold object for deleted data");

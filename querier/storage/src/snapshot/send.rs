@@ -2,8 +2,8 @@
 //!
 //! The stream is a sequence of items: retention class names, the shard's state rows, the key-value pairs of
 //! its generations, and the committed WAL entries after its base. Replicas share the objects in cold storage, so
-//! only a backup includes them. The store keeps the data that an open
-//! stream needs. If the entire shard is removed, the stream ends with an error.
+//! only a backup includes them. The store keeps the data that an open stream needs. If the entire shard is
+//! removed, the stream ends with an error.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
@@ -14,8 +14,8 @@ use tricord_model::{Seq, ShardId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::format::{
-    ARCHIVES_SINCE, COLD_TIER_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE,
-    LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
+COLD_TIER_SINCE,     ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE, HASHED_SAMPLING_SINCE,
+    LOG_BLOCKS_V2_SINCE, LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
 };
 use crate::locks::SnapshotPin;
 use crate::log_block::LogBlockVersion;
@@ -203,6 +203,7 @@ impl Store {
             LogBlockVersion::V1 => LOGS_SINCE,
             LogBlockVersion::V2 => LOG_BLOCKS_V2_SINCE,
         };
+        let has_downsampling = self.core.writes_downsampled();
         let state = handle.state.read();
         let formats = state.manifest.values().flatten().flat_map(|entry| {
             [
@@ -210,6 +211,7 @@ impl Store {
                 (entry.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
                 (entry.records[Signal::Profiles] > 0).then_some(PROFILES_SINCE),
                 (entry.is_compacted && is_dense).then_some(DENSE_COLUMNS_SINCE),
+                (entry.is_compacted && has_downsampling).then_some(DOWNSAMPLING_SINCE),
                 (entry.class == ARCHIVE_CLASS).then_some(ARCHIVES_SINCE),
                 entry.cold.map(|_| COLD_TIER_SINCE),
             ]

@@ -9,6 +9,7 @@ use super::plan::{CompactionPlan, ShardSources, SourceGenerations};
 use crate::error::Error;
 use crate::logs::retention::has_expired_logs;
 use crate::metrics::deletes::Tombstone;
+use crate::metrics::downsampling::compact::has_pending_downsampling;
 use crate::shard::ManifestEntry;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
@@ -44,7 +45,8 @@ pub(super) fn plan_purges(core: &StoreCore, now_ms: i64) -> Result<Vec<Compactio
 pub(crate) fn needs_rewrite(core: &StoreCore, shard_sources: &ShardSources, now_ms: i64) -> Result<bool, Error> {
     let ends = shard_sources.sources.iter().map(|(start_ms, entry)| generation_end_ms(core, *start_ms, entry));
     Ok(has_deleted_data(core, shard_sources)?
-        || has_expired_logs(core, shard_sources, ends.max().unwrap_or(i64::MAX), now_ms)?)
+        || has_expired_logs(core, shard_sources, ends.max().unwrap_or(i64::MAX), now_ms)?
+        || has_pending_downsampling(core, shard_sources, now_ms)?)
 }
 
 /// Returns whether a candidate must be rewritten. If not, marks its tombstones as applied in the manifest
@@ -67,7 +69,8 @@ pub(crate) fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>, tier
     let base = shard.base.seq;
     let tombstones = shard.tombstones.up_to(base);
     let has_rules = !core.config.retention.log_rules().is_empty();
-    if tombstones.is_empty() && !has_rules || shard.corruption.is_some() {
+    let has_downsampling = core.writes_downsampled();
+    if tombstones.is_empty() && !has_rules && !has_downsampling || shard.corruption.is_some() {
         return Vec::new();
     }
     // Late generations overlap a compacted one. Overlapping generations are rewritten together.
@@ -94,6 +97,7 @@ pub(crate) fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>, tier
         let is_affected = |source: &(i64, ManifestEntry)| {
             applicable_tombstones(core, &tombstones, source).next().is_some()
                 || has_rules && source.1.records[Signal::Logs] > 0
+                || has_downsampling && source.1.records[Signal::Metrics] > 0
         };
         // A rewrite would fail on corrupt data, and its output would appear to include lost data.
         let is_intact = !core.corruptions.has_corruption_in(handle.id, start_ms, end_ms);
