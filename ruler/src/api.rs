@@ -5,7 +5,7 @@ mod configuration;
 mod graph;
 mod incidents;
 mod peers;
-mod sql_rule;
+mod scheduled_rule;
 mod state;
 
 use std::collections::BTreeSet;

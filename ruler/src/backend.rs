@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use tricord_model::{Labels, Sample, Tenant};
 use tricord_promql::value::{EvalGrid, QueryValue};
-use tricord_rules::{RuleExpression, SqlRule};
+use tricord_rules::{RuleExpression, ScheduledRule};
 
 use crate::incidents::{
     AlertIdentity, CallEdge, RankedCause, ResolvedService, ServiceCatalog, ServiceChange, ServiceId,
@@ -45,21 +45,21 @@ pub trait QueryBackend: Send + Sync + 'static {
     ) -> Result<QueryValue, BackendError>;
 }
 
-/// Runs scheduled SQL rules and stores their progress. Times are in Unix milliseconds. The ruler retries
+/// Runs SQL rules and roll-ups, and stores their progress. Times are in Unix milliseconds. The ruler retries
 /// after every error, so an error is only a message.
 #[async_trait::async_trait]
-pub trait SqlBackend: Send + Sync + 'static {
+pub trait ScheduledBackend: Send + Sync + 'static {
     /// Returns the highest time passed to `save_progress`, or `None` for a new rule.
     ///
     /// # Errors
     /// If storage is unavailable.
-    async fn load_progress(&self, tenant: &Tenant, rule: &SqlRule) -> Result<Option<i64>, String>;
+    async fn load_progress(&self, tenant: &Tenant, rule: &ScheduledRule) -> Result<Option<i64>, String>;
 
     /// Durably records that no period before `time_ms` remains to be run.
     ///
     /// # Errors
     /// If storage is unavailable.
-    async fn save_progress(&self, tenant: &Tenant, rule: &SqlRule, time_ms: i64) -> Result<(), String>;
+    async fn save_progress(&self, tenant: &Tenant, rule: &ScheduledRule, time_ms: i64) -> Result<(), String>;
 
     /// Runs a period, which is at most `interval_ms` long. On success, its rows or its file are durable.
     /// After any number of calls with the same start, including concurrent and canceled calls, the sink must
@@ -70,25 +70,27 @@ pub trait SqlBackend: Send + Sync + 'static {
     async fn run_period(
         &self,
         tenant: &Tenant,
-        rule: &SqlRule,
+        rule: &ScheduledRule,
         period: Range<i64>,
         interval_ms: i64,
     ) -> Result<PeriodOutput, String>;
 
-    /// Deletes the tenant's expired results. `active_ids` has the [`SqlRule::id`] of each of its SQL rules.
+    /// Deletes the tenant's expired results. `active_ids` has the [`ScheduledRule::id`] of each of its rules.
     ///
     /// # Errors
     /// If storage is unavailable.
     async fn remove_expired(&self, tenant: &Tenant, active_ids: &BTreeSet<String>) -> Result<(), String>;
 }
 
-/// The outcome of [`SqlBackend::run_period`].
+/// The outcome of [`ScheduledBackend::run_period`].
 #[derive(Clone, Debug)]
 pub struct PeriodOutput {
     /// The end of the period that the sink holds. An earlier attempt may have used another interval.
     pub end_ms: i64,
-    /// The samples that the ruler must write. They are the same in every attempt.
+    /// The samples that the ruler must write. Writing those of several attempts counts nothing twice.
     pub samples: Vec<(Labels, Sample)>,
+    /// The reasons why some input is missing from the result.
+    pub warnings: Vec<String>,
 }
 
 /// Looks up the data that enriches alerts. A partial result must be returned as an error.
@@ -164,6 +166,15 @@ pub struct ErrorLogs {
     pub lines: Vec<String>,
 }
 
+/// The meaning of the values that a [`SampleWriter`] writes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Temporality {
+    /// Each value is stored as it is.
+    Absolute,
+    /// Each value is the increase since the sample's start timestamp. Storage adds it to the series' total.
+    Delta,
+}
+
 /// Writes rule results.
 #[async_trait::async_trait]
 pub trait SampleWriter: Send + Sync + 'static {
@@ -176,5 +187,6 @@ pub trait SampleWriter: Send + Sync + 'static {
         &self,
         tenant: &Tenant,
         samples: Vec<(Labels, Sample)>,
+        temporality: Temporality,
     ) -> Result<Option<String>, BackendError>;
 }

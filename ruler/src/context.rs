@@ -10,7 +10,7 @@ use tricord_alertmanager::AlertSender;
 use tricord_model::HumanDuration;
 use tricord_rules::EvaluationSettings;
 
-use crate::backend::{CorrelationBackend, QueryBackend, SampleWriter, SqlBackend};
+use crate::backend::{CorrelationBackend, QueryBackend, SampleWriter, ScheduledBackend};
 use crate::config::Config;
 use crate::group_status::{GroupStatus, GroupStatusCell};
 use crate::groups::{GroupKey, GroupStore};
@@ -26,8 +26,8 @@ pub struct RulerDeps {
     pub groups: Arc<dyn GroupStore>,
     /// Executes rule queries.
     pub queries: Arc<dyn QueryBackend>,
-    /// Runs scheduled SQL rules, or `None` in a build without SQL.
-    pub sql: Option<Arc<dyn SqlBackend>>,
+    /// Runs SQL rules and roll-ups.
+    pub scheduled: Arc<dyn ScheduledBackend>,
     /// Looks up the data that enriches alerts.
     pub correlation: Arc<dyn CorrelationBackend>,
     /// Writes rule results.
@@ -42,7 +42,7 @@ pub struct RulerDeps {
 pub(crate) struct RulerContext {
     pub(crate) groups: Arc<dyn GroupStore>,
     pub(crate) queries: Arc<dyn QueryBackend>,
-    pub(crate) sql: Option<Arc<dyn SqlBackend>>,
+    pub(crate) scheduled: Arc<dyn ScheduledBackend>,
     pub(crate) writer: Arc<dyn SampleWriter>,
     pub(crate) sender: AlertSender,
     pub(crate) metrics: RulerMetrics,
@@ -52,8 +52,8 @@ pub(crate) struct RulerContext {
     pub(crate) evaluation_permits: Semaphore,
     /// Limits the groups that catch up on missed evaluations, so that groups on schedule have priority.
     pub(crate) catch_up_permits: Semaphore,
-    /// Limits concurrent SQL rules. They have their own permits, so that they do not delay alerts.
-    pub(crate) sql_permits: Semaphore,
+    /// Limits concurrent scheduled rules. They have their own permits, so that they do not delay alerts.
+    pub(crate) scheduled_permits: Semaphore,
     /// When and why a query last found data unavailable.
     pub(crate) last_unavailable: Mutex<Option<(Instant, String)>>,
     pub(crate) statuses: RwLock<BTreeMap<GroupKey, Arc<GroupStatusCell>>>,
@@ -61,7 +61,7 @@ pub(crate) struct RulerContext {
 
 impl RulerContext {
     pub(crate) fn new(config: &Config, deps: RulerDeps) -> Self {
-        let RulerDeps { groups, queries, sql, writer, sender, metrics, .. } = deps;
+        let RulerDeps { groups, queries, scheduled, writer, sender, metrics, .. } = deps;
         let settings = EvaluationSettings {
             interval_ms: to_millis(config.evaluation_interval),
             query_offset_ms: to_millis(config.query_offset),
@@ -71,7 +71,7 @@ impl RulerContext {
         Self {
             groups,
             queries,
-            sql,
+            scheduled,
             writer,
             sender,
             metrics: RulerMetrics::new(&metrics),
@@ -79,7 +79,7 @@ impl RulerContext {
             catch_up_ms: to_millis(config.catch_up),
             evaluation_permits: Semaphore::new(config.max_concurrent_evaluations),
             catch_up_permits: Semaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
-            sql_permits: Semaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
+            scheduled_permits: Semaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
             last_unavailable: Mutex::default(),
             statuses: RwLock::default(),
         }

@@ -15,7 +15,7 @@ use tricord_rules::{
 };
 use tricord_runtime::now_ms;
 
-use crate::backend::BackendError;
+use crate::backend::{BackendError, Temporality};
 use crate::context::RulerContext;
 use crate::group_status::EvaluationStats;
 use crate::groups::GroupKey;
@@ -331,13 +331,23 @@ impl GroupEvaluator {
     /// Writes samples. Returns the reason if some were permanently rejected, and an error if the write should
     /// be retried.
     pub(crate) async fn write(&self, samples: Vec<(Labels, Sample)>) -> Result<Option<String>, String> {
+        self.write_to(&self.key.tenant, samples, Temporality::Absolute).await
+    }
+
+    /// Like [`Self::write`], but for any tenant and temporality.
+    pub(crate) async fn write_to(
+        &self,
+        tenant: &Tenant,
+        samples: Vec<(Labels, Sample)>,
+        temporality: Temporality,
+    ) -> Result<Option<String>, String> {
         if samples.is_empty() {
             return Ok(None);
         }
         if !self.has_lease() {
             return Err("this process no longer holds the lease on the rule group".to_owned());
         }
-        match self.context.writer.write(&self.key.tenant, samples).await {
+        match self.context.writer.write(tenant, samples, temporality).await {
             Ok(rejection) => Ok(rejection),
             Err(BackendError::Permanent(reason)) => Ok(Some(reason)),
             Err(BackendError::Transient(reason) | BackendError::Timeout(reason)) => {

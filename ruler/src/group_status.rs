@@ -20,19 +20,21 @@ pub(crate) struct GroupStatus {
     pub(crate) rule_stats: Vec<EvaluationStats>,
     /// The statistics of the entire evaluation.
     pub(crate) group_stats: EvaluationStats,
-    /// One entry per SQL rule.
-    pub(crate) sql_rules: Vec<SqlRuleStatus>,
+    /// One entry per scheduled rule.
+    pub(crate) scheduled_rules: Vec<ScheduledRuleStatus>,
 }
 
-/// The status of a scheduled SQL rule after its last attempt.
+/// The status of a scheduled rule after its last attempt.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct SqlRuleStatus {
+pub(crate) struct ScheduledRuleStatus {
     pub(crate) health: RuleHealth,
     pub(crate) stats: EvaluationStats,
     /// The start of the next period.
     pub(crate) progress_ms: Option<i64>,
     /// The periods that this runner skipped most recently.
     pub(crate) last_skipped_ms: Option<Range<i64>>,
+    /// The warnings of the last completed period.
+    pub(crate) warnings: Vec<String>,
 }
 
 /// The timing and write result of a rule or group evaluation.

@@ -8,7 +8,8 @@
 //!
 //! `recover` reads back a group's progress and state, `runner` chooses the next evaluation and `evaluation`
 //! performs it. `enrichment` adds labels and hints to outgoing alerts, and `incidents` decides which alerts
-//! belong to the same incident. `scheduled_sql` runs the groups of SQL rules through [`SqlBackend`].
+//! belong to the same incident. `scheduled` runs the groups of SQL rules and roll-ups through
+//! [`ScheduledBackend`].
 //!
 //! The ruler reaches other roles through [`QueryBackend`], [`CorrelationBackend`] and [`SampleWriter`]. It
 //! gets its groups through [`GroupStore`], which [`ClusterGroupStore`] implements on cluster metadata and
@@ -28,7 +29,7 @@ mod metrics;
 mod recover;
 mod rule_files;
 mod runner;
-mod scheduled_sql;
+mod scheduled;
 #[cfg(test)]
 mod tests;
 
@@ -44,8 +45,8 @@ use tricord_runtime::Shutdown;
 
 pub use api::ApiFlavor;
 pub use backend::{
-    BackendError, CorrelationBackend, ErrorLogs, PeriodOutput, QueryBackend, SampleWriter, ServiceHints,
-    SqlBackend,
+    BackendError, CorrelationBackend, ErrorLogs, PeriodOutput, QueryBackend, SampleWriter, ScheduledBackend,
+    ServiceHints, Temporality,
 };
 pub use config::{Config, ServiceAnnotations};
 pub use context::RulerDeps;

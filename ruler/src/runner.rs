@@ -20,7 +20,7 @@ use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell};
 use crate::groups::GroupKey;
 use crate::metrics::GroupMetrics;
 use crate::recover::RecoveredGroup;
-use crate::scheduled_sql;
+use crate::scheduled;
 
 /// Maximum number of missed evaluations that one range query covers.
 const MAX_CATCH_UP_BATCH: usize = 100;
@@ -91,9 +91,9 @@ impl GroupRunner {
         let mut active: Option<ActiveGroup> = None;
         while !self.shutdown.is_triggered() {
             let Some(group) = self.definition.borrow_and_update().clone() else { break };
-            if !group.sql_rules.is_empty() {
+            if !group.scheduled_rules.is_empty() {
                 active = None;
-                self.run_sql_group(group).await;
+                self.run_scheduled_group(group).await;
                 continue;
             }
             if !self.evaluator.has_lease() {
@@ -138,10 +138,11 @@ impl GroupRunner {
         self.evaluator.context.unregister_group(&self.evaluator.key, &self.status_cell);
     }
 
-    /// Runs a group of SQL rules until its lease is lost, its definition changes or the process shuts down.
-    async fn run_sql_group(&mut self, group: Arc<RuleGroup>) {
+    /// Runs a group of scheduled rules until its lease is lost, its definition changes or the process shuts
+    /// down.
+    async fn run_scheduled_group(&mut self, group: Arc<RuleGroup>) {
         tokio::select! {
-            () = scheduled_sql::run_while_leased(&self.evaluator, group, &self.status_cell) => {
+            () = scheduled::run_while_leased(&self.evaluator, group, &self.status_cell) => {
                 self.evaluator.context.metrics.remove_group(&self.evaluator.key);
             }
             _ = self.definition.changed() => {}
@@ -301,7 +302,7 @@ impl GroupRunner {
             state,
             rule_stats,
             group_stats: stats,
-            sql_rules: Vec::new(),
+            scheduled_rules: Vec::new(),
         }));
     }
 

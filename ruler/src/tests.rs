@@ -1,5 +1,6 @@
 //! Tests of a complete ruler on in-memory series.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -11,7 +12,9 @@ use tricord_model::{Labels, Sample, SeriesPoints, Tenant};
 use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_promqltest::MemoryStorage;
-use tricord_rules::{GroupSchedule, GroupState, QueryLanguage, RuleDependencies, RuleExpression, RuleHealth};
+use tricord_rules::{
+    GroupSchedule, GroupState, QueryLanguage, RuleDependencies, RuleExpression, RuleHealth, ScheduledRule,
+};
 use tricord_runtime::now_ms;
 
 use super::*;
@@ -144,6 +147,7 @@ impl SampleWriter for MemoryBackend {
         &self,
         _: &Tenant,
         samples: Vec<(Labels, Sample)>,
+        _: Temporality,
     ) -> Result<Option<String>, BackendError> {
         self.check_available()?;
         let mut series = self.series.lock();
@@ -151,6 +155,32 @@ impl SampleWriter for MemoryBackend {
             series.insert(&labels, &[sample].into_iter().collect());
         }
         Ok(None)
+    }
+}
+
+/// Scheduled rules need journals, so only the end-to-end tests run them.
+#[async_trait::async_trait]
+impl ScheduledBackend for MemoryBackend {
+    async fn load_progress(&self, _: &Tenant, _: &ScheduledRule) -> Result<Option<i64>, String> {
+        unreachable!()
+    }
+
+    async fn save_progress(&self, _: &Tenant, _: &ScheduledRule, _: i64) -> Result<(), String> {
+        unreachable!()
+    }
+
+    async fn run_period(
+        &self,
+        _: &Tenant,
+        _: &ScheduledRule,
+        _: Range<i64>,
+        _: i64,
+    ) -> Result<PeriodOutput, String> {
+        unreachable!()
+    }
+
+    async fn remove_expired(&self, _: &Tenant, _: &BTreeSet<String>) -> Result<(), String> {
+        unreachable!()
     }
 }
 
@@ -208,7 +238,7 @@ fn ruler_with(config: &Config, group: &str) -> (Ruler, Arc<MemoryBackend>, Arc<S
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: backend.clone(),
-        sql: None,
+        scheduled: backend.clone(),
         correlation: backend.clone(),
         writer: backend.clone(),
         sender: AlertSender::new(QueueOptions::default(), &metrics),

@@ -5,6 +5,8 @@ mod alerting;
 mod backend;
 mod correlation;
 mod files;
+mod rollup;
+mod scheduled;
 #[cfg(feature = "sql")]
 mod sql;
 
@@ -16,7 +18,7 @@ use axum::Router;
 use tricord_alertmanager::{AlertSender, QueueOptions};
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::{Proxy, RuleRoutes};
-use tricord_ruler::{ApiFlavor, ClusterGroupStore, GroupStore, Ruler, RulerDeps, SqlBackend};
+use tricord_ruler::{ApiFlavor, ClusterGroupStore, GroupStore, Ruler, RulerDeps};
 
 use crate::config::Settings;
 use crate::server::process::ProcessContext;
@@ -26,6 +28,7 @@ use alerting::AlertingSources;
 use backend::{IngesterResultWriter, ProxyQueryBackend};
 use correlation::ProxyCorrelationBackend;
 use files::RuleSources;
+use scheduled::ProxyScheduledBackend;
 
 /// How long queued alerts are still sent during shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
@@ -56,15 +59,14 @@ pub(crate) fn start(
         QueueOptions { drain_timeout: DRAIN_TIMEOUT, ..QueueOptions::default() },
         &process.metrics,
     );
-    #[cfg(feature = "sql")]
-    let sql: Option<Arc<dyn SqlBackend>> =
-        Some(Arc::new(sql::ProxySqlBackend::new(&proxy, &process.settings.rules)?));
-    #[cfg(not(feature = "sql"))]
-    let sql: Option<Arc<dyn SqlBackend>> = None;
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: Arc::new(ProxyQueryBackend(proxy.clone())),
-        sql,
+        scheduled: Arc::new(ProxyScheduledBackend {
+            proxy: proxy.clone(),
+            #[cfg(feature = "sql")]
+            sql: sql::SqlRuleRunner::new(&proxy, &process.settings.rules)?,
+        }),
         correlation: Arc::new(ProxyCorrelationBackend(proxy.clone())),
         writer: Arc::new(IngesterResultWriter(internal_ingester(process, cluster.clone()))),
         sender: sender.clone(),

@@ -1,5 +1,5 @@
 //! Journals: append-only sequences of timestamped entries, which hold the results and the progress of
-//! scheduled SQL.
+//! scheduled jobs.
 //!
 //! A journal consists of log streams in the tenant's `journals` archive, all on one shard. An entry is one
 //! log record, so it is stored completely or not at all. If a stream has several entries with the same
@@ -104,14 +104,14 @@ impl<'a> Journal<'a> {
         }
     }
 
-    /// Returns the highest timestamp in a stream.
+    /// Returns the highest timestamp in a stream that is less than `before_ms`.
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the shard is missing or the cluster does not support archives yet.
-    pub async fn last_time_ms(&self, stream: &str) -> Result<Option<i64>, Error> {
+    pub async fn last_time_ms(&self, stream: &str, before_ms: i64) -> Result<Option<i64>, Error> {
         // Archives read as empty until the format level is known to support them.
         wait_until_writable(self.engine, &self.archive).await?;
-        Ok(self.fetch_entries(stream, 0..i64::MAX, 1, false).await?.first().map(|entry| entry.time_ms))
+        Ok(self.fetch_entries(stream, 0..before_ms, 1, false).await?.first().map(|entry| entry.time_ms))
     }
 
     /// Deletes the entries of all streams that are older than `time_ms`. This uses one of the shard's

@@ -17,7 +17,7 @@
 //! | [`rules`] | complete results for the ruler |
 //! | [`delete`] | deletes and trace pins |
 //! | [`write`](mod@write), [`documents`] | writes to archives, and small named documents stored there |
-//! | [`journal`] | the results and progress of scheduled SQL |
+//! | [`journal`], [`scheduled_jobs`] | the results and progress of scheduled SQL and roll-ups |
 //!
 //! Every query waits for a permit ([`admission`]), is split into fragments ([`plan`]), runs on one replica of each shard
 //! ([`scatter`]) and has its partials combined ([`merge`]). Planning and merging are synchronous. A result comes with its
@@ -49,6 +49,7 @@ pub mod promql;
 pub mod resources;
 pub mod rules;
 pub mod scatter;
+pub mod scheduled_jobs;
 pub mod series_reader;
 mod session;
 mod settings;

@@ -4,7 +4,7 @@
 //!
 //! 1. `statement` parses the text, and rejects everything but a query of limited size.
 //! 2. `session` creates a session that contains only the caller's tenant: the `stored_table`s, the other
-//!    `tables`, and those that [`scheduled`] queries write.
+//!    `tables`, and those that `scheduled` queries write.
 //! 3. `logical` binds the parameters and makes the order of rows deterministic.
 //! 4. `physical` moves the operators above each table scan to the data nodes, and passes join keys to scans.
 //! 5. The plan runs on a runtime of its own, and the caller reads a [`SqlResult`] and encodes it ([`output`]).
@@ -21,7 +21,7 @@ mod physical;
 mod predicates;
 mod query;
 mod result;
-pub mod scheduled;
+mod scheduled;
 mod scheduled_job;
 mod scope;
 mod session;

@@ -1,4 +1,4 @@
-//! Stores the results and the progress of scheduled SQL, and serves the schema `scheduled`.
+//! Encodes the results of scheduled SQL, and serves the schema `scheduled`.
 //!
 //! The ruler may run a period several times, and late data may change the result. For tables and metrics,
 //! each attempt appends its result to the job's [journal](tricord_proxy_engine::journal) as one entry at the
@@ -7,8 +7,6 @@
 //! file needs no entry, because it is replaced atomically.
 
 pub(crate) mod result;
-pub(crate) mod storage;
 pub(crate) mod table;
 
-pub use storage::remove_expired;
 pub(crate) use table::{list_tables, register};

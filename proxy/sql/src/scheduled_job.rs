@@ -1,4 +1,4 @@
-//! Runs one period of a job for each kind of sink, and stores the job's progress.
+//! Runs one period of a job for each kind of sink.
 
 mod samples;
 
@@ -8,51 +8,29 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::scalar::ScalarValue;
-use tricord_model::{Labels, Sample, Tenant};
-use tricord_proxy_engine::journal::{Journal, JournalEntry, MAX_ENTRY_BYTES};
-use tricord_proxy_engine::{Error, QueryContext};
+use tricord_model::{Labels, Sample};
+use tricord_proxy_engine::Error;
+use tricord_proxy_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
 use tricord_sql::schema::{NS_PER_MS, TIME_ZONE};
 
 use self::samples::to_samples;
 use crate::scheduled::result::{encode_columns, encode_result, read_schema};
-use crate::scheduled::storage::{JobInfo, PROGRESS_STREAM, PeriodResult, ROWS_STREAM, new_context};
-use crate::scheduled::table::PERIOD_COLUMNS;
+use crate::scheduled::table::{PERIOD_COLUMNS, ROWS_STREAM};
 use crate::{SqlEngine, SqlQuery};
 
 const MAX_FILE_BYTES: usize = 256 << 20;
-/// How long the journal of a job without a table is kept.
-const JOURNAL_RETENTION_MS: i64 = 86_400_000;
 
 /// A scheduled query of a tenant.
 pub struct ScheduledJob<'a> {
     /// The engine that runs the query.
     pub sql: &'a Arc<SqlEngine>,
-    /// The tenant that the query reads and that owns the results.
-    pub tenant: &'a Tenant,
-    /// The identity of the job within the tenant. The job `table:NAME` writes the table `scheduled.NAME`.
-    pub id: String,
+    /// The job's tenant, identity and stored state. The job `table:NAME` writes the table `scheduled.NAME`.
+    pub store: JobStore<'a>,
     /// The query, which can use `$start` and `$end`.
     pub query: &'a str,
 }
 
 impl ScheduledJob<'_> {
-    /// Returns the time up to which all periods are complete, or `None` for a new job.
-    ///
-    /// # Errors
-    /// If the job's shard is unavailable.
-    pub async fn load_progress(&self) -> Result<Option<i64>, Error> {
-        self.journal()?.last_time_ms(PROGRESS_STREAM).await
-    }
-
-    /// Durably advances the progress to `time_ms`. An earlier time than the stored one has no effect.
-    ///
-    /// # Errors
-    /// If the job's shard is unavailable.
-    pub async fn save_progress(&self, time_ms: i64) -> Result<(), Error> {
-        let entry = JournalEntry { time_ms, body: Bytes::from_static(b"done") };
-        self.journal()?.append(PROGRESS_STREAM, &entry).await
-    }
-
     /// Durably adds a period to the job's table, unless it has a period with that start. Returns the end of
     /// the stored period, which differs from `period.end` if the interval has changed since it was stored.
     ///
@@ -65,15 +43,15 @@ impl ScheduledJob<'_> {
         retention_ms: i64,
     ) -> Result<i64, Error> {
         let result = self.load_or_run(ROWS_STREAM, period).await?;
-        let schema = read_schema(result.parquet.clone())?;
+        let schema = read_schema(result.payload.clone())?;
         if let Some(name) = PERIOD_COLUMNS.iter().find(|name| schema.column_with_name(name).is_some()) {
             return Err(Error::BadData(format!(
                 "the table adds the column {name}; remove it from the query"
             )));
         }
-        let columns = encode_columns(result.parquet.clone())?;
-        self.save_info(interval_ms, retention_ms, columns).await?;
-        Ok(self.commit(ROWS_STREAM, &result).await?.end_ms)
+        let columns = encode_columns(result.payload.clone())?;
+        self.store.save_info(interval_ms, retention_ms, columns).await?;
+        Ok(self.store.commit(ROWS_STREAM, &result).await?.end_ms)
     }
 
     /// Returns the end of a period and its samples. Every call for the same query and start returns the same.
@@ -95,11 +73,11 @@ impl ScheduledJob<'_> {
         // rejects.
         let stream = format!("samples-{:032x}", Labels::fingerprint_encoded(self.query.as_bytes()));
         let result = self.load_or_run(&stream, period).await?;
-        let mut values = convert(result.parquet.clone()).await?;
-        self.save_info(interval_ms, JOURNAL_RETENTION_MS, Bytes::new()).await?;
-        let stored = self.commit(&stream, &result).await?;
+        let mut values = convert(result.payload.clone()).await?;
+        self.store.save_info(interval_ms, JOURNAL_RETENTION_MS, Bytes::new()).await?;
+        let stored = self.store.commit(&stream, &result).await?;
         if stored != result {
-            values = convert(stored.parquet.clone()).await?;
+            values = convert(stored.payload.clone()).await?;
         }
         let samples = values.into_iter().map(|(labels, value)| (labels, Sample::float(stored.end_ms, value)));
         Ok((stored.end_ms, samples.collect()))
@@ -110,21 +88,8 @@ impl ScheduledJob<'_> {
     /// # Errors
     /// Same as [`Self::write_table`].
     pub async fn compute_file(&self, period: Range<i64>, interval_ms: i64) -> Result<Bytes, Error> {
-        self.save_info(interval_ms, JOURNAL_RETENTION_MS, Bytes::new()).await?;
+        self.store.save_info(interval_ms, JOURNAL_RETENTION_MS, Bytes::new()).await?;
         self.run_query(period, MAX_FILE_BYTES).await
-    }
-
-    fn context(&self) -> QueryContext {
-        new_context(self.sql.engine(), self.tenant)
-    }
-
-    fn journal(&self) -> Result<Journal<'_>, Error> {
-        Journal::new(self.sql.engine(), &self.context(), &self.id)
-    }
-
-    async fn save_info(&self, max_interval_ms: i64, retention_ms: i64, columns: Bytes) -> Result<(), Error> {
-        let info = JobInfo { id: self.id.clone(), retention_ms, max_interval_ms, columns };
-        info.save(self.sql.engine(), &self.context()).await
     }
 
     async fn run_query(&self, period: Range<i64>, max_bytes: usize) -> Result<Bytes, Error> {
@@ -135,29 +100,16 @@ impl ScheduledJob<'_> {
             query.parameters.insert(name.to_owned(), value);
         }
         query.fixed_now_ns = Some(period.end.saturating_mul(NS_PER_MS));
-        let result = self.sql.execute(self.context(), query).await?;
+        let result = self.sql.execute(self.store.context(), query).await?;
         encode_result(self.sql.engine(), result, max_bytes).await
-    }
-
-    async fn load(&self, stream: &str, start_ms: i64) -> Result<Option<PeriodResult>, Error> {
-        let mut entries = self.journal()?.read(stream, start_ms..start_ms + 1, 1).await?;
-        entries.pop().map(PeriodResult::from_entry).transpose()
     }
 
     /// Returns the result of an earlier attempt, or else runs the query.
     async fn load_or_run(&self, stream: &str, period: Range<i64>) -> Result<PeriodResult, Error> {
-        if let Some(stored) = self.load(stream, period.start).await? {
+        if let Some(stored) = self.store.load(stream, period.start).await? {
             return Ok(stored);
         }
-        let parquet = self.run_query(period.clone(), MAX_ENTRY_BYTES - size_of::<i64>()).await?;
-        Ok(PeriodResult { start_ms: period.start, end_ms: period.end, parquet })
-    }
-
-    /// Appends `result`, and returns the first result for its period, which is then durable. Even the result
-    /// of an earlier attempt is appended, because its write may never have been acknowledged.
-    async fn commit(&self, stream: &str, result: &PeriodResult) -> Result<PeriodResult, Error> {
-        self.journal()?.append(stream, &result.to_entry()).await?;
-        let stored = self.load(stream, result.start_ms).await?;
-        stored.ok_or_else(|| Error::Unavailable("the stored result of the period is not readable".to_owned()))
+        let payload = self.run_query(period.clone(), MAX_PAYLOAD_BYTES).await?;
+        Ok(PeriodResult { start_ms: period.start, end_ms: period.end, payload })
     }
 }

@@ -2,11 +2,13 @@
 //!
 //! In addition to the Prometheus format, groups accept the extra fields of Mimir's ruler, and both rules and
 //! groups can set the `language` of their expressions. `read` parses and validates files, and `write`
-//! serializes them. `sql` adds scheduled SQL rules.
+//! serializes them. `scheduled` adds the rules that run once per period: `sql` and `rollup`.
 
 mod error;
 mod kubernetes;
 mod read;
+mod rollup;
+mod scheduled;
 mod sql;
 #[cfg(test)]
 mod tests;
@@ -18,7 +20,10 @@ use tricord_model::{Labels, LabelsBuilder, METRIC_NAME};
 
 pub use error::RuleError;
 pub use read::ReadOptions;
-pub use sql::{SqlRule, SqlSink};
+pub(crate) use rollup::{BUCKET_LABEL, QUANTILE_LABEL, QUANTILES_ERROR};
+pub use rollup::{Rollup, RollupKind};
+pub use scheduled::{ScheduledRule, ScheduledTask};
+pub use sql::SqlSink;
 
 use crate::alert_template::AlertTemplate;
 use crate::expression::{QueryLanguage, RuleExpression};
@@ -55,8 +60,8 @@ pub struct RuleGroup {
     pub language: Option<QueryLanguage>,
     /// The rules, in evaluation order.
     pub rules: Vec<Rule>,
-    /// The scheduled SQL rules. A group that has any has no other rules.
-    pub sql_rules: Vec<SqlRule>,
+    /// The SQL rules and roll-ups. A group that has any has no other rules.
+    pub scheduled_rules: Vec<ScheduledRule>,
 }
 
 /// A recording or alerting rule.

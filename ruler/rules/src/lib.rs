@@ -16,12 +16,15 @@
 //! [`RuleDependencies`] determines whether one range query per rule can cover all of them.
 //! [`GroupState::replace_group`] applies a changed group definition, and [`GroupState::rebuild`] restores the
 //! state of a group that another process evaluated.
+//!
+//! A [`ScheduledRule`] runs once per period instead. [`RollupAggregator`] computes one period of a roll-up.
 
 mod alert_template;
 mod dependencies;
 mod expression;
 mod file;
 mod language_guess;
+mod rollup;
 mod schedule;
 mod settings;
 mod state;
@@ -29,8 +32,12 @@ mod vector_element;
 
 pub use dependencies::{RuleDependencies, supports_range_evaluation};
 pub use expression::{QueryLanguage, RuleExpression};
-pub use file::{AlertingRule, ReadOptions, Rule, RuleError, RuleFile, RuleGroup, RuleKind, SqlRule, SqlSink};
+pub use file::{
+    AlertingRule, ReadOptions, Rollup, RollupKind, Rule, RuleError, RuleFile, RuleGroup, RuleKind,
+    ScheduledRule, ScheduledTask, SqlSink,
+};
 pub use language_guess::starts_with_selector;
+pub use rollup::{RollupAggregator, RollupQuery, RollupResult, add_zero_increments};
 pub use schedule::GroupSchedule;
 pub use settings::EvaluationSettings;
 pub use state::{

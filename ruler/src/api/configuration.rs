@@ -14,7 +14,7 @@ use axum::{Json, Router};
 use serde::Serialize;
 use serde_json::json;
 use tricord_model::Tenant;
-use tricord_rules::{QueryLanguage, ReadOptions, RuleFile, RuleGroup};
+use tricord_rules::{QueryLanguage, ReadOptions, RuleFile, RuleGroup, ScheduledRule};
 
 use crate::context::RulerContext;
 use crate::groups::{GroupKey, GroupSet, GroupStoreError};
@@ -100,8 +100,9 @@ fn yaml_response(value: &impl Serialize) -> Result<Response, PlainTextError> {
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
 
-/// Returns a tenant's groups by namespace, optionally restricted to one namespace. Groups of SQL rules are
-/// omitted unless `query` contains `sql=true`, because Grafana rejects a listing with unknown fields.
+/// Returns a tenant's groups by namespace, optionally restricted to one namespace. Groups of SQL rules and
+/// roll-ups are omitted unless `query` contains `sql=true` or `rollups=true`, because Grafana rejects a
+/// listing with unknown fields.
 fn groups_by_namespace(
     set: &GroupSet,
     tenant: &Tenant,
@@ -112,8 +113,13 @@ fn groups_by_namespace(
     let is_wanted = |key: &GroupKey| {
         key.tenant == *tenant && namespace_filter.is_none_or(|namespace| key.namespace == namespace)
     };
-    let includes_sql = query.is_some_and(|query| query.split('&').any(|pair| pair == "sql=true"));
-    let listed = set.groups.iter().filter(|(_, group)| includes_sql || group.sql_rules.is_empty());
+    let is_requested = |rule: &ScheduledRule| {
+        let parameter = if rule.rollup().is_some() { "rollups=true" } else { "sql=true" };
+        query.is_some_and(|query| query.split('&').any(|pair| pair == parameter))
+    };
+    let listed = set.groups.iter().filter(|(_, group)| {
+        group.scheduled_rules.is_empty() || group.scheduled_rules.iter().any(is_requested)
+    });
     for (key, group) in listed.filter(|(key, _)| is_wanted(key)) {
         groups.entry(key.namespace.clone()).or_default().push(group.for_api_clients());
     }
@@ -200,6 +206,11 @@ async fn post_group(
     // Permission to change one tenant's rules must not grant read access to other tenants.
     if group.source_tenants.iter().any(|name| name != tenant.as_str()) {
         let text = "source_tenants: rules that read other tenants are only allowed in files loaded with \
+             --rule-files\n";
+        return Err((StatusCode::FORBIDDEN, text.to_owned()));
+    }
+    if group.scheduled_rules.iter().filter_map(ScheduledRule::target_tenant).any(|target| *target != tenant) {
+        let text = "target_tenant: rules that write to another tenant are only allowed in files loaded with \
              --rule-files\n";
         return Err((StatusCode::FORBIDDEN, text.to_owned()));
     }

@@ -11,7 +11,7 @@ use tricord_model::{Labels, Matcher, Tenant, format_timestamp, with_regex_budget
 use tricord_promql::parser::parse_selector;
 use tricord_rules::{Alert, AlertState, GroupSchedule, Rule, RuleGroup, RuleHealth, RuleState};
 
-use super::sql_rule::render_sql_rule;
+use super::scheduled_rule::render_scheduled_rule;
 use super::{ApiError, peers};
 use crate::context::RulerContext;
 use crate::group_status::{EvaluationStats, GroupStatus};
@@ -186,8 +186,8 @@ impl RulesFilter {
         let rules: Vec<Value> = (0..view.group.rules.len())
             .filter_map(|index| self.render_rule_if_matching(view, index))
             .chain(
-                (0..view.group.sql_rules.len())
-                    .filter_map(|index| self.render_sql_rule_if_matching(view, index)),
+                (0..view.group.scheduled_rules.len())
+                    .filter_map(|index| self.render_scheduled_rule_if_matching(view, index)),
             )
             .collect();
         // Prometheus omits groups without rules, even if the request has no filter.
@@ -209,7 +209,7 @@ impl RulesFilter {
             let key = &view.key;
             let schedule =
                 GroupSchedule::new(key.tenant.as_str(), &key.namespace, &view.group, view.interval_ms);
-            let phase_ms = if view.group.sql_rules.is_empty() { schedule.at_or_after(0) } else { 0 };
+            let phase_ms = if view.group.scheduled_rules.is_empty() { schedule.at_or_after(0) } else { 0 };
             rendered["phase"] = json_seconds(phase_ms);
             rendered["queryOffset"] = json_seconds(view.query_offset_ms);
         }
@@ -222,12 +222,12 @@ impl RulesFilter {
         is_match.then(|| self.render_rule(rule, view.status.as_deref(), index))
     }
 
-    fn render_sql_rule_if_matching(&self, view: &GroupView, index: usize) -> Option<Value> {
-        let rule = view.group.sql_rules.get(index)?;
-        let status = view.status.as_ref().and_then(|status| status.sql_rules.get(index));
+    fn render_scheduled_rule_if_matching(&self, view: &GroupView, index: usize) -> Option<Value> {
+        let rule = view.group.scheduled_rules.get(index)?;
+        let status = view.status.as_ref().and_then(|status| status.scheduled_rules.get(index));
         let status = status.cloned().unwrap_or_default();
         let is_match = self.matches_rule(&rule.name, &rule.labels, false);
-        is_match.then(|| render_sql_rule(rule, &status, &last_evaluation_time(&status.stats)))
+        is_match.then(|| render_scheduled_rule(rule, &status, &last_evaluation_time(&status.stats)))
     }
 
     fn matches_rule(&self, name: &str, labels: &BTreeMap<String, String>, is_alerting: bool) -> bool {

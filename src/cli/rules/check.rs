@@ -115,13 +115,13 @@ fn check_file(prefix: &str, text: Result<String>, arguments: &CheckRulesArgument
         );
         return Ok(CheckOutcome::LintFailure);
     }
-    let rules: usize = file.groups.iter().map(|group| group.rules.len() + group.sql_rules.len()).sum();
+    let rules: usize = file.groups.iter().map(|group| group.rules.len() + group.scheduled_rules.len()).sum();
     table::print(&format!("  SUCCESS: {} found\n\n", table::format_count(rules as u64, "rule")))?;
     Ok(CheckOutcome::Valid)
 }
 
 /// Returns each combination of name and labels that more than one rule in the file uses, and each repeated
-/// sink and name of SQL rules.
+/// ID of SQL rules and roll-ups.
 fn find_duplicates(file: &RuleFile) -> Vec<String> {
     let mut counts: BTreeMap<(&str, Labels), usize> = BTreeMap::new();
     for rule in file.groups.iter().flat_map(|group| &group.rules) {
@@ -130,10 +130,10 @@ fn find_duplicates(file: &RuleFile) -> Vec<String> {
     }
     let repeated = counts.into_iter().filter(|(_, count)| *count > 1);
     let mut duplicates: Vec<String> = repeated.map(|((name, labels), _)| format!("{name}{labels}")).collect();
-    let mut sql_counts: BTreeMap<String, usize> = BTreeMap::new();
-    for rule in file.groups.iter().flat_map(|group| &group.sql_rules) {
-        *sql_counts.entry(rule.id()).or_default() += 1;
+    let mut id_counts: BTreeMap<String, usize> = BTreeMap::new();
+    for rule in file.groups.iter().flat_map(|group| &group.scheduled_rules) {
+        *id_counts.entry(rule.id()).or_default() += 1;
     }
-    duplicates.extend(sql_counts.into_iter().filter(|(_, count)| *count > 1).map(|(id, _)| id));
+    duplicates.extend(id_counts.into_iter().filter(|(_, count)| *count > 1).map(|(id, _)| id));
     duplicates
 }

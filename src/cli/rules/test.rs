@@ -148,7 +148,7 @@ fn load_rule_groups(
     for rule in rules.filter(|rule| rule.expression.language() != QueryLanguage::PromQl) {
         stderr::print(&format!("  WARNING: skipping rule {}, which is not a PromQL rule\n", rule.name));
     }
-    for rule in groups.iter().flat_map(|group| &group.sql_rules) {
+    for rule in groups.iter().flat_map(|group| &group.scheduled_rules) {
         stderr::print(&format!("  WARNING: skipping rule {}, which is not a PromQL rule\n", rule.name));
     }
     // As in promtool, a group that is not listed in `group_eval_order` gets the same sort position as the

@@ -9,7 +9,7 @@ use tricord_model::{Batch, Labels, Sample, SeriesBatch, Tenant};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_proxy::Proxy;
 use tricord_proxy_engine::{Error, rules};
-use tricord_ruler::{BackendError, QueryBackend, SampleWriter};
+use tricord_ruler::{BackendError, QueryBackend, SampleWriter, Temporality};
 use tricord_rules::{QueryLanguage, RuleExpression};
 
 /// Runs the ruler's queries in the proxy's query engine.
@@ -58,6 +58,7 @@ impl SampleWriter for IngesterResultWriter {
         &self,
         tenant: &Tenant,
         samples: Vec<(Labels, Sample)>,
+        temporality: Temporality,
     ) -> Result<Option<String>, BackendError> {
         let mut series: BTreeMap<Labels, Vec<Sample>> = BTreeMap::new();
         for (labels, sample) in samples {
@@ -67,7 +68,7 @@ impl SampleWriter for IngesterResultWriter {
             labels,
             samples,
             exemplars: Vec::new(),
-            delta: false,
+            delta: temporality == Temporality::Delta,
         });
         let batch = Batch { series: series.collect(), ..Batch::default() };
         let result =

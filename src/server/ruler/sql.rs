@@ -1,6 +1,5 @@
 //! Connects scheduled SQL rules to the SQL engine and to the location of Parquet files.
 
-use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,57 +8,44 @@ use anyhow::Context;
 use tricord_backup::BackupLocation;
 use tricord_model::Tenant;
 use tricord_proxy::Proxy;
-use tricord_proxy_sql::SqlEngine;
-use tricord_proxy_sql::{ScheduledJob, scheduled};
-use tricord_ruler::{Config, PeriodOutput, SqlBackend};
-use tricord_rules::{SqlRule, SqlSink};
+use tricord_proxy_engine::scheduled_jobs::JobStore;
+use tricord_proxy_sql::{ScheduledJob, SqlEngine};
+use tricord_ruler::{Config, PeriodOutput};
+use tricord_rules::{ScheduledRule, SqlSink};
 
 const NO_LOCATION: &str = "the server has no location for Parquet files; set rules.parquet_location";
 
 /// Runs SQL rules in the proxy's SQL engine.
-pub(super) struct ProxySqlBackend {
+pub(super) struct SqlRuleRunner {
     sql: Arc<SqlEngine>,
     files: Option<BackupLocation>,
 }
 
-impl ProxySqlBackend {
+impl SqlRuleRunner {
     pub(super) fn new(proxy: &Proxy, config: &Config) -> anyhow::Result<Self> {
         let location = Some(config.parquet_location.as_str()).filter(|location| !location.is_empty());
         let files = location.map(|location| BackupLocation::open(Path::new(location), std::env::vars_os()));
         Ok(Self { sql: Arc::clone(proxy.sql()), files: files.transpose().context("rules.parquet_location")? })
     }
 
-    fn job<'a>(&'a self, tenant: &'a Tenant, rule: &'a SqlRule) -> ScheduledJob<'a> {
-        ScheduledJob { sql: &self.sql, tenant, id: rule.id(), query: &rule.query }
-    }
-}
-
-#[async_trait::async_trait]
-impl SqlBackend for ProxySqlBackend {
-    async fn load_progress(&self, tenant: &Tenant, rule: &SqlRule) -> Result<Option<i64>, String> {
-        self.job(tenant, rule).load_progress().await.map_err(|error| error.to_string())
-    }
-
-    async fn save_progress(&self, tenant: &Tenant, rule: &SqlRule, time_ms: i64) -> Result<(), String> {
-        self.job(tenant, rule).save_progress(time_ms).await.map_err(|error| error.to_string())
-    }
-
-    async fn run_period(
+    /// Implements [`run_period`](tricord_ruler::ScheduledBackend::run_period) for a SQL rule.
+    pub(super) async fn run_period(
         &self,
-        tenant: &Tenant,
-        rule: &SqlRule,
+        store: JobStore<'_>,
+        rule: &ScheduledRule,
+        sink: SqlSink,
         period: Range<i64>,
         interval_ms: i64,
     ) -> Result<PeriodOutput, String> {
-        let job = self.job(tenant, rule);
-        let result = match rule.sink {
+        let job = ScheduledJob { sql: &self.sql, store, query: &rule.query };
+        let result = match sink {
             SqlSink::Metrics => job.compute_samples(period, interval_ms, &rule.name, &rule.labels).await,
             SqlSink::Table { retention_ms } => {
                 job.write_table(period, interval_ms, retention_ms).await.map(|end_ms| (end_ms, Vec::new()))
             }
             SqlSink::Parquet => {
                 let files = self.files.as_ref().ok_or(NO_LOCATION)?;
-                let name = file_name(tenant, &rule.name, period.start)?;
+                let name = file_name(job.store.tenant, &rule.name, period.start)?;
                 let file =
                     job.compute_file(period.clone(), interval_ms).await.map_err(|error| error.to_string())?;
                 files.write(&name, file).await.map_err(|error| {
@@ -73,12 +59,8 @@ impl SqlBackend for ProxySqlBackend {
                 Ok((period.end, Vec::new()))
             }
         };
-        result.map(|(end_ms, samples)| PeriodOutput { end_ms, samples }).map_err(|error| error.to_string())
-    }
-
-    async fn remove_expired(&self, tenant: &Tenant, active_ids: &BTreeSet<String>) -> Result<(), String> {
-        scheduled::remove_expired(self.sql.engine(), tenant, active_ids)
-            .await
+        result
+            .map(|(end_ms, samples)| PeriodOutput { end_ms, samples, warnings: Vec::new() })
             .map_err(|error| error.to_string())
     }
 }

@@ -24,15 +24,17 @@ use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use tokio::sync::OnceCell;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::journal::Journal;
+use tricord_proxy_engine::scheduled_jobs::{JobInfo, PeriodResult};
 use tricord_sql::schema::{NS_PER_MS, timestamp_array, timestamp_type};
 
 use super::result::{read_batches, read_schema};
-use super::storage::{JobInfo, PeriodResult, ROWS_STREAM};
 use crate::predicates::time_range;
 use crate::scope::QueryScope;
 
 /// The columns that precede the query's columns in every table.
 pub(crate) const PERIOD_COLUMNS: [&str; 2] = ["period_start", "period_end"];
+/// The journal stream with the results of a table.
+pub(crate) const ROWS_STREAM: &str = "rows";
 const TABLE_ID_PREFIX: &str = "table:";
 /// The approximate size and the maximum number of the periods that one read fetches.
 const PAGE_BYTES: usize = 8 << 20;
@@ -238,11 +240,11 @@ impl TableReader {
             if self.page.is_empty() {
                 self.fetch_page().await?;
             }
-            let Some(PeriodResult { start_ms, end_ms, parquet }) = self.page.pop_front() else {
+            let Some(PeriodResult { start_ms, end_ms, payload }) = self.page.pop_front() else {
                 return Ok(None);
             };
             if end_ms > self.table.cutoff_ms() {
-                self.current = Some(([start_ms, end_ms], read_batches(parquet).map_err(execution_error)?));
+                self.current = Some(([start_ms, end_ms], read_batches(payload).map_err(execution_error)?));
             }
         }
     }
@@ -259,7 +261,7 @@ impl TableReader {
         self.page = read.await?;
         let Some(last) = self.page.back() else { return Ok(()) };
         self.table.starts_ms.start = last.start_ms + 1;
-        let bytes: usize = self.page.iter().map(|period| period.parquet.len()).sum();
+        let bytes: usize = self.page.iter().map(|period| period.payload.len()).sum();
         self.page_limit = (PAGE_BYTES * self.page.len() / bytes.max(1)).clamp(1, MAX_PAGE_PERIODS) as u32;
         self.memory.try_resize(bytes)
     }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tricord_yaml::{FieldReader, MapFields, SourcePosition, YamlDocument, YamlNode};
 
 use super::{
-    AlertingRule, Rule, RuleError, RuleFile, RuleGroup, RuleKind, SqlRule, kubernetes, label_name_error,
+    AlertingRule, Rule, RuleError, RuleFile, RuleGroup, RuleKind, ScheduledRule, kubernetes, label_name_error,
 };
 use crate::alert_template::AlertTemplate;
 use crate::expression::{QueryLanguage, RuleExpression};
@@ -209,7 +209,7 @@ impl RuleFileParser {
             language,
             labels: without_positions(&labels),
             rules: Vec::new(),
-            sql_rules: Vec::new(),
+            scheduled_rules: Vec::new(),
             name,
         };
         for (name, (_, position)) in &labels {
@@ -220,10 +220,10 @@ impl RuleFileParser {
         }
         for (index, node) in self.with_reader(|reader| reader.list(&fields, "rules")).iter().enumerate() {
             let error_count = self.errors.len();
-            let (name, rule) = if SqlRule::is_sql_rule(node) {
-                let rule = self.with_reader(|reader| SqlRule::read(reader, node, &group));
+            let scheduled_rule = self.with_reader(|reader| ScheduledRule::read(reader, node, &group));
+            let (name, rule) = if let Some(rule) = scheduled_rule {
                 let name = rule.name.clone();
-                group.sql_rules.push(rule);
+                group.scheduled_rules.push(rule);
                 (name, None)
             } else {
                 self.parse_rule(node, &group)
@@ -241,10 +241,10 @@ impl RuleFileParser {
             }
             group.rules.extend(rule);
         }
-        if !group.rules.is_empty() && !group.sql_rules.is_empty() {
+        if !group.rules.is_empty() && !group.scheduled_rules.is_empty() {
             self.reject(
                 node.position,
-                "SQL rules need a group of their own, without recording or alerting rules",
+                "SQL rules and roll-ups need a group of their own, without recording or alerting rules",
             );
         }
         group

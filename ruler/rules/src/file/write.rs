@@ -39,9 +39,9 @@ impl Serialize for RuleGroup {
         if let Some(language) = self.language {
             map.serialize_entry("language", language.as_str())?;
         }
-        match self.sql_rules.is_empty() {
+        match self.scheduled_rules.is_empty() {
             true => map.serialize_entry("rules", &self.rules)?,
-            false => map.serialize_entry("rules", &self.sql_rules)?,
+            false => map.serialize_entry("rules", &self.scheduled_rules)?,
         }
         map.end()
     }

@@ -45,8 +45,12 @@ pub(super) fn select_groups(
             anyhow::Error::msg(errors.collect::<Vec<_>>().join("\n"))
         })?;
         for mut group in parsed.groups.into_iter().filter(|group| group_filter(&group.name)) {
-            for rule in group.sql_rules.iter().filter(|rule| rule_filter(&rule.name)) {
-                stderr::print(&format!("skipping {}: SQL rules cannot be backfilled\n", rule.id()));
+            for rule in group.scheduled_rules.iter().filter(|rule| rule_filter(&rule.name)) {
+                let advice = match rule.rollup() {
+                    Some(_) => "set the field backfill of the roll-up instead",
+                    None => "SQL rules cannot be backfilled",
+                };
+                stderr::print(&format!("skipping {}: {advice}\n", rule.id()));
             }
             let is_selected = |rule: &&tricord_rules::Rule| rule_filter(&rule.name);
             skipped_alerts +=

@@ -1,13 +1,17 @@
-//! Renders scheduled SQL rules for `GET /api/v1/rules`.
+//! Renders SQL rules and roll-ups for `GET /api/v1/rules`.
 
 use serde_json::{Value, json};
 use tricord_model::format_timestamp;
-use tricord_rules::{RuleHealth, SqlRule};
+use tricord_rules::{RuleHealth, ScheduledRule, ScheduledTask};
 
-use crate::group_status::SqlRuleStatus;
+use crate::group_status::ScheduledRuleStatus;
 
-/// Renders a SQL rule. Its `type` is `recording`, because Prometheus clients reject other types.
-pub(super) fn render_sql_rule(rule: &SqlRule, status: &SqlRuleStatus, last_evaluation: &str) -> Value {
+/// Renders a scheduled rule. Its `type` is `recording`, because Prometheus clients reject other types.
+pub(super) fn render_scheduled_rule(
+    rule: &ScheduledRule,
+    status: &ScheduledRuleStatus,
+    last_evaluation: &str,
+) -> Value {
     let mut rendered = json!({
         "name": rule.name,
         "query": rule.query,
@@ -16,9 +20,20 @@ pub(super) fn render_sql_rule(rule: &SqlRule, status: &SqlRuleStatus, last_evalu
         "evaluationTime": status.stats.duration.as_secs_f64(),
         "lastEvaluation": last_evaluation,
         "type": "recording",
-        "language": "sql",
-        "sink": rule.sink.as_str(),
     });
+    match &rule.task {
+        ScheduledTask::Sql(sink) => {
+            rendered["language"] = json!("sql");
+            rendered["sink"] = json!(sink.as_str());
+        }
+        ScheduledTask::Rollup(rollup) => {
+            rendered["language"] = json!("promql");
+            rendered["rollup"] = json!(rollup.kind.type_name());
+        }
+    }
+    if !status.warnings.is_empty() {
+        rendered["warnings"] = json!(status.warnings);
+    }
     match &status.health {
         RuleHealth::Unknown => {}
         RuleHealth::Good => rendered["health"] = json!("ok"),

@@ -1,9 +1,9 @@
-//! Runs the rules of a scheduled SQL group, each in order of its periods and independently of the others.
+//! Runs a group of SQL rules and roll-ups, each in order of its periods and independently of the others.
 //!
 //! A rule's progress is the end of its last completed period. It is stored after the sink has acknowledged
 //! the period and is read again before the next one, so a runner can be canceled at any point. A period runs
-//! at least once, and [`SqlBackend::run_period`] makes a repeat harmless. Correctness therefore does not
-//! depend on the lease, which only avoids duplicate work.
+//! at least once, and [`run_period`](crate::ScheduledBackend::run_period) makes a repeat harmless.
+//! Correctness therefore does not depend on the lease, which only avoids duplicate work.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tricord_model::{Tenant, format_timestamp};
-use tricord_rules::{GroupState, RuleGroup, RuleHealth, SqlRule};
+use tricord_rules::{GroupState, RuleGroup, RuleHealth, ScheduledRule};
 use tricord_runtime::{Backoff, now_ms};
 
-use crate::backend::SqlBackend;
+use crate::backend::Temporality;
 use crate::evaluation::GroupEvaluator;
-use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell, SqlRuleStatus};
+use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell, ScheduledRuleStatus};
 
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest sleep before the schedule is checked again, because the wall clock can jump.
@@ -28,7 +28,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(60);
 /// The first removal of expired results waits until all groups have been loaded.
 const EXPIRY_DELAY: Duration = Duration::from_secs(60);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
-const SQL_NOT_BUILT: &str = "this build of Tricord has no SQL support; build it with the Cargo feature sql";
 
 /// Waits for the group's lease, and then runs its rules until the lease is lost.
 pub(crate) async fn run_while_leased(
@@ -41,16 +40,16 @@ pub(crate) async fn run_while_leased(
     let settings = evaluator.context.settings();
     let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms).max(1);
     metrics.interval.set(interval_ms as f64 / 1000.0);
-    metrics.rules.set(group.sql_rules.len() as f64);
-    let runner = SqlGroupRunner {
+    metrics.rules.set(group.scheduled_rules.len() as f64);
+    let runner = ScheduledGroupRunner {
         evaluator: GroupEvaluator { metrics, ..evaluator.clone() },
         interval_ms,
         state: Arc::new(GroupState::new(Arc::clone(&group), settings)),
-        statuses: Mutex::new(vec![SqlRuleStatus::default(); group.sql_rules.len()]),
+        statuses: Mutex::new(vec![ScheduledRuleStatus::default(); group.scheduled_rules.len()]),
         status_cell,
     };
     let rules =
-        join_all(group.sql_rules.iter().enumerate().map(|(index, rule)| runner.run_rule(index, rule)));
+        join_all(group.scheduled_rules.iter().enumerate().map(|(index, rule)| runner.run_rule(index, rule)));
     tokio::select! {
         _ = rules => {}
         () = runner.remove_expired_periodically() => {}
@@ -64,23 +63,23 @@ async fn wait_for_lease_state(evaluator: &GroupEvaluator, is_leased: bool) {
     }
 }
 
-/// The state of a SQL group while this process holds its lease.
-struct SqlGroupRunner<'a> {
+/// The state of a scheduled group while this process holds its lease.
+struct ScheduledGroupRunner<'a> {
     evaluator: GroupEvaluator,
     interval_ms: i64,
     state: Arc<GroupState>,
-    statuses: Mutex<Vec<SqlRuleStatus>>,
+    statuses: Mutex<Vec<ScheduledRuleStatus>>,
     status_cell: &'a GroupStatusCell,
 }
 
-impl SqlGroupRunner<'_> {
+impl ScheduledGroupRunner<'_> {
     fn tenant(&self) -> &Tenant {
         &self.evaluator.key.tenant
     }
 
-    async fn run_rule(&self, index: usize, rule: &SqlRule) {
+    async fn run_rule(&self, index: usize, rule: &ScheduledRule) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
-        let mut status = SqlRuleStatus::default();
+        let mut status = ScheduledRuleStatus::default();
         loop {
             if let (RuleHealth::Good, Some(start_ms)) = (&status.health, status.progress_ms) {
                 let wait_ms = self.due_ms(rule, start_ms).saturating_sub(now_ms());
@@ -89,7 +88,7 @@ impl SqlGroupRunner<'_> {
                     continue;
                 }
             }
-            let permit = self.evaluator.context.sql_permits.acquire().await;
+            let permit = self.evaluator.context.scheduled_permits.acquire().await;
             let started = Instant::now();
             status.stats.started_ms = now_ms();
             let result = self.advance(rule, &mut status).await;
@@ -106,7 +105,7 @@ impl SqlGroupRunner<'_> {
                     self.evaluator.metrics.failures.inc();
                     if !matches!(&status.health, RuleHealth::Failing(previous) if *previous == reason) {
                         tracing::warn!(
-                            group = %self.evaluator.key, rule = rule.id(), reason, "scheduled SQL failed; will retry the same period"
+                            group = %self.evaluator.key, rule = rule.id(), reason, "scheduled rule failed; will retry the same period"
                         );
                     }
                     status.health = RuleHealth::Failing(reason);
@@ -119,24 +118,26 @@ impl SqlGroupRunner<'_> {
     }
 
     /// Returns when the period that starts at `start_ms` is due.
-    fn due_ms(&self, rule: &SqlRule, start_ms: i64) -> i64 {
-        SqlRule::period_from(start_ms, self.interval_ms).end.saturating_add(rule.delay_ms)
+    fn due_ms(&self, rule: &ScheduledRule, start_ms: i64) -> i64 {
+        ScheduledRule::period_from(start_ms, self.interval_ms).end.saturating_add(rule.delay_ms)
     }
 
     /// Reads the rule's progress, and completes the next period if it is due.
-    async fn advance(&self, rule: &SqlRule, status: &mut SqlRuleStatus) -> Result<(), String> {
-        let backend: &dyn SqlBackend = self.evaluator.context.sql.as_deref().ok_or(SQL_NOT_BUILT)?;
+    async fn advance(&self, rule: &ScheduledRule, status: &mut ScheduledRuleStatus) -> Result<(), String> {
+        let (backend, catch_up_ms) = (&self.evaluator.context.scheduled, self.evaluator.context.catch_up_ms);
         let (tenant, id) = (self.tenant(), rule.id());
         if self.tenant_rules().await?.iter().filter(|(_, other_id)| *other_id == id).count() > 1 {
-            return Err(
-                "another group has a SQL rule with the same sink and name; rename or remove one".to_owned()
-            );
+            let other = match rule.rollup() {
+                Some(_) => "a roll-up with the same name",
+                None => "a SQL rule with the same sink and name",
+            };
+            return Err(format!("another group has {other}; rename or remove one"));
         }
         let start_ms = match backend.load_progress(tenant, rule).await? {
             Some(progress_ms) => progress_ms,
             None => {
                 // Store the starting point first, so that a crash during the first period does not skip it.
-                let start_ms = rule.latest_start_ms(self.interval_ms, now_ms());
+                let start_ms = rule.first_start_ms(self.interval_ms, now_ms(), catch_up_ms);
                 backend.save_progress(tenant, rule, start_ms).await?;
                 start_ms
             }
@@ -145,13 +146,17 @@ impl SqlGroupRunner<'_> {
         if self.due_ms(rule, start_ms) > now_ms() {
             return Ok(());
         }
-        let period = SqlRule::period_from(start_ms, self.interval_ms);
+        let period = ScheduledRule::period_from(start_ms, self.interval_ms);
         let output = backend.run_period(tenant, rule, period, self.interval_ms).await?;
-        let rejection = self.evaluator.write(output.samples).await?;
+        let temporality = match rule.rollup() {
+            Some(rollup) if rollup.kind.is_cumulative() => Temporality::Delta,
+            _ => Temporality::Absolute,
+        };
+        let target = rule.target_tenant().unwrap_or(tenant);
+        let rejection = self.evaluator.write_to(target, output.samples, temporality).await?;
         // Periods are skipped only after the oldest one has run, so a period whose query fails is never
         // skipped.
-        let oldest_ms = rule
-            .latest_start_ms(self.interval_ms, now_ms().saturating_sub(self.evaluator.context.catch_up_ms));
+        let oldest_ms = rule.latest_start_ms(self.interval_ms, now_ms().saturating_sub(catch_up_ms));
         let completed_until_ms = match rejection {
             None => output.end_ms,
             // Samples that are older than the retention would be rejected forever.
@@ -161,6 +166,10 @@ impl SqlGroupRunner<'_> {
         let progress_ms = output.end_ms.max(oldest_ms);
         backend.save_progress(tenant, rule, progress_ms).await?;
         status.progress_ms = Some(progress_ms);
+        for warning in output.warnings.iter().filter(|warning| !status.warnings.contains(warning)) {
+            tracing::warn!(group = %self.evaluator.key, rule = id, warning, "scheduled rule ignored some input");
+        }
+        status.warnings = output.warnings;
         if completed_until_ms < progress_ms {
             self.report_skipped(rule, completed_until_ms..progress_ms);
             status.last_skipped_ms = Some(completed_until_ms..progress_ms);
@@ -168,36 +177,38 @@ impl SqlGroupRunner<'_> {
         Ok(())
     }
 
-    fn report_skipped(&self, rule: &SqlRule, range_ms: Range<i64>) {
+    fn report_skipped(&self, rule: &ScheduledRule, range_ms: Range<i64>) {
         let count = range_ms.end.abs_diff(range_ms.start).div_ceil(self.interval_ms.unsigned_abs());
         self.evaluator.metrics.missed.inc_by(count);
         let (start, end) = (format_timestamp(range_ms.start), format_timestamp(range_ms.end));
         tracing::warn!(
             group = %self.evaluator.key, rule = rule.id(), count, start, end,
-            "skipping scheduled SQL periods that are older than rules.catch_up"
+            "skipping periods of a scheduled rule that are older than rules.catch_up"
         );
     }
 
-    /// Lists the IDs of the tenant's SQL rules in order of their groups, each with whether it is in this
-    /// group.
+    /// Lists the IDs of the tenant's scheduled rules in order of their groups, each with whether it is in
+    /// this group.
     async fn tenant_rules(&self) -> Result<Vec<(bool, String)>, String> {
         let set = self.evaluator.context.groups.all().await.map_err(|error| error.to_string())?;
         let mut rules = Vec::new();
         for (key, group) in set.groups.iter().filter(|(key, _)| key.tenant == *self.tenant()) {
-            rules.extend(group.sql_rules.iter().map(|rule| (*key == self.evaluator.key, rule.id())));
+            rules.extend(group.scheduled_rules.iter().map(|rule| (*key == self.evaluator.key, rule.id())));
         }
         Ok(rules)
     }
 
-    /// Applies the retention of all of the tenant's SQL rules, if this is the tenant's first SQL group.
+    /// Applies the retention of all of the tenant's scheduled rules, if this is the tenant's first such
+    /// group.
     async fn remove_expired_periodically(&self) {
         tokio::time::sleep(EXPIRY_DELAY).await;
         loop {
             let rules = self.tenant_rules().await.unwrap_or_default();
-            if let (Some(backend), Some((true, _))) = (&self.evaluator.context.sql, rules.first()) {
+            if let Some((true, _)) = rules.first() {
+                let backend = &self.evaluator.context.scheduled;
                 let ids: BTreeSet<String> = rules.iter().map(|(_, id)| id.clone()).collect();
                 if let Err(reason) = backend.remove_expired(self.tenant(), &ids).await {
-                    tracing::warn!(tenant = %self.tenant(), reason, "failed to remove expired results of scheduled SQL");
+                    tracing::warn!(tenant = %self.tenant(), reason, "failed to remove expired results of scheduled rules");
                 }
             }
             tokio::time::sleep(EXPIRY_INTERVAL).await;
@@ -205,17 +216,17 @@ impl SqlGroupRunner<'_> {
     }
 
     /// Publishes the group's status and metrics after an attempt of the rule at `index`.
-    fn publish_status(&self, index: usize, status: SqlRuleStatus) {
+    fn publish_status(&self, index: usize, status: ScheduledRuleStatus) {
         let group_stats: EvaluationStats = status.stats.clone();
         let mut statuses = self.statuses.lock();
         statuses[index] = status;
-        let count_due = |(rule, status): (&SqlRule, &SqlRuleStatus)| {
+        let count_due = |(rule, status): (&ScheduledRule, &ScheduledRuleStatus)| {
             let until_ms = now_ms().saturating_sub(rule.delay_ms);
             status
                 .progress_ms
                 .map_or(0, |progress_ms| until_ms.saturating_sub(progress_ms).max(0) / self.interval_ms)
         };
-        let overdue = self.state.group().sql_rules.iter().zip(statuses.iter()).map(count_due).max();
+        let overdue = self.state.group().scheduled_rules.iter().zip(statuses.iter()).map(count_due).max();
         let metrics = &self.evaluator.metrics;
         metrics.overdue.set(overdue.unwrap_or(0) as f64);
         metrics.duration.set(group_stats.duration.as_secs_f64());
@@ -224,7 +235,7 @@ impl SqlGroupRunner<'_> {
             state: Arc::clone(&self.state),
             rule_stats: Vec::new(),
             group_stats,
-            sql_rules: statuses.clone(),
+            scheduled_rules: statuses.clone(),
         }));
     }
 }

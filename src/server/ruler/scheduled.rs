@@ -1,0 +1,65 @@
+//! Stores the progress of SQL rules and roll-ups in journals, and runs their periods.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use tricord_model::Tenant;
+use tricord_proxy::Proxy;
+use tricord_proxy_engine::scheduled_jobs::{self, JobStore};
+use tricord_ruler::{PeriodOutput, ScheduledBackend};
+use tricord_rules::{ScheduledRule, ScheduledTask};
+
+use super::rollup::RollupJob;
+
+/// Runs scheduled rules in the proxy of this process.
+pub(super) struct ProxyScheduledBackend {
+    pub(super) proxy: Proxy,
+    #[cfg(feature = "sql")]
+    pub(super) sql: super::sql::SqlRuleRunner,
+}
+
+impl ProxyScheduledBackend {
+    fn store<'a>(&'a self, tenant: &'a Tenant, rule: &ScheduledRule) -> JobStore<'a> {
+        JobStore { engine: self.proxy.engine(), tenant, id: rule.id() }
+    }
+}
+
+#[async_trait::async_trait]
+impl ScheduledBackend for ProxyScheduledBackend {
+    async fn load_progress(&self, tenant: &Tenant, rule: &ScheduledRule) -> Result<Option<i64>, String> {
+        self.store(tenant, rule).load_progress().await.map_err(|error| error.to_string())
+    }
+
+    async fn save_progress(&self, tenant: &Tenant, rule: &ScheduledRule, time_ms: i64) -> Result<(), String> {
+        self.store(tenant, rule).save_progress(time_ms).await.map_err(|error| error.to_string())
+    }
+
+    async fn run_period(
+        &self,
+        tenant: &Tenant,
+        rule: &ScheduledRule,
+        period: Range<i64>,
+        interval_ms: i64,
+    ) -> Result<PeriodOutput, String> {
+        let store = self.store(tenant, rule);
+        match &rule.task {
+            ScheduledTask::Rollup(rollup) => {
+                let job = RollupJob { store, rule, rollup, interval_ms };
+                job.run_period(period).await.map_err(|error| error.to_string())
+            }
+            #[cfg(feature = "sql")]
+            ScheduledTask::Sql(sink) => self.sql.run_period(store, rule, *sink, period, interval_ms).await,
+            #[cfg(not(feature = "sql"))]
+            ScheduledTask::Sql(_) => {
+                Err("this build of Tricord has no SQL support; build it with the Cargo feature sql"
+                    .to_owned())
+            }
+        }
+    }
+
+    async fn remove_expired(&self, tenant: &Tenant, active_ids: &BTreeSet<String>) -> Result<(), String> {
+        scheduled_jobs::remove_expired(self.proxy.engine(), tenant, active_ids)
+            .await
+            .map_err(|error| error.to_string())
+    }
+}
