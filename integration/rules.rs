@@ -10,6 +10,7 @@ pub(crate) mod mock_alertmanager;
 mod prometheus_parity;
 mod random;
 mod real_alertmanager;
+mod rollups;
 mod tenants;
 
 use std::path::{Path, PathBuf};
