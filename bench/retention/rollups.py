@@ -105,13 +105,11 @@ def measure(
         count = "sum(histogram_count(sum_over_time(cpu_percent:1m[1d])))"
         if server.value(count, end_s) != SERIES * MINUTES * 60:
             raise RuntimeError("the histograms do not have every sample exactly once")
+        has_spike = "max_over_time(cpu_percent[1m]) > 91"
+        shows_spike = f"{has_spike} and histogram_quantile(1, cpu_percent:1m) > 91"
         spikes, visible_spikes = (
-            server.value(f"sum(count_over_time(({peak} > 91)[1d:1m]))", end_s)
-            for peak in [
-                "max_over_time(cpu_percent[1m])",
-                "max_over_time(cpu_percent[1m]) > 91"
-                " and histogram_quantile(1, cpu_percent:1m)",
-            ]
+            server.value(f"sum(count_over_time(({condition})[1d:1m]))", end_s)
+            for condition in [has_spike, shows_spike]
         )
     return [
         str(decimals),
