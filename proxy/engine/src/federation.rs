@@ -80,7 +80,7 @@ impl MemberKind {
             | B::Traceql(_)
             | B::TraceqlSeries(_)
             | B::TraceqlValues(_) => Some(Self::Tempo),
-            B::Tagged { .. } | B::Catalog(_) | B::Sql(_) | B::Profiles(_) => None,
+            B::Tagged { .. } | B::Downsampled { .. } | B::Catalog(_) | B::Sql(_) | B::Profiles(_) => None,
         }
     }
 }

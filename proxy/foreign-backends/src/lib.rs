@@ -122,6 +122,7 @@ fn required_kind(body: &FragmentBody) -> Result<Option<BackendKind>, Error> {
         B::Sql(_) => {
             return Err(Error::Unsupported("SQL cannot read Prometheus, Loki or Tempo members".to_owned()));
         }
+        B::Downsampled { .. } => return Err(Error::invalid_fragment("it has downsampling rules")),
         B::Tagged { .. } => return Err(Error::invalid_fragment("it has more than one set of tags")),
     })
 }

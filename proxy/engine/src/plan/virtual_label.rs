@@ -101,6 +101,7 @@ pub fn rewrite_fragment(source: &LabeledSource, body: FragmentBody) -> Result<Op
     let label = source.label;
     Ok(match body {
         B::Tagged { .. } => return Err(invalid_fragment("tags apply to a single tenant")),
+        B::Downsampled { .. } => return Err(invalid_fragment("downsampling rules apply to a single tenant")),
         B::Sql(_) => return Err(invalid_fragment("SQL reads a single tenant")),
         B::Profiles(_) => return Err(invalid_fragment("profile queries read a single tenant")),
         B::LogLines(query) => logs::rewrite_lines(source, query)?,
