@@ -4,6 +4,7 @@
 import { quoteShell } from "../lib/escape";
 import { type Params, toSearchParams } from "../state/url";
 import { authorization, signOut } from "./credentials";
+import { collectWarnings } from "./warnings";
 
 export interface ApiRequest {
   /** The path on the server, such as `/api/v1/query`. */
@@ -20,13 +21,21 @@ export interface ApiRequest {
 export interface ApiResponse<T> {
   /** The JSON body without the Prometheus envelope, or the text of any other body. */
   data: T;
-  /** The server's warnings, including missing and possibly stale shards. */
+  /** The server's warnings, including missing clusters and missing or possibly stale shards. */
   warnings: string[];
+  /** PromQL's informational notes, such as the resolution of downsampled data. */
+  infos?: string[];
   durationMs: number;
 }
 
-export interface RequestOptions {
-  tenant?: string;
+/** The data that a query reads. It is part of the query's cache key. */
+export interface QueryScope {
+  tenant: string;
+  /** The selected clusters, joined by commas, or an empty string for all clusters. */
+  clusters: string;
+}
+
+export interface RequestOptions extends Partial<QueryScope> {
   signal?: AbortSignal;
   /** Credentials to try instead of the current ones. */
   authorization?: string;
@@ -60,9 +69,13 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
     Accept: "application/json",
     ...(credentials && { Authorization: credentials }),
     ...(options.tenant && { "X-Scope-OrgID": options.tenant }),
+    ...(options.clusters && { "X-Tricord-Clusters": options.clusters }),
   };
   if (Object.values(headers).some((value) => /[^ -~]/.test(value))) {
-    throw new ApiError("Tenant names and tokens may only contain printable ASCII characters.", 400);
+    throw new ApiError(
+      "Tenant names, cluster names and tokens may only contain printable ASCII characters.",
+      400,
+    );
   }
   const { path, params = {}, isForm, method, body } = request;
   const url = requestUrl(isForm ? { path } : request);
@@ -88,47 +101,26 @@ async function readErrorMessage(response: Response): Promise<string> {
   }
 }
 
-/** Returns the warnings about incomplete data that only the response headers report in some APIs. */
-function readHeaderWarnings({ headers }: Response): string[] {
-  const messages = {
-    "X-Tricord-Missing-Shards": (shards: string) => `Incomplete result: shards ${shards} are unavailable.`,
-    "X-Tricord-Behind-Shards": (shards: string) => `Shards ${shards} may be missing recent writes.`,
-    "X-Tricord-Missing-Spans": (count: string) => `The trace is too large, so ${count} spans are omitted.`,
-  };
-  return Object.entries(messages).flatMap(([name, describe]) => {
-    const value = headers.get(name);
-    return value ? describe(value) : [];
-  });
-}
-
-export function isShardWarning(text: string): boolean {
-  return /shard/i.test(text);
-}
-
 export async function fetchApi<T>(request: ApiRequest, options: RequestOptions): Promise<ApiResponse<T>> {
   const startMs = performance.now();
   const response = await sendRequest(request, options);
   const isJson = response.headers.get("content-type")?.startsWith("application/json");
   const text = await response.text();
   const body = isJson ? (options.parseJson ?? JSON.parse)(text) : text;
-  const headerWarnings = readHeaderWarnings(response);
-  const bodyWarnings: string[] = body?.warnings ?? [];
   return {
     data: body?.status === "success" && "data" in body ? body.data : body,
-    // The body repeats the headers' warnings about shards in other words.
-    warnings: [
-      ...headerWarnings,
-      ...bodyWarnings.filter((text) => !headerWarnings[0] || !isShardWarning(text)),
-    ],
+    warnings: collectWarnings(response.headers, body?.warnings ?? []),
+    infos: body?.infos,
     durationMs: performance.now() - startMs,
   };
 }
 
 /** Returns a curl command for a request. Credentials appear as variables, never as their values. */
-export function toCurl({ path, params = {}, isForm }: ApiRequest, tenant: string): string {
+export function toCurl({ path, params = {}, isForm }: ApiRequest, { tenant, clusters }: QueryScope): string {
   const parts = [
     `curl ${isForm ? "" : "-G "}${quoteShell(requestUrl({ path }))}`,
     ...curlSessionFlags(tenant),
+    ...(clusters ? [`-H ${quoteShell(`X-Tricord-Clusters: ${clusters}`)}`] : []),
   ];
   for (const [name, value] of toSearchParams(params)) {
     parts.push(`--data-urlencode ${quoteShell(`${name}=${value}`)}`);

@@ -6,6 +6,7 @@ import type { Params } from "../state/url";
 import { ApiError, type ApiRequest, type ApiResponse, type RequestOptions, sendRequest } from "./client";
 import type { LogRecord } from "./logs";
 import { type ApiQuery, useApi } from "./useApi";
+import { collectWarnings } from "./warnings";
 
 /** A page ends early once its lines have this many characters. */
 const MAX_PAGE_CHARACTERS = 16_000_000;
@@ -42,12 +43,12 @@ export async function fetchLogPage(
   options: RequestOptions,
 ): Promise<ApiResponse<LogPage>> {
   const startMs = performance.now();
-  const { body } = await sendRequest(request, options);
+  const { body, headers } = await sendRequest(request, options);
   const records: LogRecord[] = [];
   let size = 0;
   const finish = ({ end, warning }: ExportTrailer): ApiResponse<LogPage> => ({
     data: { records, size, nextCursor: end === "limit" ? records.at(-1)?.cursor : undefined },
-    warnings: warning ? [`Incomplete result: ${warning}`] : [],
+    warnings: collectWarnings(headers, warning ? [warning] : []),
     durationMs: performance.now() - startMs,
   });
   for await (const objects of readNdjson<LogRecord | ExportTrailer>(body)) {

@@ -1,10 +1,11 @@
-// Loads API responses into components, with caching per tenant and cancellation of superseded requests.
+// Loads API responses into components, with caching per query scope and cancellation of superseded requests.
 
 import { keepPreviousData, QueryClient, type UseQueryResult, useQuery } from "@tanstack/react-query";
 import { useEffect, useEffectEvent } from "react";
-import { useTenant } from "../state/session";
+import { useQueryScope } from "../state/session";
 import { onRefresh, useRefreshTimeMs } from "../state/timeRange";
-import { ApiError, type ApiRequest, type ApiResponse, fetchApi, isShardWarning } from "./client";
+import { ApiError, type ApiRequest, type ApiResponse, fetchApi } from "./client";
+import { isIncompleteWarning } from "./warnings";
 
 /** Status 0 means that the server did not respond. */
 const UNAVAILABLE_STATUSES = [0, 502, 503];
@@ -32,8 +33,8 @@ export function useApi<T>(request: ApiRequest | undefined, load = fetchApi<T>): 
 }
 
 /**
- * Like `useApi`, for a result that is expensive or rarely changes. A refresh repeats the request only if the server
- * or a shard was unavailable, or if `isFinal` returns false.
+ * Like `useApi`, for a result that is expensive or rarely changes. A refresh repeats the request only if the server,
+ * a cluster or a shard was unavailable, or if `isFinal` returns false.
  */
 export function useApiOnce<T>(
   request: ApiRequest | undefined,
@@ -46,7 +47,7 @@ export function useApiOnce<T>(
     const needsReload = error
       ? error instanceof ApiError && UNAVAILABLE_STATUSES.includes(error.status)
       : response &&
-        (response.warnings.some(isShardWarning) || isFinal?.(response.data, dataUpdatedAt) === false);
+        (response.warnings.some(isIncompleteWarning) || isFinal?.(response.data, dataUpdatedAt) === false);
     if (needsReload) query.refetch();
   });
   useEffect(() => onRefresh(() => reloadIfNeeded()), []);
@@ -64,10 +65,10 @@ function useRequest<T>(
   load: typeof fetchApi<T>,
   refreshTimeMs: number,
 ): UseQueryResult<ApiResponse<T>> {
-  const tenant = useTenant();
+  const scope = useQueryScope();
   return useQuery({
-    queryKey: [tenant, request, refreshTimeMs],
-    queryFn: ({ signal }) => load(request as ApiRequest, { tenant, signal }),
+    queryKey: [scope, request, refreshTimeMs],
+    queryFn: ({ signal }) => load(request as ApiRequest, { ...scope, signal }),
     enabled: request !== undefined,
     placeholderData: keepPreviousData,
     // Comparing a large response with the previous one costs more than rendering it.

@@ -3,6 +3,7 @@
 import type { ReactElement } from "react";
 import { Focusable } from "react-aria-components";
 import { Link } from "../components/Link";
+import { LocalDataNotice } from "../components/LocalDataNotice";
 import { WithTooltip } from "../components/Overlay";
 import { WORKSPACE_ID } from "../components/SidePanel";
 import { lazyComponent } from "../lib/lazyComponent";
@@ -10,6 +11,7 @@ import { GlobalDialogs } from "../palette/dialogs";
 import { useTenant } from "../state/session";
 import { useAutoRefresh, useTimeRange } from "../state/timeRange";
 import { type ScreenName, screenHref, useParam, useScreenName } from "../state/url";
+import { ClusterGuard } from "./ClusterSelector";
 import { ErrorBoundary } from "./ErrorBoundary";
 import { NAVIGATION, SCREENS, toScreenName } from "./screens";
 import { TopBar } from "./TopBar";
@@ -40,8 +42,11 @@ export function Shell(): ReactElement {
         {/* The key discards the previous tenant's results instead of showing them dimmed. */}
         <main key={`${tenant}/${name}`} tabIndex={-1}>
           <ErrorBoundary>
-            <screen.component />
-            {related && <RelatedPanel />}
+            <ClusterGuard>
+              {screen.localData && <LocalDataNotice subject={screen.localData} />}
+              <screen.component />
+              {related && <RelatedPanel />}
+            </ClusterGuard>
           </ErrorBoundary>
         </main>
       </div>

@@ -1,4 +1,4 @@
-// The top bar: the screen's name, and the tenant, environment and time range that all screens share.
+// The top bar: the screen's name, and the tenant, clusters, environment and time range that all screens share.
 
 import { Building2, ChevronDown, ChevronRight, FlaskConical, Layers, Link2, RefreshCw } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
@@ -14,6 +14,7 @@ import { PaletteButton } from "../palette/dialogs";
 import { useEnvironment, useIdentity, useTenant } from "../state/session";
 import { rangeParams, refresh, useTimeRange, useTimeZone } from "../state/timeRange";
 import { currentHref, screenHref, setParams } from "../state/url";
+import { ClusterSelector } from "./ClusterSelector";
 import { SCREENS, type ScreenDefinition } from "./screens";
 import { TimePicker } from "./TimePicker";
 
@@ -41,6 +42,7 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
       </div>
       <PaletteButton />
       <TenantSelector />
+      <ClusterSelector />
       {screen.hasEnvironment && <EnvironmentSelector key={tenant} />}
       {screen.hasTimeRange && <TimePicker />}
       <div className="top-bar-icons">
@@ -52,7 +54,7 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
 }
 
 function selectTenant(tenant: string): void {
-  setParams({ tenant, env: undefined, related: undefined });
+  setParams({ tenant, clusters: undefined, env: undefined, related: undefined });
 }
 
 function TenantSelector(): ReactElement {

@@ -31,6 +31,8 @@ export interface ScreenDefinition {
   hasTimeRange: boolean;
   /** Whether the selected environment filters the screen. Query screens only follow their visible query. */
   hasEnvironment?: boolean;
+  /** The content that is not federated, as the subject of a `LocalDataNotice`. */
+  localData?: string;
 }
 
 export const SCREENS: Record<ScreenName, ScreenDefinition> = {
@@ -41,6 +43,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Services and changes",
   },
   alerts: {
     label: "Alerts",
@@ -57,6 +60,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Causes, changes and impact",
   },
   services: {
     label: "Services",
@@ -65,6 +69,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Services",
   },
   service: {
     label: "Service",
@@ -74,6 +79,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Versions, instances and calls",
   },
   map: {
     label: "Service map",
@@ -82,6 +88,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Services and their calls",
   },
   metrics: {
     label: "Metrics",
@@ -118,6 +125,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/profiles/ProfilesScreen")),
     isLive: false,
     hasTimeRange: true,
+    localData: "Profiles",
   },
   sql: {
     label: "SQL",
@@ -125,6 +133,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/sql/SqlScreen")),
     isLive: false,
     hasTimeRange: true,
+    localData: "SQL queries",
   },
   targets: {
     label: "Targets",
@@ -132,6 +141,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/targets/TargetsScreen")),
     isLive: true,
     hasTimeRange: false,
+    localData: "Targets",
   },
   agents: {
     label: "Agents",
@@ -140,6 +150,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: false,
     hasEnvironment: true,
+    localData: "Agents",
   },
   status: {
     label: "Status",
@@ -148,6 +159,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     // Each tab has its own refresh interval.
     isLive: false,
     hasTimeRange: false,
+    localData: "These statistics",
   },
 };
 

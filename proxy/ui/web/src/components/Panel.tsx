@@ -6,7 +6,7 @@ import { type ApiRequest, toCurl } from "../api/client";
 import { type ApiQuery, useApi } from "../api/useApi";
 import { copyText } from "../lib/browser";
 import { capitalize, formatSeconds } from "../lib/format";
-import { useTenant } from "../state/session";
+import { useQueryScope } from "../state/session";
 import { Button, IconButton } from "./Button";
 import { ActionMenu, ModalDialog } from "./Overlay";
 import { Notice } from "./status";
@@ -56,11 +56,12 @@ interface QueryResultProps<T> {
   children(data: T): ReactNode;
 }
 
-/** Shows a response with its warnings, or the error. The previous response is dimmed while a new one loads. */
+/** Shows a response with its warnings and infos, or the error. The previous response is dimmed while one loads. */
 export function QueryResult<T>(props: QueryResultProps<T>): ReactElement {
   const { query, supportingQueries = [], skeletonHeight = 120, children } = props;
   const queries = [query, ...supportingQueries];
   const warnings = new Set(queries.flatMap(({ response }) => response?.warnings ?? []));
+  const infos = query.response?.infos ?? [];
   const failed = queries.filter(({ error }) => error);
   function retry(): void {
     for (const failedQuery of failed) failedQuery.retry();
@@ -73,6 +74,7 @@ export function QueryResult<T>(props: QueryResultProps<T>): ReactElement {
         </Notice>
       )}
       {warnings.size > 0 && <Notice tone="warning">{[...warnings].map(capitalize).join("\n")}</Notice>}
+      {infos.length > 0 && <Notice>{infos.map(capitalize).join("\n")}</Notice>}
       {query.response ? (
         <div className="query-result" aria-busy={query.isLoading}>
           {children(query.response.data)}
@@ -105,7 +107,7 @@ export function RequestMenu({
 }: {
   query: Pick<ApiQuery<unknown>, "request" | "response">;
 }): ReactNode {
-  const tenant = useTenant();
+  const scope = useQueryScope();
   const [isExplaining, setIsExplaining] = useState(false);
   if (!request) return null;
   const explainPath = EXPLAIN_PATHS.find(([pattern]) => pattern.test(request.path))?.[1];
@@ -120,7 +122,7 @@ export function RequestMenu({
         trigger={<IconButton icon={Ellipsis} label="Request options" />}
         actions={[
           explainPath !== undefined && { label: "Explain", icon: ListTree, run: () => setIsExplaining(true) },
-          { label: "Copy as curl", icon: Terminal, run: () => copyText(toCurl(request, tenant)) },
+          { label: "Copy as curl", icon: Terminal, run: () => copyText(toCurl(request, scope)) },
         ]}
       />
       {isExplaining && explainPath && (

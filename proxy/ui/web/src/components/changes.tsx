@@ -3,8 +3,8 @@
 import { CircleAlert, CircleCheck, CircleDashed } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import type { ServiceChange, VerdictReport } from "../api/changes";
-import { isShardWarning } from "../api/client";
 import type { ApiQuery } from "../api/useApi";
+import { isIncompleteWarning } from "../api/warnings";
 import { Badge } from "./status";
 
 const VERDICTS = {
@@ -28,6 +28,7 @@ export function ChangeSummary({ change }: { change: ServiceChange }): ReactEleme
 export function VerdictBadge({ query: { response, error } }: { query: ApiQuery<VerdictReport> }): ReactNode {
   if (!response) return error && <Badge tone="warning">No verdict</Badge>;
   const { label, ...style } = VERDICTS[response.data.verdict];
-  if (response.warnings.some(isShardWarning)) return <Badge tone="warning">{label} (incomplete data)</Badge>;
+  if (response.warnings.some(isIncompleteWarning))
+    return <Badge tone="warning">{label} (incomplete data)</Badge>;
   return <Badge {...style}>{label}</Badge>;
 }

@@ -4,7 +4,7 @@ import { type ReactNode, useEffect, useState } from "react";
 import { type ApiRequest, type RequestOptions, sendRequest } from "../api/client";
 import { downloadFile } from "../lib/browser";
 import { capitalize } from "../lib/format";
-import { useTenant } from "../state/session";
+import { useQueryScope } from "../state/session";
 import { ModalDialog } from "./Overlay";
 import { Notice } from "./status";
 
@@ -26,17 +26,17 @@ async function download({ request, fileName }: DownloadJob, options: RequestOpti
 
 /** Returns a function that starts a download, and the dialog that the caller must render. */
 export function useDownload(): [start: (request: ApiRequest, fileName: string) => void, dialog: ReactNode] {
-  const tenant = useTenant();
+  const scope = useQueryScope();
   const [job, setJob] = useState<DownloadJob>();
   useEffect(() => {
     if (!job || job.error !== undefined) return;
     const controller = new AbortController();
-    download(job, { tenant, signal: controller.signal }).then(
+    download(job, { ...scope, signal: controller.signal }).then(
       () => setJob(undefined),
       (error: Error) => controller.signal.aborted || setJob({ ...job, error: error.message }),
     );
     return () => controller.abort();
-  }, [job, tenant]);
+  }, [job, scope]);
   const dialog = job && (
     <ModalDialog title="Download" onClose={() => setJob(undefined)}>
       {job.error === undefined ? (

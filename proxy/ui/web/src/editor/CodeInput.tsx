@@ -11,7 +11,7 @@ import { Compartment, type Extension } from "@codemirror/state";
 import { Decoration, EditorView, keymap, placeholder as showPlaceholder } from "@codemirror/view";
 import { type ReactElement, useEffectEvent, useLayoutEffect, useRef } from "react";
 import type { EditorLanguage } from "../api/series";
-import { useTenant } from "../state/session";
+import { useQueryScope } from "../state/session";
 import { useTimeRange } from "../state/timeRange";
 import { createLookup, queryCompletion } from "./completion/extension";
 import { highlight } from "./highlight";
@@ -37,10 +37,10 @@ export default function CodeInput(props: CodeInputProps): ReactElement {
   const { language, label, placeholder, text, error, errorId, focusCount } = props;
   const host = useRef<HTMLDivElement>(null);
   const view = useRef<EditorView>(undefined);
-  const [tenant, range] = [useTenant(), useTimeRange()];
+  const [scope, range] = [useQueryScope(), useTimeRange()];
   const onChange = useEffectEvent(props.onChange);
   const onRun = useEffectEvent(props.onRun);
-  const getLookup = useEffectEvent(() => createLookup(tenant, range));
+  const getLookup = useEffectEvent(() => createLookup(scope, range));
   const getText = useEffectEvent(() => text);
 
   useLayoutEffect(() => {

@@ -1,6 +1,8 @@
-// The signed-in user, and the selected tenant and environment.
+// The signed-in user, and the selected tenant, clusters and environment.
 
-import { createContext, useContext } from "react";
+import { createContext, useContext, useMemo } from "react";
+import type { QueryScope } from "../api/client";
+import { parseClusters } from "./clusters";
 import { useParam } from "./url";
 
 /** The response of `/api/v1/whoami`. */
@@ -33,6 +35,17 @@ export function useIsClusterAdmin(): boolean {
 export function useTenant(): string {
   const defaultTenant = useIdentity().default_tenant;
   return useParam("tenant") || defaultTenant;
+}
+
+/** Returns the sorted names of the selected clusters, or an empty list for all clusters. */
+export function useSelectedClusters(): string[] {
+  return parseClusters(useParam("clusters"));
+}
+
+/** Returns the selected tenant and clusters. The object keeps its identity until they change. */
+export function useQueryScope(): QueryScope {
+  const [tenant, clusters] = [useTenant(), useSelectedClusters().join(",")];
+  return useMemo(() => ({ tenant, clusters }), [tenant, clusters]);
 }
 
 /** Returns the selected environment, or an empty string for all environments. */

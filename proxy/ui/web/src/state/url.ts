@@ -25,7 +25,7 @@ export type ScreenName =
 export type Params = Readonly<Record<string, string | number | readonly string[] | undefined>>;
 
 /** The parameters that stay when the user moves to another screen. */
-const SHARED_PARAMS = ["tenant", "env", "from", "to", "tz"];
+const SHARED_PARAMS = ["tenant", "clusters", "env", "from", "to", "tz"];
 
 export function toSearchParams(params: Params, base?: URLSearchParams): URLSearchParams {
   const search = new URLSearchParams(base);
@@ -46,7 +46,7 @@ function lastSegment(path: string): string {
   return path.slice(path.lastIndexOf("/") + 1);
 }
 
-/** Returns a link to a screen that keeps the tenant, the environment and the time range. */
+/** Returns a link to a screen that keeps the tenant, the clusters, the environment and the time range. */
 export function screenHref(screen: ScreenName, params: Params = {}): string {
   const shared = [...new URLSearchParams(location.search)].filter(([name]) => SHARED_PARAMS.includes(name));
   return toHref(screen, toSearchParams(params, new URLSearchParams(shared)));

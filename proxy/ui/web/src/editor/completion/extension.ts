@@ -8,7 +8,7 @@ import {
   pickedCompletion,
 } from "@codemirror/autocomplete";
 import type { Extension } from "@codemirror/state";
-import { type ApiRequest, fetchApi } from "../../api/client";
+import { type ApiRequest, fetchApi, type QueryScope } from "../../api/client";
 import type { EditorLanguage } from "../../api/series";
 import { SQL_PATH } from "../../api/sql";
 import { queryClient } from "../../api/useApi";
@@ -23,14 +23,14 @@ const SUGGESTION_MODULES = {
   sql: () => import("./sql"),
 };
 
-export function createLookup(tenant: string, { startMs, endMs }: TimeRange): Lookup {
+export function createLookup(scope: QueryScope, { startMs, endMs }: TimeRange): Lookup {
   // Whole minutes let a relative range reuse responses after a refresh.
   const range = { start: Math.floor(startMs / 60_000) * 60, end: Math.ceil(endMs / 60_000) * 60 };
   return <T>({ path, params }: ApiRequest) => {
     const request = { path, params: { ...params, ...(path !== SQL_PATH && range) } };
     const response = queryClient.fetchQuery({
-      queryKey: [tenant, request],
-      queryFn: ({ signal }) => fetchApi<T>(request, { tenant, signal }),
+      queryKey: [scope, request],
+      queryFn: ({ signal }) => fetchApi<T>(request, { ...scope, signal }),
       staleTime: CACHE_TTL_MS,
       gcTime: CACHE_TTL_MS,
     });

@@ -10,7 +10,7 @@ import { Notice, type Tone } from "../../components/status";
 import { downloadFile } from "../../lib/browser";
 import { formatCount, pluralize } from "../../lib/format";
 import type { TimeRange } from "../../lib/time";
-import { useTenant } from "../../state/session";
+import { useQueryScope } from "../../state/session";
 import { useTimeRange } from "../../state/timeRange";
 import { EXPORT_FORMATS, type ExportFormat } from "./exportFormats";
 import { joinPages, MAX_LINES, nextPageCursor } from "./useLogPages";
@@ -80,14 +80,14 @@ export function ExportMenu({ query }: { query: string }): ReactElement {
 
 /** Runs a download while it is rendered. */
 function ExportProgress({ job }: { job: ExportJob }): ReactElement {
-  const tenant = useTenant();
+  const scope = useQueryScope();
   const [status, setStatus] = useState<ExportStatus>();
   useEffect(() => {
     const controller = new AbortController();
-    download(job, { tenant, signal: controller.signal }, setStatus).catch((error: Error) =>
+    download(job, { ...scope, signal: controller.signal }, setStatus).catch((error: Error) =>
       setStatus({ tone: "error", text: error.message }),
     );
     return () => controller.abort();
-  }, [job, tenant]);
+  }, [job, scope]);
   return <Notice tone={status?.tone}>{status?.text}</Notice>;
 }

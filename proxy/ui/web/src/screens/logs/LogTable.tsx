@@ -3,6 +3,7 @@
 import { Check, Columns3, WrapText } from "lucide-react";
 import { type ReactElement, useMemo } from "react";
 import { Menu, MenuItem, MenuTrigger, Popover } from "react-aria-components";
+import { CLUSTER_LABEL } from "../../api/federation";
 import { type LogRecord, summarizeLog } from "../../api/logs";
 import { Button, Toggle } from "../../components/Button";
 import { DataTable, type TableColumn } from "../../components/DataTable";
@@ -38,6 +39,7 @@ function fieldColumn(name: string): TableColumn<LogRecord> {
     const render = (record: LogRecord): ReactElement => <ServiceName name={value(record)} />;
     return { header: "Service", width: "160px", isOptional: true, render };
   }
+  if (name === CLUSTER_LABEL) return { header: "Cluster", width: "96px", isOptional: true, render: value };
   return { header: name, width: "minmax(80px, 144px)", render: value };
 }
 

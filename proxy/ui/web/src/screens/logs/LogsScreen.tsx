@@ -12,6 +12,7 @@ import { EmptyState } from "../../components/status";
 import { QueryEditor } from "../../editor/QueryEditor";
 import { isMetricQuery } from "../../query/filters";
 import { ALL_STREAMS } from "../../query/logFilters";
+import { useQueryScope } from "../../state/session";
 import { refresh, useRefreshTimeMs } from "../../state/timeRange";
 import { setParams, useChoiceParam, useParam } from "../../state/url";
 import { SeriesPanel } from "../metrics/SeriesPanel";
@@ -67,6 +68,7 @@ function LogResults({ query, isLive }: { query: string; isLive: boolean }): Reac
   const view = useChoiceParam("view", ["lines", "patterns"]);
   const [cursor, refreshTimeMs] = [useParam("line"), useRefreshTimeMs()];
   const isComparing = useParam("compare") !== "";
+  const { clusters } = useQueryScope();
   const [opened, setOpened] = useState<LogRecord>();
   const syntax = useApi({ path: "/loki/api/v1/format_query", params: { query } });
   function open(record: LogRecord): void {
@@ -96,7 +98,7 @@ function LogResults({ query, isLive }: { query: string; isLive: boolean }): Reac
     <div className="logs-layout fill">
       <div className="stack">
         {isLive ? (
-          <TailPanel key={`${refreshTimeMs} ${query}`} query={query} onOpen={open} />
+          <TailPanel key={`${refreshTimeMs} ${clusters} ${query}`} query={query} onOpen={open} />
         ) : (
           <>
             <VolumePanel query={query} />

@@ -3,6 +3,7 @@
 import { Pause, Play, Radio, Unplug } from "lucide-react";
 import { type ReactElement, useState } from "react";
 import type { LogRecord } from "../../api/logs";
+import { normalizeWarning } from "../../api/warnings";
 import { Button } from "../../components/Button";
 import { Link } from "../../components/Link";
 import { Panel, RequestMenu } from "../../components/Panel";
@@ -75,7 +76,7 @@ export function TailPanel({ query, onOpen }: TailPanelProps): ReactElement {
         </Notice>
       )}
       {retryReason && <Notice tone="warning">{capitalize(retryReason)}</Notice>}
-      {snapshot.warning && <Notice tone="warning">Incomplete result: {snapshot.warning}</Notice>}
+      {snapshot.warning && <Notice tone="warning">{capitalize(normalizeWarning(snapshot.warning))}</Notice>}
       {snapshot.dropped && <DroppedNotice {...snapshot.dropped} />}
     </Panel>
   );

@@ -1,10 +1,10 @@
 // Follows a query through the streaming tail API.
 
 import { useEffect, useState, useSyncExternalStore } from "react";
-import { ApiError, type ApiRequest, sendRequest } from "../../api/client";
+import { ApiError, type ApiRequest, type QueryScope, sendRequest } from "../../api/client";
 import type { LogRecord } from "../../api/logs";
 import { readNdjson } from "../../lib/ndjson";
-import { useTenant } from "../../state/session";
+import { useQueryScope } from "../../state/session";
 import { TailBuffer, type TailSnapshot, type TailStatus } from "./TailBuffer";
 
 const INITIAL_LINES = 100;
@@ -18,7 +18,7 @@ export type TailConnection = "connecting" | "connected" | "reconnecting" | Error
 
 interface TailSession {
   query: string;
-  tenant: string;
+  scope: QueryScope;
   buffer: TailBuffer;
   signal: AbortSignal;
   onConnection(connection: TailConnection): void;
@@ -32,12 +32,12 @@ export function tailRequest(query: string, resume?: string): ApiRequest {
 
 /** Reads one response, and returns how the server ended it. */
 async function readResponse(session: TailSession, onData: () => void): Promise<TailStatus["end"]> {
-  const { query, tenant, buffer } = session;
+  const { query, scope, buffer } = session;
   const idle = new AbortController();
   let timer = setTimeout(() => idle.abort(), IDLE_TIMEOUT_MS);
   try {
     const signal = AbortSignal.any([session.signal, idle.signal]);
-    const { body } = await sendRequest(tailRequest(query, buffer.resume), { tenant, signal });
+    const { body } = await sendRequest(tailRequest(query, buffer.resume), { ...scope, signal });
     for await (const objects of readNdjson<LogRecord | TailStatus>(body)) {
       clearTimeout(timer);
       timer = setTimeout(() => idle.abort(), IDLE_TIMEOUT_MS);
@@ -83,13 +83,13 @@ function subscribeToVisibility(listener: () => void): () => void {
   return () => document.removeEventListener("visibilitychange", listener);
 }
 
-/** Follows `query` while the tab is visible. The caller must remount for another query. */
+/** Follows `query` while the tab is visible. The caller must remount for another query or scope. */
 export function useLiveTail(query: string): {
   snapshot: TailSnapshot;
   connection: TailConnection;
   retryReason?: string;
 } {
-  const tenant = useTenant();
+  const scope = useQueryScope();
   const isHidden = useSyncExternalStore(subscribeToVisibility, () => document.hidden);
   const [buffer] = useState(() => new TailBuffer());
   const [snapshot, setSnapshot] = useState(() => buffer.snapshot());
@@ -98,12 +98,12 @@ export function useLiveTail(query: string): {
   useEffect(() => {
     if (isHidden) return;
     const controller = new AbortController();
-    follow({ query, tenant, buffer, signal: controller.signal, onConnection, onRetry });
+    follow({ query, scope, buffer, signal: controller.signal, onConnection, onRetry });
     const timer = setInterval(() => setSnapshot(buffer.snapshot()), RENDER_INTERVAL_MS);
     return () => {
       controller.abort();
       clearInterval(timer);
     };
-  }, [query, tenant, buffer, isHidden]);
+  }, [query, scope, buffer, isHidden]);
   return { snapshot, connection, retryReason: connection === "reconnecting" ? retryReason : undefined };
 }

@@ -6,7 +6,7 @@ import type { ApiResponse } from "../../api/client";
 import { fetchLogPage, type LogPage, logsRequest, nanosParams } from "../../api/logExport";
 import type { LogRecord } from "../../api/logs";
 import type { ApiQuery } from "../../api/useApi";
-import { useTenant } from "../../state/session";
+import { useQueryScope } from "../../state/session";
 import { useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
 
 const PAGE_LINES = 1000;
@@ -43,12 +43,12 @@ export interface LogPages extends ApiQuery<LoadedLines> {
 }
 
 export function useLogPages(query: string): LogPages {
-  const [tenant, range] = [useTenant(), nanosParams(useTimeRange())];
+  const [scope, range] = [useQueryScope(), nanosParams(useTimeRange())];
   const request = logsRequest(query, PAGE_LINES, range);
   const result = useInfiniteQuery({
-    queryKey: [tenant, "pages", request, useRefreshTimeMs()],
+    queryKey: [scope, "pages", request, useRefreshTimeMs()],
     queryFn: ({ pageParam: cursor, signal }) =>
-      fetchLogPage(logsRequest(query, PAGE_LINES, { ...range, cursor }), { tenant, signal }),
+      fetchLogPage(logsRequest(query, PAGE_LINES, { ...range, cursor }), { ...scope, signal }),
     initialPageParam: "",
     getNextPageParam: (_last, pages) => nextPageCursor(pages),
     placeholderData: keepPreviousData,

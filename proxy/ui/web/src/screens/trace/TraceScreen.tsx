@@ -5,6 +5,7 @@ import { type ReactElement, type ReactNode, useState } from "react";
 import { ApiError } from "../../api/client";
 import type { OtlpTrace } from "../../api/otlp";
 import { filterWarnings, useApi } from "../../api/useApi";
+import { isIncompleteWarning } from "../../api/warnings";
 import { Button } from "../../components/Button";
 import { SearchInput } from "../../components/inputs";
 import { Link } from "../../components/Link";
@@ -13,6 +14,7 @@ import { Screen } from "../../components/Screen";
 import { EmptyState } from "../../components/status";
 import { normalizeTraceId } from "../../lib/traceId";
 import { traceHref } from "../../state/links";
+import { useSelectedClusters } from "../../state/session";
 import { refresh } from "../../state/timeRange";
 import { openHref, screenHref, useParam } from "../../state/url";
 import { ANALYSIS_LIMIT, type TraceAnalysis } from "./analysis";
@@ -39,18 +41,19 @@ export default function TraceScreen(): ReactElement {
 
 function TraceLoader({ id }: { id: string }): ReactElement {
   const params = { complete: useIsCompleted() ? "true" : undefined };
+  const hasSelectedClusters = useSelectedClusters().length > 0;
   const path = `traces/${encodeURIComponent(id)}`;
   const spans = useApi<OtlpTrace>({ path: `/tempo/api/${path}`, params });
-  // The legend reports truncated lists, and the trace's own response reports omitted spans.
+  // The legend reports truncated lists.
   const analysis = filterWarnings(
     useApi<TraceAnalysis>({ path: `/api/v1/${path}/analysis`, params: { ...params, limit: ANALYSIS_LIMIT } }),
-    (text) => /shard|completion/i.test(text),
+    (text) => isIncompleteWarning(text) || /completion/i.test(text),
   );
   if (spans.error instanceof ApiError && spans.error.status === 404) {
     return (
       <TraceIdPrompt title="Trace not found">
         Its spans may not have arrived yet, may have been dropped by sampling or retention, or may belong to
-        another tenant.
+        another tenant{hasSelectedClusters && " or to a cluster that is not selected"}.
       </TraceIdPrompt>
     );
   }

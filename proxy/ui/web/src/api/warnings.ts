@@ -1,0 +1,43 @@
+// Collects the warnings of a response. Depending on the API, they are in the body, in headers or in both.
+
+const INCOMPLETE_PREFIX = "Incomplete result: ";
+
+/** Returns whether a warning reports missing or possibly stale data, which a later request may return. */
+export function isIncompleteWarning(text: string): boolean {
+  return text.startsWith(INCOMPLETE_PREFIX) || /shard/i.test(text);
+}
+
+/** Words one of the server's warnings like those that this module derives from headers. */
+export function normalizeWarning(text: string): string {
+  return text.replace(/^partial result: /, INCOMPLETE_PREFIX);
+}
+
+function describeMissingClusters(header: string, reports: readonly string[]): string | undefined {
+  const words = new Set(reports.flatMap((text) => text.split(/[\s,;:"'`()]+/)));
+  const names = header.split(/,\s*/).filter((name) => name && !words.has(name));
+  if (names.length === 0) return undefined;
+  const subject = names.length === 1 ? `cluster ${names[0]} is` : `clusters ${names.join(", ")} are`;
+  return `${INCOMPLETE_PREFIX}${subject} unavailable.`;
+}
+
+/**
+ * Returns the server's warnings, and a warning for the missing data that only a header reports. The server's text
+ * takes precedence because it gives the reason, such as unreadable cold storage.
+ */
+export function collectWarnings(headers: Headers, bodyWarnings: readonly string[] = []): string[] {
+  const read = (name: string): string => headers.get(`X-Tricord-${name}`) ?? "";
+  const texts = (bodyWarnings.length > 0 ? bodyWarnings : [read("Warning")]).map(normalizeWarning);
+  const reports = texts.filter(isIncompleteWarning);
+  const readUnreported = (name: string, topic: RegExp): string =>
+    reports.some((text) => topic.test(text)) ? "" : read(name);
+  const missing = readUnreported("Missing-Shards", /shard/);
+  const stale = readUnreported("Behind-Shards", /shard/);
+  const spans = readUnreported("Missing-Spans", /spans/);
+  return [
+    describeMissingClusters(read("Missing-Clusters"), reports),
+    missing && `${INCOMPLETE_PREFIX}shards ${missing} are unavailable.`,
+    stale && `Shards ${stale} may be missing recent writes.`,
+    spans && `The trace is too large, so ${spans} spans are omitted.`,
+    ...texts,
+  ].filter((text): text is string => Boolean(text));
+}

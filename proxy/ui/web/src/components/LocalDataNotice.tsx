@@ -1,0 +1,18 @@
+// Marks data that is not federated.
+
+import { Globe } from "lucide-react";
+import type { ReactNode } from "react";
+import { useMembers } from "../api/federation";
+import { Notice } from "./status";
+
+/** Renders nothing without federation. `subject` is a plural noun phrase that starts a sentence. */
+export function LocalDataNotice({ subject }: { subject: string }): ReactNode {
+  const members = useMembers().data ?? [];
+  if (members.length === 0) return null;
+  const name = members.find(({ local }) => local)?.name;
+  return (
+    <Notice icon={Globe}>
+      {subject} cover only the local cluster{name && ` (${name})`}.
+    </Notice>
+  );
+}
