@@ -16,17 +16,17 @@ function describeMissingClusters(header: string, reports: readonly string[]): st
   const words = new Set(reports.flatMap((text) => text.split(/[\s,;:"'`()]+/)));
   const names = header.split(/,\s*/).filter((name) => name && !words.has(name));
   if (names.length === 0) return undefined;
-  const subject = names.length === 1 ? `cluster ${names[0]} is` : `clusters ${names.join(", ")} are`;
-  return `${INCOMPLETE_PREFIX}${subject} unavailable.`;
+  // The header also lists clusters that have returned a part of their data.
+  return `${INCOMPLETE_PREFIX}data from cluster${names.length > 1 ? "s" : ""} ${names.join(", ")} is missing.`;
 }
 
 /**
  * Returns the server's warnings, and a warning for the missing data that only a header reports. The server's text
  * takes precedence because it gives the reason, such as unreadable cold storage.
  */
-export function collectWarnings(headers: Headers, bodyWarnings: readonly string[] = []): string[] {
+export function collectWarnings(headers: Headers, serverWarnings: readonly string[]): string[] {
   const read = (name: string): string => headers.get(`X-Tricord-${name}`) ?? "";
-  const texts = (bodyWarnings.length > 0 ? bodyWarnings : [read("Warning")]).map(normalizeWarning);
+  const texts = serverWarnings.map(normalizeWarning);
   const reports = texts.filter(isIncompleteWarning);
   const readUnreported = (name: string, topic: RegExp): string =>
     reports.some((text) => topic.test(text)) ? "" : read(name);
