@@ -29,7 +29,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-sql bench-migration bench-workloads bench-ui screenshots lint fmt package deploy-check deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build test test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-sql bench-migration bench-workloads bench-retention bench-ui screenshots lint fmt package deploy-check deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -107,6 +107,10 @@ bench-migration: build ## compares scraping with Prometheus, and importing with 
 bench-workloads: build ## measures recorded logs and spans, resource attributes, the memory limit, a light load, profiles and agents (ARGS="--recording DIRECTORY")
 	@scripts/install-deps.sh test bench
 	$(TRICORD_CACHE)/venv/bin/python -m bench.workloads.run --tricord $(TRICORD) $(ARGS)
+
+bench-retention: build ## measures the cold tier, downsampling, roll-ups and federation (ARGS="--parts cold,federation")
+	@scripts/install-deps.sh test bench
+	$(TRICORD_CACHE)/venv/bin/python -m bench.retention.run --tricord $(TRICORD) $(ARGS)
 
 bench-ui: browser-deps build ## measures the web UI against its performance budgets
 	$(UI_NPM) run bench
