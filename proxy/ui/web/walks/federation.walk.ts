@@ -74,7 +74,10 @@ test("the keyboard selects clusters, and the selection follows to other screens"
     await page.getByRole("table", { name: "Log lines" }).getByText("order 2").waitFor();
     assert.equal(await page.getByText("order 0").count(), 0);
     await page.getByRole("link", { name: "SQL", exact: true }).click();
-    await page.getByText("SQL queries cover only the local cluster (hq).").waitFor();
+    await page.getByText("SQL results come only from the local cluster (hq).").waitFor();
+    await page.getByRole("link", { name: "Services", exact: true }).click();
+    await page.getByRole("table", { name: "Services" }).getByText("shop").waitFor();
+    assert.equal(await page.getByText("local cluster").count(), 1, "panels do not repeat the notice");
   }));
 
 test("log lines show their cluster, which the sidebar filters by", () =>

@@ -107,12 +107,9 @@ export async function fetchApi<T>(request: ApiRequest, options: RequestOptions):
   const isJson = response.headers.get("content-type")?.startsWith("application/json");
   const text = await response.text();
   const body = isJson ? (options.parseJson ?? JSON.parse)(text) : text;
-  // Tempo's responses have no field for warnings. Other APIs use the header to report that they are not federated,
-  // which `LocalDataNotice` shows once per screen.
-  const headerWarning = request.path.startsWith("/tempo/") && response.headers.get("X-Tricord-Warning");
   return {
     data: body?.status === "success" && "data" in body ? body.data : body,
-    warnings: collectWarnings(response.headers, body?.warnings ?? (headerWarning ? [headerWarning] : [])),
+    warnings: collectWarnings(response.headers, body?.warnings ?? []),
     infos: body?.infos,
     durationMs: performance.now() - startMs,
   };

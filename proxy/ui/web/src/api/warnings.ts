@@ -1,6 +1,8 @@
 // Collects the warnings of a response. Depending on the API, they are in the body, in headers or in both.
 
 const INCOMPLETE_PREFIX = "Incomplete result: ";
+/** The warning of the APIs that are not federated. `LocalDataNotice` replaces it, once per screen. */
+const LOCAL_ONLY_PREFIX = "this result covers only the local cluster";
 
 /** Returns whether a warning reports missing or possibly stale data, which a later request may return. */
 export function isIncompleteWarning(text: string): boolean {
@@ -24,9 +26,11 @@ function describeMissingClusters(header: string, reports: readonly string[]): st
  * Returns the server's warnings, and a warning for the missing data that only a header reports. The server's text
  * takes precedence because it gives the reason, such as unreadable cold storage.
  */
-export function collectWarnings(headers: Headers, serverWarnings: readonly string[]): string[] {
+export function collectWarnings(headers: Headers, bodyWarnings: readonly string[]): string[] {
   const read = (name: string): string => headers.get(`X-Tricord-${name}`) ?? "";
-  const texts = serverWarnings.map(normalizeWarning);
+  const texts = (bodyWarnings.length > 0 ? bodyWarnings : [read("Warning")])
+    .filter((text) => !text.startsWith(LOCAL_ONLY_PREFIX))
+    .map(normalizeWarning);
   const reports = texts.filter(isIncompleteWarning);
   const readUnreported = (name: string, topic: RegExp): string =>
     reports.some((text) => topic.test(text)) ? "" : read(name);

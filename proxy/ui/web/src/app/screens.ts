@@ -43,7 +43,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Services and changes",
+    localData: "Alerts, changes and services",
   },
   alerts: {
     label: "Alerts",
@@ -51,6 +51,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/alerts/AlertsScreen")),
     isLive: true,
     hasTimeRange: false,
+    localData: "Alerts and rules",
   },
   investigate: {
     label: "Investigate",
@@ -133,7 +134,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/sql/SqlScreen")),
     isLive: false,
     hasTimeRange: true,
-    localData: "SQL queries",
+    localData: "SQL results",
   },
   targets: {
     label: "Targets",
@@ -159,7 +160,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     // Each tab has its own refresh interval.
     isLive: false,
     hasTimeRange: false,
-    localData: "These statistics",
+    localData: "The cluster status, usage and rejected data",
   },
 };
 

@@ -12,7 +12,7 @@ export function LocalDataNotice({ subject }: { subject: string }): ReactNode {
   const name = members.find(({ local }) => local)?.name;
   return (
     <Notice icon={Globe}>
-      {subject} cover only the local cluster{name && ` (${name})`}.
+      {subject} come only from the local cluster{name && ` (${name})`}.
     </Notice>
   );
 }
