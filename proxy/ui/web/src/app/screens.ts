@@ -31,6 +31,8 @@ export interface ScreenDefinition {
   hasTimeRange: boolean;
   /** Whether the selected environment filters the screen. Query screens only follow their visible query. */
   hasEnvironment?: boolean;
+  /** The content that is not federated, as the subject of a `LocalDataNotice`. */
+  localData?: string;
 }
 
 export const SCREENS: Record<ScreenName, ScreenDefinition> = {
@@ -41,6 +43,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Alerts, changes and services",
   },
   alerts: {
     label: "Alerts",
@@ -48,6 +51,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/alerts/AlertsScreen")),
     isLive: true,
     hasTimeRange: false,
+    localData: "Alerts and rules",
   },
   investigate: {
     label: "Investigate",
@@ -57,6 +61,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Causes, changes and impact",
   },
   services: {
     label: "Services",
@@ -65,6 +70,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Services",
   },
   service: {
     label: "Service",
@@ -74,6 +80,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Versions, instances and calls",
   },
   map: {
     label: "Service map",
@@ -82,6 +89,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
+    localData: "Services and their calls",
   },
   metrics: {
     label: "Metrics",
@@ -118,6 +126,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/profiles/ProfilesScreen")),
     isLive: false,
     hasTimeRange: true,
+    localData: "Profiles",
   },
   sql: {
     label: "SQL",
@@ -125,6 +134,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/sql/SqlScreen")),
     isLive: false,
     hasTimeRange: true,
+    localData: "SQL results",
   },
   targets: {
     label: "Targets",
@@ -132,6 +142,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     component: lazyComponent(() => import("../screens/targets/TargetsScreen")),
     isLive: true,
     hasTimeRange: false,
+    localData: "Targets",
   },
   agents: {
     label: "Agents",
@@ -140,6 +151,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: false,
     hasEnvironment: true,
+    localData: "Agents",
   },
   status: {
     label: "Status",
@@ -148,6 +160,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     // Each tab has its own refresh interval.
     isLive: false,
     hasTimeRange: false,
+    localData: "The cluster status, usage and rejected data",
   },
 };
 
