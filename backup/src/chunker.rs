@@ -106,7 +106,11 @@ impl SnapshotChunker {
 
     fn append_item(&mut self, group: ItemGroup, item: &[u8], chunks: &mut Vec<StreamChunk>) {
         if let ItemGroup::ColdFile(cold_file) = group {
-            return chunks.push(StreamChunk { data: item.to_vec(), is_first: false, cold_file: Some(cold_file) });
+            return chunks.push(StreamChunk {
+                data: item.to_vec(),
+                is_first: false,
+                cold_file: Some(cold_file),
+            });
         }
         let is_first = group == ItemGroup::Volatile;
         if !is_first && group != self.current_group {

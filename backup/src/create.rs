@@ -291,7 +291,8 @@ impl BackupJob<'_> {
     ) -> Result<ShardBackup, CopyError> {
         let epoch = map.shard(ShardId(shard)).map_or(0, |config| config.epoch.0);
         let cluster_id = map.cluster_id.clone();
-        let known_cold_files = if tail.is_none() { self.part_writer.known_cold_files(shard) } else { Vec::new() };
+        let known_cold_files =
+            if tail.is_none() { self.part_writer.known_cold_files(shard) } else { Vec::new() };
         let request = pb::BackupRequest { cluster_id, to_node: node.0, shard, epoch, tail, known_cold_files };
         let source = self.cluster.data_node(node).map_err(CopyError::Remote)?;
         let mut chunks = source.backup(request).await.map_err(CopyError::Remote)?;

@@ -61,8 +61,15 @@ impl PartWriter {
         backup_name: String,
         reusable: HashMap<String, PartFile>,
     ) -> Self {
-        let cold_files = reusable.values().filter_map(|file| Some((file.cold_file.clone()?, file.clone()))).collect();
-        Self { location, backup_name, files_by_hash: Mutex::new(reusable), cold_files, next_number: AtomicU64::new(0) }
+        let cold_files =
+            reusable.values().filter_map(|file| Some((file.cold_file.clone()?, file.clone()))).collect();
+        Self {
+            location,
+            backup_name,
+            files_by_hash: Mutex::new(reusable),
+            cold_files,
+            next_number: AtomicU64::new(0),
+        }
     }
 
     /// Returns the hashes of the names of a shard's cold storage files that need not be copied again.
@@ -72,7 +79,12 @@ impl PartWriter {
     }
 
     /// Returns the file that contains `data`, writing it if no such file exists.
-    async fn get_or_write(&self, shard: u32, data: Vec<u8>, cold_file: Option<ColdFileItem>) -> Result<PartFile> {
+    async fn get_or_write(
+        &self,
+        shard: u32,
+        data: Vec<u8>,
+        cold_file: Option<ColdFileItem>,
+    ) -> Result<PartFile> {
         if let Some(ColdFileItem { name, is_omitted: true }) = &cold_file {
             let earlier = self.cold_files.get(name).cloned();
             return earlier.with_context(|| format!("the data node omitted the cold storage file {name}"));

@@ -41,7 +41,18 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     (
         "storage",
         "querier",
-        &["file-io", "model", "profile", "promql", "logql", "traceql", "fragment", "replication", "rocks", "wire"],
+        &[
+            "file-io",
+            "model",
+            "profile",
+            "promql",
+            "logql",
+            "traceql",
+            "fragment",
+            "replication",
+            "rocks",
+            "wire",
+        ],
     ),
     (
         "proxy-engine",

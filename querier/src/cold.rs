@@ -72,7 +72,8 @@ pub(crate) async fn attach(
     shutdown: Shutdown,
 ) -> Result<AttachedBucket, storage::Error> {
     let metrics = ColdTierMetrics::new(registry);
-    let bucket = Arc::new(ObjectStorageBucket::new(location, config.cold_timeout.into(), metrics.clone(), shutdown));
+    let bucket =
+        Arc::new(ObjectStorageBucket::new(location, config.cold_timeout.into(), metrics.clone(), shutdown));
     let (store, shared, cache_bytes) = (store.clone(), bucket.clone(), config.cold_cache_bytes.as_u64());
     blocking(move || store.attach_cold_storage(shared, cache_bytes)).await?;
     Ok(AttachedBucket(bucket, metrics))
@@ -216,10 +217,13 @@ impl ColdTier {
                 if !self.with_store(is_due).await {
                     return Ok(());
                 }
-                writer.append_tiering_entry(handle, move |store| store.validate_freeze(shard, day_ms)).await?;
+                writer
+                    .append_tiering_entry(handle, move |store| store.validate_freeze(shard, day_ms))
+                    .await?;
             }
             let throttle = move |bytes| tier.pace_upload(&target, bytes, mode);
-            let upload = move |store: &Store| store.upload_day(shard, day_ms, (now_ms(), rand::random()), &throttle);
+            let upload =
+                move |store: &Store| store.upload_day(shard, day_ms, (now_ms(), rand::random()), &throttle);
             let upload = self.with_store(upload).await?;
             let bytes = upload.bytes();
             writer.append_tiering_entry(handle, move |store| store.validate_upload(&upload)).await?;
@@ -233,7 +237,8 @@ impl ColdTier {
 
     /// Limits the rate of an upload. Returns `false` to cancel it.
     fn pace_upload(&self, handle: &ReplicaHandle, bytes: u64, mode: PassMode) -> bool {
-        let bytes = if mode == PassMode::Background { usize::try_from(bytes).unwrap_or(usize::MAX) } else { 0 };
+        let bytes =
+            if mode == PassMode::Background { usize::try_from(bytes).unwrap_or(usize::MAX) } else { 0 };
         let resume_at = Instant::now() + self.throttle.reserve(Instant::now(), bytes);
         while !self.shutdown.is_triggered() && Instant::now() < resume_at {
             std::thread::sleep(THROTTLE_SLICE.min(resume_at.saturating_duration_since(Instant::now())));
@@ -245,7 +250,13 @@ impl ColdTier {
     /// Installs the committed records of all shards. Returns the first error.
     async fn install_records(&self, mode: PassMode) -> Result<(), Error> {
         let find = |store: &Store| -> Vec<ShardDay> {
-            let days = |shard| store.cold_progress(shard).to_install.into_iter().map(move |day_ms| ShardDay { day_ms, shard });
+            let days = |shard| {
+                store
+                    .cold_progress(shard)
+                    .to_install
+                    .into_iter()
+                    .map(move |day_ms| ShardDay { day_ms, shard })
+            };
             store.shards().into_iter().flat_map(days).collect()
         };
         let mut result = Ok(());
@@ -288,7 +299,9 @@ impl ColdTier {
                 match store.sweep_cold_storage(shard, now_ms(), delay_ms) {
                     Ok(report) => missing_objects += report.missing_objects,
                     Err(error @ storage::Error::Cold(BucketError::Unavailable(_))) => return Err(error),
-                    Err(error) => tracing::warn!(shard = shard.0, %error, "cannot delete unused cold objects"),
+                    Err(error) => {
+                        tracing::warn!(shard = shard.0, %error, "cannot delete unused cold objects")
+                    }
                 }
             }
             Ok(missing_objects)
@@ -302,5 +315,7 @@ impl ColdTier {
 /// day again if it still needs the step.
 fn ignore_cancellation(result: Result<(), Error>) -> Result<(), Error> {
     use tricord_wire::ErrorKind::{Cancelled, NotServing, StaleEpoch};
-    result.or_else(|error| if matches!(error.kind, Cancelled | NotServing | StaleEpoch) { Ok(()) } else { Err(error) })
+    result.or_else(|error| {
+        if matches!(error.kind, Cancelled | NotServing | StaleEpoch) { Ok(()) } else { Err(error) }
+    })
 }

@@ -176,7 +176,8 @@ impl Config {
             return Err(Error::Config(message.to_owned()));
         }
         if self.cold_cache_bytes < MIN_COLD_CACHE || self.cold_timeout.is_zero() {
-            let message = format!("cold_cache_bytes must be at least {MIN_COLD_CACHE}, and cold_timeout must not be 0");
+            let message =
+                format!("cold_cache_bytes must be at least {MIN_COLD_CACHE}, and cold_timeout must not be 0");
             return Err(Error::Config(message));
         }
         Ok(())

@@ -223,13 +223,15 @@ impl ColdTierMetrics {
     /// Creates and registers the metrics.
     pub(crate) fn new(metrics: &tricord_runtime::Metrics) -> Self {
         Self {
-            requests: metrics.family("tricord_cold_requests", "Requests to cold storage, by operation and outcome"),
+            requests: metrics
+                .family("tricord_cold_requests", "Requests to cold storage, by operation and outcome"),
             request_seconds: metrics.histogram(
                 "tricord_cold_request_seconds",
                 "Latency of requests to cold storage",
                 &LATENCY_BUCKETS,
             ),
-            downloaded_bytes: metrics.counter("tricord_cold_downloaded_bytes", "Bytes read from cold storage"),
+            downloaded_bytes: metrics
+                .counter("tricord_cold_downloaded_bytes", "Bytes read from cold storage"),
             uploaded_bytes: metrics.counter("tricord_cold_uploaded_bytes", "Bytes written to cold storage"),
             moved_days: metrics
                 .counter("tricord_cold_moved_days", "Days that this node has uploaded, counted per shard"),
@@ -245,7 +247,9 @@ impl ColdTierMetrics {
     pub(crate) fn record_request(&self, operation: &str, is_success: bool, elapsed: Duration) {
         let outcome = if is_success { "success" } else { "failure" };
         let labels = [("operation", operation), ("outcome", outcome)];
-        self.requests.get_or_create(&labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into()).inc();
+        self.requests
+            .get_or_create(&labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
+            .inc();
         self.request_seconds.observe(elapsed.as_secs_f64());
     }
 }
@@ -298,7 +302,11 @@ impl Collector for StoreCollector {
                 "Tombstones that may hide samples on disk, across all shards",
                 stats.tombstones,
             ),
-            ("tricord_cold_objects", "Objects in cold storage that this node's shards refer to", cold.objects),
+            (
+                "tricord_cold_objects",
+                "Objects in cold storage that this node's shards refer to",
+                cold.objects,
+            ),
             ("tricord_cold_bytes", "Size of the objects that this node's shards refer to", cold.bytes),
             ("tricord_cold_cache_bytes", "Size of the disk cache of cold storage", cold.cache_bytes),
             (

@@ -143,8 +143,9 @@ pub async fn start_with_gate(
         metrics: metrics.clone(),
         shutdown: background_shutdown.clone(),
     });
-    let cold = cold_bucket
-        .map(|bucket| Arc::new(ColdTier::new(bucket, replicas.clone(), &config, background_shutdown.clone())));
+    let cold = cold_bucket.map(|bucket| {
+        Arc::new(ColdTier::new(bucket, replicas.clone(), &config, background_shutdown.clone()))
+    });
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
     let memory_guard = Arc::new(MemoryGuard::new(
         store.clone(),

@@ -44,7 +44,12 @@ pub(super) struct ObjectStorageBucket {
 }
 
 impl ObjectStorageBucket {
-    pub(super) fn new(location: StorageLocation, timeout: Duration, metrics: ColdTierMetrics, shutdown: Shutdown) -> Self {
+    pub(super) fn new(
+        location: StorageLocation,
+        timeout: Duration,
+        metrics: ColdTierMetrics,
+        shutdown: Shutdown,
+    ) -> Self {
         Self {
             location,
             timeout,
@@ -68,7 +73,11 @@ impl ObjectStorageBucket {
     }
 
     fn recent_failure(&self) -> Option<String> {
-        self.last_failure.lock().clone().filter(|(time, _)| time.elapsed() < CIRCUIT_OPEN_TIME).map(|(_, reason)| reason)
+        self.last_failure
+            .lock()
+            .clone()
+            .filter(|(time, _)| time.elapsed() < CIRCUIT_OPEN_TIME)
+            .map(|(_, reason)| reason)
     }
 
     /// Writes and deletes a file, unless that has succeeded before.
@@ -92,7 +101,8 @@ impl ObjectStorageBucket {
         if let Some(reason) = self.recent_failure() {
             return Err(BucketError::Unavailable(reason));
         }
-        let (started, timeout) = (Instant::now(), self.timeout + Duration::from_secs(bytes / MIN_BYTES_PER_S));
+        let (started, timeout) =
+            (Instant::now(), self.timeout + Duration::from_secs(bytes / MIN_BYTES_PER_S));
         let result = tokio::select! {
             result = tokio::time::timeout(timeout, request) => result,
             () = self.shutdown.cancelled() => return Err(BucketError::Unavailable("the data node is shutting down".to_owned())),
@@ -113,7 +123,8 @@ impl ObjectStorageBucket {
     }
 
     async fn read_range(&self, (name, range): &(String, Range<u64>)) -> Result<Bytes, BucketError> {
-        let read = self.request("get", range.end - range.start, self.location.read_range(name, range.clone()));
+        let read =
+            self.request("get", range.end - range.start, self.location.read_range(name, range.clone()));
         let bytes = read.await?.ok_or_else(|| BucketError::Corrupt(name.clone()))?;
         self.metrics.downloaded_bytes.inc_by(bytes.len() as u64);
         Ok(bytes)
@@ -141,7 +152,11 @@ impl ColdBucket for ObjectStorageBucket {
     }
 
     fn list(&self, directory: &str) -> Result<Vec<BucketFile>, BucketError> {
-        let files = self.runtime.block_on(self.request("list", LISTING_BYTES, self.location.list_files(directory)))?;
+        let files = self.runtime.block_on(self.request(
+            "list",
+            LISTING_BYTES,
+            self.location.list_files(directory),
+        ))?;
         let files = files.into_iter().map(|file| BucketFile {
             name: file.name,
             bytes: file.bytes,

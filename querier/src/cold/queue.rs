@@ -59,7 +59,8 @@ impl DayQueue {
             self.retries.remove(&day);
             return;
         }
-        let (retry_at, backoff) = self.retries.entry(day).or_insert((now, Backoff::new(MIN_BACKOFF, MAX_BACKOFF)));
+        let (retry_at, backoff) =
+            self.retries.entry(day).or_insert((now, Backoff::new(MIN_BACKOFF, MAX_BACKOFF)));
         *retry_at = now + backoff.next_delay();
     }
 }

@@ -118,8 +118,9 @@ impl FragmentExecutor {
             Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
             None => {
                 let attempts = self.run_attempts(&context, &fragment, encoding, request.allows_cold_gaps);
-                let timed_out =
-                    |_| Error::new(ErrorKind::Timeout, format!("query fragment timed out after {time_limit:?}"));
+                let timed_out = |_| {
+                    Error::new(ErrorKind::Timeout, format!("query fragment timed out after {time_limit:?}"))
+                };
                 timeout(time_limit, attempts).await.map_err(timed_out)??
             }
         };
@@ -218,7 +219,8 @@ impl FragmentExecutor {
         encoding: ResponseEncoding,
         attempt: Arc<ColdReads>,
     ) -> Result<EncodedResponse, Error> {
-        let pools = if attempt.may_send_requests() { self.pools.for_cold_reads() } else { self.pools.clone() };
+        let pools =
+            if attempt.may_send_requests() { self.pools.for_cold_reads() } else { self.pools.clone() };
         self.check_queue(&pools)?;
         let cancelled = Arc::new(AtomicBool::new(false));
         let _guard = CancelOnDrop(cancelled.clone());

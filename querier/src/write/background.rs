@@ -32,7 +32,8 @@ impl ShardWriter {
     ) -> Result<(), Error> {
         self.replicas.check_sampling_supported(&handle)?;
         let (job, shard) = (self.admit(tenant.clone(), 0)?, handle.id);
-        let validate = move |store: &Store| store.validate_sampling(shard, &tenant, evaluated_range, decision);
+        let validate =
+            move |store: &Store| store.validate_sampling(shard, &tenant, evaluated_range, decision);
         self.append_background_entry(job, handle, validate).await
     }
 
@@ -46,7 +47,8 @@ impl ShardWriter {
         validate: impl FnOnce(&Store) -> Result<ValidatedBatch, storage::Error> + Send + 'static,
     ) -> Result<(), Error> {
         self.replicas.check_cold_tier_supported(handle)?;
-        self.append_background_entry(self.admit(Tenant::self_monitoring(), 0)?, Arc::clone(handle), validate).await
+        self.append_background_entry(self.admit(Tenant::self_monitoring(), 0)?, Arc::clone(handle), validate)
+            .await
     }
 
     async fn append_background_entry(

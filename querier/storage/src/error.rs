@@ -145,16 +145,19 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Overloaded { .. } => ErrorKind::Overloaded,
-            Self::QueryLimit { .. } | Self::ColdReadLimit { .. } | Self::TooManyDeletes { .. } | Self::TooManyPins { .. } => {
-                ErrorKind::Limit
-            }
+            Self::QueryLimit { .. }
+            | Self::ColdReadLimit { .. }
+            | Self::TooManyDeletes { .. }
+            | Self::TooManyPins { .. } => ErrorKind::Limit,
             Self::UnknownShard(_) => ErrorKind::NotServing,
             Self::UnknownSeries(_) => ErrorKind::UnknownSeries,
             Self::SequenceGap { .. } => ErrorKind::Conflict,
             Self::Corrupt(_) | Self::CorruptRange { .. } => ErrorKind::Corrupt,
             Self::Invalid(_) => ErrorKind::Invalid,
             Self::Cancelled => ErrorKind::Cancelled,
-            Self::Closed(_) | Self::Removed { .. } | Self::Cold(_) | Self::ColdReadDeferred => ErrorKind::Unavailable,
+            Self::Closed(_) | Self::Removed { .. } | Self::Cold(_) | Self::ColdReadDeferred => {
+                ErrorKind::Unavailable
+            }
             Self::NewerFormat { .. } | Self::Io(_) => ErrorKind::Internal,
             Self::Rocks(error) if error.is_corruption() => ErrorKind::Corrupt,
             Self::Rocks(error) if error.is_disk_full() => ErrorKind::Unavailable,

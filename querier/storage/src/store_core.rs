@@ -200,7 +200,10 @@ impl StoreCore {
     pub(crate) fn next_generation(&self, window_ms: i64) -> u32 {
         let last_generation = |handle: &Arc<ShardHandle>| {
             let state = handle.state.read();
-            state.manifest.get(&window_ms).and_then(|manifest| manifest.iter().map(|entry| entry.number).max())
+            state
+                .manifest
+                .get(&window_ms)
+                .and_then(|manifest| manifest.iter().map(|entry| entry.number).max())
         };
         let highest = self.handles().iter().filter_map(last_generation).max();
         self.generations.allocate(window_ms, highest.unwrap_or(0))

@@ -58,10 +58,8 @@ impl MissingShard {
 
     /// Returns the shards whose cold data the responses of `calls` lack.
     pub(super) fn from_cold_gaps(calls: &[CallReport]) -> impl Iterator<Item = Self> {
-        calls.iter().flat_map(|call| &call.stats.cold.gaps).map(|&ColdGap { shard, from_ms, until_ms }| Self {
-            reason: MissingReason::ColdUnavailable { from_ms, until_ms },
-            shard,
-            cluster: None,
+        calls.iter().flat_map(|call| &call.stats.cold.gaps).map(|&ColdGap { shard, from_ms, until_ms }| {
+            Self { reason: MissingReason::ColdUnavailable { from_ms, until_ms }, shard, cluster: None }
         })
     }
 
@@ -142,7 +140,8 @@ fn describe_shards(missing: &[MissingShard]) -> String {
     );
     let stale_text = "may be missing the newest writes because too few replicas are live";
     let stale = describe(MissingReason::PossiblyStale, stale_text, stale_text);
-    let clauses: Vec<String> = no_replica.into_iter().chain(corrupt).chain(describe_cold(missing)).chain(stale).collect();
+    let clauses: Vec<String> =
+        no_replica.into_iter().chain(corrupt).chain(describe_cold(missing)).chain(stale).collect();
     clauses.join(", ")
 }
 

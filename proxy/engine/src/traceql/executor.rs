@@ -182,7 +182,9 @@ impl<'a> TraceQueryExecutor<'a> {
         if let Some(MissingShard { shard, reason, cluster }) = scattered.missing.iter().find(is_fatal) {
             let reason = match reason {
                 _ if cluster.is_some() => return Err(incomplete_lookup(id, &scattered.missing)),
-                MissingReason::Member(_) | MissingReason::ColdUnavailable { .. } => return Err(incomplete_lookup(id, &scattered.missing)),
+                MissingReason::Member(_) | MissingReason::ColdUnavailable { .. } => {
+                    return Err(incomplete_lookup(id, &scattered.missing));
+                }
                 MissingReason::NoReplica => "has no live replica",
                 MissingReason::Corrupt => "is corrupt on all live replicas",
                 MissingReason::PossiblyStale => {

@@ -9,7 +9,9 @@ use tricord_proxy_engine::execution_stats::ExecutionStats;
 use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_proxy_engine::scatter::CallReport;
 
-use super::{NodeAnnotations, format_bytes, format_call_target, format_cold_reads, format_duration, write_step};
+use super::{
+    NodeAnnotations, format_bytes, format_call_target, format_cold_reads, format_duration, write_step,
+};
 
 /// The plan of a LogQL or TraceQL query, with its statistics if it was run.
 #[derive(Clone, Copy, Debug)]

@@ -11,7 +11,8 @@ async fn try_backup(
     epoch: u64,
 ) -> Result<BackupChunks, Error> {
     let cluster_id = cluster.map().cluster_id.clone();
-    let request = pb::BackupRequest { cluster_id, to_node: node, shard, epoch, ..pb::BackupRequest::default() };
+    let request =
+        pb::BackupRequest { cluster_id, to_node: node, shard, epoch, ..pb::BackupRequest::default() };
     let mut stream = cluster.data_node(NodeId(node))?.backup(request).await?;
     let mut chunks = Vec::new();
     while let Some(chunk) = stream.next().await {

@@ -91,7 +91,8 @@ impl ChunkCache {
             Cache::with_options(options, directory.clone(), DefaultHashBuilder::default(), directory.clone());
         let files = std::fs::create_dir_all(dir).and_then(|()| std::fs::read_dir(dir));
         for file in files.map_err(|error| Error::io("list", dir, &error))?.flatten() {
-            if let (Some(key), Ok(metadata)) = (file.file_name().to_str().and_then(parse_file_name), file.metadata())
+            if let (Some(key), Ok(metadata)) =
+                (file.file_name().to_str().and_then(parse_file_name), file.metadata())
             {
                 index.insert(key, metadata.len());
             }
@@ -133,7 +134,8 @@ impl ChunkCache {
 
     /// Removes the chunks of the objects that `is_live` rejects.
     pub(super) fn retain_objects(&self, is_live: &dyn Fn(u64) -> bool) {
-        let dead: Vec<ChunkKey> = self.index.iter().map(|(key, _)| key).filter(|key| !is_live(key.0)).collect();
+        let dead: Vec<ChunkKey> =
+            self.index.iter().map(|(key, _)| key).filter(|key| !is_live(key.0)).collect();
         dead.into_iter().for_each(|key| self.remove(key));
     }
 

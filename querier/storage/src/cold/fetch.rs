@@ -7,11 +7,11 @@ use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{BucketError, ColdBucket};
 use super::cache::{CHUNK_BYTES, ChunkCache};
 use super::object::{ObjectPath, SEGMENT_BYTES, read_range};
 use super::page::Page;
 use super::reads::ReaderColdState;
+use super::{BucketError, ColdBucket};
 use crate::{Error, StoreConfig};
 
 /// The directory of the chunk cache, relative to the store.
@@ -42,7 +42,11 @@ pub(crate) struct ObjectFetcher {
 }
 
 impl ObjectFetcher {
-    pub(super) fn open(bucket: Arc<dyn ColdBucket>, config: &StoreConfig, cache_bytes: u64) -> Result<Self, Error> {
+    pub(super) fn open(
+        bucket: Arc<dyn ColdBucket>,
+        config: &StoreConfig,
+        cache_bytes: u64,
+    ) -> Result<Self, Error> {
         let page_cache_bytes = config.read_cache_bytes / PAGE_CACHE_DIVISOR;
         let request_chunks = config.memory_limit_bytes / REQUEST_MEMORY_DIVISOR / CHUNK_BYTES;
         Ok(Self {
@@ -151,7 +155,9 @@ impl ObjectFetcher {
         let (mut requests, mut targets) = (Vec::new(), Vec::new());
         for (path, range) in pages.iter().filter(|(path, range)| range.end <= path.object.bytes) {
             let id = path.object.id.get();
-            let Some(chunk) = chunks_of(range).find(|chunk| !self.chunks.contains((id, *chunk))) else { continue };
+            let Some(chunk) = chunks_of(range).find(|chunk| !self.chunks.contains((id, *chunk))) else {
+                continue;
+            };
             let run = self.uncached_run(path, chunk * CHUNK_BYTES..range.end, 1);
             reader.begin_request(run.end - run.start)?;
             requests.push(path.locate(run.clone()));

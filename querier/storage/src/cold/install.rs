@@ -67,7 +67,10 @@ fn load_footer(
     RecordedObject { class, object, records }: &RecordedObject,
 ) -> Result<(ManifestEntry, Vec<KeyValue>), Error> {
     let entry = ManifestEntry {
-        class: core.classes.number(class).ok_or_else(|| RetentionClasses::missing_class_error(shard, class))?,
+        class: core
+            .classes
+            .number(class)
+            .ok_or_else(|| RetentionClasses::missing_class_error(shard, class))?,
         number: 0,
         through: record.freeze,
         deletes_applied_through: record.freeze,
@@ -76,8 +79,11 @@ fn load_footer(
         is_compacted: true,
         cold: Some(*object),
     };
-    let (path, mut descriptors) = (ObjectPath { shard, day_ms: record.day_ms, class, object: *object }, Vec::new());
-    read_footer(&*core.cold()?.bucket, path, &mut |key, value| descriptors.push((key.to_vec(), value.to_vec())))?;
+    let (path, mut descriptors) =
+        (ObjectPath { shard, day_ms: record.day_ms, class, object: *object }, Vec::new());
+    read_footer(&*core.cold()?.bucket, path, &mut |key, value| {
+        descriptors.push((key.to_vec(), value.to_vec()))
+    })?;
     Ok((entry, descriptors))
 }
 

@@ -83,7 +83,11 @@ impl<'a> ObjectPath<'a> {
     }
 
     /// Reads a range of the object without caching it.
-    pub(super) fn read(&self, bucket: &dyn ColdBucket, mut range: Range<u64>) -> Result<Vec<u8>, BucketError> {
+    pub(super) fn read(
+        &self,
+        bucket: &dyn ColdBucket,
+        mut range: Range<u64>,
+    ) -> Result<Vec<u8>, BucketError> {
         let mut bytes = Vec::new();
         while !range.is_empty() {
             let part = read_range(bucket, self.locate(range.clone()))?;
@@ -97,7 +101,11 @@ impl<'a> ObjectPath<'a> {
     pub(crate) fn read_segment(&self, bucket: &dyn ColdBucket, segment: u64) -> Result<Bytes, BucketError> {
         let len = SEGMENT_BYTES.min(self.object.bytes - segment * SEGMENT_BYTES) + CHECKSUM_BYTES;
         let file = read_range(bucket, (self.segment_name(segment), 0..len))?;
-        if is_segment_intact(&file) { Ok(file) } else { Err(BucketError::Corrupt(self.segment_name(segment))) }
+        if is_segment_intact(&file) {
+            Ok(file)
+        } else {
+            Err(BucketError::Corrupt(self.segment_name(segment)))
+        }
     }
 
     /// Returns the error for an object whose content is wrong at `offset`.
@@ -112,7 +120,10 @@ pub(super) fn shard_directory(shard: ShardId) -> String {
 }
 
 /// Reads one range of a file. A shorter response is an error.
-pub(super) fn read_range(bucket: &dyn ColdBucket, request: (String, Range<u64>)) -> Result<Bytes, BucketError> {
+pub(super) fn read_range(
+    bucket: &dyn ColdBucket,
+    request: (String, Range<u64>),
+) -> Result<Bytes, BucketError> {
     let mut response = Err(BucketError::Unavailable("the request returned no result".to_owned()));
     bucket.read_ranges(std::slice::from_ref(&request), &mut |_, result| response = result);
     let (name, range) = request;
@@ -136,7 +147,8 @@ fn is_segment_intact(file: &[u8]) -> bool {
 /// directory.
 pub(crate) fn is_segment_of(shard: ShardId, name: &str, file: &[u8]) -> bool {
     let file_name = name.strip_prefix(&shard_directory(shard)).and_then(|rest| rest.strip_prefix('/'));
-    let is_safe = |file_name: &&str| file_name.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_.".contains(&c));
+    let is_safe =
+        |file_name: &&str| file_name.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_.".contains(&c));
     file_name.filter(is_safe).and_then(|file_name| ObjectPath::parse(shard, file_name)).is_some()
         && is_segment_intact(file)
 }

@@ -115,7 +115,9 @@ impl<'a> PageDescriptor<'a> {
         match &self.location {
             PageLocation::Inline(page) => out.bytes(page),
             PageLocation::Remote(range, checksum) => {
-                [range.start, range.end - range.start, *checksum].into_iter().for_each(|field| out.u64(field));
+                [range.start, range.end - range.start, *checksum]
+                    .into_iter()
+                    .for_each(|field| out.u64(field));
             }
         }
         bytes

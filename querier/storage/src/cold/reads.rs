@@ -136,7 +136,9 @@ impl ReaderColdState {
     pub(super) fn listed_after(&self, entry: &ManifestEntry, count: usize) -> Vec<ColdGenerationId> {
         let listed = self.listed.lock();
         let position = listed.iter().rposition(|(.., listed)| listed.cold == entry.cold);
-        position.map(|position| listed[position + 1..].iter().take(count).copied().collect()).unwrap_or_default()
+        position
+            .map(|position| listed[position + 1..].iter().take(count).copied().collect())
+            .unwrap_or_default()
     }
 
     /// Returns the number of chunks for the next request to an object. It doubles with every second request, so

@@ -77,7 +77,8 @@ impl Store {
             };
             for entry in manifest.iter().filter(|entry| entry.is_tierable() && is_retained(entry.class)) {
                 let size = days.entry(day_ms).or_default();
-                let records = if entry.cold.is_some() { &mut size.cold_records } else { &mut size.local_records };
+                let records =
+                    if entry.cold.is_some() { &mut size.cold_records } else { &mut size.local_records };
                 *records.get_or_insert(0) += entry.records.total();
             }
         }
@@ -109,7 +110,8 @@ impl Store {
                 }
                 // Downsampling needs all samples of an interval, and a rewrite includes the late data.
                 let state = handle.state.read();
-                input.sources = state.day_generations(day_ms).filter(|(_, entry)| entry.class == class).collect();
+                input.sources =
+                    state.day_generations(day_ms).filter(|(_, entry)| entry.class == class).collect();
                 drop(state);
                 Ok(input.sources.len() > 1 && has_pending_downsampling(core, &input, now_ms)?)
             };

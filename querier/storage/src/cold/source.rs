@@ -138,10 +138,13 @@ impl<'a> ColdSource<'a> {
         key: &[u8],
     ) -> Option<(ObjectPath<'a>, Range<u64>)> {
         let other_prefix = keys::shard(entry.generation(day_ms), shard);
-        let descriptors = self.descriptors_from(&[&other_prefix, key.get(SHARD_PREFIX_BYTES..)?].concat()).ok()?;
+        let descriptors =
+            self.descriptors_from(&[&other_prefix, key.get(SHARD_PREFIX_BYTES..)?].concat()).ok()?;
         let found = found_page(&descriptors).ok()??;
         match found.descriptor.location {
-            PageLocation::Remote(range, _) if found.prefix[SHARD_PREFIX_BYTES..] == prefix[SHARD_PREFIX_BYTES..] => {
+            PageLocation::Remote(range, _)
+                if found.prefix[SHARD_PREFIX_BYTES..] == prefix[SHARD_PREFIX_BYTES..] =>
+            {
                 Some((context.path(shard, day_ms, &entry)?, range))
             }
             _ => None,

@@ -27,7 +27,12 @@ impl Store {
     ///
     /// # Errors
     /// [`Error::Cold`] if a request fails; [`Error::UnknownShard`]; [`Error`] if the shard is fenced.
-    pub fn sweep_cold_storage(&self, shard: ShardId, now_ms: i64, delay_ms: i64) -> Result<SweepReport, Error> {
+    pub fn sweep_cold_storage(
+        &self,
+        shard: ShardId,
+        now_ms: i64,
+        delay_ms: i64,
+    ) -> Result<SweepReport, Error> {
         let (core, handle) = (&self.core, self.core.handle(shard)?);
         // Read the references before the listing, which then includes all of their files.
         let (mut live, mut days) = (HashMap::new(), HashMap::<i64, DayContents>::new());
@@ -37,7 +42,9 @@ impl Store {
             // A lost manifest entry would make a live object look superseded.
             core.corruptions.check_not_lost(shard, i64::MIN, i64::MAX)?;
             for (day_ms, manifest) in &state.manifest {
-                for path in manifest.iter().filter_map(|entry| core.cold_context().path(shard, *day_ms, entry)) {
+                for path in
+                    manifest.iter().filter_map(|entry| core.cold_context().path(shard, *day_ms, entry))
+                {
                     live.insert(path.object.id, (path, 0));
                     days.insert(*day_ms, state.day_contents(*day_ms));
                 }

@@ -63,10 +63,16 @@ impl Store {
                 continue;
             }
             let id = NonZeroU64::new(random.wrapping_add(class.into())).unwrap_or(NonZeroU64::MAX);
-            let path = ObjectPath { shard, day_ms, class: class_name, object: ColdObject { freeze, id, bytes: 0 } };
+            let path =
+                ObjectPath { shard, day_ms, class: class_name, object: ColdObject { freeze, id, bytes: 0 } };
             let writer = RefCell::new(ObjectWriter::new(&*self.core.cold()?.bucket, path));
-            let plan =
-                CompactionPlan { class, start_ms: day_ms, windows: WINDOWS_PER_DAY, shards: vec![sources], now_ms };
+            let plan = CompactionPlan {
+                class,
+                start_ms: day_ms,
+                windows: WINDOWS_PER_DAY,
+                shards: vec![sources],
+                now_ms,
+            };
             let write = |family: &str, pairs: &[KeyValue]| writer.borrow_mut().write(family, pairs);
             let records = self.compactor.export(&plan, &write, throttle)?;
             let object = writer.into_inner().finish()?;
@@ -116,7 +122,10 @@ impl Store {
     /// # Errors
     /// [`Error::Cancelled`] if the freeze already has a record; [`Error::Closed`] after an earlier failure;
     /// [`Error::UnknownShard`].
-    pub fn validate_upload(&self, ColdUpload { shard, record }: &ColdUpload) -> Result<ValidatedBatch, Error> {
+    pub fn validate_upload(
+        &self,
+        ColdUpload { shard, record }: &ColdUpload,
+    ) -> Result<ValidatedBatch, Error> {
         self.validate_tiering_entry(*shard, record, &TieringStep::Upload(record.freeze))
     }
 }

@@ -52,7 +52,9 @@ impl<'a> ObjectWriter<'a> {
     }
 
     fn write_page(&mut self, family: &str, section: &[u8], pairs: &[(&[u8], &[u8])]) -> Result<(), Error> {
-        let (Some((first_key, _)), Some((last_key, _))) = (pairs.first(), pairs.last()) else { return Ok(()) };
+        let (Some((first_key, _)), Some((last_key, _))) = (pairs.first(), pairs.last()) else {
+            return Ok(());
+        };
         let is_section = |kind: KeySection| section.last() == Some(&(kind as u8));
         // The blocks in the data family are compressed already.
         let page = encode_page(pairs, family == keys::INDEX)?;

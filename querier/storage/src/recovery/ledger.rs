@@ -188,9 +188,8 @@ impl Ledger {
     pub(crate) fn missing_generations(&self, stored: &StoredManifest) -> Vec<(ShardId, i64, ManifestEntry)> {
         let mut missing = Vec::new();
         for (shard, shard_ledger) in &self.shards {
-            let is_missing = |(window_ms, entry): &&(i64, ManifestEntry)| {
-                !stored.contains(*shard, *window_ms, entry)
-            };
+            let is_missing =
+                |(window_ms, entry): &&(i64, ManifestEntry)| !stored.contains(*shard, *window_ms, entry);
             let lost = shard_ledger.manifest.iter().filter(is_missing);
             missing.extend(lost.map(|(window_ms, entry)| (*shard, *window_ms, *entry)));
         }

@@ -14,13 +14,13 @@ use tricord_model::{Seq, ShardId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::format::{
-COLD_TIER_SINCE,     ARCHIVES_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE, HASHED_SAMPLING_SINCE,
-    LOG_BLOCKS_V2_SINCE, LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
+    ARCHIVES_SINCE, COLD_TIER_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE,
+    HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
 };
 use crate::locks::SnapshotPin;
 use crate::log_block::LogBlockVersion;
-use crate::shard::{ManifestEntry, Shard};
 use crate::shard::handle::ShardHandle;
+use crate::shard::{ManifestEntry, Shard};
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
 use crate::traces::RandomnessSource;
@@ -144,7 +144,8 @@ impl Store {
                     let key = keys::manifest_entry(generation, shard);
                     ranges.push_back((ItemKind::Data, key.clone(), keys::prefix_end(&key)));
                     if let Some(object) = entry.cold.filter(|_| known_cold_files.is_some()) {
-                        cold_files.extend((0..object.segment_count()).map(|segment| (*window_ms, *entry, segment)));
+                        cold_files
+                            .extend((0..object.segment_count()).map(|segment| (*window_ms, *entry, segment)));
                     }
                 }
             }
@@ -188,7 +189,17 @@ impl Store {
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
         let Some(epoch) = core.wal_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
         let (buffer, ranges, cold_files, known_cold_files) = Default::default();
-        let sender = SnapshotSender { core, _pin, handle, buffer, ranges, cold_files, known_cold_files, after, last: through };
+        let sender = SnapshotSender {
+            core,
+            _pin,
+            handle,
+            buffer,
+            ranges,
+            cold_files,
+            known_cold_files,
+            after,
+            last: through,
+        };
         Ok(Some((WalPosition { seq: through, epoch }, Box::new(sender))))
     }
 
@@ -225,7 +236,13 @@ impl Store {
             .any(|decision| decision.source == RandomnessSource::IdHash)
             .then_some(HASHED_SAMPLING_SINCE);
         let tiering_format = state.tiering.iter().next().map(|_| COLD_TIER_SINCE);
-        Ok(formats.flatten().chain(head_format).chain(sampling_format).chain(tiering_format).max().unwrap_or(0))
+        Ok(formats
+            .flatten()
+            .chain(head_format)
+            .chain(sampling_format)
+            .chain(tiering_format)
+            .max()
+            .unwrap_or(0))
     }
 
     /// Returns the retention classes in which a shard has data, except the built-in classes.

@@ -31,9 +31,9 @@ use crate::signal::RecordCounts;
 use crate::store_core::StoreCore;
 use build::CompactionOutput;
 pub(crate) use build::CompactionWriter;
-use obsolete::ObsoleteGenerations;
 pub(crate) use files::KeyValue;
 use files::PairSink;
+use obsolete::ObsoleteGenerations;
 use plan::CorruptRanges;
 pub(crate) use plan::{CompactionPlan, LATE_DATA_DIVISOR, ShardSources};
 
@@ -247,7 +247,9 @@ impl Compactor {
         plan.shards.iter().all(|shard_sources| {
             let state = shard_sources.handle.state.read();
             let is_planned = |entry: &ManifestEntry| {
-                entry.class != plan.class || entry.cold.is_some() || shard_sources.sources.contains(&(plan.start_ms, *entry))
+                entry.class != plan.class
+                    || entry.cold.is_some()
+                    || shard_sources.sources.contains(&(plan.start_ms, *entry))
             };
             state.manifest.get(&plan.start_ms).is_none_or(|manifest| manifest.iter().all(is_planned))
         })
@@ -273,7 +275,11 @@ impl Compactor {
 
     /// Replaces generations in the shards' manifests with new ones that start at `start_ms` and are already on
     /// disk. The caller holds the flush lock.
-    pub(crate) fn replace_generations(&self, start_ms: i64, changes: Vec<ManifestChange<'_>>) -> Result<(), Error> {
+    pub(crate) fn replace_generations(
+        &self,
+        start_ms: i64,
+        changes: Vec<ManifestChange<'_>>,
+    ) -> Result<(), Error> {
         let mut replaced: Vec<(GenerationId, Arc<ShardHandle>)> = Vec::new();
         for (handle, sources, entries) in changes {
             let mut shard = handle.state.write();

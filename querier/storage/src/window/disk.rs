@@ -34,7 +34,11 @@ pub(crate) struct DiskReadContext<'a> {
 
 impl<'a> DiskReadContext<'a> {
     /// Returns the storage that holds a shard's generation.
-    pub(crate) fn source(&self, shard: ShardId, (window_ms, entry): (i64, ManifestEntry)) -> GenerationSource<'a> {
+    pub(crate) fn source(
+        &self,
+        shard: ShardId,
+        (window_ms, entry): (i64, ManifestEntry),
+    ) -> GenerationSource<'a> {
         match entry.cold {
             None => GenerationSource::Local(self.rocks),
             Some(_) => GenerationSource::Cold(ColdSource {

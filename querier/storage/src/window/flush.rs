@@ -105,7 +105,8 @@ impl Shard {
         let until_ms = window_ms.saturating_add(self.window_len_ms() - 1);
         let boundary_seq =
             self.tombstones.generation_boundaries(window_ms, until_ms).find(|seq| *seq > first_sealed_seq);
-        let boundary_seq = boundary_seq.into_iter().chain(self.next_freeze(window_ms, first_sealed_seq)).min();
+        let boundary_seq =
+            boundary_seq.into_iter().chain(self.next_freeze(window_ms, first_sealed_seq)).min();
         let is_flushable = |memtable: &&Arc<MemTable>| {
             memtable.last_modified_seq() <= committed && boundary_seq.is_none_or(|seq| memtable.through < seq)
         };
@@ -358,7 +359,8 @@ pub(crate) fn encode_manifest_entry(entry: &ManifestEntry, replaced: &[u32]) -> 
     };
     let signal_count = entry.records.used_signal_count().max(MIN_MANIFEST_SIGNALS);
     let cold_flag = entry.cold.map_or(0, |_| COLD_MANIFEST_FLAG);
-    let mut bytes = vec![cold_flag + version + VERSIONS_PER_SIGNAL * (signal_count - MIN_MANIFEST_SIGNALS) as u8];
+    let mut bytes =
+        vec![cold_flag + version + VERSIONS_PER_SIGNAL * (signal_count - MIN_MANIFEST_SIGNALS) as u8];
     let out = &mut tricord_model::codec::Writer::new(&mut bytes);
     out.u64(entry.through.0);
     entry.records.iter().take(signal_count).for_each(|count| out.u64(count));

@@ -153,8 +153,7 @@ impl StoredManifest {
         manifest.resolve_suspects(window_len_ms);
         // Keys sort by class first, but the entries of a window must be in write order.
         let window_entries = manifest.live.values_mut().flat_map(BTreeMap::values_mut);
-        window_entries
-            .for_each(|manifest| manifest.sort_unstable_by_key(ManifestEntry::write_order));
+        window_entries.for_each(|manifest| manifest.sort_unstable_by_key(ManifestEntry::write_order));
         Ok(manifest)
     }
 
@@ -169,8 +168,9 @@ impl StoredManifest {
         let GenerationId { class, window_ms, number: highest } = generation;
         let Some(shard_manifest) = self.live.get_mut(&shard) else { return };
         let Some(manifest) = shard_manifest.get_mut(&window_ms) else { return };
-        let is_replaced =
-            |entry: &mut ManifestEntry| entry.class == class && entry.number <= highest && entry.cold.is_none();
+        let is_replaced = |entry: &mut ManifestEntry| {
+            entry.class == class && entry.number <= highest && entry.cold.is_none()
+        };
         for entry in manifest.extract_if(.., is_replaced) {
             self.replaced.entry(entry.generation(window_ms)).or_default().push(shard);
         }
@@ -189,7 +189,8 @@ impl StoredManifest {
         let mut live = std::mem::take(&mut self.live);
         for (shard, shard_manifest) in &mut live {
             shard_manifest.retain(|window_ms, manifest| {
-                let is_replaced = |entry: &mut ManifestEntry| self.is_replaced_by_cold(*shard, *window_ms, entry);
+                let is_replaced =
+                    |entry: &mut ManifestEntry| self.is_replaced_by_cold(*shard, *window_ms, entry);
                 for entry in manifest.extract_if(.., is_replaced).collect::<Vec<_>>() {
                     self.replaced.entry(entry.generation(*window_ms)).or_default().push(*shard);
                 }

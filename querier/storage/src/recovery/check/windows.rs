@@ -257,16 +257,8 @@ fn read_generation(
     let mut records = RecordCounts::default();
     for tenant in &list_tenants(rocks, generation)? {
         let (cache, bytes_read) = (&ReadCache::new(0, 0), &AtomicU64::new(0));
-        let stored_tenant = StoredTenant {
-            window_ms,
-            entry,
-            window_len_ms,
-            context,
-            shard,
-            tenant,
-            cache,
-            bytes_read,
-        };
+        let stored_tenant =
+            StoredTenant { window_ms, entry, window_len_ms, context, shard, tenant, cache, bytes_read };
         for (signal, storage) in SIGNALS {
             records[signal] += storage.check(&stored_tenant, stats)?;
         }

@@ -42,8 +42,13 @@ pub(super) fn plan_purges(core: &StoreCore, now_ms: i64) -> Result<Vec<Compactio
 }
 
 /// Returns whether a compaction of the sources would remove data.
-pub(crate) fn needs_rewrite(core: &StoreCore, shard_sources: &ShardSources, now_ms: i64) -> Result<bool, Error> {
-    let ends = shard_sources.sources.iter().map(|(start_ms, entry)| generation_end_ms(core, *start_ms, entry));
+pub(crate) fn needs_rewrite(
+    core: &StoreCore,
+    shard_sources: &ShardSources,
+    now_ms: i64,
+) -> Result<bool, Error> {
+    let ends =
+        shard_sources.sources.iter().map(|(start_ms, entry)| generation_end_ms(core, *start_ms, entry));
     Ok(has_deleted_data(core, shard_sources)?
         || has_expired_logs(core, shard_sources, ends.max().unwrap_or(i64::MAX), now_ms)?
         || has_pending_downsampling(core, shard_sources, now_ms)?)
@@ -51,7 +56,11 @@ pub(crate) fn needs_rewrite(core: &StoreCore, shard_sources: &ShardSources, now_
 
 /// Returns whether a candidate must be rewritten. If not, marks its tombstones as applied in the manifest
 /// entries.
-pub(crate) fn check_candidate(core: &StoreCore, candidate: &ShardSources, now_ms: i64) -> Result<bool, Error> {
+pub(crate) fn check_candidate(
+    core: &StoreCore,
+    candidate: &ShardSources,
+    now_ms: i64,
+) -> Result<bool, Error> {
     if needs_rewrite(core, candidate, now_ms)? {
         return Ok(true);
     }
@@ -64,7 +73,11 @@ pub(crate) fn check_candidate(core: &StoreCore, candidate: &ShardSources, now_ms
 
 /// Returns the generations of a shard that tombstones or log retention rules may affect, grouped by retention
 /// class, start time and window count.
-pub(crate) fn purge_candidates(core: &StoreCore, handle: &Arc<ShardHandle>, tier: StorageTier) -> Vec<((u8, i64, u16), ShardSources)> {
+pub(crate) fn purge_candidates(
+    core: &StoreCore,
+    handle: &Arc<ShardHandle>,
+    tier: StorageTier,
+) -> Vec<((u8, i64, u16), ShardSources)> {
     let shard = handle.state.read();
     let base = shard.base.seq;
     let tombstones = shard.tombstones.up_to(base);
