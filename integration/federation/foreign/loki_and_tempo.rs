@@ -3,10 +3,10 @@
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tempfile::TempDir;
 use tricord_testkit::{SingleProcess, TestClient};
 
-use super::{BINARY, base_time_s, member, start_entry_point};
+use super::{base_time_s, member};
+use crate::federation::{BINARY, EntryPoint, local_member};
 
 const JSON_HEADERS: &[(&str, &str)] = &[("Content-Type", "application/json")];
 const SECOND: i64 = 1_000_000_000;
@@ -46,8 +46,8 @@ async fn write_data(client: &TestClient, base_s: i64, seed: i64) -> Result<()> {
 
 /// Two entry points with the same local data and the same member, which has a different kind in each.
 struct KindComparison {
-    native: (SingleProcess, TempDir),
-    foreign: (SingleProcess, TempDir),
+    native: EntryPoint,
+    foreign: EntryPoint,
     _member: SingleProcess,
     base_s: i64,
 }
@@ -56,21 +56,16 @@ impl KindComparison {
     async fn start(kind: &str) -> Result<Self> {
         let (remote, base_s) = (SingleProcess::start(BINARY).await?, base_time_s());
         write_data(&remote.client(), base_s, 2).await?;
-        let local = json!({ "name": "hq", "local": true, "tenants": { "default": "default" } });
+        let local = local_member("hq");
         let url = remote.client().url("");
-        let native = start_entry_point(&[local.clone(), member("eu", "tricord", &url)]).await?;
-        let foreign = start_entry_point(&[local, member("eu", kind, &url)]).await?;
-        write_data(&native.0.client(), base_s, 1).await?;
-        write_data(&foreign.0.client(), base_s, 1).await?;
+        let native = EntryPoint::start(&[local.clone(), member("eu", "tricord", &url)], &[]).await?;
+        let foreign = EntryPoint::start(&[local, member("eu", kind, &url)], &[]).await?;
+        write_data(&native.client(), base_s, 1).await?;
+        write_data(&foreign.client(), base_s, 1).await?;
         Ok(Self { native, foreign, _member: remote, base_s })
     }
 
-    async fn get(
-        &self,
-        server: &SingleProcess,
-        path: &str,
-        params: &[(&str, &str)],
-    ) -> Result<(u16, String)> {
+    async fn get(&self, server: &EntryPoint, path: &str, params: &[(&str, &str)]) -> Result<(u16, String)> {
         let (start, end) = (self.base_s.to_string(), (self.base_s + 600).to_string());
         let mut all_params = vec![("start", start.as_str()), ("end", end.as_str())];
         all_params.extend_from_slice(params);
@@ -81,9 +76,9 @@ impl KindComparison {
 
     /// Checks that both entry points have equal responses, and that the response contains `marker`.
     async fn check(&self, path: &str, params: &[(&str, &str)], marker: &str) -> Result<()> {
-        let (status, expected) = self.get(&self.native.0, path, params).await?;
+        let (status, expected) = self.get(&self.native, path, params).await?;
         ensure!(status == 200 && expected.contains(marker), "{path} {params:?}: {status} {expected}");
-        let (_, actual) = self.get(&self.foreign.0, path, params).await?;
+        let (_, actual) = self.get(&self.foreign, path, params).await?;
         let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
         ensure!(
             actual == expected || parse(&actual).is_some_and(|actual| Some(actual) == parse(&expected)),
@@ -93,7 +88,7 @@ impl KindComparison {
     }
 
     async fn check_rejected(&self, path: &str, params: &[(&str, &str)], reason: &str) -> Result<()> {
-        let (status, body) = self.get(&self.foreign.0, path, params).await?;
+        let (status, body) = self.get(&self.foreign, path, params).await?;
         ensure!(status == 400 && body.contains(reason), "{path} {params:?}: {status} {body}");
         Ok(())
     }

@@ -6,7 +6,8 @@ use tempfile::TempDir;
 use tricord_testkit::remote_read::{ReadHistogram, ReadSeries, remote_write_body_with_histograms};
 use tricord_testkit::{SingleProcess, TestClient};
 
-use super::{BINARY, base_time_s, member, start_entry_point};
+use super::{base_time_s, member};
+use crate::federation::{BINARY, EntryPoint};
 use crate::prometheus_process::PrometheusProcess;
 
 const MEMBERS: [&str; 2] = ["a", "b"];
@@ -161,8 +162,8 @@ async fn prometheus_members_are_added_up_and_named_when_stopped() -> Result<()> 
     let mut entry_points = Vec::new();
     for pushdown in [true, false] {
         members.iter_mut().for_each(|member| member["pushdown"] = pushdown.into());
-        let entry_point = start_entry_point(&members).await?;
-        let client = entry_point.0.client();
+        let entry_point = EntryPoint::start(&members, &[]).await?;
+        let client = entry_point.client();
         ensure!(client.value("count(requests_total)", time_s).await? == 6.0, "pushdown: {pushdown}");
         ensure!(client.value("sum(requests_total)", time_s).await? == 600_000.0, "pushdown: {pushdown}");
         let compared = compare_queries(&client, &reference.client(), base_s).await;
@@ -172,7 +173,7 @@ async fn prometheus_members_are_added_up_and_named_when_stopped() -> Result<()> 
 
     drop(servers.pop());
     let time = (base_s + 10).to_string();
-    for (entry_point, _) in &entry_points {
+    for entry_point in &entry_points {
         let params = [("query", "count(requests_total)"), ("time", time.as_str())];
         let response = entry_point.client().get("/api/v1/query", &params).await?.success()?;
         let body = response.json()?;
