@@ -348,7 +348,7 @@ fn scan_starts_with_newest_window_and_stops_early() {
 }
 
 /// Returns a deletion of the records that match a LogQL query in a time range.
-fn deletion(app: &str, query: &str, start_ms: i64, end_ms: i64) -> DeletionSpec {
+pub(super) fn deletion(app: &str, query: &str, start_ms: i64, end_ms: i64) -> DeletionSpec {
     DeletionSpec {
         selectors: vec![vec![Matcher::equal("app", app)]],
         start_ms,
