@@ -158,6 +158,31 @@ groups:
           description: Flushes, compactions or retention runs are failing on {{ $labels.instance }}.
           runbook_url: docs/runbook.md#tricordmaintenancefails
 
+      # A failed move is retried at least every 10 minutes. The second condition covers a node that only serves queries.
+      - alert: TricordColdStorageFailing
+        expr: >-
+          increase(tricord_cold_failures_total[15m]) > 0
+          or sum without (operation, outcome) (rate(tricord_cold_requests_total{outcome="failure"}[15m]))
+          / sum without (operation, outcome) (rate(tricord_cold_requests_total[15m])) > 0.05
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: Cold storage is failing on {{ $labels.instance }}
+          description: >-
+            {{ $labels.instance }} cannot move data to cold storage or read it from there. Its disk may fill up, and
+            queries of old data may be incomplete.
+          runbook_url: docs/runbook.md#tricordcoldstoragefailing
+
+      - alert: TricordColdObjectsMissing
+        expr: tricord_cold_missing_objects > 0
+        labels: {severity: critical}
+        annotations:
+          summary: 'Objects missing from cold storage: {{ $value }}'
+          description: >-
+            The bucket has lost files of shards for which {{ $labels.instance }} is primary. No replica has a copy of
+            their data.
+          runbook_url: docs/runbook.md#tricordcoldobjectsmissing
+
       # The metric is 0 until the first backup succeeds, which can take hours. max_over_time keeps the last value of a
       # process that has exited.
       - alert: TricordBackupTooOld

@@ -30,6 +30,10 @@ tests:
       - {series: 'tricord_querier_disk_free_bytes{job="t", instance="q"}', values: 900000-1x300}
       - {series: 'tricord_querier_log_kept_bytes{job="t", instance="q"}', values: 60000000x300}
       - {series: 'tricord_querier_maintenance_failures_total{job="t", instance="q"}', values: 1x300}
+      - {series: 'tricord_cold_failures_total{job="t", instance="q"}', values: 2x300}
+      - {series: 'tricord_cold_missing_objects{job="t", instance="q"}', values: 0x300}
+      - {series: 'tricord_cold_requests_total{job="t", instance="q", operation="get", outcome="success"}', values: 0+1000x300}
+      - {series: 'tricord_cold_requests_total{job="t", instance="q", operation="get", outcome="failure"}', values: 0+1x300}
       - {series: 'tricord_querier_span_metrics_over_limit_total{job="t", instance="q"}', values: 7x300}
       - {series: 'tricord_querier_memory_bytes{job="t", instance="q"}', values: 50x300}
       - {series: 'tricord_memory_reserved_bytes{job="t", instance="q"}', values: 30x300}
@@ -71,6 +75,9 @@ tests:
       - {series: 'tricord_querier_disk_total_bytes{job="tricord", instance="q:1"}', values: 1000000x200}
       - {series: 'tricord_querier_disk_free_bytes{job="tricord", instance="q:1"}', values: 400000-1000x100 300000x100}
       - {series: 'tricord_querier_log_kept_bytes{job="tricord", instance="q:1"}', values: 0x60 500000000x10 0x140}
+      # The bucket is unavailable for five minutes.
+      - {series: 'tricord_cold_failures_total{job="tricord", instance="q:1"}', values: 0x60 1+1x4 5x135}
+      - {series: 'tricord_cold_requests_total{job="tricord", instance="q:1", operation="get", outcome="failure"}', values: 0x60 9+9x4 45x135}
       - {series: 'tricord_proxy_missing_shards_total{job="tricord", instance="p:1"}', values: 0x60 9x140}
       - {series: 'tricord_proxy_behind_shards_total{job="tricord", instance="p:1"}', values: 0x60 9x140}
       - {series: 'tricord_proxy_queries_refused_total{job="tricord", instance="p:1"}', values: 0x60 9x140}
@@ -104,6 +111,12 @@ tests:
       - {series: 'tricord_querier_disk_free_bytes{job="tricord", instance="r:1"}', values: 30000-20x300}
       - {series: 'tricord_querier_log_kept_bytes{job="tricord", instance="q:1"}', values: 500000000x300}
       - {series: 'tricord_querier_maintenance_failures_total{job="tricord", instance="q:1"}', values: 0+1x300}
+      - {series: 'tricord_cold_missing_objects{job="tricord", instance="q:1"}', values: 2x300}
+      # Moves fail on one node, and reads on another.
+      - {series: 'tricord_cold_failures_total{job="tricord", instance="q:1"}', values: 0+0.1x300}
+      - {series: 'tricord_cold_failures_total{job="tricord", instance="r:1"}', values: 0x300}
+      - {series: 'tricord_cold_requests_total{job="tricord", instance="r:1", operation="get", outcome="success"}', values: 0+90x300}
+      - {series: 'tricord_cold_requests_total{job="tricord", instance="r:1", operation="get", outcome="failure"}', values: 0+10x300}
       - {series: 'tricord_querier_span_metrics_over_limit_total{job="tricord", instance="q:1"}', values: 0+1x300}
       - {series: 'tricord_querier_memory_bytes{job="tricord", instance="q:1"}', values: 50x300}
       - {series: 'tricord_memory_reserved_bytes{job="tricord", instance="q:1"}', values: 45x300}
@@ -137,6 +150,8 @@ tests:
           - {labels: '{alertname="TricordAnswersIncomplete"}', value: 1}
           - {labels: '{alertname="TricordBuildsMixed"}', value: 1}
           - {labels: '{alertname="TricordCertificateEnds"}', value: 2}
+          - {labels: '{alertname="TricordColdObjectsMissing"}', value: 1}
+          - {labels: '{alertname="TricordColdStorageFailing"}', value: 2}
           - {labels: '{alertname="TricordDamageFound"}', value: 1}
           - {labels: '{alertname="TricordDataDamaged"}', value: 1}
           - {labels: '{alertname="TricordDataNodeAway"}', value: 1}

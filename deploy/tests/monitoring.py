@@ -38,6 +38,9 @@ AWAY = {
 # Metrics that dashboards and alerts ask for, and no process of this cluster shows.
 NOT_SHOWN = {
     "tricord_backup_last_success_timestamp_seconds": "a process that takes backups shows it",
+    "tricord_cold_failures_total": "only a data node with --cold-storage exposes it",
+    "tricord_cold_missing_objects": "only a data node with --cold-storage exposes it",
+    "tricord_cold_requests_total": "only a data node with --cold-storage exposes it",
     "tricord_ingester_dropped_messages_total": "no agent listener is enabled",
     "tricord_ingester_shard_failures_total": "no write was given up",
     "tricord_querier_sampled_traces_total": "rules judge traces that are a day old",
