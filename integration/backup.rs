@@ -38,13 +38,13 @@ async fn run(mut command: Command) -> Result<Output> {
     Ok(tokio::task::spawn_blocking(move || command.output()).await??)
 }
 
-async fn backup(metadata: &str, dir: &Path, flags: &[&str]) -> Result<String> {
+pub(crate) async fn backup(metadata: &str, dir: &Path, flags: &[&str]) -> Result<String> {
     let output = run(cluster_command("backup", metadata, "--into", dir, flags)).await?;
     ensure!(output.status.success(), "{}", output_text(&output));
     Ok(output_text(&output))
 }
 
-async fn restore(metadata: &str, dir: &Path) -> Result<String> {
+pub(crate) async fn restore(metadata: &str, dir: &Path) -> Result<String> {
     let output = run(cluster_command("restore", metadata, "--from", dir, &[])).await?;
     ensure!(output.status.success(), "{}", output_text(&output));
     Ok(output_text(&output))
@@ -60,7 +60,7 @@ async fn run_tenant_command(cluster: &LocalCluster, arguments: &[&str]) -> Resul
 }
 
 /// Runs a restore that must fail, and returns its output.
-async fn restore_error(metadata: &str, dir: &Path) -> Result<String> {
+pub(crate) async fn restore_error(metadata: &str, dir: &Path) -> Result<String> {
     let output = run(cluster_command("restore", metadata, "--from", dir, &[])).await?;
     ensure!(!output.status.success(), "the restore succeeded unexpectedly: {}", output_text(&output));
     Ok(output_text(&output))

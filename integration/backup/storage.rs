@@ -1,61 +1,21 @@
 //! Backup and restore against a real object storage server, MinIO.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, TestProcess, eventually, free_ports};
+use tricord_testkit::{RemoteSeries, SingleProcess};
 
-use super::{BINARY, TIMEOUT, check_command, cluster_command, output_text, run};
+use super::{BINARY, check_command, cluster_command, output_text, run};
 use crate::faults::oracle::now_ms;
+use crate::minio_server::{MinioServer, SECRET_KEY, client_variables};
 
-const USER: &str = "backup-user";
-const SECRET_KEY: &str = "backup-secret-1";
 const BUCKET: &str = "backups";
 
-/// A MinIO process that starts with one empty bucket.
-struct MinioServer {
-    _process: TestProcess,
-    address: String,
-    data: PathBuf,
-}
-
 impl MinioServer {
-    async fn start(dir: &Path) -> Result<Self> {
-        let cache = std::env::var("TRICORD_CACHE")
-            .context("TRICORD_CACHE is not set; run `make test`, which installs MinIO")?;
-        let server = format!("{cache}/s3/bin/minio");
-        let [port] = free_ports::<1>()?;
-        let (address, data) = (format!("127.0.0.1:{port}"), dir.join("storage"));
-        std::fs::create_dir_all(data.join(BUCKET))?;
-        let settings =
-            [("ROOT_USER", USER), ("ROOT_PASSWORD", SECRET_KEY), ("UPDATE", "off"), ("BROWSER", "off")];
-        let mut args: Vec<String> =
-            settings.iter().map(|(name, value)| format!("MINIO_{name}={value}")).collect();
-        args.extend([
-            server,
-            "server".to_owned(),
-            format!("--address={address}"),
-            data.display().to_string(),
-        ]);
-        let process =
-            TestProcess::start_with_exact_args("minio", Path::new("env"), &args, &dir.join("storage.log"))?;
-        let client = TestClient::new(&address);
-        eventually(TIMEOUT, async || {
-            client.get("/minio/health/live", &[]).await?.success()?;
-            Ok(())
-        })
-        .await?;
-        Ok(Self { _process: process, address, data })
-    }
-
     /// Runs a command with this server's endpoint and the given secret key.
     async fn run(&self, mut command: Command, secret: &str) -> Result<Output> {
-        command
-            .env("AWS_ENDPOINT", format!("http://{}", self.address))
-            .env("AWS_REGION", "us-east-1")
-            .env("AWS_ACCESS_KEY_ID", USER)
-            .env("AWS_SECRET_ACCESS_KEY", secret);
+        command.envs(client_variables(&self.address)).env("AWS_SECRET_ACCESS_KEY", secret);
         run(command).await
     }
 
@@ -70,7 +30,7 @@ impl MinioServer {
 #[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
 async fn backs_up_and_restores_with_object_storage() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let storage = MinioServer::start(dir.path()).await?;
+    let storage = MinioServer::start(dir.path(), &[BUCKET]).await?;
     let single = SingleProcess::builder(BINARY).flags(["--shards=2"]).start().await?;
     let write = async |name: &str| {
         let series_for = |n: i64| {

@@ -56,17 +56,22 @@ pub(crate) async fn start_from_archive(archive: &Path, config: &Path) -> Result<
     Ok((single, stored))
 }
 
+/// Returns the data set of an archive and the results that its queries must have.
+pub(crate) fn parse_stored_results(stored: &Value) -> Result<(AllSignalsFixture, Vec<(String, Value)>)> {
+    let at_ms = stored["at_ms"].as_i64().context("at_ms")?;
+    let data = AllSignalsFixture { time_ms: at_ms, has_logs: stored["has_logs"] == true };
+    // Released versions returned no status for a span that was sent without one.
+    let results =
+        stored["answers"].to_string().replace(r#""status":null"#, r#""status":{"code":0,"message":""}"#);
+    Ok((data, serde_json::from_str(&results)?))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn data_of_released_versions_returns_same_results() -> Result<()> {
     let dir = tempfile::tempdir()?;
     for archive in released_archives()? {
         let (single, stored) = start_from_archive(&archive, &dir.path().join("config.yaml")).await?;
-        let at_ms = stored["at_ms"].as_i64().context("at_ms")?;
-        let data = AllSignalsFixture { time_ms: at_ms, has_logs: stored["has_logs"] == true };
-        // Released versions returned no status for a span that was sent without one.
-        let results =
-            stored["answers"].to_string().replace(r#""status":null"#, r#""status":{"code":0,"message":""}"#);
-        let results: Vec<(String, Value)> = serde_json::from_str(&results)?;
+        let (data, results) = parse_stored_results(&stored)?;
         let name = archive.display().to_string();
         data.check(&single.client(), &results).await.with_context(|| name.clone())?;
         // Compaction rewrites the data in the current format.

@@ -1,0 +1,78 @@
+//! Tests of the cold tier. Most of them send the same data to a server with cold storage and to a reference server
+//! without it, and compare the responses byte by byte.
+
+mod batch;
+mod bucket;
+mod comparison;
+mod costs;
+mod crashes;
+mod directory;
+mod equivalence;
+mod outages;
+mod recovery;
+mod s3_proxy;
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
+
+use crate::all_signals_fixture::write_config;
+use crate::metrics::prometheus_api::sum_metric;
+
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+const TIMEOUT: Duration = Duration::from_secs(60);
+const FLUSH_PATH: &str = "/api/v1/admin/flush";
+/// Also moves all days that are due to cold storage.
+const MERGE_PATH: &str = "/api/v1/admin/merge";
+/// Also rewrites the objects that have deleted data.
+const CLEAN_PATH: &str = "/api/v1/admin/tsdb/clean_tombstones";
+/// Makes data nodes delete unused objects soon, but not before all replicas have stopped using them.
+const SHORT_DELETE_DELAY_FLAG: &str = "--querier-cold-delete-delay=3s";
+
+/// Writes a settings file into `dir`, and returns the flags that all servers of a test share.
+fn shared_flags(dir: &Path) -> Result<Vec<String>> {
+    let config = dir.join("tricord.yaml");
+    write_config(&config, "30d", "400d")?;
+    // A hedged request would read the same objects on a second replica.
+    let flags = ["--own-telemetry=false", "--proxy-enable-admin-api=true", "--proxy-hedge-after=0"];
+    Ok(flags.map(str::to_owned).into_iter().chain([format!("--config={}", config.display())]).collect())
+}
+
+/// Returns a topology in which each of three data nodes has all shards.
+fn three_replicas(shards: u32) -> ClusterTopology {
+    ClusterTopology { metadata: 1, shards, flags: Vec::new(), ..ClusterTopology::default() }
+}
+
+fn data_node_clients(cluster: &LocalCluster) -> Vec<TestClient> {
+    let nodes = cluster.members().filter(|member| member.role == "querier");
+    nodes.map(|member| TestClient::new(&member.http)).collect()
+}
+
+async fn post_admin(client: &TestClient, path: &str) -> Result<()> {
+    client.post(path, &[], "").await?.success().map(drop)
+}
+
+/// Checks that each node refers to at least `min_objects` objects, and has no unfinished move.
+async fn check_moved(nodes: &[TestClient], min_objects: usize) -> Result<()> {
+    for node in nodes {
+        let moving_days = sum_metric(node, "tricord_cold_moving_days").await?;
+        let objects = sum_metric(node, "tricord_cold_objects").await?;
+        ensure!(
+            moving_days == 0.0 && objects >= min_objects as f64,
+            "{} has {objects} of {min_objects} objects, and {moving_days} days are moving",
+            node.url("")
+        );
+    }
+    Ok(())
+}
+
+/// Moves all old data to cold storage, and waits until `nodes` have replaced their local copies.
+async fn move_to_cold(reader: &TestClient, nodes: &[TestClient], min_objects: usize) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        post_admin(reader, MERGE_PATH).await?;
+        check_moved(nodes, min_objects).await
+    })
+    .await
+}

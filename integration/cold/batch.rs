@@ -1,0 +1,193 @@
+//! Deterministic test data with every signal.
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+use tricord_testkit::{RemoteSeries, TestClient, TestProfile};
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::faults::oracle::now_ms;
+
+pub(super) const DAY_MS: i64 = 86_400_000;
+pub(super) const DEFAULT_TENANT: &str = "default";
+/// The tenant with its own retention class.
+pub(super) const ARCHIVE_TENANT: &str = "archive";
+/// The number of timestamps in a batch.
+pub(super) const STEPS: i64 = 40;
+/// Enough series and streams to cover all shards.
+const INSTANCES: i64 = 8;
+
+/// The data of one tenant in a time range.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct TestBatch {
+    pub(super) tenant: &'static str,
+    pub(super) start_ms: i64,
+    pub(super) step_ms: i64,
+    /// Determines the values and IDs.
+    pub(super) seed: i64,
+    /// The number of extra log records, and of extra spans, with 1 KiB of random text each.
+    pub(super) bulk_records: i64,
+}
+
+impl TestBatch {
+    /// Returns a batch that covers most of a past day (UTC).
+    pub(super) fn days_ago(days: i64) -> Self {
+        let start_ms = (now_ms() / DAY_MS - days) * DAY_MS + 3_600_000;
+        Self { tenant: DEFAULT_TENANT, start_ms, step_ms: 1_800_000, seed: days, bulk_records: 0 }
+    }
+
+    /// Returns a batch that ended a few minutes ago.
+    pub(super) fn recent(seed: i64) -> Self {
+        let start_ms = (now_ms() / 1_000 - 600) * 1_000 + seed;
+        Self { start_ms, step_ms: 10_000, seed, ..Self::days_ago(0) }
+    }
+
+    /// Returns different data in the same time range for [`ARCHIVE_TENANT`].
+    pub(super) fn for_archive(self) -> Self {
+        Self { tenant: ARCHIVE_TENANT, seed: self.seed + 100, ..self }
+    }
+
+    /// Returns further data for the same series and streams, between the timestamps of this batch.
+    pub(super) fn late_data(self) -> Self {
+        Self { start_ms: self.start_ms + 7_000, seed: self.seed + 1_000, bulk_records: 0, ..self }
+    }
+
+    pub(super) fn day_ms(&self) -> i64 {
+        self.start_ms / DAY_MS * DAY_MS
+    }
+
+    pub(super) fn end_ms(&self) -> i64 {
+        self.time_ms(STEPS)
+    }
+
+    fn time_ms(&self, step: i64) -> i64 {
+        self.start_ms + step * self.step_ms
+    }
+
+    fn time_ns(&self, step: i64, offset_ms: i64) -> String {
+        ((self.time_ms(step) + offset_ms) * 1_000_000).to_string()
+    }
+
+    fn random_hex(&self, number: i64) -> String {
+        format!("{:032x}", xxh3_128(format!("{} {number}", self.seed).as_bytes()))
+    }
+
+    fn random_text(&self, number: i64) -> String {
+        (0..32).map(|part| self.random_hex(-1 - number * 32 - part)).collect()
+    }
+
+    /// Returns the ID of a trace. It is random, except that trace 0 starts with its time, as in AWS X-Ray.
+    pub(super) fn trace_id(&self, number: i64) -> String {
+        let random = self.random_hex(number);
+        if number == 0 { format!("{:08x}{}", self.start_ms / 1_000, &random[8..]) } else { random }
+    }
+
+    pub(super) async fn write(&self, writer: &TestClient) -> Result<()> {
+        self.write_floats(writer).await?;
+        let writer = writer.clone().with_tenant(self.tenant);
+        let requests = [
+            ("/v1/metrics", self.histograms()),
+            ("/loki/api/v1/push", self.logs()),
+            ("/v1/traces", self.traces()),
+        ];
+        for (path, body) in requests {
+            let response = writer.post(path, &[("content-type", "application/json")], body.to_string());
+            response.await?.success().context(path)?;
+        }
+        for step in [0, STEPS - 1] {
+            let profile =
+                TestProfile::cpu(self.time_ms(step)).with_generated_stacks((self.seed + step) as u64, 30, 0);
+            writer.push_profile(&[("service_name", "shop")], &profile).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn write_floats(&self, writer: &TestClient) -> Result<()> {
+        let mut all = Vec::new();
+        for instance in 0..INSTANCES {
+            let host = format!("host-{instance}");
+            let labels = [("job", "shop"), ("instance", host.as_str())];
+            let mut gauge = RemoteSeries::new("temperature", &labels);
+            let mut counter = RemoteSeries::new("requests_total", &labels);
+            for step in 0..STEPS {
+                let value = (step * step + self.seed + instance) % 101;
+                gauge.samples.push((self.time_ms(step), value as f64 / 7.0));
+                counter.samples.push((self.time_ms(step), (step * (self.seed + instance)) as f64));
+            }
+            all.extend([gauge, counter]);
+        }
+        writer.clone().with_tenant(self.tenant).remote_write(&all).await
+    }
+
+    /// Returns an OTLP request with a native histogram and its exemplars.
+    fn histograms(&self) -> Value {
+        let point = |step: i64| {
+            let counts = [step + 1, self.seed * step, 2 * step];
+            let exemplar = json!({
+                "timeUnixNano": self.time_ns(step, 0), "asDouble": 1.25, "traceId": self.trace_id(step),
+                "spanId": "00000000000000aa",
+            });
+            json!({
+                "timeUnixNano": self.time_ns(step, 0), "count": counts.iter().sum::<i64>().to_string(),
+                "sum": step as f64 * 1.5, "scale": 3, "exemplars": [exemplar],
+                "positive": {"offset": 2, "bucketCounts": counts.map(|count| count.to_string())},
+            })
+        };
+        let points: Vec<Value> = (0..STEPS).map(point).collect();
+        let histogram = json!({"aggregationTemporality": 2, "dataPoints": points});
+        let metrics = [json!({"name": "latency", "unit": "s", "exponentialHistogram": histogram})];
+        json!({"resourceMetrics": [{"resource": resource("shop"), "scopeMetrics": [{"metrics": metrics}]}]})
+    }
+
+    fn logs(&self) -> Value {
+        let mut streams = Vec::new();
+        for instance in 0..INSTANCES {
+            let record = |step: i64| {
+                let level = ["info", "warn", "error"][step as usize % 3];
+                let line = format!("level={level} card={} took={}", step % 7, step + self.seed);
+                json!([self.time_ns(step, instance), line, {"trace_id": self.trace_id(step)}])
+            };
+            let bulk_record = |n: i64| json!([self.time_ns(n % STEPS, n), self.random_text(2 * n)]);
+            let bulk_numbers = (instance..self.bulk_records).step_by(INSTANCES as usize);
+            let records: [(&str, Vec<Value>); 2] = [
+                ("shop", (0..STEPS).map(record).collect()),
+                ("bulk", bulk_numbers.map(bulk_record).collect()),
+            ];
+            for (service, values) in records.into_iter().filter(|(_, values)| !values.is_empty()) {
+                let labels = json!({"service_name": service, "pod": format!("pod-{instance}")});
+                streams.push(json!({"stream": labels, "values": values}));
+            }
+        }
+        json!({ "streams": streams })
+    }
+
+    fn traces(&self) -> Value {
+        let span = |trace: i64, id: &str, parent: &str, note: String| {
+            let (name, kind) = if parent.is_empty() { ("checkout", 2) } else { ("charge", 3) };
+            let (step, status) = (trace % STEPS, if trace % 5 == 0 { 2 } else { 0 });
+            json!({
+                "traceId": self.trace_id(trace), "spanId": id, "parentSpanId": parent, "name": name, "kind": kind,
+                "startTimeUnixNano": self.time_ns(step, trace + kind),
+                "endTimeUnixNano": self.time_ns(step, 2 * trace + 100),
+                "status": {"code": status}, "attributes": [string_attribute("note", &note)],
+            })
+        };
+        let (root, child) = ("00000000000000aa", "00000000000000bb");
+        let pair =
+            |n: i64| [span(n, root, "", format!("order {}", n % 3)), span(n, child, root, "card".into())];
+        let shop: Vec<Value> = (0..STEPS).flat_map(pair).collect();
+        let bulk: Vec<Value> =
+            (0..self.bulk_records).map(|n| span(STEPS + n, root, "", self.random_text(2 * n + 1))).collect();
+        let resources = [("shop", shop), ("bulk", bulk)]
+            .map(|(service, spans)| json!({"resource": resource(service), "scopeSpans": [{"spans": spans}]}));
+        json!({ "resourceSpans": resources })
+    }
+}
+
+fn string_attribute(key: &str, value: &str) -> Value {
+    json!({"key": key, "value": {"stringValue": value}})
+}
+
+fn resource(service: &str) -> Value {
+    let attributes = [string_attribute("service.name", service), string_attribute("service.version", "1.2")];
+    json!({ "attributes": attributes })
+}
