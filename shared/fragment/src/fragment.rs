@@ -22,6 +22,9 @@ use crate::trace::{
 /// any other change needs a new version.
 pub const FRAGMENT_VERSION: u8 = 1;
 
+/// A tenant's downsampling rules, which all batches of a fragment share.
+type SharedCutoffs = Arc<Vec<DownsamplingCutoff>>;
+
 /// The part of a query that runs on data nodes. The enclosing request lists the shards to query and their
 /// epochs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -59,7 +62,7 @@ pub enum FragmentBody {
     /// `Tagged`, which may enclose it, this is a variant so that a data node without support rejects it.
     Downsampled {
         /// The tenant's rules at the time of the query.
-        cutoffs: Arc<Vec<DownsamplingCutoff>>,
+        cutoffs: SharedCutoffs,
         /// The operation.
         body: Box<FragmentBody>,
     },
@@ -227,7 +230,7 @@ impl Fragment {
     ///
     /// # Errors
     /// [`Error::Encoding`] if this version does not support the interval of a rule.
-    pub fn split_downsampling(self) -> Result<(Self, Option<Arc<Vec<DownsamplingCutoff>>>), Error> {
+    pub fn split_downsampling(self) -> Result<(Self, Option<SharedCutoffs>), Error> {
         match self.body {
             FragmentBody::Downsampled { cutoffs, body } => {
                 if cutoffs.iter().any(|cutoff| !INTERVALS_MS.contains(&cutoff.interval_ms)) {
