@@ -20,6 +20,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use crate::all_signals_fixture::write_config;
 use crate::metrics::prometheus_api::sum_metric;
+use crate::traces::span_metrics::SHORT_INTERVAL_FLAG;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,13 +31,21 @@ const MERGE_PATH: &str = "/api/v1/admin/merge";
 const CLEAN_PATH: &str = "/api/v1/admin/tsdb/clean_tombstones";
 /// Makes data nodes delete unused objects soon, but not before all replicas have stopped using them.
 const SHORT_DELETE_DELAY_FLAG: &str = "--querier-cold-delete-delay=3s";
+/// Pending span metrics keep flushed entries in the WAL, which delays cleanups and makes restarts replay them.
+const SPAN_METRICS_FLAGS: [&str; 2] = ["--querier-span-metrics-enabled=true", SHORT_INTERVAL_FLAG];
 
 /// Writes a settings file into `dir`, and returns the flags that all servers of a test share.
 fn shared_flags(dir: &Path) -> Result<Vec<String>> {
     let config = dir.join("tricord.yaml");
     write_config(&config, "30d", "400d")?;
-    // A hedged request would read the same objects on a second replica.
-    let flags = ["--own-telemetry=false", "--proxy-enable-admin-api=true", "--proxy-hedge-after=0"];
+    let flags = [
+        "--own-telemetry=false",
+        "--proxy-enable-admin-api=true",
+        // A hedged request would read the same objects on a second replica.
+        "--proxy-hedge-after=0",
+        // Recent span metrics depend on timing, so they would differ between two servers.
+        "--querier-span-metrics-enabled=false",
+    ];
     Ok(flags.map(str::to_owned).into_iter().chain([format!("--config={}", config.display())]).collect())
 }
 

@@ -38,8 +38,9 @@ impl ServerComparison {
         Ok(())
     }
 
-    /// Deletes one series and some log records in the time range of `batch` from both servers. `number`, from 0 to
-    /// 4, selects them.
+    /// Deletes one series and some log records in the time range of `batch` from both servers. `number`, from 1 to
+    /// 3, selects them. The first and last record of each stream stay, because the catalog's `first_seen` and
+    /// `last_seen` depend on whether a record was flushed before its delete.
     pub(super) async fn delete(&self, batch: &TestBatch, number: u32) -> Result<()> {
         let (start, end) = (format_timestamp(batch.start_ms), format_timestamp(batch.end_ms()));
         let series = format!("temperature{{instance=\"host-{number}\"}}");

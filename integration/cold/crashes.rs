@@ -9,8 +9,8 @@ use super::comparison::ServerComparison;
 use super::s3_proxy::FaultEffect::{HoldRequest, HoldResponse};
 use super::s3_proxy::{S3Fault, S3Operation, S3Proxy};
 use super::{
-    CLEAN_PATH, FLUSH_PATH, SHORT_DELETE_DELAY_FLAG, TIMEOUT, check_moved, data_node_clients, post_admin,
-    three_replicas,
+    CLEAN_PATH, FLUSH_PATH, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, check_moved,
+    data_node_clients, post_admin, three_replicas,
 };
 use crate::faults::{check_healthy, cluster_status};
 
@@ -31,7 +31,7 @@ const AFTER_RECORD: S3Fault =
 async fn killing_the_primary_during_uploads_to_object_storage_loses_nothing() -> Result<()> {
     let storage = TestObjectStorage::start().await?;
     // A held request must not time out before its sender is killed.
-    let flags = [SHORT_DELETE_DELAY_FLAG, "--querier-cold-timeout=60s"];
+    let flags = [SPAN_METRICS_FLAGS, [SHORT_DELETE_DELAY_FLAG, "--querier-cold-timeout=60s"]].concat();
     let mut cluster = storage.start_cluster(FIRST_BUCKET, three_replicas(1), &flags).await?;
     let (bucket, nodes) = (storage.bucket(FIRST_BUCKET)?, data_node_clients(&cluster));
     let servers = ServerComparison::start(&storage.flags, cluster.ingester()?, cluster.proxy()?).await?;
@@ -58,7 +58,7 @@ async fn killing_the_primary_during_uploads_to_object_storage_loses_nothing() ->
         [(0, "after the PUT of a rewrite", AFTER_PUT), (1, "after the record of a rewrite", AFTER_RECORD)];
     for (index, step, fault) in steps {
         storage.proxy.set_fault(Some(fault));
-        servers.delete(&batches[index], 0).await?;
+        servers.delete(&batches[index], 1).await?;
         // This request fails, because the primary is killed while it runs.
         let reader = servers.reader.clone();
         let cleanup = tokio::spawn(async move { post_admin(&reader, CLEAN_PATH).await });

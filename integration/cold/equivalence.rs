@@ -8,8 +8,8 @@ use super::bucket::{FIRST_BUCKET, TestObjectStorage, is_archive_file, is_file_of
 use super::comparison::ServerComparison;
 use super::s3_proxy::{FaultEffect, S3Fault, S3Operation};
 use super::{
-    CLEAN_PATH, FLUSH_PATH, SHORT_DELETE_DELAY_FLAG, TIMEOUT, check_moved, data_node_clients, move_to_cold,
-    post_admin, three_replicas,
+    CLEAN_PATH, FLUSH_PATH, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, check_moved,
+    data_node_clients, move_to_cold, post_admin, three_replicas,
 };
 use crate::metrics::prometheus_api::sum_metric;
 
@@ -20,8 +20,8 @@ const OBJECTS: usize = 8;
 #[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
 async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> {
     let storage = TestObjectStorage::start().await?;
-    let mut cluster =
-        storage.start_cluster(FIRST_BUCKET, three_replicas(2), &[SHORT_DELETE_DELAY_FLAG]).await?;
+    let flags = [&SPAN_METRICS_FLAGS[..], &[SHORT_DELETE_DELAY_FLAG]].concat();
+    let mut cluster = storage.start_cluster(FIRST_BUCKET, three_replicas(2), &flags).await?;
     // A proxy without the setting rotates the replicas, so repeating a query reaches all of them.
     cluster.kill("proxy-1").await?;
     cluster.restart_with("proxy-1", &[], &["--cold-storage="]).await?;
@@ -36,9 +36,9 @@ async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> 
     };
     storage.proxy.set_fault(Some(hold_uploads));
     servers.write(&batches).await?;
-    servers.delete(&older, 0).await?;
+    servers.delete(&older, 1).await?;
     post_admin(&servers.reader, FLUSH_PATH).await?;
-    servers.delete(&newer.for_archive(), 1).await?;
+    servers.delete(&newer.for_archive(), 2).await?;
     servers.check(&batches).await.context("before tiering")?;
     storage.proxy.set_fault(None);
     eventually(TIMEOUT, || check_moved(&nodes, OBJECTS)).await.context("background tiering")?;
@@ -60,7 +60,7 @@ async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> 
     ensure!(before.len() == OBJECTS, "{before:#?}");
     servers.check(&batches).await.context("after moving the late data")?;
 
-    servers.delete(&newer, 2).await?;
+    servers.delete(&newer, 3).await?;
     servers.check(&batches).await.context("after a delete")?;
     eventually(TIMEOUT, || post_admin(&servers.reader, CLEAN_PATH)).await?;
     let after = bucket.wait_until_no_orphans(&nodes).await?;

@@ -98,7 +98,7 @@ async fn backup_rebuilds_a_cluster_in_other_object_storage() -> Result<()> {
     }
     // The last backup also has changes that the objects do not reflect yet.
     servers.write(&[newer.late_data()]).await?;
-    servers.delete(&older, 0).await?;
+    servers.delete(&older, 1).await?;
     backup(&metadata, &backups, &[]).await?;
     load.finish().await?;
     source.kill_all().await?;
