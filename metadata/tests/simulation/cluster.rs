@@ -15,6 +15,7 @@ use crate::metadata::SimMetadata;
 use crate::mutation::ProtocolMutation;
 use crate::network::{METADATA, NetworkFaults, SimMessage, SimNetwork};
 use crate::node::{SimNode, StepContext};
+use crate::tiering::{SimColdTier, TieringStats, create_cold_tiers};
 
 /// Simulated time per step.
 const STEP_MS: u64 = 10;
@@ -61,6 +62,7 @@ pub(crate) struct RunStats {
     /// Shards that were not created because the shard map was older than the node's last shard drop.
     pub(crate) stale_map_skips: u64,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
+    pub(crate) tiering: TieringStats,
 }
 
 impl RunStats {
@@ -82,6 +84,7 @@ impl RunStats {
         self.resyncs += other.resyncs;
         self.rejected_snapshots += other.rejected_snapshots;
         self.stale_map_skips += other.stale_map_skips;
+        self.tiering.add(&other.tiering);
         for (fault, count) in &other.faults {
             *self.faults.entry(*fault).or_default() += count;
         }
@@ -102,6 +105,7 @@ pub(crate) struct SimCluster {
     pub(crate) metadata: SimMetadata,
     pub(crate) faults: FaultSchedule,
     pub(crate) stats: RunStats,
+    pub(crate) cold_tiers: BTreeMap<ShardId, SimColdTier>,
     checker: InvariantChecker,
     mutation: Option<ProtocolMutation>,
     next_payload: u64,
@@ -122,6 +126,7 @@ pub(crate) fn run(seed: u64, mutation: Option<ProtocolMutation>) -> Result<RunSt
     cluster.stats.epochs = cluster.metadata.state.shards.iter().map(|config| config.epoch.0).sum();
     cluster.stats.acknowledged =
         cluster.shards().map(|shard| cluster.checker.acknowledged(shard) as u64).sum();
+    cluster.cold_tiers.values().for_each(|tier| cluster.stats.tiering.add(&tier.stats));
     Ok(cluster.stats)
 }
 
@@ -148,6 +153,7 @@ impl SimCluster {
             faults,
             writes_enabled: true,
             stats: RunStats::default(),
+            cold_tiers: create_cold_tiers(seed, params.shards, mutation),
             checker: InvariantChecker::default(),
             mutation,
             next_payload: 1,
@@ -170,7 +176,8 @@ impl SimCluster {
             let written =
                 self.shards().zip(&before).all(|(shard, before)| self.checker.acknowledged(shard) > *before);
             if self.stats.steps.is_multiple_of(50) && written && self.health_problem().is_none() {
-                return self.check_recovery_without_writes();
+                self.check_recovery_without_writes()?;
+                return self.wait_for_cold_tiers();
             }
         }
         Err(format!(
@@ -197,6 +204,18 @@ impl SimCluster {
             "the cluster did not recover without writes: {}",
             self.health_problem().unwrap_or_default()
         ))
+    }
+
+    /// Runs until the old days have moved to cold storage.
+    fn wait_for_cold_tiers(&mut self) -> Result<(), String> {
+        self.writes_enabled = true;
+        for _ in 0..MAX_RECOVERY_STEPS {
+            if self.stats.steps.is_multiple_of(10) && self.check_cold_tiers_settled().is_ok() {
+                return Ok(());
+            }
+            self.step()?;
+        }
+        self.check_cold_tiers_settled()
     }
 
     fn shards(&self) -> impl Iterator<Item = ShardId> + use<> {
@@ -233,6 +252,7 @@ impl SimCluster {
         self.network.heal();
         self.network.faults = NetworkFaults::default();
         self.metadata.unavailable_until_ms = 0;
+        self.cold_tiers.values_mut().for_each(SimColdTier::heal);
         self.restarts.values_mut().for_each(|restart_ms| *restart_ms = 0);
         // A failed WAL recovers only when its process restarts.
         self.shutdown_deadlines.values_mut().for_each(|until_ms| *until_ms = 0);
@@ -278,7 +298,8 @@ impl SimCluster {
             self.run_on_node(id, |node, ctx| node.tick(ctx))?;
             self.write(id)?;
         }
-        self.check_invariants()
+        self.check_invariants()?;
+        self.run_cold_tier_tasks()
     }
 
     /// Randomly restores a shard on its primary, before the shard receives any writes.
@@ -308,18 +329,19 @@ impl SimCluster {
             _ => self.metadata.restore(shard),
         };
         let Some(view) = restored_view else { return Ok(()) };
-        let payloads: Vec<u64> = {
+        let mut payloads: Vec<u64> = {
             let count = self.rng.random_range(1..20);
             (self.next_payload..self.next_payload + count).collect()
         };
         self.next_payload += payloads.len() as u64;
+        let stored = self.restore_cold_tier(shard, &mut payloads)?;
         self.awaiting_restore.remove(&shard);
         self.stats.restored += 1;
         let min_insync = self.metadata.state.min_insync as usize;
         self.run_on_node(id, |node, ctx| {
             if let Some(replica) = node.replicas.get_mut(&shard) {
                 replica.configure(view, min_insync, ctx);
-                replica.restore(&payloads, ctx);
+                replica.restore(&payloads, stored, ctx);
             }
         })
     }
@@ -371,7 +393,7 @@ impl SimCluster {
         if self.awaiting_restore.contains(&shard) {
             return Ok(());
         }
-        let payload = self.next_payload;
+        let payload = self.cold_tier_payload(id, shard).unwrap_or(self.next_payload);
         self.next_payload += 1;
         self.run_on_node(id, |node, ctx| {
             if let Some(replica) = node.replicas.get_mut(&shard) {

@@ -6,6 +6,8 @@ use rand::rngs::StdRng;
 use tricord_model::{Epoch, Seq};
 use tricord_replication::LogPosition;
 
+use crate::tiering::{SimStore, StoredState};
+
 /// An entry's position and payload.
 pub(crate) type WalEntry = (LogPosition, u64);
 
@@ -22,6 +24,8 @@ pub(crate) struct SimDisk {
     pub(crate) corrupt: bool,
     /// Number of entries that the invariant checker has verified.
     pub(crate) checked: usize,
+    /// The data of the days that can move to cold storage.
+    pub(crate) store: SimStore,
 }
 
 impl SimDisk {
@@ -53,6 +57,7 @@ impl SimDisk {
     /// Truncates the WAL durably, which also syncs the remaining entries.
     pub(crate) fn truncate(&mut self, after: Seq) {
         self.entries.truncate(after.0 as usize);
+        self.store.truncate(after);
         self.durable = self.entries.len();
         self.checked = self.checked.min(self.durable);
     }
@@ -64,6 +69,7 @@ impl SimDisk {
         self.committed = Seq(self.durable as u64);
         self.checked = 0;
         self.corrupt = false;
+        self.store.replace(StoredState::default());
     }
 
     /// Simulates a crash, which loses a random suffix of the unsynced entries. To simulate a bug,
@@ -71,6 +77,7 @@ impl SimDisk {
     pub(crate) fn crash(&mut self, rng: &mut StdRng, extra_lost_entries: usize) {
         let surviving = rng.random_range(self.durable..=self.entries.len());
         self.entries.truncate(surviving - extra_lost_entries.min(surviving - self.trimmed));
+        self.store.crash();
         self.durable = self.entries.len();
         self.checked = self.checked.min(self.durable);
     }

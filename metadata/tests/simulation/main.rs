@@ -8,7 +8,8 @@
 //! - At most one node acknowledges writes in an epoch.
 //! - A replica that may serve queries has every acknowledged entry.
 //!
-//! After the faults stop, the cluster must become healthy again.
+//! After the faults stop, the cluster must become healthy again. `tiering` adds the cold tier and its
+//! invariants.
 //!
 //! Set `SIMULATE_SEEDS=1..50000` to run seeds other than the default ones.
 
@@ -25,6 +26,7 @@ mod network;
 mod node;
 mod replica;
 mod resync;
+mod tiering;
 
 use std::ops::Range;
 use std::sync::Mutex;
@@ -33,11 +35,28 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use cluster::RunStats;
 use faults::FaultKind;
 use mutation::ProtocolMutation;
+use tiering::TieringEvent;
 
 /// Two million steps, which take about ten seconds.
 const DEFAULT_SEEDS: Range<u64> = 0..2_000;
 /// Number of seeds within which each mutation must be detected. Most are detected within 100.
 const MUTANT_SEEDS: u64 = 4_000;
+/// The minimum count of each event of the cold tier in the default seeds.
+const MIN_TIERING_EVENTS: [(TieringEvent, u64); 13] = [
+    (TieringEvent::CommittedRecord, 5_000),
+    (TieringEvent::InstalledRecord, 10_000),
+    (TieringEvent::RejectedRecord, 10),
+    (TieringEvent::RetiredEntry, 5_000),
+    (TieringEvent::TruncatedEntry, 20),
+    (TieringEvent::Compaction, 500),
+    (TieringEvent::ReusedObject, 500),
+    (TieringEvent::DeletedObject, 2_000),
+    (TieringEvent::FailedRequest, 2_000),
+    (TieringEvent::CanceledUpload, 100),
+    (TieringEvent::CrashDuringUpload, 100),
+    (TieringEvent::SnapshotWithObjects, 300),
+    (TieringEvent::RestoreDuringMove, 20),
+];
 
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("SIMULATE_SEEDS") else { return DEFAULT_SEEDS };
@@ -88,12 +107,15 @@ fn invariants_hold_and_cluster_recovers() {
         assert!(total.resyncs > 100 && total.epoch_requests > 50, "{total:?}");
         let missing = FaultKind::ALL.iter().find(|fault| !total.faults.contains_key(fault));
         assert_eq!(missing, None, "{total:?}");
+        for (event, min_count) in MIN_TIERING_EVENTS {
+            assert!(total.tiering.count(event) >= min_count, "{event:?} is too rare: {total:?}");
+        }
     }
 }
 
 #[test]
 fn detects_every_injected_bug() {
-    for mutation in ProtocolMutation::ALL {
+    for mutation in ProtocolMutation::SHARD_PROTOCOL.into_iter().chain(ProtocolMutation::COLD_TIER) {
         let caught = run_all(0..MUTANT_SEEDS, Some(mutation));
         let violation = caught.err().unwrap_or_else(|| panic!("{mutation:?} was not caught"));
         println!("{mutation:?}: {}", violation.lines().next().unwrap_or_default());

@@ -44,10 +44,24 @@ pub(crate) enum ProtocolMutation {
     InstallSnapshotAfterRestart,
     /// A node recreates a dropped shard from a shard map that is older than the drop.
     RecreateShardFromStaleMap,
+    /// A flush combines memtables from before and after a freeze.
+    FlushAcrossFreeze,
+    /// A compaction combines generations from before and after a freeze.
+    CompactAcrossFreeze,
+    /// A primary appends the record of an upload without checking that its freeze is still open.
+    SkipRecordValidation,
+    /// A replica installs a record before it is committed.
+    InstallUncommittedRecord,
+    /// WAL replay skips the writes in local generations, but not the writes in cold storage.
+    ReplayColdWrites,
+    /// A sweep deletes every object that the replica has not installed.
+    DeleteUnreferencedObjects,
+    /// A restore keeps a record whose objects are not in the backup.
+    RestoreUninstalledRecord,
 }
 
 impl ProtocolMutation {
-    pub(crate) const ALL: [Self; 17] = [
+    pub(crate) const SHARD_PROTOCOL: [Self; 17] = [
         Self::AckBeforeSlowestFollower,
         Self::SkipEpochCheck,
         Self::PromoteJoinerToPrimary,
@@ -65,5 +79,15 @@ impl ProtocolMutation {
         Self::ResyncWithoutNewEpoch,
         Self::InstallSnapshotAfterRestart,
         Self::RecreateShardFromStaleMap,
+    ];
+
+    pub(crate) const COLD_TIER: [Self; 7] = [
+        Self::FlushAcrossFreeze,
+        Self::CompactAcrossFreeze,
+        Self::SkipRecordValidation,
+        Self::InstallUncommittedRecord,
+        Self::ReplayColdWrites,
+        Self::DeleteUnreferencedObjects,
+        Self::RestoreUninstalledRecord,
     ];
 }

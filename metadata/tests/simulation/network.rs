@@ -11,6 +11,7 @@ use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{AppendAck, AppendMessage, HeartbeatHeader, ProposalOutcome, ReplicaConfig};
 
 use crate::disk::WalEntry;
+use crate::tiering::StoredState;
 
 /// The network address of the metadata service.
 pub(crate) const METADATA: NodeId = NodeId(0);
@@ -67,6 +68,7 @@ pub(crate) enum SimMessage {
         epoch: Epoch,
         transfer_id: u64,
         entries: Arc<Vec<WalEntry>>,
+        stored: Arc<StoredState>,
     },
     SnapshotDone {
         shard: ShardId,

@@ -293,9 +293,9 @@ impl SimNode {
                     );
                 }
             }
-            SimMessage::Snapshot { shard, epoch, transfer_id, entries } => {
+            SimMessage::Snapshot { shard, epoch, transfer_id, entries, stored } => {
                 if let Some(replica) = self.replicas.get_mut(&shard) {
-                    replica.on_snapshot(from, epoch, transfer_id, &entries, ctx);
+                    replica.on_snapshot(from, epoch, transfer_id, &entries, &stored, ctx);
                 }
             }
             SimMessage::SnapshotDone { shard, transfer_id, end } => {

@@ -16,6 +16,7 @@ use crate::invariants::ReplicaEvent;
 use crate::mutation::ProtocolMutation;
 use crate::network::{METADATA, SimMessage};
 use crate::node::StepContext;
+use crate::tiering::StoredState;
 
 /// Timeout for sending entries to a follower.
 const CALL_TIMEOUT_MS: u64 = 300;
@@ -135,11 +136,12 @@ impl SimReplica {
     }
 
     /// Fills an empty replica with the entries of a backup, then reinitializes it as after a restart.
-    pub(crate) fn restore(&mut self, payloads: &[u64], ctx: &mut StepContext) {
+    pub(crate) fn restore(&mut self, payloads: &[u64], stored: StoredState, ctx: &mut StepContext) {
         let to_entry = |(index, payload): (usize, &u64)| {
             (LogPosition { seq: Seq(index as u64 + 1), epoch: Epoch(0) }, *payload)
         };
         self.disk.lock().install(payloads.iter().enumerate().map(to_entry).collect());
+        self.disk.lock().store.replace(stored);
         *self = Self::boot(self.node, self.shard, self.disk.clone(), ctx);
         ctx.events.push(ReplicaEvent::Committed(self.shard, Seq(payloads.len() as u64)));
     }
@@ -285,7 +287,8 @@ impl SimReplica {
         }
         self.last_request_id += 1;
         let (shard, epoch, transfer_id) = (self.shard, self.machine.view().epoch, self.last_request_id);
-        ctx.outbox.push((to, SimMessage::Snapshot { shard, epoch, transfer_id, entries: Arc::new(entries) }));
+        let (entries, stored) = (Arc::new(entries), Arc::new(self.disk.lock().store.stored.clone()));
+        ctx.outbox.push((to, SimMessage::Snapshot { shard, epoch, transfer_id, entries, stored }));
         self.pending_snapshots.push((ctx.local_ms + SNAPSHOT_TIMEOUT_MS, to, transfer_id));
     }
 
@@ -412,6 +415,7 @@ impl SimReplica {
         epoch: Epoch,
         transfer_id: u64,
         entries: &[WalEntry],
+        stored: &StoredState,
         ctx: &mut StepContext,
     ) {
         let end = entries.last().map_or(LogPosition::default(), |entry| entry.0);
@@ -446,6 +450,7 @@ impl SimReplica {
         }
         ctx.outbox.push((from, done(end.seq)));
         self.disk.lock().install(entries.to_vec());
+        self.disk.lock().store.replace(stored.clone());
         self.pending_syncs.clear();
         self.pending_acks.clear();
         self.machine.on_snapshot_installed(end);
