@@ -6,7 +6,7 @@ mod members;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use futures::future::try_join_all;
+use futures::future::{BoxFuture, try_join_all};
 use tricord_fragment::sql::StoredTable;
 use tricord_fragment::{Fragment, FragmentBody, Partial, QueryLimits};
 use tricord_model::{NodeId, TagMapping, Tenant};
@@ -89,12 +89,18 @@ impl TenantFanout<'_> {
         Ok(combined)
     }
 
-    async fn fetch_tenant(&self, tenant: &Tenant, body: FragmentBody) -> Result<ScatterResult, Error> {
+    /// The future is boxed so that the futures of all callers stay small, and within the compiler's recursion
+    /// limit.
+    fn fetch_tenant<'a>(
+        &'a self,
+        tenant: &'a Tenant,
+        body: FragmentBody,
+    ) -> BoxFuture<'a, Result<ScatterResult, Error>> {
         match &self.context.federation {
             Some(query) if !tenant.is_archive() && is_federated(&body) => {
-                Box::pin(members::fetch_members(self, query, tenant, body)).await
+                Box::pin(members::fetch_members(self, query, tenant, body))
             }
-            _ => self.fetch_local(tenant, body).await,
+            _ => Box::pin(self.fetch_local(tenant, body)),
         }
     }
 
