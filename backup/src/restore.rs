@@ -185,6 +185,11 @@ impl RestoreJob<'_> {
                     used_replica.shard
                 );
             }
+            ensure!(
+                status.has_cold_storage || self.manifest.files().all(|file| file.cold_file.is_none()),
+                "the backup has data from cold storage, but node {node} has none; set --cold-storage on all \
+                 data nodes"
+            );
             for copy in self.non_empty_copies() {
                 ensure!(
                     copy.store_format <= status.format,

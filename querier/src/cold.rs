@@ -28,7 +28,7 @@ use queue::{DayQueue, ShardDay};
 
 /// Interval between checks for days to move and records to install.
 const PASS_INTERVAL: Duration = Duration::from_secs(1);
-/// The delay of the first cleanup, which lets a restarted node catch up first.
+/// The delay of the first cleanup and the first listing, which lets a restarted node catch up first.
 const FIRST_CLEANUP_DELAY: Duration = Duration::from_secs(60);
 /// Upper limit for the interval between listings of the bucket.
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
@@ -103,7 +103,8 @@ impl ColdTier {
     /// Runs background passes until shutdown.
     pub(crate) async fn run(self: Arc<Self>, writer: &ShardWriter) {
         let sweep_interval = (Duration::from(self.delete_delay) / 4).clamp(PASS_INTERVAL, MAX_SWEEP_INTERVAL);
-        let (started, mut last_sweep, mut last_cleanup_day) = (Instant::now(), Instant::now(), None);
+        let (started, mut last_cleanup_day) = (Instant::now(), None);
+        let mut next_sweep = started + sweep_interval.min(FIRST_CLEANUP_DELAY);
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
@@ -117,8 +118,8 @@ impl ColdTier {
                 last_cleanup_day = self.report(self.find_rewrites().await).then_some(day);
             }
             self.report(self.run_pass(writer, PassMode::Background).await);
-            if last_sweep.elapsed() >= sweep_interval && self.report(self.sweep().await) {
-                last_sweep = Instant::now();
+            if Instant::now() >= next_sweep && self.report(self.sweep().await) {
+                next_sweep = Instant::now() + sweep_interval;
             }
         }
     }

@@ -144,6 +144,7 @@ impl DataNode for QuerierService {
             status
         })
         .await;
+        status.has_cold_storage = self.cold.is_some();
         self.replicas.add_cluster_status(&request, &mut status)?;
         Ok(status)
     }

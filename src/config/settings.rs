@@ -248,7 +248,7 @@ impl Settings {
     /// Replaces the passwords in all settings that hold URLs. Returns whether there were any.
     pub(crate) fn redact_passwords(&mut self) -> bool {
         let mut has_passwords = false;
-        for url in self.alertmanager.iter_mut().chain([&mut self.external_url]) {
+        for url in self.alertmanager.iter_mut().chain([&mut self.external_url, &mut self.cold_storage]) {
             let redacted = redact_url(url);
             has_passwords |= redacted != *url;
             *url = redacted;

@@ -122,7 +122,6 @@ impl Settings {
             validate_address(address).with_context(|| format!("setting {name}"))?;
         }
         self.optional_listeners()?;
-        self.cold_storage()?;
         if !self.postgres_listen.is_empty() {
             validate_address(&self.postgres_listen).context("setting postgres_listen")?;
         }

@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use tricord_model::codec::{CodecError, Reader, Writer};
-use xxhash_rust::xxh3::xxh3_128;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::Error;
 use crate::block::{compress_block, decompress_block};
@@ -20,9 +20,10 @@ const PACKED_PAGE: u8 = 1;
 const REMOTE_DESCRIPTOR: u8 = 1;
 /// The first byte of a descriptor that contains its page.
 const INLINE_DESCRIPTOR: u8 = 2;
-/// Size and hash count of a key filter. About one absent key in 2,000 passes it.
-const FILTER_BYTES_PER_KEY: usize = 2;
-const FILTER_HASHES: u64 = 11;
+/// Size and hash count of a key filter. About one absent key in a million passes it, so a lookup that tests
+/// the filters of years of days still rarely needs the bucket.
+const FILTER_BYTES_PER_KEY: usize = 4;
+const FILTER_HASHES: u64 = 22;
 
 /// Returns the length of the tenant name, its terminator and the section at the start of `key`.
 pub(super) fn section_len(key: &[u8]) -> Result<usize, Error> {
@@ -152,10 +153,8 @@ pub(super) fn build_filter(pairs: &[(&[u8], &[u8])]) -> Vec<u8> {
     filter
 }
 
-fn filter_bits(key: &[u8], filter_len: usize) -> impl Iterator<Item = usize> + use<> {
-    let (hash, bit_count) = (xxh3_128(key), filter_len as u64 * 8);
-    let (first, step) = (hash as u64, (hash >> 64) as u64);
-    (0..FILTER_HASHES).map(move |n| (first.wrapping_add(n.wrapping_mul(step)) % bit_count) as usize)
+fn filter_bits(key: &[u8], filter_len: usize) -> impl Iterator<Item = usize> {
+    (0..FILTER_HASHES).map(move |seed| (xxh3_64_with_seed(key, seed) % (filter_len as u64 * 8)) as usize)
 }
 
 #[cfg(test)]
@@ -183,6 +182,6 @@ mod tests {
         assert_eq!(descriptor.location, location);
         assert!(keys.iter().all(|key| descriptor.may_contain(key)));
         let passed = (2_000..102_000_u32).filter(|key| descriptor.may_contain(&key.to_be_bytes())).count();
-        assert!(passed < 100, "{passed} of 100,000 absent keys passed");
+        assert!(passed < 3, "{passed} of 100,000 absent keys passed");
     }
 }

@@ -75,7 +75,7 @@ pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Err
 pub(super) fn check_exemplars(stored: &StoredTenant<'_>) -> Result<(), Error> {
     let (reader, range) = (stored.reader(), stored.range());
     let positions = (0..reader.series_count()?).collect();
-    let mut cursor = ExemplarCursor::new(stored.rocks(), &reader, positions, DeletedExemplars::default())?;
+    let mut cursor = ExemplarCursor::new(&reader, positions, DeletedExemplars::default())?;
     while let Some(position) = cursor.peek_position()? {
         if cursor.take_exemplars().iter().any(|exemplar| !range.contains(&exemplar.t_ms)) {
             return Err(Error::corrupt(format!("series {position} has an exemplar outside the window")));
