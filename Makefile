@@ -109,7 +109,7 @@ bench-workloads: build ## measures recorded logs and spans, resource attributes,
 	$(TRICORD_CACHE)/venv/bin/python -m bench.workloads.run --tricord $(TRICORD) $(ARGS)
 
 bench-retention: build ## measures the cold tier, downsampling, roll-ups and federation (ARGS="--parts cold,federation")
-	@scripts/install-deps.sh test bench
+	@scripts/install-deps.sh test bench s3
 	$(TRICORD_CACHE)/venv/bin/python -m bench.retention.run --tricord $(TRICORD) $(ARGS)
 
 bench-ui: browser-deps build ## measures the web UI against its performance budgets

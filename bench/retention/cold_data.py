@@ -1,0 +1,87 @@
+"""Generates the logs and traces of the part `cold`: requests to a shop, each with one trace and several log lines."""
+
+import hashlib
+import json
+import random
+from collections.abc import Iterator
+from typing import Any
+
+from bench.retention.downsampling import DAY_S
+
+TRACES_PER_DAY = 5000
+TRACES_PER_WRITE = 1000
+# Each service adds one span and one log line to a request.
+SERVICES = ["frontend", "cart", "checkout", "payment", "database"]
+ROUTES = ["/api/cart", "/api/checkout", "/api/orders", "/api/products", "/api/search"]
+ERROR_RATIO = 0.002
+
+
+def trace_id(day_s: int, number: int) -> str:
+    return hashlib.sha256(f"{day_s} {number}".encode()).hexdigest()[:32]
+
+
+def attributes(values: dict[str, str]) -> list[dict[str, Any]]:
+    return [{"key": key, "value": {"stringValue": v}} for key, v in values.items()]
+
+
+def generate_request(
+    rng: random.Random, day_s: int, number: int
+) -> Iterator[tuple[str, dict[str, Any], list[Any]]]:
+    """Yields each service of a request with its span and its log record."""
+    trace, parent = trace_id(day_s, number), ""
+    start_ns = int(
+        (day_s + (number + rng.random()) * (DAY_S - 60) / TRACES_PER_DAY) * 1e9
+    )
+    duration_ns = int(rng.lognormvariate(17.5, 0.8))
+    route, user = rng.choice(ROUTES), f"user-{rng.randrange(100_000)}"
+    address = f"10.{rng.randrange(8)}.{rng.randrange(256)}.{rng.randrange(256)}"
+    for service in SERVICES:
+        failed = rng.random() < ERROR_RATIO
+        status, span_id = "500" if failed else "200", f"{rng.getrandbits(64):016x}"
+        values = {"http.route": route, "http.status_code": status, "user.id": user}
+        span = {
+            "traceId": trace,
+            "spanId": span_id,
+            "parentSpanId": parent,
+            "name": f"GET {route}",
+            "kind": 2,
+            "startTimeUnixNano": str(start_ns),
+            "endTimeUnixNano": str(start_ns + duration_ns),
+            "status": {"code": 2 if failed else 0},
+            "attributes": attributes(values),
+        }
+        outcome = (
+            'error msg="upstream timeout"' if failed else 'info msg="request served"'
+        )
+        line = (
+            f"level={outcome} route={route} status={status} user={user} client={address} "
+            f"bytes={rng.randrange(200, 20_000)} duration={duration_ns / 1e6:.3f}ms"
+        )
+        yield service, span, [str(start_ns + duration_ns), line, {"trace_id": trace}]
+        parent, start_ns = span_id, start_ns + rng.randrange(duration_ns // 10)
+        duration_ns = int(duration_ns * rng.uniform(0.4, 0.9))
+
+
+def generate_writes(day_s: int) -> Iterator[tuple[str, bytes]]:
+    """Yields the path and the JSON body of each write of one day."""
+    rng = random.Random(day_s)
+    for first in range(0, TRACES_PER_DAY, TRACES_PER_WRITE):
+        spans: dict[str, list[Any]] = {service: [] for service in SERVICES}
+        records: dict[str, list[Any]] = {service: [] for service in SERVICES}
+        for number in range(first, first + TRACES_PER_WRITE):
+            for service, span, record in generate_request(rng, day_s, number):
+                spans[service].append(span)
+                records[service].append(record)
+        resources = [
+            {
+                "resource": {"attributes": attributes({"service.name": service})},
+                "scopeSpans": [{"spans": spans[service]}],
+            }
+            for service in SERVICES
+        ]
+        streams = [
+            {"stream": {"service_name": service}, "values": records[service]}
+            for service in SERVICES
+        ]
+        yield "/v1/traces", json.dumps({"resourceSpans": resources}).encode()
+        yield "/loki/api/v1/push", json.dumps({"streams": streams}).encode()
