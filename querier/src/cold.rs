@@ -159,15 +159,15 @@ impl ColdTier {
     }
 
     async fn run_pass(self: &Arc<Self>, writer: &ShardWriter, mode: PassMode) -> Result<(), Error> {
-        // A wrong URL or wrong credentials are reported at once, and before any day is frozen.
-        self.bucket.check_writable().await.map_err(storage::Error::from)?;
+        // This reports a wrong URL or wrong credentials at once, and no day is frozen during an outage.
+        self.bucket.probe().await.map_err(storage::Error::from)?;
         let mut result = self.install_records(mode).await;
         for (day, is_frozen) in self.due_days(mode).await {
             let Some(handle) = self.replicas.shard(day.shard) else { continue };
             let moved = self.move_day(writer, &handle, (day, is_frozen), mode).await;
             self.queue.lock().record_move(day, moved.is_ok(), Instant::now());
             result = result.and(moved).and(self.install_records(mode).await);
-            if self.shutdown.is_triggered() || self.bucket.is_unavailable() {
+            if self.shutdown.is_triggered() || self.bucket.needs_probe() {
                 break;
             }
         }

@@ -22,7 +22,7 @@ const MAX_CONCURRENT_REQUESTS: usize = 64;
 const MIN_BYTES_PER_S: u64 = 512 << 10;
 /// A listing needs one request per 1,000 files, so it gets the time of a transfer of this size.
 const LISTING_BYTES: u64 = 16 << 20;
-/// After a failure, requests fail immediately for this long, so that an outage costs one timeout per query.
+/// After a failed read, reads fail immediately for this long, so that an outage costs one timeout per query.
 const CIRCUIT_OPEN_TIME: Duration = Duration::from_secs(1);
 /// The file with which a node tests its access to the bucket.
 const PROBE_FILE: &str = "probe";
@@ -34,8 +34,7 @@ pub(super) struct ObjectStorageBucket {
     location: StorageLocation,
     timeout: Duration,
     permits: Semaphore,
-    /// The time and the reason of the last failure.
-    last_failure: Mutex<Option<(Instant, String)>>,
+    last_read_failure: Mutex<Option<Instant>>,
     has_passed_probe: AtomicBool,
     runtime: Handle,
     metrics: ColdTierMetrics,
@@ -54,7 +53,7 @@ impl ObjectStorageBucket {
             location,
             timeout,
             permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
-            last_failure: Mutex::default(),
+            last_read_failure: Mutex::default(),
             has_passed_probe: AtomicBool::new(false),
             runtime: Handle::current(),
             metrics,
@@ -67,23 +66,17 @@ impl ObjectStorageBucket {
         self.location.display_name()
     }
 
-    /// Returns whether a request has failed just now.
-    pub(super) fn is_unavailable(&self) -> bool {
-        self.recent_failure().is_some()
+    /// Returns whether a request has failed since the last successful probe.
+    pub(super) fn needs_probe(&self) -> bool {
+        !self.has_passed_probe.load(Ordering::Relaxed)
     }
 
-    fn recent_failure(&self) -> Option<String> {
-        self.last_failure
-            .lock()
-            .clone()
-            .filter(|(time, _)| time.elapsed() < CIRCUIT_OPEN_TIME)
-            .map(|(_, reason)| reason)
-    }
-
-    /// Writes and deletes a file, unless that has succeeded before.
-    pub(super) async fn check_writable(&self) -> Result<(), BucketError> {
-        if !self.has_passed_probe.load(Ordering::Relaxed) {
-            self.request("put", 0, self.location.write(PROBE_FILE, Bytes::new())).await?;
+    /// Writes, reads and deletes a file, unless no request has failed since that last succeeded.
+    pub(super) async fn probe(&self) -> Result<(), BucketError> {
+        if self.needs_probe() {
+            self.request("put", 0, self.location.write(PROBE_FILE, Bytes::from_static(b"\n"))).await?;
+            // Another node may have deleted the file already.
+            self.request("get", 0, self.location.read_range(PROBE_FILE, 0..1)).await?;
             self.request("delete", 0, self.location.remove(PROBE_FILE)).await?;
             self.has_passed_probe.store(true, Ordering::Relaxed);
         }
@@ -98,8 +91,10 @@ impl ObjectStorageBucket {
         request: impl Future<Output = anyhow::Result<T>>,
     ) -> Result<T, BucketError> {
         let _permit = self.permits.acquire().await;
-        if let Some(reason) = self.recent_failure() {
-            return Err(BucketError::Unavailable(reason));
+        // Only reads use the circuit breaker. A bucket that is full or read-only must still serve queries.
+        let is_read = operation == "get";
+        if is_read && self.last_read_failure.lock().is_some_and(|time| time.elapsed() < CIRCUIT_OPEN_TIME) {
+            return Err(BucketError::Unavailable("a get request has just failed".to_owned()));
         }
         let (started, timeout) =
             (Instant::now(), self.timeout + Duration::from_secs(bytes / MIN_BYTES_PER_S));
@@ -118,7 +113,10 @@ impl ObjectStorageBucket {
             let location = self.display_name();
             tracing::error!(location, operation, error = details, suppressed, "cold storage request failed");
         }
-        *self.last_failure.lock() = Some((Instant::now(), reason.clone()));
+        self.has_passed_probe.store(false, Ordering::Relaxed);
+        if is_read {
+            *self.last_read_failure.lock() = Some(Instant::now());
+        }
         Err(BucketError::Unavailable(reason))
     }
 
