@@ -23,8 +23,8 @@ pub(super) enum S3Operation {
     Put,
     List,
     Delete,
-    /// The write with which a data node tests its access at startup.
-    PutProbe,
+    /// The write or the read with which a data node tests its access.
+    Probe,
 }
 
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ pub(super) struct S3Request {
 impl S3Request {
     fn new(method: &Method, uri: &Uri, headers: &HeaderMap) -> Self {
         let operation = match method.as_str() {
-            "PUT" if uri.path().ends_with("/probe") => S3Operation::PutProbe,
+            "PUT" | "GET" if uri.path().ends_with("/probe") => S3Operation::Probe,
             "PUT" => S3Operation::Put,
             "POST" | "DELETE" => S3Operation::Delete,
             _ if uri.query().is_some_and(|query| query.contains("list-type")) => S3Operation::List,
