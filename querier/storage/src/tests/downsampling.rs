@@ -1,6 +1,6 @@
 //! Tests of downsampling. A store that has stored the result and one that has not must return the same samples.
 
-use tricord_model::downsampling::DownsamplingRule;
+use tricord_model::downsampling::{DownsampledRange, DownsamplingRule};
 use tricord_model::{FloatHistogram, HumanDuration, SampleValue};
 use tricord_promql::parser::parse_selector;
 
@@ -51,6 +51,18 @@ fn window_batch(window: i64) -> Batch {
     ])
 }
 
+/// Gives each downsampled sample a range of its own, because how far a range extends over a gap depends on the
+/// storage layout.
+fn narrow_ranges_to_samples(points: &mut SeriesPoints) {
+    let Some(info) = &mut points.downsampling else { return };
+    let to_range = |t_ms: &i64| {
+        let range = info.overlapping(*t_ms, *t_ms).next()?;
+        Some(DownsampledRange { from_ms: *t_ms, until_ms: *t_ms, ..*range })
+    };
+    let ranges: Vec<DownsampledRange> = points.t_ms.iter().filter_map(to_range).collect();
+    info.ranges = ranges;
+}
+
 impl TestNode {
     /// Creates a store with a 5-minute rule, and flushes six hours of raw samples.
     fn with_raw_samples() -> Self {
@@ -87,6 +99,7 @@ impl TestNode {
         }
         for series in &mut results {
             series.sort_by(|(a, _), (b, _)| a.cmp(b));
+            series.iter_mut().for_each(|(_, points)| narrow_ranges_to_samples(points));
             // The hint of a result's first histogram depends on the length of its generation.
             let histograms = series.iter_mut().filter_map(|(_, points)| points.histograms.first_mut());
             histograms
@@ -164,7 +177,8 @@ fn cleanup_waits_for_late_samples_and_applies_deletes() {
     }
     assert_eq!(cleaned.downsample_at(DUE_MS), 1);
     let expected = raw.downsampled_reads(DUE_MS);
-    assert!(expected != before_delete && cleaned.downsampled_reads(DUE_MS) == expected);
+    assert!(expected != before_delete);
+    assert!(cleaned.downsampled_reads(DUE_MS) == expected);
 }
 
 #[test]
