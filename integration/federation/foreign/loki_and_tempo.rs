@@ -53,13 +53,14 @@ struct KindComparison {
 }
 
 impl KindComparison {
-    async fn start(kind: &str) -> Result<Self> {
+    async fn start(kind: &str, url_prefix: &str) -> Result<Self> {
         let (remote, base_s) = (SingleProcess::start(BINARY).await?, base_time_s());
         write_data(&remote.client(), base_s, 2).await?;
         let local = local_member("hq");
         let url = remote.client().url("");
         let native = EntryPoint::start(&[local.clone(), member("eu", "tricord", &url)], &[]).await?;
-        let foreign = EntryPoint::start(&[local, member("eu", kind, &url)], &[]).await?;
+        let foreign =
+            EntryPoint::start(&[local, member("eu", kind, &format!("{url}{url_prefix}"))], &[]).await?;
         write_data(&native.client(), base_s, 1).await?;
         write_data(&foreign.client(), base_s, 1).await?;
         Ok(Self { native, foreign, _member: remote, base_s })
@@ -97,7 +98,7 @@ impl KindComparison {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_loki_member_gives_the_results_of_a_tricord_member() -> Result<()> {
     const QUERY_RANGE: &str = "/loki/api/v1/query_range";
-    let servers = KindComparison::start("loki").await?;
+    let servers = KindComparison::start("loki", "").await?;
     for query in [r#"{app=~".+"}"#, r#"{app="web"} |= "/a&b+1" | logfmt | n > 10 | user = "u1""#] {
         for direction in ["forward", "backward"] {
             let params = [("query", query), ("direction", direction), ("limit", "7")];
@@ -129,17 +130,19 @@ async fn a_loki_member_gives_the_results_of_a_tricord_member() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
-    const QUERY_RANGE: &str = "/api/metrics/query_range";
-    let servers = KindComparison::start("tempo").await?;
-    servers.check(&format!("/api/v2/traces/{SHARED_TRACE}"), &[], "op 2 0").await?;
+    const QUERY_RANGE: &str = "/tempo/api/metrics/query_range";
+    let servers = KindComparison::start("tempo", "/tempo").await?;
+    servers.check(&format!("/tempo/api/v2/traces/{SHARED_TRACE}"), &[], "op 2 0").await?;
     for query in
         [r#"{ span.code = 201 && name =~ "op.*" }"#, "{ status = error } | select(name) | count() > 0"]
     {
-        servers.check("/api/search", &[("q", query), ("limit", "9")], "op 2").await?;
+        servers.check("/tempo/api/search", &[("q", query), ("limit", "9")], "op 2").await?;
     }
-    servers.check("/api/v2/search/tags", &[("clusters", "eu")], "code").await?;
-    servers.check("/api/v2/search/tag/name/values", &[("q", "{ span.code = 200 }")], "op 2 1").await?;
-    servers.check("/api/services/shop/operations", &[], "op 2 1").await?;
+    let params = [("tags", "code=201 name=OP"), ("minDuration", "1ms"), ("limit", "3")];
+    servers.check("/tempo/api/search", &params, "op 2").await?;
+    servers.check("/tempo/api/v2/search/tags", &[("clusters", "eu")], "code").await?;
+    servers.check("/tempo/api/v2/search/tag/name/values", &[("q", "{ span.code = 200 }")], "op 2 1").await?;
+    servers.check("/jaeger/api/services/shop/operations", &[], "op 2 1").await?;
     for query in [
         "{} | rate()",
         "{ span.code > 200 } | count_over_time() by (status, kind, span.code, span.missing)",
@@ -147,7 +150,7 @@ async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
     ] {
         let query = format!("{query} with(exemplars=false)");
         servers.check(QUERY_RANGE, &[("q", query.as_str()), ("step", "60")], "samples").await?;
-        servers.check("/api/metrics/query", &[("q", query.as_str())], "value").await?;
+        servers.check("/tempo/api/metrics/query", &[("q", query.as_str())], "value").await?;
     }
     let quantile = "{} | quantile_over_time(duration, 0.9)";
     servers.check_rejected(QUERY_RANGE, &[("q", quantile)], "quantile_over_time").await
