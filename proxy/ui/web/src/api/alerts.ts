@@ -31,6 +31,8 @@ export interface AlertsData {
 export interface Rule {
   /** `alerting`, `recording`, or another kind such as `sql`. */
   type: string;
+  /** The metric type of a roll-up, which the API lists as a recording rule. */
+  rollup?: string;
   name: string;
   query: string;
   /** Present if the request has `language=true`. */
@@ -39,6 +41,8 @@ export interface Rule {
   annotations?: Labels;
   health: "ok" | "err" | "unknown";
   lastError?: string;
+  /** Problems that did not fail the last evaluation, such as input that a roll-up has ignored. */
+  warnings?: string[];
   lastEvaluation: string;
   /** In seconds. */
   evaluationTime: number;

@@ -16,6 +16,8 @@ export interface ApiRequest {
   method?: "PUT" | "POST" | "DELETE";
   /** A YAML or JSON document. */
   body?: string;
+  /** The clusters to read instead of the selected ones. */
+  clusters?: string;
 }
 
 export interface ApiResponse<T> {
@@ -63,13 +65,14 @@ export function requestUrl({ path, params = {} }: ApiRequest): string {
 /** Sends a request and returns the successful response with an unread body. */
 export async function sendRequest(request: ApiRequest, options: RequestOptions): Promise<Response> {
   const credentials = options.authorization ?? authorization.get();
+  const clusters = request.clusters ?? options.clusters;
   const headers = {
     // This header keeps a 401 response from opening the browser's password dialog.
     "X-Tricord-UI": "1",
     Accept: "application/json",
     ...(credentials && { Authorization: credentials }),
     ...(options.tenant && { "X-Scope-OrgID": options.tenant }),
-    ...(options.clusters && { "X-Tricord-Clusters": options.clusters }),
+    ...(clusters && { "X-Tricord-Clusters": clusters }),
   };
   if (Object.values(headers).some((value) => /[^ -~]/.test(value))) {
     throw new ApiError(
@@ -116,10 +119,11 @@ export async function fetchApi<T>(request: ApiRequest, options: RequestOptions):
 }
 
 /** Returns a curl command for a request. Credentials appear as variables, never as their values. */
-export function toCurl({ path, params = {}, isForm }: ApiRequest, { tenant, clusters }: QueryScope): string {
+export function toCurl(request: ApiRequest, scope: QueryScope): string {
+  const { path, params = {}, isForm, clusters = scope.clusters } = request;
   const parts = [
     `curl ${isForm ? "" : "-G "}${quoteShell(requestUrl({ path }))}`,
-    ...curlSessionFlags(tenant),
+    ...curlSessionFlags(scope.tenant),
     ...(clusters ? [`-H ${quoteShell(`X-Tricord-Clusters: ${clusters}`)}`] : []),
   ];
   for (const [name, value] of toSearchParams(params)) {

@@ -2,7 +2,8 @@
 
 import { type UseQueryResult, useQuery } from "@tanstack/react-query";
 import { useTenant } from "../state/session";
-import { fetchApi } from "./client";
+import { type ApiRequest, fetchApi } from "./client";
+import { type ApiQuery, useApi } from "./useApi";
 
 /** The label that names the cluster of a series or a log stream. */
 export const CLUSTER_LABEL = "__cluster__";
@@ -31,6 +32,20 @@ export function useMembers({ isPolling = false } = {}): UseQueryResult<Federatio
     // A reload whenever a component mounts would return a failed request to the pending state.
     retryOnMount: false,
   });
+}
+
+/** Returns the name of the cluster that serves the UI, if the federation has one for it. */
+export function useLocalCluster(): string | undefined {
+  return useMembers().data?.find(({ local }) => local)?.name;
+}
+
+/**
+ * Like `useApi`, but reads only the local cluster if it has a name. Use it for a result that must agree with the service
+ * catalog, which is not federated.
+ */
+export function useLocalApi<T>(request: ApiRequest | undefined): ApiQuery<T> {
+  const clusters = useLocalCluster();
+  return useApi(request && { ...request, clusters });
 }
 
 export function useIsFederated(): boolean {

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { collectWarnings, isIncompleteWarning } from "./warnings";
+import { collectWarnings, deduplicateWarnings, isIncompleteWarning } from "./warnings";
 
 function check(headers: Record<string, string>, body: string[], expected: string[]): void {
   const entries = Object.entries(headers).map(([name, value]) => [`x-tricord-${name}`, value]);
@@ -16,7 +16,8 @@ test("headers alone report missing clusters, shards and spans", () => {
     { "missing-clusters": "eu,us", "missing-shards": "0-5", "behind-shards": "7", "missing-spans": "12" },
     [],
     [
-      "Incomplete result: data from clusters eu, us is missing.",
+      "Incomplete result: data from cluster eu is missing.",
+      "Incomplete result: data from cluster us is missing.",
       "Incomplete result: shards 0-5 are unavailable.",
       "Shards 7 may be missing recent writes.",
       "The trace is too large, so 12 spans are omitted.",
@@ -25,7 +26,7 @@ test("headers alone report missing clusters, shards and spans", () => {
 });
 
 test("the server's reason replaces the text derived from a header", () => {
-  const reason = "the cold storage of shard 3 is unreachable";
+  const reason = "cold storage is unavailable for shard 3";
   check({ "missing-shards": "3" }, [`partial result: ${reason}`], [`Incomplete result: ${reason}`]);
   check(
     { "missing-clusters": "eu" },
@@ -45,6 +46,13 @@ test("a warning about something else does not hide a header", () => {
       "eu is not a counter",
     ],
   );
+});
+
+test("several responses report the same missing data once", () => {
+  const headers = new Headers({ "X-Tricord-Missing-Clusters": "us", "X-Tricord-Missing-Shards": "1-2" });
+  const reason = "shards 1-2 have no live replica; cluster us is unavailable";
+  const responses = [[], [`partial result: ${reason}`], []].flatMap((body) => collectWarnings(headers, body));
+  assert.deepEqual(deduplicateWarnings(responses), [`Incomplete result: ${reason}`]);
 });
 
 test("the warning header counts only if the body has no warnings", () => {

@@ -14,34 +14,54 @@ export function normalizeWarning(text: string): string {
   return text.replace(/^partial result: /, INCOMPLETE_PREFIX);
 }
 
-function describeMissingClusters(header: string, reports: readonly string[]): string | undefined {
-  const words = new Set(reports.flatMap((text) => text.split(/[\s,;:"'`()]+/)));
-  const names = header.split(/,\s*/).filter((name) => name && !words.has(name));
-  if (names.length === 0) return undefined;
-  // The header also lists clusters that have returned a part of their data.
-  return `${INCOMPLETE_PREFIX}data from cluster${names.length > 1 ? "s" : ""} ${names.join(", ")} is missing.`;
+/**
+ * The warnings that headers imply. `keyword` occurs in a server's warning about the same data. Without it, each name in
+ * the header gets its own warning and is its keyword.
+ */
+const HEADER_WARNINGS = [
+  // This header also lists the clusters that have returned a part of their data.
+  { header: "Missing-Clusters", before: `${INCOMPLETE_PREFIX}data from cluster `, after: " is missing." },
+  {
+    header: "Missing-Shards",
+    before: `${INCOMPLETE_PREFIX}shards `,
+    after: " are unavailable.",
+    keyword: "shard",
+  },
+  { header: "Behind-Shards", before: "Shards ", after: " may be missing recent writes.", keyword: "shard" },
+  {
+    header: "Missing-Spans",
+    before: "The trace is too large, so ",
+    after: " spans are omitted.",
+    keyword: "spans",
+  },
+];
+
+/** Returns the word that identifies the subject of a warning from a header, or undefined for a server's warning. */
+function findKeyword(text: string): string | undefined {
+  const source = HEADER_WARNINGS.find(({ before, after }) => text.startsWith(before) && text.endsWith(after));
+  return source && (source.keyword ?? text.slice(source.before.length, -source.after.length));
 }
 
 /**
- * Returns the server's warnings, and a warning for the missing data that only a header reports. The server's text
- * takes precedence because it gives the reason, such as unreadable cold storage.
+ * Removes repeated warnings, and the warnings from headers whose subject the server describes itself. Only the server's
+ * text gives the reason, such as unreadable cold storage.
  */
+export function deduplicateWarnings(warnings: readonly string[]): string[] {
+  const reports = warnings.filter((text) => isIncompleteWarning(text) && findKeyword(text) === undefined);
+  const words = new Set<string | undefined>(reports.flatMap((text) => text.split(/[\s,;:]+/)));
+  if (words.has("shards")) words.add("shard");
+  return [...new Set(warnings)].filter((text) => !words.has(findKeyword(text)));
+}
+
+/** Returns the server's warnings, and those about missing data that only a header reports. */
 export function collectWarnings(headers: Headers, bodyWarnings: readonly string[]): string[] {
   const read = (name: string): string => headers.get(`X-Tricord-${name}`) ?? "";
+  const implied = HEADER_WARNINGS.flatMap(({ header, before, after, keyword }) => {
+    const values = keyword ? [read(header)] : read(header).split(",");
+    return values.filter(Boolean).map((value) => before + value + after);
+  });
   const texts = (bodyWarnings.length > 0 ? bodyWarnings : [read("Warning")])
-    .filter((text) => !text.startsWith(LOCAL_ONLY_PREFIX))
+    .filter((text) => text && !text.startsWith(LOCAL_ONLY_PREFIX))
     .map(normalizeWarning);
-  const reports = texts.filter(isIncompleteWarning);
-  const readUnreported = (name: string, topic: RegExp): string =>
-    reports.some((text) => topic.test(text)) ? "" : read(name);
-  const missing = readUnreported("Missing-Shards", /shard/);
-  const stale = readUnreported("Behind-Shards", /shard/);
-  const spans = readUnreported("Missing-Spans", /spans/);
-  return [
-    describeMissingClusters(read("Missing-Clusters"), reports),
-    missing && `${INCOMPLETE_PREFIX}shards ${missing} are unavailable.`,
-    stale && `Shards ${stale} may be missing recent writes.`,
-    spans && `The trace is too large, so ${spans} spans are omitted.`,
-    ...texts,
-  ].filter((text): text is string => Boolean(text));
+  return deduplicateWarnings([...implied, ...texts]);
 }

@@ -80,7 +80,7 @@ export const SCREENS: Record<ScreenName, ScreenDefinition> = {
     isLive: true,
     hasTimeRange: true,
     hasEnvironment: true,
-    localData: "Versions, instances and calls",
+    localData: "Service details",
   },
   map: {
     label: "Service map",

@@ -2,14 +2,13 @@
 
 import { Globe } from "lucide-react";
 import type { ReactNode } from "react";
-import { useMembers } from "../api/federation";
+import { useIsFederated, useLocalCluster } from "../api/federation";
 import { Notice } from "./status";
 
 /** Renders nothing without federation. `subject` is a plural noun phrase that starts a sentence. */
 export function LocalDataNotice({ subject }: { subject: string }): ReactNode {
-  const members = useMembers().data ?? [];
-  if (members.length === 0) return null;
-  const name = members.find(({ local }) => local)?.name;
+  const [isFederated, name] = [useIsFederated(), useLocalCluster()];
+  if (!isFederated) return null;
   return (
     <Notice icon={Globe}>
       {subject} come only from the local cluster{name && ` (${name})`}.

@@ -4,6 +4,7 @@ import { Ellipsis, ListTree, Terminal } from "lucide-react";
 import { type ReactElement, type ReactNode, useId, useState } from "react";
 import { type ApiRequest, toCurl } from "../api/client";
 import { type ApiQuery, useApi } from "../api/useApi";
+import { deduplicateWarnings } from "../api/warnings";
 import { copyText } from "../lib/browser";
 import { capitalize, formatSeconds } from "../lib/format";
 import { useQueryScope } from "../state/session";
@@ -60,7 +61,7 @@ interface QueryResultProps<T> {
 export function QueryResult<T>(props: QueryResultProps<T>): ReactElement {
   const { query, supportingQueries = [], skeletonHeight = 120, children } = props;
   const queries = [query, ...supportingQueries];
-  const warnings = new Set(queries.flatMap(({ response }) => response?.warnings ?? []));
+  const warnings = deduplicateWarnings(queries.flatMap(({ response }) => response?.warnings ?? []));
   const infos = query.response?.infos ?? [];
   const failed = queries.filter(({ error }) => error);
   function retry(): void {
@@ -73,7 +74,7 @@ export function QueryResult<T>(props: QueryResultProps<T>): ReactElement {
           {capitalize(failed[0].error?.message ?? "")}
         </Notice>
       )}
-      {warnings.size > 0 && <Notice tone="warning">{[...warnings].map(capitalize).join("\n")}</Notice>}
+      {warnings.length > 0 && <Notice tone="warning">{warnings.map(capitalize).join("\n")}</Notice>}
       {infos.length > 0 && <Notice>{infos.map(capitalize).join("\n")}</Notice>}
       {query.response ? (
         <div className="query-result" aria-busy={query.isLoading}>
@@ -127,7 +128,9 @@ export function RequestMenu({
       />
       {isExplaining && explainPath && (
         <ModalDialog title="Query plan" isWide onClose={() => setIsExplaining(false)}>
-          <QueryPlan request={{ path: explainPath, params: { ...request.params, format: "text" } }} />
+          <QueryPlan
+            request={{ ...request, path: explainPath, params: { ...request.params, format: "text" } }}
+          />
         </ModalDialog>
       )}
     </span>

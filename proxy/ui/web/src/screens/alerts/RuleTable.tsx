@@ -56,7 +56,7 @@ const COLUMNS: readonly TableColumn<RuleRow>[] = [
         </Link>
       ),
   },
-  textColumn("Type", "64px", ({ type }) => type, { isOptional: true }),
+  textColumn("Type", "64px", ({ type, rollup }) => (rollup ? "roll-up" : type), { isOptional: true }),
   textColumn("Group", "minmax(80px, 1fr)", ({ group }) => group, { isOptional: true }),
   {
     header: "Evaluated",
@@ -98,9 +98,14 @@ export function RuleTable({ rules }: { rules: readonly RuleRow[] }): ReactElemen
 }
 
 export function RuleDetails({ rule }: { rule: RuleRow }): ReactElement {
-  const { type, file, group, duration, labels, annotations = {} } = rule;
+  const { type, rollup, file, group, duration, labels, annotations = {} } = rule;
   const sections = {
-    Definition: { type, file, group, ...(duration && { for: formatSeconds(duration) }) },
+    Definition: {
+      type: rollup ? `${rollup} roll-up` : type,
+      file,
+      group,
+      ...(duration && { for: formatSeconds(duration) }),
+    },
     Labels: labels,
     Annotations: annotations,
   };
@@ -112,6 +117,7 @@ export function RuleDetails({ rule }: { rule: RuleRow }): ReactElement {
       onClose={() => setParams({ rule: undefined })}
     >
       {rule.lastError && <Notice tone="error">{rule.lastError}</Notice>}
+      {rule.warnings?.[0] && <Notice tone="warning">{rule.warnings.join("\n")}</Notice>}
       <Section title="Expression" actions={<Link href={() => expressionHref(rule)}>Open query</Link>}>
         <pre className="code-block">{rule.query}</pre>
       </Section>

@@ -3,7 +3,7 @@
 import { ChevronDown, ChevronRight } from "lucide-react";
 import { type ReactElement, useState } from "react";
 import type { VectorData } from "../../api/series";
-import { useApi } from "../../api/useApi";
+import { filterWarnings, useApi } from "../../api/useApi";
 import { SearchInput } from "../../components/inputs";
 import { Panel, QueryResult } from "../../components/Panel";
 import { FilterButtons } from "../../components/PropertyList";
@@ -24,6 +24,7 @@ export function FieldSidebar({ query }: { query: string }): ReactElement {
   const [expanded, toggleExpanded] = useFieldChoice("expand");
   const search = useParam("field_search");
   const matching = fields.filter(({ name }) => name.toLowerCase().includes(search.toLowerCase()));
+  const shownWarnings = [labels, detected].flatMap(({ response }) => response?.warnings ?? []);
   const groups = [
     { title: "Stream labels", members: matching.filter(({ source }) => source === "stream") },
     { title: "Detected fields", members: matching.filter(({ source }) => source !== "stream") },
@@ -56,7 +57,9 @@ export function FieldSidebar({ query }: { query: string }): ReactElement {
                         {isExpanded ? <ChevronDown /> : <ChevronRight />}
                         <span className="truncate">{field.name}</span>
                       </button>
-                      {isExpanded && <FieldValues query={query} field={field} />}
+                      {isExpanded && (
+                        <FieldValues query={query} field={field} shownWarnings={shownWarnings} />
+                      )}
                     </div>
                   );
                 })}
@@ -69,7 +72,14 @@ export function FieldSidebar({ query }: { query: string }): ReactElement {
   );
 }
 
-function FieldValues({ query, field }: { query: string; field: QueryField }): ReactElement {
+interface FieldValuesProps {
+  query: string;
+  field: QueryField;
+  /** The warnings at the top of the sidebar, which the field does not repeat. */
+  shownWarnings: readonly string[];
+}
+
+function FieldValues({ query, field, shownWarnings }: FieldValuesProps): ReactElement {
   const { startMs, endMs } = useTimeRange();
   const [limit, setLimit] = useState(INITIAL_VALUES);
   const counts = useApi<VectorData>({
@@ -80,7 +90,7 @@ function FieldValues({ query, field }: { query: string; field: QueryField }): Re
     .map(({ metric, value }) => ({ value: Object.values(metric)[0] ?? "", count: Number(value[1]) }))
     .sort((a, b) => b.count - a.count);
   return (
-    <QueryResult query={counts} skeletonHeight={44}>
+    <QueryResult query={filterWarnings(counts, (text) => !shownWarnings.includes(text))} skeletonHeight={44}>
       {() => (
         <ul className="logs-values" aria-label={`Values of ${field.name}`}>
           {values.slice(0, limit).map(({ value, count }) => (

@@ -39,7 +39,7 @@ function fieldColumn(name: string): TableColumn<LogRecord> {
     const render = (record: LogRecord): ReactElement => <ServiceName name={value(record)} />;
     return { header: "Service", width: "160px", isOptional: true, render };
   }
-  if (name === CLUSTER_LABEL) return { header: "Cluster", width: "96px", isOptional: true, render: value };
+  if (name === CLUSTER_LABEL) return { header: "Cluster", width: "128px", isOptional: true, render: value };
   return { header: name, width: "minmax(80px, 144px)", render: value };
 }
 

@@ -1,9 +1,10 @@
 // The operations of a service, each linked to its traces.
 
 import { type ReactElement, useMemo } from "react";
+import { useLocalApi } from "../../api/federation";
 import { secondsParams } from "../../api/series";
 import type { MapNode } from "../../api/serviceMap";
-import { type ApiQuery, useApi } from "../../api/useApi";
+import type { ApiQuery } from "../../api/useApi";
 import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
@@ -17,7 +18,7 @@ import { type InstantTraceMetrics, type Operation, toOperations } from "./operat
 import { requestSpans, trafficQueries } from "./traffic";
 
 function useInstantQuery(q: string): ApiQuery<InstantTraceMetrics> {
-  return useApi({ path: "/tempo/api/metrics/query", params: { q, ...secondsParams(useTimeRange()) } });
+  return useLocalApi({ path: "/tempo/api/metrics/query", params: { q, ...secondsParams(useTimeRange()) } });
 }
 
 export function OperationsPanel({

@@ -1,9 +1,10 @@
 // Loads the rate, error and latency series of services.
 
 import { useMemo } from "react";
+import { useLocalApi } from "../../api/federation";
 import { type RangeQueryData, rangeQueryRequest, toTimeSeries } from "../../api/series";
 import { serviceKey } from "../../api/serviceId";
-import { type ApiQuery, useApi } from "../../api/useApi";
+import type { ApiQuery } from "../../api/useApi";
 import { useTimeRange } from "../../state/timeRange";
 import { groupTraffic, type TrafficSeries, toServiceId, trafficQueries } from "./traffic";
 
@@ -22,8 +23,12 @@ export function useTraffic(
 ): TrafficResult {
   const range = useTimeRange();
   const queries = condition === undefined ? undefined : trafficQueries(condition, groupBy);
-  const rate = useApi<RangeQueryData>(queries && rangeQueryRequest("traceql", queries.rate, range, stepMs));
-  const p95 = useApi<RangeQueryData>(queries && rangeQueryRequest("traceql", queries.p95, range, stepMs));
+  const rate = useLocalApi<RangeQueryData>(
+    queries && rangeQueryRequest("traceql", queries.rate, range, stepMs),
+  );
+  const p95 = useLocalApi<RangeQueryData>(
+    queries && rangeQueryRequest("traceql", queries.p95, range, stepMs),
+  );
   const [rateData, p95Data] = [rate.response?.data, p95.response?.data];
   const byService = useMemo(() => {
     const results = { rate: toTimeSeries(rateData ?? {}), p95: toTimeSeries(p95Data ?? {}) };
