@@ -13,12 +13,14 @@ from pathlib import Path
 from bench.servers import Server
 from bench.workloads.backends import REPLAY_FLAGS, Backend
 
-SERIES = 32
+SERIES = 16
 DAY_S = 86_400
 # The last sample of the roll-up must be within the day, so that there is only one window.
 MINUTES = 1439
 SPIKE_INTERVAL_S = 900
 TIMEOUT_S = 100
+# With one shard, few series fill the blocks as they do in a large installation.
+FLAGS = [*REPLAY_FLAGS, "--shards=1"]
 # The decimal places of the gauge, and the schema of the histogram. None is the default schema.
 CASES: list[tuple[int, int | None]] = [(1, None), (2, None), (2, 2)]
 
@@ -81,27 +83,36 @@ def roll_up(server: Server, end_s: int, schema: int | None) -> None:
         time.sleep(0.2)
 
 
+def stored_bytes(backend: Backend, server: Server, directory: Path) -> int:
+    backend.flush_and_compact(server)
+    files = (directory / backend.name / "tricord/store").rglob("*.sst")
+    return sum(path.stat().st_size for path in files)
+
+
+def measure_journal(tricord: Path, directory: Path, end_s: int) -> int:
+    """Returns the bytes that a rule without input stores. They expire, unlike the output."""
+    backend = Backend("rollups-journal", str(tricord), is_tricord=True)
+    with backend.start(directory, FLAGS) as server:
+        roll_up(server, end_s, None)
+        return stored_bytes(backend, server, directory)
+
+
 def measure(
-    tricord: Path, directory: Path, decimals: int, schema: int | None
+    tricord: Path,
+    directory: Path,
+    end_s: int,
+    journal_bytes: int,
+    case: tuple[int, int | None],
 ) -> list[str]:
     """Returns one row of the table."""
+    decimals, schema = case
     backend = Backend(f"rollups-{decimals}-{schema}", str(tricord), is_tricord=True)
-    # The day must be old enough to be compacted into one window.
-    start_s = (int(time.time()) // DAY_S - 3) * DAY_S
-    end_s = start_s + MINUTES * 60
-
-    def stored_bytes(server: Server) -> int:
-        backend.flush_and_compact(server)
-        files = (directory / backend.name / "tricord/store").rglob("*.sst")
-        return sum(path.stat().st_size for path in files)
-
-    # With one shard, few series fill the blocks as they do in a large installation.
-    with backend.start(directory, [*REPLAY_FLAGS, "--shards=1"]) as server:
-        import_gauges(server, start_s, decimals)
-        raw_bytes = stored_bytes(server)
+    with backend.start(directory, FLAGS) as server:
+        import_gauges(server, end_s - MINUTES * 60, decimals)
+        raw_bytes = stored_bytes(backend, server, directory)
         roll_up(server, end_s, schema)
-        # This includes the rule's journal.
-        rollup_bytes = stored_bytes(server) - raw_bytes
+        total_bytes = stored_bytes(backend, server, directory)
+        rollup_bytes = total_bytes - raw_bytes - journal_bytes
         count = "sum(histogram_count(sum_over_time(cpu_percent:1m[1d])))"
         if server.value(count, end_s) != SERIES * MINUTES * 60:
             raise RuntimeError("the histograms do not have every sample exactly once")
@@ -130,9 +141,13 @@ def run(tricord: Path, directory: Path) -> None:
         "Ratio (target: 10%)",
         "Minutes with a spike that show it",
     ]
-    rows = [measure(tricord, directory, *case) for case in CASES]
+    # The day must be old enough to be compacted into one window.
+    end_s = (int(time.time()) // DAY_S - 3) * DAY_S + MINUTES * 60
+    journal_bytes = measure_journal(tricord, directory, end_s)
+    rows = [measure(tricord, directory, end_s, journal_bytes, case) for case in CASES]
     for row in [header, ["---"] * len(header), *rows]:
         print(f"| {' | '.join(row)} |")
+    print(f"\nNot included: {journal_bytes:,} bytes per rule and day for its journal.")
 
 
 def main() -> None:
