@@ -13,6 +13,7 @@ import time
 import urllib.parse
 import urllib.request
 from collections.abc import Iterator
+from dataclasses import dataclass
 from pathlib import Path
 
 from bench.servers import Server, start_tricord
@@ -32,6 +33,15 @@ QUERIES = [
     "max(max_over_time(queue_length[1h]))",
     "avg(avg_over_time(queue_length[1h]))",
 ]
+
+
+@dataclass
+class Measurement:
+    """The median latency of a query, the server's mean CPU time for it, and its result."""
+
+    latency_ms: float
+    cpu_ms: float
+    values: list[float]
 
 
 def send(server: Server, tenant: str, path: str, body: bytes) -> bytes:
@@ -72,10 +82,8 @@ def generate_days(start_s: int) -> Iterator[bytes]:
         yield "\n".join(lines).encode()
 
 
-def measure(
-    server: Server, tenant: str, query: str, start_s: int
-) -> tuple[float, list[float]]:
-    """Returns the median latency in milliseconds and the values of a query over all days."""
+def measure(server: Server, tenant: str, query: str, start_s: int) -> Measurement:
+    """Runs a query over all days repeatedly."""
     parameters = {
         "query": query,
         "start": start_s + 3600,
@@ -83,13 +91,17 @@ def measure(
         "step": 3600,
     }
     body = urllib.parse.urlencode(parameters).encode()
-    latencies_ms, response = [], b""
+    response = send(server, tenant, "/api/v1/query_range", body)
+    latencies_ms, cpu_before_s = [], server.cpu_s()
     for _ in range(RUNS):
         started = time.perf_counter()
-        response = send(server, tenant, "/api/v1/query_range", body)
+        send(server, tenant, "/api/v1/query_range", body)
         latencies_ms.append((time.perf_counter() - started) * 1000)
+    cpu_ms = (server.cpu_s() - cpu_before_s) * 1000 / RUNS
     values = json.loads(response)["data"]["result"][0]["values"]
-    return statistics.median(latencies_ms), [float(value) for _, value in values]
+    return Measurement(
+        statistics.median(latencies_ms), cpu_ms, [float(value) for _, value in values]
+    )
 
 
 def run(tricord: Path, directory: Path) -> None:
@@ -105,18 +117,19 @@ def run(tricord: Path, directory: Path) -> None:
     ) as server:
         send(server, "default", "/api/v1/admin/tsdb/clean_tombstones", b"")
         print(
-            f"| Query over {DAYS} days, step 1h | Raw, ms | Downsampled, ms | Speed-up | Median difference |"
+            f"| Query over {DAYS} days, step 1h | Raw, ms | Downsampled, ms | Speed-up "
+            "| Speed-up in CPU time | Median difference |"
         )
-        print("|---|---|---|---|---|")
+        print("|---|---|---|---|---|---|")
         for query in QUERIES:
-            raw_ms, expected = measure(server, "raw", query, start_s)
-            downsampled_ms, found = measure(server, "downsampled", query, start_s)
-            difference = statistics.median(
-                abs(a / b - 1) for a, b in zip(found, expected, strict=True)
-            )
+            raw = measure(server, "raw", query, start_s)
+            reduced = measure(server, "downsampled", query, start_s)
+            pairs = zip(reduced.values, raw.values, strict=True)
+            difference = statistics.median(abs(a / b - 1) for a, b in pairs)
             print(
-                f"| `{query}` | {raw_ms:.1f} | {downsampled_ms:.1f} "
-                f"| {raw_ms / downsampled_ms:.1f} | {difference:.2%} |"
+                f"| `{query}` | {raw.latency_ms:.1f} | {reduced.latency_ms:.1f} "
+                f"| {raw.latency_ms / reduced.latency_ms:.1f} "
+                f"| {raw.cpu_ms / reduced.cpu_ms:.1f} | {difference:.2%} |"
             )
 
 
