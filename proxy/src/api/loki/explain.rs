@@ -107,8 +107,10 @@ pub(super) async fn explain(
         let (query, steps) = (explain_query.query_text(), explain_query.steps());
         let mut tree = explain_query.plan_tree(params::now_ns(&context))?;
         let executor = proxy.start_log_query(&context).await?;
-        executor.estimate_reads(&mut tree).await?;
         let stats = if analyze { Some(run_and_measure(&executor, explain_query).await?) } else { None };
+        // The estimate runs last, because it fills the caches and would hide the query's requests to cold
+        // storage.
+        executor.estimate_reads(&mut tree).await?;
         let text = render_subplans(&SubplanExplainOutput {
             query: &query,
             steps: steps.map(|steps| steps.points as u64),

@@ -52,10 +52,15 @@ async fn build_explain_reply(
     text: &mut String,
 ) -> Result<JsonReply, Error> {
     let analyze = should_analyze(context, &["time", "start"])?;
-    let tree = promql::explain(proxy.engine(), request).await?;
     let started = Instant::now();
     let mut result = if analyze { Some(promql::execute(proxy.engine(), request).await?) } else { None };
     let micros = if analyze { started.elapsed().as_micros() as u64 } else { 0 };
+    // The estimate runs last, because it fills the caches and would hide the query's requests to cold storage.
+    // It needs its own permit.
+    if let Some(result) = &mut result {
+        result.resources.release_permit();
+    }
+    let tree = promql::explain(proxy.engine(), request).await?;
     let (query, steps) = (request.expr.to_string(), request.grid.steps());
     *text = render_promql_plan(&PromqlExplainOutput {
         query: &query,
