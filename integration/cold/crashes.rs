@@ -1,5 +1,7 @@
 //! Kills the primary at every step of an upload. Nothing may be lost, duplicated or left behind in the bucket.
 
+use std::time::Duration;
+
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::{LocalCluster, TestClient, eventually};
 
@@ -16,6 +18,7 @@ use crate::faults::{check_healthy, cluster_status};
 
 /// The size of an object's trailer, which replicas read first when they install a committed record.
 const TRAILER_BYTES: u64 = 24;
+const FLUSH_INTERVAL: Duration = Duration::from_millis(500);
 
 const BEFORE_PUT: S3Fault =
     S3Fault { effect: HoldRequest, applies_to: |request| request.operation == S3Operation::Put };
@@ -48,7 +51,14 @@ async fn killing_the_primary_during_uploads_to_object_storage_loses_nothing() ->
         batches.push(batch);
         storage.proxy.set_fault(Some(fault));
         servers.write(&[batch]).await?;
-        post_admin(&servers.reader, FLUSH_PATH).await?;
+        // A day moves only if all of its data is flushed, and processing its spans adds some after a delay.
+        eventually(TIMEOUT, || async {
+            post_admin(&servers.reader, FLUSH_PATH).await?;
+            tokio::time::sleep(FLUSH_INTERVAL).await;
+            storage.proxy.check_held()
+        })
+        .await
+        .context(step)?;
         crash_primary(&mut cluster, &storage.proxy, batches.len()).await.context(step)?;
         servers.check(&batches).await.context(step)?;
     }
@@ -79,7 +89,7 @@ async fn killing_the_primary_during_uploads_to_object_storage_loses_nothing() ->
 /// Kills the primary as soon as the proxy holds a request. Waits until the other nodes have finished the move on
 /// their own, and then until the restarted node has caught up.
 async fn crash_primary(cluster: &mut LocalCluster, proxy: &S3Proxy, objects: usize) -> Result<()> {
-    proxy.wait_until_held().await?;
+    eventually(TIMEOUT, || async { proxy.check_held() }).await?;
     let metadata = cluster.metadata_addresses();
     let status = cluster_status(&metadata).await?;
     let (primary, followers): (Vec<_>, Vec<_>) = cluster

@@ -41,7 +41,12 @@ async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> 
     servers.delete(&newer.for_archive(), 2).await?;
     servers.check(&batches).await.context("before tiering")?;
     storage.proxy.set_fault(None);
-    eventually(TIMEOUT, || check_moved(&nodes, OBJECTS)).await.context("background tiering")?;
+    eventually(TIMEOUT, || async {
+        post_admin(&servers.reader, FLUSH_PATH).await?;
+        check_moved(&nodes, OBJECTS).await
+    })
+    .await
+    .context("background tiering")?;
     move_to_cold(&servers.reader, &nodes, OBJECTS).await?;
     servers.repetitions = nodes.len();
     servers.check(&batches).await.context("after tiering")?;

@@ -13,9 +13,7 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use tricord_testkit::{eventually, http_client_builder};
-
-use super::TIMEOUT;
+use tricord_testkit::http_client_builder;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum S3Operation {
@@ -110,13 +108,10 @@ impl S3Proxy {
         self.state.fault.send_replace(fault);
     }
 
-    /// Waits until the current fault holds a request or a response.
-    pub(super) async fn wait_until_held(&self) -> Result<()> {
-        eventually(TIMEOUT, || async {
-            ensure!(self.state.has_held.load(Ordering::SeqCst), "no request was held");
-            Ok(())
-        })
-        .await
+    /// Checks that the current fault has held a request or a response.
+    pub(super) fn check_held(&self) -> Result<()> {
+        ensure!(self.state.has_held.load(Ordering::SeqCst), "no request was held");
+        Ok(())
     }
 
     pub(super) fn clear_requests(&self) {
