@@ -41,7 +41,7 @@ pub enum StorageError {
 pub trait Storage {
     /// Returns the matching series with their samples in the time range, in ascending time order. Each label
     /// set appears once, and the series are sorted by labels unless `any_order` is set. Series without a
-    /// sample in the range may be omitted. A downsampled series also has its samples up to
+    /// sample in the range may be omitted. A downsampled series also has its samples for at least
     /// [`READ_MARGIN_MS`](tricord_model::downsampling::READ_MARGIN_MS) before and after the range.
     ///
     /// # Errors

@@ -204,7 +204,7 @@ impl StoreReader {
         self.select_retained(SampleSelection { matchers, max_samples, max_labels }, range, 0)
     }
 
-    /// Like [`StoreReader::select_up_to`], but a downsampled series also has its samples up to
+    /// Like [`StoreReader::select_up_to`], but a downsampled series also has its samples for at least
     /// [`READ_MARGIN_MS`] before and after the range, between which PromQL interpolates.
     pub fn select_with_margin(
         &self,

@@ -15,6 +15,7 @@ use super::{Evaluator, Result};
 use crate::ast::RangeMode;
 use crate::downsampling::is_counter_name;
 use crate::functions::Function;
+use crate::kernels::extended::interpolate;
 use crate::kernels::{self, KernelContext, SampleWindow, WindowValue};
 use crate::summation::KahanSum;
 
@@ -129,6 +130,9 @@ impl<'a> DownsampledCursor<'a> {
             histograms = self.widen(context, histogram_t_ms, histograms, histogram_interval_ms);
         }
         let window = slice_window(series, floats, histograms);
+        if let Some(value) = rate_without_resets(context, &window) {
+            return Ok(Some(WindowValue::Float(value)));
+        }
         if window.is_empty() { Ok(None) } else { kernels::apply(context, &window) }
     }
 
@@ -191,6 +195,37 @@ impl<'a> DownsampledCursor<'a> {
             })
         })
     }
+}
+
+/// Fast path for the most common window: an interpolated `rate` or `increase` of floats that never decrease, in
+/// which only the first and the last sample are beyond the edges. Returns `None` for any other window.
+#[inline]
+fn rate_without_resets(context: &KernelContext<'_>, window: &SampleWindow<'_>) -> Option<f64> {
+    let is_rate = context.function == Function::Rate;
+    let is_interpolated =
+        context.mode == RangeMode::Smoothed && (is_rate || context.function == Function::Increase);
+    let (t_ms, values) = (window.t_ms, window.floats);
+    if !is_interpolated || t_ms.len() < 2 || !window.histograms.is_empty() {
+        return None;
+    }
+    let (start_ms, end_ms, last) = (context.start_ms, context.end_ms, t_ms.len() - 1);
+    let has_edges =
+        t_ms[0] <= start_ms && start_ms < t_ms[1] && t_ms[last - 1] < end_ms && end_ms <= t_ms[last];
+    // Scan without an early exit, which is much faster than a short-circuiting loop.
+    let is_ascending =
+        values.iter().zip(&values[1..]).fold(true, |all, (previous, next)| all & (previous <= next));
+    if !has_edges || !is_ascending {
+        return None;
+    }
+    let sample = |index: usize| (t_ms[index], values[index]);
+    let left =
+        if t_ms[0] == start_ms { values[0] } else { interpolate(sample(0), sample(1), start_ms, false) };
+    let right = if t_ms[last] == end_ms {
+        values[last]
+    } else {
+        interpolate(sample(last - 1), sample(last), end_ms, false)
+    };
+    Some(if is_rate { (right - left) / context.range_seconds() } else { right - left })
 }
 
 /// Returns whether downsampling keeps everything that `function` needs in a range of whole intervals.

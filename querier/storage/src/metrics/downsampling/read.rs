@@ -30,7 +30,7 @@ impl StoreReader {
         self.downsampling.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// Returns the series with samples in `range`. A downsampled series also has the samples up to `margin_ms`
+    /// Returns the series with samples in `range`. A downsampled series also has the samples within `margin_ms`
     /// before and after it.
     pub(crate) fn select_downsampled(
         &self,
@@ -46,11 +46,13 @@ impl StoreReader {
                 return Ok(series);
             }
         }
-        let with_margin = TimeRange {
-            from_ms: range.from_ms.saturating_sub(margin_ms).max(self.horizon_ms),
-            until_ms: range.until_ms.saturating_add(margin_ms),
+        let from_ms = range.from_ms.saturating_sub(margin_ms).max(self.horizon_ms);
+        let read_range = whole_intervals(from_ms, range.until_ms.saturating_add(margin_ms));
+        // A margin extends to whole intervals, because removing the first samples would move all others.
+        let with_margin = match margin_ms {
+            0 => range,
+            _ => TimeRange { from_ms: read_range.from_ms.max(self.horizon_ms), ..read_range },
         };
-        let read_range = whole_intervals(with_margin.from_ms, with_margin.until_ms);
         let (cutoffs, no_resets) = (self.cutoffs(), BucketResets::default());
         let finish = |labels: &Labels, points: &mut SeriesPoints| {
             if !is_classic_bucket(labels) {
