@@ -59,6 +59,11 @@ async fn rules_keep_the_cluster_label_and_never_use_partial_data() -> Result<()>
     let ratio = r#"cluster:orders:sum{__cluster__="eu"} / orders{__cluster__="eu"}"#;
     wait_for_result(&client, ratio, &[r#"{__cluster__="eu"} 1"#]).await?;
 
+    let selected =
+        client.api("/api/v1/query", &[("query", "cluster:orders:sum"), ("clusters", "eu")]).await?;
+    let series = selected["result"].as_array().context("not a list")?;
+    ensure!(series.len() == 1 && series[0]["metric"]["__cluster__"] == "eu", "{selected}");
+
     let active_at = wait_for_alert(&client).await?;
     // Wait for a later evaluation, so that a lost state would show as a later activation time.
     let evaluations = r#"count_over_time(ALERTS{__cluster__="eu"}[1m]) > bool 1"#;

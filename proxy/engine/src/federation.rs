@@ -225,6 +225,10 @@ impl FederatedQuery {
         }
     }
 
+    pub(crate) fn selection(&self) -> &BTreeSet<String> {
+        &self.selection
+    }
+
     pub(crate) fn is_selected(&self, name: &str) -> bool {
         self.selection.is_empty() || self.selection.contains(name)
     }

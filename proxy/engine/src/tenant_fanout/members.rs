@@ -29,15 +29,13 @@ pub(super) async fn fetch_members(
     let local_name =
         members().find(|member| member.client.is_none()).map_or("", |member| member.name.as_str());
     let mut local_runs = Vec::new();
-    if query.is_selected(local_name) {
-        let source =
-            LabeledSource { label: CLUSTER_LABEL, value: local_name.to_owned(), index: 0, is_foreign: false };
-        for (source, SourceFragment { body, labeling }) in split_by_stored_label(source, body.clone())? {
-            local_runs.push(async move {
-                let result = fanout.fetch_local(tenant, body).await?;
-                Ok::<_, Error>(label_result(result, source, labeling).await)
-            });
-        }
+    let local =
+        LabeledSource { label: CLUSTER_LABEL, value: local_name.to_owned(), index: 0, is_foreign: false };
+    for (source, fragment) in split_by_stored_label(local, body.clone(), query.selection())? {
+        local_runs.push(async move {
+            let result = fanout.fetch_local(tenant, fragment.body).await?;
+            Ok::<_, Error>(label_result(result, source, fragment.labeling).await)
+        });
     }
     let mut remote_runs = Vec::new();
     let mut clusters_with_traces = usize::from(!local_name.is_empty() && query.is_selected(local_name));

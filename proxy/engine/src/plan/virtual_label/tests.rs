@@ -208,9 +208,12 @@ fn local_series_with_a_stored_cluster_label_are_read_separately() {
         let matchers = vec![matchers.iter().copied().cloned().collect()];
         FragmentBody::Series(LabelQuery { matchers, start_ms: 0, end_ms: 1, limit: 0 })
     };
-    let split = |body| -> Vec<SourceFragment> {
-        split_by_stored_label(cluster(), body).unwrap().into_iter().map(|(_, fragment)| fragment).collect()
+    let split_selected = |body, selection: &[&str]| -> Vec<SourceFragment> {
+        let selection = selection.iter().map(|name| (*name).to_owned()).collect();
+        let fragments = split_by_stored_label(cluster(), body, &selection).unwrap();
+        fragments.into_iter().map(|(_, fragment)| fragment).collect()
     };
+    let split = |body| split_selected(body, &[]);
     let on_cluster = |op, value| matcher(CLUSTER_LABEL.name, op, value);
     let (job, us) = (matcher("job", MatchOp::Equal, "a"), on_cluster(MatchOp::Equal, "us"));
     let (unset, set) = (on_cluster(MatchOp::Equal, ""), on_cluster(MatchOp::NotEqual, ""));
@@ -223,4 +226,13 @@ fn local_series_with_a_stored_cluster_label_are_read_separately() {
     );
     let stored_only = SourceFragment { body: series(&[&job, &us, &set]), labeling: Labeling::Unchanged };
     assert_eq!(split(series(&[&job, &us])), [stored_only]);
+
+    let selected = on_cluster(MatchOp::Regex, "ap|us");
+    let stored_only = SourceFragment { body: series(&[&job, &selected]), labeling: Labeling::Unchanged };
+    assert_eq!(split_selected(series(&[&job]), &["us", "ap"]), [stored_only]);
+
+    let names =
+        |matchers| FragmentBody::LabelNames(LabelQuery { matchers, start_ms: 0, end_ms: 1, limit: 0 });
+    assert_eq!(split(names(vec![]))[0].body, names(vec![]));
+    assert_eq!(split(names(vec![vec![on_cluster(MatchOp::Equal, "eu")]]))[0].body, names(vec![vec![unset]]));
 }
