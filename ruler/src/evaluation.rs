@@ -168,10 +168,16 @@ impl GroupEvaluator {
         let mut next = Arc::clone(state);
         for index in dependencies.batches().iter().flatten().copied() {
             let Some(rule) = state.group().rules.get(index) else { continue };
-            let value = {
+            let result = {
                 let _permit = self.context.evaluation_permits.acquire().await;
-                self.run_query(state.group(), &rule.expression, grid).await?
+                self.run_query(state.group(), &rule.expression, grid).await
             };
+            // The same range is retried until the data is available, so the rule must not look healthy.
+            if let Err(BackendError::Transient(reason)) = &result {
+                self.metrics.failures.inc();
+                record_rule_failure(state, index, *first, reason);
+            }
+            let value = result?;
             let mut samples = Vec::new();
             for (step, eval_ms) in eval_times_ms.iter().enumerate() {
                 let result = result_at_step(&value, grid, step);
