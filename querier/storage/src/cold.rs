@@ -8,7 +8,8 @@
 //! An object holds the key-value pairs of a compacted generation in *pages*. A cold generation has an ordinary
 //! manifest entry, and one small *page descriptor* in RocksDB for each page. Snapshots, retention, recovery and
 //! shard removal therefore treat it like any other generation, and a lookup needs no request to find its page.
-//! Pages are read through a disk cache (`source`, `fetch`, `cache`), within the limits of a query (`reads`).
+//! Pages are read through a disk cache (`source`, `fetch`, `prefetch`, `cache`), within the limits of a query
+//! (`reads`).
 
 mod cache;
 pub(crate) mod entry;
@@ -16,6 +17,7 @@ mod fetch;
 mod install;
 pub(crate) mod object;
 mod page;
+mod prefetch;
 pub(crate) mod reads;
 mod schedule;
 pub(crate) mod source;

@@ -111,7 +111,7 @@ impl ObjectFetcher {
                 offset += len;
                 continue;
             }
-            let read_ahead = reader.map_or(u64::MAX, |reader| reader.read_ahead_chunks(id));
+            let read_ahead = reader.map_or(u64::MAX, |reader| reader.predictor.lock().read_ahead_chunks(id));
             let run = self.uncached_run(path, offset..range.end, read_ahead.min(self.max_request_chunks));
             reader.map_or(Ok(()), |reader| reader.begin_request(run.end - run.start))?;
             let bytes = read_range(&*self.bucket, path.locate(run.clone()))?;

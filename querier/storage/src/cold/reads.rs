@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use tricord_fragment::{ColdGap, ColdReadStats};
 use tricord_model::{ShardId, Tenant};
 
+use super::prefetch::ReadPredictor;
 use super::{BucketError, day_len_ms};
 use crate::shard::ManifestEntry;
 use crate::window::keys;
@@ -112,10 +113,7 @@ impl ColdReads {
 pub(crate) struct ReaderColdState {
     /// The attempt. Without one, the reader sends requests without a limit and omits nothing.
     pub(crate) attempt: Option<Arc<ColdReads>>,
-    /// The cold generations that the reader has listed, in order.
-    listed: Mutex<Vec<ColdGenerationId>>,
-    /// The number of requests for each object.
-    request_counts: Mutex<HashMap<u64, u32>>,
+    pub(super) predictor: Mutex<ReadPredictor>,
 }
 
 impl ReaderColdState {
@@ -127,27 +125,9 @@ impl ReaderColdState {
             return false;
         }
         if attempt.may_send_requests {
-            self.listed.lock().push((shard, day_ms, *entry));
+            self.predictor.lock().add_generation(object.id.get(), (shard, day_ms, *entry));
         }
         true
-    }
-
-    /// Returns up to `count` generations that the reader listed after `entry`, and will probably read next.
-    pub(super) fn listed_after(&self, entry: &ManifestEntry, count: usize) -> Vec<ColdGenerationId> {
-        let listed = self.listed.lock();
-        let position = listed.iter().rposition(|(.., listed)| listed.cold == entry.cold);
-        position
-            .map(|position| listed[position + 1..].iter().take(count).copied().collect())
-            .unwrap_or_default()
-    }
-
-    /// Returns the number of chunks for the next request to an object. It doubles with every second request, so
-    /// that a lookup reads little and a scan needs few requests.
-    pub(super) fn read_ahead_chunks(&self, object_id: u64) -> u64 {
-        let mut counts = self.request_counts.lock();
-        let count = counts.entry(object_id).or_default();
-        *count = count.saturating_add(1);
-        1 << ((*count - 1) / 2).min(u64::BITS - 1)
     }
 
     /// Counts a request for `bytes`, or fails if the attempt does not permit it.

@@ -14,19 +14,7 @@ use super::{ColdConnection, not_configured};
 use crate::Error;
 use crate::shard::ManifestEntry;
 use crate::window::classes::RetentionClasses;
-use crate::window::keys::{self, KeySection, SHARD_PREFIX_BYTES};
-
-/// The sections for which a query reads nearly the same keys in all of its generations. A cache miss in one of
-/// them also prefetches that key from the next generations, so that a long range needs few round trips.
-const PREFETCHED_SECTIONS: [KeySection; 5] = [
-    KeySection::Series,
-    KeySection::Postings,
-    KeySection::Values,
-    KeySection::LongTimes,
-    KeySection::Catalog,
-];
-/// Maximum number of further generations that one cache miss prefetches.
-const MAX_PREFETCHED_GENERATIONS: usize = 31;
+use crate::window::keys::{self, SHARD_PREFIX_BYTES};
 
 /// The store's resources that are needed to read cold generations.
 #[derive(Clone, Copy)]
@@ -110,15 +98,16 @@ impl<'a> ColdSource<'a> {
         let (fetcher, path) =
             context.connection.get().zip(context.path(shard, day_ms, &entry)).ok_or_else(not_configured)?;
         let load = || {
-            let is_prefetched = |section: &KeySection| found.prefix.last() == Some(&(*section as u8));
-            if let Some(reader) = self.reader
-                && PREFETCHED_SECTIONS.iter().any(is_prefetched)
+            if let (Some(reader), Some(section)) = (self.reader, found.prefix.last())
                 && !fetcher.is_cached(&path, &range)
             {
-                let next = reader.listed_after(&entry, MAX_PREFETCHED_GENERATIONS).into_iter();
-                let mut pages = vec![(path, range.clone())];
-                pages.extend(next.filter_map(|other| self.same_page_in(context, other, found.prefix, key)));
-                fetcher.prefetch(&pages, reader)?;
+                let others = reader.predictor.lock().record_miss(path.object.id.get(), day_ms, *section);
+                let same_page = |other| self.same_page_in(context, other, found.prefix, key);
+                let mut pages: Vec<_> = others.into_iter().filter_map(same_page).collect();
+                if !pages.is_empty() {
+                    pages.push((path, range.clone()));
+                    fetcher.prefetch(&pages, reader)?;
+                }
             }
             fetcher.page(&path, (range.clone(), checksum), self.reader)
         };
