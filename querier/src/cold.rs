@@ -79,6 +79,22 @@ pub(crate) async fn attach(
     Ok(AttachedBucket(bucket, metrics))
 }
 
+/// Checks that a store can run without cold storage.
+pub(crate) fn check_not_required(store: &Store) -> Result<(), crate::Error> {
+    let stats = store.cold_stats();
+    if stats.objects > 0 {
+        let message = "the data directory refers to data in cold storage; set --cold-storage to its URL";
+        return Err(crate::Error::Config(message.to_owned()));
+    }
+    if stats.moving_days > 0 {
+        tracing::warn!(
+            days = stats.moving_days,
+            "some days are waiting to move to cold storage and are not compacted; set --cold-storage"
+        );
+    }
+    Ok(())
+}
+
 impl ColdTier {
     pub(crate) fn new(
         AttachedBucket(bucket, metrics): AttachedBucket,
@@ -165,7 +181,8 @@ impl ColdTier {
         for (day, is_frozen) in self.due_days(mode).await {
             let Some(handle) = self.replicas.shard(day.shard) else { continue };
             let moved = self.move_day(writer, &handle, (day, is_frozen), mode).await;
-            self.queue.lock().record_move(day, moved.is_ok(), Instant::now());
+            let moved = ignore_cancellation(moved);
+            self.queue.lock().record_attempt(day, moved.is_ok(), Instant::now());
             result = result.and(moved).and(self.install_records(mode).await);
             if self.shutdown.is_triggered() || self.bucket.needs_probe() {
                 break;
@@ -198,7 +215,7 @@ impl ColdTier {
         days
     }
 
-    /// Freezes a day if necessary, uploads it and appends its record. Does nothing if the day has changed.
+    /// Freezes a day if necessary, uploads it and appends its record. Is canceled if the day has changed.
     async fn move_day(
         self: &Arc<Self>,
         writer: &ShardWriter,
@@ -208,32 +225,28 @@ impl ColdTier {
     ) -> Result<(), Error> {
         let _step = self.step_lock.lock().await;
         let (tier, target) = (Arc::clone(self), Arc::clone(handle));
-        let steps = async {
-            if !is_frozen {
-                let is_rewrite = self.queue.lock().is_rewrite(ShardDay { day_ms, shard });
-                // Another pass may have moved the day since it was found.
-                let is_due = move |store: &Store| {
-                    is_rewrite || store.days_to_freeze(shard, i64::MAX, now_ms(), true).contains(&day_ms)
-                };
-                if !self.with_store(is_due).await {
-                    return Ok(());
-                }
-                writer
-                    .append_tiering_entry(handle, move |store| store.validate_freeze(shard, day_ms))
-                    .await?;
+        if !is_frozen {
+            let is_rewrite = self.queue.lock().is_rewrite(ShardDay { day_ms, shard });
+            // Another pass may have moved the day since it was found.
+            let is_due = move |store: &Store| {
+                is_rewrite || store.days_to_freeze(shard, i64::MAX, now_ms(), true).contains(&day_ms)
+            };
+            if !self.with_store(is_due).await {
+                return Ok(());
             }
-            let throttle = move |bytes| tier.pace_upload(&target, bytes, mode);
-            let upload =
-                move |store: &Store| store.upload_day(shard, day_ms, (now_ms(), rand::random()), &throttle);
-            let upload = self.with_store(upload).await?;
-            let bytes = upload.bytes();
-            writer.append_tiering_entry(handle, move |store| store.validate_upload(&upload)).await?;
-            self.metrics.moved_days.inc();
-            let day = tricord_model::format_timestamp(day_ms);
-            tracing::info!(shard = shard.0, day, bytes, "moved a day to cold storage");
-            Ok(())
-        };
-        ignore_cancellation(steps.await)
+            writer.append_tiering_entry(handle, move |store| store.validate_freeze(shard, day_ms)).await?;
+            self.queue.lock().remove_rewrite(ShardDay { day_ms, shard });
+        }
+        let throttle = move |bytes| tier.pace_upload(&target, bytes, mode);
+        let upload =
+            move |store: &Store| store.upload_day(shard, day_ms, (now_ms(), rand::random()), &throttle);
+        let upload = self.with_store(upload).await?;
+        let bytes = upload.bytes();
+        writer.append_tiering_entry(handle, move |store| store.validate_upload(&upload)).await?;
+        self.metrics.moved_days.inc();
+        let day = tricord_model::format_timestamp(day_ms);
+        tracing::info!(shard = shard.0, day, bytes, "moved a day to cold storage");
+        Ok(())
     }
 
     /// Limits the rate of an upload. Returns `false` to cancel it.

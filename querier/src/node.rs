@@ -108,9 +108,8 @@ pub async fn start_with_gate(
     // In a cluster, replay the WAL before joining. Other replicas serve in the meantime, and their writes
     // would have to wait for this node if it joined earlier.
     let store = open_store(&config, deps.is_single_process).await?;
-    if deps.cold_storage.is_none() && store.cold_stats().objects > 0 {
-        let message = "the data directory refers to data in cold storage; set --cold-storage to its URL";
-        return Err(Error::Config(message.to_owned()));
+    if deps.cold_storage.is_none() {
+        cold::check_not_required(&store)?;
     }
     deps.metrics.registry().register_collector(Box::new(StoreCollector(store.clone())));
     let dir = config.data_dir.join("querier");

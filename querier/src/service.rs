@@ -119,6 +119,7 @@ impl DataNode for QuerierService {
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
         let started = Instant::now();
         loop {
+            let is_last_attempt = started.elapsed() > CLEANUP_TIMEOUT;
             let (store, draining) = (self.replicas.store.clone(), self.draining.clone());
             let response = blocking(move || flush_store(&store, request, &draining)).await?;
             if let Some(cold) = self.cold.as_ref().filter(|_| request.merge || request.clean) {
@@ -126,7 +127,7 @@ impl DataNode for QuerierService {
             }
             // Retry while deletes are pending, because a follower flushes only committed entries and learns
             // the commit position with a delay. A tombstone also stays until its cold objects are rewritten.
-            if response.deletes_left == 0 || started.elapsed() > CLEANUP_TIMEOUT {
+            if response.deletes_left == 0 || is_last_attempt {
                 return Ok(response);
             }
             tokio::time::sleep(CLEANUP_RETRY_DELAY).await;

@@ -130,6 +130,10 @@ impl ObjectStorageBucket {
 }
 
 impl ColdBucket for ObjectStorageBucket {
+    fn has_outage(&self) -> bool {
+        self.needs_probe() && self.last_read_failure.lock().is_some()
+    }
+
     fn read_ranges(
         &self,
         ranges: &[(String, Range<u64>)],
@@ -155,11 +159,7 @@ impl ColdBucket for ObjectStorageBucket {
             LISTING_BYTES,
             self.location.list_files(directory),
         ))?;
-        let files = files.into_iter().map(|file| BucketFile {
-            name: file.name,
-            bytes: file.bytes,
-            modified_ms: i64::try_from(file.modified.as_millis()).unwrap_or(i64::MAX),
-        });
+        let files = files.into_iter().map(|file| BucketFile { name: file.name, bytes: file.bytes });
         Ok(files.collect())
     }
 

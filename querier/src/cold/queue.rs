@@ -43,15 +43,11 @@ impl DayQueue {
         self.retries.get(&day).is_none_or(|(retry_at, _)| *retry_at <= now)
     }
 
-    /// Records the outcome of an upload, which also completes a requested rewrite.
-    pub(super) fn record_move(&mut self, day: ShardDay, is_success: bool, now: Instant) {
-        if is_success {
-            self.rewrites.remove(&day);
-        }
-        self.record_attempt(day, is_success, now);
+    pub(super) fn remove_rewrite(&mut self, day: ShardDay) {
+        self.rewrites.remove(&day);
     }
 
-    /// Records the outcome of any step.
+    /// Records the outcome of a step.
     pub(super) fn record_attempt(&mut self, day: ShardDay, is_success: bool, now: Instant) {
         // Forget the days that are no longer tried, because they have expired or their shard has moved.
         self.retries.retain(|_, (retry_at, _)| *retry_at + MAX_BACKOFF > now);

@@ -68,6 +68,11 @@ pub trait ColdBucket: Send + Sync {
 
     /// Deletes a file. A missing file is not an error.
     fn remove(&self, name: &str) -> Result<(), BucketError>;
+
+    /// Returns whether reads have failed and are not yet known to work again.
+    fn has_outage(&self) -> bool {
+        false
+    }
 }
 
 /// A file in a [`ColdBucket`].
@@ -77,8 +82,6 @@ pub struct BucketFile {
     pub name: String,
     /// The size.
     pub bytes: u64,
-    /// The time of the upload in Unix milliseconds.
-    pub modified_ms: i64,
 }
 
 /// A failed request to a [`ColdBucket`].

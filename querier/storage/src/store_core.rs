@@ -141,6 +141,11 @@ impl StoreCore {
         }
     }
 
+    /// Returns whether a handle is still that of its shard, which may have been removed or replaced.
+    pub(crate) fn is_registered(&self, handle: &ShardHandle) -> bool {
+        self.find(handle.id).is_some_and(|current| std::ptr::eq(&*current, handle))
+    }
+
     pub(crate) fn wal(&self) -> Result<&Arc<Wal>, Error> {
         self.wal.get().ok_or_else(|| Error::Closed("the store is still opening".to_owned()))
     }

@@ -11,6 +11,7 @@ use super::cache::{CHUNK_BYTES, ChunkCache};
 use super::object::{ObjectPath, SEGMENT_BYTES, read_range};
 use super::page::Page;
 use super::reads::ReaderColdState;
+use super::sweep::GarbageTracker;
 use super::{BucketError, ColdBucket};
 use crate::{Error, StoreConfig};
 
@@ -36,6 +37,7 @@ impl Weighter<(u64, u64), Arc<Page>> for PageWeighter {
 pub(crate) struct ObjectFetcher {
     pub(crate) bucket: Arc<dyn ColdBucket>,
     pub(super) chunks: ChunkCache,
+    pub(super) garbage: GarbageTracker,
     /// Decoded pages by object ID and offset, because consecutive lookups often need the same page.
     pages: Cache<(u64, u64), Arc<Page>, PageWeighter>,
     max_request_chunks: u64,
@@ -52,6 +54,7 @@ impl ObjectFetcher {
         Ok(Self {
             bucket,
             chunks: ChunkCache::open(&config.dir.join(CACHE_DIR), cache_bytes)?,
+            garbage: GarbageTracker::default(),
             pages: Cache::with_weighter(page_cache_bytes >> 17, page_cache_bytes as u64, PageWeighter),
             max_request_chunks: 1 << request_chunks.clamp(1, MAX_READ_AHEAD_CHUNKS).ilog2(),
         })

@@ -1,7 +1,5 @@
 //! Installs a committed record: replaces a replica's generations of a day with cold generations.
 
-use std::sync::Arc;
-
 use tricord_model::ShardId;
 use tricord_replication::TieringStep;
 
@@ -34,8 +32,7 @@ impl Store {
 
         let _compaction_guard = self.compactor.lock();
         let _flush_guard = core.locks.flush();
-        let is_same_shard = core.find(shard).is_some_and(|current| Arc::ptr_eq(&current, &handle));
-        if !is_same_shard || handle.state.read().tiering_step(day_ms) != step {
+        if !core.is_registered(&handle) || handle.state.read().tiering_step(day_ms) != step {
             return Err(Error::Cancelled);
         }
         // After a power loss, the manifest must not refer to a record that the WAL has lost.

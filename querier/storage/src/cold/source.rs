@@ -54,9 +54,16 @@ fn found_page<'c>(descriptors: &'c RangeCursor<'_>) -> Result<Option<FoundPage<'
     Ok(Some(FoundPage { prefix: &last_key[..len], descriptor: PageDescriptor::decode(value)? }))
 }
 
-/// Verifies that the page descriptors of a cold generation decode, without reading its object.
-pub(crate) fn check_descriptors(rocks: &RocksDb, shard_prefix: &[u8]) -> Result<(), Error> {
+/// Verifies that the page descriptors of a cold generation exist and decode, without reading its object.
+pub(crate) fn check_descriptors(
+    rocks: &RocksDb,
+    shard_prefix: &[u8],
+    entry: &ManifestEntry,
+) -> Result<(), Error> {
     let mut descriptors = rocks.cursor(keys::INDEX, shard_prefix, &keys::prefix_end(shard_prefix))?;
+    if entry.records.total() > 0 && found_page(&descriptors)?.is_none() {
+        return Err(Error::corrupt("cold generation has no page descriptors"));
+    }
     while found_page(&descriptors)?.is_some() {
         descriptors.advance();
     }

@@ -3,8 +3,9 @@
 //! A file is deleted only on positive evidence: a committed record has superseded it, or its day has expired. The
 //! mere absence of a reference is not enough, so a stale or incomplete replica cannot delete live data.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
+use parking_lot::Mutex;
 use tricord_model::ShardId;
 use tricord_replication::DayContents;
 
@@ -23,7 +24,9 @@ pub struct SweepReport {
 
 impl Store {
     /// Deletes the files that have been garbage for at least `delay_ms`: replaced objects, expired objects and
-    /// the remains of interrupted uploads. The delay protects running queries, backups and lagging replicas.
+    /// the remains of interrupted uploads. The delay protects running queries, backups and lagging replicas. It
+    /// starts when this process first finds a file to be garbage, so it also leaves time to correct a wrong
+    /// retention period or clock.
     ///
     /// # Errors
     /// [`Error::Cold`] if a request fails; [`Error::UnknownShard`]; [`Error`] if the shard is fenced.
@@ -50,19 +53,14 @@ impl Store {
                 }
             }
         }
-        let (bucket, directory) = (&core.cold()?.bucket, shard_directory(shard));
-        let files = bucket.list(&directory)?;
-        let (mut unreferenced, mut replaced_at) = (Vec::new(), HashMap::<i64, i64>::new());
+        let (cold, directory) = (core.cold()?, shard_directory(shard));
+        let (files, mut unreferenced) = (cold.bucket.list(&directory)?, Vec::new());
         for file in &files {
             let Some(path) = ObjectPath::parse(shard, &file.name) else { continue };
             match live.get_mut(&path.object.id) {
                 // A temporary file, which an interrupted restore can leave in a directory.
                 Some(_) if file.name.matches('.').count() > 1 => {}
-                Some((_, listed_bytes)) => {
-                    *listed_bytes += file.bytes;
-                    let latest_ms = replaced_at.entry(path.day_ms).or_insert(file.modified_ms);
-                    *latest_ms = file.modified_ms.max(*latest_ms);
-                }
+                Some((_, listed_bytes)) => *listed_bytes += file.bytes,
                 None => unreferenced.push((path, &file.name)),
             }
         }
@@ -71,19 +69,38 @@ impl Store {
             tracing::error!(shard = shard.0, error = %path.corruption_at(0), "cold storage has lost data");
             report.missing_objects += 1;
             // An older object of the day may help to recover the data.
-            replaced_at.remove(&path.day_ms);
+            days.remove(&path.day_ms);
         }
-        for (ObjectPath { day_ms, class, object, .. }, name) in unreferenced {
-            let is_superseded = days.get(&day_ms).is_some_and(|day| day.supersedes(object.freeze));
-            let superseded_ms = replaced_at.get(&day_ms).copied().filter(|_| is_superseded);
+        let is_garbage = |ObjectPath { day_ms, class, object, .. }: &ObjectPath<'_>| {
             let retention_ms = core.classes.number(class).and_then(|class| core.classes.retention_ms(class));
-            let end_ms = day_ms.saturating_add(day_len_ms(core.config.window_ms));
-            let expired_ms = retention_ms.map(|retention_ms| end_ms.saturating_add(retention_ms));
-            if superseded_ms.into_iter().chain(expired_ms).any(|since_ms| since_ms <= now_ms - delay_ms) {
-                bucket.remove(&format!("{directory}/{name}"))?;
-                report.removed_files += 1;
-            }
+            let age_ms = now_ms.saturating_sub(day_ms.saturating_add(day_len_ms(core.config.window_ms)));
+            retention_ms.is_some_and(|retention_ms| age_ms >= retention_ms)
+                || days.get(day_ms).is_some_and(|day| day.supersedes(object.freeze))
+        };
+        let garbage = unreferenced.into_iter().filter(|(path, _)| is_garbage(path)).map(|(_, name)| name);
+        for name in cold.garbage.update(shard, &garbage.collect(), now_ms, delay_ms) {
+            cold.bucket.remove(&format!("{directory}/{name}"))?;
+            report.removed_files += 1;
         }
         Ok(report)
+    }
+}
+
+/// The time at which each garbage file of each shard was first found.
+#[derive(Default)]
+pub(super) struct GarbageTracker(Mutex<HashMap<ShardId, HashMap<String, i64>>>);
+
+impl GarbageTracker {
+    /// Replaces the garbage of a shard with `names`. Returns those that were found at least `delay_ms` ago.
+    fn update(&self, shard: ShardId, names: &HashSet<&String>, now_ms: i64, delay_ms: i64) -> Vec<String> {
+        let mut shards = self.0.lock();
+        let found_at = shards.entry(shard).or_default();
+        found_at.retain(|name, _| names.contains(name));
+        let files = names.len() - found_at.len();
+        if files > 0 {
+            tracing::info!(shard = shard.0, files, delay_ms, "scheduled the deletion of unused cold files");
+        }
+        let is_due = |name: &&String| *found_at.entry((*name).clone()).or_insert(now_ms) <= now_ms - delay_ms;
+        names.iter().copied().filter(is_due).cloned().collect()
     }
 }

@@ -78,7 +78,8 @@ impl Store {
             let object = writer.into_inner().finish()?;
             objects.push(RecordedObject { class: class_name.to_owned(), object, records });
         }
-        if objects.is_empty() {
+        // The reads of a shard that was removed or replaced in the meantime may have found nothing.
+        if objects.is_empty() || !self.core.is_registered(&handle) {
             return Err(Error::Cancelled);
         }
         Ok(ColdUpload { shard, record: TieringEntry { day_ms, freeze, objects } })
@@ -101,6 +102,8 @@ impl Store {
         day_ms: i64,
         freeze: Seq,
     ) -> Result<BTreeMap<u8, ShardSources>, Error> {
+        // A flush adds the generations of a memtable one class at a time.
+        let _flush_guard = self.core.locks.flush();
         let (state, mut classes) = (handle.state.read(), BTreeMap::new());
         state.check_not_fenced()?;
         // An object without a lost generation would replace the intact copies of the other replicas.

@@ -175,9 +175,9 @@ impl LostFiles {
 }
 
 /// Returns whether a generation was lost with level 0 files. RocksDB's own flushes hold only deletions and
-/// span wide key ranges, so most data in a lost file's range is still intact. A generation in that range is
-/// therefore verified by reading it. It counts as lost without being read if its record count exceeds
-/// `budget`, or if a dropped file covers only part of its keys.
+/// page descriptors, and span wide key ranges, so most data in a lost file's range is still intact. A generation
+/// in that range is therefore verified by reading it. It counts as lost without being read if it has more local
+/// records than `budget`, or if a dropped file covers only part of its keys.
 pub(crate) fn is_generation_lost(
     core: &StoreCore,
     lost: &LostFiles,
@@ -192,7 +192,7 @@ pub(crate) fn is_generation_lost(
     {
         return false;
     }
-    let remaining = budget.checked_sub(entry.records.total());
+    let remaining = budget.checked_sub(if entry.cold.is_some() { 0 } else { entry.records.total() });
     let Some(remaining) = remaining.filter(|_| !lost.partly_overlaps(shard, generation)) else { return true };
     *budget = remaining;
     !check::is_generation_intact(&core.rocks, core.config.window_ms, shard, (window_ms, entry))

@@ -71,7 +71,7 @@ fn non_default_classes(shard: &Shard) -> BTreeSet<u8> {
 /// An iterator over the chunks of a snapshot.
 struct SnapshotSender {
     core: Arc<StoreCore>,
-    _pin: SnapshotPin,
+    pin: Option<SnapshotPin>,
     /// The shard's handle when the snapshot began. A shard is unregistered before its data is removed, so a
     /// read was complete if this handle is still registered afterward.
     handle: Arc<ShardHandle>,
@@ -161,7 +161,7 @@ impl Store {
         core.state_rows.health.observe(rows)?;
         let sender = SnapshotSender {
             core: Arc::clone(core),
-            _pin: pin,
+            pin: Some(pin),
             handle,
             buffer,
             ranges,
@@ -185,13 +185,13 @@ impl Store {
         through: Seq,
     ) -> Result<Option<(WalPosition, SnapshotChunks)>, Error> {
         let (core, handle) = (Arc::clone(&self.core), self.core.handle(shard)?);
-        let _pin = core.locks.pin();
+        let pin = Some(core.locks.pin());
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
         let Some(epoch) = core.wal_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
         let (buffer, ranges, cold_files, known_cold_files) = Default::default();
         let sender = SnapshotSender {
             core,
-            _pin,
+            pin,
             handle,
             buffer,
             ranges,
@@ -289,12 +289,26 @@ impl SnapshotSender {
     /// complete.
     fn check_shard_intact(&self) -> Result<(), Error> {
         let (core, shard) = (&self.core, self.handle.id);
-        if !core.find(shard).is_some_and(|current| Arc::ptr_eq(&current, &self.handle)) {
+        if !core.is_registered(&self.handle) {
             let (from, until) = ("its start".to_owned(), "its end".to_owned());
             return Err(Error::Removed { shard, from, until });
         }
         // A scan silently skips a generation that was lost during the transfer.
         core.corruptions.shard_error(shard).map_or(Ok(()), Err)
+    }
+
+    /// Appends the next file of a cold generation to the buffer. Returns `false` if there is none.
+    fn add_cold_file(&mut self) -> Result<bool, Error> {
+        let Some((day_ms, entry, segment)) = self.cold_files.pop_front() else { return Ok(false) };
+        if let Some(path) = self.core.cold_context().path(self.handle.id, day_ms, &entry) {
+            let name = path.segment_name(segment);
+            let file = match self.known_cold_files.contains(&xxh3_64(name.as_bytes())) {
+                true => Bytes::new(),
+                false => path.read_segment(&*self.core.cold()?.bucket, segment)?,
+            };
+            encode_item(&mut self.buffer, ItemKind::ColdFile, name.as_bytes(), &file);
+        }
+        Ok(true)
     }
 
     /// Appends the next items to the buffer. Returns `false` at the end of the snapshot.
@@ -323,20 +337,11 @@ impl SnapshotSender {
             }
             return Ok(true);
         }
-        if let Some((day_ms, entry, segment)) = self.cold_files.pop_front()
-            && let Some(path) = core.cold_context().path(self.handle.id, day_ms, &entry)
-        {
-            let name = path.segment_name(segment);
-            let file = match self.known_cold_files.contains(&xxh3_64(name.as_bytes())) {
-                true => Bytes::new(),
-                false => path.read_segment(&*core.cold()?.bucket, segment)?,
-            };
-            encode_item(&mut self.buffer, ItemKind::ColdFile, name.as_bytes(), &file);
-            return Ok(true);
-        }
         if self.after >= self.last {
             self.check_shard_intact()?;
-            return Ok(false);
+            // Downloads can take hours, and a pin stops WAL trimming and retention for all shards.
+            self.pin = None;
+            return self.add_cold_file();
         }
         let result = core.wal()?.entries(self.handle.id, self.after, CHUNK_BYTES);
         self.check_shard_intact()?;

@@ -267,7 +267,10 @@ fn expired_objects_are_deleted_but_unknown_ones_are_kept() {
     let (empty, expiry_ms) = (ColdNode::new(&node.bucket), DAY_START_MS + 31 * DAY_MS);
     assert_eq!(empty.store().sweep_cold_storage(SHARD, expiry_ms - 1, 0).unwrap().removed_files, 0);
     node.store().maintain(expiry_ms).unwrap();
-    assert!(node.store().sweep_cold_storage(SHARD, expiry_ms, 0).unwrap().removed_files > 0);
+    // The delay starts now, even if the files expired long ago according to this node's clock.
+    let sweep = |now_ms| node.store().sweep_cold_storage(SHARD, now_ms, 1_000).unwrap().removed_files;
+    assert_eq!(sweep(expiry_ms + DAY_MS), 0);
+    assert!(sweep(expiry_ms + DAY_MS + 1_000) > 0);
     let stats = node.store().cold_stats();
     assert_eq!((stats.objects, stats.bytes), (1, node.bucket.bytes()));
 }

@@ -228,10 +228,7 @@ impl Compactor {
     /// Returns whether the shards still have all sources of a plan.
     fn is_current(&self, plan: &CompactionPlan) -> bool {
         plan.shards.iter().all(|shard_sources| {
-            let is_same_shard = self
-                .core
-                .find(shard_sources.handle.id)
-                .is_some_and(|handle| Arc::ptr_eq(&handle, &shard_sources.handle));
+            let is_same_shard = self.core.is_registered(&shard_sources.handle);
             let state = shard_sources.handle.state.read();
             let has_source = |(window_ms, entry)| {
                 state.manifest.get(window_ms).is_some_and(|manifest| manifest.contains(entry))
@@ -307,19 +304,19 @@ impl Compactor {
         if self.core.locks.is_pinned() {
             return Ok(());
         }
-        let mut shards_by_generation: BTreeMap<GenerationId, Vec<ShardId>> = BTreeMap::new();
+        // Finish each batch before the next. A generation's manifest entry is the only record of the
+        // generations that it replaced.
         while let Some(replaced) = self.obsolete.pop() {
+            let mut shards_by_generation: BTreeMap<GenerationId, Vec<ShardId>> = BTreeMap::new();
             for (generation, handle) in replaced {
                 // A shard that was dropped is already erased, and may have been recreated with new data.
-                if self.core.find(handle.id).is_some_and(|found| Arc::ptr_eq(&found, &handle)) {
+                if self.core.is_registered(&handle) {
                     shards_by_generation.entry(generation).or_default().push(handle.id);
                 }
             }
+            let used = self.obsolete.used_generations(&self.core);
+            obsolete::delete_shard_generations(&self.core, &shards_by_generation, &used)?;
         }
-        if shards_by_generation.is_empty() {
-            return Ok(());
-        }
-        let used = self.obsolete.used_generations(&self.core);
-        obsolete::delete_shard_generations(&self.core, &shards_by_generation, &used)
+        Ok(())
     }
 }

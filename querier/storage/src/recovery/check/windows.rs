@@ -243,7 +243,7 @@ fn read_generation(
     }
     if entry.cold.is_some() {
         let prefix = keys::shard(entry.generation(window_ms), shard);
-        return check_descriptors(rocks, &prefix).map(|()| entry.records);
+        return check_descriptors(rocks, &prefix, &entry).map(|()| entry.records);
     }
     let corruptions = CorruptionRegistry::quiet();
     let context = DiskReadContext {

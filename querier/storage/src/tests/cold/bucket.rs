@@ -63,7 +63,7 @@ impl ColdBucket for MemoryBucket {
         self.begin_call()?;
         let to_file = |(name, data): (&String, &Bytes)| {
             let name = name.strip_prefix(directory)?.strip_prefix('/')?.to_owned();
-            Some(BucketFile { name, bytes: data.len() as u64, modified_ms: LATER_MS })
+            Some(BucketFile { name, bytes: data.len() as u64 })
         };
         Ok(self.files.lock().iter().filter_map(to_file).collect())
     }

@@ -89,6 +89,10 @@ impl ExistingSpans {
         let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
         let mut readers = Vec::new();
         for generation in &job.existing_generations {
+            // The caller holds the flush lock, so it must not wait for timeouts.
+            if generation.1.cold.is_some() && core.cold().ok()?.bucket.has_outage() {
+                return None;
+            }
             let reader =
                 GenerationReader::new(core.read_context(), &cache, *generation, job.shard, tenant, &bytes);
             let window_index =

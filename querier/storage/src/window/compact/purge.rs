@@ -188,6 +188,10 @@ fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bo
 fn mark_tombstones_applied(core: &StoreCore, shard_sources: &ShardSources) -> Result<(), Error> {
     // The flush lock excludes other changes to manifest entries.
     let _flush_guard = core.locks.flush();
+    // A snapshot may have replaced the shard while it was searched.
+    if !core.is_registered(&shard_sources.handle) {
+        return Ok(());
+    }
     let (mut batch, mut changed) = (core.rocks.batch(), Vec::new());
     for (window_ms, old) in &shard_sources.sources {
         let contains_entry = |manifest: &Vec<ManifestEntry>| manifest.contains(old);
