@@ -125,7 +125,7 @@ impl ColdNode {
         let line = |n: i64| {
             format!("request {:x} of write {seed}", (time_ms + n).wrapping_mul(0x5851_f42d_4c95_7f2d))
         };
-        self.write_logs(SHARD.0, &(0..30).map(|n| ("shop", time_ms + n / 2, line(n))).collect::<Vec<_>>());
+        self.write_logs(SHARD.0, &(0..30).map(|n| ("a", time_ms + n / 2, line(n))).collect::<Vec<_>>());
     }
 
     /// Writes and flushes `days` days of data.
