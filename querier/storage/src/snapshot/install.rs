@@ -84,6 +84,8 @@ impl Store {
         let _flush_guard = core.locks.flush();
         let previous_epoch = core.find(shard).map(|handle| handle.state.read().epoch);
         self.recovery.remove_shard(shard)?;
+        // Another replica can have a generation with the same manifest entry but different blocks.
+        core.cache.invalidate();
         let mut installer = SnapshotInstaller::begin(core, shard, origin)?;
         let result = installer.read_chunks(chunks).and_then(|()| installer.finish(position, previous_epoch));
         if result.is_err() {

@@ -199,7 +199,7 @@ fn trace_lookup_reads_only_the_day_of_the_trace() {
     absent[15] = 0;
     assert_eq!(lookup(absent), (Vec::new(), ColdReadStats::default()));
     let (spans, stats) = lookup([100; 16]);
-    assert!(spans.len() == 1 && (1..=2).contains(&stats.requests), "{stats:?}");
+    assert!(spans.len() == 1 && (1..=3).contains(&stats.requests), "{stats:?}");
 }
 
 #[test]

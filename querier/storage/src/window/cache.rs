@@ -5,6 +5,7 @@
 //! cannot return stale data.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
@@ -152,7 +153,7 @@ impl Weighter<u128, CacheItem> for ByteWeighter {
 pub(crate) struct ReadCache {
     items: Cache<u128, CacheItem, ByteWeighter>,
     max_item_bytes: u64,
-    seed: u64,
+    seed: AtomicU64,
 }
 
 /// The kind of item that a key identifies.
@@ -252,13 +253,18 @@ impl ReadCache {
         Self {
             items: Cache::with_weighter(estimated_items, bytes, ByteWeighter),
             max_item_bytes: bytes / MAX_ITEM_SIZE_DIVISOR,
-            seed,
+            seed: seed.into(),
         }
+    }
+
+    /// Makes all items unreachable, including those that running readers are about to insert.
+    pub(crate) fn invalidate(&self) {
+        self.seed.fetch_add(1, Ordering::Relaxed);
     }
 
     /// Starts building a key.
     pub(crate) fn key(&self, kind: CacheKeyKind) -> CacheKeyBuilder {
-        CacheKeyBuilder::new(kind, self.seed)
+        CacheKeyBuilder::new(kind, self.seed.load(Ordering::Relaxed))
     }
 
     fn put(&self, key: u128, item: CacheItem) {

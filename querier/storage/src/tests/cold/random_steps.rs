@@ -65,10 +65,13 @@ impl Replicas {
         let time_ms = day_ms + [0, 0, 1, 13, 47][self.rng.random_range(0..5)] * WINDOW_MS;
         let index = self.rng.random_range(0..self.nodes.len());
         let (primary, store) = (&self.nodes[0], Arc::clone(self.nodes[index].store()));
-        match self.rng.random_range(0..25) {
+        let action = self.rng.random_range(0..25);
+        // The output is shown only if the test fails.
+        println!("step {number}: action {action} at {time_ms} on replica {index}");
+        match action {
             0..4 => primary.write_signals(time_ms + self.rng.random_range(0..3) * 1000, number, 6),
             4 => primary.delete(SHARD.0, &metric_deletion("a", time_ms, time_ms + 1000)),
-            5 => primary.delete(SHARD.0, &log_deletion("shop", r#"{app="shop"} |= "a1""#, day_ms, time_ms)),
+            5 => primary.delete(SHARD.0, &log_deletion("a", r#"{app="a"} |= "a1""#, day_ms, time_ms)),
             6 if self.rng.random_bool(0.3) => sample(primary, (day_ms, day_ms + DAY_MS - 1)),
             6..9 => drop(store.flush().unwrap()),
             9 => drop(store.compact(LATER_MS, true, &|_| true).unwrap()),
