@@ -18,7 +18,6 @@ use tricord_runtime::{ByteThrottle, LogLimiter, Metrics as Registry, Shutdown, b
 use tricord_storage::{self as storage, BucketError, Store};
 use tricord_wire::Error;
 
-use crate::config::Config;
 use crate::maintenance::cleanup_day;
 use crate::metrics::ColdTierMetrics;
 use crate::replica::{ReplicaHandle, ReplicaManager};
@@ -45,12 +44,21 @@ enum PassMode {
     Forced,
 }
 
+/// The data node's settings for the cold tier.
+#[derive(Clone, Copy)]
+pub(crate) struct ColdTierSettings {
+    pub(crate) after: HumanDuration,
+    pub(crate) delete_delay: HumanDuration,
+    pub(crate) timeout: HumanDuration,
+    pub(crate) cache_bytes: u64,
+    pub(crate) upload_bytes_per_s: u64,
+}
+
 /// The cold tier of a data node.
 pub(crate) struct ColdTier {
     replicas: Arc<ReplicaManager>,
     bucket: Arc<ObjectStorageBucket>,
-    after_ms: i64,
-    delete_delay: HumanDuration,
+    settings: ColdTierSettings,
     throttle: ByteThrottle,
     queue: Mutex<DayQueue>,
     /// Serializes the steps of background and forced passes.
@@ -67,15 +75,15 @@ pub(crate) struct AttachedBucket(Arc<ObjectStorageBucket>, ColdTierMetrics);
 pub(crate) async fn attach(
     store: &Arc<Store>,
     location: StorageLocation,
-    config: &Config,
+    settings: ColdTierSettings,
     registry: &Registry,
     shutdown: Shutdown,
 ) -> Result<AttachedBucket, storage::Error> {
     let metrics = ColdTierMetrics::new(registry);
     let bucket =
-        Arc::new(ObjectStorageBucket::new(location, config.cold_timeout.into(), metrics.clone(), shutdown));
-    let (store, shared, cache_bytes) = (store.clone(), bucket.clone(), config.cold_cache_bytes.as_u64());
-    blocking(move || store.attach_cold_storage(shared, cache_bytes)).await?;
+        Arc::new(ObjectStorageBucket::new(location, settings.timeout.into(), metrics.clone(), shutdown));
+    let (store, shared) = (store.clone(), bucket.clone());
+    blocking(move || store.attach_cold_storage(shared, settings.cache_bytes)).await?;
     Ok(AttachedBucket(bucket, metrics))
 }
 
@@ -99,15 +107,14 @@ impl ColdTier {
     pub(crate) fn new(
         AttachedBucket(bucket, metrics): AttachedBucket,
         replicas: Arc<ReplicaManager>,
-        config: &Config,
+        settings: ColdTierSettings,
         shutdown: Shutdown,
     ) -> Self {
         Self {
             replicas,
             bucket,
-            after_ms: config.cold_after.as_millis().cast_signed(),
-            delete_delay: config.cold_delete_delay,
-            throttle: ByteThrottle::new(config.merge_bytes_per_s.as_u64()),
+            settings,
+            throttle: ByteThrottle::new(settings.upload_bytes_per_s),
             queue: Mutex::default(),
             step_lock: tokio::sync::Mutex::default(),
             metrics,
@@ -118,7 +125,8 @@ impl ColdTier {
 
     /// Runs background passes until shutdown.
     pub(crate) async fn run(self: Arc<Self>, writer: &ShardWriter) {
-        let sweep_interval = (Duration::from(self.delete_delay) / 4).clamp(PASS_INTERVAL, MAX_SWEEP_INTERVAL);
+        let sweep_interval =
+            (Duration::from(self.settings.delete_delay) / 4).clamp(PASS_INTERVAL, MAX_SWEEP_INTERVAL);
         let (started, mut last_cleanup_day) = (Instant::now(), None);
         let mut next_sweep = started + sweep_interval.min(FIRST_CLEANUP_DELAY);
         loop {
@@ -195,7 +203,8 @@ impl ColdTier {
     /// time, because an SST file can be deleted only after all shards have moved its day.
     async fn due_days(&self, mode: PassMode) -> Vec<(ShardDay, bool)> {
         let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
-        let (rewrites, after_ms) = (self.queue.lock().rewrites(&shards), self.after_ms);
+        let rewrites = self.queue.lock().rewrites(&shards);
+        let after_ms = self.settings.after.as_millis().cast_signed();
         let find = move |store: &Store| {
             let (now_ms, is_forced) = (now_ms(), mode == PassMode::Forced);
             let mut days: Vec<_> = rewrites.into_iter().map(|day| (day, false)).collect();
@@ -305,7 +314,7 @@ impl ColdTier {
     /// Deletes garbage from the bucket and from the cache, and counts the objects that the bucket has lost.
     async fn sweep(&self) -> Result<(), Error> {
         let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
-        let delay_ms = self.delete_delay.as_millis().cast_signed();
+        let delay_ms = self.settings.delete_delay.as_millis().cast_signed();
         let sweep = move |store: &Store| {
             store.trim_cold_cache();
             let mut missing_objects = 0;

@@ -8,7 +8,9 @@ use tricord_model::{ByteSize, HumanDuration, LogRetention, RetentionPolicy, Rete
 use tricord_promql::parser::parse_selector;
 use tricord_replication::ReplicationTiming;
 
+use crate::cold::ColdTierSettings;
 use crate::error::Error;
+use crate::execution::ExecutorLimits;
 use crate::span_metrics::SpanMetricsConfig;
 use tricord_storage::logs::parse_retention_selector;
 use tricord_storage::{FsyncMode, StoreConfig};
@@ -138,6 +140,24 @@ impl Default for Config {
 }
 
 impl Config {
+    pub(crate) fn cold_tier(&self) -> ColdTierSettings {
+        ColdTierSettings {
+            after: self.cold_after,
+            delete_delay: self.cold_delete_delay,
+            timeout: self.cold_timeout,
+            cache_bytes: self.cold_cache_bytes.as_u64(),
+            upload_bytes_per_s: self.merge_bytes_per_s.as_u64(),
+        }
+    }
+
+    pub(crate) fn executor_limits(&self) -> ExecutorLimits {
+        ExecutorLimits {
+            max_concurrent: self.max_concurrent_queries,
+            max_queued: self.max_queued_queries,
+            max_cold_read_bytes: self.max_cold_read_bytes.as_u64(),
+        }
+    }
+
     /// Returns the retention policy for all tenants.
     ///
     /// # Errors

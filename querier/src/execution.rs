@@ -28,7 +28,7 @@ mod workers;
 
 use tricord_wire::{Error, ErrorKind};
 
-pub(crate) use handler::FragmentExecutor;
+pub(crate) use handler::{ExecutorLimits, FragmentExecutor};
 pub(crate) use trace::sample;
 
 /// Returns the error for a result that exceeds `limit` bytes.

@@ -126,9 +126,10 @@ pub async fn start_with_gate(
     let ha = Arc::new(HaCoordinator::open(&dir, &deps.metrics));
     tokio::spawn(ha.clone().run(background_shutdown.clone()));
     let cold_bucket = match deps.cold_storage.map(|location| location.child(&identity.cluster_id)) {
-        Some(location) => {
-            Some(cold::attach(&store, location, &config, &deps.metrics, background_shutdown.clone()).await?)
-        }
+        Some(location) => Some(
+            cold::attach(&store, location, config.cold_tier(), &deps.metrics, background_shutdown.clone())
+                .await?,
+        ),
         None => None,
     };
     let replicas = ReplicaManager::start(ReplicaDeps {
@@ -143,7 +144,7 @@ pub async fn start_with_gate(
         shutdown: background_shutdown.clone(),
     });
     let cold = cold_bucket.map(|bucket| {
-        Arc::new(ColdTier::new(bucket, replicas.clone(), &config, background_shutdown.clone()))
+        Arc::new(ColdTier::new(bucket, replicas.clone(), config.cold_tier(), background_shutdown.clone()))
     });
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
     let memory_guard = Arc::new(MemoryGuard::new(
@@ -163,7 +164,7 @@ pub async fn start_with_gate(
     );
     let executor = FragmentExecutor::new(
         replicas.clone(),
-        &config,
+        config.executor_limits(),
         deps.scheduler.clone(),
         deps.query_memory,
         &deps.metrics,

@@ -43,6 +43,8 @@ retention_logs:
 - tenant: shop
   selector: '{app="a"} |= "b, c"'
   period: 36h
+cold_storage: /mnt/cold
+cold_after: 3d
 downsampling:
 - tenant: shop
   selector: '{job="a"}'
@@ -133,6 +135,10 @@ querier:
   log_segment_bytes: 1MiB
   log_keep_segments: 3
   merge_bytes_per_s: 1MiB
+  cold_cache_bytes: 1GiB
+  cold_timeout: 9s
+  cold_delete_delay: 2d
+  max_cold_read_bytes: 4GiB
   lease: 4s
   grace: 5s
   follower_timeout: 6s

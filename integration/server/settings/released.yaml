@@ -33,6 +33,8 @@ shards: 128
 retention: 2w
 retention_classes: { short: 3d, long: 1y }
 retention_logs: [{ tenant: shop, selector: '{app="a"} |= "b, c"', period: 36h }]
+cold_storage: /mnt/cold
+cold_after: 3d
 downsampling: [{ tenant: shop, selector: '{job="a"}', after: 2d, interval: 5m }]
 node_gone_after: 90m
 memory_limit: 1.5GiB
@@ -104,6 +106,10 @@ querier:
   log_segment_bytes: 1048576
   log_keep_segments: 3
   merge_bytes_per_s: 1048576
+  cold_cache_bytes: 1GiB
+  cold_timeout: 9s
+  cold_delete_delay: 2d
+  max_cold_read_bytes: 4GiB
   lease_ms: 4000
   grace_ms: 5000
   follower_timeout_ms: 6000

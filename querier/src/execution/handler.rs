@@ -19,7 +19,6 @@ use super::invalid;
 use super::response_stream::{EncodedResponse, ResponseEncoding};
 use super::task::FragmentTask;
 use super::workers::{QueryPools, run_parallel};
-use crate::config::Config;
 use crate::metrics::QuerierMetrics;
 use crate::replica::ReplicaManager;
 
@@ -59,10 +58,21 @@ pub(crate) struct FragmentExecutor {
     memory: MemoryBudget,
 }
 
+/// The limits of a [`FragmentExecutor`].
+#[derive(Clone, Copy)]
+pub(crate) struct ExecutorLimits {
+    /// The number of fragments that run at a time.
+    pub(crate) max_concurrent: usize,
+    /// The number of fragments that may wait for a thread.
+    pub(crate) max_queued: usize,
+    /// The most that one fragment may download from cold storage.
+    pub(crate) max_cold_read_bytes: u64,
+}
+
 impl FragmentExecutor {
     pub(crate) fn new(
         replicas: Arc<ReplicaManager>,
-        config: &Config,
+        ExecutorLimits { max_concurrent, max_queued, max_cold_read_bytes }: ExecutorLimits,
         scheduler: FairScheduler,
         memory: MemoryBudget,
         registry: &Registry,
@@ -70,10 +80,10 @@ impl FragmentExecutor {
     ) -> Self {
         Self {
             replicas,
-            pools: QueryPools::new(config.max_concurrent_queries, registry),
+            pools: QueryPools::new(max_concurrent, registry),
             fast_path: Arc::default(),
-            max_queued: config.max_queued_queries,
-            max_cold_read_bytes: config.max_cold_read_bytes.as_u64(),
+            max_queued,
+            max_cold_read_bytes,
             metrics,
             scheduler,
             memory,
