@@ -38,6 +38,8 @@ LATENCIES_MS = [0, 50]
 UNCACHED_RUNS = 3
 CACHED_RUNS = 11
 TIMEOUT_S = 120
+# A data node deletes replaced files in the background, every two seconds.
+SETTLE_S = 6
 # Leaves the default ports to a developer's own local cluster.
 CLUSTER_BASE_PORT = 17700
 MB = 1e6
@@ -162,6 +164,8 @@ class ColdBenchmark:
                 "the upload",
             )
             elapsed_s, counts = time.perf_counter() - started, self.proxy.take_counts()
+            time.sleep(SETTLE_S)
+            # The page descriptors count as local bytes only after a flush.
             post(server, "/api/v1/admin/merge")
             bucket_bytes = read_metric(server, "tricord_cold_bytes")
             objects = read_metric(server, "tricord_cold_objects")
