@@ -51,6 +51,12 @@ async fn object_storage_outage_affects_only_queries_of_old_data() -> Result<()> 
 
         let gap = describe_gap("shards 0-1", &old[0], &old[2]);
         check_gap_is_reported(&client, &old[2], &gap).await.with_context(|| format!("{effect:?}"))?;
+        let (start, end) = ((old[0].day_ms() / 1_000).to_string(), (old[0].end_ms() / 1_000).to_string());
+        let parameters = [("q", "{}"), ("start", start.as_str()), ("end", end.as_str())];
+        let search = client.get("/tempo/api/search", &parameters).await?.success()?;
+        let warning =
+            search.headers.get("x-tricord-warning").context("the search has no warning")?.to_str()?;
+        ensure!(warning.contains("cold storage is unavailable"), "{warning}");
         let lookup = client.get(&format!("/tempo/api/traces/{}", old[0].trace_id(1)), &[]).await?;
         ensure!(lookup.status >= 500 && lookup.text().contains("cold storage"), "{}", lookup.text());
     }

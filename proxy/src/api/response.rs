@@ -3,7 +3,7 @@
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::scatter::{MissingReason, MissingShard, describe_missing};
 
 use super::reply::{
     error_response, set_missing_shard_headers, set_omitted_spans_header, set_warning_headers,
@@ -81,7 +81,11 @@ impl IntoResponse for ApiResponse {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(self.content_type));
         set_missing_shard_headers(headers, &self.missing);
         set_omitted_spans_header(headers, self.omitted_spans);
-        set_warning_headers(headers, &self.warning);
+        // The shard header alone would suggest that data nodes are down.
+        let is_cold =
+            |missing: &MissingShard| matches!(missing.reason, MissingReason::ColdUnavailable { .. });
+        let cold_warning = self.missing.iter().any(is_cold).then(|| describe_missing(&self.missing));
+        set_warning_headers(headers, cold_warning.iter().chain(&self.warning));
         response
     }
 }
