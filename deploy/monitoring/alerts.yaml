@@ -208,6 +208,17 @@ groups:
             responses are marked as incomplete.
           runbook_url: docs/runbook.md#tricordanswersincomplete
 
+      - alert: TricordFederationMemberUnavailable
+        expr: increase(tricord_proxy_federation_requests_total{outcome="unavailable"}[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Federation member {{ $labels.member }} is unavailable
+          description: >-
+            Query results from {{ $labels.instance }} are missing the data of {{ $labels.member }}, and the rules that
+            need it are not evaluated.
+          runbook_url: docs/runbook.md#tricordfederationmemberunavailable
+
       - alert: TricordWritesRefused
         expr: >-
           sum without (protocol, code) (rate(tricord_ingester_requests_total{code=~"503|14"}[5m]))

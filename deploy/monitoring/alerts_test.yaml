@@ -78,6 +78,7 @@ tests:
       # The bucket is unavailable for five minutes.
       - {series: 'tricord_cold_failures_total{job="tricord", instance="q:1"}', values: 0x60 1+1x4 5x135}
       - {series: 'tricord_cold_requests_total{job="tricord", instance="q:1", operation="get", outcome="failure"}', values: 0x60 9+9x4 45x135}
+      - {series: 'tricord_proxy_federation_requests_total{job="tricord", instance="p:1", member="eu", outcome="unavailable"}', values: 0x60 9x140}
       - {series: 'tricord_proxy_missing_shards_total{job="tricord", instance="p:1"}', values: 0x60 9x140}
       - {series: 'tricord_proxy_behind_shards_total{job="tricord", instance="p:1"}', values: 0x60 9x140}
       - {series: 'tricord_proxy_queries_refused_total{job="tricord", instance="p:1"}', values: 0x60 9x140}
@@ -124,6 +125,7 @@ tests:
       # A stateless process.
       - {series: 'tricord_memory_reserved_bytes{job="tricord", instance="i:1"}', values: 95x300}
       - {series: 'tricord_memory_limit_bytes{job="tricord", instance="i:1"}', values: 100x300}
+      - {series: 'tricord_proxy_federation_requests_total{job="tricord", instance="p:1", member="eu", outcome="unavailable"}', values: 0+1x300}
       - {series: 'tricord_proxy_missing_shards_total{job="tricord", instance="p:1"}', values: 0x300}
       - {series: 'tricord_proxy_behind_shards_total{job="tricord", instance="p:1"}', values: 0+1x300}
       - {series: 'tricord_proxy_queries_refused_total{job="tricord", instance="p:1"}', values: 0x300}
@@ -157,6 +159,7 @@ tests:
           - {labels: '{alertname="TricordDataNodeAway"}', value: 1}
           - {labels: '{alertname="TricordDiskFullSoon"}', value: 1}
           - {labels: '{alertname="TricordDiskNearlyFull"}', value: 1}
+          - {labels: '{alertname="TricordFederationMemberUnavailable"}', value: 1}
           - {labels: '{alertname="TricordMaintenanceFails"}', value: 1}
           - {labels: '{alertname="TricordMemoryNearlyFull"}', value: 2}
           - {labels: '{alertname="TricordMetadataMemberAway"}', value: 1}

@@ -43,6 +43,7 @@ NOT_SHOWN = {
     "tricord_cold_requests_total": "only a data node with --cold-storage exposes it",
     "tricord_ingester_dropped_messages_total": "no agent listener is enabled",
     "tricord_ingester_shard_failures_total": "no write was given up",
+    "tricord_proxy_federation_requests_total": "only a proxy with --federation exposes it",
     "tricord_querier_sampled_traces_total": "rules judge traces that are a day old",
     "tricord_scrape_dropped_samples_total": "only a process with --scrape-config exposes it",
 }
