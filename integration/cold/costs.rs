@@ -1,7 +1,6 @@
 //! The costs of the cold tier: bytes in the bucket and on local disks, and requests per query.
 
 use anyhow::{Result, ensure};
-use serde_json::json;
 use tricord_testkit::{TestClient, eventually};
 
 use super::batch::TestBatch;
@@ -81,11 +80,9 @@ async fn check_explain(reader: &TestClient, proxy: &S3Proxy, batch: &TestBatch) 
         let (cold, requests) = (&explained["totals"]["cold"], proxy.requests(S3Operation::Get));
         let bytes: u64 = requests.iter().map(S3Request::requested_bytes).sum();
         ensure!(requests.is_empty() == is_cached, "{requests:?}: {explained}");
-        ensure!(
-            cold["requests"] == json!(requests.len()) && cold["bytes"] == json!(bytes),
-            "{requests:?}: {cold}"
-        );
-        ensure!(!is_cached || cold["cached_bytes"].as_u64() > Some(0), "{cold}");
+        // The object is omitted if the read cache in memory has all blocks.
+        let reported = ["requests", "bytes"].map(|key| cold[key].as_u64().unwrap_or(0));
+        ensure!(reported == [requests.len() as u64, bytes], "{requests:?}: {cold}");
     }
     Ok(())
 }
