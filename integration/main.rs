@@ -12,6 +12,7 @@ mod cold;
 mod correlation;
 mod faults;
 mod federation;
+mod json_comparison;
 mod layering;
 mod logs;
 mod mcp;

@@ -8,6 +8,7 @@ use tricord_testkit::{SingleProcess, TestClient};
 
 use super::{base_time_s, member};
 use crate::federation::{BINARY, EntryPoint};
+use crate::json_comparison::json_approx_eq;
 use crate::prometheus_process::PrometheusProcess;
 
 const MEMBERS: [&str; 2] = ["a", "b"];
@@ -97,19 +98,7 @@ async fn write(client: &TestClient, series: &[ReadSeries]) -> Result<()> {
 
 /// Compares two responses, allowing for rounding errors in sample values.
 fn is_close(actual: &Value, expected: &Value) -> bool {
-    match (actual, expected) {
-        (Value::Array(a), Value::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_close(a, b))
-        }
-        (Value::Object(a), Value::Object(b)) => {
-            a.len() == b.len() && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| is_close(a, b)))
-        }
-        (Value::String(a), Value::String(b)) if a != b => match (a.parse::<f64>(), b.parse::<f64>()) {
-            (Ok(a), Ok(b)) => b.is_finite() && (a - b).abs() <= 1e-9 * b.abs(),
-            _ => false,
-        },
-        _ => actual == expected,
-    }
+    json_approx_eq(actual, expected, |a, b| b.is_finite() && (a - b).abs() <= 1e-9 * b.abs())
 }
 
 async fn compare(

@@ -7,6 +7,8 @@ use serde_json::Value;
 use tricord_promql::ast::Expr;
 use tricord_promql::functions::Function;
 
+use crate::json_comparison::json_approx_eq;
+
 /// Allows for a different summation order, and for math libraries that round trigonometric functions
 /// differently.
 const RELATIVE_TOLERANCE: f64 = 1e-9;
@@ -168,7 +170,7 @@ fn diff_points(ours: &SeriesPoints, theirs: &SeriesPoints) -> Option<String> {
 fn points_match(ours: &PointValue, theirs: &PointValue) -> bool {
     match (ours, theirs) {
         (PointValue::Float(our), PointValue::Float(their)) => approx_eq(*our, *their),
-        (PointValue::Histogram(our), PointValue::Histogram(their)) => json_approx_eq(our, their),
+        (PointValue::Histogram(our), PointValue::Histogram(their)) => json_approx_eq(our, their, approx_eq),
         _ => false,
     }
 }
@@ -177,20 +179,4 @@ pub(super) fn approx_eq(a: f64, b: f64) -> bool {
     (a.is_nan() && b.is_nan())
         || a == b
         || (a - b).abs() <= (RELATIVE_TOLERANCE * a.abs().max(b.abs())).max(ABSOLUTE_TOLERANCE)
-}
-
-/// Compares the JSON of two histograms. Numeric strings are compared as numbers, within the tolerance.
-fn json_approx_eq(a: &Value, b: &Value) -> bool {
-    match (a, b) {
-        (Value::Array(a), Value::Array(b)) => {
-            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| json_approx_eq(a, b))
-        }
-        (Value::Object(a), Value::Object(b)) => {
-            a.len() == b.len() && a.iter().all(|(key, a)| b.get(key).is_some_and(|b| json_approx_eq(a, b)))
-        }
-        (Value::String(a), Value::String(b)) => {
-            a == b || a.parse().is_ok_and(|a| b.parse().is_ok_and(|b| approx_eq(a, b)))
-        }
-        _ => a == b,
-    }
 }
