@@ -13,6 +13,7 @@ use crate::signal::Signal;
 use crate::store_core::StoreCore;
 use crate::window::cache::ReadCache;
 use crate::window::compact::ShardSources;
+use crate::window::compact::purge::generation_end_ms;
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
 
@@ -81,10 +82,6 @@ fn has_all_samples(
     let deletes = shard.tombstones.for_samples(tenant, start_ms, end_ms - 1);
     let has_later_deletes = deletes.applicable(applied_through, start_ms, end_ms - 1).next().is_some();
     !has_samples_in_memory && !has_other_generations && !has_later_deletes
-}
-
-fn generation_end_ms(core: &StoreCore, window_ms: i64, entry: &ManifestEntry) -> i64 {
-    window_ms.saturating_add(core.config.window_ms.saturating_mul(i64::from(entry.window_count)))
 }
 
 /// Returns whether a shard's generations have series that are due for downsampling.

@@ -128,7 +128,7 @@ pub(crate) fn purge_candidates(
     all.filter_map(|(class, range)| to_candidate(class, range)).collect()
 }
 
-fn generation_end_ms(core: &StoreCore, window_ms: i64, entry: &ManifestEntry) -> i64 {
+pub(crate) fn generation_end_ms(core: &StoreCore, window_ms: i64, entry: &ManifestEntry) -> i64 {
     window_ms.saturating_add(core.config.window_ms.saturating_mul(i64::from(entry.window_count)))
 }
 
