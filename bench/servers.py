@@ -37,6 +37,15 @@ class Server:
         with urllib.request.urlopen(self.url + path, timeout=120) as response:
             return response.read()
 
+    def post(
+        self, path: str, body: bytes = b"", headers: dict[str, str] | None = None
+    ) -> bytes:
+        """Sends JSON, unless the request has its own headers."""
+        headers = headers or {"Content-Type": "application/json"}
+        request = urllib.request.Request(self.url + path, body, headers)
+        with urllib.request.urlopen(request, timeout=120) as response:
+            return response.read()
+
     def value(self, query: str, time_s: float) -> float:
         """Runs an instant PromQL query that has at most one result."""
         parameters = urllib.parse.urlencode({"query": query, "time": time_s})

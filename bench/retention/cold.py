@@ -10,10 +10,8 @@ import shutil
 import statistics
 import subprocess
 import sys
-import tempfile
 import time
 import urllib.parse
-import urllib.request
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -23,7 +21,7 @@ from bench.retention import cold_data
 from bench.retention.downsampling import DAY_S, DAYS, generate_days
 from bench.retention.object_storage import StorageProxy, start_object_storage
 from bench.servers import Server, free_address, start_tricord
-from bench.workloads.report import format_number, progress
+from bench.workloads.report import format_number, format_table, progress
 
 SHARDS = 2
 FLAGS = [
@@ -89,12 +87,6 @@ def build_queries(start_s: int) -> list[Query]:
     ]
 
 
-def post(server: Server, path: str, body: bytes = b"") -> None:
-    headers = {"Content-Type": "application/json"}
-    request = urllib.request.Request(server.url + path, body, headers)
-    urllib.request.urlopen(request, timeout=TIMEOUT_S).close()
-
-
 def read_metric(server: Server, name: str) -> float:
     """Returns the sum of a metric's series."""
     lines = server.get("/metrics").decode().splitlines()
@@ -113,9 +105,7 @@ def wait_until(condition: Callable[[], bool], description: str) -> None:
 
 
 def print_table(header: list[str], rows: list[list[str]]) -> None:
-    for row in [header, ["---"] * len(header), *rows]:
-        print(f"| {' | '.join(row)} |")
-    print(flush=True)
+    print(format_table(header, rows), flush=True)
 
 
 @dataclass
@@ -139,10 +129,10 @@ class ColdBenchmark:
         """Writes the data set, measures the queries, and returns the size of the compacted data."""
         with self.start() as server:
             for day, samples in enumerate(generate_days(self.start_s)):
-                post(server, "/api/v1/import", samples)
+                server.post("/api/v1/import", samples)
                 for path, body in cold_data.generate_writes(self.start_s + day * DAY_S):
-                    post(server, path, body)
-            post(server, "/api/v1/admin/merge")
+                    server.post(path, body)
+            server.post("/api/v1/admin/merge")
             for query in self.queries:
                 query.latencies_ms.append(query.measure_cached(server))
             counts = [
@@ -158,7 +148,7 @@ class ColdBenchmark:
     def measure_upload(self, replica_bytes: float) -> None:
         with self.start_uncached() as server:
             started = time.perf_counter()
-            post(server, "/api/v1/admin/merge")
+            server.post("/api/v1/admin/merge")
             wait_until(
                 lambda: read_metric(server, "tricord_cold_moving_days") == 0,
                 "the upload",
@@ -166,7 +156,7 @@ class ColdBenchmark:
             elapsed_s, counts = time.perf_counter() - started, self.proxy.take_counts()
             time.sleep(SETTLE_S)
             # The page descriptors count as local bytes only after a flush.
-            post(server, "/api/v1/admin/merge")
+            server.post("/api/v1/admin/merge")
             bucket_bytes = read_metric(server, "tricord_cold_bytes")
             objects = read_metric(server, "tricord_cold_objects")
             local_bytes = read_metric(server, "tricord_querier_disk_bytes")
@@ -282,8 +272,3 @@ def run(tricord: Path, directory: Path) -> None:
         header += ["Cached, ms", "GETs", "Downloaded, MB", "GETs when repeated"]
         print_table(header, [benchmark.measure_cold_query(query) for query in queries])
         benchmark.measure_rebuild()
-
-
-if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as temporary:
-        run(Path(sys.argv[1]), Path(temporary))

@@ -7,11 +7,8 @@ import itertools
 import json
 import random
 import statistics
-import sys
-import tempfile
 import time
 import urllib.parse
-import urllib.request
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -45,9 +42,7 @@ class Measurement:
 
 
 def send(server: Server, tenant: str, path: str, body: bytes) -> bytes:
-    request = urllib.request.Request(server.url + path, body, {"X-Scope-OrgID": tenant})
-    with urllib.request.urlopen(request, timeout=120) as response:
-        return response.read()
+    return server.post(path, body, {"X-Scope-OrgID": tenant})
 
 
 def generate_days(start_s: int) -> Iterator[bytes]:
@@ -131,8 +126,3 @@ def run(tricord: Path, directory: Path) -> None:
                 f"| {raw.latency_ms / reduced.latency_ms:.1f} "
                 f"| {raw.cpu_ms / reduced.cpu_ms:.1f} | {difference:.2%} |"
             )
-
-
-if __name__ == "__main__":
-    with tempfile.TemporaryDirectory() as temporary:
-        run(Path(sys.argv[1]), Path(temporary))

@@ -8,8 +8,6 @@ import contextlib
 import http.client
 import json
 import statistics
-import sys
-import tempfile
 import time
 import urllib.parse
 from collections.abc import Callable, Iterator, Sequence
@@ -19,7 +17,7 @@ from typing import Any
 
 from bench.servers import Server, start_tricord
 from bench.workloads.backends import REPLAY_FLAGS, connect
-from bench.workloads.report import progress
+from bench.workloads.report import format_table, progress
 
 MEMBERS = ["asia", "eu", "us"]
 # The data of each member.
@@ -241,12 +239,4 @@ def run(tricord: Path, directory: Path) -> None:
         "Added to the slowest member",
         "Target",
     ]
-    for row in [header, ["---"] * len(header), *rows]:
-        print(f"| {' | '.join(row)} |")
-
-
-if __name__ == "__main__":
-    if len(sys.argv) != 2:
-        sys.exit("usage: python -m bench.retention.federation BINARY")
-    with tempfile.TemporaryDirectory() as temporary:
-        run(Path(sys.argv[1]), Path(temporary))
+    print(format_table(header, rows), end="")

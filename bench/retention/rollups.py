@@ -1,17 +1,15 @@
 """Part `rollups`: compares the stored size of a per-minute histogram with that of its one-second gauge."""
 
-import argparse
 import json
 import math
 import random
-import tempfile
 import time
-import urllib.request
 from datetime import datetime
 from pathlib import Path
 
 from bench.servers import Server
 from bench.workloads.backends import REPLAY_FLAGS, Backend
+from bench.workloads.report import format_table
 
 SERIES = 16
 DAY_S = 86_400
@@ -39,22 +37,13 @@ def generate_gauge(seed: int, decimals: int) -> list[float]:
     return values
 
 
-def post(server: Server, path: str, body: object) -> None:
-    request = urllib.request.Request(
-        server.url + path,
-        json.dumps(body).encode(),
-        {"Content-Type": "application/json"},
-    )
-    urllib.request.urlopen(request, timeout=TIMEOUT_S).close()
-
-
 def import_gauges(server: Server, start_s: int, decimals: int) -> None:
     timestamps = [(start_s + 1 + second) * 1000 for second in range(MINUTES * 60)]
     for host in range(SERIES):
         metric = {"__name__": "cpu_percent", "job": "node", "instance": f"host-{host}"}
         values = generate_gauge(host, decimals)
         line = {"metric": metric, "values": values, "timestamps": timestamps}
-        post(server, "/api/v1/import", line)
+        server.post("/api/v1/import", json.dumps(line).encode())
 
 
 def roll_up(server: Server, end_s: int, schema: int | None) -> None:
@@ -69,7 +58,7 @@ def roll_up(server: Server, end_s: int, schema: int | None) -> None:
         "backfill": f"{MINUTES}m",
     }
     group = {"name": "bench", "interval": "1m", "rules": [rule]}
-    post(server, "/prometheus/config/v1/rules/bench", group)
+    server.post("/prometheus/config/v1/rules/bench", json.dumps(group).encode())
     deadline = time.monotonic() + TIMEOUT_S
     while True:
         status = json.loads(server.get("/api/v1/rules"))["data"]["groups"][0]["rules"][
@@ -145,18 +134,5 @@ def run(tricord: Path, directory: Path) -> None:
     end_s = (int(time.time()) // DAY_S - 3) * DAY_S + MINUTES * 60
     journal_bytes = measure_journal(tricord, directory, end_s)
     rows = [measure(tricord, directory, end_s, journal_bytes, case) for case in CASES]
-    for row in [header, ["---"] * len(header), *rows]:
-        print(f"| {' | '.join(row)} |")
-    print(f"\nNot included: {journal_bytes:,} bytes per rule and day for its journal.")
-
-
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("tricord", type=Path, metavar="BINARY")
-    tricord = parser.parse_args().tricord.resolve()
-    with tempfile.TemporaryDirectory() as directory:
-        run(tricord, Path(directory))
-
-
-if __name__ == "__main__":
-    main()
+    print(format_table(header, rows))
+    print(f"Not included: {journal_bytes:,} bytes per rule and day for its journal.")

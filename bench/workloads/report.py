@@ -15,6 +15,11 @@ def format_number(value: float) -> str:
     return f"{value:,.0f}" if abs(value) >= 100 else f"{value:.3g}"
 
 
+def format_table(header: list[str], rows: list[list[str]]) -> str:
+    lines = [header, ["---"] * len(header), *rows]
+    return "".join(f"| {' | '.join(line)} |\n" for line in lines)
+
+
 @dataclass
 class Table:
     """One column per backend, followed by the ratios of the first backend to each of the others."""
@@ -46,5 +51,4 @@ class Table:
         names = [backend.name for backend in self.backends]
         ratios = [f"Ratio to {name}" for name in names[1:]]
         header = [self.title, *names, *ratios, "Target"]
-        rows = [header, ["---"] * len(header), *self.rows]
-        return "".join(f"| {' | '.join(row)} |\n" for row in rows)
+        return format_table(header, self.rows)
