@@ -13,6 +13,8 @@
 //!
 //! Inside the crate, times are `f64` milliseconds since the start of the incident. A seed therefore produces
 //! the same incident at any time of day.
+//!
+//! `tricord demo` sends the generated data, and tests compare their results with its ground truth.
 
 mod background;
 mod batch;

@@ -16,6 +16,9 @@
 //! `scrape` pulls metrics from targets, and passes them to the same stages.
 //!
 //! The shard's primary, not the ingester, decides whether a sample is too old, too new or a duplicate.
+//!
+//! `decode::profiles` reads pprof, folded stacks, JFR and OTLP profiles. `receive::agents` serves the
+//! tracing agents, and `agent_dictionary` stores Pinpoint's method and SQL names in an archive.
 
 mod agent_dictionary;
 mod config;

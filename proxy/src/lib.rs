@@ -7,6 +7,8 @@
 //! Large results are rendered while they are sent, so the complete response text is never in memory.
 //! [`render`] writes Prometheus' JSON format and `explain` output. The crate also serves Prometheus remote
 //! read, the cluster status and the APIs of `tricord_correlation`.
+//!
+//! `api::pyroscope` has both Pyroscope's and Tricord's profile APIs.
 
 pub mod api;
 mod config;

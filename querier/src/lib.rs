@@ -14,6 +14,9 @@
 //! [`start`] opens the store, registers the node and returns a running [`Querier`]. Other roles call it
 //! through [`Querier::service`]. [`run`] also serves gRPC, for a data node in its own process. [`Config`] has
 //! the settings.
+//!
+//! `memory_guard` keeps resident memory near the memory limit, and `agent_states` holds the state of OpAMP
+//! agents for the control plane.
 
 mod agent_states;
 mod check;

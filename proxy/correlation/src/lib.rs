@@ -3,6 +3,11 @@
 //! Everything here is a client of the query engine, so it has the engine's tenant isolation, limits, pushdown
 //! and reporting of missing shards. A request creates a [`CorrelationSession`], which runs its queries and
 //! collects their warnings. The crate knows no client protocol.
+//!
+//! Each feature is a module. `correlate`, `services`, `tags` and `source_links` connect data to its context.
+//! `causes`, `compare`, `impact`, `changes` and `verdict` analyze incidents and deployments, and `snapshots`
+//! preserves their data. `trace_analysis`, `trace_completion` and `trace_repair` work on loaded traces, and
+//! `alerts` has the lookups for alert enrichment.
 
 pub mod alerts;
 pub mod causes;

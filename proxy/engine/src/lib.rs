@@ -27,6 +27,8 @@
 //!
 //! The engine knows no client protocol. Its only state is the shard map, the admission queue, recent latencies
 //! and cached documents.
+//!
+//! `plan::pushdown` is the table of pushdown rules.
 
 pub mod admission;
 pub mod catalog;

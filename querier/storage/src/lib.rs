@@ -9,6 +9,10 @@
 //! which replica is the primary or when an entry is committed.
 //!
 //! `docs/internals/storage.md` describes the design, and `docs/internals/format.md` every key and block.
+//!
+//! Each signal has its own module. `Flusher`, `Compactor` and `Recovery` share a `StoreCore` and keep their
+//! own state private. `columns` has the column codecs, `metrics::downsampling` downsamples old series, and
+//! `checkpoint` saves metric memtables to shorten WAL replay.
 
 pub mod block;
 mod catalog;

@@ -5,6 +5,8 @@
 //! and certificates on first use and rereads them while it runs, so rotating them needs no reload.
 //!
 //! Errors are messages for the operator. They contain neither secrets nor request URLs.
+//!
+//! Scraping, service discovery, Alertmanager queues, receivers and federation all use this client.
 
 mod client;
 mod config;

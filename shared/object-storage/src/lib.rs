@@ -1,5 +1,5 @@
 //! File access in a directory or under a prefix in object storage, for backups, the cold tier and the output
-//! of scheduled SQL.
+//! of scheduled SQL. S3, Google Cloud Storage and Azure Blob Storage are supported.
 //!
 //! Errors are `anyhow` chains, because callers only display them.
 
