@@ -1,4 +1,4 @@
-//! Generates `docs/configuration.md`, the reference of all settings.
+//! Generates `docs/reference/configuration.md`, the reference of all settings.
 
 use std::fmt::Write as _;
 
@@ -41,7 +41,7 @@ unknown environment variable logs a warning. `tricord config` accepts the same f
 
 const INGESTER_INTRODUCTION: &str = "\
 The `unnamed` limits apply to the tenants `default` and `tricord`. The `named` limits apply to all other tenants that are not listed in `tenants`. See
-[Tenants and limits](tenants-and-limits.md).
+[Tenants and limits](../operate/tenants.md).
 
 ";
 
@@ -51,7 +51,7 @@ const SECTIONS: [(&str, &str, &str); 6] = [
     ("ingester", "Ingesters", INGESTER_INTRODUCTION),
     ("querier", "Data nodes", ""),
     ("proxy", "Query proxies", ""),
-    ("rules", "Rules", "Query proxies evaluate [rules](rules.md).\n\n"),
+    ("rules", "Rules", "Query proxies evaluate [rules](../alert/rules.md).\n\n"),
     ("metadata_service", "Metadata members", ""),
 ];
 
