@@ -13,6 +13,7 @@ mod cluster;
 mod demo;
 mod flags;
 mod generate;
+mod help;
 mod import;
 mod investigate;
 mod json_response;
@@ -153,6 +154,9 @@ pub fn run() -> ExitCode {
     // Needed by HTTPS clients. Fails only if a provider is already installed.
     let _ = tricord_auth::crypto_provider().install_default();
     let mut command = command();
+    if std::env::args_os().any(|argument| argument == "-h") {
+        command = help::summarize(command);
+    }
     let matches = command.get_matches_mut();
     let overrides = match CliOverrides::from_matches(&command, &matches) {
         Ok(overrides) => overrides,

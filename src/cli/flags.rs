@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::builder::PossibleValuesParser;
 use clap::{Arg, ArgAction, Command, value_parser};
 
+use super::help;
 use crate::config::settings::{self, SettingSpec};
 
 /// Commands that run a role or print the settings, each with the settings section that its help lists.
@@ -127,7 +128,7 @@ fn with_all_settings(command: Command, section: Option<&str>) -> Command {
             || (setting.section(), section) == (Some("rules"), Some("proxy"));
         for flag in flags_with_aliases(setting) {
             let is_hidden = !belongs_to_role || flag.is_hide_set();
-            command = command.arg(flag.hide(is_hidden).hide_short_help(setting.section().is_some()));
+            command = command.arg(flag.hide(is_hidden).long_help(setting.help()));
         }
     }
     command
@@ -160,14 +161,10 @@ fn flags_with_aliases(setting: &SettingSpec) -> impl Iterator<Item = Arg> {
 }
 
 fn setting_flag(setting: &SettingSpec) -> Arg {
-    let heading = match setting.section() {
-        None => "Settings".to_owned(),
-        Some(section) => format!("Settings of the {}", section.replace('_', " ")),
-    };
     let arg = Arg::new(setting.path.clone())
         .long(settings::flag_name(&setting.path))
         .help(setting.help())
-        .help_heading(heading)
+        .help_heading(help::topic(setting))
         .action(ArgAction::Set);
     match setting.path.as_str() {
         _ if setting.is_boolean() => arg

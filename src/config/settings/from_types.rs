@@ -56,7 +56,7 @@ impl SettingSpec {
     }
 
     /// Returns the default in human-readable form, or `None` if it is empty.
-    pub(super) fn default_text(&self) -> Option<String> {
+    pub(crate) fn default_text(&self) -> Option<String> {
         let text = match &self.default {
             _ if self.default_description.is_some() => return self.default_description.clone(),
             Value::String(text) => text.clone(),
