@@ -1,5 +1,6 @@
 # Anomaly detection rules for the request rate, error ratio and latency of every service that sends spans. The baselines are
-# learned from past data. These rules require Tricord's ruler: --rule-files patrol.yaml. docs/rules.md lists the recorded series.
+# learned from past data. These rules require Tricord's ruler: --rule-files patrol.yaml.
+# docs/reference/anomaly-detection.md lists the recorded series.
 #
 # An anomaly is evidence for an investigation, not a reason to page. The only alert fires when users are also affected.
 groups:

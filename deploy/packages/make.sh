@@ -51,10 +51,11 @@ tarball() {
   local name
   name=tricord-$VERSION-linux-$(uname -m)
   cp -r "$parts" "$work/$name"
-  cp -r LICENSE README.md docs "$work/$name/"
+  cp -r LICENSE README.md CHANGELOG.md SECURITY.md ARCHITECTURE.md CONTRIBUTING.md docs "$work/$name/"
   # The manual links to these.
   mkdir "$work/$name/deploy"
   mv "$work/$name/monitoring" "$work/$name/deploy/"
+  cp deploy/monitoring/{alertmanager,patrol}.yaml "$work/$name/deploy/monitoring/"
   cp -r deploy/grafana "$work/$name/deploy/"
   # What no package manager has installed belongs there.
   sed -i 's,/usr/bin/,/usr/local/bin/,' "$work/$name/tricord.service"

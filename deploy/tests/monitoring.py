@@ -20,7 +20,7 @@ from busy_cluster import TOKEN, Load, binary, cluster, free_ports, http, running
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 MONITORING = ROOT / "deploy/monitoring"
-RUNBOOK = "docs/runbook.md"
+RUNBOOK = "docs/reference/runbook.md"
 
 # Panels that show nothing in a healthy cluster, and why.
 MAY_BE_EMPTY = {

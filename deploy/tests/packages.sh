@@ -96,7 +96,7 @@ quietly inside apt-get purge --yes tricord
 gone var/lib/tricord "though the answer was to remove data"
 say "a removal keeps settings and data, a purge keeps data unless told otherwise"
 
-# As docs/install.md says.
+# As docs/start/install.md says.
 quietly inside sh -ec '
   cd /opt/new
   install tricord /usr/local/bin/

@@ -10,7 +10,7 @@ image:
   pullPolicy: ""
 imagePullSecrets: []
 
-# Environment variables for all processes; see docs/configuration.md. Changing one restarts the pods.
+# Environment variables for all processes; see docs/reference/configuration.md. Changing one restarts the pods.
 settings:
   TRICORD_REPLICAS: 3          # this setting and the next two apply only when the cluster is created
   TRICORD_MIN_INSYNC: 2

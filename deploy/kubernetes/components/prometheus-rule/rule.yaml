@@ -14,7 +14,7 @@ spec:
           annotations:
             summary: No Tricord metrics are arriving
             description: No metrics have been received from any Tricord process for 5 minutes.
-            runbook_url: docs/runbook.md#tricordabsent
+            runbook_url: docs/reference/runbook.md#tricordabsent
 
         - alert: TricordMetadataUnreachable
           expr: tricord_metadata_client_map_age_seconds > 60
@@ -25,7 +25,7 @@ spec:
             description: >-
               No metadata member has confirmed the shard map of {{ $labels.instance }} for {{ $value | humanizeDuration }}.
               Failover and other cluster changes are impossible without a metadata quorum.
-            runbook_url: docs/runbook.md#tricordmetadataunreachable
+            runbook_url: docs/reference/runbook.md#tricordmetadataunreachable
 
         - alert: TricordMetadataMemberAway
           expr: tricord_metadata_members_silent > 0
@@ -36,7 +36,7 @@ spec:
             description: >-
               Some metadata members are not responding to the leader. A group of three tolerates the loss of one member, and a
               group of five tolerates the loss of two.
-            runbook_url: docs/runbook.md#tricordmetadatamemberaway
+            runbook_url: docs/reference/runbook.md#tricordmetadatamemberaway
 
         - alert: TricordDataNodeAway
           expr: tricord_metadata_nodes - tricord_metadata_nodes_alive > 0 and tricord_metadata_is_leader == 1
@@ -45,7 +45,7 @@ spec:
           annotations:
             summary: 'Data nodes down: {{ $value }}'
             description: Some registered data nodes are not sending heartbeats. Other replicas are serving their shards.
-            runbook_url: docs/runbook.md#tricorddatanodeaway
+            runbook_url: docs/reference/runbook.md#tricorddatanodeaway
 
         - alert: TricordShardsWithoutPrimary
           expr: tricord_metadata_shards_without_live_primary > 0 and tricord_metadata_is_leader == 1
@@ -54,7 +54,7 @@ spec:
           annotations:
             summary: 'Shards without a live primary: {{ $value }}'
             description: No replica of these shards can accept writes. Clients receive a retryable error.
-            runbook_url: docs/runbook.md#tricordshardswithoutprimary
+            runbook_url: docs/reference/runbook.md#tricordshardswithoutprimary
 
         - alert: TricordShardsReadOnly
           expr: tricord_metadata_shards_read_only > 0 and tricord_metadata_is_leader == 1
@@ -63,7 +63,7 @@ spec:
           annotations:
             summary: 'Read-only shards: {{ $value }}'
             description: These shards have fewer live replicas than a write requires. Clients receive a retryable error.
-            runbook_url: docs/runbook.md#tricordshardsreadonly
+            runbook_url: docs/reference/runbook.md#tricordshardsreadonly
 
         # A lost node's replicas are recreated on other nodes after 15 minutes (--node-gone-after).
         - alert: TricordShardsShortOfCopies
@@ -73,7 +73,7 @@ spec:
           annotations:
             summary: 'Under-replicated shards: {{ $value }}'
             description: Some shards have had fewer live in-sync replicas than the replication factor for 30 minutes.
-            runbook_url: docs/runbook.md#tricordshardsshortofcopies
+            runbook_url: docs/reference/runbook.md#tricordshardsshortofcopies
 
         - alert: TricordRestarts
           expr: changes(process_start_time_seconds[30m]) > 2 and on (job, instance) tricord_build_info
@@ -81,7 +81,7 @@ spec:
           annotations:
             summary: '{{ $labels.instance }} keeps restarting'
             description: '{{ $labels.instance }} has restarted {{ $value }} times in 30 minutes.'
-            runbook_url: docs/runbook.md#tricordrestarts
+            runbook_url: docs/reference/runbook.md#tricordrestarts
 
         - alert: TricordBuildsMixed
           expr: count by (cluster, namespace) (count by (cluster, namespace, version) (tricord_build_info)) > 1
@@ -90,7 +90,7 @@ spec:
           annotations:
             summary: '{{ $value }} different Tricord versions are running'
             description: The cluster has been running mixed versions for two hours. An upgrade is incomplete.
-            runbook_url: docs/runbook.md#tricordbuildsmixed
+            runbook_url: docs/reference/runbook.md#tricordbuildsmixed
 
         - alert: TricordPanic
           expr: increase(tricord_proxy_panics_total[15m]) > 0
@@ -98,7 +98,7 @@ spec:
           annotations:
             summary: A query panicked on {{ $labels.instance }}
             description: A query on {{ $labels.instance }} triggered a bug in Tricord. The process is still running.
-            runbook_url: docs/runbook.md#tricordpanic
+            runbook_url: docs/reference/runbook.md#tricordpanic
 
     - name: tricord-data
       rules:
@@ -109,7 +109,7 @@ spec:
           annotations:
             summary: '{{ $labels.instance }} has corrupt data'
             description: Data on {{ $labels.instance }} is corrupt and has not been restored from another replica.
-            runbook_url: docs/runbook.md#tricorddatadamaged
+            runbook_url: docs/reference/runbook.md#tricorddatadamaged
 
         - alert: TricordDamageFound
           expr: increase(tricord_querier_damage_found_total[1d]) > 0
@@ -117,7 +117,7 @@ spec:
           annotations:
             summary: Data corruption was detected on {{ $labels.instance }}
             description: Corrupt data was found on {{ $labels.instance }} within the last day. The disk may be failing.
-            runbook_url: docs/runbook.md#tricorddamagefound
+            runbook_url: docs/reference/runbook.md#tricorddamagefound
 
         - alert: TricordDiskNearlyFull
           expr: tricord_querier_disk_free_bytes / tricord_querier_disk_total_bytes < 0.1
@@ -126,7 +126,7 @@ spec:
           annotations:
             summary: The disk on {{ $labels.instance }} is nearly full
             description: Only {{ $value | humanizePercentage }} of the disk on {{ $labels.instance }} is free.
-            runbook_url: docs/runbook.md#tricorddisknearlyfull
+            runbook_url: docs/reference/runbook.md#tricorddisknearlyfull
 
         # Requires 3 hours of history, because a new node's initial disk growth does not predict its later growth.
         - alert: TricordDiskFullSoon
@@ -140,7 +140,7 @@ spec:
             summary: The disk on {{ $labels.instance }} will be full within three days
             description: >-
               At the growth rate of the last 12 hours, the disk on {{ $labels.instance }} will be full within three days.
-            runbook_url: docs/runbook.md#tricorddiskfullsoon
+            runbook_url: docs/reference/runbook.md#tricorddiskfullsoon
 
         - alert: TricordReplicationLags
           expr: tricord_querier_log_kept_bytes > 256 * 1024 * 1024
@@ -149,7 +149,7 @@ spec:
           annotations:
             summary: Replicas are lagging behind {{ $labels.instance }}
             description: '{{ $labels.instance }} is retaining {{ $value | humanize1024 }}B of WAL for lagging replicas.'
-            runbook_url: docs/runbook.md#tricordreplicationlags
+            runbook_url: docs/reference/runbook.md#tricordreplicationlags
 
         - alert: TricordMaintenanceFails
           expr: increase(tricord_querier_maintenance_failures_total[30m]) > 0
@@ -158,7 +158,7 @@ spec:
           annotations:
             summary: Storage maintenance is failing on {{ $labels.instance }}
             description: Flushes, compactions or retention runs are failing on {{ $labels.instance }}.
-            runbook_url: docs/runbook.md#tricordmaintenancefails
+            runbook_url: docs/reference/runbook.md#tricordmaintenancefails
 
         # A failed move is retried at least every 10 minutes. The second condition covers a node that only serves queries.
         - alert: TricordColdStorageFailing
@@ -173,7 +173,7 @@ spec:
             description: >-
               {{ $labels.instance }} cannot move data to cold storage or read it from there. Its disk may fill up, and
               queries of old data may be incomplete.
-            runbook_url: docs/runbook.md#tricordcoldstoragefailing
+            runbook_url: docs/reference/runbook.md#tricordcoldstoragefailing
 
         - alert: TricordColdObjectsMissing
           expr: tricord_cold_missing_objects > 0
@@ -183,7 +183,7 @@ spec:
             description: >-
               The bucket has lost files of shards for which {{ $labels.instance }} is primary. No replica has a copy of
               their data.
-            runbook_url: docs/runbook.md#tricordcoldobjectsmissing
+            runbook_url: docs/reference/runbook.md#tricordcoldobjectsmissing
 
         # The metric is 0 until the first backup succeeds, which can take hours. max_over_time keeps the last value of a
         # process that has exited.
@@ -194,7 +194,7 @@ spec:
           annotations:
             summary: There is no recent backup
             description: No cluster backup has succeeded in the last two days.
-            runbook_url: docs/runbook.md#tricordbackuptooold
+            runbook_url: docs/reference/runbook.md#tricordbackuptooold
 
     - name: tricord-requests
       rules:
@@ -208,7 +208,7 @@ spec:
             description: >-
               Query results from {{ $labels.instance }} are missing shards or may be missing the most recent writes. The
               responses are marked as incomplete.
-            runbook_url: docs/runbook.md#tricordanswersincomplete
+            runbook_url: docs/reference/runbook.md#tricordanswersincomplete
 
         - alert: TricordFederationMemberUnavailable
           expr: increase(tricord_proxy_federation_requests_total{outcome="unavailable"}[5m]) > 0
@@ -219,7 +219,7 @@ spec:
             description: >-
               Query results from {{ $labels.instance }} are missing the data of {{ $labels.member }}, and the rules that
               need it are not evaluated.
-            runbook_url: docs/runbook.md#tricordfederationmemberunavailable
+            runbook_url: docs/reference/runbook.md#tricordfederationmemberunavailable
 
         - alert: TricordWritesRefused
           expr: >-
@@ -232,7 +232,7 @@ spec:
             description: >-
               {{ $value | humanizePercentage }} of writes to {{ $labels.instance }} are rejected with a retryable error.
               Clients will lose data when their own queues fill up.
-            runbook_url: docs/runbook.md#tricordwritesrefused
+            runbook_url: docs/reference/runbook.md#tricordwritesrefused
 
         - alert: TricordScrapedSamplesDropped
           expr: increase(tricord_scrape_dropped_samples_total[10m]) > 0
@@ -242,7 +242,7 @@ spec:
             description: >-
               {{ $labels.instance }} could not store {{ $value | humanize }} scraped samples in the last ten minutes.
               They are lost, because a scrape cannot be repeated.
-            runbook_url: docs/runbook.md#tricordscrapedsamplesdropped
+            runbook_url: docs/reference/runbook.md#tricordscrapedsamplesdropped
 
         - alert: TricordAgentMessagesDropped
           expr: increase(tricord_ingester_dropped_messages_total[10m]) > 0
@@ -252,7 +252,7 @@ spec:
             description: >-
               {{ $labels.instance }} dropped {{ $value | humanize }} messages in the last ten minutes ({{ $labels.reason }}).
               They are lost, because agents do not resend them.
-            runbook_url: docs/runbook.md#tricordagentmessagesdropped
+            runbook_url: docs/reference/runbook.md#tricordagentmessagesdropped
 
         - alert: TricordQueriesRefused
           expr: >-
@@ -262,7 +262,7 @@ spec:
           annotations:
             summary: '{{ $labels.instance }} is rejecting queries'
             description: Too many queries are queued on {{ $labels.instance }}, or their results do not fit in memory.
-            runbook_url: docs/runbook.md#tricordqueriesrefused
+            runbook_url: docs/reference/runbook.md#tricordqueriesrefused
 
         - alert: TricordQueriesSlow
           expr: histogram_quantile(0.99, rate(tricord_proxy_query_seconds_bucket[10m])) > 5
@@ -271,7 +271,7 @@ spec:
           annotations:
             summary: Queries on {{ $labels.instance }} are slow
             description: The p99 query latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}.
-            runbook_url: docs/runbook.md#tricordqueriesslow
+            runbook_url: docs/reference/runbook.md#tricordqueriesslow
 
         - alert: TricordMemoryNearlyFull
           expr: >-
@@ -284,7 +284,7 @@ spec:
             description: >-
               Unflushed data and in-flight requests are using {{ $value | humanizePercentage }} of memory_limit on
               {{ $labels.instance }}. At the limit, the process rejects requests.
-            runbook_url: docs/runbook.md#tricordmemorynearlyfull
+            runbook_url: docs/reference/runbook.md#tricordmemorynearlyfull
 
         - alert: TricordSpanMetricsOverLimit
           expr: increase(tricord_querier_span_metrics_over_limit_total[1h]) > 0
@@ -294,10 +294,10 @@ spec:
             summary: Span metrics have reached their cardinality limit
             description: >-
               A tenant's spans have too many distinct label sets. Spans with new label sets are counted by service only.
-            runbook_url: docs/runbook.md#tricordspanmetricsoverlimit
+            runbook_url: docs/reference/runbook.md#tricordspanmetricsoverlimit
 
     # Route these alerts to a receiver that does not share a destination with the others. They do not replace a watchdog; see
-    # docs/notifications.md.
+    # docs/alert/notifications.md.
     - name: tricord-notifications
       rules:
         - alert: TricordNotificationsStopped
@@ -307,7 +307,7 @@ spec:
           annotations:
             summary: No proxy is sending the notifications of tenant {{ $labels.tenant }}
             description: No proxy holds the tenant's lease, so new alerts reach nobody.
-            runbook_url: docs/runbook.md#tricordnotificationsstopped
+            runbook_url: docs/reference/runbook.md#tricordnotificationsstopped
 
         - alert: TricordNotificationsFailing
           expr: tricord_notifications_oldest_delivery_age_seconds > 300
@@ -316,7 +316,7 @@ spec:
           annotations:
             summary: Notifications of tenant {{ $labels.tenant }} are not being delivered
             description: The oldest notification in the outbox has been waiting for {{ $value | humanizeDuration }}.
-            runbook_url: docs/runbook.md#tricordnotificationsfailing
+            runbook_url: docs/reference/runbook.md#tricordnotificationsfailing
 
         - alert: TricordOutboxGrowing
           expr: tricord_notifications_outbox_deliveries > 200 and delta(tricord_notifications_outbox_deliveries[10m]) > 0
@@ -325,7 +325,7 @@ spec:
           annotations:
             summary: The notification outbox of tenant {{ $labels.tenant }} is growing
             description: '{{ $value }} notifications are waiting. If the outbox fills up, the oldest are dropped.'
-            runbook_url: docs/runbook.md#tricordoutboxgrowing
+            runbook_url: docs/reference/runbook.md#tricordoutboxgrowing
 
         - alert: TricordNotificationsDropped
           expr: increase(tricord_notifications_events_total{event="notification_failed"}[30m]) > 0
@@ -333,7 +333,7 @@ spec:
           annotations:
             summary: Notifications of tenant {{ $labels.tenant }} were dropped
             description: '{{ $labels.instance }} gave up on {{ $value | humanize }} notifications in the last 30 minutes.'
-            runbook_url: docs/runbook.md#tricordnotificationsdropped
+            runbook_url: docs/reference/runbook.md#tricordnotificationsdropped
 
         - alert: TricordAlertsRejected
           expr: increase(tricord_notifications_rejected_alerts_total[10m]) > 0
@@ -342,7 +342,7 @@ spec:
           annotations:
             summary: Alerts of tenant {{ $labels.tenant }} are being rejected
             description: '{{ $labels.instance }} rejects alerts that are invalid or exceed a limit. Nobody is notified about them.'
-            runbook_url: docs/runbook.md#tricordalertsrejected
+            runbook_url: docs/reference/runbook.md#tricordalertsrejected
 
         - alert: TricordNotificationCommitsFailing
           expr: increase(tricord_notifications_commit_failures_total[5m]) > 0
@@ -351,7 +351,7 @@ spec:
           annotations:
             summary: '{{ $labels.instance }} cannot store the notification state'
             description: Changes to the alerts, pages and outbox of tenant {{ $labels.tenant }} fail, so notifications are delayed.
-            runbook_url: docs/runbook.md#tricordnotificationcommitsfailing
+            runbook_url: docs/reference/runbook.md#tricordnotificationcommitsfailing
 
         - alert: TricordOnCallGap
           expr: tricord_notifications_schedule_gap_seconds > 0
@@ -362,7 +362,7 @@ spec:
             description: >-
               For {{ $value | humanizeDuration }} of the next two weeks, pages of this chain of tenant {{ $labels.tenant }} would
               reach only the fallback receiver.
-            runbook_url: docs/runbook.md#tricordoncallgap
+            runbook_url: docs/reference/runbook.md#tricordoncallgap
 
     - name: tricord-settings
       rules:
@@ -376,7 +376,7 @@ spec:
             summary: Configuration reload failed on {{ $labels.instance }}
             description: >-
               The {{ $labels.file }} file on {{ $labels.instance }} is invalid. The previous configuration remains in effect.
-            runbook_url: docs/runbook.md#tricordreloadfailed
+            runbook_url: docs/reference/runbook.md#tricordreloadfailed
 
         - alert: TricordCertificateEnds
           expr: >-
@@ -389,4 +389,4 @@ spec:
             summary: A TLS certificate on {{ $labels.instance }} expires soon
             description: >-
               The {{ $labels.file }} certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}.
-            runbook_url: docs/runbook.md#tricordcertificateends
+            runbook_url: docs/reference/runbook.md#tricordcertificateends
