@@ -1,5 +1,6 @@
-//! Runs the setup script and the queries of `docs/browser-monitoring.md` with OpenTelemetry's web SDK in
-//! Chromium. The client script has the assertions, because the browser must keep running until its data arrives.
+//! Runs the setup script and the queries of `docs/reference/browser-monitoring.md` with OpenTelemetry's
+//! web SDK in Chromium. The client script has the assertions, because the browser must keep running until its
+//! data arrives.
 
 use anyhow::Result;
 use sha2::{Digest, Sha256};

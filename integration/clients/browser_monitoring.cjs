@@ -1,5 +1,5 @@
-// Serves a page with the script of docs/browser-monitoring.md from an instrumented backend, visits it in Chromium,
-// and checks the results of the documented queries.
+// Serves a page with the script of docs/reference/browser-monitoring.md from an instrumented backend,
+// visits it in Chromium, and checks the results of the documented queries.
 // Usage: browser_monitoring.cjs HTTP_ADDRESS OTLP_HTTP_ADDRESS PAGE_ORIGIN BROWSER_TOKEN BACKEND_TOKEN
 
 const assert = require("node:assert/strict");
@@ -19,7 +19,7 @@ const { chromium } = require("playwright-core");
 const TIMEOUT_MS = 60_000;
 const [httpAddress, otlpAddress, origin, browserToken, backendToken] = process.argv.slice(2);
 const bearer = (token) => ({ Authorization: `Bearer ${token}` });
-const manual = fs.readFileSync(path.join(__dirname, "../../docs/browser-monitoring.md"), "utf8");
+const manual = fs.readFileSync(path.join(__dirname, "../../docs/reference/browser-monitoring.md"), "utf8");
 
 function codeBlocks(language) {
   return [...manual.matchAll(/^```(\w+)\n(.*?)^```/gms)].filter((block) => block[1] === language).map((block) => block[2]);

@@ -36,7 +36,7 @@ async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
     let _prometheus = start("prometheus", &args)?;
     let (mut server, old) = (SingleProcess::start(BINARY).await?, SingleProcess::start(BINARY).await?);
     for block in
-        shell_blocks()?.iter().filter(|block| block.page == "docs/getting-started.md" && block.is_tested)
+        shell_blocks()?.iter().filter(|block| block.page == "docs/start/first-data.md" && block.is_tested)
     {
         run_script(&old, &block.script).await?;
     }
@@ -45,7 +45,7 @@ async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
     let imported_s = tricord_runtime::now_ms() as f64 / 1000.0;
 
     let (mut output, mut flag_count) = (String::new(), 0);
-    for block in shell_blocks()?.iter().filter(|block| block.page == "docs/migrating.md") {
+    for block in shell_blocks()?.iter().filter(|block| block.page == "docs/start/migration.md") {
         let script = block
             .script
             .replace("/etc/prometheus/prometheus.yml", &config.to_string_lossy())

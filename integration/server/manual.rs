@@ -11,7 +11,7 @@ use tokio::process::Command;
 use tricord_testkit::SingleProcess;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const TUTORIAL: &str = "docs/getting-started.md";
+const TUTORIAL: &str = "docs/start/first-data.md";
 
 /// Makes HTTP errors fail a block, and directs `tricord` commands that name no address to the test server.
 const PRELUDE: &str = r#"
@@ -29,15 +29,12 @@ pub(crate) struct ShellBlock {
     pub(crate) script: String,
 }
 
-/// Returns the shell blocks of all pages. Later pages query the data that earlier pages write.
+/// Returns the shell blocks of all pages, in the order of the table of contents. Later pages query the data
+/// that earlier pages write.
 pub(crate) fn shell_blocks() -> Result<Vec<ShellBlock>> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut pages = vec!["README.md".to_owned()];
-    for entry in std::fs::read_dir(root.join("docs"))? {
-        pages.push(format!("docs/{}", entry?.file_name().to_string_lossy()));
-    }
-    pages.retain(|page| Path::new(page).extension().is_some_and(|extension| extension == "md"));
-    pages.sort();
+    pages.extend(crate::docs::manual_pages());
     let mut blocks = Vec::new();
     for page in pages {
         let markdown = std::fs::read_to_string(root.join(&page))?;

@@ -1,4 +1,4 @@
-//! Tests that released settings and flags keep working, and that `docs/configuration.md` is up to date.
+//! Tests that released settings and flags keep working, and that the configuration reference is up to date.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -160,7 +160,7 @@ fn released_command_flags_are_accepted() {
 /// Run with `UPDATE_DOCS=1` to regenerate the page.
 #[test]
 fn configuration_page_is_up_to_date() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/configuration.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/configuration.md");
     let page = print_config(&["--page".to_owned()], &[]);
     if std::env::var_os("UPDATE_DOCS").is_some() {
         std::fs::write(&path, &page).expect("the page is written");

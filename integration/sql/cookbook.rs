@@ -13,7 +13,7 @@ async fn documented_queries_return_rows_from_the_demo() -> Result<()> {
     let demo = LocalDemo::start(&[]).await?;
     let client = TestClient::new(&demo.address);
     let mut failures = Vec::new();
-    for (page, min_queries) in [("docs/sql.md", 1), ("docs/sql-cookbook.md", 12)] {
+    for (page, min_queries) in [("docs/query/sql.md", 1), ("docs/reference/sql-cookbook.md", 12)] {
         let markdown = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(page))?;
         let queries: Vec<&str> =
             markdown.split("```").filter_map(|block| block.strip_prefix("sql\n")).collect();

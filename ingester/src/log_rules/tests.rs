@@ -234,7 +234,7 @@ fn rules_apply_only_to_listed_tenants() {
 
 #[test]
 fn documented_example_is_valid() {
-    let page = include_str!("../../../docs/ingest.md");
+    let page = include_str!("../../../docs/send/processing.md");
     let (_, example) = page.split_once("```yaml\n# rules.yaml\n").unwrap();
     let (example, _) = example.split_once("```").unwrap();
     assert_eq!(rules(example).counts().count(), 6);
