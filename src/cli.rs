@@ -149,7 +149,7 @@ pub(crate) struct TimeoutArguments {
 
 /// Parses the command line of the process, runs the command and returns its exit code.
 pub fn run() -> ExitCode {
-    os::disable_huge_pages();
+    tricord_platform::disable_huge_pages();
     os::raise_open_file_limit();
     // Needed by HTTPS clients. Fails only if a provider is already installed.
     let _ = tricord_auth::crypto_provider().install_default();

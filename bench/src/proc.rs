@@ -5,7 +5,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use rustix::fs::{Advice, fadvise};
 
 /// The unit of CPU time in `/proc` (`USER_HZ`), which is 100 on all common Linux architectures.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -103,7 +102,7 @@ pub(crate) fn drop_page_cache(dir: &Path) {
     rustix::fs::sync();
     walk_files(dir, &mut |path, _| {
         if let Ok(file) = fs::File::open(path) {
-            let _ = fadvise(&file, 0, None, Advice::DontNeed);
+            tricord_platform::evict_from_page_cache(&file);
         }
     });
 }

@@ -125,12 +125,6 @@ async fn requests_fail_over_to_the_next_address() -> Result<()> {
     first.kill().await?;
     ensure!(query_lines(&client, "orders").await? == expected(2));
     second.process().pause()?;
-    // The signal takes effect asynchronously, so the second replica may still respond.
-    eventually(TIMEOUT, || async {
-        let lines = query_lines(&client, "orders").await?;
-        ensure!(lines == expected(3), "{lines:?}");
-        Ok(())
-    })
-    .await?;
+    ensure!(query_lines(&client, "orders").await? == expected(3));
     second.process().resume()
 }

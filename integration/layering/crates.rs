@@ -8,6 +8,7 @@ use super::{DependencyGraph, packages, short_name};
 const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("file-io", &[]),
     ("model", &[]),
+    ("platform", &[]),
     ("series", &[]),
     ("routing", &["model"]),
     ("profile", &["model"]),
@@ -24,16 +25,16 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("fragment", &["model", "profile", "routing", "promql", "logql", "traceql"]),
     ("wire", &["model"]),
     ("cluster-status", &["wire"]),
-    ("runtime", &["model"]),
+    ("runtime", &["model", "platform"]),
     ("object-storage", &["runtime"]),
     ("telemetry", &["model", "runtime"]),
     ("auth", &["model", "runtime", "yaml"]),
-    ("http-server", &["model", "runtime", "auth", "telemetry"]),
+    ("http-server", &["model", "platform", "runtime", "auth", "telemetry"]),
     ("http-client", &["auth", "file-io", "runtime"]),
     ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
     ("sql", &["model", "promql", "fragment", "wire", "runtime"]),
-    ("testkit", &["model"]),
+    ("testkit", &["model", "platform"]),
 ];
 
 /// Crates that belong to one role, each with that role and its permitted dependencies.
@@ -50,6 +51,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "traceql",
             "fragment",
             "replication",
+            "platform",
             "rocks",
             "wire",
         ],
@@ -110,7 +112,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         "proxy",
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read"],
     ),
-    ("mcp", "proxy", &["model", "traceql"]),
+    ("mcp", "proxy", &["model", "runtime", "traceql"]),
     ("postgres", "proxy", &["model", "runtime", "auth", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
@@ -152,7 +154,7 @@ fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
         let mut listed = SHARED_CRATES.iter().map(|(shared, allowed)| (shared, allowed)).chain(subcrates);
         let allowed: BTreeSet<&str> = match listed.find(|(listed, _)| *listed == name) {
             Some((_, allowed)) => allowed.iter().copied().collect(),
-            None if name == "bench" => BTreeSet::from(["model", "testkit"]),
+            None if name == "bench" => BTreeSet::from(["model", "platform", "testkit"]),
             None if name == "import" => BTreeSet::from(["file-io", "model", "remote-read"]),
             None if name == "demo" => BTreeSet::new(),
             None if ROLES.contains(&name.as_str()) => {

@@ -17,7 +17,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tricord_runtime::{MemoryBudget, resident_bytes};
+use tricord_runtime::MemoryBudget;
 use tricord_storage::{self as storage, Store};
 
 use crate::metrics::QuerierMetrics;
@@ -110,7 +110,8 @@ impl MemoryGuard {
     /// Updates the limits for writes, and flushes if necessary. Returns whether anything was flushed.
     fn enforce_limits(&self, policy: &mut MemoryPolicy) -> Result<bool, storage::Error> {
         let usage = self.store.memory_usage();
-        let limits = policy.update(resident_bytes(), usage, Instant::now());
+        let resident_bytes = tricord_platform::resident_bytes().unwrap_or(0);
+        let limits = policy.update(resident_bytes, usage, Instant::now());
         self.write_limit.store(usage.series_bytes + limits.memtable_bytes, Ordering::Relaxed);
         self.series_headroom_bytes.store(limits.series_headroom_bytes, Ordering::Relaxed);
         self.spans.set_memory_low(limits.is_near_ceiling);

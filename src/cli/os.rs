@@ -1,12 +1,10 @@
-//! Operating system setup of the process: resource limits, the allocator, huge pages and signals.
+//! Operating system setup of the process: resource limits, the allocator and signals.
 
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
-use rustix::process::{
-    Pid, Resource, Rlimit, Signal, getppid, getrlimit, set_parent_process_death_signal, setrlimit,
-};
+use rustix::process::{Pid, Resource, Rlimit, getppid, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tricord_runtime::Shutdown;
 
@@ -43,14 +41,6 @@ pub(super) fn configure_allocator(memory_limit_bytes: u64) -> Result<()> {
     bail!("cannot re-execute tricord: {error}; set the environment variable {PURGE_DELAY_VARIABLE}=0")
 }
 
-/// Disables transparent huge pages for this process. The allocator requests huge pages, so even a short-lived
-/// buffer makes the kernel clear 2 MiB. With huge pages enabled, creating a series took three times as long
-/// and a process used three times the memory.
-pub(super) fn disable_huge_pages() {
-    // A kernel without this switch has no transparent huge pages.
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
-
 /// Raises the soft limit on open files to the hard limit. With the usual default of 1024, idle connections
 /// could keep the store from opening its files.
 pub(super) fn raise_open_file_limit() {
@@ -63,8 +53,8 @@ pub(super) fn raise_open_file_limit() {
 /// `local-cluster`.
 pub(super) fn exit_with_parent(parent: Option<i32>) -> Result<()> {
     let Some(parent) = parent else { return Ok(()) };
-    set_parent_process_death_signal(Some(Signal::KILL)).context("cannot set the parent death signal")?;
-    // The parent may have exited before the signal was set.
+    tricord_platform::exit_with_parent().context("cannot watch the parent process")?;
+    // The parent may have exited before it was watched.
     if getppid() != Pid::from_raw(parent) {
         bail!("parent process {parent} has already exited");
     }

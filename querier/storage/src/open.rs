@@ -1,9 +1,7 @@
 //! Opens a store: checks the directory format, then restores state rows, generations and the WAL.
 
-use std::num::NonZeroU64;
 use std::sync::Arc;
 
-use rustix::fs::Advice::WillNeed;
 use tricord_rocks::RocksDb;
 
 use crate::config::{ReplayProgress, StoreConfig};
@@ -175,12 +173,9 @@ fn read_ahead(core: &StoreCore) {
         for (path, bytes) in core.rocks.file_paths(family).unwrap_or_default() {
             // The newest windows have the highest keys, which are at the end of a file.
             let prefetch_bytes = bytes.min(budget);
-            let advise = |file| {
-                rustix::fs::fadvise(file, bytes - prefetch_bytes, NonZeroU64::new(prefetch_bytes), WillNeed)
-            };
-            let advised = std::fs::File::open(&path).and_then(|file| Ok(advise(file)?));
-            if let Err(error) = advised {
-                tracing::debug!(path = %path.display(), %error, "cannot prefetch SST file");
+            match std::fs::File::open(&path) {
+                Ok(file) => tricord_platform::prefetch(&file, bytes - prefetch_bytes, prefetch_bytes),
+                Err(error) => tracing::debug!(path = %path.display(), %error, "cannot prefetch SST file"),
             }
             budget -= prefetch_bytes;
             if budget == 0 {

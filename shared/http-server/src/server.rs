@@ -8,14 +8,13 @@ mod tls_accept;
 mod wrong_protocol;
 
 use std::io;
+use std::os::fd::AsFd;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::Router;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-#[cfg(target_os = "linux")]
-use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -151,6 +150,7 @@ pub async fn serve_with_limits(
     serve_routes(listener, fixed_routes(router), shutdown, limits, authenticator).await
 }
 
+#[tricord_runtime::boxed_future]
 async fn serve_routes(
     listener: TcpListener,
     routes: RouterProvider,
@@ -290,7 +290,6 @@ fn connection_builder(limits: ServerLimits) -> auto::Builder<TokioExecutor> {
 }
 
 /// The maximum number of unsent response bytes in the kernel.
-#[cfg(target_os = "linux")]
 const MAX_UNSENT_BYTES: u32 = 256 << 10;
 
 async fn accept(
@@ -303,8 +302,7 @@ async fn accept(
     let _ = stream.set_nodelay(true);
     // Keeps the data for a slow client in this process, where it is accounted for, instead of in kernel
     // memory.
-    #[cfg(target_os = "linux")]
-    let _ = SockRef::from(&stream).set_tcp_notsent_lowat(MAX_UNSENT_BYTES);
+    tricord_platform::limit_unsent_bytes(stream.as_fd(), MAX_UNSENT_BYTES);
     Ok((stream, permit))
 }
 

@@ -5,7 +5,6 @@
 //! [`MemoryBudget::set_store_usage`]. A child budget ([`MemoryBudget::child_budget`]) caps one kind of work
 //! so that it cannot starve the others.
 
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -196,33 +195,11 @@ impl Drop for MemoryReservation {
     }
 }
 
-/// Returns the lowest memory limit of the process's cgroup (for example, that of a systemd service) and its
-/// ancestors.
-fn cgroup_memory_limit() -> Option<u64> {
-    let root = Path::new("/sys/fs/cgroup");
-    let memberships = std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let cgroup_path = memberships.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
-    // In a container, the process's cgroup is the root.
-    let groups = root.join(cgroup_path);
-    let groups = groups.ancestors().take_while(|group| group.starts_with(root));
-    let limit =
-        |group: &Path| std::fs::read_to_string(group.join("memory.max")).ok()?.trim().parse::<u64>().ok();
-    groups.filter_map(limit).min()
-}
-
 /// Returns the memory available to this process, in bytes: the lower of the cgroup limit and the machine's
 /// memory, or 1 GiB if neither can be read.
 #[must_use]
 pub fn machine_memory_bytes() -> u64 {
-    let machine = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| {
-        let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
-        Some(line.split_whitespace().nth(1)?.parse::<u64>().ok()? * 1024)
-    });
-    match (machine, cgroup_memory_limit()) {
-        (Some(machine), Some(group)) => machine.min(group),
-        (Some(bytes), None) | (None, Some(bytes)) => bytes,
-        (None, None) => 1 << 30,
-    }
+    tricord_platform::total_memory_bytes().unwrap_or(1 << 30)
 }
 
 #[cfg(test)]

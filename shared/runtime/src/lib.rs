@@ -19,6 +19,11 @@ mod throttle;
 mod token_bucket;
 
 pub use aligned_timer::{next_aligned_instant, sleep_aligned};
+/// Makes an `async fn` return a boxed future. Use it on large functions that other crates call.
+///
+/// Like a generic function, an `async fn` is compiled in every crate that awaits it, together with all the
+/// async functions that it awaits. A boxed future is compiled once, and costs one allocation per call.
+pub use async_recursion::async_recursion as boxed_future;
 pub use backoff::Backoff;
 pub use budget::{MemoryBudget, MemoryReservation, machine_memory_bytes};
 pub use clock::{now_ms, since_epoch};
@@ -27,7 +32,7 @@ pub use gauge_guard::GaugeGuard;
 pub use log_limiter::LogLimiter;
 pub use metrics::{LATENCY_BUCKETS, Metrics, SIZE_BUCKETS, latency_histogram, size_histogram};
 pub use pool::{BlockingPool, blocking, blocking_when};
-pub use process::{register_process_metrics, resident_bytes};
+pub use process::register_process_metrics;
 pub use redact::redact_url;
 pub use shutdown::Shutdown;
 pub use throttle::ByteThrottle;

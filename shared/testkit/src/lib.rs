@@ -8,6 +8,7 @@
 pub mod chunks;
 mod client;
 mod cluster;
+mod environment;
 mod histogram;
 pub mod jfr;
 pub mod otlp_profiles;
@@ -27,6 +28,7 @@ mod wait;
 
 pub use client::{HttpResponse, TestClient, http_client_builder};
 pub use cluster::{ClusterMember, ClusterTopology, LocalCluster};
+pub use environment::env_number;
 pub use ports::{free_base_port, free_ports};
 pub use process::TestProcess;
 pub use profile::{TestProfile, profile_push_body};

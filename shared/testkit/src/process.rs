@@ -8,11 +8,14 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, bail};
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
+use tricord_platform::{ProcessState, process_state};
 
 /// Number of bytes at the end of the log that are printed when a test fails.
 const LOG_TAIL_BYTES: usize = 6_000;
+/// Timeout for `SIGKILL` and `SIGSTOP` to take effect. A thread must first finish its disk I/O.
+const SIGNAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A process that the test started, either directly or through a local cluster.
 #[derive(Debug)]
@@ -92,15 +95,22 @@ impl TestProcess {
     /// Fails if the process no longer exists or does not exit.
     pub async fn kill(&mut self) -> Result<()> {
         self.signal(Signal::KILL)?;
-        self.wait_for_exit(Duration::from_secs(20)).await.map(|_| ())
+        self.wait_for_exit(SIGNAL_TIMEOUT).await.map(|_| ())
     }
 
-    /// Sends `SIGSTOP`. The process stops running, but its connections stay open.
+    /// Sends `SIGSTOP` and waits until every thread has stopped. The process's connections stay open.
     ///
     /// # Errors
-    /// Fails if the process no longer exists.
+    /// Fails if the process no longer exists or does not stop.
     pub fn pause(&self) -> Result<()> {
-        self.signal(Signal::STOP)
+        self.signal(Signal::STOP)?;
+
+        let deadline = Instant::now() + SIGNAL_TIMEOUT;
+        while process_state(self.pid()) != ProcessState::Stopped {
+            ensure!(Instant::now() < deadline, "{} did not stop within {SIGNAL_TIMEOUT:?}", self.name);
+            std::thread::sleep(Duration::from_millis(1));
+        }
+        Ok(())
     }
 
     /// Sends `SIGCONT`.
@@ -130,19 +140,10 @@ impl TestProcess {
     fn poll_exit(&mut self) -> Option<Option<ExitStatus>> {
         let exit = match &mut self.child {
             Some(child) => child.try_wait().ok().flatten().map(Some),
-            // A grandchild remains as a zombie until its parent reaps it.
-            None => (test_kill_process(self.pid).is_err() || self.is_zombie()).then_some(None),
+            None => (process_state(self.pid()) == ProcessState::Exited).then_some(None),
         };
         self.is_running &= exit.is_none();
         exit
-    }
-
-    /// Returns whether the process is a zombie with no running threads. A zombie keeps its ports until its
-    /// last thread exits.
-    fn is_zombie(&self) -> bool {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).unwrap_or_default();
-        let threads = fs::read_dir(format!("/proc/{}/task", self.pid())).map_or(0, Iterator::count);
-        threads <= 1 && stat.rsplit(')').next().is_some_and(|rest| rest.trim_start().starts_with('Z'))
     }
 
     /// Waits for the process to exit. The exit status is available only for a direct child.

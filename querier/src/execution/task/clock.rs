@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use rustix::time::{ClockId, clock_gettime};
+use tricord_platform::thread_cpu_time;
 
 /// A stopwatch for wall-clock and CPU time. It must be read on the thread that started it.
 pub(super) struct ThreadClock {
@@ -19,12 +19,6 @@ impl ThreadClock {
     pub(super) fn elapsed(&self) -> (Duration, Duration) {
         (self.started.elapsed(), thread_cpu_time().saturating_sub(self.cpu_at_start))
     }
-}
-
-/// Returns the total CPU time that this thread has used.
-fn thread_cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
 #[cfg(test)]

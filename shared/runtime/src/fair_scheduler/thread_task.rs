@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::thread::yield_now;
 use std::time::{Duration, Instant};
 
-use rustix::time::{ClockId, clock_gettime};
+use tricord_platform::thread_cpu_time;
 
 use super::accounting::LONG_WORK_THRESHOLD;
 use super::context::TenantContext;
@@ -105,11 +105,6 @@ impl Drop for ThreadTask {
             self.gate().leave();
         }
     }
-}
-
-fn thread_cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
 pub(super) fn thread_tenant() -> Option<TenantContext> {

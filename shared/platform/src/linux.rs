@@ -1,0 +1,105 @@
+//! The Linux implementation.
+
+use std::fs::{self, File};
+use std::io;
+use std::num::NonZeroU64;
+use std::os::fd::BorrowedFd;
+use std::path::Path;
+
+use rustix::fs::{Advice, fadvise};
+use rustix::process::{Signal, set_parent_process_death_signal};
+use socket2::SockRef;
+
+use crate::ProcessState;
+
+/// Returns the number that follows `name` in a file such as `/proc/meminfo`.
+fn read_field(path: &str, name: &str) -> Option<u64> {
+    let text = fs::read_to_string(path).ok()?;
+    let value = text.lines().find_map(|line| line.strip_prefix(name))?;
+    value.split_whitespace().next()?.parse().ok()
+}
+
+/// Returns the lowest memory limit of the process's cgroup (for example, that of a systemd service) and its
+/// ancestors.
+fn cgroup_memory_limit() -> Option<u64> {
+    let root = Path::new("/sys/fs/cgroup");
+    let memberships = fs::read_to_string("/proc/self/cgroup").unwrap_or_default();
+    // In a container, the process's cgroup is the root.
+    let own_path = memberships.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
+
+    root.join(own_path)
+        .ancestors()
+        .take_while(|group| group.starts_with(root))
+        .filter_map(|group| fs::read_to_string(group.join("memory.max")).ok()?.trim().parse().ok())
+        .min()
+}
+
+/// Returns the lower of the machine's memory and this process's cgroup limit.
+#[must_use]
+pub fn total_memory_bytes() -> Option<u64> {
+    let machine = read_field("/proc/meminfo", "MemTotal:").map(|kib| kib * 1024);
+    machine.into_iter().chain(cgroup_memory_limit()).min()
+}
+
+/// Returns the resident memory of this process.
+#[must_use]
+pub fn resident_bytes() -> Option<u64> {
+    read_field("/proc/self/status", "VmRSS:").map(|kib| kib * 1024)
+}
+
+/// Returns the number of threads of this process.
+#[must_use]
+pub fn thread_count() -> Option<u64> {
+    read_field("/proc/self/status", "Threads:")
+}
+
+/// Returns the number of open file descriptors of this process.
+#[must_use]
+pub fn open_file_count() -> Option<u64> {
+    Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64)
+}
+
+/// Returns the state of a process.
+#[must_use]
+pub fn process_state(pid: u32) -> ProcessState {
+    let read_code = |thread: fs::DirEntry| {
+        let stat = fs::read_to_string(thread.path().join("stat")).ok()?;
+        // The state follows the command name, which may itself contain parentheses.
+        stat.rsplit_once(") ")?.1.chars().next()
+    };
+
+    let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let codes: String = threads.filter_map(read_code).collect();
+    ProcessState::from_codes(&codes)
+}
+
+/// Kills this process when its current parent exits.
+///
+/// # Errors
+/// Fails if the kernel rejects the request.
+pub fn exit_with_parent() -> io::Result<()> {
+    Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
+}
+
+/// Disables transparent huge pages for this process. The allocator requests huge pages, so even a short-lived
+/// buffer makes the kernel clear 2 MiB. With huge pages enabled, creating a series took three times as long
+/// and a process used three times the memory.
+pub fn disable_huge_pages() {
+    // A kernel without this switch has no transparent huge pages.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
+/// Advises the kernel to read a range of a file into the page cache.
+pub fn prefetch(file: &File, offset: u64, bytes: u64) {
+    let _ = fadvise(file, offset, NonZeroU64::new(bytes), Advice::WillNeed);
+}
+
+/// Advises the kernel to drop a file from the page cache.
+pub fn evict_from_page_cache(file: &File) {
+    let _ = fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// Limits the unsent data that the kernel buffers for a TCP socket, if the kernel supports that.
+pub fn limit_unsent_bytes(socket: BorrowedFd<'_>, bytes: u32) {
+    let _ = SockRef::from(&socket).set_tcp_notsent_lowat(bytes);
+}
