@@ -355,6 +355,7 @@ impl Ingester {
     ///
     /// # Errors
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
+    #[tricord_runtime::boxed_future]
     pub async fn import_text(&self, tenant: &Tenant, text: &str) -> Result<WriteOutcome, Error> {
         let options = decode::text::TextOptions { now_ms: now_ms(), ..Default::default() };
         let mut budget = decode::DecodeBudget::new(self.config.max_decoded_bytes.as_usize());
@@ -366,6 +367,7 @@ impl Ingester {
     ///
     /// # Errors
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
+    #[tricord_runtime::boxed_future]
     pub async fn export_traces(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<WriteOutcome, Error> {
         let mut budget = decode::DecodeBudget::new(self.config.max_decoded_bytes.as_usize());
         let decoded = decode::otlp::decode_traces(&request, &mut budget)?;
@@ -376,6 +378,7 @@ impl Ingester {
     ///
     /// # Errors
     /// Same as [`Ingester::write`], plus [`Error::TooLarge`].
+    #[tricord_runtime::boxed_future]
     pub async fn export_logs(&self, tenant: &Tenant, request: bytes::Bytes) -> Result<WriteOutcome, Error> {
         let deadline = self.deadline();
         let mut router = self.new_router(tenant, request.len(), deadline).await?;

@@ -4,6 +4,7 @@
 
 mod agents;
 mod analysis;
+mod boxed_handler;
 mod context;
 mod correlation;
 mod explain;
@@ -34,6 +35,7 @@ mod traces;
 use axum::Router;
 use axum::routing::{get, post};
 
+use self::boxed_handler::{boxed, boxed_with_path, get_or_post};
 use crate::state::Proxy;
 
 pub use context::{GrafanaOrigin, RequestContext};
@@ -68,15 +70,15 @@ impl Proxy {
 
 fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
     let local_routes = Router::new()
-        .route("/api/v1/sql", get(sql::query).post(sql::query))
+        .route("/api/v1/sql", get_or_post(sql::query))
         .merge(correlation::routes())
         .merge(pyroscope::routes());
     let routes = Router::new()
         .merge(prometheus::routes("/api/v1", rules.as_ref()))
-        .route("/api/v1/logs/export", get(loki::export).post(loki::export))
-        .route("/api/v1/logs/tail", get(loki::tail_over_http).post(loki::tail_over_http))
-        .route("/api/v1/traces/{id}/analysis", get(analysis::analyze_trace))
-        .route("/api/v1/traces/pin", post(pin::pin_traces).put(pin::pin_traces))
+        .route("/api/v1/logs/export", get_or_post(loki::export))
+        .route("/api/v1/logs/tail", get_or_post(loki::tail_over_http))
+        .route("/api/v1/traces/{id}/analysis", get(boxed_with_path(analysis::analyze_trace)))
+        .route("/api/v1/traces/pin", post(boxed(pin::pin_traces)).put(boxed(pin::pin_traces)))
         .merge(agents::routes())
         .merge(federation::routes())
         .merge(federation::local_only(proxy, local_routes))

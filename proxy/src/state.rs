@@ -175,6 +175,7 @@ impl Proxy {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the metadata service does not respond within three seconds.
+    #[tricord_runtime::boxed_future]
     pub async fn tenant_usage(&self) -> Result<Arc<[TenantUse]>, Error> {
         self.0.status.tenant_usage().await
     }

@@ -102,6 +102,7 @@ pub struct CausesReport {
 /// # Errors
 /// Fails if the baseline overlaps the window, if a query exceeds a limit or times out, or if a shard is
 /// missing and partial results are not allowed.
+#[tricord_runtime::boxed_future]
 pub async fn find_causes(
     session: &CorrelationSession<'_>,
     request: &CausesRequest,

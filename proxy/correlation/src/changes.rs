@@ -28,6 +28,7 @@ pub use recorded::{NewChange, record_change};
 ///
 /// # Errors
 /// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
+#[tricord_runtime::boxed_future]
 pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> Result<Vec<Change>, Error> {
     // Read beyond the period, so that its boundaries do not separate two reports of one deployment.
     let range = period.widen(MAX_REPORT_DISTANCE_MS, MAX_REPORT_DISTANCE_MS);
@@ -50,6 +51,7 @@ pub async fn list_changes(session: &CorrelationSession<'_>, period: Period) -> R
 ///
 /// # Errors
 /// Same as [`list_changes`].
+#[tricord_runtime::boxed_future]
 pub async fn list_recorded_changes(
     session: &CorrelationSession<'_>,
     period: Period,
@@ -84,6 +86,7 @@ pub struct ChangesReport {
 ///
 /// # Errors
 /// Same as [`list_changes`].
+#[tricord_runtime::boxed_future]
 pub async fn find_changes(
     session: &CorrelationSession<'_>,
     request: &ChangesRequest,

@@ -100,6 +100,7 @@ struct Finding {
 ///
 /// # Errors
 /// [`Error::BadData`] if a query or time range is invalid. Also fails if a query fails.
+#[tricord_runtime::boxed_future]
 pub async fn compare(
     session: &CorrelationSession<'_>,
     request: &CompareRequest,

@@ -131,6 +131,7 @@ struct RelatedData {
 /// # Errors
 /// [`Error::NotFound`] if a trace, span or ID does not exist, [`Error::BadData`] if the starting point matches
 /// several environments, and the errors of the engine's queries.
+#[tricord_runtime::boxed_future]
 pub async fn correlate(
     session: &CorrelationSession<'_>,
     request: &CorrelateRequest,

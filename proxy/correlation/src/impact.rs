@@ -100,6 +100,7 @@ pub struct ImpactReport {
 /// # Errors
 /// Fails if an attribute is invalid, if the request matches services in several namespaces or environments,
 /// if a query exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
+#[tricord_runtime::boxed_future]
 pub async fn find_impact(
     session: &CorrelationSession<'_>,
     request: &ImpactRequest,

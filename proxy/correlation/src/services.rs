@@ -157,6 +157,7 @@ pub struct ServiceList {
 /// # Errors
 /// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not
 /// allowed.
+#[tricord_runtime::boxed_future]
 pub async fn list_resources(
     session: &CorrelationSession<'_>,
     request: &CatalogRequest,
@@ -185,6 +186,7 @@ pub async fn list_resources(
 ///
 /// # Errors
 /// Same as [`list_resources`].
+#[tricord_runtime::boxed_future]
 pub async fn list_services(
     session: &CorrelationSession<'_>,
     request: &CatalogRequest,

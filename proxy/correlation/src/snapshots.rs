@@ -130,6 +130,7 @@ impl SnapshotQuota {
 /// # Errors
 /// Fails if the request is invalid or selects no data, the name is in use, the quota is exceeded, a shard is
 /// missing or the copy times out.
+#[tricord_runtime::boxed_future]
 pub async fn create(
     engine: &Engine,
     tenant: &Tenant,
@@ -165,6 +166,7 @@ pub async fn create(
 ///
 /// # Errors
 /// Fails if a shard is missing.
+#[tricord_runtime::boxed_future]
 pub async fn list(engine: &Engine, tenant: &Tenant) -> Result<Vec<Snapshot>, Error> {
     SnapshotStore::new(engine, tenant).list().await
 }
@@ -173,6 +175,7 @@ pub async fn list(engine: &Engine, tenant: &Tenant) -> Result<Vec<Snapshot>, Err
 ///
 /// # Errors
 /// [`Error::NotFound`] if there is none. Also fails if a shard is missing.
+#[tricord_runtime::boxed_future]
 pub async fn find(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Snapshot, Error> {
     let found = list(engine, tenant).await?.into_iter().find(|snapshot| snapshot.name == name);
     found.ok_or_else(|| not_found(name))
@@ -182,6 +185,7 @@ pub async fn find(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Snapsh
 ///
 /// # Errors
 /// Same as [`find`]. Also fails if the snapshot is incomplete.
+#[tricord_runtime::boxed_future]
 pub async fn open(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Tenant, Error> {
     let snapshot = find(engine, tenant, name).await?;
     match snapshot.state {
@@ -197,6 +201,7 @@ pub async fn open(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Tenant
 ///
 /// # Errors
 /// Same as [`find`]. Also fails while the snapshot is being copied, because later writes would outlive it.
+#[tricord_runtime::boxed_future]
 pub async fn delete(engine: &Engine, tenant: &Tenant, name: &str) -> Result<(), Error> {
     let store = SnapshotStore::new(engine, tenant);
     let mut snapshots = store.list().await?;

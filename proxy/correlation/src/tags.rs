@@ -101,6 +101,7 @@ pub fn check_dimensions(rows: usize, header: &[String]) -> Result<(), Error> {
 ///
 /// # Errors
 /// Fails like [`upload_table`].
+#[tricord_runtime::boxed_future]
 pub async fn upload_cells(
     session: &CorrelationSession<'_>,
     name: &str,
@@ -124,6 +125,7 @@ pub async fn upload_cells(
 ///
 /// # Errors
 /// [`Error::BadData`] if the file is invalid or ambiguous, exceeds a limit, or has a tag of another table.
+#[tricord_runtime::boxed_future]
 pub async fn upload_table(
     session: &CorrelationSession<'_>,
     name: &str,
@@ -185,6 +187,7 @@ fn describe_unmatched_keys(table: &TagTable, entries: &[CatalogEntry]) -> Option
 ///
 /// # Errors
 /// [`Error::Unavailable`] if the shard with the tables is missing.
+#[tricord_runtime::boxed_future]
 pub async fn list_tables(session: &CorrelationSession<'_>) -> Result<Vec<TableSummary>, Error> {
     Ok(session.load_tag_tables().await?.iter().map(|table| TableSummary::from(&**table)).collect())
 }
@@ -193,6 +196,7 @@ pub async fn list_tables(session: &CorrelationSession<'_>) -> Result<Vec<TableSu
 ///
 /// # Errors
 /// [`Error::NotFound`] if there is no such table.
+#[tricord_runtime::boxed_future]
 pub async fn export_table(
     session: &CorrelationSession<'_>,
     name: &str,
@@ -213,6 +217,7 @@ pub async fn export_table(
 ///
 /// # Errors
 /// [`Error::NotFound`] if there is no such table.
+#[tricord_runtime::boxed_future]
 pub async fn delete_table(session: &CorrelationSession<'_>, name: &str) -> Result<(), Error> {
     check_name(name)?;
     if session.remove_tag_table(name).await? { Ok(()) } else { Err(not_found(name)) }

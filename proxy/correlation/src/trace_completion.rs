@@ -33,6 +33,7 @@ const MAX_INLINE_COMPARED_SPANS: usize = 100;
 /// # Errors
 /// Fails on a timeout, if the memory budget is exhausted, or if a shard is missing and partial results are not
 /// allowed.
+#[tricord_runtime::boxed_future]
 pub async fn complete_trace(
     session: &CorrelationSession<'_>,
     spans: Vec<SpanRecord>,

@@ -35,6 +35,7 @@ const SPAN_ATTRIBUTES: u32 = 9;
 ///
 /// # Errors
 /// Fails if the memory budget is exhausted.
+#[tricord_runtime::boxed_future]
 pub async fn repair_trace(
     (mut trace, mut memory): (LoadedTrace, QueryResources),
     rpc_id_attribute: &str,

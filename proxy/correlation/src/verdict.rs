@@ -96,6 +96,7 @@ pub struct VerdictReport {
 /// # Errors
 /// [`Error::BadData`] if the window is invalid or the request matches several services. Also fails if a query
 /// exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
+#[tricord_runtime::boxed_future]
 pub async fn rate_deployment(
     session: &CorrelationSession<'_>,
     request: &VerdictRequest,

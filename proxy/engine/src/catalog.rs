@@ -38,6 +38,7 @@ const MAX_INLINE_RECORDS: usize = 200;
 /// # Errors
 /// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not
 /// allowed.
+#[tricord_runtime::boxed_future]
 pub async fn list_resources(
     engine: &Engine,
     context: &QueryContext,

@@ -15,6 +15,7 @@ use crate::tags::check_deletion;
 /// # Errors
 /// [`Error::BadData`] if `deletion` mentions a tag or the cluster label, the error from loading the tag
 /// tables, and the errors of [`delete_unchecked`].
+#[tricord_runtime::boxed_future]
 pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
     check_deletion(engine, tenant, deletion).await?;
     reject_cluster_label(engine, tenant, deletion)?;
@@ -47,6 +48,7 @@ fn reject_cluster_label(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpe
 ///
 /// # Errors
 /// Names the shards that did not acknowledge the delete, and the reasons. The other shards have applied it.
+#[tricord_runtime::boxed_future]
 pub async fn delete_unchecked(
     engine: &Engine,
     tenant: &Tenant,

@@ -70,6 +70,7 @@ pub(crate) type DocumentParser<T> = fn(Document) -> Result<(T, u64), Error>;
 ///
 /// # Errors
 /// [`Error::BadData`] if the name is invalid or a limit is exceeded, and the errors of [`write_logs`].
+#[tricord_runtime::boxed_future]
 pub async fn put(
     engine: &Engine,
     context: &QueryContext,
@@ -122,6 +123,7 @@ pub async fn put(
 ///
 /// # Errors
 /// [`Error::Unavailable`] if the shard is missing.
+#[tricord_runtime::boxed_future]
 pub async fn remove(engine: &Engine, context: &QueryContext, kind: &str, name: &str) -> Result<bool, Error> {
     let collection = DocumentCollection::new(engine, context, kind)?;
     let exists = collection.list_versions().await?.contains_key(name);
@@ -135,6 +137,7 @@ pub async fn remove(engine: &Engine, context: &QueryContext, kind: &str, name: &
 ///
 /// # Errors
 /// [`Error::Unavailable`] if the shard is missing.
+#[tricord_runtime::boxed_future]
 pub async fn list(engine: &Engine, context: &QueryContext, kind: &str) -> Result<Vec<Arc<Document>>, Error> {
     fn keep_unparsed(document: Document) -> Result<(Document, u64), Error> {
         let bytes = document.body.len() as u64;

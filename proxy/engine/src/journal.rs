@@ -76,6 +76,7 @@ impl<'a> Journal<'a> {
     ///
     /// # Errors
     /// Same as [`write_logs`].
+    #[tricord_runtime::boxed_future]
     pub async fn append(&self, stream: &str, entry: &JournalEntry) -> Result<(), Error> {
         let record = LogRecord {
             labels: Labels::from_pairs([("instance", self.name), ("job", ARCHIVE), ("stream", stream)]),
@@ -91,6 +92,7 @@ impl<'a> Journal<'a> {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the shard is missing.
+    #[tricord_runtime::boxed_future]
     pub async fn read(
         &self,
         stream: &str,
@@ -108,6 +110,7 @@ impl<'a> Journal<'a> {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the shard is missing or the cluster does not support archives yet.
+    #[tricord_runtime::boxed_future]
     pub async fn last_time_ms(&self, stream: &str, before_ms: i64) -> Result<Option<i64>, Error> {
         // Archives read as empty until the format level is known to support them.
         wait_until_writable(self.engine, &self.archive).await?;
@@ -119,6 +122,7 @@ impl<'a> Journal<'a> {
     ///
     /// # Errors
     /// [`Error::Unavailable`] if the shard is missing.
+    #[tricord_runtime::boxed_future]
     pub async fn delete_before(&self, time_ms: i64) -> Result<(), Error> {
         let deletion = DeletionSpec {
             selectors: vec![vec![Matcher::equal("instance", self.name)]],

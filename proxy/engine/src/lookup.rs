@@ -27,6 +27,7 @@ pub struct LookupResult<T> {
 /// # Errors
 /// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not
 /// allowed.
+#[tricord_runtime::boxed_future]
 pub async fn list_series(
     engine: &Engine,
     context: &QueryContext,
@@ -41,6 +42,7 @@ pub async fn list_series(
 ///
 /// # Errors
 /// Same as [`list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_label_names(
     engine: &Engine,
     context: &QueryContext,
@@ -57,6 +59,7 @@ pub async fn list_label_names(
 ///
 /// # Errors
 /// Same as [`list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_label_values(
     engine: &Engine,
     context: &QueryContext,
@@ -73,6 +76,7 @@ pub async fn list_label_values(
 ///
 /// # Errors
 /// Same as [`list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_metadata(
     engine: &Engine,
     context: &QueryContext,
@@ -89,6 +93,7 @@ pub async fn list_metadata(
 ///
 /// # Errors
 /// Same as [`list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_exemplars(
     engine: &Engine,
     context: &QueryContext,
@@ -101,6 +106,7 @@ pub async fn list_exemplars(
 ///
 /// # Errors
 /// Same as [`list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn compute_cardinality(
     engine: &Engine,
     context: &QueryContext,

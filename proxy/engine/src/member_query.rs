@@ -30,6 +30,7 @@ const MAX_EXEMPLARS: u64 = 10_000;
 /// # Errors
 /// [`Error::BadData`] if the fragment is invalid or of a kind that is not federated, and the errors of a query.
 /// Missing shards are part of the response.
+#[tricord_runtime::boxed_future]
 pub async fn execute(
     engine: &Engine,
     context: QueryContext,

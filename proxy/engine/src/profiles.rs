@@ -44,6 +44,7 @@ const TREE_MERGE_FACTOR: usize = 3;
 /// [`Error::BadData`] if the query is invalid or has several tenants. [`Error::Unavailable`] if a data node
 /// does not support profiles, or if a shard is missing and partial results are not allowed. Also fails if the
 /// query exceeds a limit or times out.
+#[tricord_runtime::boxed_future]
 pub async fn list_series(
     engine: &Engine,
     context: &QueryContext,
@@ -62,6 +63,7 @@ pub async fn list_series(
 ///
 /// # Errors
 /// Same as [`list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_label_names(
     engine: &Engine,
     context: &QueryContext,
@@ -79,6 +81,7 @@ pub async fn list_label_names(
 ///
 /// # Errors
 /// Same as [`list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_label_values(
     engine: &Engine,
     context: &QueryContext,
@@ -100,6 +103,7 @@ pub async fn list_label_values(
 ///
 /// # Errors
 /// Same as [`list_series`]. A `limit` of 0 is invalid.
+#[tricord_runtime::boxed_future]
 pub async fn list_profiles(
     engine: &Engine,
     context: &QueryContext,
@@ -118,6 +122,7 @@ pub async fn list_profiles(
 ///
 /// # Errors
 /// Same as [`list_series`]. The selector must have a type, and the range at most 11,000 steps.
+#[tricord_runtime::boxed_future]
 pub async fn query_totals(
     engine: &Engine,
     context: &QueryContext,
@@ -139,6 +144,7 @@ pub async fn query_totals(
 ///
 /// # Errors
 /// Same as [`list_series`]. The selector must have a type.
+#[tricord_runtime::boxed_future]
 pub async fn merge_profiles(
     engine: &Engine,
     context: &QueryContext,
@@ -166,6 +172,7 @@ pub async fn merge_profiles(
 ///
 /// # Errors
 /// Same as [`list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn read_profiles(
     engine: &Engine,
     context: &QueryContext,

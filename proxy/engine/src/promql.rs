@@ -135,6 +135,7 @@ impl Drop for CancelOnDrop {
 ///
 /// # Errors
 /// Fails if the query is invalid for the data, exceeds a limit, times out, or needs a shard that is missing.
+#[tricord_runtime::boxed_future]
 pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryResult, Error> {
     let arrived = Instant::now();
     let mut resources = engine.admit(&request.context).await?;
@@ -198,6 +199,7 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
 ///
 /// # Errors
 /// Same as [`execute`].
+#[tricord_runtime::boxed_future]
 pub async fn explain(engine: &Engine, request: &QueryRequest) -> Result<PlanStep, Error> {
     let _permit = engine.admit(&request.context).await?;
     let canceled = CancelOnDrop(Arc::new(AtomicBool::new(false)));

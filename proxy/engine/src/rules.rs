@@ -29,6 +29,7 @@ fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, E
 ///
 /// # Errors
 /// Fails if the query is invalid, exceeds a limit or times out, or if a shard is missing.
+#[tricord_runtime::boxed_future]
 pub async fn evaluate_promql(
     engine: &Engine,
     tenants: &[Tenant],
@@ -43,6 +44,7 @@ pub async fn evaluate_promql(
 ///
 /// # Errors
 /// Same as [`evaluate_promql`].
+#[tricord_runtime::boxed_future]
 pub async fn evaluate_local_promql(
     engine: &Engine,
     tenants: &[Tenant],
@@ -76,6 +78,7 @@ async fn run_promql(
 ///
 /// # Errors
 /// Same as [`evaluate_promql`].
+#[tricord_runtime::boxed_future]
 pub async fn evaluate_logql(
     engine: &Engine,
     tenants: &[Tenant],
@@ -116,6 +119,7 @@ pub async fn evaluate_logql(
 ///
 /// # Errors
 /// Same as [`evaluate_promql`].
+#[tricord_runtime::boxed_future]
 pub async fn evaluate_traceql(
     engine: &Engine,
     tenants: &[Tenant],

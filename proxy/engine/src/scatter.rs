@@ -192,6 +192,7 @@ impl ScatterExecutor {
     /// [`Error::Unavailable`] if the cluster has no shards yet, [`Error::Timeout`] at the deadline, and any
     /// data node error that a retry on another replica would not fix. A shard without a live replica is not
     /// an error; it is listed in [`ScatterResult::missing`].
+    #[tricord_runtime::boxed_future]
     pub async fn run(&self, job: &ScatterJob) -> Result<ScatterResult, Error> {
         if let Some(result) = self.try_run_inline(job) {
             return Ok(result);

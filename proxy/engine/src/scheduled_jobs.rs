@@ -40,6 +40,7 @@ impl JobInfo {
     ///
     /// # Errors
     /// If a shard is unavailable or a document is corrupt.
+    #[tricord_runtime::boxed_future]
     pub async fn list(engine: &Engine, context: &QueryContext) -> Result<Vec<Self>, Error> {
         let mut jobs = Vec::new();
         for document in documents::list(engine, context, DOCUMENT_KIND).await? {
@@ -119,6 +120,7 @@ impl JobStore<'_> {
     ///
     /// # Errors
     /// If the job's shard is unavailable.
+    #[tricord_runtime::boxed_future]
     pub async fn load_progress(&self) -> Result<Option<i64>, Error> {
         self.journal()?.last_time_ms(PROGRESS_STREAM, i64::MAX).await
     }
@@ -127,6 +129,7 @@ impl JobStore<'_> {
     ///
     /// # Errors
     /// If the job's shard is unavailable.
+    #[tricord_runtime::boxed_future]
     pub async fn save_progress(&self, time_ms: i64) -> Result<(), Error> {
         let entry = JournalEntry { time_ms, body: Bytes::from_static(b"done") };
         self.journal()?.append(PROGRESS_STREAM, &entry).await
@@ -136,6 +139,7 @@ impl JobStore<'_> {
     ///
     /// # Errors
     /// If a shard is unavailable, or the tenant has too many jobs.
+    #[tricord_runtime::boxed_future]
     pub async fn save_info(
         &self,
         max_interval_ms: i64,
@@ -150,6 +154,7 @@ impl JobStore<'_> {
     ///
     /// # Errors
     /// If the job's shard is unavailable.
+    #[tricord_runtime::boxed_future]
     pub async fn load(&self, stream: &str, start_ms: i64) -> Result<Option<PeriodResult>, Error> {
         let mut entries = self.journal()?.read(stream, start_ms..start_ms + 1, 1).await?;
         entries.pop().map(PeriodResult::from_entry).transpose()
@@ -160,6 +165,7 @@ impl JobStore<'_> {
     ///
     /// # Errors
     /// If the job's shard is unavailable.
+    #[tricord_runtime::boxed_future]
     pub async fn load_previous(&self, stream: &str, end_ms: i64) -> Result<Option<PeriodResult>, Error> {
         let start_ms = self.journal()?.last_time_ms(PROGRESS_STREAM, end_ms).await?;
         let Some(start_ms) = start_ms else { return Ok(None) };
@@ -171,6 +177,7 @@ impl JobStore<'_> {
     ///
     /// # Errors
     /// If the job's shard is unavailable.
+    #[tricord_runtime::boxed_future]
     pub async fn commit(&self, stream: &str, result: &PeriodResult) -> Result<PeriodResult, Error> {
         self.journal()?.append(stream, &result.to_entry()).await?;
         let stored = self.load(stream, result.start_ms).await?;
@@ -199,6 +206,7 @@ fn new_context(engine: &Engine, tenant: &Tenant) -> QueryContext {
 ///
 /// # Errors
 /// The last error, after all jobs have been tried.
+#[tricord_runtime::boxed_future]
 pub async fn remove_expired(
     engine: &Engine,
     tenant: &Tenant,

@@ -37,6 +37,7 @@ impl SeriesReader {
     ///
     /// # Errors
     /// Fails if the admission queue is full or the wait times out.
+    #[tricord_runtime::boxed_future]
     pub async fn start(engine: &Engine, tenants: TenantSet) -> Result<Self, Error> {
         let limits = engine.limits(&tenants);
         let resources = engine.admit(&QueryContext::new(tenants.clone(), now_ms(), limits)).await?;
@@ -61,6 +62,7 @@ impl SeriesReader {
     ///
     /// # Errors
     /// Fails if the read exceeds a limit or times out, or if a shard is missing.
+    #[tricord_runtime::boxed_future]
     pub async fn read(
         &mut self,
         engine: &Engine,

@@ -16,6 +16,7 @@ use crate::tenant_fanout::fetch;
 ///
 /// # Errors
 /// Fails if the context has several tenants, the admission queue is full or the deadline passes.
+#[tricord_runtime::boxed_future]
 pub async fn admit(
     engine: &Engine,
     mut context: QueryContext,
@@ -39,6 +40,7 @@ pub async fn within_deadline<T>(context: &QueryContext, work: impl Future<Output
 ///
 /// # Errors
 /// Fails if a limit is exceeded, an operator fails, or a shard is missing and partial results are not allowed.
+#[tricord_runtime::boxed_future]
 pub async fn run_fragment(
     engine: &Engine,
     context: &QueryContext,

@@ -170,6 +170,7 @@ pub(crate) async fn check_deletion(
 }
 
 /// Returns the label names of all tags, for autocompletion.
+#[tricord_runtime::boxed_future]
 pub async fn list_tag_names(engine: &Engine, context: &QueryContext) -> BTreeSet<String> {
     load_for_completion(engine, context).await.iter().flat_map(|table| tag_labels(table)).collect()
 }

@@ -59,6 +59,7 @@ type BatchRounds = Vec<Vec<(ShardId, Bytes)>>;
 /// # Errors
 /// [`Error::Unavailable`] if a shard does not acknowledge the write, or if the cluster does not support
 /// archives yet. [`Error::BadData`] if some data is rejected, for example because it is in the future.
+#[tricord_runtime::boxed_future]
 pub async fn write_logs(engine: &Engine, tenant: &Tenant, records: &[LogRecord]) -> Result<(), Error> {
     send_logs(engine, WriteCommand { tenant, is_internal: false }, records).await
 }
@@ -68,6 +69,7 @@ pub async fn write_logs(engine: &Engine, tenant: &Tenant, records: &[LogRecord])
 ///
 /// # Errors
 /// Same as [`write_logs`].
+#[tricord_runtime::boxed_future]
 pub async fn write_internal_logs(
     engine: &Engine,
     tenant: &Tenant,
@@ -92,6 +94,7 @@ async fn send_logs(engine: &Engine, command: WriteCommand<'_>, records: &[LogRec
 ///
 /// # Errors
 /// Same as [`write_logs`].
+#[tricord_runtime::boxed_future]
 pub async fn write_series(engine: &Engine, tenant: &Tenant, series: &[SeriesBatch]) -> Result<(), Error> {
     let shards = wait_until_writable(engine, tenant).await?;
     send_rounds(engine, tenant, build_series_rounds(tenant, shards, series)).await
@@ -101,6 +104,7 @@ pub async fn write_series(engine: &Engine, tenant: &Tenant, series: &[SeriesBatc
 ///
 /// # Errors
 /// Same as [`write_logs`].
+#[tricord_runtime::boxed_future]
 pub async fn write_spans(engine: &Engine, tenant: &Tenant, spans: &[SpanRecord]) -> Result<(), Error> {
     let shards = wait_until_writable(engine, tenant).await?;
     let place = |span: &SpanRecord| {
@@ -117,6 +121,7 @@ pub async fn write_spans(engine: &Engine, tenant: &Tenant, spans: &[SpanRecord])
 ///
 /// # Errors
 /// Same as [`write_logs`]. [`Error::BadData`] if a single profile exceeds [`MAX_CHUNK_BYTES`].
+#[tricord_runtime::boxed_future]
 pub async fn write_profiles(engine: &Engine, tenant: &Tenant, chunks: &[ProfileChunk]) -> Result<(), Error> {
     if chunks.iter().all(|chunk| chunk.profiles.is_empty()) {
         return Ok(());

@@ -42,6 +42,7 @@ impl McpServer {
     ///
     /// # Errors
     /// [`Error::Transport`] if the client does not follow the protocol.
+    #[tricord_runtime::boxed_future]
     pub async fn serve_stdio(self) -> Result<(), Error> {
         let service = match rmcp::serve_server(self, rmcp::transport::stdio()).await {
             Ok(service) => service,

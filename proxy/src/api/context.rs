@@ -125,6 +125,22 @@ impl RequestContext {
         Ok(Self { tenants, params, origin: GrafanaOrigin::from_headers(&parts.headers), now_ms: now_ms() })
     }
 
+    /// Parses a request and resolves its tenants. The future is boxed, because every handler awaits it.
+    #[tricord_runtime::boxed_future]
+    async fn extract(request: Request, proxy: &Proxy) -> Result<Self, Error> {
+        let (parts, body) = request.into_parts();
+        let context = Self::parse(&parts, body).await?;
+        let tenants = resolve_tenants(proxy, &parts, &context.params, context.tenants).await?;
+        let context = Self { tenants, ..context };
+
+        let clusters = read_clusters(&context.params);
+        if !clusters.is_empty() {
+            let query = proxy.engine().federated_context(context.tenants.clone(), context.now_ms, &clusters);
+            query.check_clusters()?;
+        }
+        Ok(context)
+    }
+
     /// Creates a context from headers and decoded parameters.
     ///
     /// # Errors
@@ -160,15 +176,6 @@ impl FromRequest<Proxy> for RequestContext {
     type Rejection = Response;
 
     async fn from_request(request: Request, proxy: &Proxy) -> Result<Self, Response> {
-        let (parts, body) = request.into_parts();
-        let context = Self::parse(&parts, body).await.map_err(|error| error_response(&error))?;
-        let tenants = resolve_tenants(proxy, &parts, &context.params, context.tenants).await;
-        let context = Self { tenants: tenants.map_err(|error| error_response(&error))?, ..context };
-        let clusters = read_clusters(&context.params);
-        if !clusters.is_empty() {
-            let query = proxy.engine().federated_context(context.tenants.clone(), context.now_ms, &clusters);
-            query.check_clusters().map_err(|error| error_response(&error))?;
-        }
-        Ok(context)
+        Self::extract(request, proxy).await.map_err(|error| error_response(&error))
     }
 }

@@ -20,6 +20,7 @@ use axum::http::Uri;
 use axum::routing::{get, post};
 use tricord_proxy_engine::Error;
 
+use super::boxed_handler::{boxed, boxed_with_path};
 use super::context::RequestContext;
 use crate::state::Proxy;
 use envelope::JaegerError;
@@ -27,12 +28,12 @@ use envelope::JaegerError;
 /// The routes, relative to `/jaeger`.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/api/services", get(services::list_services))
-        .route("/api/services/{service}/operations", get(services::list_operation_names))
-        .route("/api/operations", get(services::list_operations))
-        .route("/api/traces", get(search::find_traces))
-        .route("/api/traces/{id}", get(search::get_trace))
-        .route("/api/dependencies", get(search::get_dependencies))
+        .route("/api/services", get(boxed(services::list_services)))
+        .route("/api/services/{service}/operations", get(boxed_with_path(services::list_operation_names)))
+        .route("/api/operations", get(boxed(services::list_operations)))
+        .route("/api/traces", get(boxed(search::find_traces)))
+        .route("/api/traces/{id}", get(boxed_with_path(search::get_trace)))
+        .route("/api/dependencies", get(boxed(search::get_dependencies)))
         .route("/api/transform", post(transform::transform))
         .nest("/api/v3", v3::routes())
         .route("/{*rest}", get(unknown_path))

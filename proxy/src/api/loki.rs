@@ -18,9 +18,10 @@ mod volume;
 
 use axum::Router;
 use axum::extract::OriginalUri;
-use axum::routing::{MethodRouter, get};
+use axum::routing::get;
 use tricord_proxy_engine::Error;
 
+use super::boxed_handler::{boxed, boxed_with_path, get_or_post};
 use super::context::RequestContext;
 use super::fallback::otlp_hint;
 use super::rules::{RuleRoutes, rule_state_routes};
@@ -41,7 +42,7 @@ pub(super) fn routes(rules: Option<&RuleRoutes>) -> Router<Proxy> {
         .nest("/api/v1", api_v1_routes())
         .nest("/api/v1/rules", rule_groups)
         .nest("/prometheus/api/v1", rule_state_routes(rules))
-        .route("/{*rest}", get(unknown_path).post(unknown_path))
+        .route("/{*rest}", get_or_post(unknown_path))
 }
 
 pub(super) fn fuzz_parameters(context: &RequestContext) {
@@ -50,33 +51,30 @@ pub(super) fn fuzz_parameters(context: &RequestContext) {
 }
 
 fn api_v1_routes() -> Router<Proxy> {
-    // Clients send long queries as a form POST.
-    macro_rules! get_or_post {
-        ($handler:expr) => {
-            MethodRouter::new().get($handler).post($handler)
-        };
-    }
     Router::new()
-        .route("/query", get_or_post!(query::instant_query))
-        .route("/query_range", get_or_post!(query::range_query))
-        .route("/explain", get_or_post!(explain::explain))
-        .route("/labels", get_or_post!(labels::label_names))
-        .route("/label", get_or_post!(labels::label_names))
-        .route("/label/{name}/values", get_or_post!(labels::label_values))
-        .route("/series", get_or_post!(labels::series))
-        .route("/detected_labels", get_or_post!(labels::detected_labels))
-        .route("/index/stats", get_or_post!(volume::index_stats))
-        .route("/index/volume", get_or_post!(volume::volume))
-        .route("/index/volume_range", get_or_post!(volume::volume_range))
-        .route("/index/shards", get_or_post!(status::index_shards))
-        .route("/detected_fields", get_or_post!(fields::detected_fields))
-        .route("/detected_field/{name}/values", get_or_post!(fields::detected_field_values))
+        .route("/query", get_or_post(boxed(query::instant_query)))
+        .route("/query_range", get_or_post(query::range_query))
+        .route("/explain", get_or_post(boxed(explain::explain)))
+        .route("/labels", get_or_post(boxed(labels::label_names)))
+        .route("/label", get_or_post(boxed(labels::label_names)))
+        .route("/label/{name}/values", get_or_post(boxed_with_path(labels::label_values)))
+        .route("/series", get_or_post(boxed(labels::series)))
+        .route("/detected_labels", get_or_post(boxed(labels::detected_labels)))
+        .route("/index/stats", get_or_post(boxed(volume::index_stats)))
+        .route("/index/volume", get_or_post(boxed(volume::volume)))
+        .route("/index/volume_range", get_or_post(boxed(volume::volume_range)))
+        .route("/index/shards", get_or_post(status::index_shards))
+        .route("/detected_fields", get_or_post(boxed(fields::detected_fields)))
+        .route("/detected_field/{name}/values", get_or_post(boxed_with_path(fields::detected_field_values)))
         .route("/tail", get(tail::websocket::tail_over_websocket))
-        .route("/patterns", get_or_post!(patterns::patterns))
-        .route("/format_query", get_or_post!(status::format_query))
+        .route("/patterns", get_or_post(boxed(patterns::patterns)))
+        .route("/format_query", get_or_post(status::format_query))
         .route("/status/buildinfo", get(status::buildinfo))
-        .route("/drilldown-limits", get(status::drilldown_limits))
-        .route("/delete", get(delete::list).post(delete::create).put(delete::create).delete(delete::cancel))
+        .route("/drilldown-limits", get(boxed(status::drilldown_limits)))
+        .route(
+            "/delete",
+            get(delete::list).post(boxed(delete::create)).put(boxed(delete::create)).delete(delete::cancel),
+        )
 }
 
 async fn unknown_path(OriginalUri(uri): OriginalUri) -> LokiError {

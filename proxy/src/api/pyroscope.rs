@@ -25,6 +25,7 @@ mod tests;
 use axum::Router;
 use axum::routing::{get, post};
 
+use super::boxed_handler::{boxed, boxed_with_path, get_or_post};
 use super::context::RequestContext;
 use crate::state::Proxy;
 use connect::MessageEncoding;
@@ -37,15 +38,15 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/settings.v1.RecordingRulesService/{method}", post(connect::reject_method))
         .route("/vcs.v1.VCSService/{method}", post(connect::reject_method))
         .route("/adhocprofiles.v1.AdHocProfileService/{method}", post(connect::reject_method))
-        .route("/pyroscope/render", get(flamebearer::render))
-        .route("/pyroscope/render-diff", get(flamebearer::render_diff))
-        .route("/api/v1/profiles/types", get(native::types).post(native::types))
-        .route("/api/v1/profiles/labels", get(native::label_names).post(native::label_names))
-        .route("/api/v1/profiles/label/{name}/values", get(native::label_values).post(native::label_values))
-        .route("/api/v1/profiles/list", get(native::list).post(native::list))
-        .route("/api/v1/profiles/totals", get(native::totals).post(native::totals))
-        .route("/api/v1/profiles/flamegraph", get(native::flame_graph).post(native::flame_graph))
-        .route("/api/v1/profiles/pprof", get(native::download).post(native::download))
+        .route("/pyroscope/render", get(boxed(flamebearer::render)))
+        .route("/pyroscope/render-diff", get(boxed(flamebearer::render_diff)))
+        .route("/api/v1/profiles/types", get_or_post(boxed(native::types)))
+        .route("/api/v1/profiles/labels", get_or_post(boxed(native::label_names)))
+        .route("/api/v1/profiles/label/{name}/values", get_or_post(boxed_with_path(native::label_values)))
+        .route("/api/v1/profiles/list", get_or_post(boxed(native::list)))
+        .route("/api/v1/profiles/totals", get_or_post(boxed(native::totals)))
+        .route("/api/v1/profiles/flamegraph", get_or_post(boxed(native::flame_graph)))
+        .route("/api/v1/profiles/pprof", get_or_post(boxed(native::download)))
 }
 
 /// Runs the parameter parsers and discards their results, for fuzzing.

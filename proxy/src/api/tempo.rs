@@ -24,6 +24,7 @@ use axum::routing::get;
 use serde_json::json;
 use tricord_proxy_engine::Error;
 
+use super::boxed_handler::{boxed, boxed_with_path, get_or_post};
 use super::context::RequestContext;
 use super::response::ApiResponse;
 use crate::state::Proxy;
@@ -36,15 +37,15 @@ pub(super) fn routes() -> Router<Proxy> {
         .route("/api/status/buildinfo", get(buildinfo))
         .route("/api/traces/{id}", get(trace::trace_v1))
         .route("/api/v2/traces/{id}", get(trace::trace_v2))
-        .route("/api/search", get(search::search))
-        .route("/api/metrics/query_range", get(metrics::query_range))
-        .route("/api/metrics/query", get(metrics::query))
-        .route("/api/explain", get(explain::explain).post(explain::explain))
-        .route("/api/format_query", get(format::format_query).post(format::format_query))
-        .route("/api/search/tags", get(tags::tags_v1))
-        .route("/api/search/tag/{tag}/values", get(tags::values_v1))
-        .route("/api/v2/search/tags", get(tags::tags_v2))
-        .route("/api/v2/search/tag/{tag}/values", get(tags::values_v2))
+        .route("/api/search", get(boxed(search::search)))
+        .route("/api/metrics/query_range", get(boxed(metrics::query_range)))
+        .route("/api/metrics/query", get(boxed(metrics::query)))
+        .route("/api/explain", get_or_post(boxed(explain::explain)))
+        .route("/api/format_query", get_or_post(format::format_query))
+        .route("/api/search/tags", get(boxed(tags::tags_v1)))
+        .route("/api/search/tag/{tag}/values", get(boxed_with_path(tags::values_v1)))
+        .route("/api/v2/search/tags", get(boxed(tags::tags_v2)))
+        .route("/api/v2/search/tag/{tag}/values", get(boxed_with_path(tags::values_v2)))
         .route("/{*rest}", get(unknown_path))
 }
 

@@ -85,6 +85,7 @@ impl HttpClient {
     ///
     /// # Errors
     /// If the credentials are unavailable, the connection fails, or there are too many redirects.
+    #[tricord_runtime::boxed_future]
     pub async fn get(&self, url: &Url, headers: HeaderMap) -> Result<Response, String> {
         let session = self.cached_session().await?;
         let credentials = session.credential_headers().await?;
@@ -95,6 +96,7 @@ impl HttpClient {
     ///
     /// # Errors
     /// Same as [`HttpClient::get`].
+    #[tricord_runtime::boxed_future]
     pub async fn post(&self, url: &Url, headers: HeaderMap, body: Bytes) -> Result<Response, String> {
         let session = self.cached_session().await?;
         let credentials = session.credential_headers().await?;
@@ -116,6 +118,7 @@ impl HttpClient {
     ///
     /// # Errors
     /// If the request fails or the response status is not 2xx.
+    #[tricord_runtime::boxed_future]
     pub async fn post_json(&self, url: &Url, body: Bytes) -> Result<(), String> {
         let session = {
             let _guard = self.0.load_lock.lock().await;

@@ -161,6 +161,7 @@ impl StorageLocation {
 
     /// Lists the names of the top-level files and directories. The list is empty if the location does not
     /// exist.
+    #[tricord_runtime::boxed_future]
     pub async fn list_names(&self) -> Result<Vec<String>> {
         let listed = match &self.backend {
             StorageBackend::Dir(dir) => {
@@ -182,6 +183,7 @@ impl StorageLocation {
     }
 
     /// Lists the files in a subdirectory of the location.
+    #[tricord_runtime::boxed_future]
     pub async fn list_files(&self, directory: &str) -> Result<Vec<ObjectInfo>> {
         let listed = match &self.backend {
             StorageBackend::Dir(dir) => {
@@ -212,6 +214,7 @@ impl StorageLocation {
     }
 
     /// Opens a file for streaming. Returns `None` if it does not exist.
+    #[tricord_runtime::boxed_future]
     pub async fn read(&self, name: &str) -> Result<Option<ByteStream>> {
         let display_name = self.display_file(name);
         match &self.backend {
@@ -234,6 +237,7 @@ impl StorageLocation {
     }
 
     /// Reads an entire file, and fails if it is larger than `max_bytes`. Returns `None` if it does not exist.
+    #[tricord_runtime::boxed_future]
     pub async fn read_all(&self, name: &str, max_bytes: u64) -> Result<Option<Vec<u8>>> {
         let display_name = self.display_file(name);
         let buffer = match &self.backend {
@@ -257,6 +261,7 @@ impl StorageLocation {
     /// Reads a byte range of a file. The result is shorter if the file ends earlier, and `None` if the file does
     /// not exist. Unlike other requests, this one is not repeated after the client's own retries, because a
     /// query is waiting for it.
+    #[tricord_runtime::boxed_future]
     pub async fn read_range(&self, name: &str, range: Range<u64>) -> Result<Option<Bytes>> {
         let result = match &self.backend {
             StorageBackend::Dir(dir) => {
@@ -279,6 +284,7 @@ impl StorageLocation {
     ///
     /// # Errors
     /// If the directory or the object storage cannot be written.
+    #[tricord_runtime::boxed_future]
     pub async fn write(&self, name: &str, data: Bytes) -> Result<()> {
         let result = match &self.backend {
             StorageBackend::Dir(dir) => {
@@ -297,6 +303,7 @@ impl StorageLocation {
     }
 
     /// Deletes a file, and its directory if that becomes empty. A missing file is not an error.
+    #[tricord_runtime::boxed_future]
     pub async fn remove(&self, name: &str) -> Result<()> {
         let removed = match &self.backend {
             StorageBackend::Dir(dir) => {

@@ -53,7 +53,10 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
         }
     }
     let overrides = Value::Object(overrides);
-    let settings: Settings = layers.merge(Serialized::defaults(&overrides)).extract().map_err(|error| {
+
+    // `Figment::extract` would compile the deserializers of all settings for several source types.
+    let merged = layers.merge(Serialized::defaults(&overrides)).find_value("")?;
+    let settings: Settings = merged.deserialize().map_err(|error| {
         let path = error.path.clone();
         let is_from_file = overrides.pointer(&format!("/{}", path.join("/"))).is_none() && !path.is_empty();
         let text = if is_from_file { file_text.as_str() } else { "" };

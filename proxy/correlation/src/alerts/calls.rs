@@ -50,6 +50,7 @@ fn increase_query(metric: &str) -> String {
 ///
 /// # Errors
 /// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not allowed.
+#[tricord_runtime::boxed_future]
 pub async fn list_calls(session: &CorrelationSession<'_>, time_ms: i64) -> Result<Vec<CallCounts>, Error> {
     let [calls, failed] = [REQUESTS_METRIC, FAILED_REQUESTS_METRIC].map(increase_query);
     let grid = instant_grid(time_ms);

@@ -80,6 +80,7 @@ pub(super) fn instant_grid(time_ms: i64) -> EvalGrid {
 }
 
 /// Searches traces, logs, `target_info` and tag tables concurrently. A failed lookup only omits its hint.
+#[tricord_runtime::boxed_future]
 pub async fn find_hints(session: &CorrelationSession<'_>, request: &HintRequest) -> AlertHints {
     let (service, selector, time_ms) = (&request.service, &request.selector, request.time_ms);
     let range_ms = time_ms.saturating_sub(LOOKBACK_MS)..time_ms.saturating_add(MINUTE_MS);

@@ -54,6 +54,7 @@ impl AlertCatalog {
     /// # Errors
     /// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not
     /// allowed.
+    #[tricord_runtime::boxed_future]
     pub async fn load(&mut self, session: &CorrelationSession<'_>, time_ms: i64) -> Result<(), Error> {
         let (start_ms, end_ms) = (time_ms.saturating_sub(LOOKBACK_MS), time_ms.saturating_add(LOOKAHEAD_MS));
         self.add(session.list_resources(Period::new("period of an alert", start_ms, end_ms)?).await?);

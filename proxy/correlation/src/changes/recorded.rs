@@ -160,6 +160,7 @@ pub(super) async fn load(session: &CorrelationSession<'_>, period: Period) -> Re
 ///
 /// # Errors
 /// [`Error::BadData`] if a field is too long or the time is out of range. Also fails if the write fails.
+#[tricord_runtime::boxed_future]
 pub async fn record_change(
     session: &CorrelationSession<'_>,
     request: &NewChange,

@@ -42,6 +42,7 @@ struct FrameLink {
 /// # Errors
 /// [`Error::BadData`] if the query is invalid or does not select one service, and the errors of the engine's
 /// queries.
+#[tricord_runtime::boxed_future]
 pub async fn link_frames(
     session: &CorrelationSession<'_>,
     query: &str,

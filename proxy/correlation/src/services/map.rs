@@ -68,6 +68,7 @@ pub struct ServiceMap {
 /// # Errors
 /// Fails if a query exceeds a limit or times out, or if a shard is missing and partial results are not
 /// allowed.
+#[tricord_runtime::boxed_future]
 pub async fn build_service_map(
     session: &CorrelationSession<'_>,
     request: &CatalogRequest,

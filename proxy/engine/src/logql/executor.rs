@@ -54,6 +54,7 @@ impl<'a> LogQueryExecutor<'a> {
     ///
     /// # Errors
     /// Fails if the admission queue is full or the deadline passes.
+    #[tricord_runtime::boxed_future]
     pub async fn start(engine: &'a Engine, context: QueryContext) -> Result<Self, Error> {
         Ok(Self {
             session: QuerySession::start(engine, context).await?,
@@ -106,6 +107,7 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Returns the first lines of a query, up to its limit and in its direction.
+    #[tricord_runtime::boxed_future]
     pub async fn query_lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
         let (limit, forward) = (query.limit as usize, query.forward);
         let mut mentions = TagMentions::default();
@@ -125,6 +127,7 @@ impl<'a> LogQueryExecutor<'a> {
     /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. There can be any
     /// number of lines between two results, so lines are fetched in pages. Each page starts at the first
     /// timestamp that the next result can have.
+    #[tricord_runtime::boxed_future]
     pub async fn query_lines_at_interval(
         &self,
         mut query: LogLinesQuery,
@@ -154,6 +157,7 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Evaluates a metric query. Call [`LogQueryExecutor::reserve_for_result`] with the final value.
+    #[tricord_runtime::boxed_future]
     pub async fn evaluate(&self, expr: MetricExpr, steps: StepGrid) -> Result<MetricValue, Error> {
         let aggregations = pushed_aggregations(&expr);
         self.evaluate_subplans(expr, aggregations, steps).await
@@ -197,6 +201,7 @@ impl<'a> LogQueryExecutor<'a> {
 
     /// Returns the sorted values of the label `name` in the matching streams, or their label names if `name`
     /// is `None`.
+    #[tricord_runtime::boxed_future]
     pub async fn query_labels(
         &self,
         matchers: Vec<Vec<Matcher>>,
@@ -212,6 +217,7 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Returns the sorted label sets of the matching streams.
+    #[tricord_runtime::boxed_future]
     pub async fn query_label_sets(
         &self,
         matchers: Vec<Vec<Matcher>>,
@@ -222,6 +228,7 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Returns the matching streams with their total lines and bytes.
+    #[tricord_runtime::boxed_future]
     pub async fn query_totals(
         &self,
         matchers: Vec<Vec<Matcher>>,
@@ -235,6 +242,7 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Adds to each read of a plan the totals of the streams that it selects.
+    #[tricord_runtime::boxed_future]
     pub async fn estimate_reads(&self, tree: &mut PlanStep<LogRead>) -> Result<(), Error> {
         let mut reads: Vec<&mut LogRead> = Vec::new();
         tree.reads_mut(&mut |read| reads.push(read));

@@ -21,6 +21,7 @@ const LEVEL_LABELS: [&str; 2] = ["detected_level", "level"];
 
 /// Returns up to `limit` patterns, the most frequent first. If the data nodes cannot count all lines by
 /// pattern, the patterns are mined from the newest lines.
+#[tricord_runtime::boxed_future]
 pub async fn find_patterns(
     executor: &LogQueryExecutor<'_>,
     log: &LogExpr,

@@ -35,6 +35,7 @@ pub struct VolumeRequest {
 
 impl VolumeRequest {
     /// Returns the largest volumes over the entire range, each as one point at the end of the range.
+    #[tricord_runtime::boxed_future]
     pub async fn query_total(self, executor: &LogQueryExecutor<'_>) -> Result<MetricValue, Error> {
         let request = self.with_default_labels(executor).await?;
         let mut sums: BTreeMap<LabelPairs, u64> = BTreeMap::new();
@@ -54,6 +55,7 @@ impl VolumeRequest {
     }
 
     /// Returns the largest volumes with one point per step, together with the step grid.
+    #[tricord_runtime::boxed_future]
     pub async fn query_by_step(
         self,
         executor: &LogQueryExecutor<'_>,

@@ -24,6 +24,7 @@ type ListResult<T> = Result<LookupResult<LimitedList<Vec<T>>>, Error>;
 ///
 /// # Errors
 /// Same as [`lookup::list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_series(engine: &Engine, context: &QueryContext, query: LabelQuery) -> ListResult<Labels> {
     let Some(tags) = resolve(engine, context, &query, "").await? else {
         return lookup::list_series(engine, context, query).await;
@@ -36,6 +37,7 @@ pub async fn list_series(engine: &Engine, context: &QueryContext, query: LabelQu
 ///
 /// # Errors
 /// Same as [`lookup::list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_label_names(
     engine: &Engine,
     context: &QueryContext,
@@ -60,6 +62,7 @@ pub async fn list_label_names(
 ///
 /// # Errors
 /// Same as [`lookup::list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_label_values(
     engine: &Engine,
     context: &QueryContext,
@@ -94,6 +97,7 @@ pub async fn list_label_values(
 ///
 /// # Errors
 /// Same as [`lookup::list_series`].
+#[tricord_runtime::boxed_future]
 pub async fn list_exemplars(
     engine: &Engine,
     context: &QueryContext,

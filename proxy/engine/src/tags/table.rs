@@ -186,6 +186,7 @@ fn decode_strings(input: &mut Reader<'_>, count: usize) -> Result<Vec<String>, C
 ///
 /// # Errors
 /// [`Error::Unavailable`] if the shard with the tables is missing.
+#[tricord_runtime::boxed_future]
 pub async fn load_tables(engine: &Engine, context: &QueryContext) -> Result<Vec<Arc<TagTable>>, Error> {
     fn parse(Document { name, body, .. }: Document) -> Result<(TagTable, u64), Error> {
         let table = TagTable::decode(&name, &body)
@@ -203,6 +204,7 @@ pub async fn load_tables(engine: &Engine, context: &QueryContext) -> Result<Vec<
 ///
 /// # Errors
 /// Same as [`documents::put`].
+#[tricord_runtime::boxed_future]
 pub async fn store_table(engine: &Engine, context: &QueryContext, table: &TagTable) -> Result<(), Error> {
     documents::put(engine, context, DOCUMENT_KIND, &table.name, table.encode().into()).await
 }
@@ -211,6 +213,7 @@ pub async fn store_table(engine: &Engine, context: &QueryContext, table: &TagTab
 ///
 /// # Errors
 /// Same as [`documents::remove`].
+#[tricord_runtime::boxed_future]
 pub async fn remove_table(engine: &Engine, context: &QueryContext, name: &str) -> Result<bool, Error> {
     documents::remove(engine, context, DOCUMENT_KIND, name).await
 }

@@ -56,6 +56,7 @@ pub enum TraceSearchRequest {
 
 impl TraceSearchRequest {
     /// Returns the matching traces, newest first.
+    #[tricord_runtime::boxed_future]
     pub async fn run(self, executor: &TraceQueryExecutor<'_>) -> Result<PartialList<TraceSummary>, Error> {
         match self {
             Self::Traceql(query) => executor.search_traceql(query).await,
@@ -115,6 +116,7 @@ impl<'a> TraceQueryExecutor<'a> {
     ///
     /// # Errors
     /// Fails if the admission queue is full or the deadline passes.
+    #[tricord_runtime::boxed_future]
     pub async fn start(engine: &'a Engine, context: QueryContext) -> Result<Self, Error> {
         Ok(Self {
             session: QuerySession::start(engine, context).await?,
@@ -145,6 +147,7 @@ impl<'a> TraceQueryExecutor<'a> {
     /// # Errors
     /// [`Error::Unavailable`] if the trace's shard is missing, or if no span is found and the shard is
     /// possibly stale.
+    #[tricord_runtime::boxed_future]
     pub async fn load_trace_with_memory(&self, id: TraceId) -> Result<(LoadedTrace, QueryResources), Error> {
         let body = FragmentBody::TraceById(TraceById { trace_id: id.0, start_ns: 0, end_ns: 0 });
         // Leave memory for rendering the trace and for other queries.
@@ -230,6 +233,7 @@ impl<'a> TraceQueryExecutor<'a> {
     }
 
     /// Returns the traces that match the conditions of `query`, newest first.
+    #[tricord_runtime::boxed_future]
     pub async fn search(&self, query: SearchQuery) -> Result<PartialList<TraceSummary>, Error> {
         let mut mentions = TagMentions::default();
         for condition in &query.conditions {
@@ -252,6 +256,7 @@ impl<'a> TraceQueryExecutor<'a> {
     }
 
     /// Returns the traces that match a TraceQL query, newest first.
+    #[tricord_runtime::boxed_future]
     pub async fn search_traceql(&self, mut query: TraceqlSearch) -> Result<PartialList<TraceSummary>, Error> {
         let range = search_range(query.start_ns, query.end_ns);
         let catalog_missing = self.rewrite_tags(&mut query.query, range).await?;
@@ -274,6 +279,7 @@ impl<'a> TraceQueryExecutor<'a> {
     }
 
     /// Returns the names of all services. The empty name represents spans without a service.
+    #[tricord_runtime::boxed_future]
     pub async fn list_services(&self) -> Result<PartialList<String>, Error> {
         let values = TraceqlValues {
             attribute: format!("resource.{SERVICE_NAME}"),
@@ -288,6 +294,7 @@ impl<'a> TraceQueryExecutor<'a> {
     }
 
     /// Returns the operations of `service`, or of all services if it is empty.
+    #[tricord_runtime::boxed_future]
     pub async fn list_operations(&self, service: &str) -> Result<PartialList<ServiceOperation>, Error> {
         let body = FragmentBody::Operations { service: service.to_owned(), start_ns: 0, end_ns: u64::MAX };
         let scattered = self.session.run(ShardSelection::All, ReplicaSelection::Even, body).await?;
@@ -297,6 +304,7 @@ impl<'a> TraceQueryExecutor<'a> {
 
     /// Returns the `(type, value)` pairs of an attribute, or `(scope, tag)` pairs if `query` names no
     /// attribute. The values of a tag table's column are not restricted by the query's filter.
+    #[tricord_runtime::boxed_future]
     pub async fn list_tag_pairs(
         &self,
         mut query: TraceqlValues,

@@ -19,6 +19,7 @@ use super::conditions::{
     resolve_limit,
 };
 use super::service_name::{from_jaeger_service, root_service, service_names, to_jaeger_service};
+use crate::api::boxed_handler::{boxed, boxed_with_path};
 use crate::api::context::RequestContext;
 use crate::api::otlp;
 use crate::api::params::parse_rfc3339;
@@ -31,11 +32,11 @@ use crate::stored_spans::{ResourceGroup, group_spans};
 /// The routes, relative to `/jaeger/api/v3`.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/services", get(list_services))
-        .route("/operations", get(list_operations))
-        .route("/trace-summaries", get(find_summaries))
-        .route("/traces", get(find_traces))
-        .route("/traces/{id}", get(get_trace))
+        .route("/services", get(boxed(list_services)))
+        .route("/operations", get(boxed(list_operations)))
+        .route("/trace-summaries", get(boxed(find_summaries)))
+        .route("/traces", get(boxed(find_traces)))
+        .route("/traces/{id}", get(boxed_with_path(get_trace)))
 }
 
 /// An error that is rendered in the format of API v3.

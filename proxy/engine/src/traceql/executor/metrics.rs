@@ -36,6 +36,7 @@ impl TraceQueryExecutor<'_> {
     ///
     /// If `exemplars` is set, that many exemplars are chosen from all matching spans. Otherwise, up to
     /// [`DEFAULT_EXEMPLARS`] are chosen, possibly from only a sample of the matching spans.
+    #[tricord_runtime::boxed_future]
     pub async fn evaluate_metrics(
         &self,
         series: &Series,
@@ -99,6 +100,7 @@ impl TraceQueryExecutor<'_> {
     ///
     /// # Errors
     /// Fails if the query exceeds a limit, or if a shard is missing and partial results are not allowed.
+    #[tricord_runtime::boxed_future]
     pub async fn gather_states(
         &self,
         subplan: usize,
