@@ -6,17 +6,10 @@
 # (the Python linter). Some come from conda-forge, if micromamba is installed. Nothing is changed if everything is present.
 set -eu
 
-say() { echo "tricord: $*" >&2; }
-
-fail() {
-    say "$*"
-    exit 1
-}
+cd "$(dirname "$0")/.."
+. scripts/environment.sh
 
 need_rust() {
-    if ! command -v cargo >/dev/null 2>&1; then
-        [ -r "$HOME/.cargo/env" ] && . "$HOME/.cargo/env"
-    fi
     command -v cargo >/dev/null 2>&1 || fail "cargo is missing. Install Rust 1.95 or newer first:
     curl --proto '=https' --tlsv1.2 -sSf https://sh.rustup.rs | sh
 then open a new shell (or: . \"\$HOME/.cargo/env\") and run make again."
@@ -24,14 +17,20 @@ then open a new shell (or: . \"\$HOME/.cargo/env\") and run make again."
     [ "$minor" -ge 95 ] 2>/dev/null || fail "$(cargo --version) is too old: Rust 1.95 or newer is needed (rustup update stable)."
 }
 
+# Succeeds if at least one of the paths exists.
+any_exists() {
+    for path in "$@"; do [ ! -e "$path" ] || return 0; done
+    return 1
+}
+
 have_libclang() {
     [ -n "${LIBCLANG_PATH:-}" ] && return 0
-    ls /usr/lib/llvm-*/lib/libclang.so* /usr/lib/llvm-*/lib/libclang-*.so* /usr/lib/*/libclang*.so* >/dev/null 2>&1
+    any_exists /usr/lib/llvm-*/lib/libclang.so* /usr/lib/*/libclang-[0-9]*.so* /usr/lib*/libclang.so*
 }
 
 # bindgen needs clang's own headers (stddef.h and the like) besides the library.
 have_clang_headers() {
-    ls -d /usr/lib/llvm-*/lib/clang/*/include /usr/lib/clang/*/include >/dev/null 2>&1 || [ -n "${BINDGEN_EXTRA_CLANG_ARGS:-}" ]
+    any_exists /usr/lib/llvm-*/lib/clang/*/include /usr/lib*/clang/*/include || [ -n "${BINDGEN_EXTRA_CLANG_ARGS:-}" ]
 }
 
 missing=""
@@ -41,7 +40,9 @@ build_packages() {
     need_rust
     command -v c++ >/dev/null 2>&1 || want g++
     command -v make >/dev/null 2>&1 || want make
-    { have_libclang && have_clang_headers; } || want libclang-dev
+    # On macOS, libclang comes with the compiler.
+    [ "$(uname -s)" = Darwin ] || { have_libclang && have_clang_headers; } || want libclang-dev
+    ! command -v apt-get >/dev/null 2>&1 || [ -r /etc/ssl/certs/ca-certificates.crt ] || want ca-certificates
     ! build_needs_node || node_packages
 }
 
@@ -72,6 +73,8 @@ test_packages() {
     command -v vmctl >/dev/null 2>&1 || want victoria-metrics
     command -v curl >/dev/null 2>&1 || want curl
     command -v jq >/dev/null 2>&1 || want jq
+    command -v ps >/dev/null 2>&1 || want procps
+    command -v ip >/dev/null 2>&1 || want iproute2
     command -v psql >/dev/null 2>&1 || want postgresql-client
     command -v javac >/dev/null 2>&1 || want default-jdk-headless
     [ -r /usr/share/java/postgresql.jar ] || want libpostgresql-jdbc-java
@@ -98,13 +101,7 @@ bench_packages() {
 
 # From conda-forge, as no cargo has it without minutes of compiling. Who lacks it is told by scripts/deny.sh.
 lint_tools() {
-    { command -v cargo-deny || command -v "$TRICORD_CACHE/lint/bin/cargo-deny"; } >/dev/null 2>&1 && return 0
-    for conda in micromamba mamba conda; do
-        command -v "$conda" >/dev/null 2>&1 || continue
-        say "installing cargo-deny with $conda"
-        "$conda" create --yes --quiet --prefix "$TRICORD_CACHE/lint" --override-channels --channel conda-forge cargo-deny >&2 || true
-        return 0
-    done
+    command -v cargo-deny >/dev/null 2>&1 || conda_environment lint cargo-deny cargo-deny
 }
 
 install_packages() {
@@ -120,8 +117,9 @@ install_packages() {
     # Debian starts a server when it installs one; tests start their own.
     # shellcheck disable=SC2086
     $root env DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install --yes -qq --no-install-recommends $missing >&2
-    case "$missing " in *" nginx-light "*) disable_service nginx ;; esac
-    case "$missing " in *" victoria-metrics "*) disable_service victoria-metrics ;; esac
+    for package in $missing; do
+        case "$package" in nginx-light | victoria-metrics | prometheus*) disable_service "${package%-light}" ;; esac
+    done
 }
 
 # disable_service NAME: stops and disables a package's service, which systemd starts regardless of RUNLEVEL. Tests start their own.
@@ -150,20 +148,23 @@ conda_environment() {
     program="$2"
     shift 2
     [ -x "$dir/bin/$program" ] && return 0
-    if ! command -v micromamba >/dev/null 2>&1; then
+    if [ -z "$CONDA" ]; then
         say "there is no micromamba to install $program: what needs it is skipped"
         return 0
     fi
     say "installing $* in $dir"
-    micromamba create --quiet --yes --prefix "$dir" --channel conda-forge "$@" >&2 ||
-        say "$program cannot be installed: what needs it is skipped"
+    conda_create "$dir" "$@" || say "$program cannot be installed: what needs it is skipped"
 }
 
 # Installs the test runner from conda-forge if possible, because compiling it takes minutes.
 nextest() {
     command -v cargo-nextest >/dev/null 2>&1 && return 0
-    ! command -v micromamba >/dev/null 2>&1 || conda_environment nextest cargo-nextest cargo-nextest
-    [ -x "$TRICORD_CACHE/nextest/bin/cargo-nextest" ] || cargo install --locked --root "$TRICORD_CACHE/nextest" cargo-nextest
+    [ -z "$CONDA" ] || conda_environment nextest cargo-nextest cargo-nextest
+    [ -x "$TRICORD_CACHE/nextest/bin/cargo-nextest" ] && return 0
+    say "compiling the test runner, cargo-nextest, into $TRICORD_CACHE/nextest"
+    # The runner mostly waits, so it needs no optimization. Its build directory is temporary.
+    env -u CARGO_TARGET_DIR CARGO_PROFILE_DEV_DEBUG=false \
+        cargo install --quiet --locked --debug --no-default-features --root "$TRICORD_CACHE/nextest" cargo-nextest@0.9.132
 }
 
 has_node() { [ "$(node --version 2>/dev/null | sed -E 's/^v([0-9]+).*/\1/')" -ge "$1" ] 2>/dev/null; }
@@ -171,7 +172,7 @@ has_node() { [ "$(node --version 2>/dev/null | sed -E 's/^v([0-9]+).*/\1/')" -ge
 # need_node VERSION MESSAGE: installs Node.js from conda-forge if the system's version is older, or fails with the message.
 need_node() {
     has_node "$1" && return 0
-    ! command -v micromamba >/dev/null 2>&1 || conda_environment node node nodejs=22
+    [ -z "$CONDA" ] || conda_environment node node nodejs=22
     # The shell may have cached the location of the older version.
     hash -r
     has_node "$1" || fail "Node.js $(node --version) is too old: $2. Install Node.js $1 or newer, or install micromamba, which \
@@ -180,11 +181,11 @@ this script uses to download Node.js into $TRICORD_CACHE."
 
 # Installs the web UI's packages, including the development tools, if the lockfile has changed.
 ui_tools() {
-    need_node 20 "the web UI's linter and tests need version 20"
+    need_node 18 "the web UI's tests need version 18"
     web=proxy/ui/web
     cmp -s "$web/package-lock.json" "$web/node_modules/.installed-lockfile" && return 0
     say "installing the web UI's development tools in $web/node_modules"
-    (cd "$web" && npm ci --include=dev --ignore-scripts >&2)
+    (cd "$web" && npm ci --include=dev --ignore-scripts --loglevel=error >&2)
     cp "$web/package-lock.json" "$web/node_modules/.installed-lockfile"
 }
 
@@ -200,9 +201,6 @@ node_clients() {
     cp integration/clients/package-lock.json "$dir/node_modules/.installed-lockfile"
 }
 
-cd "$(dirname "$0")/.."
-: "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
-PATH="$TRICORD_CACHE/node/bin:$PATH:/usr/sbin"
 for part in "$@"; do
     case "$part" in
         build) build_packages ;;
@@ -218,10 +216,12 @@ for part in "$@"; do
         *) fail "unknown part $part" ;;
     esac
 done
+case " $* " in *" build "*) scripts/build-plan.sh "$missing" ;; esac
 install_packages
 if build_needs_node; then
     case " $* " in *" build "*) need_node 18 "the web UI needs version 18 (TRICORD_UI_REQUIRED=0 builds without the UI)" ;; esac
 fi
+case " $* " in *" browser "*) need_node 20 "the browser tests need version 20" ;; esac
 case " $* " in *" ui "*) ui_tools ;; esac
 case " $* " in *" test "*) python_environment venv scripts/test-requirements.txt ;; esac
 case " $* " in *" test "*) python_environment legacy-venv scripts/legacy-test-requirements.txt ;; esac

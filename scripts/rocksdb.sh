@@ -1,22 +1,19 @@
 #!/bin/sh
-# Builds RocksDB, the storage engine, as a static library that cargo only has to link. Compiled one by one, as
-# librocksdb-sys does it, its 342 sources spend four fifths of their time on reading the same headers again; here they are
-# included by a few files. Sources and flags are those of the crate (its build.rs).
+# Provides RocksDB as a static library that Cargo only has to link. It uses conda-forge's package of the version in Cargo.lock if
+# micromamba, mamba or conda is installed, and otherwise compiles the sources. ROCKSDB_FROM_SOURCE=1 always compiles them.
+#
+# Compiled one by one, as librocksdb-sys does it, the sources spend four fifths of their time on reading the same headers again; here
+# they are included by a few files. The flags are those of the crate (its build.rs).
 #
 #   scripts/rocksdb.sh dir     prints the library's folder, or nothing where the crate has to compile RocksDB itself
 #   scripts/rocksdb.sh build   builds the library unless it is there
 set -eu
 cd "$(dirname "$0")/.."
-: "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
+. scripts/environment.sh
 
-UNITS=8
-# What one compiler takes at most, with room for the rest of the machine.
-MEMORY_PER_JOB_MB=2500
-
-fail() {
-    echo "tricord: $*" >&2
-    exit 1
-}
+# The approximate size of the sources in one compilation unit, which determines the compiler's peak memory.
+UNIT_BYTES=1000000
+version=$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/"/, "", $3); print $3 }' Cargo.lock)
 
 # What the crate's build.rs gives the compiler; those for the processor follow from .cargo/config.toml.
 flags() {
@@ -25,7 +22,7 @@ flags() {
         Linux-aarch64) machine="" ;;
         *) return 1 ;;
     esac
-    echo "-std=c++20 -O2 -fPIC -ffunction-sections -fdata-sections -w -include cstdint $machine" \
+    echo "-std=c++20 -fPIC -ffunction-sections -fdata-sections -w -include cstdint $machine" \
         "-DNDEBUG=1 -DLZ4=1 -DZSTD=1 -DHAVE_ALIGNED_NEW -DHAVE_UINT128_EXTENSION -DOS_LINUX -DROCKSDB_PLATFORM_POSIX" \
         "-DROCKSDB_LIB_IO_POSIX -DROCKSDB_SCHED_GETCPU_PRESENT -DROCKSDB_AUXV_GETAUXVAL_PRESENT" \
         "-DROCKSDB_FALLOCATE_PRESENT -DROCKSDB_RANGESYNC_PRESENT ${CXXFLAGS:-}"
@@ -35,9 +32,8 @@ folder() {
     # Whoever gives rustc flags of their own, or another target, wants them for RocksDB too: the crate passes them on.
     [ -z "${RUSTFLAGS:-}${CARGO_ENCODED_RUSTFLAGS:-}${CARGO_BUILD_TARGET:-}" ] || return 0
     flags=$(flags) || return 0
-    version=$(awk '/^name = "librocksdb-sys"$/ { getline; gsub(/"/, "", $3); print $3 }' Cargo.lock)
     versions=$(grep -A 1 -E '^name = "(librocksdb|lz4|zstd)-sys"$' Cargo.lock)
-    key=$(echo "$versions ${CXX:-c++} $flags" | cksum | cut -d ' ' -f 1)
+    key=$(echo "$versions ${CXX:-c++} $flags ${ROCKSDB_FROM_SOURCE:-}" | cat - scripts/rocksdb-sources.txt | cksum | cut -d ' ' -f 1)
     echo "$TRICORD_CACHE/rocksdb/$version-$key"
 }
 
@@ -48,18 +44,70 @@ crate() {
     dirname "$found"
 }
 
-jobs_at_once() {
-    cores=$(nproc)
-    fitting=$(awk -v each="$MEMORY_PER_JOB_MB" '/^MemAvailable:/ { print int($2 / 1024 / each) }' /proc/meminfo)
-    jobs=$((cores < fitting ? cores : fitting))
-    echo $((jobs > 1 ? jobs : 1))
+# Compiles each file in the work directory whose name is LEVEL-NAME.cc at that optimization level.
+compile_units() {
+    # shellcheck disable=SC2046
+    set -- $(flags) -I"$rocksdb/rocksdb/include" -I"$rocksdb/rocksdb" -I"$rocksdb" -I"$lz4/liblz4/lib" -I"$zstd/zstd/lib"
+    (cd "$work" && for unit in *.cc; do echo "-${unit%%-*} $unit"; done | xargs -P "$(build_jobs)" -n 2 "${CXX:-c++}" "$@" -c)
+}
+
+# Creates the library from conda-forge's packages. Everything is linked statically, so the binary does not depend on the cache.
+from_package() {
+    packages="$work/packages"
+    conda_create "$packages" --no-deps "rocksdb=${version#*+}=*_default" zlib zstd lz4-c \
+        "libstdcxx-devel_linux-$(uname -m | sed s/x86_//)" || return
+
+    # The package needs a static Snappy, and its portable build computes checksums without the processor's CRC32C instructions.
+    printf '#include "snappy/%s.cc"\n' snappy snappy-sinksource >"$work/O0-snappy.cc"
+    # The package calls an overload that the crate's version of Snappy lacks.
+    echo 'namespace snappy { size_t Compress(Source* from, Sink* to) { return Compress(from, to, {}); } }' >>"$work/O0-snappy.cc"
+    echo '#include "util/crc32c.cc"' >"$work/O2-crc32c.cc"
+    compile_units || return
+    (
+        cd "$work" &&
+            printf '%s\n' 'create lib/librocksdb.a' 'addlib packages/lib/librocksdb.a' 'addlib packages/lib/libz.a' \
+                'delete crc32c.cc.o' 'addmod O2-crc32c.o' 'addmod O0-snappy.o' save | ar -M
+    ) || return
+
+    # The package may need a newer C++ library than the system has. The linker finds this copy first.
+    cp "$packages"/lib/gcc/*/*/libstdc++.a "$work/lib/" || return
+
+    # Check that the result works with this system's toolchain. Cargo would only notice at the end of the build.
+    echo 'int main() { rocksdb_options_destroy(rocksdb_options_create()); }' |
+        cc -x c -include "$rocksdb/rocksdb/include/rocksdb/c.h" - -x none -o "$work/probe" -L"$work/lib" -lrocksdb -lstdc++ -lm -pthread -ldl \
+            "$packages/lib/libzstd.so" "$packages/lib/liblz4.so" -Wl,-rpath,"$packages/lib" && "$work/probe"
+}
+
+# Creates the library from the sources that scripts/rocksdb-sources.txt selects.
+from_source() {
+    say "compiling RocksDB ${version#*+}"
+    rm -f "$work"/*.cc "$work"/*.o "$work"/lib/*
+
+    # Neighbors in the crate's list include the same headers.
+    (cd "$rocksdb/rocksdb" && grep -v '^util/build_version.cc$' ../rocksdb_lib_sources.txt | xargs wc -c) |
+        awk -v unit_bytes="$UNIT_BYTES" -v work="$work" '
+            NR == FNR { if (/^[^#]/) { levels[++rules] = $1; patterns[rules] = $2 }; next }
+            $2 ~ /\.cc$/ {
+                for (rule = 1; $2 !~ patterns[rule]; rule++);
+                level = levels[rule]
+                if (level == "omit") next
+                print "#include \"" $2 "\"" >(work "/" level "-unit" int(bytes[level] / unit_bytes) ".cc")
+                bytes[level] += $1
+            }
+        ' scripts/rocksdb-sources.txt -
+    cp "$rocksdb/build_version.cc" "$work/O1-version.cc"
+
+    compile_units || fail "cannot compile RocksDB; ROCKSDB_COMPILE=1 lets Cargo do it, which takes longer"
+
+    # The linker keeps the first copy of an inline function, so the most optimized units come first.
+    ld -r -o "$work/rocksdb.o" "$work"/O2-*.o "$work"/O1-*.o "$work"/O0-*.o
+    ar crs "$work/lib/librocksdb.a" "$work/rocksdb.o"
 }
 
 build() {
     target=$(folder)
     [ -n "$target" ] && [ ! -e "$target/librocksdb.a" ] || return 0
-    echo "tricord: building RocksDB, the storage engine, once: some 4 minutes on two cores" >&2
-    metadata=$(cargo metadata --locked --format-version 1)
+    metadata=$(cargo metadata --quiet --locked --format-version 1)
     rocksdb=$(crate librocksdb-sys)
     lz4=$(crate lz4-sys)
     zstd=$(crate zstd-sys)
@@ -69,24 +117,10 @@ build() {
     trap 'rm -rf "$work"' EXIT
     trap 'exit 1' HUP INT TERM
 
-    # Neighbours in the list belong together; each unit gets about as many bytes as the others.
-    grep -v '^util/build_version.cc$' "$rocksdb/rocksdb_lib_sources.txt" | while read -r source; do
-        [ -z "$source" ] || echo "$(wc -c <"$rocksdb/rocksdb/$source") $source"
-    done >"$work/sources"
-    awk -v units="$UNITS" -v work="$work" '
-        NR == FNR { total += $1; next }
-        { print "#include \"" $2 "\"" >(work "/unit" int(sum * units / total) ".cc"); sum += $1 }
-    ' "$work/sources" "$work/sources"
-    cp "$rocksdb/build_version.cc" "$work/"
-
-    # shellcheck disable=SC2046
-    set -- $(flags) -I"$rocksdb/rocksdb/include" -I"$rocksdb/rocksdb" -I"$rocksdb" -I"$lz4/liblz4/lib" -I"$zstd/zstd/lib"
-    (cd "$work" && printf '%s\n' unit*.cc build_version.cc | xargs -P "$(jobs_at_once)" -I {} "${CXX:-c++}" "$@" -c {}) ||
-        fail "RocksDB does not compile so; ROCKSDB_COMPILE=1 lets cargo do it, which takes longer"
-    ar crs "$work/librocksdb.a" "$work"/*.o
-    rm -f "$work"/*.o "$work"/*.cc "$work/sources"
-    mkdir -p "$target"
-    mv "$work/librocksdb.a" "$target/"
+    mkdir "$work/lib"
+    { can_use_packaged_rocksdb && from_package; } || from_source
+    rm -rf "$target"
+    mv "$work/lib" "$target"
 }
 
 case "${1:-}" in

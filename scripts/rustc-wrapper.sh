@@ -1,17 +1,25 @@
 #!/bin/sh
-# Shortens compilation in two ways that a Cargo profile cannot express (see .cargo/config.toml).
+# Shortens compilation in ways that a Cargo profile cannot express (see .cargo/config.toml).
+
+# INCREMENTAL_BUILD=1 makes repeated edits of a workspace crate faster. Unlike CARGO_INCREMENTAL, it does not rebuild the other crates.
+case "${INCREMENTAL_BUILD:-}:${CARGO_PKG_NAME:-}" in
+    1:tricord*) set -- "$@" -C incremental="${CARGO_TARGET_DIR:-target}/release/incremental" -C codegen-units=16 ;;
+esac
+
 case " $* " in
     *" --test "*)
         # A profile applies to a package's library and its tests alike, so a second profile for tests would compile every library
         # again. Here only the test harness gets less optimization; it links the libraries and runs the binary of `make build`.
         case "$CARGO_CRATE_NAME" in
             # These tests compute for longer than it takes to optimize them.
-            tricord_storage | simulation | integration) level=1 ;;
+            tricord_storage | simulation) level=1 ;;
             *) level=0 ;;
         esac
-        exec "$@" -C opt-level="$level" -C debug-assertions=off -C lto=off
+        exec "$@" -C opt-level="$level" -C debug-assertions=off -C lto=off -C codegen-units=8
         ;;
-    # A profile cannot set `lto` per package. Crates that are off the hot paths skip the second optimization pass (local ThinLTO).
-    *" opt-level=1 "*) exec "$@" -C lto=off ;;
+    # LLVM's default threshold of 225 copies large functions into their callers, which takes a fifth of the compile time. Functions
+    # that are small, are marked #[inline] or have a single caller are still inlined.
+    *" opt-level=1 "*) exec "$@" -C llvm-args=-inline-threshold=25 ;;
+    *" opt-level=2 "*) exec "$@" -C llvm-args=-inline-threshold=50 ;;
     *) exec "$@" ;;
 esac

@@ -1,0 +1,38 @@
+#!/bin/sh
+# Before the first build, prints what will be installed and how long it will take. The argument lists the missing system packages.
+set -eu
+cd "$(dirname "$0")/.."
+. scripts/environment.sh
+
+# The measurements in CONTRIBUTING.md, in CPU-seconds.
+CARGO_SECONDS=1700
+ROCKSDB_SECONDS=300
+ROCKSDB_CRATE_SECONDS=1800
+# More jobs do not shorten the longest chain of crates.
+MIN_MINUTES=6
+
+[ ! -e "$CARGO_TARGET_DIR/release/tricord" ] || exit 0
+
+seconds=$CARGO_SECONDS
+if [ -z "${ROCKSDB_LIB_DIR:-}" ]; then
+    rocksdb="compile RocksDB"
+    seconds=$((seconds + ROCKSDB_CRATE_SECONDS))
+elif [ -d "$ROCKSDB_LIB_DIR" ]; then
+    rocksdb="link the RocksDB library in $ROCKSDB_LIB_DIR"
+elif can_use_packaged_rocksdb; then
+    rocksdb="download RocksDB from conda-forge"
+else
+    rocksdb="compile RocksDB"
+    seconds=$((seconds + ROCKSDB_SECONDS))
+fi
+
+jobs=$(build_jobs)
+minutes=$((seconds / jobs / 60 + 1))
+
+say "the first build takes about $((minutes > MIN_MINUTES ? minutes : MIN_MINUTES)) minutes (parallel jobs: $jobs). It will:"
+{
+    [ -z "$1" ] || echo "  - install these system packages, which needs root or sudo:$1"
+    echo "  - download Rust crates and the web UI's npm packages"
+    echo "  - $rocksdb"
+    echo "  - write about 3 GB to $TRICORD_CACHE"
+} >&2
