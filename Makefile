@@ -9,11 +9,13 @@ export TRICORD_CACHE CARGO_TARGET_DIR
 export PATH := $(TRICORD_CACHE)/node/bin:$(PATH):$(HOME)/.cargo/bin:$(TRICORD_CACHE)/nextest/bin:/usr/sbin
 # Unlike plain Cargo, fail if the web UI cannot be built. Changing this variable does not cause a rebuild.
 export TRICORD_UI_REQUIRED ?= 1
+# Cargo would start one compiler per core, whatever the memory.
+export CARGO_BUILD_JOBS := $(shell . scripts/environment.sh && build_jobs)
 
-# scripts/rocksdb.sh builds RocksDB in a quarter of the time that the crate's build script takes. Set ROCKSDB_COMPILE=1 to let the
-# crate compile it instead. If you set ROCKSDB_LIB_DIR yourself, that value is used.
+# scripts/rocksdb.sh provides RocksDB much faster than the crate's build script does. Set ROCKSDB_COMPILE=1 to let the crate compile it
+# instead. If you set ROCKSDB_LIB_DIR yourself, that value is used.
 ifeq ($(ROCKSDB_COMPILE)$(filter-out $(TRICORD_CACHE)/rocksdb/%,$(ROCKSDB_LIB_DIR)),)
-ROCKSDB_BUILT := $(shell TRICORD_CACHE="$(TRICORD_CACHE)" scripts/rocksdb.sh dir)
+ROCKSDB_BUILT := $(shell TRICORD_CACHE="$(TRICORD_CACHE)" ROCKSDB_FROM_SOURCE="$(ROCKSDB_FROM_SOURCE)" scripts/rocksdb.sh dir)
 endif
 ifneq ($(ROCKSDB_BUILT),)
 export ROCKSDB_LIB_DIR := $(ROCKSDB_BUILT)
@@ -23,13 +25,14 @@ endif
 TRICORD = $(CARGO_TARGET_DIR)/release/tricord
 CARGO_TEST = scripts/test.sh --cargo
 UI_NPM = TRICORD_BIN="$(abspath $(TRICORD))" npm --prefix proxy/ui/web
+SHELLCHECK = $(TRICORD_CACHE)/ruff/bin/shellcheck --external-sources
 RUFF = RUFF_NO_CACHE=true $(TRICORD_CACHE)/ruff/bin/ruff
 ARGS ?=
 
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui screenshots lint fmt package deploy-check deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build test test-all test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui screenshots lint fmt package deps runner-deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -47,13 +50,13 @@ package: build ## builds a Debian package and a tarball of the release binary in
 	@scripts/install-deps.sh package
 	TRICORD="$(TRICORD)" deploy/packages/make.sh
 
-test: test-deps browser-deps rocksdb ## runs all tests: unit tests, end-to-end tests, the web UI's tests and the deploy/ checks
-	scripts/test.sh
-	$(UI_NPM) test
-	$(UI_NPM) run walks
-	deploy/check.sh
+test: rocksdb runner-deps ui-deps ## runs the unit and end-to-end tests that need only the build tools
+	@scripts/test-suite.sh test
 
-test-build: test-deps browser-deps rocksdb ## installs what `make test` needs and compiles the Rust tests
+test-all: rocksdb test-deps browser-deps ## runs `make test`, then the tests that need peers, SDKs, a browser, object storage and Kubernetes
+	@scripts/test-suite.sh test-all
+
+test-build: rocksdb test-deps browser-deps ## installs what `make test-all` needs and compiles the Rust tests
 	$(CARGO_TEST) --no-run
 
 test-ui: browser-deps build ## runs the web UI's unit tests and its acceptance walks in Chromium
@@ -61,15 +64,14 @@ test-ui: browser-deps build ## runs the web UI's unit tests and its acceptance w
 	$(UI_NPM) run walks
 
 # The benchmark package has no library, so --lib builds nothing from it. Selecting it enables the same features as `make test`.
-test-unit: rocksdb ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
-	@scripts/install-deps.sh nextest
+test-unit: rocksdb runner-deps ## runs the unit tests of one crate (CRATE=proxy ARGS=part_of_a_name)
 	cargo nextest run --release --locked --package tricord-$(CRATE) --package tricord-bench --lib $(ARGS)
 
 fuzz-promql: test-deps rocksdb ## compares random queries with Debian's Prometheus and fuzzes the parser (SEEDS=1..30 QUERIES=400)
 	FUZZ_SEED=$(firstword $(subst ., ,$(SEEDS))) FUZZ_TEXTS=5000000 \
 		$(CARGO_TEST) --test parser_fuzz -- --nocapture
 	FUZZ_SEEDS=$(SEEDS) FUZZ_QUERIES=$(QUERIES) \
-		$(CARGO_TEST) --test integration differential -- --nocapture
+		$(CARGO_TEST) --test integration differential -- --include-ignored --nocapture
 
 fuzz: SECONDS = 600
 fuzz: rocksdb ## runs coverage-guided fuzzing on all decoders and parsers (SECONDS=600 TARGET=promql)
@@ -79,12 +81,8 @@ simulate: SEEDS = 1..20000
 simulate: rocksdb ## simulates the shard protocol and placement with random faults and injected bugs (SEEDS=1..20000)
 	SIMULATE_SEEDS=$(SEEDS) $(CARGO_TEST) --test simulation -- --nocapture
 
-soak: SOAK_NOTIFIER_KILLS ?= 100
-soak: test-deps rocksdb ## runs long tests of process kills, network partitions, shard moves and upgrades (SOAK_KILLS=100 SOAK_NOTIFIER_KILLS=100 SOAK_MOVES=20 SOAK_SEED=1 SOAK_OLD_BINARY=…)
-	$(CARGO_TEST) --test integration faults -- --ignored --nocapture --test-threads 1 \
-		$(if $(SOAK_OLD_BINARY),,--skip an_older_build) \
-		$(shell [ -w /sys/fs/cgroup/blkio/cgroup.procs ] || echo --skip a_slow_disk)
-	SOAK_NOTIFIER_KILLS=$(SOAK_NOTIFIER_KILLS) $(CARGO_TEST) --test integration notifications::faults::failover -- --nocapture
+soak: rocksdb test-deps ## repeats the randomized tests, and runs long tests of kills, partitions, shard moves and upgrades (SOAK_SEED=1 SOAK_OLD_BINARY=…)
+	@scripts/test-suite.sh soak
 
 bench: build ## compares ingestion, queries, memory and restart time with VictoriaMetrics and Prometheus (ARGS="--parts query --asks 25")
 	@scripts/install-deps.sh bench
@@ -127,11 +125,12 @@ bench-ui: browser-deps build ## measures the web UI against its performance budg
 screenshots: browser-deps build ## regenerates the screenshots of the web UI
 	$(UI_NPM) run screenshots
 
-lint: ui-deps ruff-deps rocksdb ## checks formatting, clippy (warnings are errors), the web UI's types and lints, Python (ruff.toml), and the dependency policy (deny.toml)
+lint: ui-deps ruff-deps rocksdb ## checks formatting, clippy (warnings are errors), the web UI's types and lints, Python (ruff.toml), shell scripts and the dependency policy (deny.toml)
 	cargo fmt --all --check
 	$(UI_NPM) run lint
 	$(RUFF) format --check
 	$(RUFF) check
+	$(SHELLCHECK) scripts/build-plan.sh scripts/environment.sh scripts/test*.sh
 	cargo clippy --release --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh
 
@@ -148,11 +147,14 @@ rocksdb: deps
 	@[ -z "$(ROCKSDB_BUILT)" ] || scripts/rocksdb.sh build
 
 env: ## prints the environment variables for running cargo directly: eval "$$(make -s env)"
-	@echo 'export CARGO_TARGET_DIR="$(CARGO_TARGET_DIR)"'
+	@echo 'export CARGO_TARGET_DIR="$(CARGO_TARGET_DIR)" CARGO_BUILD_JOBS=$(CARGO_BUILD_JOBS)'
 	@[ -z "$(ROCKSDB_BUILT)" ] || echo 'export ROCKSDB_LIB_DIR="$(ROCKSDB_LIB_DIR)" ROCKSDB_STATIC=1'
 
-test-deps:
-	@scripts/install-deps.sh build test nextest kube s3 profilers
+runner-deps:
+	@scripts/install-deps.sh nextest
+
+test-deps: deps runner-deps
+	@scripts/install-deps.sh test kube s3 profilers
 
 ui-deps:
 	@scripts/install-deps.sh ui

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Validates what kustomize makes of the base, every overlay and every component against Kubernetes' schemas, runs the pods as
 # processes, and tries the objects and the Helm chart on a real API server. Needs `kubectl` and `kubernetes-validate` on the
-# PATH; `make test` installs both.
+# PATH; `make test-all` installs both.
 set -euo pipefail
 cd "$(dirname "$0")"
 cache=${TRICORD_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/tricord}

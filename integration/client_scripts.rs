@@ -1,4 +1,4 @@
-//! Runs the real clients in `integration/clients` with the packages that `make test` installs.
+//! Runs the real clients in `integration/clients` with the packages that `make test-all` installs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,7 +33,7 @@ pub(crate) fn python_script(environment: &str, name: &str) -> Result<Command> {
 /// Runs a command that must succeed, and returns its standard output.
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     let output =
-        command.output().with_context(|| format!("cannot run {command:?}; `make test` installs it"))?;
+        command.output().with_context(|| format!("cannot run {command:?}; `make test-all` installs it"))?;
     ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }

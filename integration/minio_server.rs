@@ -20,7 +20,7 @@ impl MinioServer {
     /// Starts a server with empty `buckets`, and waits until it responds.
     pub(crate) async fn start(dir: &Path, buckets: &[&str]) -> Result<Self> {
         let cache = std::env::var("TRICORD_CACHE")
-            .context("TRICORD_CACHE is not set; run `make test`, which installs MinIO")?;
+            .context("TRICORD_CACHE is not set; run `make test-all`, which installs MinIO")?;
         let server = format!("{cache}/s3/bin/minio");
         let [port] = free_ports::<1>()?;
         let (address, data) = (format!("127.0.0.1:{port}"), dir.join("storage"));

@@ -27,7 +27,7 @@ impl PrometheusProcess {
             .stdout(Stdio::null())
             .stderr(log)
             .spawn()
-            .context("prometheus is not installed; `make test` installs it")?;
+            .context("prometheus is not installed; `make test-all` installs it")?;
         let prometheus = Self { child, client: TestClient::new(&format!("127.0.0.1:{port}")) };
         let ready = || async { prometheus.client.get("/-/ready", &[]).await?.success() };
         eventually(START_TIMEOUT, ready).await?;

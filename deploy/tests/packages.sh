@@ -33,7 +33,7 @@ main_job() {
 
 missing=$(what_is_missing)
 if [ -n "$missing" ]; then
-  say "SKIPPED, NOTHING WAS INSTALLED: $missing" >&2
+  echo "SKIPPED: installing the packages, because $missing" >&2
   exit 0
 fi
 

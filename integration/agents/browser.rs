@@ -11,6 +11,7 @@ use crate::client_scripts::{node_script, run};
 use crate::faults::run_tricord;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Node.js clients"]
 async fn documented_setup_monitors_a_page_with_a_browser_token() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let access = dir.path().join("access.yaml");

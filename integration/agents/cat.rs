@@ -31,6 +31,7 @@ fn start_services(address: &str, dir: &Path) -> Result<(Child, String)> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn python_sdk_sends_nested_transactions_across_services() -> Result<()> {
     let (dir, address) = (tempfile::tempdir()?, free_address()?);
     let server = start_server(&[&format!("--cat-listen=shop@{address}")]).await?;

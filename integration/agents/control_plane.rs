@@ -93,6 +93,7 @@ async fn sampled_instances(proxy: &TestClient) -> Result<BTreeSet<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn rollout_reaches_the_same_agents_through_any_proxy_and_halts_on_failure() -> Result<()> {
     let topology = ClusterTopology { metadata: 1, proxies: 2, shards: 4, ..ClusterTopology::default() };
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
@@ -147,6 +148,7 @@ struct EncodedStrategy {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Node.js clients"]
 async fn jaeger_client_follows_sampling_policies() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();

@@ -88,6 +88,7 @@ async fn check_span(client: &TestClient, id: &str, start_ms: i64, balance: Value
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Node.js and Python clients"]
 async fn all_transports_give_the_same_span_in_the_listener_tenant() -> Result<()> {
     let ([port], start_ms) = (free_ports::<1>()?, now_ms() - 2000);
     let address = format!("127.0.0.1:{port}");
@@ -117,6 +118,7 @@ async fn all_transports_give_the_same_span_in_the_listener_tenant() -> Result<()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Node.js clients"]
 async fn authenticated_client_produces_service_graph_edges() -> Result<()> {
     let (dir, address) = (tempfile::tempdir()?, free_address()?);
     let (web, access) = (dir.path().join("web.yaml"), dir.path().join("access.yaml"));

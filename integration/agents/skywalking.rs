@@ -49,6 +49,7 @@ async fn wait_for_log(client: &TestClient, query: &str) -> Result<(Value, String
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn python_agent_sends_correlated_traces_logs_and_meters() -> Result<()> {
     let (dir, address) = (tempfile::tempdir()?, free_address()?);
     let [web, access, agent_log] = ["web.yaml", "access.yaml", "agent.log"].map(|name| dir.path().join(name));

@@ -11,7 +11,7 @@ use crate::client_scripts::client_file;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// Returns the interpreter of the virtual environment that `make test` creates, or `python3` if there is
+/// Returns the interpreter of the virtual environment that `make test-all` creates, or `python3` if there is
 /// none.
 fn python() -> PathBuf {
     match std::env::var("TRICORD_VENV") {
@@ -29,7 +29,10 @@ pub(crate) fn run_sdk_script(script: &str, protocol: &str, endpoint: &str, servi
 pub(crate) fn run_script(script: &str, arguments: &[&str]) -> Result<Value> {
     let output = Command::new(python()).arg(client_file(script)).args(arguments).output()?;
     let stderr = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "the SDK script failed (`make test` installs its packages): {stderr}");
+    ensure!(
+        output.status.success(),
+        "the SDK script failed (`make test-all` installs its packages): {stderr}"
+    );
     ensure!(!stderr.contains("Failed to export"), "{stderr}");
     serde_json::from_slice(&output.stdout).context("cannot parse the output of the SDK script")
 }
@@ -80,6 +83,7 @@ async fn check_trace(client: &TestClient, sent: &Value, service: &str) -> Result
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn ingests_all_sdk_instruments_and_a_trace() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let endpoints = [

@@ -27,7 +27,7 @@ impl MinioServer {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
+#[ignore = "needs MinIO"]
 async fn backs_up_and_restores_with_object_storage() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let storage = MinioServer::start(dir.path(), &[BUCKET]).await?;

@@ -98,6 +98,7 @@ fn status_messages(view: &Value) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces"]
 async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result<()> {
     let flags = vec!["--own-telemetry=false".to_owned(), "--ingester-limits-named-rate=0".to_owned()];
     let topology = ClusterTopology { data_nodes: 4, flags, ..ClusterTopology::default() };

@@ -16,7 +16,7 @@ use crate::metrics::prometheus_api::sum_metric;
 const BULK_RECORDS: i64 = 2_000;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
+#[ignore = "needs MinIO"]
 async fn object_storage_holds_one_copy_and_gets_few_requests() -> Result<()> {
     let storage = TestObjectStorage::start().await?;
     let cluster = storage.start_cluster(FIRST_BUCKET, three_replicas(2), &[SHORT_DELETE_DELAY_FLAG]).await?;

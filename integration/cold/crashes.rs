@@ -30,7 +30,7 @@ const AFTER_RECORD: S3Fault =
     S3Fault { effect: HoldRequest, applies_to: |request| request.requested_bytes() == TRAILER_BYTES };
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
+#[ignore = "needs MinIO"]
 async fn killing_the_primary_during_uploads_to_object_storage_loses_nothing() -> Result<()> {
     let storage = TestObjectStorage::start().await?;
     // A held request must not time out before its sender is killed.

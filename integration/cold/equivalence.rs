@@ -17,7 +17,7 @@ use crate::metrics::prometheus_api::sum_metric;
 const OBJECTS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
+#[ignore = "needs MinIO"]
 async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> {
     let storage = TestObjectStorage::start().await?;
     let flags = [&SPAN_METRICS_FLAGS[..], &[SHORT_DELETE_DELAY_FLAG]].concat();

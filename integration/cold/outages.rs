@@ -15,7 +15,7 @@ use crate::metrics::prometheus_api::sum_metric;
 const OBJECTS: usize = 6;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
+#[ignore = "needs MinIO"]
 async fn object_storage_outage_affects_only_queries_of_old_data() -> Result<()> {
     let storage = TestObjectStorage::start().await?;
     let mut single = storage.start_single(FIRST_BUCKET, &["--shards=2", "--querier-cold-timeout=1s"]).await?;

@@ -17,7 +17,7 @@ use crate::metrics::prometheus_api::sum_metric;
 const SAMPLES_PER_S: f64 = 2_000.0;
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
+#[ignore = "needs MinIO"]
 async fn new_node_shares_object_storage_and_losing_a_zone_loses_nothing() -> Result<()> {
     let storage = TestObjectStorage::start().await?;
     let topology = ClusterTopology { metadata: 3, ingesters: 2, proxies: 2, ..three_replicas(4) };
@@ -76,7 +76,7 @@ async fn add_node_without_copying(cluster: &mut LocalCluster, proxy: &S3Proxy) -
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs MinIO; make test installs it and runs this test if micromamba is available"]
+#[ignore = "needs MinIO"]
 async fn backup_rebuilds_a_cluster_in_other_object_storage() -> Result<()> {
     let storage = TestObjectStorage::start().await?;
     let mut source = storage.start_cluster(FIRST_BUCKET, three_replicas(2), &[]).await?;

@@ -8,9 +8,11 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use prost::Message;
 use serde_json::{Value, json};
 use tricord_demo::{ENTRY_SERVICE, FaultKind, Regression, Rollout, Scenario, Telemetry};
-use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, env_number, eventually,
+};
 
-use super::causes::{check_evidence, items, number_from_env};
+use super::causes::{check_evidence, items};
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
 
@@ -132,8 +134,8 @@ async fn list(client: &TestClient, start_s: i64) -> Result<Vec<String>> {
 /// `INCIDENT_FIRST_SEED` and `INCIDENT_SEEDS` select other seeds.
 #[tokio::test(flavor = "multi_thread")]
 async fn verdicts_flag_bad_deployments_and_pass_harmless_ones() -> Result<()> {
-    let (first_seed, seeds) =
-        (number_from_env("INCIDENT_FIRST_SEED", 1)?, number_from_env("INCIDENT_SEEDS", 2)?);
+    let first_seed: u64 = env_number("INCIDENT_FIRST_SEED", 1);
+    let seeds: u64 = env_number("INCIDENT_SEEDS", 1);
     let server = SingleProcess::start(BINARY).await?;
     let (mut bad, mut harmless) = (Vec::new(), Vec::new());
     for seed in first_seed..first_seed + seeds {

@@ -17,7 +17,7 @@ const SKEW_DURATION: Duration = Duration::from_secs(5);
 fn libfaketime_path() -> Result<PathBuf> {
     let directories = std::fs::read_dir("/usr/lib")?.flatten().map(|entry| entry.path().join("faketime"));
     let found = directories.map(|directory| directory.join("libfaketimeMT.so.1")).find(|path| path.exists());
-    found.context("libfaketime is missing: make test installs it (Debian's package faketime)")
+    found.context("libfaketime is missing: make test-all installs it (Debian's package faketime)")
 }
 
 async fn shard_epochs(metadata: &str) -> Result<Vec<u64>> {
@@ -29,6 +29,7 @@ async fn shard_epochs(metadata: &str) -> Result<Vec<u64>> {
 /// Leases and heartbeats use monotonic clocks, so no primary changes, queries keep working and no data is
 /// lost. A primary whose clock lags rejects current samples as being in the future.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs faketime"]
 async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
     let library = libfaketime_path()?;
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;

@@ -89,6 +89,7 @@ fn check_retryable(result: Result<()>) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces"]
 async fn full_disk_rejects_writes_as_retryable_and_loses_nothing() -> Result<()> {
     let mut single = SmallDiskServer::start().await?;
     let client = single.client.clone();

@@ -59,7 +59,7 @@ impl Drop for SlowDisk {
 /// A node with a slow disk still works, but delays every write while it is in sync. It must be removed from
 /// all in-sync sets, and rejoin when its disk recovers.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the blkio cgroup controller; make test runs it as root if the controller is available"]
+#[ignore = "needs the blkio cgroup controller"]
 async fn node_with_a_slow_disk_leaves_in_sync_sets_until_it_recovers() -> Result<()> {
     // Use few shards, so that all of them receive writes continuously. An idle shard cannot detect a slow
     // disk.

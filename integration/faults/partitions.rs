@@ -93,7 +93,7 @@ pub(super) async fn run_partitions(partitions: &[PartitionKind]) -> Result<()> {
 
 /// Needs root. Without root, `paused_node_is_fenced_after_resuming` is the closest substitute.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs network namespaces; make test runs it as root"]
+#[ignore = "needs network namespaces"]
 async fn data_node_in_its_own_network_survives_partitions() -> Result<()> {
     run_partitions(&[PartitionKind::Full, PartitionKind::OneWay]).await
 }

@@ -88,6 +88,7 @@ fn start_on_small_disk(cluster: &LocalCluster, name: &str) -> Result<TestProcess
 /// A node that lost its disk rejoins as a new node. When its new disk is full, writes continue without it and
 /// no data is lost.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces"]
 async fn cluster_survives_lost_disk_and_full_disk() -> Result<()> {
     let topology = ClusterTopology { flags: fast_replacement_flags(), ..ClusterTopology::default() };
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;

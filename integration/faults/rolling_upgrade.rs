@@ -30,7 +30,7 @@ async fn restart_stateless_roles(cluster: &mut LocalCluster) -> Result<()> {
 /// lines reach data nodes that may not support logs. Clients must then get retryable errors until all nodes
 /// are upgraded.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs an older build: SOAK_OLD_BINARY=… make soak"]
+#[ignore = "soak test; needs SOAK_OLD_BINARY"]
 async fn upgrades_an_older_build_under_load() -> Result<()> {
     let old_binary = std::env::var("SOAK_OLD_BINARY").context("SOAK_OLD_BINARY is not set")?;
     for (stateless_first, order) in [(false, ["metadata", "querier"]), (true, ["querier", "metadata"])] {

@@ -6,10 +6,10 @@ use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
-use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, env_number, eventually};
 
 use super::oracle::{OracleWriter, check_readable, write_probe};
-use super::soak::{env_number, start_soak_writer};
+use super::soak::start_soak_writer;
 use super::{BINARY, TIMEOUT, check_healthy, cluster_status, ingester_and_proxy, run_tricord};
 
 /// Duration of the latency measurements before and after rebalancing.
@@ -103,7 +103,7 @@ async fn shard_moves_survive_process_kills() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; run with make soak"]
+#[ignore = "soak test"]
 async fn many_shard_moves_survive_process_kills() -> Result<()> {
     drain_with_kills(env_number("SOAK_MOVES", 20), env_number("SOAK_SEED", 1), start_soak_writer).await
 }
@@ -151,7 +151,7 @@ async fn run_baseline(metadata: &str) -> Result<()> {
 /// A fourth node joins under load. Replicas are rebalanced without failed writes, and the test prints the
 /// effect on write latency.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; run with make soak"]
+#[ignore = "soak test"]
 async fn adding_a_node_rebalances_without_rejecting_writes() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, env_number, eventually};
 
 use super::oracle::{OracleWriter, check_readable, write_probe};
 use super::partitions::{PartitionKind, run_partitions};
@@ -16,22 +16,17 @@ use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
 /// Maximum time without an acknowledged write after a primary is killed.
 const MAX_WRITE_GAP: Duration = Duration::from_secs(6);
 
-/// Returns the value of an environment variable, or `default` if it is unset or not a number.
-pub(super) fn env_number(name: &str, default: u64) -> u64 {
-    std::env::var(name).ok().and_then(|text| text.parse().ok()).unwrap_or(default)
-}
-
 /// Starts a writer at the rates of a busy cluster: `SOAK_SAMPLES_PER_S`, `SOAK_LINES_PER_S` and
 /// `SOAK_SPANS_PER_S`.
 pub(super) fn start_soak_writer(client: TestClient) -> OracleWriter {
     let names = ["SOAK_SAMPLES_PER_S", "SOAK_LINES_PER_S", "SOAK_SPANS_PER_S"];
-    let [samples, lines, spans] = names.map(|name| env_number(name, 20_000) as f64);
+    let [samples, lines, spans] = names.map(|name| env_number(name, 20_000.0));
     OracleWriter::with_rates(client, samples, lines, spans)
 }
 
 /// Kills a random data node or metadata member `SOAK_KILLS` times under load. `SOAK_SEED` seeds the choice.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; run with make soak"]
+#[ignore = "soak test"]
 async fn survives_random_kills() -> Result<()> {
     let (rounds, seed) = (env_number("SOAK_KILLS", 100), env_number("SOAK_SEED", 1));
     let mut rng = StdRng::seed_from_u64(seed);
@@ -89,7 +84,7 @@ async fn survives_random_kills() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes and needs root; run with make soak"]
+#[ignore = "soak test; needs network namespaces"]
 async fn survives_all_partition_kinds() -> Result<()> {
     run_partitions(&PartitionKind::ALL).await
 }

@@ -109,7 +109,7 @@ fn check_only_intentional(found: &BTreeMap<String, Value>) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the recorded Loki responses in ../shared/logql; make test runs it if they exist"]
+#[ignore = "needs ../shared/logql"]
 async fn matches_recorded_loki_responses() -> Result<()> {
     let flags = ["--proxy-enable-admin-api=true"];
     let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;

@@ -45,6 +45,7 @@ pub(crate) async fn check_lines(client: &TestClient, query: &str, expected: &[&s
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn sdk_log_records_carry_their_trace_id() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let endpoints = [

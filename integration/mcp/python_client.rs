@@ -8,6 +8,7 @@ use crate::api::otel_sdk::run_script;
 use crate::server::demo::LocalDemo;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn solves_the_demo_incident_in_five_calls() -> Result<()> {
     let demo = LocalDemo::start(&[]).await?;
     let address = &demo.address;

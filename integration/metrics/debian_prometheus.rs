@@ -20,7 +20,7 @@ impl ChildGuard {
     fn start(program: &str, args: &[String], log: &Path) -> Result<Self> {
         let log = std::fs::File::create(log)?;
         let child = Command::new(program).args(args).stdout(Stdio::null()).stderr(log).spawn();
-        Ok(Self(child.with_context(|| format!("{program} is not installed; `make test` installs it"))?))
+        Ok(Self(child.with_context(|| format!("{program} is not installed; `make test-all` installs it"))?))
     }
 }
 
@@ -161,6 +161,7 @@ fn ensure_same_result(query: &str, ours: &Value, theirs: &Value) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn query_results_match_prometheus() -> Result<()> {
     let fixture = start_scraping().await?;
     let client = fixture.tricord.client();
@@ -189,6 +190,7 @@ async fn query_results_match_prometheus() -> Result<()> {
 /// A tenant that exceeds its rate limit must get a status that Prometheus retries. Prometheus drops samples
 /// that are rejected with 429.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn rate_limited_tenant_loses_no_samples() -> Result<()> {
     // The rate is above the scrape rate, but the burst is smaller than one scrape. Debian's build does not
     // send the configured headers, so the limit applies to the default tenant.

@@ -3,7 +3,7 @@
 //!
 //! Data and queries are generated from seeds. A difference fails the test unless [`known_differences`]
 //! attributes it to a change between Prometheus 2.42 and 3.14 or to a deliberate deviation. An unexplained
-//! difference is shrunk, first the query and then the data. `make test` runs a few seeds;
+//! difference is shrunk, first the query and then the data. `make test-all` runs a few seeds;
 //! `make fuzz-promql SEEDS=1..100 QUERIES=500` runs many.
 
 mod compare;
@@ -22,7 +22,7 @@ use tricord_testkit::SingleProcess;
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
-/// The seeds that `make test` runs.
+/// The seeds that `make test-all` runs.
 const DEFAULT_SEEDS: &str = "1..5";
 const DEFAULT_QUERIES_PER_SEED: usize = 200;
 
@@ -43,6 +43,7 @@ fn parse_seeds(text: &str) -> Result<Vec<u64>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn random_queries_match_prometheus() -> Result<()> {
     let env_var = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
     let seeds = parse_seeds(env_var("FUZZ_SEEDS").as_deref().unwrap_or(DEFAULT_SEEDS))?;

@@ -2,7 +2,7 @@
 //! over HTTP with 1, 3 and 7 shards and on a cluster of three data nodes. All systems must return
 //! byte-identical responses, whose values and annotations must match the in-memory evaluator.
 //!
-//! The scripts are those in `integration/cases` and, if available, the upstream scripts of Prometheus.
+//! The scripts are those in `integration/cases` and the upstream scripts of Prometheus.
 
 mod corpus;
 mod responses;
@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tricord_promqltest::run_eval;
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 
-use corpus::ScriptFixture;
+use corpus::{ScriptDir, ScriptFixture};
 use systems::{QueryRunner, SystemUnderTest};
 
 const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
@@ -106,16 +106,19 @@ fn run_all_evals(runtime: &Handle, systems: &[SystemUnderTest], fixtures: &[Scri
 
 #[test]
 fn results_are_identical_at_any_shard_count() -> Result<()> {
-    let dirs = corpus::script_dirs();
-    if dirs.len() == 1 {
-        println!("skipping upstream scripts; set PROMQLTEST_DIR to the directory with their .test files");
-    }
-    let mut fixtures = Vec::new();
-    for dir in dirs {
-        let dir_fixtures = corpus::read_fixtures(&dir)?;
-        ensure!(!dir_fixtures.is_empty(), "there are no cases in {}", dir.name);
-        fixtures.extend(dir_fixtures);
-    }
+    check_scripts(&corpus::own_scripts())
+}
+
+#[test]
+#[ignore = "needs the upstream PromQL scripts"]
+fn upstream_results_are_identical_at_any_shard_count() -> Result<()> {
+    check_scripts(&corpus::upstream_scripts())
+}
+
+fn check_scripts(dir: &ScriptDir) -> Result<()> {
+    let fixtures = corpus::read_fixtures(dir)?;
+    ensure!(!fixtures.is_empty(), "there are no cases in {}", dir.name);
+
     // Leak the fixtures, because spawned tasks need a `'static` lifetime.
     let fixtures: &'static [ScriptFixture] = Vec::leak(fixtures);
     let runtime = Runtime::new()?;

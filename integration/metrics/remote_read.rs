@@ -153,6 +153,7 @@ fn format_result(data: &Value) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn prometheus_queries_tricord_through_remote_read() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     // Debian's 2.42 does not send custom headers with remote reads, so it reads the default tenant.
@@ -212,6 +213,7 @@ fn chunks_by_series(frames: &[ReadFrame], name: &str) -> Vec<ChunkedSeries> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn streamed_chunks_are_identical_to_prometheus() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let dir = TempDir::new()?;

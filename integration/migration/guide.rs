@@ -16,6 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const TRACE_ID: &str = "7c31a09d54e2486fb1d8c3a65f0e92b4";
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn the_guide_moves_metrics_logs_and_traces() -> Result<()> {
     let dir = TempDir::new()?;
     let [address, node] = free_ports::<2>()?.map(|port| format!("127.0.0.1:{port}"));

@@ -39,7 +39,7 @@ impl PrometheusReplica {
             .stdout(Stdio::null())
             .stderr(std::fs::File::create(dir.join(format!("{replica}.log")))?)
             .spawn();
-        Ok(Self(child.context("prometheus is not installed; `make test` installs it")?))
+        Ok(Self(child.context("prometheus is not installed; `make test-all` installs it")?))
     }
 }
 
@@ -83,6 +83,7 @@ async fn stored_times(client: &TestClient, name: &str) -> Result<Vec<i64>> {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus"]
 async fn killing_the_elected_prometheus_causes_no_gap_and_no_reset() -> Result<()> {
     const COUNTER: &str = "tricord_ingester_samples_total";
     let tricord = start_tricord("4s").await?;

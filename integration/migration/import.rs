@@ -109,6 +109,7 @@ fn start(program: &str, args: &str, dir: &Path) -> Result<TestProcess> {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus"]
 async fn killed_and_resumed_import_equals_promtool_dump() -> Result<()> {
     let temp = TempDir::new()?;
     let (dir, start_ms) = (temp.path(), history_start_ms());
@@ -217,6 +218,7 @@ fn recent_series(start_ms: i64) -> Result<Vec<u8>> {
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus"]
 async fn snapshot_and_remote_read_keep_histograms_and_apply_tombstones() -> Result<()> {
     let temp = TempDir::new()?;
     let (dir, start_ms) = (temp.path(), history_start_ms());

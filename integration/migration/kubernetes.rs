@@ -129,6 +129,7 @@ async fn write_credentials(cluster: &ControlPlane, dir: &Path) -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "needs Kubernetes"]
 async fn targets_equal_those_of_prometheus_and_survive_an_api_outage() -> Result<()> {
     let temp = TempDir::new()?;
     let dir = temp.path();

@@ -193,6 +193,7 @@ fn check_reports_counts_and_warnings() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn check_accepts_the_file_of_debians_package() -> Result<()> {
     let output = check(Path::new("/etc/prometheus/prometheus.yml"))?;
     ensure!(output.status.success() && output.stderr.is_empty(), "{output:?}");

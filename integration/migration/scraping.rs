@@ -127,6 +127,7 @@ async fn wait_until_equal(ours: &TestClient, theirs: &TestClient, query: &str, e
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn targets_and_series_equal_those_of_prometheus() -> Result<()> {
     let (dir, (exporter, address)) = (TempDir::new()?, MockExporter::start().await?);
     let conflicts = "conflict{job=\"own\",exported_job=\"older\",zone=\"\"} 3\n";
@@ -184,6 +185,7 @@ async fn targets_and_series_equal_those_of_prometheus() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn protobuf_and_text_formats_yield_the_same_series() -> Result<()> {
     let (dir, [port]) = (TempDir::new()?, free_ports::<1>()?);
     let (program, args) = ("prometheus-node-exporter", [format!("--web.listen-address=127.0.0.1:{port}")]);

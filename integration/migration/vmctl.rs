@@ -14,13 +14,14 @@ const MINUTES: u64 = 300;
 
 fn run(command: &mut Command) -> Result<()> {
     let output = command.stdin(Stdio::null()).output();
-    let output = output.with_context(|| format!("cannot run {command:?}; `make test` installs it"))?;
+    let output = output.with_context(|| format!("cannot run {command:?}; `make test-all` installs it"))?;
     let printed = [output.stdout, output.stderr].concat();
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&printed));
     Ok(())
 }
 
 #[tokio::test]
+#[ignore = "needs Prometheus and vmctl"]
 async fn vmctl_imports_prometheus_blocks() -> Result<()> {
     let end_s = SystemTime::now().duration_since(UNIX_EPOCH)?.as_secs() - 86_400;
     let mut text = String::new();

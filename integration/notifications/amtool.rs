@@ -13,7 +13,7 @@ pub(super) async fn amtool(tricord: &SingleProcess, arguments: &str) -> Result<S
     let mut command = tokio::process::Command::new("amtool");
     command.arg(format!("--alertmanager.url=http://{}/alertmanager", tricord.http()));
     command.args(shlex::split(arguments).context("invalid quoting")?);
-    let output = command.output().await.context("cannot run amtool; `make test` installs it")?;
+    let output = command.output().await.context("cannot run amtool; `make test-all` installs it")?;
     ensure!(output.status.success(), "amtool {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
@@ -33,6 +33,7 @@ async fn list_instances(tricord: &SingleProcess, arguments: &str) -> Result<Vec<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Alertmanager"]
 async fn amtool_manages_alerts_and_silences_and_tests_routes() -> Result<()> {
     let fixture = NotificationFixture::with_routing(CONFIG).await?;
     let tricord = &fixture.start().await?;

@@ -126,6 +126,7 @@ fn is_stored(dir: &Path, text: &str) -> Result<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Alertmanager"]
 async fn secrets_stay_out_of_responses_logs_metrics_and_stored_data() -> Result<()> {
     let [closed_port] = free_ports::<1>()?;
     let config = CONFIG_WITH_SECRETS.replace("CLOSED_ADDRESS", &format!("127.0.0.1:{closed_port}"));

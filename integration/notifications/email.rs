@@ -45,6 +45,7 @@ async fn start_smtp_server(fixture: &NotificationFixture, port: u16) -> Result<T
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn mail_is_escaped_and_keeps_its_message_id_when_retried() -> Result<()> {
     let [port] = free_ports::<1>()?;
     let fixture = NotificationFixture::with_routing(&CONFIG.replace("PORT", &port.to_string())).await?;

@@ -31,6 +31,7 @@ fn has_function(graph: &Value, name: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn slow_python_span_opens_its_own_flame_graph() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
@@ -57,6 +58,7 @@ async fn slow_python_span_opens_its_own_flame_graph() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Node.js clients"]
 async fn node_sdk_sends_wall_cpu_and_heap_profiles() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
@@ -78,6 +80,7 @@ async fn node_sdk_sends_wall_cpu_and_heap_profiles() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn py_spy_counts_become_cpu_time() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let (client, file) = (server.client(), server.dir().join("stacks.txt"));
@@ -114,6 +117,7 @@ fn pprof_top(directory: &Path, sources: &[&str]) -> Result<Vec<String>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Go"]
 async fn go_tool_pprof_shows_equal_numbers_for_uploads_and_exports() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let (client, directory) = (server.client(), server.dir());

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
 use serde_json::Value;
-use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, env_number, eventually};
 
 use super::mock_alertmanager::MockAlertmanager;
 use super::{BINARY, TIMEOUT, recent_samples, write_file};
@@ -154,9 +154,9 @@ fn check_notifications(notifications: &[(Value, Timestamp)]) -> Result<()> {
 /// `SOAK_RULER_KILLS` sets the number of rounds. Every fifth round pauses the proxy instead of killing it,
 /// and resumes it after the takeover. Every tenth round adds a data node outage.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes minutes; run `make soak`"]
+#[ignore = "soak test"]
 async fn groups_miss_no_evaluation_when_proxies_are_killed() -> Result<()> {
-    let kills = std::env::var("SOAK_RULER_KILLS").ok().and_then(|text| text.parse().ok()).unwrap_or(12);
+    let kills = env_number("SOAK_RULER_KILLS", 12);
     let mut alertmanager = MockAlertmanager::start().await?;
     let dir = tempfile::tempdir()?;
     let rules = write_file(dir.path(), "rules.yaml", "groups: []\n")?;

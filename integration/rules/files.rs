@@ -36,6 +36,7 @@ fn error_positions(errors: &str, file: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn rejects_same_rules_at_same_positions_as_promtool() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("rules.yaml");
@@ -87,6 +88,7 @@ fn rejects_same_rules_at_same_positions_as_promtool() -> Result<()> {
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn duplicate_rules_are_lint_warnings() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("rules.yaml");
@@ -135,6 +137,7 @@ tests:
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn unit_test_verdicts_match_promtool() -> Result<()> {
     let dir = tempfile::tempdir()?;
     fs::write(dir.path().join("rules.yaml"), RULES)?;
@@ -256,6 +259,7 @@ fn expectations_from_debug_output(data: &str) -> Result<String> {
 /// Uses Tricord's results on random data as promtool's expectations: alert states, activation times and
 /// series recorded from `ALERTS`.
 #[test]
+#[ignore = "needs Prometheus"]
 fn alerts_on_random_data_match_promtool() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("tests.yaml");
@@ -303,7 +307,7 @@ const UPSTREAM_CASES: [(&str, &[&str], i32); 20] = [
 
 // scripts/test.sh selects this test by the prefix `promtools_own_files`.
 #[test]
-#[ignore = "needs promtool's test data; make test runs it if PROMTOOL_DIR is set"]
+#[ignore = "needs PROMTOOL_DIR"]
 fn promtools_own_files_give_expected_exit_codes() -> Result<()> {
     let dir = PathBuf::from(std::env::var_os("PROMTOOL_DIR").context("PROMTOOL_DIR is not set")?);
     for (name, arguments, code) in UPSTREAM_CASES {

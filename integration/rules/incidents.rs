@@ -122,6 +122,7 @@ fn notified_incidents(receiver: &WebhookReceiver) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Alertmanager"]
 async fn alert_storm_is_grouped_into_few_notifications() -> Result<()> {
     let (dir, receiver) = (tempfile::tempdir()?, WebhookReceiver::start().await?);
     let server = RealAlertmanager::start(dir.path(), &alertmanager_config(&receiver.url)?)?;

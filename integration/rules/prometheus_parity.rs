@@ -54,6 +54,7 @@ async fn fetch_rules(client: &TestClient) -> Result<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn rules_api_matches_prometheus() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = write_file(dir.path(), "rules.yaml", RULES)?;

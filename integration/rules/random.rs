@@ -162,6 +162,7 @@ fn notified_alerts(receiver: &WebhookReceiver) -> BTreeSet<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Alertmanager and Prometheus"]
 async fn random_rules_send_same_alerts_as_prometheus() -> Result<()> {
     let seed = std::env::var("FUZZ_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
     let rng = &mut StdRng::seed_from_u64(seed);

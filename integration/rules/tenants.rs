@@ -25,6 +25,7 @@ async fn wait_for_alerts(alertmanager: &TestClient, expected: &[&Value]) -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Alertmanager"]
 async fn resolving_an_alert_keeps_the_same_alert_of_other_tenants_active() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let alertmanager =

@@ -58,6 +58,7 @@ async fn ensure_metric_line(text: impl Future<Output = Result<String>>, line: &s
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus and the Python clients"]
 async fn real_clients_authenticate_across_tls_reloads() -> Result<()> {
     let dir = tempfile::tempdir()?;
     write_certificate(dir.path())?;
@@ -152,6 +153,7 @@ fn start_remote_writing_prometheus(dir: &Path, address: &str) -> Result<TestProc
 }
 
 #[test]
+#[ignore = "needs Prometheus"]
 fn web_config_validation_matches_promtool() -> Result<()> {
     let dir = tempfile::tempdir()?;
     write_certificate(dir.path())?;

@@ -74,6 +74,7 @@ pub(crate) async fn run_script(server: &SingleProcess, script: &str) -> Result<S
 }
 
 #[tokio::test]
+#[ignore = "needs curl and jq"]
 async fn tested_blocks_succeed() -> Result<()> {
     let server = SingleProcess::builder(BINARY).flags(["--proxy-enable-admin-api=true"]).start().await?;
     let mut tutorial_output = String::new();

@@ -208,6 +208,7 @@ async fn second_process_reports_data_dir_or_port_in_use() -> Result<()> {
 
 /// Uses a small, completely full tmpfs in a private mount namespace.
 #[test]
+#[ignore = "needs user namespaces"]
 fn startup_reports_full_disk() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let script = r#"

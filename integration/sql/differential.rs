@@ -8,6 +8,7 @@ use super::support::BINARY;
 use crate::api::otel_sdk::run_script;
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn results_equal_duckdb_with_and_without_pushdown() -> Result<()> {
     let topology =
         ClusterTopology { metadata: 1, shards: 7, replicas: 1, min_insync: 1, ..ClusterTopology::default() };

@@ -39,7 +39,7 @@ async fn run_jdbc(port: &str) -> Result<()> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/clients/PostgresJdbc.java");
     let mut java = Command::new("java");
     java.args(["-XX:TieredStopAtLevel=1", "-cp", "/usr/share/java/postgresql.jar"]).arg(source).arg(port);
-    let output = java.output().await.context("cannot run java (`make test` installs it)")?;
+    let output = java.output().await.context("cannot run java (`make test-all` installs it)")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }
@@ -54,8 +54,9 @@ async fn exchange(port: &str, bytes: &[u8]) -> Result<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Java and the Python clients"]
 async fn real_clients_bind_parameters_read_types_and_cancel() -> Result<()> {
-    let (mut tricord, port) = start_server().await?;
+    let (_tricord, port) = start_server().await?;
     let (psql, psycopg, asyncpg, jdbc) = tokio::join!(
         run_python("postgres_psql.py", vec![port.clone()]),
         run_python("postgres_psycopg.py", vec![port.clone()]),
@@ -68,6 +69,17 @@ async fn real_clients_bind_parameters_read_types_and_cancel() -> Result<()> {
         .map(|error| format!("{error:#}"))
         .collect();
     ensure!(failures.is_empty(), "{}", failures.join("\n\n"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sessions_return_rows_limit_messages_and_end_at_shutdown() -> Result<()> {
+    let (mut tricord, port) = start_server().await?;
+
+    let query = b"SELECT 'rows: ' || count(*) FROM samples\0";
+    let length = u32::try_from(query.len() + 4)?.to_be_bytes();
+    let response = exchange(&port, &[b"Q".as_slice(), &length, query, b"X\0\0\0\x04"].concat()).await?;
+    ensure!(response.contains("rows: 1"), "{response:?}");
 
     // A message is rejected by its announced length, before its body arrives.
     let response = exchange(&port, b"Q\x10\0\0\0").await?;
@@ -85,6 +97,7 @@ async fn real_clients_bind_parameters_read_types_and_cancel() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn credentials_and_tls_restrict_clients_to_their_tenants() -> Result<()> {
     let (mut tricord, port) = start_server().await?;
     let dir = tempfile::tempdir()?;

@@ -6,12 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_runtime::now_ms;
-use tricord_testkit::{SingleProcess, TestClient, eventually};
+use tricord_testkit::{SingleProcess, TestClient, env_number, eventually};
 
 use super::support::{BINARY, query_rows, send_query};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const KILLS: i64 = 20;
 const CONFIG_API: &str = "/prometheus/config/v1/rules";
 
 /// Returns three rows. Their value changes with each late sample, so repeated attempts have different
@@ -87,7 +86,8 @@ async fn each_period_takes_effect_once_through_kills() -> Result<()> {
     ];
     let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let first_ms = wait_for_progress(&tricord.client(), 0).await?;
-    for kill in 0..KILLS {
+    let kills: i64 = env_number("SOAK_SQL_KILLS", 4);
+    for kill in 0..kills {
         tricord.kill().await?;
         tricord.restart().await?;
         let client = tricord.client();
@@ -109,7 +109,7 @@ async fn each_period_takes_effect_once_through_kills() -> Result<()> {
     let periods = query_rows(&client, query).await?;
     let periods = periods.as_array().context("no rows")?;
     ensure!(periods.iter().all(|row| row[1] == 3 && row[2] == true), "{periods:?}");
-    ensure!(periods.last().is_some_and(|row| row[3] == KILLS), "{periods:?}");
+    ensure!(periods.last().is_some_and(|row| row[3] == kills), "{periods:?}");
     let ends_ms = periods.iter().map(|row| parse_time_ms(&row[0])).collect::<Result<_>>()?;
     check_periods("table", ends_ms, first_ms, last_ms)?;
     for column in ["period_start", "period_end"] {

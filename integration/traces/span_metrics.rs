@@ -364,6 +364,7 @@ async fn sampled_spans_are_weighted_by_sampling_probability() -> Result<()> {
 
 /// Runs three services that are instrumented with the OpenTelemetry SDK and send only traces.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Python clients"]
 async fn opentelemetry_sdk_traces_yield_span_metrics_and_service_graph() -> Result<()> {
     // The client and server spans of a call come from two processes, which may export seconds apart on a busy
     // machine.

@@ -125,7 +125,7 @@ fn check_differences(found: &BTreeSet<String>) -> Result<()> {
 
 // scripts/test.sh selects this test by `recorded_tempo_responses` in its name.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs the recorded responses in ../shared/traceql; make test runs it if they exist"]
+#[ignore = "needs ../shared/traceql"]
 async fn matches_recorded_tempo_responses() -> Result<()> {
     let mut tricord = SingleProcess::builder(BINARY).flags(["--proxy-enable-admin-api=true"]).start().await?;
     check_differences(&run_cases(tricord.http(), Some(tricord.otlp_http()))?)?;

@@ -106,6 +106,7 @@ async fn check_checkout(front: &TestClient, proxy: &TestClient) -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs the Node.js clients"]
 async fn services_form_one_tree_across_ingesters_and_restarts() -> Result<()> {
     let mut topology = ClusterTopology {
         metadata: 1,

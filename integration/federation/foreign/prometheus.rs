@@ -135,6 +135,7 @@ async fn compare_queries(entry: &TestClient, reference: &TestClient, base_s: i64
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Prometheus"]
 async fn prometheus_members_are_added_up_and_named_when_stopped() -> Result<()> {
     let (dir, base_s) = (TempDir::new()?, base_time_s());
     let reference = SingleProcess::start(BINARY).await?;

@@ -46,7 +46,7 @@ impl ServerPair {
         ];
         let log = dir.path().join("prometheus.log");
         let process = TestProcess::start_with_exact_args("prometheus", Path::new("prometheus"), &args, &log)
-            .context("prometheus is not installed; `make test` installs it")?;
+            .context("prometheus is not installed; `make test-all` installs it")?;
         let prometheus = TestClient::new(&format!("127.0.0.1:{port}"));
         let ready = || async { prometheus.get("/-/ready", &[]).await?.success().map(|_| ()) };
         tricord_testkit::eventually(Duration::from_secs(60), ready).await.context("prometheus")?;

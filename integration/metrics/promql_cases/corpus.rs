@@ -23,18 +23,15 @@ pub(super) struct ScriptFixture {
     pub(super) evals: Vec<EvalCommand>,
 }
 
-/// Returns the directory of the project's scripts and, if found, the directory of the upstream scripts:
-/// `PROMQLTEST_DIR`, or `shared/promqltest` in the checkout or one of its ancestors.
-pub(super) fn script_dirs() -> Vec<ScriptDir> {
-    let root = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("Cargo sets CARGO_MANIFEST_DIR"));
-    let mut dirs = vec![ScriptDir { name: "own", path: root.join("integration/cases") }];
-    let configured = std::env::var("PROMQLTEST_DIR").ok().map(PathBuf::from);
-    let find_nearby = || {
-        let mut candidates = root.ancestors().map(|dir| dir.join("shared/promqltest"));
-        candidates.find(|dir| dir.join("functions.test").exists())
-    };
-    dirs.extend(configured.or_else(find_nearby).map(|path| ScriptDir { name: "upstream", path }));
-    dirs
+/// Returns the directory of the project's scripts.
+pub(super) fn own_scripts() -> ScriptDir {
+    ScriptDir { name: "own", path: "integration/cases".into() }
+}
+
+/// Returns the directory of Prometheus' scripts.
+pub(super) fn upstream_scripts() -> ScriptDir {
+    let path = std::env::var_os("PROMQLTEST_DIR").unwrap_or_else(|| "../shared/promqltest".into());
+    ScriptDir { name: "upstream", path: path.into() }
 }
 
 /// Parses the scripts in a directory into fixtures. A `load` after an `eval` starts a new fixture, which

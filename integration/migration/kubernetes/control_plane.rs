@@ -17,14 +17,14 @@ pub(super) struct ControlPlane {
     http: reqwest::Client,
 }
 
-/// Starts a program that `make test` installs from conda-forge into `environment`.
+/// Starts a program that `make test-all` installs from conda-forge into `environment`.
 pub(super) fn start_program(
     environment: &str,
     name: &str,
     args: &[String],
     dir: &Path,
 ) -> Result<TestProcess> {
-    let hint = || format!("run `make test`, which installs {name}");
+    let hint = || format!("run `make test-all`, which installs {name}");
     let cache = std::env::var("TRICORD_CACHE").context("TRICORD_CACHE is not set").with_context(hint)?;
     let binary = PathBuf::from(cache).join(environment).join("bin").join(name);
     TestProcess::start_with_exact_args(name, &binary, args, &dir.join(format!("{name}.log")))

@@ -137,6 +137,7 @@ async fn response_status(api: &AlertmanagerApi, route: &str, body: Option<&Value
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Alertmanager"]
 async fn api_responses_equal_those_of_alertmanager() -> Result<()> {
     let servers = ServerPair::start().await?;
     let (ours, theirs) = (&servers.ours.api, &servers.theirs.api);

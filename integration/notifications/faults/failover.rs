@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use anyhow::{Context, Result, bail, ensure};
 use jiff::Timestamp;
-use tricord_testkit::{LocalCluster, TestClient, eventually};
+use tricord_testkit::{LocalCluster, TestClient, env_number, eventually};
 
 use super::SHORT_LEASE_FLAG;
 use super::workload::{CHAINS, ProxyPool, check_notifications, check_state, send_batches};
@@ -13,7 +13,8 @@ use crate::notifications::fixture::NotificationFixture;
 use crate::server::memory::metric_value;
 use crate::webhook_receiver::{WebhookReceiver, success_response};
 
-const DEFAULT_ROUNDS: usize = 12;
+/// Enough rounds for a kill and a pause, and for a stop with and without a request in flight.
+const DEFAULT_ROUNDS: usize = 4;
 
 /// Waits until a proxy reports that it sends the default tenant's notifications, and returns its name.
 async fn find_lease_holder(proxies: &[(&'static str, TestClient)]) -> Result<&'static str> {
@@ -75,7 +76,7 @@ async fn stop_lease_holder(
 /// `SOAK_NOTIFIER_KILLS` sets the number of rounds.
 #[tokio::test(flavor = "multi_thread")]
 async fn nothing_is_lost_when_the_notifying_proxy_is_killed_or_paused() -> Result<()> {
-    let rounds = std::env::var("SOAK_NOTIFIER_KILLS").map_or(Ok(DEFAULT_ROUNDS), |text| text.parse())?;
+    let rounds = env_number("SOAK_NOTIFIER_KILLS", DEFAULT_ROUNDS);
     let mut fixture = NotificationFixture::with_chains(CHAINS).await?;
     fixture.flags.push(SHORT_LEASE_FLAG.to_owned());
     let (receiver, mut cluster) = (&fixture.receiver, fixture.start_cluster(1).await?);

@@ -96,6 +96,7 @@ async fn acknowledgement_ends_at_its_timeout_and_at_a_higher_severity() -> Resul
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Alertmanager"]
 async fn webhook_of_a_real_alertmanager_opens_and_resolves_a_page() -> Result<()> {
     let fixture = NotificationFixture::with_chains(SINGLE_STEP_CHAIN).await?;
     let (receiver, tricord) = (&fixture.receiver, fixture.start().await?);

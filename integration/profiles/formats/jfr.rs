@@ -146,7 +146,7 @@ fn oversized_recordings_are_rejected() {
 }
 
 async fn run(command: &mut Command) -> Result<Vec<u8>> {
-    let output = command.output().await.context("cannot run the JDK (`make test` installs it)")?;
+    let output = command.output().await.context("cannot run the JDK (`make test-all` installs it)")?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(output.stdout)
 }
@@ -174,6 +174,7 @@ fn sum_by_stack(printed: &Value, event_type: &str, value: u64) -> BTreeMap<Strin
 }
 
 #[tokio::test]
+#[ignore = "needs Java"]
 async fn jdk_recording_has_the_stacks_that_jfr_print_shows() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let (client, file) = (tricord.client(), tricord.dir().join("recording.jfr"));

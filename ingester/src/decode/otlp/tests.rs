@@ -216,7 +216,7 @@ fn large_span_request_fits_default_budget() {
 
 /// Decodes the examples from opentelemetry-proto, if they are present next to the checkout.
 #[test]
-#[cfg_attr(not(otlp_examples), ignore = "needs the OTLP examples in ../shared/otlp-examples")]
+#[ignore = "needs ../shared/otlp-examples"]
 fn decodes_published_examples() {
     let directory = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/otlp-examples";
     let trace = std::fs::read(format!("{directory}/trace.json")).unwrap();

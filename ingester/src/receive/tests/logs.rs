@@ -304,7 +304,7 @@ fn push_body(streams: &[serde_json::Value]) -> String {
 }
 
 #[tokio::test]
-#[cfg_attr(not(recorded_answers), ignore = "needs the recorded responses in ../shared/logql")]
+#[ignore = "needs ../shared/logql"]
 async fn push_statuses_match_recorded_responses() {
     let cases = load_fixture("cases.jsonl");
     // Tricord's limits are higher, and the ingester does not check the age of records.
@@ -392,7 +392,7 @@ fn compare_with_recorded(
 }
 
 #[tokio::test]
-#[cfg_attr(not(recorded_answers), ignore = "needs the recorded responses in ../shared/logql")]
+#[ignore = "needs ../shared/logql"]
 async fn labels_and_levels_match_recorded_responses() {
     let (cases, data, otlp) =
         (load_fixture("cases.jsonl"), load_fixture("data.jsonl"), load_fixture("otlp_logs.json"));

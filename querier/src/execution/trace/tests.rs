@@ -408,10 +408,7 @@ fn fixture_time(text: &str) -> u64 {
 
 /// Runs the queries of Jaeger's storage suite. The fixtures must be located next to the checkout.
 #[test]
-#[cfg_attr(
-    not(jaeger_fixtures),
-    ignore = "needs the data of Jaeger's storage suite in ../shared/jaeger-fixtures"
-)]
+#[ignore = "needs ../shared/jaeger-fixtures"]
 fn passes_jaeger_storage_suite() {
     let dir = Path::new(&std::env::var("CARGO_MANIFEST_DIR").unwrap()).join("../../shared/jaeger-fixtures");
     let mut names = Vec::new();

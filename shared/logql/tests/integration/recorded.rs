@@ -57,7 +57,7 @@ fn truncate(value: &Value) -> String {
 }
 
 #[test]
-#[cfg_attr(not(recorded_answers), ignore = "requires the recorded Loki responses")]
+#[ignore = "needs ../shared/logql"]
 fn responses_match_recording() {
     let mut areas: BTreeMap<String, (usize, usize)> = BTreeMap::new();
     let mut mismatches = String::new();
@@ -91,7 +91,7 @@ fn responses_match_recording() {
 }
 
 #[test]
-#[cfg_attr(not(recorded_answers), ignore = "requires the recorded Loki responses")]
+#[ignore = "needs ../shared/logql"]
 fn sharded_results_are_bit_identical() {
     let mut evaluated = 0;
     for_each_case(|case, streams| {

@@ -57,10 +57,7 @@ fn run_scripts(files: Vec<(String, String)>) -> (Vec<(String, Vec<EvalOutcome>)>
 }
 
 #[test]
-#[cfg_attr(
-    not(upstream_cases),
-    ignore = "needs the Prometheus test scripts; see PROMQLTEST_DIR in CONTRIBUTING.md"
-)]
+#[ignore = "needs the upstream PromQL scripts"]
 fn upstream_cases_pass() {
     let (results, report) = run_scripts(cases::upstream_scripts());
     assert!(!results.is_empty(), "no upstream scripts found");

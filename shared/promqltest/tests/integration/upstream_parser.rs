@@ -7,10 +7,7 @@ use tricord_promqltest::{ScriptCommand, parse_script};
 use crate::cases;
 
 #[test]
-#[cfg_attr(
-    not(upstream_cases),
-    ignore = "needs the Prometheus test scripts; see PROMQLTEST_DIR in CONTRIBUTING.md"
-)]
+#[ignore = "needs the upstream PromQL scripts"]
 fn upstream_cases_parse_and_print_losslessly() {
     let options = ParserOptions::default();
     let (mut parsed, mut compared) = (0, 0);

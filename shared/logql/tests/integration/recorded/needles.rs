@@ -43,7 +43,7 @@ fn check(log: &LogExpr, streams: &[TestStream]) -> usize {
 }
 
 #[test]
-#[cfg_attr(not(recorded_answers), ignore = "requires the recorded Loki responses")]
+#[ignore = "needs ../shared/logql"]
 fn matching_lines_satisfy_all_needles() {
     let (cases, streams) = (load_cases(), load_streams());
     let queries = cases.iter().filter_map(|case| case["params"]["query"].as_str());

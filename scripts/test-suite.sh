@@ -1,0 +1,88 @@
+#!/usr/bin/env bash
+# Runs `make test`, `make test-all` or `make soak`. The argument is the name of the target.
+#
+# The reason in a Rust test's `#[ignore]` attribute assigns it to a suite: `make test-all` runs the tests with "needs …", and
+# `make soak` those with "soak test". Tests with any other reason are run by hand.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/environment.sh
+. scripts/test-report.sh
+
+suite=${1:?usage: scripts/test-suite.sh test|test-all|soak}
+export TRICORD_BIN="$CARGO_TARGET_DIR/release/tricord"
+
+# Succeeds unless a prerequisite that `make test-all` cannot always install is missing. Any other missing program fails its tests.
+has_prerequisite() {
+    case "$1" in
+        ../shared/*) [ -d "$1" ] ;;
+        "the upstream PromQL scripts") [ -d "${PROMQLTEST_DIR:-../shared/promqltest}" ] ;;
+        PROMTOOL_DIR | SOAK_OLD_BINARY) [ -n "${!1:-}" ] ;;
+        MinIO) [ -x "$TRICORD_CACHE/s3/bin/minio" ] ;;
+        Kubernetes) [ -x "$TRICORD_CACHE/kube/bin/kube-apiserver" ] ;;
+        "user namespaces") unshare --map-root-user --mount true ;;
+        "network namespaces") unshare --net ip netns list ;;
+        "the blkio cgroup controller") [ -w /sys/fs/cgroup/blkio/cgroup.procs ] ;;
+    esac >/dev/null 2>&1
+}
+
+# Prints the name and the reason of each ignored test. The test harness prints a reason only when it is told to run the test.
+list_ignored_tests() {
+    scripts/test.sh --cargo --quiet -- --list --ignored | sed -n 's/: test$//p' |
+        xargs scripts/test.sh --cargo --quiet -- --format pretty --exact | sed -nE 's/^test (.*) \.\.\. ignored,?/\1/p'
+}
+
+# Sets `selected` to a nextest filter for the ignored tests that this suite can run, and records why the others are skipped.
+select_ignored_tests() {
+    local ignored name reason owner
+    ignored=$(list_ignored_tests)
+    selected="none()"
+
+    while read -r name reason; do
+        case "$reason" in
+            needs\ *) owner=test-all ;;
+            soak\ test*) owner=soak ;;
+            *) owner="" ;;
+        esac
+
+        if [ "$owner" != "$suite" ]; then
+            [ "$suite" = soak ] || skip expected "$reason${owner:+ (make $owner)}"
+        elif has_prerequisite "${reason#*needs }"; then
+            selected+=" | test(=$name)"
+        elif [[ $reason =~ PROMTOOL_DIR|SOAK_OLD_BINARY|blkio ]]; then
+            # The variables are optional, and only cgroup v1 has that controller.
+            skip expected "$reason"
+        else
+            skip unexpected "$reason"
+        fi
+    done <<<"$ignored"
+}
+
+run_default_stages() {
+    stage "Rust tests" scripts/test.sh
+    stage "web UI unit tests" npm --prefix proxy/ui/web test
+}
+
+scripts/test.sh --cargo --no-run
+select_ignored_tests
+
+case "$suite" in
+    test)
+        run_default_stages
+        skip expected "the web UI's walks need Chromium (make test-all)"
+        skip expected "the deployment checks need Kubernetes and packaging tools (make test-all)"
+        ;;
+    test-all)
+        run_default_stages
+        stage "Rust tests with other programs" scripts/test.sh --run-ignored only --filterset "$selected"
+        stage "web UI walks" npm --prefix proxy/ui/web run walks
+        stage "deployment checks" deploy/check.sh
+        ;;
+    soak)
+        export SOAK_NOTIFIER_KILLS=${SOAK_NOTIFIER_KILLS:-100} SOAK_SQL_KILLS=${SOAK_SQL_KILLS:-20}
+        export DAMAGE_ROUNDS=${DAMAGE_ROUNDS:-600} INCIDENT_SEEDS=${INCIDENT_SEEDS:-3}
+        stage "Rust tests with all repetitions" scripts/test.sh --profile soak
+        stage "soak tests" scripts/test.sh --profile soak --run-ignored only --filterset "$selected" --no-capture
+        ;;
+    *) fail "unknown suite $suite" ;;
+esac
+summarize
