@@ -53,8 +53,13 @@ pub struct SqlSettings {
 /// writes on the process's main runtime.
 pub struct SqlEngine {
     engine: Arc<Engine>,
-    /// The functions and settings from which each query's session is copied.
-    template: Arc<SessionState>,
+    /// Returns a session with the functions and settings that all queries share.
+    ///
+    /// The trait object hides `SessionState`, which contains the whole SQL syntax tree. The compiler would
+    /// otherwise prove that those types are `Send` again for every future that refers to this engine, which
+    /// doubles the compile time of the proxy.
+    new_session: Arc<dyn Fn() -> SessionState + Send + Sync>,
+    partitions: usize,
     spill: SpillDirectory,
     max_rows: u64,
     spawner: Handle,
@@ -76,8 +81,11 @@ impl SqlEngine {
             .build()
             .map_err(|error| EngineError::Internal(format!("cannot start the threads for SQL: {error}")))?;
         let partitions = runtime.metrics().num_workers().min(MAX_PARTITIONS);
+        let template = session::template(partitions, engine.memory());
+
         Ok(Self {
-            template: Arc::new(session::template(partitions, engine.memory())),
+            partitions: template.config().target_partitions(),
+            new_session: Arc::new(move || template.clone()),
             engine,
             spill,
             max_rows: settings.max_rows,
@@ -107,10 +115,10 @@ impl SqlEngine {
     ) -> Result<QueryDescription, SqlError> {
         let (context, permit) = admit(&self.engine, context).await?;
         let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context.clone(), &query));
-        let template = Arc::clone(&self.template);
+        let new_session = Arc::clone(&self.new_session);
         let task = AbortOnDropHandle::new(self.spawner.spawn(async move {
             let _permit = permit;
-            let (state, statement) = session::open(&template, &scope, &query).await?;
+            let (state, statement) = session::open(new_session(), &scope, &query).await?;
             logical::describe(&state, statement, &query).await
         }));
         within_deadline(&context, task).await?.map_err(|_| task_ended())?
@@ -127,14 +135,14 @@ impl SqlEngine {
     async fn start_query(&self, context: QueryContext, query: SqlQuery) -> Result<SqlResult, SqlError> {
         let (context, permit) = admit(&self.engine, context).await?;
         let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context, &query));
-        let environment =
-            self.spill.query_environment(self.engine.memory(), self.template.config().target_partitions())?;
-        let (template, task_scope, max_rows) =
-            (Arc::clone(&self.template), Arc::clone(&scope), self.max_rows);
+        let environment = self.spill.query_environment(self.engine.memory(), self.partitions)?;
+        let new_session = Arc::clone(&self.new_session);
+        let task_scope = Arc::clone(&scope);
+        let max_rows = self.max_rows;
         let (cancellation, (schema_sender, schema)) = (CancelOnDrop::default(), oneshot::channel());
         let (is_cancelled, (sender, messages)) = (cancellation.flag(), mpsc::channel(1));
         let start = async move {
-            let (state, statement) = session::open(&template, &task_scope, &query).await?;
+            let (state, statement) = session::open(new_session(), &task_scope, &query).await?;
             let plan = logical::plan(&state, statement, &query).await?;
             let plan = physical::plan(&state, &plan, &is_cancelled).await?;
             Ok::<_, SqlError>(execute_stream(

@@ -43,9 +43,9 @@ pub(crate) fn template(partitions: usize, memory: &MemoryBudget) -> SessionState
         .build()
 }
 
-/// Parses a query and creates its session.
+/// Parses a query and adds its tables to `state`, a copy of the template.
 pub(crate) async fn open(
-    template: &SessionState,
+    mut state: SessionState,
     scope: &Arc<QueryScope>,
     query: &SqlQuery,
 ) -> Result<(SessionState, Statement), SqlError> {
@@ -57,7 +57,6 @@ pub(crate) async fn open(
     let (catalogs, catalog) = (MemoryCatalogProviderList::new(), MemoryCatalogProvider::new());
     catalog.register_schema("public", Arc::new(schema))?;
     catalogs.register_catalog(CATALOG.to_owned(), Arc::new(catalog));
-    let mut state = template.clone();
     state.register_catalog_list(Arc::new(catalogs));
 
     let references = state.resolve_table_references(&statement)?;
