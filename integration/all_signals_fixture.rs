@@ -173,7 +173,11 @@ impl AllSignalsFixture {
         let get = async |path: &str, parameters: &[(&str, &str)]| -> Result<Value> {
             client.get(path, parameters).await?.success()?.json()
         };
-        results.push(("metadata".into(), get("/api/v1/metadata", &[]).await?));
+        let mut metadata = get("/api/v1/metadata", &[]).await?;
+        // Data nodes write span metrics periodically, so their metadata can appear between two checks.
+        let families = metadata["data"].as_object_mut().context("the response has no metadata")?;
+        families.retain(|name, _| !name.starts_with("traces_"));
+        results.push(("metadata".into(), metadata));
         results.push((
             "names".into(),
             get("/api/v1/label/__name__/values", &[("start", &start), ("end", &end)]).await?,
