@@ -10,7 +10,7 @@ PATH="$TRICORD_CACHE/node/bin:$PATH:$HOME/.cargo/bin:$TRICORD_CACHE/nextest/bin:
 CONDA=$(command -v micromamba || command -v mamba || command -v conda || true)
 
 # The peak memory of the largest compiler processes.
-MEMORY_PER_JOB_MIB=2000
+MEMORY_PER_JOB_MIB=2400
 
 say() { echo "tricord: $*" >&2; }
 

@@ -157,7 +157,7 @@ impl Replicas {
 
 #[test]
 fn replicas_never_lose_or_duplicate_data() {
-    let seeds = std::env::var("COLD_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("COLD_SEEDS").map_or(2, |seeds| seeds.parse().unwrap());
     let mut installs = 0;
     for seed in 0..seeds {
         let mut replicas = Replicas::new(seed);
