@@ -73,7 +73,8 @@ case "$suite" in
         ;;
     test-all)
         run_default_stages
-        stage "Rust tests with other programs" scripts/test.sh --run-ignored only --filterset "$selected"
+        # Other programs have timeouts that the tests cannot raise, so fewer of these tests run concurrently.
+        stage "Rust tests with other programs" scripts/test.sh --test-threads 3 --run-ignored only --filterset "$selected"
         stage "web UI walks" npm --prefix proxy/ui/web run walks
         stage "deployment checks" deploy/check.sh
         ;;
