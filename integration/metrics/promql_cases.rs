@@ -115,6 +115,7 @@ fn upstream_results_are_identical_at_any_shard_count() -> Result<()> {
     check_scripts(&corpus::upstream_scripts())
 }
 
+#[expect(clippy::print_stdout, reason = "the report is part of the test output")]
 fn check_scripts(dir: &ScriptDir) -> Result<()> {
     let fixtures = corpus::read_fixtures(dir)?;
     ensure!(!fixtures.is_empty(), "there are no cases in {}", dir.name);
