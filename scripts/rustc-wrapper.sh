@@ -16,9 +16,9 @@ case " $* " in
             *) exec "$@" -C opt-level=0 -C debug-assertions=off -C codegen-units=8 ;;
         esac
         ;;
-    # LLVM's default threshold of 225 copies large functions into their callers, which takes a fifth of the compile time. Functions
-    # that are small, are marked #[inline] or have a single caller are still inlined. Level 1 needs the higher threshold, because
-    # rustc does not simplify its functions first: with 25, a SQL join is 15% slower.
+    # LLVM's default threshold of 225 copies large functions into their callers, which takes about a sixth of the compile time. Functions
+    # that are small, are marked #[inline] or have a single caller are still inlined. Level 1 has the higher threshold, because
+    # rustc does not simplify its functions first.
     *" opt-level=1 "*) exec "$@" -C llvm-args=-inline-threshold=75 ;;
     *" opt-level=2 "*) exec "$@" -C llvm-args=-inline-threshold=50 ;;
     *) exec "$@" ;;
