@@ -57,7 +57,7 @@ pub struct SqlEngine {
     ///
     /// The trait object hides `SessionState`, which contains the whole SQL syntax tree. The compiler would
     /// otherwise prove that those types are `Send` again for every future that refers to this engine, which
-    /// doubles the compile time of the proxy.
+    /// adds about 70% to the compile time of the proxy.
     new_session: Arc<dyn Fn() -> SessionState + Send + Sync>,
     partitions: usize,
     spill: SpillDirectory,

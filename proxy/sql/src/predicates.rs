@@ -71,7 +71,7 @@ pub(crate) fn text_conditions(filters: &[Expr]) -> Vec<TextCondition> {
     let mut conditions = Vec::new();
     for filter in filters.iter().flat_map(split_conjunction) {
         let tests = match (filter, allowed_values(filter)) {
-            (_, Some((subject, values))) => vec![(subject, ValueTest::OneOf(values))],
+            (_, Some((subject, values))) => vec![(subject, ValueTest::one_of(values))],
             (
                 Expr::Like(Like {
                     negated: false,
@@ -166,7 +166,7 @@ mod tests {
     #[test]
     fn alternatives_are_a_condition_only_on_one_column() {
         let either = |other: &str| text_conditions(&[col("a").eq(lit("x")).or(col(other).eq(lit("y")))]);
-        assert_eq!(either("a")[0].test, ValueTest::OneOf(["x".to_owned(), "y".to_owned()].into()));
+        assert_eq!(either("a")[0].test, ValueTest::one_of(["x".to_owned(), "y".to_owned()]));
         assert_eq!(either("b"), []);
         assert_eq!(like_substrings(r"%100\% o_k\\"), ["100% o", r"k\"]);
     }

@@ -3,8 +3,8 @@
 //! The scan has an encoding of its own, so every release can run it. The operators are a serialized DataFusion
 //! plan, which only a node with the same plan version can decode.
 
-use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -143,14 +143,33 @@ pub struct ScanCondition {
     pub test: ValueTest,
 }
 
+/// A hash set that iterates in insertion order.
+pub type StringSet = indexmap::IndexSet<String, foldhash::fast::RandomState>;
+
 /// A test of a text value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ValueTest {
     /// The value is one of these strings.
-    OneOf(BTreeSet<String>),
+    OneOf(Arc<StringSet>),
     /// The value contains this string.
     Contains(String),
+}
+
+impl ValueTest {
+    /// Returns a test that accepts only `values`.
+    pub fn one_of(values: impl IntoIterator<Item = String>) -> Self {
+        Self::OneOf(Arc::new(values.into_iter().collect()))
+    }
+
+    /// Returns whether `value` passes the test.
+    #[must_use]
+    pub fn accepts(&self, value: Option<&str>) -> bool {
+        value.is_some_and(|value| match self {
+            Self::OneOf(values) => values.contains(value),
+            Self::Contains(text) => value.contains(text.as_str()),
+        })
+    }
 }
 
 impl SqlRows {
@@ -191,12 +210,9 @@ impl StoredTable {
 
 impl TableScan {
     /// Returns the sets of strings to which the conditions restrict `column`.
-    pub fn allowed_values<'a>(
-        &'a self,
-        column: &'a ScanColumn,
-    ) -> impl Iterator<Item = &'a BTreeSet<String>> {
+    pub fn allowed_values<'a>(&'a self, column: &'a ScanColumn) -> impl Iterator<Item = &'a StringSet> {
         self.conditions.iter().filter_map(move |condition| match &condition.test {
-            ValueTest::OneOf(values) if condition.column == *column => Some(values),
+            ValueTest::OneOf(values) if condition.column == *column => Some(values.as_ref()),
             _ => None,
         })
     }

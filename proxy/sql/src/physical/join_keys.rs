@@ -4,7 +4,6 @@
 //! its scan receives the distinct keys as a condition. A join of a few traces with their logs therefore reads
 //! only the log blocks that contain those trace IDs.
 
-use std::collections::{BTreeSet, HashSet};
 use std::fmt;
 use std::sync::Arc;
 use std::task::{Poll, ready};
@@ -20,6 +19,7 @@ use datafusion::physical_plan::joins::{HashJoinExec, PartitionMode};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties};
 use futures::{StreamExt, stream};
+use tricord_fragment::sql::StringSet;
 use tricord_sql::operators::column_index;
 use tricord_sql::schema::TEXT;
 
@@ -93,7 +93,7 @@ impl ExecutionPlan for JoinKeyExec {
             collected = match (&batch, collected.take()) {
                 (Some(Ok(batch)), Some(collector)) => collector.add(&exec.key, batch),
                 (None, Some(collector)) => {
-                    exec.keys.get_or_init(|| BTreeSet::from_iter(collector.keys));
+                    exec.keys.get_or_init(|| Arc::new(collector.keys));
                     None
                 }
                 _ => None,
@@ -106,7 +106,7 @@ impl ExecutionPlan for JoinKeyExec {
 
 #[derive(Default)]
 struct KeyCollector {
-    keys: HashSet<String>,
+    keys: StringSet,
     bytes: usize,
 }
 

@@ -1,6 +1,5 @@
 //! The operator that reads a stored table.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
@@ -18,7 +17,8 @@ use datafusion::physical_plan::{
 };
 use parking_lot::Mutex;
 use tricord_fragment::sql::{
-    ScanColumn, ScanCondition, SerializedPlan, SqlFragment, StoredTable, TableColumn, TableScan, ValueTest,
+    ScanColumn, ScanCondition, SerializedPlan, SqlFragment, StoredTable, StringSet, TableColumn, TableScan,
+    ValueTest,
 };
 use tricord_sql::operators::source_properties;
 use tricord_sql::schema::scan_schema;
@@ -29,7 +29,7 @@ use crate::scope::QueryScope;
 
 /// The distinct values of a join key. They are set when the join has read its build side, unless there are too
 /// many.
-pub(super) type JoinKeys = Arc<OnceLock<BTreeSet<String>>>;
+pub(super) type JoinKeys = Arc<OnceLock<Arc<StringSet>>>;
 
 /// Reads the rows of a table from the data nodes.
 #[derive(Clone, Debug)]
@@ -97,7 +97,7 @@ impl TableScanExec {
             StoredTable::Samples => 1_000_000_000,
         };
         let trace_id = ScanColumn::Table(TableColumn::TraceId);
-        let traces = self.scan.allowed_values(&trace_id).map(BTreeSet::len).min();
+        let traces = self.scan.allowed_values(&trace_id).map(StringSet::len).min();
         let filtered = self.scan.conditions.iter().fold(rows, |rows, _| rows / CONDITION_DIVISOR);
         traces.map_or(filtered, |traces| traces * ROWS_PER_TRACE).max(1)
     }

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan, ValueTest};
+use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan};
 use tricord_sql::datafusion::arrow::array::{Array, ArrayRef, Int64Array, StringViewBuilder, UInt32Array};
 use tricord_sql::datafusion::arrow::compute::take;
 use tricord_sql::rows::RowSink;
@@ -14,14 +14,6 @@ use tricord_wire::{Error, ErrorKind};
 pub(super) fn wanted_range(scan: &TableScan, sink: &dyn RowSink) -> (i64, i64) {
     let (start_ns, end_ns) = sink.wanted_times();
     (start_ns.max(scan.start_ns), end_ns.min(scan.end_ns))
-}
-
-/// Returns whether a value passes a condition's test.
-pub(super) fn passes(test: &ValueTest, value: Option<&str>) -> bool {
-    value.is_some_and(|value| match test {
-        ValueTest::OneOf(values) => values.contains(value),
-        ValueTest::Contains(text) => value.contains(text.as_str()),
-    })
 }
 
 /// Returns the requested rows of a block with `row_count` rows.

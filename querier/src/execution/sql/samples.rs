@@ -21,7 +21,7 @@ use tricord_storage::{self as storage, StoreReader};
 use tricord_wire::Error;
 
 use super::columns::{
-    dictionary_array, gather, integer_array, passes, row_indexes, text_array, time_array, unknown_column,
+    dictionary_array, gather, integer_array, row_indexes, text_array, time_array, unknown_column,
     wanted_range,
 };
 
@@ -96,7 +96,7 @@ fn to_millis((start_ns, end_ns): (i64, i64)) -> (i64, i64) {
 /// Returns whether a series satisfies all conditions on labels.
 fn is_selected(scan: &TableScan, labels: &Labels) -> bool {
     scan.conditions.iter().all(|condition| {
-        label_name(&condition.column).is_none_or(|name| passes(&condition.test, labels.get(name)))
+        label_name(&condition.column).is_none_or(|name| condition.test.accepts(labels.get(name)))
     })
 }
 

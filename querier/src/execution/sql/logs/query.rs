@@ -10,7 +10,6 @@ use tricord_model::logs::PATTERN_LABEL;
 use tricord_storage::log_block::{FilterProbe, LineFilters};
 use tricord_storage::logs::{LogsQuery, RequiredStrings};
 
-use super::super::columns::passes;
 use super::LogField;
 
 /// Bloom filters are not probed for longer lists of values, because that costs as much as reading a block.
@@ -43,7 +42,7 @@ pub(super) fn build(scan: &TableScan) -> LogsQuery {
     }
     if !label_tests.is_empty() {
         query.stream_filter = Some(Arc::new(move |labels: &Labels| {
-            label_tests.iter().all(|(name, test)| passes(test, labels.get(name)))
+            label_tests.iter().all(|(name, test)| test.accepts(labels.get(name)))
         }));
     }
     // The filters only skip lines, so the scan is still correct without them.
@@ -81,6 +80,6 @@ fn required_strings(field: LogField<'_>, test: &ValueTest) -> Option<RequiredStr
     }
     let label_test = field.label_name().map(|name| (name.to_owned(), test.clone()));
     let is_in_labels =
-        move |labels: &Labels| label_test.as_ref().is_some_and(|(name, test)| passes(test, labels.get(name)));
+        move |labels: &Labels| label_test.as_ref().is_some_and(|(name, test)| test.accepts(labels.get(name)));
     Some(RequiredStrings { any_of, is_in_labels: Arc::new(is_in_labels) })
 }

@@ -1,6 +1,6 @@
 //! Collects the records of a storage scan into blocks and pushes them into a sink.
 
-use foldhash::{HashMap, HashSet};
+use foldhash::HashMap;
 use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan, ValueTest};
 use tricord_model::{Labels, LogRow};
 use tricord_sql::rows::{RowBlock, RowSink, TARGET_BLOCK_ROWS};
@@ -20,17 +20,11 @@ const MAX_BLOCK_BYTES: usize = 4 << 20;
 /// capacity. Otherwise, rare matches would narrow the time range too late.
 const ROWS_PER_STREAM: usize = 8;
 
-/// A condition on a metadata entry.
-enum MetadataTest<'a> {
-    OneOf(HashSet<&'a str>),
-    Contains(&'a str),
-}
-
 /// A visitor that turns log records into rows.
 pub(super) struct RowCollector<'a> {
     sink: &'a mut dyn RowSink,
     fields: Vec<LogField<'a>>,
-    metadata_tests: Vec<(LogField<'a>, MetadataTest<'a>)>,
+    metadata_tests: Vec<(LogField<'a>, &'a ValueTest)>,
     counts_rows: bool,
     rows: LogRows<'a>,
     max_block_rows: usize,
@@ -60,11 +54,7 @@ impl<'a> RowCollector<'a> {
         let metadata_tests = scan.conditions.iter().filter_map(|condition| {
             let field =
                 LogField::from_column(&condition.column).filter(|field| field.metadata_name().is_some())?;
-            let test = match &condition.test {
-                ValueTest::OneOf(values) => MetadataTest::OneOf(values.iter().map(String::as_str).collect()),
-                ValueTest::Contains(text) => MetadataTest::Contains(text),
-            };
-            Some((field, test))
+            Some((field, &condition.test))
         });
         let wanted_times = sink.wanted_times();
         Ok(Self {
@@ -160,12 +150,7 @@ impl LogsVisitor for RowCollector<'_> {
     }
 
     fn matches_metadata(&mut self, metadata: &[(&str, &str)]) -> bool {
-        self.metadata_tests.iter().all(|(field, test)| {
-            field.value(&self.stream, metadata).is_some_and(|value| match test {
-                MetadataTest::OneOf(values) => values.contains(value),
-                MetadataTest::Contains(text) => value.contains(*text),
-            })
-        })
+        self.metadata_tests.iter().all(|(field, test)| test.accepts(field.value(&self.stream, metadata)))
     }
 
     fn supports_runs(&self) -> bool {

@@ -134,7 +134,7 @@ fn run(store: &Arc<Store>, table_scan: &TableScan) -> RowCounts {
     scan(&store.reader(&[SHARD], &Tenant::default(), 0), table_scan, &QueryLimits::default(), &mut sink)
         .unwrap();
     for condition in &table_scan.conditions {
-        sink.rows.retain(|values, _| super::super::columns::passes(&condition.test, values[0].as_deref()));
+        sink.rows.retain(|values, _| condition.test.accepts(values[0].as_deref()));
     }
     sink.rows
 }
@@ -151,7 +151,7 @@ fn scans() -> Vec<(TableScan, Option<i64>)> {
     let filtered = |column: ScanColumn, value: &str| TableScan {
         conditions: vec![ScanCondition {
             column: column.clone(),
-            test: ValueTest::OneOf([value.to_owned()].into()),
+            test: ValueTest::one_of([value.to_owned()]),
         }],
         ..unbounded(vec![column, ScanColumn::Table(TableColumn::SpanId)])
     };
