@@ -2,8 +2,7 @@
 # Checks all dependencies by deny.toml: licences, sources and bans, and known weaknesses where their list can be had.
 set -eu
 cd "$(dirname "$0")/.."
-: "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
-export TRICORD_CACHE
+. scripts/environment.sh
 
 scripts/install-deps.sh lint
 PATH="$PATH:$TRICORD_CACHE/lint/bin"

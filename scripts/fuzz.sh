@@ -8,7 +8,7 @@
 # $TRICORD_CACHE/fuzz/artifacts/TARGET.
 set -eu
 cd "$(dirname "$0")/.."
-: "${TRICORD_CACHE:=${XDG_CACHE_HOME:-$HOME/.cache}/tricord}"
+. scripts/environment.sh
 
 total_seconds=${1:?usage: scripts/fuzz.sh SECONDS [TARGET]}
 targets=${2:-}

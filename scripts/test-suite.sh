@@ -79,7 +79,7 @@ case "$suite" in
         stage "deployment checks" deploy/check.sh
         ;;
     soak)
-        export SOAK_NOTIFIER_KILLS=${SOAK_NOTIFIER_KILLS:-100} SOAK_SQL_KILLS=${SOAK_SQL_KILLS:-20}
+        export SOAK_NOTIFIER_KILLS=${SOAK_NOTIFIER_KILLS:-100} SOAK_SQL_KILLS=${SOAK_SQL_KILLS:-20} PROPTEST_CASES=${PROPTEST_CASES:-1024}
         export DAMAGE_ROUNDS=${DAMAGE_ROUNDS:-600} INCIDENT_SEEDS=${INCIDENT_SEEDS:-3} COLD_SEEDS=${COLD_SEEDS:-6}
         stage "Rust tests with all repetitions" scripts/test.sh --profile soak
         stage "soak tests" scripts/test.sh --profile soak --run-ignored only --filterset "$selected" --no-capture

@@ -5,6 +5,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
 export TRICORD_VENV="$TRICORD_CACHE/venv"
+export PROPTEST_CASES=${PROPTEST_CASES:-64}
 PATH="$TRICORD_VENV/bin:$PATH"
 
 packages=(--release --locked --workspace --exclude tricord-bench)

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use rustix::time::{ClockId, clock_gettime};
 use tricord_model::{Epoch, Sample, Seq, SeriesPoints, ShardId};
+use tricord_platform::process_cpu_time;
 use tricord_rocks::{ColumnFamilySpec, RocksDb, RocksOptions};
 use tricord_storage::metrics::values::{DecodeBuffers, ValueBlock, ValueBlockBuilder};
 use tricord_storage::wal::files::OsFileSystem;
@@ -29,12 +29,6 @@ fn main() {
 /// Entry size: approximately the encoded size of a request with 2,000 samples.
 const ENTRY_BYTES: usize = 24 << 10;
 const ENTRY_COUNT: u64 = 4000;
-
-/// Returns the CPU time that this process has used.
-fn process_cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
-}
 
 fn compare_wals() {
     println!("{} KiB entries, each synced before its writer continues\n", ENTRY_BYTES >> 10);

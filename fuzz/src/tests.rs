@@ -13,7 +13,6 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use rustix::time::{ClockId, clock_gettime};
 
 use crate::target::{FuzzTarget, SCRATCH_VARIABLE, scratch_dir};
 use crate::targets;
@@ -131,10 +130,7 @@ fn run_targets() {
 /// Runs one input, and returns the reason if the target panics or is too slow.
 fn check_input(target: &FuzzTarget, input: &[u8]) -> Option<String> {
     // Thread CPU time does not depend on the load of the machine.
-    let cpu_seconds = || {
-        let now = clock_gettime(ClockId::ThreadCPUTime);
-        now.tv_sec as f64 + now.tv_nsec as f64 / 1e9
-    };
+    let cpu_seconds = || tricord_platform::thread_cpu_time().as_secs_f64();
     let before = cpu_seconds();
     if std::panic::catch_unwind(|| target.run(input)).is_err() {
         return Some("panicked".to_owned());

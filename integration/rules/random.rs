@@ -164,7 +164,7 @@ fn notified_alerts(receiver: &WebhookReceiver) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Alertmanager and Prometheus"]
 async fn random_rules_send_same_alerts_as_prometheus() -> Result<()> {
-    let seed = std::env::var("FUZZ_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(1);
+    let seed = tricord_testkit::env_number("FUZZ_SEEDS", 1);
     let rng = &mut StdRng::seed_from_u64(seed);
     let dirs = [tempfile::tempdir()?, tempfile::tempdir()?];
     let groups: String = (0..GROUP_COUNT).map(|group_index| random_group(rng, group_index)).collect();

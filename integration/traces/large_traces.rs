@@ -120,10 +120,7 @@ fn count_occurrences(response: &HttpResponse, pattern: &str) -> usize {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_trace_is_read_analyzed_and_queried_in_bounded_memory() -> Result<()> {
-    let spans = std::env::var("LARGE_TRACE_SPANS")
-        .ok()
-        .and_then(|spans| spans.parse().ok())
-        .unwrap_or(DEFAULT_SPAN_COUNT);
+    let spans = tricord_testkit::env_number("LARGE_TRACE_SPANS", DEFAULT_SPAN_COUNT);
     let mut tricord = SingleProcess::start(BINARY).await?;
     let (client, start_ns) = (tricord.client(), now_ns() - 60_000_000_000);
     // Half of the trace is flushed, and half stays in the memtable.

@@ -12,8 +12,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use data::{DATA_SETS, LogGenerator, LogRecord};
-use rustix::time::{ClockId, clock_gettime};
 use tricord_model::{LogRow, LogsChunk, LogsWriter};
+use tricord_platform::process_cpu_time;
 use tricord_storage::log_block::{
     BlockHeader, BloomFilter, EncodedLogBlock, FilterProbe, LogBlockWriter, RowTimes, for_each_row,
 };
@@ -32,12 +32,6 @@ fn main() {
     for data_set in DATA_SETS {
         measure_data_set(data_set, &LogGenerator::new(7).generate(data_set, DATA_SET_BYTES));
     }
-}
-
-/// Returns the CPU time that this process has used.
-fn process_cpu_time() -> Duration {
-    let time = clock_gettime(ClockId::ProcessCPUTime);
-    Duration::new(time.tv_sec.try_into().unwrap_or(0), time.tv_nsec.try_into().unwrap_or(0))
 }
 
 /// Calls `run` four times, and returns the result and CPU time of the fastest call.
