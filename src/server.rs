@@ -105,8 +105,8 @@ impl BoundListeners {
             }
         }
         for listener in self.ingester_listeners.iter().flat_map(|listeners| &listeners.optional) {
-            let (address, is_authenticated) =
-                (listener.local_addr()?, requires_auth && listener.supports_authentication());
+            let address = listener.local_addr()?;
+            let is_authenticated = requires_auth && listener.supports_authentication();
             if !is_authenticated && !address.ip().is_loopback() {
                 tracing::warn!(%address, "listener accepts unauthenticated writes; restrict network access");
             }
@@ -252,7 +252,8 @@ async fn start_roles(
     // node may be waiting for `cluster recover`, which reads the node's shard map. Both commands connect to
     // this listener.
     serve_rpc(process, rpc, grpc);
-    let (mut local_data_node, mut replay_check) = (None, None);
+    let mut local_data_node = None;
+    let mut replay_check = None;
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
         let querier = start_querier(role, process, &startup_gate, &cluster, address).await?;
         local_data_node = Some((querier.identity().node_id, querier.local()));
@@ -276,7 +277,8 @@ async fn start_roles(
         let proxy = start_proxy(role, process, &cluster)?;
         // Apply the members before the ruler starts, so that no rule is evaluated on local data only.
         if let Some(file) = files.federation {
-            let (proxy, metrics) = (proxy.clone(), process.metrics.clone());
+            let proxy = proxy.clone();
+            let metrics = process.metrics.clone();
             file.watch(process, "tricord_proxy_federation_last_reload_successful", move |config| {
                 proxy.engine().set_federation(config.connect(&metrics));
             });
@@ -309,7 +311,8 @@ async fn start_roles(
 
 fn serve_rpc(process: &mut ProcessContext, listener: Option<TcpListener>, routes: Routes) {
     let Some(listener) = listener else { return };
-    let (shutdown, peer_auth) = (process.backend_shutdown.clone(), process.peer_auth.clone());
+    let shutdown = process.backend_shutdown.clone();
+    let peer_auth = process.peer_auth.clone();
     process.spawn_backend(async move { Ok(serve_grpc(listener, routes, shutdown, peer_auth).await?) });
 }
 
@@ -383,8 +386,9 @@ fn start_ingester(
         }
     });
     if let Some(listeners) = listeners {
-        let (server, metrics, shutdown) =
-            (ingester.clone(), process.metrics.clone(), process.frontend_shutdown.clone());
+        let server = ingester.clone();
+        let metrics = process.metrics.clone();
+        let shutdown = process.frontend_shutdown.clone();
         process.spawn_frontend(async move {
             Ok(tricord_ingester::run(server, listeners, &metrics, shutdown).await?)
         });
@@ -394,7 +398,8 @@ fn start_ingester(
 
 fn start_proxy(role: ProcessRole, process: &ProcessContext, cluster: &ClusterHandle) -> Result<Proxy> {
     let config = process.settings.proxy_config();
-    let (metrics, memory) = (process.metrics.clone(), process.query_memory(role));
+    let metrics = process.metrics.clone();
+    let memory = process.query_memory(role);
     let limits = process.settings.ingester.limits.clone();
     let deps = tricord_proxy::ProxyDeps {
         cluster: cluster.clone(),

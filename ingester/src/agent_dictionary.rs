@@ -115,7 +115,8 @@ impl AgentDictionary {
     /// Returns the texts of the `keys` that can be found in time.
     pub(crate) async fn lookup(&self, id: &DictionaryId, keys: BTreeSet<String>) -> EntryTexts {
         self.keep_alive(id);
-        let (mut found, mut pending) = (EntryTexts::new(), Vec::new());
+        let mut found = EntryTexts::new();
+        let mut pending = Vec::new();
         for key in keys {
             let entry_key = (id.clone(), key);
             match self.entries.get(&entry_key) {

@@ -138,7 +138,8 @@ impl Config {
     }
 
     fn validate_ha(&self) -> Result<(), &'static str> {
-        let (replica, cluster) = (self.ha_replica_label.as_str(), self.ha_cluster_label.as_str());
+        let replica = self.ha_replica_label.as_str();
+        let cluster = self.ha_cluster_label.as_str();
         if replica.is_empty() {
             Ok(())
         } else if cluster.is_empty() || cluster == replica || [replica, cluster].contains(&METRIC_NAME) {

@@ -52,7 +52,8 @@ impl ForwardResult {
 
     /// Returns the totals of written and permanently rejected data.
     pub(crate) fn into_totals(self) -> (WrittenCounts, Rejections) {
-        let (mut written, mut rejected) = (WrittenCounts::default(), Rejections::default());
+        let mut written = WrittenCounts::default();
+        let mut rejected = Rejections::default();
         for (_, counts, records) in self.counts {
             written.samples += counts.samples;
             written.histograms += counts.histograms;

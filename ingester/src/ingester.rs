@@ -161,7 +161,8 @@ impl Ingester {
         work: impl FnOnce() -> R + Send + 'static,
     ) -> R {
         let _write = self.scheduler.begin_write();
-        let (scheduler, tenant) = (self.scheduler.clone(), tenant.clone());
+        let scheduler = self.scheduler.clone();
+        let tenant = tenant.clone();
         let work = move || scheduler.run_write(&tenant, work);
         if bytes <= MAX_INLINE_BYTES { work() } else { tricord_runtime::blocking(work).await }
     }
@@ -199,7 +200,8 @@ impl Ingester {
             true => None,
             false => self.write_rules.for_request(&map, tenant).await.map_err(unavailable)?,
         };
-        let (shards, now_ns) = (map.shard_count(), now_ms().saturating_mul(1_000_000));
+        let shards = map.shard_count();
+        let now_ns = now_ms().saturating_mul(1_000_000);
         let request_spreader = self
             .spreader
             .as_ref()

@@ -152,7 +152,8 @@ impl LabelCache {
         let mut sink =
             CachingRouter { router, table, tenant_hash, key_mode, next_position: 0, pending: Vec::new() };
         let result = work(&mut sink);
-        let (CachingRouter { table, pending, .. }, now) = (sink, Instant::now());
+        let CachingRouter { table, pending, .. } = sink;
+        let now = Instant::now();
         if table.is_sweep_due(now) || !pending.is_empty() && table.entries.len() < self.max_entries {
             drop(table);
             let mut table = self.table.write();

@@ -245,7 +245,8 @@ pub(crate) fn check_series_limits(labels: &[(&str, &str)], limits: &TenantLimits
         let is_info = name() == "target_info";
         let limit = if is_info { limits.max_labels.max(MAX_TARGET_INFO_LABELS) } else { limits.max_labels };
         if labels.len() > limit {
-            let (metric, count) = (metric(), labels.len());
+            let metric = metric();
+            let count = labels.len();
             return Some(format!(
                 "series of {metric:?} has {count} labels, which exceeds the limit of {limit}; remove \
                  labels or raise max_labels with `tricord tenant limits`"
@@ -263,7 +264,9 @@ pub(crate) fn check_label_limits(
     owner: impl Fn() -> String,
 ) -> Option<String> {
     if labels.len() > limits.max_labels {
-        let (owner, count, limit) = (owner(), labels.len(), limits.max_labels);
+        let owner = owner();
+        let count = labels.len();
+        let limit = limits.max_labels;
         return Some(format!(
             "{owner} has {count} labels, which exceeds the limit of {limit}; remove labels or raise \
              max_labels with `tricord tenant limits`"
@@ -283,13 +286,16 @@ pub(crate) fn check_label_lengths(
     let max_value = limits.max_label_value_bytes.as_usize();
     labels.iter().find_map(|(name, value)| {
         if name.len() > max_name {
-            let (len, owner) = (name.len(), owner());
+            let len = name.len();
+            let owner = owner();
             Some(format!(
                 "label name in {owner} has {len} bytes, which exceeds the limit of {max_name}; shorten \
                  it or raise max_label_name_bytes with `tricord tenant limits`"
             ))
         } else if value.len() > max_value {
-            let (name, len, owner) = (truncate_for_message(name), value.len(), owner());
+            let name = truncate_for_message(name);
+            let len = value.len();
+            let owner = owner();
             Some(format!(
                 "value of label {name:?} in {owner} has {len} bytes, which exceeds the limit of \
                  {max_value}; shorten it or raise max_label_value_bytes with `tricord tenant limits`"

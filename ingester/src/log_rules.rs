@@ -70,7 +70,8 @@ impl LogRules {
         for (index, config) in file.rules.into_iter().enumerate() {
             let name = file::describe_rule(index, &config);
             let invalid = |reason: String| {
-                let (index, message) = (index.to_string(), format!("{name}: {reason}"));
+                let index = index.to_string();
+                let message = format!("{name}: {reason}");
                 Error::Invalid(
                     tricord_yaml::Error::at_path(text, ["rules", index.as_str()], message).to_string(),
                 )

@@ -58,9 +58,12 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         let ingester = Arc::clone(&ingester);
         post(move |request| otlp::export(ingester, signal, request))
     };
-    let (for_remote_write, for_text) = (Arc::clone(&ingester), Arc::clone(&ingester));
-    let (for_loki, for_journald) = (Arc::clone(&ingester), Arc::clone(&ingester));
-    let (for_zipkin, for_import) = (Arc::clone(&ingester), Arc::clone(&ingester));
+    let for_remote_write = Arc::clone(&ingester);
+    let for_text = Arc::clone(&ingester);
+    let for_loki = Arc::clone(&ingester);
+    let for_journald = Arc::clone(&ingester);
+    let for_zipkin = Arc::clone(&ingester);
+    let for_import = Arc::clone(&ingester);
     let elasticsearch = || {
         let ingester = Arc::clone(&ingester);
         any(move |request| elasticsearch::serve(ingester, request))

@@ -238,7 +238,8 @@ impl ShardRouter {
         let mut order: Vec<(ShardId, u32)> = shards.zip(0..).collect();
         order.sort_unstable();
         for shard_spans in order.chunk_by(|(a, _), (b, _)| a == b) {
-            let (shard, mut bytes) = (shard_spans[0].0, 0);
+            let shard = shard_spans[0].0;
+            let mut bytes = 0;
             let mut pending: Vec<&SpanRecord> = Vec::with_capacity(shard_spans.len());
             for (_, index) in shard_spans {
                 let span = &spans[*index as usize];
@@ -302,7 +303,9 @@ impl ShardRouter {
         label_bytes: usize,
         data: &SeriesData<'_>,
     ) -> u128 {
-        let (mut unwritten, mut exemplars, mut fingerprint) = (data.samples, data.exemplars, 0);
+        let mut unwritten = data.samples;
+        let mut exemplars = data.exemplars;
+        let mut fingerprint = 0;
         while !unwritten.is_empty() || !exemplars.is_empty() {
             let mut size = label_bytes + exemplar_bytes(exemplars);
             let exceeds_target = |sample: &Sample| {

@@ -79,7 +79,8 @@ impl Scraper {
 
     /// Scrapes until shutdown, and then hands the targets over to the other scrapers.
     pub async fn run(self, shutdown: Shutdown) {
-        let (discovery, started) = (DiscoveryManager::default(), Instant::now());
+        let discovery = DiscoveryManager::default();
+        let started = Instant::now();
         let mut configs = self.config.subscribe();
         let mut pools = self.reconfigure(Vec::new(), &configs.borrow_and_update(), &discovery);
         let mut ticks = tokio::time::interval(SYNC_INTERVAL);

@@ -114,7 +114,10 @@ pub(crate) fn progress(
 pub(crate) fn describe_blockers(state: &ClusterState, input: &PlacementInput, node: NodeId) -> String {
     let can_leave = count_other_usable_nodes(state, node) >= state.min_insync.max(1) as usize;
     let mut dead = BTreeSet::new();
-    let (mut catching_up, mut without_destination, mut staying, mut about_to_move) = (0, 0, 0, 0);
+    let mut catching_up = 0;
+    let mut without_destination = 0;
+    let mut staying = 0;
+    let mut about_to_move = 0;
     for (config, targets) in state.shards.iter().zip(&state.target_nodes) {
         if !config.has_replica(node) && !targets.contains(&node) {
             continue;

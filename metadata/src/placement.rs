@@ -120,8 +120,8 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
     if state.shards.iter().any(|config| config.primary.is_none()) {
         return if input.may_place_initially { plan_initial_placement(state) } else { Vec::new() };
     }
-    let (mut loads, mut capacity) =
-        (NodeLoads::from_state(state), RemainingCapacity::new(state, &input.disk_usage));
+    let mut loads = NodeLoads::from_state(state);
+    let mut capacity = RemainingCapacity::new(state, &input.disk_usage);
     let mut changes: Vec<PlacementChange> = Vec::new();
     for (config, targets) in state.shards.iter().zip(&state.target_nodes) {
         let new_targets = reassign_replicas(state, input, (config, targets), &mut loads, &mut capacity);
@@ -209,8 +209,8 @@ fn reassign_replicas(
 pub(crate) fn unmovable_shards(state: &ClusterState, input: &PlacementInput, node: NodeId) -> Vec<ShardId> {
     let mut state = state.clone();
     state.apply(MetadataCommand::Drain { node, undo: false });
-    let (mut loads, mut capacity) =
-        (NodeLoads::from_state(&state), RemainingCapacity::new(&state, &input.disk_usage));
+    let mut loads = NodeLoads::from_state(&state);
+    let mut capacity = RemainingCapacity::new(&state, &input.disk_usage);
     let mut unmovable = Vec::new();
     for (config, targets) in state.shards.iter().zip(&state.target_nodes) {
         if reassign_replicas(&state, input, (config, targets), &mut loads, &mut capacity).contains(&node) {

@@ -111,7 +111,8 @@ impl RulerLeaseManager {
         }
         self.last_requests.insert(request.ruler.clone(), (now, request.address.clone()));
         let mut next_request_delay = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
-        let (mut buckets, lease_with_grace) = (Vec::new(), self.lease_with_grace());
+        let mut buckets = Vec::new();
+        let lease_with_grace = self.lease_with_grace();
         for (bucket, epoch) in assigned {
             let free_at = match self.leases.get(bucket) {
                 Some((ruler, _)) if *ruler == request.ruler => now,
@@ -139,7 +140,8 @@ impl RulerLeaseManager {
     /// periodically.
     pub(crate) fn tick(&mut self, state: &ClusterState, term: u64, now: Instant) -> Option<MetadataCommand> {
         self.observe_term(term, now);
-        let (rules, lease_with_grace) = (&state.rules, self.lease_with_grace());
+        let rules = &state.rules;
+        let lease_with_grace = self.lease_with_grace();
         for (id, ruler) in &rules.rulers {
             if !self.departing.contains_key(id) {
                 self.last_requests.entry(id.clone()).or_insert_with(|| (now, ruler.address.clone()));
@@ -185,7 +187,8 @@ fn distribute_buckets<'a>(
     // If the buckets do not divide evenly, the rulers that currently have the most buckets get one extra
     // each.
     assignments.sort_by_key(|(_, buckets)| std::cmp::Reverse(buckets.len()));
-    let (count, total) = (assignments.len().max(1), RULE_BUCKETS as usize);
+    let count = assignments.len().max(1);
+    let total = RULE_BUCKETS as usize;
     let quota = |index: usize| total / count + usize::from(index < total % count);
     for (index, (_, buckets)) in assignments.iter_mut().enumerate() {
         while buckets.len() > quota(index) {

@@ -67,8 +67,8 @@ impl AgentTable {
         entry.sequence = request.sequence.unwrap_or(entry.sequence);
         entry.last_seen_ms = now_ms;
         let resize = |bytes: usize| bytes + entry_bytes(&entry) - previous.as_ref().map_or(0, entry_bytes);
-        let (tenant_bytes, total_bytes) =
-            (resize(agents.map_or(0, |agents| agents.bytes)), resize(self.bytes));
+        let tenant_bytes = resize(agents.map_or(0, |agents| agents.bytes));
+        let total_bytes = resize(self.bytes);
         for (scope, bytes, limit) in
             [("tenant", tenant_bytes, MAX_TENANT_SIZE), ("data node", total_bytes, MAX_TOTAL_SIZE)]
         {

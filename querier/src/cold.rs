@@ -82,7 +82,8 @@ pub(crate) async fn attach(
     let metrics = ColdTierMetrics::new(registry);
     let bucket =
         Arc::new(ObjectStorageBucket::new(location, settings.timeout.into(), metrics.clone(), shutdown));
-    let (store, shared) = (store.clone(), bucket.clone());
+    let store = store.clone();
+    let shared = bucket.clone();
     blocking(move || store.attach_cold_storage(shared, settings.cache_bytes)).await?;
     Ok(AttachedBucket(bucket, metrics))
 }
@@ -127,7 +128,8 @@ impl ColdTier {
     pub(crate) async fn run(self: Arc<Self>, writer: &ShardWriter) {
         let sweep_interval =
             (Duration::from(self.settings.delete_delay) / 4).clamp(PASS_INTERVAL, MAX_SWEEP_INTERVAL);
-        let (started, mut last_cleanup_day) = (Instant::now(), None);
+        let started = Instant::now();
+        let mut last_cleanup_day = None;
         let mut next_sweep = started + sweep_interval.min(FIRST_CLEANUP_DELAY);
         loop {
             tokio::select! {
@@ -206,7 +208,8 @@ impl ColdTier {
         let rewrites = self.queue.lock().rewrites(&shards);
         let after_ms = self.settings.after.as_millis().cast_signed();
         let find = move |store: &Store| {
-            let (now_ms, is_forced) = (now_ms(), mode == PassMode::Forced);
+            let now_ms = now_ms();
+            let is_forced = mode == PassMode::Forced;
             let mut days: Vec<_> = rewrites.into_iter().map(|day| (day, false)).collect();
             for shard in shards {
                 let frozen = store.cold_progress(shard).to_upload.into_iter().map(|day_ms| (day_ms, true));
@@ -233,7 +236,8 @@ impl ColdTier {
         mode: PassMode,
     ) -> Result<(), Error> {
         let _step = self.step_lock.lock().await;
-        let (tier, target) = (Arc::clone(self), Arc::clone(handle));
+        let tier = Arc::clone(self);
+        let target = Arc::clone(handle);
         if !is_frozen {
             let is_rewrite = self.queue.lock().is_rewrite(ShardDay { day_ms, shard });
             // Another pass may have moved the day since it was found.

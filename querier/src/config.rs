@@ -232,7 +232,8 @@ impl Config {
     }
 
     pub(crate) fn timing(&self) -> Result<ReplicationTiming, Error> {
-        let (lease, grace) = (self.lease, self.grace);
+        let lease = self.lease;
+        let grace = self.grace;
         if grace <= lease || lease < MIN_LEASE {
             let message = format!(
                 "grace ({grace}) must be longer than lease ({lease}), which must be at least {MIN_LEASE}"

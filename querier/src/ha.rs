@@ -121,7 +121,8 @@ impl HaCoordinator {
         entry.election.merge(grants_from_proto(request.known.unwrap_or_default()));
         let timeout_ms = i64::try_from(request.failover_timeout_ms).unwrap_or(i64::MAX);
         let outcome = entry.election.claim(&request.replica, request.max_time_ms, now_ms, timeout_ms);
-        let (tenant, cluster) = (key.0.as_str(), key.1.as_str());
+        let tenant = key.0.as_str();
+        let cluster = key.1.as_str();
         if let ClaimOutcome::FailedOver { previous, after_ms } = &outcome {
             let replica = request.replica.as_str();
             tracing::info!(

@@ -82,8 +82,10 @@ impl MaintenanceThreads {
         compaction_bytes_per_s: u64,
     ) -> Result<Self, Error> {
         let mut maintenance = Self { stop: Vec::new(), threads: Vec::new() };
-        let (maintained_store, failure_metrics) = (Arc::clone(&store), metrics.clone());
-        let (memory, guard_metrics) = (memory_guard.budget.clone(), metrics.clone());
+        let maintained_store = Arc::clone(&store);
+        let failure_metrics = metrics.clone();
+        let memory = memory_guard.budget.clone();
+        let guard_metrics = metrics.clone();
         maintenance
             .spawn("store-memory", move |stop_signal| memory_guard.run(stop_signal, &guard_metrics))?;
         maintenance.spawn_warmup(Arc::clone(&store))?;
@@ -133,7 +135,8 @@ impl MaintenanceThreads {
                     Ok(report) => {
                         last_cleanup_day = Some(day);
                         if report.windows > 0 {
-                            let (windows, bytes) = (report.windows, report.bytes);
+                            let windows = report.windows;
+                            let bytes = report.bytes;
                             tracing::info!(windows, bytes, "removed deleted and expired data from disk");
                         }
                     }

@@ -84,7 +84,8 @@ impl MemoryGuard {
     /// Measures memory and flushes memtables until the sender of `stop_signal` is dropped.
     pub(crate) fn run(&self, stop_signal: &Receiver<()>, metrics: &QuerierMetrics) {
         let mut policy = MemoryPolicy::new(self.budget.limit(), self.store_limit);
-        let (mut interval, mut last_used) = (MIN_INTERVAL, 0);
+        let mut interval = MIN_INTERVAL;
+        let mut last_used = 0;
         while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(interval) {
             // A flush would wait for the replay. Until then, only the store's own limit applies.
             if !self.store.is_replayed() {

@@ -266,7 +266,8 @@ impl fmt::Debug for StoreCollector {
 
 impl Collector for StoreCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let (stats, cold) = (self.0.stats(), self.0.cold_stats());
+        let stats = self.0.stats();
+        let cold = self.0.cold_stats();
         let gauges = [
             (
                 "tricord_querier_memory_bytes",
@@ -377,8 +378,8 @@ fn encode_classes(classes: &[ClassStats], encoder: &mut DescriptorEncoder<'_>) -
             gauge.encode(family.encode_family(&[("class", class.name.as_str())])?)?;
         }
     }
-    let (name, help) =
-        ("tricord_querier_class_dropped_windows", "Expired windows dropped, by retention class");
+    let name = "tricord_querier_class_dropped_windows";
+    let help = "Expired windows dropped, by retention class";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
     for class in classes {
         ConstCounter::new(class.dropped).encode(family.encode_family(&[("class", class.name.as_str())])?)?;

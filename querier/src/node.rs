@@ -183,7 +183,8 @@ pub async fn start_with_gate(
         cold: cold.clone(),
     });
     gate.open(service.clone());
-    let (cleanup_service, cleanup_shutdown) = (service.clone(), background_shutdown.clone());
+    let cleanup_service = service.clone();
+    let cleanup_shutdown = background_shutdown.clone();
     tokio::spawn(async move { cleanup_service.writer.run_idle_eviction(cleanup_shutdown).await });
     if let Some(cold) = cold {
         let service = service.clone();
@@ -191,7 +192,8 @@ pub async fn start_with_gate(
     }
     deps.cluster.set_local(identity.node_id, service.clone());
     if config.span_metrics.enabled {
-        let (cluster, settings) = (deps.cluster.clone(), config.span_metrics.clone());
+        let cluster = deps.cluster.clone();
+        let settings = config.span_metrics.clone();
         tokio::spawn(span_metrics::run(service.clone(), cluster, settings, background_shutdown.clone()));
     }
     let latest_report =
@@ -263,7 +265,8 @@ impl Querier {
         self.draining.store(true, Ordering::Relaxed);
         self.heartbeat.stop().await;
         self.shutdown.trigger();
-        let (store, maintenance) = (self.replicas.store.clone(), self.maintenance);
+        let store = self.replicas.store.clone();
+        let maintenance = self.maintenance;
         let ha = self.service.ha.clone();
         let flushed = blocking(move || {
             ha.save();
@@ -286,7 +289,8 @@ impl Querier {
     pub(crate) async fn kill(self) {
         self.shutdown.trigger();
         drop(self.heartbeat);
-        let (store, maintenance) = (self.replicas.store.clone(), self.maintenance);
+        let store = self.replicas.store.clone();
+        let maintenance = self.maintenance;
         blocking(move || {
             maintenance.stop();
             store.close();
@@ -343,7 +347,8 @@ async fn spawn_reporter(
     shutdown: Shutdown,
 ) -> Arc<Mutex<HeartbeatReport>> {
     let refresh = move || {
-        let (replicas, dir) = (replicas.clone(), dir.clone());
+        let replicas = replicas.clone();
+        let dir = dir.clone();
         blocking(move || {
             replicas.retain_wal_for_followers();
             build_report(&replicas, &dir)

@@ -348,7 +348,8 @@ impl ReplicaManager {
         let now_ms = self.now_ms();
         for handle in self.handles() {
             let needed_after = handle.inspect_machine(|machine| {
-                let (view, last) = (machine.view(), machine.status(now_ms).last.0);
+                let view = machine.view();
+                let last = machine.status(now_ms).last.0;
                 let lags = view.in_sync.iter().chain(&view.joining).filter_map(|peer| machine.lag(*peer));
                 lags.filter(|lag| *lag > 0).max().map(|lag| Seq(last.saturating_sub(lag)))
             });

@@ -107,7 +107,8 @@ async fn sample_shard(
     sample_after_ms: i64,
     history: &mut SamplingHistory,
 ) {
-    let (store, shard) = (&service.replicas.store, handle.id);
+    let store = &service.replicas.store;
+    let shard = handle.id;
     let is_primary = || {
         handle
             .inspect_machine(|machine| machine.status(service.replicas.now_ms()).role == ReplicaRole::Primary)
@@ -115,8 +116,9 @@ async fn sample_shard(
     if !is_primary() {
         return;
     }
-    let (scan_store, scan_rules, mut scan_cache) =
-        (Arc::clone(store), Arc::clone(rules), std::mem::take(&mut history.scan_cache));
+    let scan_store = Arc::clone(store);
+    let scan_rules = Arc::clone(rules);
+    let mut scan_cache = std::mem::take(&mut history.scan_cache);
     let (due_ranges, scan_cache) = blocking(move || {
         let before_ms = now_ms().saturating_sub(sample_after_ms);
         let has_rules = |tenant: &Tenant| !tenant.is_archive() && !scan_rules.for_tenant(tenant).is_empty();
@@ -135,8 +137,9 @@ async fn sample_shard(
         if was_evaluated || !store.has_sampling_capacity() {
             continue;
         }
-        let (store, owned_tenant, tenant_rules) =
-            (Arc::clone(store), tenant.clone(), rules.for_tenant(&tenant));
+        let store = Arc::clone(store);
+        let owned_tenant = tenant.clone();
+        let tenant_rules = rules.for_tenant(&tenant);
         let sources = service.replicas.randomness_sources();
         let evaluated =
             blocking(move || evaluate_range(&store, shard, &owned_tenant, &tenant_rules, range, sources))
@@ -180,7 +183,8 @@ fn evaluate_range(
     range: SamplingRange,
     sources: &[RandomnessSource],
 ) -> Result<Vec<SamplingOutcome>, storage::Error> {
-    let (mut pending, mut outcomes) = (vec![range], Vec::new());
+    let mut pending = vec![range];
+    let mut outcomes = Vec::new();
     let nanos = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
     let to_ns_range = |(first_ms, last_ms): SamplingRange| {
         (nanos(first_ms), nanos(last_ms.saturating_add(1)).saturating_sub(1))

@@ -120,7 +120,8 @@ impl DataNode for QuerierService {
         let started = Instant::now();
         loop {
             let is_last_attempt = started.elapsed() > CLEANUP_TIMEOUT;
-            let (store, draining) = (self.replicas.store.clone(), self.draining.clone());
+            let store = self.replicas.store.clone();
+            let draining = self.draining.clone();
             let response = blocking(move || flush_store(&store, request, &draining)).await?;
             if let Some(cold) = self.cold.as_ref().filter(|_| request.merge || request.clean) {
                 cold.run_now(&self.writer, request.clean).await?;

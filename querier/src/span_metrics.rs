@@ -94,7 +94,8 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
         overflow_log_limiter: LogLimiter::new(Duration::from_secs(600)),
     };
     let started = Instant::now();
-    let (mut period_start, mut interval_start) = (started, started);
+    let mut period_start = started;
+    let mut interval_start = started;
     let span_load = &service.writer.memory.spans;
     loop {
         tokio::select! {
@@ -269,7 +270,8 @@ impl SourceShard {
                 counts.edges = edges::remove_scopes(std::mem::take(&mut counts.edges));
             }
         }
-        let (source, hash) = (self.handle.id, period_hash(self.handle.id, epoch, end));
+        let source = self.handle.id;
+        let hash = period_hash(self.handle.id, epoch, end);
         self.pending_ends.insert(end, counts.len());
         pending.extend(counts.into_iter().map(|(tenant, counts)| PendingPeriod {
             hash,

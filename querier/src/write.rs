@@ -223,7 +223,8 @@ impl ShardWriter {
             .try_reserve(bytes.saturating_mul(BATCH_MEMORY_FACTOR))
             .ok_or_else(memory_limit_error)?;
         let admission = Arc::new((permit, reservation));
-        let (replicas, memory) = (self.replicas.clone(), self.memory.clone());
+        let replicas = self.replicas.clone();
+        let memory = self.memory.clone();
         Ok(WriteJob { replicas, memory, tenant, admission, runtime: Handle::current() })
     }
 
@@ -234,7 +235,8 @@ impl ShardWriter {
             AppendOutcome::Empty(counts) => return Ok(counts),
             AppendOutcome::Failed(error) => return Err(error),
         };
-        let (tenure, seq) = (appended.tenure, appended.seq);
+        let tenure = appended.tenure;
+        let seq = appended.seq;
         let mut acknowledged = appended.handle.acknowledged.subscribe();
         let is_settled = |position: &AckPosition| position.tenure != tenure || position.seq >= seq;
         let shard = appended.handle.id;
@@ -293,7 +295,8 @@ impl WriteJob {
     }
 
     fn try_start_write(&self, part: pb::ShardWrite, is_internal: bool) -> Result<AppendOutcome, Error> {
-        let (shard, epoch) = (ShardId(part.shard), Epoch(part.epoch));
+        let shard = ShardId(part.shard);
+        let epoch = Epoch(part.epoch);
         let handle = self.writable_replica(shard, epoch)?;
         let batch = BatchView::read(&part.batch)
             .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
@@ -316,7 +319,8 @@ impl WriteJob {
 
     /// Validates and appends a delete for one shard. Appends nothing if the shard has no matching data.
     fn start_delete(&self, target: pb::ShardEpoch, deletion: &DeletionSpec) -> AppendOutcome {
-        let (shard, epoch) = (ShardId(target.shard), Epoch(target.epoch));
+        let shard = ShardId(target.shard);
+        let epoch = Epoch(target.epoch);
         let start = || {
             let handle = self.writable_replica(shard, epoch)?;
             if deletion.log_query.is_some() {
@@ -407,8 +411,10 @@ impl WriteJob {
         handle: &Arc<ReplicaHandle>,
         seq: Seq,
     ) -> Box<dyn FnOnce(Result<(), storage::Error>) + Send> {
-        let (replicas, handle) = (self.replicas.clone(), handle.clone());
-        let (admission, runtime) = (self.admission.clone(), self.runtime.clone());
+        let replicas = self.replicas.clone();
+        let handle = handle.clone();
+        let admission = self.admission.clone();
+        let runtime = self.runtime.clone();
         Box::new(move |durable| {
             let _admission = admission;
             match durable {

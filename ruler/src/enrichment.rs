@@ -151,7 +151,8 @@ impl AlertEnricher {
         if pending.is_empty() {
             return;
         }
-        let (enricher, tenants) = (Arc::clone(self), source_tenants(evaluator, state));
+        let enricher = Arc::clone(self);
+        let tenants = source_tenants(evaluator, state);
         tokio::spawn(async move {
             // Nothing waits for this task, so it can give slow lookups more time than a notification does.
             let topology = enricher.topology(&tenants, now_ms, Instant::now() + 5 * TOPOLOGY_TIMEOUT).await;
@@ -232,7 +233,8 @@ impl AlertEnricher {
         assignments: &mut IncidentAssignments,
     ) {
         let BatchContext { tenants, topology, external_url, .. } = batch;
-        let (now_ms, deadline) = (batch.now_ms, batch.deadline);
+        let now_ms = batch.now_ms;
+        let deadline = batch.deadline;
         // Hints describe the time when an alert started firing, so its service is looked up only once.
         let mut lookup_times: BTreeMap<ResolvedService, i64> = BTreeMap::new();
         let mut needs_changes = false;

@@ -239,7 +239,8 @@ impl GroupEvaluator {
         retry_on_timeout: bool,
     ) -> Result<RuleResult, BackendError> {
         let _permit = self.context.evaluation_permits.acquire().await;
-        let (started_ms, started) = (now_ms(), Instant::now());
+        let started_ms = now_ms();
+        let started = Instant::now();
         let group = Arc::clone(state.group());
         let rule = group
             .rules
@@ -307,7 +308,9 @@ impl GroupEvaluator {
         if series_count == 0 || !is_alerting && series_count < 1000 {
             return state.evaluate(index, eval_ms, result, &|_| Err("only alerts have templates".to_owned()));
         }
-        let (evaluator, fallback_state, runtime) = (self.clone(), Arc::clone(&state), Handle::current());
+        let evaluator = self.clone();
+        let fallback_state = Arc::clone(&state);
+        let runtime = Handle::current();
         // Avoid the shared blocking pool: this thread waits for template queries, which themselves need that
         // pool.
         let task = tokio::task::spawn_blocking(move || {

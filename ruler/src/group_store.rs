@@ -172,7 +172,8 @@ impl ClusterGroupStore {
 fn parse_changed(raw: &RuleGroups, mut previous: ParsedGroups) -> ParsedGroups {
     let mut parsed_groups = ParsedGroups::new();
     for (key, group) in &raw.groups {
-        let (tenant, namespace) = (key.tenant.clone(), key.namespace.to_string());
+        let tenant = key.tenant.clone();
+        let namespace = key.namespace.to_string();
         let key = GroupKey { tenant, namespace, name: key.group.to_string() };
         let cached = previous.remove(&key).filter(|(revision, _)| *revision == group.revision);
         let parsed = cached.or_else(|| match RuleGroup::parse(&group.text) {

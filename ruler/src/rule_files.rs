@@ -25,7 +25,9 @@ pub fn parse_rule_files(texts: &BTreeMap<(Tenant, PathBuf), String>) -> Result<G
             tracing::warn!(file = namespace, "ignoring all but the first YAML document in a rule file");
         }
         for group in file.groups {
-            let (tenant, namespace, name) = (tenant.clone(), namespace.clone(), group.name.clone());
+            let tenant = tenant.clone();
+            let namespace = namespace.clone();
+            let name = group.name.clone();
             groups.insert(GroupKey { tenant, namespace, name }, Arc::new(group));
         }
     }

@@ -241,7 +241,8 @@ impl GroupRunner {
             }
         };
         let is_stored = next_ms <= group.stored_until_ms;
-        let (started, started_ms) = (Instant::now(), now_ms);
+        let started = Instant::now();
+        let started_ms = now_ms;
         let batch = group.next_batch(next_ms, due, is_stored);
         let result = if batch.len() > 1 {
             match self
@@ -303,7 +304,8 @@ impl GroupRunner {
 
     /// Publishes the group's status for the HTTP API.
     fn publish_status(&self, group: &ActiveGroup, stats: EvaluationStats) {
-        let (state, rule_stats) = (Arc::clone(&group.state), group.progress.rule_stats.clone());
+        let state = Arc::clone(&group.state);
+        let rule_stats = group.progress.rule_stats.clone();
         self.status_cell.set(Some(GroupStatus {
             state,
             rule_stats,
@@ -318,7 +320,8 @@ impl GroupRunner {
             return;
         }
         let ActiveGroup { state, assignments, settings, .. } = group;
-        let (state, sender) = (Arc::make_mut(state), &self.evaluator.context.sender);
+        let state = Arc::make_mut(state);
+        let sender = &self.evaluator.context.sender;
         if self.notifier.is_none() && sender.alertmanagers().active_alertmanagers.is_empty() {
             // There is no destination, so mark the alerts as sent and skip the enrichment lookups.
             // The effect is the same as if they had been lost in transit.

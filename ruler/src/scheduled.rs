@@ -124,8 +124,10 @@ impl ScheduledGroupRunner<'_> {
 
     /// Reads the rule's progress, and completes the next period if it is due.
     async fn advance(&self, rule: &ScheduledRule, status: &mut ScheduledRuleStatus) -> Result<(), String> {
-        let (backend, catch_up_ms) = (&self.evaluator.context.scheduled, self.evaluator.context.catch_up_ms);
-        let (tenant, id) = (self.tenant(), rule.id());
+        let backend = &self.evaluator.context.scheduled;
+        let catch_up_ms = self.evaluator.context.catch_up_ms;
+        let tenant = self.tenant();
+        let id = rule.id();
         if self.tenant_rules().await?.iter().filter(|(_, other_id)| *other_id == id).count() > 1 {
             let other = match rule.rollup() {
                 Some(_) => "a roll-up with the same name",
@@ -180,7 +182,8 @@ impl ScheduledGroupRunner<'_> {
     fn report_skipped(&self, rule: &ScheduledRule, range_ms: Range<i64>) {
         let count = range_ms.end.abs_diff(range_ms.start).div_ceil(self.interval_ms.unsigned_abs());
         self.evaluator.metrics.missed.inc_by(count);
-        let (start, end) = (format_timestamp(range_ms.start), format_timestamp(range_ms.end));
+        let start = format_timestamp(range_ms.start);
+        let end = format_timestamp(range_ms.end);
         tracing::warn!(
             group = %self.evaluator.key, rule = rule.id(), count, start, end,
             "skipping periods of a scheduled rule that are older than rules.catch_up"

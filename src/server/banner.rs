@@ -13,7 +13,9 @@ pub(super) fn print(
     scheme: &str,
     has_passwords: bool,
 ) {
-    let (mut curl, mut query, mut notes) = ("curl".to_owned(), "tricord query".to_owned(), String::new());
+    let mut curl = "curl".to_owned();
+    let mut query = "tricord query".to_owned();
+    let mut notes = String::new();
     if scheme == "https" {
         curl.push_str(" --cacert CA");
         query.push_str(" --ca-file CA");

@@ -24,12 +24,14 @@ const MAX_REDIRECTS: usize = 5;
 /// Keeps the authenticator of the client ports in sync with the cluster's tokens until shutdown.
 pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle) {
     let client_auth = process.client_auth.clone();
-    let (refresh_cluster, authenticator) = (cluster.clone(), client_auth.clone());
+    let refresh_cluster = cluster.clone();
+    let authenticator = client_auth.clone();
     let refresh = move || -> std::pin::Pin<Box<dyn Future<Output = bool> + Send>> {
         Box::pin(refresh_tokens(refresh_cluster.clone(), authenticator.clone()))
     };
     client_auth.set_credential_sources(Box::new(refresh), Arc::new(|source| Box::pin(fetch_keys(source))));
-    let (mut maps, shutdown) = (cluster.subscribe(), process.frontend_shutdown.clone());
+    let mut maps = cluster.subscribe();
+    let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
         loop {
             let map = maps.borrow_and_update().clone();

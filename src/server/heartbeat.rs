@@ -29,7 +29,8 @@ pub(crate) fn start(
         "Time of the last authentication with a credential, by user or token name and the prefix of the \
          token's hash",
     );
-    let (client_auth, shutdown) = (process.client_auth.clone(), process.frontend_shutdown.clone());
+    let client_auth = process.client_auth.clone();
+    let shutdown = process.frontend_shutdown.clone();
     let report = move || {
         let last_uses = client_auth.last_uses();
         for CredentialLastUse { name, secret_id, last_used_s } in &last_uses {

@@ -9,7 +9,8 @@ use crate::server::process::ProcessContext;
 
 /// Returns the `/mcp` route, whose tools call `query_routes`.
 pub(crate) fn routes(process: &ProcessContext, query_routes: Router) -> Router {
-    let (auth, listen) = (&process.client_auth, process.settings.http_listen.as_str());
+    let auth = &process.client_auth;
+    let listen = process.settings.http_listen.as_str();
     let is_loopback = listen.starts_with("localhost:")
         || listen.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback());
     // DNS rebinding gives a website neither credentials nor a valid certificate. A listener on another address

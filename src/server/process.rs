@@ -111,10 +111,11 @@ impl ProcessContext {
             Some(_) => Ok(()),
             None => Err("the roles are starting".to_owned()),
         });
-        let (role_routes, startup_routes) =
-            (self.routes.clone(), self.health.router(&self.metrics).fallback(starting_response));
+        let role_routes = self.routes.clone();
+        let startup_routes = self.health.router(&self.metrics).fallback(starting_response);
         let routes = move || role_routes.get().unwrap_or(&startup_routes).clone();
-        let (shutdown, client_auth) = (self.frontend_shutdown.clone(), self.client_auth.clone());
+        let shutdown = self.frontend_shutdown.clone();
+        let client_auth = self.client_auth.clone();
         self.spawn_frontend(async move {
             Ok(tricord_http_server::serve_with_dynamic_routes(listener, routes, shutdown, client_auth)
                 .await?)

@@ -28,7 +28,8 @@ pub(super) fn start(
     let file = file?;
     let tenant = file.content.tenant().clone();
     let scraper = Scraper::new(ingester.clone(), tenant, address.http.clone(), &process.metrics);
-    let (targets, scraper_for_reload) = (scraper.targets(), scraper.clone());
+    let targets = scraper.targets();
+    let scraper_for_reload = scraper.clone();
     file.watch(process, "tricord_scrape_config_last_reload_successful", move |config| {
         scraper_for_reload.apply(config);
     });

@@ -64,7 +64,8 @@ pub(crate) fn start(process: &mut ProcessContext, role: &str, instance: String, 
     let interval = process.settings.own_telemetry_interval.into();
     let identity = ProcessIdentity { service, role: role.to_owned(), instance };
     let sink = Arc::new(IngesterSink { ingester, tenant: Tenant::self_monitoring() });
-    let (metrics, buffers) = (process.metrics.clone(), process.telemetry_buffers.clone());
+    let metrics = process.metrics.clone();
+    let buffers = process.telemetry_buffers.clone();
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
         tricord_telemetry::run_self_monitoring(metrics, buffers, identity, sink, interval, shutdown).await;

@@ -25,7 +25,8 @@ pub(super) fn routes(
         return Router::new();
     }
     let local = local.map(|registry| {
-        let (tenant, scraper) = (registry.tenant().clone(), address.http.clone());
+        let tenant = registry.tenant().clone();
+        let scraper = address.http.clone();
         let report = Arc::new(move |filter: &TargetFilter| registry.report(filter, &scraper));
         LocalScraper { tenant, address: address.http.clone(), report }
     });

@@ -32,7 +32,8 @@ impl<C: FileContent> WatchedFile<C> {
         apply(parsed);
         let shutdown = process.frontend_shutdown.clone();
         process.spawn_frontend(async move {
-            let (mut current, mut last_error) = (content, None);
+            let mut current = content;
+            let mut last_error = None;
             while tokio::time::timeout(POLL_INTERVAL, shutdown.cancelled()).await.is_err() {
                 let previous = (path.clone(), current.clone());
                 let changed = tricord_runtime::blocking(move || read_if_changed(&previous.0, &previous.1)).await;

@@ -56,7 +56,8 @@ pub(super) fn routes(settings: &Settings, proxy: Proxy, otlp: Option<OtlpPorts>)
 }
 
 async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<ClientIdentity>) -> Response {
-    let (mut tenants, mut warnings) = (client.tenants, Vec::new());
+    let mut tenants = client.tenants;
+    let mut warnings = Vec::new();
     let mut active: BTreeSet<String> = BTreeSet::new();
     if client.can_list_tenants {
         match timeout(STATUS_TIMEOUT, state.proxy.tenant_usage()).await {

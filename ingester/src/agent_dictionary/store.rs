@@ -257,7 +257,8 @@ fn encode_record(instance: &str, line: &str, time_ms: i64) -> Bytes {
 }
 
 fn streams_query(range_ms: Range<i64>, detail: StreamDetail) -> FragmentBody {
-    let (start_ns, end_ns) = (range_ms.start * NANOS_PER_MS, range_ms.end * NANOS_PER_MS);
+    let start_ns = range_ms.start * NANOS_PER_MS;
+    let end_ns = range_ms.end * NANOS_PER_MS;
     FragmentBody::LogStreams(LogStreamsQuery { matchers: Vec::new(), start_ns, end_ns, detail })
 }
 

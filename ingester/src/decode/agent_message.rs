@@ -26,7 +26,8 @@ pub(super) struct Message<'a> {
 
 impl<'a> Message<'a> {
     pub(super) fn parse(encoded: &'a [u8]) -> Result<Self, Error> {
-        let (mut cursor, mut fields) = (ProtoFields(encoded), [None; MAX_FIELD + 1]);
+        let mut cursor = ProtoFields(encoded);
+        let mut fields = [None; MAX_FIELD + 1];
         while let Some((number, value)) = cursor.try_next()? {
             if let Some(field) = fields.get_mut(number as usize) {
                 *field = Some(value);

@@ -39,7 +39,8 @@ impl DeepFlowRewriter {
             return Ok(None);
         };
         budget.charge(resource.len())?;
-        let (mut kept, mut edit) = (Vec::new(), SpanEdit::default());
+        let mut kept = Vec::new();
+        let mut edit = SpanEdit::default();
         for (number, field) in ProtoFields(resource) {
             match number {
                 RESOURCE_ATTRIBUTES if should_move(field.bytes()) => {
@@ -55,7 +56,8 @@ impl DeepFlowRewriter {
     /// Returns the normalized copy of a validated span.
     pub(super) fn rewrite_span(&self, span: &[u8], budget: &mut DecodeBudget) -> Result<Bytes, Error> {
         let native = |key: &str| attribute_text(span, SPAN_ATTRIBUTES, key).unwrap_or_default();
-        let (native_trace, native_span) = (native(NATIVE_TRACE_ID), native(NATIVE_SPAN_ID));
+        let native_trace = native(NATIVE_TRACE_ID);
+        let native_span = native(NATIVE_SPAN_ID);
         let agent_span_id = convert_agent_span_id(&native_trace, &native_span);
         let hex_trace_id = parse_hex(&native_trace).map(|id| TraceId(id.to_be_bytes()));
 

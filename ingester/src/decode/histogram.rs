@@ -83,7 +83,8 @@ impl TimestampedHistogram {
     /// Merges exponential buckets until the schema is at most `max_schema` or is the lowest schema. Returns
     /// whether the schema changed.
     pub(super) fn limit_schema(&mut self, max_schema: i32) -> bool {
-        let (histogram, schema) = (&mut self.histogram, max_schema.max(MIN_SCHEMA));
+        let histogram = &mut self.histogram;
+        let schema = max_schema.max(MIN_SCHEMA);
         if histogram.schema <= schema || histogram.schema > MAX_ACCEPTED_SCHEMA {
             return false;
         }
@@ -156,7 +157,8 @@ fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: 
     let (mut merged, mut counts): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
     let mut source_buckets = buckets.iter();
     // The next bucket index in the input and in the output.
-    let (mut index, mut merged_end) = (0i64, 0i64);
+    let mut index = 0i64;
+    let mut merged_end = 0i64;
     for span in spans.iter() {
         index += i64::from(span.offset);
         for count in source_buckets.by_ref().take(span.length as usize) {

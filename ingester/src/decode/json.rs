@@ -199,8 +199,10 @@ impl<'a> JsonReader<'a> {
     }
 
     fn read_string(&mut self) -> Result<RawString<'a>, JsonError> {
-        let (bytes, start) = (self.text.as_bytes(), self.offset + 1);
-        let (mut offset, mut has_escapes) = (start, false);
+        let bytes = self.text.as_bytes();
+        let start = self.offset + 1;
+        let mut offset = start;
+        let mut has_escapes = false;
         loop {
             let Some(found) = bytes.get(offset..).and_then(|rest| memchr::memchr2(b'"', b'\\', rest)) else {
                 return self.syntax_error("unterminated string");

@@ -35,7 +35,8 @@ pub fn decode(
     budget: &mut DecodeBudget,
 ) -> Result<DecodedRequest, Error> {
     let extra_bytes: usize = extra_labels.iter().map(|(name, value)| name.len() + value.len()).sum();
-    let (mut decoded, mut start) = (DecodedRequest::default(), 0);
+    let mut decoded = DecodedRequest::default();
+    let mut start = 0;
     for (index, end) in memchr::memchr_iter(b'\n', lines).chain([lines.len()]).enumerate() {
         tricord_runtime::fair_scheduler::maybe_yield();
         let line = lines[start..end].trim_ascii();
@@ -66,7 +67,10 @@ fn parse_with_labels(line: &[u8], extra_labels: &[(String, String)]) -> Result<S
     if reader.next_token() != Ok(JsonToken::Object) {
         return Err("expected a JSON object with metric, values and timestamps".to_owned());
     }
-    let (mut labels, mut values, mut timestamps, mut is_first) = (Vec::new(), "", "", true);
+    let mut labels = Vec::new();
+    let mut values = "";
+    let mut timestamps = "";
+    let mut is_first = true;
     while let Some(key) = reader.next_member(&mut is_first).map_err(describe)? {
         match &*key.unescape() {
             "metric" => labels = read_labels(&mut reader)?,
@@ -97,7 +101,8 @@ fn read_labels<'a>(reader: &mut JsonReader<'a>) -> Result<Vec<LabelPair<'a>>, St
     if reader.next_token().map_err(describe)? != JsonToken::Object {
         return Err("metric must be an object".to_owned());
     }
-    let (mut labels, mut is_first) = (Vec::new(), true);
+    let mut labels = Vec::new();
+    let mut is_first = true;
     while let Some(name) = reader.next_member(&mut is_first).map_err(describe)? {
         let JsonToken::String(value) = reader.next_token().map_err(describe)? else {
             return Err("label values must be strings".to_owned());
@@ -113,7 +118,8 @@ fn parse_samples(timestamps: &str, values: &str) -> Result<Vec<Sample>, String> 
         "" => 0,
         list => memchr::memchr_iter(b',', list.as_bytes()).count() + 1,
     };
-    let (timestamp_count, value_count) = (count(timestamps), count(values));
+    let timestamp_count = count(timestamps);
+    let value_count = count(values);
     if timestamp_count != value_count || value_count == 0 {
         return Err(format!(
             "found {value_count} values and {timestamp_count} timestamps; expected the same number, and at \

@@ -104,7 +104,8 @@ impl OtlpBuilder {
         &mut self,
         decode: impl FnOnce(&mut Self) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let (budget, lengths) = (self.budget, [self.traces.len(), self.logs.len(), self.metrics.len()]);
+        let budget = self.budget;
+        let lengths = [self.traces.len(), self.logs.len(), self.metrics.len()];
         let result = decode(self);
         self.budget = budget;
         for (request, length) in
@@ -132,7 +133,8 @@ impl OtlpBuilder {
 
 /// Appends a resource's data to an export request, in which it is field 1 for every signal.
 fn append(message: &impl Message, budget: &mut DecodeBudget, request: &mut Vec<u8>) -> Result<(), Error> {
-    let (start, encoded) = (request.len(), message.encode_to_vec());
+    let start = request.len();
+    let encoded = message.encode_to_vec();
     put::bytes(1, &encoded, request);
     budget.charge(request.len() - start)
 }

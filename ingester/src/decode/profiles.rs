@@ -126,7 +126,8 @@ pub fn derive_profile_type(
     period_type: (&str, &str),
     is_wall: bool,
 ) -> ProfileType {
-    let ((sample, unit), (period, period_unit)) = (sample_type, period_type);
+    let (sample, unit) = sample_type;
+    let (period, period_unit) = period_type;
     let name = match (name.strip_prefix("godeltaprof_").unwrap_or(name), sample) {
         ("" | "wall", "cpu") => "process_cpu",
         ("", _) if is_wall => "wall",

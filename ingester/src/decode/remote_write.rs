@@ -20,7 +20,8 @@ use crate::error::Error;
 /// cases, `sink` may already have received part of the request.
 pub fn decode(bytes: &[u8], budget: &mut DecodeBudget, sink: &mut impl SeriesSink) -> Result<(), Error> {
     let mut message = ProtoFields(bytes);
-    let (mut pairs, mut buffers) = (Vec::new(), SeriesBuffers::default());
+    let mut pairs = Vec::new();
+    let mut buffers = SeriesBuffers::default();
     while let Some((number, field)) = message.try_next()? {
         match number {
             1 => {
@@ -251,7 +252,8 @@ fn push_label<'a>(
 }
 
 fn decode_label(bytes: &[u8]) -> Result<(&str, &str), WireError> {
-    let (mut name, mut value) = ("", "");
+    let mut name = "";
+    let mut value = "";
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
@@ -265,7 +267,9 @@ fn decode_label(bytes: &[u8]) -> Result<(&str, &str), WireError> {
 
 /// Decodes a float sample of remote write 1.0 or 2.0. Only 2.0 has field 3, the start timestamp.
 pub(super) fn decode_sample(bytes: &[u8]) -> Result<Sample, WireError> {
-    let (mut value, mut t_ms, mut start_ms) = (0.0, 0, 0);
+    let mut value = 0.0;
+    let mut t_ms = 0;
+    let mut start_ms = 0;
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
@@ -280,7 +284,10 @@ pub(super) fn decode_sample(bytes: &[u8]) -> Result<Sample, WireError> {
 
 /// Decodes an exemplar. The inner error is the reason why its labels are invalid.
 fn decode_exemplar(bytes: &[u8], budget: &mut DecodeBudget) -> Result<Result<Exemplar, String>, Error> {
-    let (mut pairs, mut value, mut t_ms, mut has_invalid_label) = (Vec::new(), 0.0, 0, false);
+    let mut pairs = Vec::new();
+    let mut value = 0.0;
+    let mut t_ms = 0;
+    let mut has_invalid_label = false;
     budget.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
@@ -307,7 +314,8 @@ fn decode_exemplar(bytes: &[u8], budget: &mut DecodeBudget) -> Result<Result<Exe
 }
 
 fn decode_metadata(bytes: &[u8]) -> Result<(String, MetricMetadata), WireError> {
-    let (mut family, mut metadata) = (String::new(), MetricMetadata::default());
+    let mut family = String::new();
+    let mut metadata = MetricMetadata::default();
     // Metadata is only displayed, so invalid UTF-8 is replaced instead of rejected.
     let lossy_string =
         |number, field: WireValue<'_>| Ok(String::from_utf8_lossy(field.try_bytes(number)?).into_owned());

@@ -39,9 +39,11 @@ impl<'a> SymbolTable<'a> {
         let mut references = ProtoFields(packed);
         let mut metric = "";
         while !references.is_empty() {
-            let (name, value) = (references.varint().ok()?, references.varint().ok()?);
+            let name = references.varint().ok()?;
+            let value = references.varint().ok()?;
             let resolve = |reference: u64| *self.0.get(usize::try_from(reference).ok()?)?;
-            let (name, value) = (resolve(name)?, resolve(value)?);
+            let name = resolve(name)?;
+            let value = resolve(value)?;
             if !push_label(name, value, wire_labels) || wire_labels.len() > MAX_CACHED_LABEL_BYTES {
                 return None;
             }
@@ -126,7 +128,9 @@ impl SeriesDecoder<'_> {
         let Self { symbols, references, pairs, wire_labels, buffers } = self;
         buffers.clear();
         references.clear();
-        let (mut metadata, mut created_ms, mut packed) = (None, 0, None);
+        let mut metadata = None;
+        let mut created_ms = 0;
+        let mut packed = None;
         let mut message = ProtoFields(bytes);
         while let Some((number, field)) = message.try_next()? {
             match (number, field) {
@@ -225,7 +229,9 @@ fn decode_exemplar(
     budget: &mut DecodeBudget,
 ) -> Result<Result<Exemplar, String>, Error> {
     budget.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
-    let (mut references, mut value, mut t_ms) = (Vec::new(), 0.0, 0);
+    let mut references = Vec::new();
+    let mut value = 0.0;
+    let mut t_ms = 0;
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {

@@ -89,9 +89,11 @@ impl<'a> SpanCollector<'a> {
     }
 
     fn push_valid(&mut self, zipkin_span: ZipkinSpan) -> Result<(), Error> {
-        let (trace_id, span_id) = (TraceId(zipkin_span.trace_id), zipkin_span.id);
+        let trace_id = TraceId(zipkin_span.trace_id);
+        let span_id = zipkin_span.id;
         let (source, span) = to_otlp(zipkin_span);
-        let (start_ns, end_ns) = (span.start_time_unix_nano, span.end_time_unix_nano);
+        let start_ns = span.start_time_unix_nano;
+        let end_ns = span.end_time_unix_nano;
         let span = span.encode_to_vec();
         self.budget.charge(size_of::<SpanRecord>() + span.len())?;
         let (resource, scope) = match self.sources.get(&source) {
@@ -172,7 +174,8 @@ fn tag_to_string(value: &Any) -> Cow<'_, str> {
 fn to_otlp(zipkin_span: ZipkinSpan) -> (SpanSource, Span) {
     let nanos = |us: u64| us.saturating_mul(1000);
     let mut source = SpanSource { service: zipkin_span.local.service.clone(), ..SpanSource::default() };
-    let (mut status, mut attributes) = (Status::default(), Vec::with_capacity(zipkin_span.tags.len() + 4));
+    let mut status = Status::default();
+    let mut attributes = Vec::with_capacity(zipkin_span.tags.len() + 4);
     for (key, value) in zipkin_span.tags {
         let tag_text = tag_to_string(&value);
         match (key.as_str(), tag_text.as_ref()) {

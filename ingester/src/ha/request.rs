@@ -70,7 +70,8 @@ impl ReplicaSamples {
     /// Replaces the election. Returns whether this changes the ownership of the observed time range.
     pub(super) fn set_election(&mut self, election: pb::HaElection) -> bool {
         let owned = owned_ranges(&election, &self.replica);
-        let (min_ms, max_ms) = (self.min_ms, self.max_ms);
+        let min_ms = self.min_ms;
+        let max_ms = self.max_ms;
         let clip = |ranges: &[RangeInclusive<i64>]| -> Vec<RangeInclusive<i64>> {
             let clipped = ranges.iter().map(|range| min_ms.max(*range.start())..=max_ms.min(*range.end()));
             clipped.filter(|range| !range.is_empty()).collect()

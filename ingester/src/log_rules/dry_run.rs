@@ -40,7 +40,8 @@ impl LogRules {
     pub fn dry_run(&self, tenant: &Tenant, stream: &str, line: &str) -> Result<Option<DryRunRecord>, Error> {
         let entry = json!({"ts": "2026-01-01T00:00:00Z", "line": line});
         let body = json!({"streams": [{"labels": stream, "entries": [entry]}]}).to_string();
-        let (mut result, mut budget) = (None, DecodeBudget::new(usize::MAX));
+        let mut result = None;
+        let mut budget = DecodeBudget::new(usize::MAX);
         let mut rule_sink = RuleSink::new(self, tenant, &mut result, usize::MAX);
         let mut collector = RecordCollector::new(&mut rule_sink, &mut budget, 0);
         push::decode_json(&body, &mut collector)?;

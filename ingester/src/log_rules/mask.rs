@@ -191,7 +191,8 @@ impl RegexMask {
         if !self.regex.is_match(text) {
             return Ok(None);
         }
-        let (mut masked, mut end) = (String::new(), 0);
+        let mut masked = String::new();
+        let mut end = 0;
         for captures in self.regex.captures_iter(text) {
             for span in self.spans_to_mask(&captures) {
                 // Skip a nested group, which was masked with its enclosing group.
@@ -241,7 +242,8 @@ impl RegexMask {
 /// Counts the capture group references in a template. Fails if the regex does not define one of the groups.
 fn count_group_refs(regex: &Regex, template: &str) -> Result<usize, String> {
     let info = regex.group_info();
-    let (mut count, mut unknown_number) = (0, None);
+    let mut count = 0;
+    let mut unknown_number = None;
     let by_number = |number: usize, _: &mut String| {
         count += 1;
         if number >= info.group_len(PatternID::ZERO) {

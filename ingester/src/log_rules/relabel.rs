@@ -69,7 +69,8 @@ impl RelabelAction {
         stream: &[(&'a str, &'a str)],
         metadata: &[(&'a str, &'a str)],
     ) -> Option<RelabelResult<'a>> {
-        let (mut labels, mut new_metadata) = (stream.to_vec(), metadata.to_vec());
+        let mut labels = stream.to_vec();
+        let mut new_metadata = metadata.to_vec();
         match self {
             Self::Set(set, level) => {
                 labels.extend(set.iter().map(|(name, value)| (&**name, &**value)));

@@ -124,7 +124,8 @@ impl AgentContext {
         let labels = DroppedMessageLabels { protocol: self.protocol, reason: error.reason() };
         self.ingester.metrics.dropped_messages.get_or_create(&labels).inc_by(messages as u64);
         if let Some(suppressed) = self.log_limiter.should_log() {
-            let (protocol, tenant) = (self.protocol, self.tenant.as_str());
+            let protocol = self.protocol;
+            let tenant = self.tenant.as_str();
             tracing::warn!(protocol, tenant, messages, %error, suppressed, "dropping messages of an agent");
         }
     }

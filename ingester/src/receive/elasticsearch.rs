@@ -112,7 +112,8 @@ async fn ingest_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) 
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
     let mut reservation = ingester.in_flight.begin();
-    let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
+    let limit = config.max_body_bytes.as_usize();
+    let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     let estimated_bytes =
         body.len().saturating_mul(if compression == body::ContentEncoding::None { 1 } else { 8 });
@@ -120,7 +121,9 @@ async fn ingest_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) 
     let shared_items = Arc::clone(&items);
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let body = body::decompress(compression, body.clone(), limit, reservation)?;
-        let (size, text, mut items) = (body.len(), String::from_utf8_lossy(&body), ItemResults::default());
+        let size = body.len();
+        let text = String::from_utf8_lossy(&body);
+        let mut items = ItemResults::default();
         let identity = RecordIdentity::from_body(&body);
         logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
             decode(&text, &mapping, out, &mut items)

@@ -67,7 +67,8 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let tenant = tenant_from_headers(&parts.headers)?;
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(MAX_BATCH_BYTES)?;
-    let (mut reader, mut total) = (JournalReader::default(), WriteOutcome::default());
+    let mut reader = JournalReader::default();
+    let mut total = WriteOutcome::default();
     let timeout: Duration = metrics_guard.ingester.config().body_timeout.into();
     while let Some(data) = next_data_frame(&mut body, timeout).await? {
         for chunk in data.chunks(INPUT_CHUNK_BYTES) {
@@ -137,7 +138,8 @@ async fn write_batch(
     if entries.is_empty() {
         return Ok(());
     }
-    let (entries, deadline) = (Bytes::from(entries), Instant::now() + RATE_LIMIT_TIMEOUT);
+    let entries = Bytes::from(entries);
+    let deadline = Instant::now() + RATE_LIMIT_TIMEOUT;
     let WriteOutcome { written, rejected } = loop {
         match try_write_batch(metrics_guard, tenant, entries.clone()).await {
             Err(Error::RateLimited { retry_after, .. }) if Instant::now() < deadline => {
@@ -156,7 +158,8 @@ async fn try_write_batch(
     tenant: &Tenant,
     entries: Bytes,
 ) -> Result<WriteOutcome, Error> {
-    let (size, decoded_limit) = (entries.len(), metrics_guard.ingester.config().max_decoded_bytes.as_usize());
+    let size = entries.len();
+    let decoded_limit = metrics_guard.ingester.config().max_decoded_bytes.as_usize();
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(size)?;
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {

@@ -174,7 +174,8 @@ impl ImportWriter<'_> {
         let mut reservation = ingester.in_flight.begin();
         reservation.grow(estimated_bytes)?;
         let mut budget = DecodeBudget::new(ingester.config().max_decoded_bytes.as_usize());
-        let (first_line, extra_labels) = (self.next_line, Arc::clone(&self.extra_labels));
+        let first_line = self.next_line;
+        let extra_labels = Arc::clone(&self.extra_labels);
         let decode = move || {
             let decoded = json_lines::decode(&lines, first_line, &extra_labels, &mut budget);
             decoded.map(|decoded| (decoded, budget.used()))

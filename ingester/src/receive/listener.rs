@@ -103,7 +103,8 @@ impl ProtocolListener {
         protocol: ListenerProtocol,
         config: ListenAddress,
     ) -> Result<Self, tricord_http_server::Error> {
-        let (ListenAddress { tenant, address }, flag) = (config, protocol.flag());
+        let ListenAddress { tenant, address } = config;
+        let flag = protocol.flag();
         let tcp = tricord_http_server::bind(&address, flag);
         let listen_error =
             |source| tricord_http_server::Error::Listen { flag, address: address.clone(), source };

@@ -32,7 +32,8 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING), is_json)?;
     let tenant = tenant_from_headers(&parts.headers)?;
     let mut reservation = ingester.in_flight.begin();
-    let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
+    let limit = config.max_body_bytes.as_usize();
+    let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     let estimated_bytes =
         body.len().saturating_mul(if is_json && compression == ContentEncoding::None { 1 } else { 8 });
@@ -53,7 +54,8 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
             });
         }
         let body = body::decompress(compression, body.clone(), limit, reservation)?;
-        let (size, text) = (body.len(), String::from_utf8_lossy(&body));
+        let size = body.len();
+        let text = String::from_utf8_lossy(&body);
         let streams =
             logs::route_records(RecordIdentity::Content, size, decoded_limit, reservation, routing, |out| {
                 decode_json(&text, out)

@@ -128,7 +128,8 @@ async fn repair_utf8(
     compression: ContentEncoding,
     body: Bytes,
 ) -> Result<Option<(Bytes, InFlightReservation)>, Error> {
-    let (mut reservation, limit) = (ingester.in_flight.begin(), ingester.config.max_body_bytes.as_usize());
+    let mut reservation = ingester.in_flight.begin();
+    let limit = ingester.config.max_body_bytes.as_usize();
     reservation.grow(body.len())?;
     let work = move || {
         let body = body::decompress(compression, body, limit, &mut reservation)?;
@@ -156,7 +157,8 @@ async fn write_without_repair(
 ) -> Result<WriteOutcome, Error> {
     let ingester = metrics_guard.ingester;
     let config = ingester.config();
-    let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
+    let limit = config.max_body_bytes.as_usize();
+    let decoded_limit = config.max_decoded_bytes.as_usize();
     let translation = config.otlp.clone();
     let size = body.len();
     // Estimate the decompressed size, assuming a compression ratio of 8.
@@ -180,8 +182,10 @@ pub(super) async fn write_converted(
     signal: OtlpSignal,
     body: Bytes,
 ) -> Result<WriteOutcome, Error> {
-    let (config, size) = (metrics_guard.ingester.config(), body.len());
-    let (translation, decoded_limit) = (config.otlp.clone(), config.max_decoded_bytes.as_usize());
+    let config = metrics_guard.ingester.config();
+    let size = body.len();
+    let translation = config.otlp.clone();
+    let decoded_limit = config.max_decoded_bytes.as_usize();
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(size)?;
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {

@@ -63,7 +63,8 @@ pub(super) async fn write(
     reservation: InFlightReservation,
 ) -> Result<WriteOutcome, Error> {
     let config = metrics_guard.ingester.config();
-    let (limits, arrival_ms) = (config.profile_limits(), now_ms());
+    let limits = config.profile_limits();
+    let arrival_ms = now_ms();
     let limit = limits.max_bytes.min(config.max_body_bytes.as_usize());
     let estimated_bytes = body.len().saturating_mul(if compression == ContentEncoding::None { 1 } else { 8 });
     let decode =

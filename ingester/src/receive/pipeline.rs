@@ -116,8 +116,9 @@ where
     ) -> Result<(RoutedRequest, usize, InFlightReservation), Error> {
         let ingester = self.metrics_guard.ingester;
         let mut router = ingester.new_router(self.tenant, self.estimated_bytes, self.deadline).await?;
-        let (label_cache, tenant, decode) =
-            (ingester.label_cache.clone(), self.tenant.clone(), self.decode.clone());
+        let label_cache = ingester.label_cache.clone();
+        let tenant = self.tenant.clone();
+        let decode = self.decode.clone();
         let work = move || {
             let routing =
                 RoutingContext { label_cache: &label_cache, tenant: &tenant, key_mode, router: &mut router };

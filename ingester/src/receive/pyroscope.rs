@@ -70,7 +70,8 @@ where
 
 /// Waits until all data nodes can store profiles. A new cluster reaches the level shortly after it starts.
 async fn wait_for_format_level(ingester: &Ingester) -> Result<(), Error> {
-    let (cluster, deadline) = (&ingester.forwarder.cluster, ingester.deadline());
+    let cluster = &ingester.forwarder.cluster;
+    let deadline = ingester.deadline();
     cluster.map_with_shards(deadline).await.map_err(|error| unavailable(error.message))?;
     let is_supported = |map: &ShardMap| map.format_level >= PROFILES_FORMAT_LEVEL;
     match cluster.wait_for(deadline.saturating_duration_since(Instant::now()), is_supported).await {
@@ -172,9 +173,11 @@ where
     let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let (parts, body) = request.into_parts();
-    let (compression, tenant) = (content_encoding(&parts.headers)?, tenant_from_headers(&parts.headers)?);
+    let compression = content_encoding(&parts.headers)?;
+    let tenant = tenant_from_headers(&parts.headers)?;
     let mut reservation = ingester.in_flight.begin();
-    let (limit, limits) = (config.max_body_bytes.as_usize(), config.profile_limits());
+    let limit = config.max_body_bytes.as_usize();
+    let limits = config.profile_limits();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     // Most uploads are compressed, with or without a header that declares it.
@@ -291,7 +294,8 @@ impl IngestUpload {
 
     fn decode(self, uploads: &mut UploadDecompressor<'_>, sink: &mut dyn ProfileSink) -> Result<(), Error> {
         let Self { format, params, body, jfr_labels } = self;
-        let (body, limits) = (uploads.decompress(body)?, uploads.limits);
+        let body = uploads.decompress(body)?;
+        let limits = uploads.limits;
         let decoded = match format {
             ProfileFormat::Pprof => pprof::decode(&body, &params, limits),
             ProfileFormat::Folded(profile_type) => folded::decode(&body, profile_type, true, &params, limits),

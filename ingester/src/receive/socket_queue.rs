@@ -95,7 +95,8 @@ impl QueueReceiver {
     /// Returns the next messages to write together, or `None` if the queue is closed and empty.
     pub(super) async fn next_batch(&mut self) -> Option<Vec<QueuedMessage>> {
         let first = self.0.recv().await?;
-        let (mut size, mut batch) = (first.bytes.len(), vec![first]);
+        let mut size = first.bytes.len();
+        let mut batch = vec![first];
         let deadline = tokio::time::Instant::now() + BATCH_LINGER;
         while size + batch.len() * MESSAGE_OVERHEAD_BYTES < TARGET_BATCH_BYTES {
             let Ok(Some(next)) = tokio::time::timeout_at(deadline, self.0.recv()).await else { break };

@@ -133,7 +133,9 @@ fn encode_status(code: i32, message: &str) -> Vec<u8> {
 pub(super) fn encode_error_status(error: &Error) -> Vec<u8> {
     let mut out = encode_status(error.grpc_code() as i32, &error.to_string());
     if let Some(wait) = error.retry_after() {
-        let (mut duration, mut info, mut any) = (Vec::new(), Vec::new(), Vec::new());
+        let mut duration = Vec::new();
+        let mut info = Vec::new();
+        let mut any = Vec::new();
         put::varint(1, wait.as_secs(), &mut duration);
         put::varint(2, u64::from(wait.subsec_nanos()), &mut duration);
         put::bytes(1, &duration, &mut info);

@@ -47,7 +47,8 @@ pub(super) async fn run_syslog(
     udp: &UdpSocket,
     shutdown: &Shutdown,
 ) {
-    let ((queue, receiver), log_limiter) = (socket_queue::channel(), LogLimiter::new(LOG_INTERVAL));
+    let (queue, receiver) = socket_queue::channel();
+    let log_limiter = LogLimiter::new(LOG_INTERVAL);
     let on_full = || {
         ingester.metrics.record_rejected("overloaded", &Rejections { records: 1, ..Rejections::default() });
         if let Some(suppressed) = log_limiter.should_log() {
@@ -81,7 +82,8 @@ async fn read_connection(mut connection: ClientConnection, queue: QueueSender) {
 #[doc(hidden)]
 #[must_use]
 pub fn split_messages(stream: &[u8], chunk_len: usize) -> Vec<Vec<u8>> {
-    let (mut frames, mut messages) = (frames::FrameDecoder::default(), Vec::new());
+    let mut frames = frames::FrameDecoder::default();
+    let mut messages = Vec::new();
     for chunk in stream.chunks(chunk_len) {
         frames.feed(chunk);
         messages.extend(std::iter::from_fn(|| frames.next()));
@@ -155,8 +157,8 @@ async fn write_batch(
     let MessageBatch { messages, size, arrival_ns, identity, accepted_ms } = batch;
     let metrics_guard = RequestMetricsGuard::new(ingester, "syslog");
     let config = ingester.config();
-    let (decoded_limit, offset_seconds) =
-        (config.max_decoded_bytes.as_usize(), config.syslog_offset.seconds());
+    let decoded_limit = config.max_decoded_bytes.as_usize();
+    let offset_seconds = config.syslog_offset.seconds();
     let mut reservation = ingester.in_flight.begin();
     reservation.grow(size)?;
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {

@@ -57,7 +57,8 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
     let mut reservation = ingester.in_flight.begin();
-    let (limit, decoded_limit) = (config.max_body_bytes.as_usize(), config.max_decoded_bytes.as_usize());
+    let limit = config.max_body_bytes.as_usize();
+    let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     let cost = body.len().saturating_mul(if compression == ContentEncoding::None { 1 } else { 8 });
     let arrival_ns = now_ms().unsigned_abs().saturating_mul(1_000_000);

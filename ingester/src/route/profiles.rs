@@ -54,7 +54,8 @@ impl ProfileSink for ProfileRouter<'_> {
             builder.add(&chunk.symbols, std::mem::take(&mut chunk.profiles));
             chunk = builder.finish();
         }
-        let (count, encoded) = (chunk.profiles.len() as u64, chunk.encode());
+        let count = chunk.profiles.len() as u64;
+        let encoded = chunk.encode();
         self.budget.charge(encoded.len())?;
         router.writer_for(shard, encoded.len()).push_profile_chunk(&encoded);
         router.builders[router.last_builder].profiles += count;

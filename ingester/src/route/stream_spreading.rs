@@ -150,8 +150,8 @@ impl RequestSpreader {
 
     /// Adds the current stream's counts to the shared state.
     pub(super) fn finish_stream(&mut self) {
-        let (bytes, spread_records) =
-            (std::mem::take(&mut self.bytes), std::mem::take(&mut self.spread_records));
+        let bytes = std::mem::take(&mut self.bytes);
+        let spread_records = std::mem::take(&mut self.spread_records);
         if bytes > 0 {
             self.spreader.slots[self.slot].lock().record_bytes(
                 bytes,

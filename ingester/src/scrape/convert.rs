@@ -162,7 +162,8 @@ impl Scrape {
         let summary = ScrapeSummary { body_bytes: text.len(), ..ScrapeSummary::default() };
         let mut visitor = SampleRouter { scrape: self, cursor, router, reservation, summary, labeled: 0 };
         let scanned = exposition::scan(&text, format, &settings.exposition, self.time_ms, &mut visitor);
-        let (count, limit) = (visitor.summary.post_relabeling, settings.sample_limit);
+        let count = visitor.summary.post_relabeling;
+        let limit = settings.sample_limit;
         let over_limit = (limit > 0 && count > limit)
             .then(|| format!("sample limit exceeded (number of samples: {count}, limit: {limit})"));
         ScrapeSummary { error: scanned.err().or(over_limit), ..visitor.summary }
@@ -177,7 +178,8 @@ impl Scrape {
         for labels in &self.stale {
             add(&labels.iter().collect::<Vec<_>>(), STALE_NAN);
         }
-        let (summary, settings) = (&self.summary, &self.labeler.settings);
+        let summary = &self.summary;
+        let settings = &self.labeler.settings;
         let standard = [
             ("up", f64::from(summary.error.is_none())),
             ("scrape_duration_seconds", self.duration.as_secs_f64()),

@@ -120,7 +120,8 @@ struct ScraperLeaseRenewer {
 
 impl ScraperLeaseRenewer {
     async fn run(mut self, mut leave: oneshot::Receiver<()>) {
-        let (joined_at, mut failures) = (Instant::now(), 0_u32);
+        let joined_at = Instant::now();
+        let mut failures = 0_u32;
         let should_release = loop {
             self.lease.joining = self.started_at.is_none_or(|time| time.elapsed() < HANDOVER_DELAY);
             // A renewal is never canceled, because it could then arrive after the release.

@@ -88,7 +88,8 @@ impl ScrapePool {
         if std::mem::take(&mut self.is_outdated) {
             known.clear();
         }
-        let (job, discovered) = (self.job.clone(), self.discovery.targets());
+        let job = self.job.clone();
+        let discovered = self.discovery.targets();
         let relabel = move |labels: Arc<LabelSet>| {
             let result = known.remove(&labels).unwrap_or_else(|| build_target(&job, &labels));
             (labels, result)
@@ -109,7 +110,8 @@ impl ScrapePool {
                 *chosen = (target, discovered);
             }
         }
-        let (count, limit) = (targets.len(), self.job.settings.target_limit);
+        let count = targets.len();
+        let limit = self.job.settings.target_limit;
         let forced_error = (limit > 0 && count > limit)
             .then(|| format!("target_limit exceeded (number of targets: {count}, limit: {limit})"));
         let mut old_loops = std::mem::take(&mut self.loops);
@@ -144,7 +146,8 @@ impl ScrapePool {
     }
 
     pub(super) fn status(&self) -> ScrapePoolStatus {
-        let (mut dropped, mut invalid) = (Vec::new(), Vec::new());
+        let mut dropped = Vec::new();
+        let mut invalid = Vec::new();
         for (discovered, result) in &self.relabeled {
             match result {
                 Ok(Some(_)) => {}

@@ -76,7 +76,8 @@ impl TargetRegistry {
         let pools = self.pools.lock().clone();
         let mut report = TargetReport::default();
         for pool in pools.iter() {
-            let (job, name) = (&*pool.job, &pool.job.name);
+            let job = &*pool.job;
+            let name = &pool.job.name;
             report.data.dropped_target_counts.insert(name.clone(), pool.dropped_count);
             if !filter.pool.is_empty() && filter.pool != *name {
                 continue;

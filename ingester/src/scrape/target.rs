@@ -117,7 +117,8 @@ fn parse_timing(labels: &LabelSet) -> Result<(Duration, Duration), String> {
         ms.map(HumanDuration::from_millis)
             .ok_or_else(|| format!("{name} {text:?} is not a duration greater than 0"))
     };
-    let (interval, timeout) = (parse(INTERVAL_LABEL)?, parse(TIMEOUT_LABEL)?);
+    let interval = parse(INTERVAL_LABEL)?;
+    let timeout = parse(TIMEOUT_LABEL)?;
     if timeout > interval {
         return Err(format!("scrape timeout {timeout} is greater than scrape interval {interval}"));
     }
@@ -145,7 +146,8 @@ fn reject_unsupported_labels(job: &ScrapeJob, labels: &LabelSet) -> Result<(), S
 /// Formats a positive duration as Prometheus does, such as `1m30s`, because relabeling rules can match the
 /// text. Years and weeks are used only if they divide the duration evenly.
 pub(super) fn format_duration(duration: impl Into<Duration>) -> String {
-    let (mut rest, mut text) = (duration.into().as_millis() as u64, String::new());
+    let mut rest = duration.into().as_millis() as u64;
+    let mut text = String::new();
     let units = [
         ("y", 365 * DAY_MS),
         ("w", 7 * DAY_MS),

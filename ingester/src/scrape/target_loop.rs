@@ -105,7 +105,8 @@ impl TargetLoop {
 
     /// Runs the scrape that is due, and returns the time of the next one.
     async fn scrape_at(&mut self, scheduled_ms: i64) -> i64 {
-        let (start_ms, interval_ms) = (now_ms(), self.interval().as_millis() as i64);
+        let start_ms = now_ms();
+        let interval_ms = self.interval().as_millis() as i64;
         let delay_ms = start_ms - scheduled_ms;
         if delay_ms.abs() >= interval_ms {
             // The process was paused or overloaded, or the clock was changed.
@@ -120,8 +121,10 @@ impl TargetLoop {
 
     async fn scrape(&mut self, time_ms: i64) -> ScrapeReport {
         let LoopConfig { status, settings, client, forced_error } = &self.config;
-        let (ingester, metrics) = (&self.writer.ingester, &self.writer.metrics);
-        let (started, mut reservation) = (Instant::now(), ingester.in_flight.begin());
+        let ingester = &self.writer.ingester;
+        let metrics = &self.writer.metrics;
+        let started = Instant::now();
+        let mut reservation = ingester.in_flight.begin();
         let response = match forced_error {
             Some(error) => Err(FetchError::Target(error.clone())),
             None => fetch(client, &status.target, settings, ingester.config(), &mut reservation).await,

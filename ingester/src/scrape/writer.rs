@@ -145,7 +145,8 @@ impl ScrapeWriter {
     }
 
     async fn send(&self, scrape: &Arc<Scrape>, routed: RoutedRequest) -> Result<(), Error> {
-        let (ingester, deadline) = (&self.ingester, self.ingester.deadline());
+        let ingester = &self.ingester;
+        let deadline = self.ingester.deadline();
         let mut forwarded = ingester.send(&self.tenant, routed, deadline).await?;
         if forwarded.needs_labels() {
             match self.route_with_labels(scrape).await {

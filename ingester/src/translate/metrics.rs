@@ -159,7 +159,8 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
         let samples = target.info_sample_count();
         self.budget.charge(256 + samples * size_of::<Sample>())?;
         if samples > 0 && self.seen_families.insert(TARGET_INFO.to_owned()) {
-            let (kind, help) = (MetricKind::Gauge, "Target metadata".to_owned());
+            let kind = MetricKind::Gauge;
+            let help = "Target metadata".to_owned();
             self.sink.push_metadata(
                 TARGET_INFO.to_owned(),
                 MetricMetadata { kind, help, ..MetricMetadata::default() },
@@ -325,7 +326,8 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
         family: &MetricFamily<'_>,
         target: &mut ResourceTarget<'_>,
     ) -> Result<(), Error> {
-        let (bounds, counts) = (&point.explicit_bounds, &point.bucket_counts);
+        let bounds = &point.explicit_bounds;
+        let counts = &point.bucket_counts;
         if !counts.is_empty() && counts.len() != bounds.len() + 1 {
             let reason = format!(
                 "metric {:?} has {} buckets for {} bounds; expected one more bucket than bounds",

@@ -102,7 +102,8 @@ pub fn label_name(name: &str, strategy: TranslationStrategy) -> Cow<'_, str> {
 #[must_use]
 pub fn unit_name(unit: &str) -> String {
     let (main, per) = unit_words(unit);
-    let (main, per) = (sanitize_unit(&main), sanitize_unit(&per));
+    let main = sanitize_unit(&main);
+    let per = sanitize_unit(&per);
     let joined = if main.is_empty() || per.is_empty() { main + &per } else { format!("{main}_{per}") };
     let name = joined.strip_prefix('_').unwrap_or(&joined);
     name.strip_suffix('_').unwrap_or(name).to_owned()
@@ -126,7 +127,8 @@ fn prefix_leading_digit(name: String) -> String {
 
 fn escaped_with_suffixes(name: &str, unit: &str, suffix_kind: SuffixKind) -> String {
     let (main, per) = unit_words(unit);
-    let (main, per) = (sanitize_unit(&main), sanitize_unit(&per));
+    let main = sanitize_unit(&main);
+    let per = sanitize_unit(&per);
     let mut tokens = split_tokens(name, is_name_char);
     let per = if per == "per_" { "" } else { per.strip_suffix('_').unwrap_or(&per) };
     if !main.is_empty() && !tokens.contains(&&*main) {

@@ -93,7 +93,8 @@ impl<'a> GroupMessage<'a> {
     const CHILDREN_FIELD: u32 = 2;
 
     fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let (mut group, mut message) = (Self::default(), ProtoFields(bytes));
+        let mut group = Self::default();
+        let mut message = ProtoFields(bytes);
         while let Some((number, field)) = message.try_next().ok()? {
             match number {
                 // Protobuf merges repeated occurrences of a message field, so leave this case to prost.
@@ -123,8 +124,11 @@ impl<'a> NumberMetric<'a> {
 
     /// Parses a metric. Returns `None` if it is malformed or is not a single gauge or sum.
     fn parse(bytes: &'a [u8]) -> Option<Self> {
-        let (mut name, mut description, mut unit) = ("", "", "");
-        let (mut has_metadata, mut data) = (false, None);
+        let mut name = "";
+        let mut description = "";
+        let mut unit = "";
+        let mut has_metadata = false;
+        let mut data = None;
         let mut message = ProtoFields(bytes);
         while let Some((number, field)) = message.try_next().ok()? {
             match number {
@@ -141,7 +145,9 @@ impl<'a> NumberMetric<'a> {
             }
         }
         let (is_sum, data) = data?;
-        let (mut temporality, mut is_monotonic, mut point_count) = (0, false, 0);
+        let mut temporality = 0;
+        let mut is_monotonic = false;
+        let mut point_count = 0;
         let mut message = ProtoFields(data);
         while let Some((number, field)) = message.try_next().ok()? {
             match number {
@@ -258,7 +264,8 @@ impl<S: SeriesSink> MetricsWalker<'_, S> {
         target: &mut ResourceTarget<'_>,
     ) -> Result<(), Error> {
         let cost = size_of::<SeriesBatch>() + size_of::<Sample>() + self.cache_key.len();
-        let (t_ms, is_stale) = (ns_to_ms(point.time_ns), point.flags & NO_RECORDED_VALUE_FLAG != 0);
+        let t_ms = ns_to_ms(point.time_ns);
+        let is_stale = point.flags & NO_RECORDED_VALUE_FLAG != 0;
         let sample = Sample {
             t_ms,
             start_ms: if family.has_start_time && !is_stale { ns_to_ms(point.start_ns) } else { 0 },

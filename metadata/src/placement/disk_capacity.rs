@@ -70,10 +70,8 @@ impl ClusterDiskUsage {
         if config.in_sync.contains(&node) {
             return 0;
         }
-        let (size, stored_bytes) = (
-            self.replica_size(config.shard),
-            self.partial_sizes.get(&(node, config.shard)).copied().unwrap_or(0),
-        );
+        let size = self.replica_size(config.shard);
+        let stored_bytes = self.partial_sizes.get(&(node, config.shard)).copied().unwrap_or(0);
         // A replica that was in sync before is missing only recent data. Both sizes are estimates, so ignore
         // a small difference.
         let missing = if stored_bytes >= size / 2 { 0 } else { size - stored_bytes };

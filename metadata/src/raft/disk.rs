@@ -187,7 +187,9 @@ impl RaftDb {
         to: u64,
         max_bytes: usize,
     ) -> Result<Vec<T>, Error> {
-        let (mut entries, mut bytes, mut decode_error) = (Vec::new(), 0, None);
+        let mut entries = Vec::new();
+        let mut bytes = 0;
+        let mut decode_error = None;
         let mut visit = |_: &[u8], value: &[u8]| {
             bytes += value.len();
             match decode(value) {

@@ -110,8 +110,9 @@ impl MetadataMember {
     /// Creates the cluster as soon as all initial members respond. An existing cluster is not changed.
     pub(super) async fn create_cluster_with_retry(self: Arc<Self>) {
         let members = self.config.create_among.clone();
-        let (shards, replicas, min_insync) =
-            (self.config.shards, self.config.replicas, self.config.min_insync);
+        let shards = self.config.shards;
+        let replicas = self.config.replicas;
+        let min_insync = self.config.min_insync;
         let request = InitRequest { members, shards, replicas, min_insync, recover: None };
         loop {
             match self.bootstrap_cluster(request.clone()).await {
@@ -242,8 +243,8 @@ impl MetadataMember {
             BootstrapParams { cluster_id: existing.cluster_id.clone(), ..requested_params.clone() };
         // Compare the shards too: if the old group was running in the meantime, the in-sync sets may have
         // changed.
-        let (existing_shards, requested_shards) =
-            (recovery.as_ref().map(|params| &params.shards), requested_recovery.map(|params| &params.shards));
+        let existing_shards = recovery.as_ref().map(|params| &params.shards);
+        let requested_shards = requested_recovery.map(|params| &params.shards);
         if requested_params != *existing || requested_shards != existing_shards {
             let message = "an unfinished earlier attempt to create the cluster used different settings; repeat it \
                  with those settings, or empty the metadata directories";

@@ -54,7 +54,8 @@ impl Metadata for MetadataMember {
         self.step_down_if_superseded(&request.cluster_id, request.followed_version)?;
         self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
-        let (state, node) = (self.state(), NodeId(request.node));
+        let state = self.state();
+        let node = NodeId(request.node);
         let Some(registered) = state.nodes.get(&node) else {
             return Err(Error::new(ErrorKind::NotFound, format!("node {node} is not registered")));
         };
@@ -79,7 +80,8 @@ impl Metadata for MetadataMember {
     async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeResponse, Error> {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
-        let (from, expected) = (NodeId(request.from_node), Epoch(request.expected_epoch));
+        let from = NodeId(request.from_node);
+        let expected = Epoch(request.expected_epoch);
         let command = if request.restore {
             MetadataCommand::Restore { from, expected, shard: ShardId(request.shard) }
         } else {
@@ -115,7 +117,8 @@ impl Metadata for MetadataMember {
         let group = self.require_leader()?;
         group.ensure_linearizable().await?;
         let status = group.leader_status();
-        let (now, state) = (Instant::now(), self.state());
+        let now = Instant::now();
+        let state = self.state();
         let upgrade_blockers = self.upgrade_blockers(&group, &state);
         let targets = state.target_nodes.iter();
         let targets = targets
@@ -180,7 +183,8 @@ impl Metadata for MetadataMember {
             draining.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("node {node} not found")))?;
         if draining == request.undo {
             if !request.undo {
-                let (state, now) = (self.state(), Instant::now());
+                let state = self.state();
+                let now = Instant::now();
                 let input = self.controller.lock().placement_input(&state, now);
                 drain::validate(&state, &input, node, request.allow_fewer_copies)?;
             }

@@ -128,7 +128,8 @@ impl MetadataMember {
                 let identity = group.identity();
                 let bootstrapped = self.state().is_bootstrapped() || !group.members().is_empty();
                 let cluster_id = identity.bootstrap.cluster_id.clone();
-                let (format_level, unused) = (FORMAT_LEVEL, self.is_cluster_unused());
+                let format_level = FORMAT_LEVEL;
+                let unused = self.is_cluster_unused();
                 RaftResponse {
                     member: identity.member,
                     cluster_id,

@@ -20,7 +20,8 @@ impl MetadataMember {
     ) -> Result<pb::RecordChanges, Error> {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
-        let (tenant, since) = (&request.tenant, request.since_revision);
+        let tenant = &request.tenant;
+        let since = request.since_revision;
         // A new or deposed leader can be behind the caller, and must not replace the caller's copy with an
         // older one.
         if request.is_linearizable || since > self.state().records.revision(tenant) {

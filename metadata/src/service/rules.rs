@@ -69,7 +69,8 @@ impl MetadataMember {
         loop {
             let (response, command) = {
                 let mut manager = self.ruler_leases.lock();
-                let (state, now) = (self.state(), Instant::now());
+                let state = self.state();
+                let now = Instant::now();
                 let response = manager.grant_leases(&state, term, request, now);
                 let rulers_changed = request.leaving || !state.rules.rulers.contains_key(&request.ruler);
                 (response, rulers_changed.then(|| manager.tick(&state, term, now)).flatten())

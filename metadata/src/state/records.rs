@@ -178,7 +178,8 @@ impl RecordStore {
         }
         let advice = "reduce the number of alerts and silences, and repair receivers that fail";
         if tenant.record_bytes + growth > MAX_TENANT_BYTES {
-            let (name, limit_mib) = (&commit.tenant, MAX_TENANT_BYTES >> 20);
+            let name = &commit.tenant;
+            let limit_mib = MAX_TENANT_BYTES >> 20;
             return limit_error(format!(
                 "the notification state of tenant {name} would exceed the limit of {limit_mib} MiB; {advice}"
             ));

@@ -98,7 +98,8 @@ impl ClusterState {
             // Take at most `replicas` nodes, because a replica that was being moved is listed on both the old
             // and the new node.
             let replicas = || config.in_sync.iter().chain(&config.joining);
-            let (usable, others) = (replicas().filter(is_usable), replicas().filter(|node| !is_usable(node)));
+            let usable = replicas().filter(is_usable);
+            let others = replicas().filter(|node| !is_usable(node));
             usable.chain(others).copied().take(recovery.replicas as usize).collect()
         };
         self.target_nodes = recovery.shards.iter().map(choose_targets).collect();

@@ -257,7 +257,8 @@ impl<'a> DocumentCollection<'a> {
         };
         let result = self.run_fragment(FragmentBody::LogLines(query)).await?;
         let Some(line) = merge_lines(result.partials, 1, true)?.lines.pop() else { return Ok(None) };
-        let (name, updated_ms) = (name.to_owned(), updated_ms(version));
+        let name = name.to_owned();
+        let updated_ms = updated_ms(version);
         let is_heavy = line.text.len() as u64 > MAX_INLINE_MERGE_BYTES;
         let decode = move || -> Result<(T, u64), Error> {
             let body = BASE64.decode(&line.text);

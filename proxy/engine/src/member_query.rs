@@ -39,7 +39,8 @@ pub async fn execute(
 ) -> Result<MemberResponse, Error> {
     let mut context = context.without_federation();
     context.single_tenant()?;
-    let (own, requested) = (context.limits, fragment.limits);
+    let own = context.limits;
+    let requested = fragment.limits;
     context.limits = QueryLimits {
         max_samples: own.max_samples.min(requested.max_samples.max(1)),
         max_series: own.max_series.min(requested.max_series.max(1)),
@@ -87,7 +88,8 @@ fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
             Err(Error::BadData("only fragments that read metrics, logs or traces are federated".to_owned()))
         }
         B::Promql(fragment) => {
-            let (query, grid) = (fragment.query_grid, fragment.grid);
+            let query = fragment.query_grid;
+            let grid = fragment.grid;
             check_steps(query.start_ms, query.end_ms, query.step_ms, MAX_STEPS)?;
             // Inside a subquery, only the sample limit bounds the number of steps.
             check_steps(grid.start_ms, grid.end_ms, grid.step_ms, limits.max_samples)

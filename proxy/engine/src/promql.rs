@@ -296,7 +296,8 @@ async fn finish_pushed_down(
     columns: Vec<SeriesColumn>,
     output: &mut QueryResult,
 ) -> Result<(), Error> {
-    let (rest, grid) = (output.plan.rest.clone(), request.grid);
+    let rest = output.plan.rest.clone();
+    let grid = request.grid;
     let is_heavy = columns.len() * grid.steps() > MAX_INLINE_VALUES;
     let is_ordered = has_explicit_order(&request.expr);
     let finish = move || {
@@ -317,8 +318,10 @@ async fn evaluate_rest(
     subplan_results: Arc<SubplanResults>,
     output: &mut QueryResult,
 ) -> Result<(), Error> {
-    let (rest, grid) = (Arc::new(output.plan.rest.clone()), request.grid);
-    let (options, is_ordered) = (Arc::new(options), has_explicit_order(&request.expr));
+    let rest = Arc::new(output.plan.rest.clone());
+    let grid = request.grid;
+    let options = Arc::new(options);
+    let is_ordered = has_explicit_order(&request.expr);
     let mut fetched = Arc::new(RawSampleCache::default());
     for _ in 0..MAX_EVALUATION_ROUNDS {
         let work = (rest.clone(), options.clone(), subplan_results.clone(), fetched.clone());
@@ -416,7 +419,8 @@ fn plan_query(request: &QueryRequest, options: &EvalOptions) -> Result<PromqlPla
 
 /// Returns whether evaluating `rest` over `series` series may be slow.
 fn is_heavy(rest: &Expr, series: usize, grid: EvalGrid) -> bool {
-    let (mut nodes, mut has_subquery) = (0, false);
+    let mut nodes = 0;
+    let mut has_subquery = false;
     rest.walk(&mut |node| {
         nodes += 1;
         has_subquery |= matches!(node.kind, ExprKind::Subquery(_));

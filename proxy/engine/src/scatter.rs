@@ -263,13 +263,15 @@ impl ScatterExecutor {
 
     /// Counts missing and possibly stale shards, and logs a rate-limited warning.
     fn report_missing(&self, missing: &[MissingShard]) {
-        let (unavailable, stale) = (MissingShard::unavailable_ids(missing), MissingShard::stale_ids(missing));
+        let unavailable = MissingShard::unavailable_ids(missing);
+        let stale = MissingShard::stale_ids(missing);
         self.metrics.missing_shards.inc_by(unavailable.len() as u64);
         self.metrics.stale_shards.inc_by(stale.len() as u64);
         if !missing.is_empty()
             && let Some(suppressed) = self.missing_log_limiter.should_log()
         {
-            let (unavailable, stale) = (format_shards(&unavailable), format_shards(&stale));
+            let unavailable = format_shards(&unavailable);
+            let stale = format_shards(&stale);
             tracing::warn!(
                 unavailable,
                 stale,

@@ -45,7 +45,8 @@ impl JobInfo {
         let mut jobs = Vec::new();
         for document in documents::list(engine, context, DOCUMENT_KIND).await? {
             let mut body = document.body.clone();
-            let (retention_ms, max_interval_ms) = (take_i64(&mut body)?, take_i64(&mut body)?);
+            let retention_ms = take_i64(&mut body)?;
+            let max_interval_ms = take_i64(&mut body)?;
             jobs.push(Self { id: document.name.clone(), retention_ms, max_interval_ms, columns: body });
         }
         Ok(jobs)

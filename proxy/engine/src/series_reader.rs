@@ -75,7 +75,8 @@ impl SeriesReader {
         }
         let context = self.context();
         reject_tags(engine, &context, &TagMentions::from_selectors(&query.matchers), "remote read").await?;
-        let (start_ms, end_ms) = (query.start_ms, query.end_ms);
+        let start_ms = query.start_ms;
+        let end_ms = query.end_ms;
         let body = if labels_only { FragmentBody::Series(query) } else { FragmentBody::Raw(query) };
         let scattered = fetch(engine, &context, ShardSelection::All, ReplicaSelection::Even, body).await?;
         context.check_missing(scattered.missing)?;

@@ -97,7 +97,9 @@ impl QueryTags {
         let start_ms = range.start_ms.clamp(0, MAX_TIME_MS);
         let range = CatalogQuery { start_ms, end_ms: range.end_ms.clamp(start_ms, MAX_TIME_MS) };
         let catalog = fetch_resources(engine, context, range).await?;
-        let (mut entries, missing, mut resources) = (catalog.value, catalog.missing, catalog.resources);
+        let mut entries = catalog.value;
+        let missing = catalog.missing;
+        let mut resources = catalog.resources;
         let budget = engine.memory().clone();
         let join = move || -> Result<Self, Error> {
             entries.retain(|entry| entry.signal == signal);

@@ -113,7 +113,8 @@ impl TenantFanout<'_> {
     }
 
     fn build_job(&self, tenant: &Tenant, body: FragmentBody) -> ScatterJob {
-        let (settings, context) = (self.engine.settings(), self.context);
+        let settings = self.engine.settings();
+        let context = self.context;
         let reads_logs = matches!(
             body,
             FragmentBody::LogLines(_)

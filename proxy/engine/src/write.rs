@@ -176,7 +176,8 @@ fn build_rounds<T>(
     let mut by_shard: BTreeMap<ShardId, Vec<(usize, Vec<&T>)>> = BTreeMap::new();
     for item in items {
         let (shard, bytes) = place(item);
-        let (batches, bytes) = (by_shard.entry(shard).or_default(), bytes + ITEM_BYTES);
+        let batches = by_shard.entry(shard).or_default();
+        let bytes = bytes + ITEM_BYTES;
         match batches.last_mut() {
             Some((size, batch)) if *size + bytes <= TARGET_BATCH_BYTES => {
                 *size += bytes;

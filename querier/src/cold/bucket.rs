@@ -96,8 +96,8 @@ impl ObjectStorageBucket {
         if is_read && self.last_read_failure.lock().is_some_and(|time| time.elapsed() < CIRCUIT_OPEN_TIME) {
             return Err(BucketError::Unavailable("a get request has just failed".to_owned()));
         }
-        let (started, timeout) =
-            (Instant::now(), self.timeout + Duration::from_secs(bytes / MIN_BYTES_PER_S));
+        let started = Instant::now();
+        let timeout = self.timeout + Duration::from_secs(bytes / MIN_BYTES_PER_S);
         let result = tokio::select! {
             result = tokio::time::timeout(timeout, request) => result,
             () = self.shutdown.cancelled() => return Err(BucketError::Unavailable("the data node is shutting down".to_owned())),

@@ -234,8 +234,10 @@ impl FragmentExecutor {
         self.check_queue(&pools)?;
         let cancelled = Arc::new(AtomicBool::new(false));
         let _guard = CancelOnDrop(cancelled.clone());
-        let (max_bytes, fast_path) = (fragment.limits.max_bytes, Arc::clone(&self.fast_path));
-        let (fingerprint, started) = (context.fingerprint, context.started);
+        let max_bytes = fragment.limits.max_bytes;
+        let fast_path = Arc::clone(&self.fast_path);
+        let fingerprint = context.fingerprint;
+        let started = context.started;
         let finish = move |task: &FragmentTask| {
             let mut partial = task.finish()?;
             partial.stats.micros = started.elapsed().as_micros() as u64;

@@ -173,7 +173,8 @@ pub(super) fn truncate_to_live_series(series: &mut Vec<(Labels, SeriesPoints)>, 
         points.histograms.iter().any(|(_, histogram)| !is_stale(histogram.sum))
             || points.floats.iter().any(|value| !is_stale(*value))
     };
-    let (mut live_count, mut retained) = (0, 0);
+    let mut live_count = 0;
+    let mut retained = 0;
     for (_, points) in series.iter() {
         if live_count == limit {
             break;

@@ -34,7 +34,9 @@ pub(crate) struct FragmentBudget {
 
 impl FragmentBudget {
     pub(crate) fn new(limits: QueryLimits) -> Self {
-        let (samples, series, result_bytes) = (AtomicU64::new(0), AtomicU64::new(0), AtomicU64::new(0));
+        let samples = AtomicU64::new(0);
+        let series = AtomicU64::new(0);
+        let result_bytes = AtomicU64::new(0);
         Self { limits, samples, series, result_bytes }
     }
 

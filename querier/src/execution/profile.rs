@@ -31,7 +31,8 @@ pub(super) fn evaluate(
     query: &ProfileQuery,
     budget: &ProfileBudget,
 ) -> Result<Partial, Error> {
-    let (selector, mut usage) = (&query.selector, BatchUsage::new(budget));
+    let selector = &query.selector;
+    let mut usage = BatchUsage::new(budget);
     let result = match &query.operation {
         ProfileOperation::Series { label_names } => list_series(reader, selector, label_names, &mut usage)?,
         ProfileOperation::LabelNames => list_label_names(reader, selector, &mut usage)?,
@@ -45,7 +46,8 @@ pub(super) fn evaluate(
             ProfileResult::Totals(totals)
         }
         ProfileOperation::Merge { detail } => {
-            let (merger, needs_spans) = (ProfileMerger::new(*detail), selector.has_span_filter());
+            let merger = ProfileMerger::new(*detail);
+            let needs_spans = selector.has_span_filter();
             let mut visitor = MergeVisitor { merger, needs_spans, usage: &mut usage };
             reader.scan_profiles(selector, &mut visitor)?;
             let merger = visitor.merger;
@@ -98,7 +100,8 @@ fn list_series(
     label_names: &[String],
     usage: &mut BatchUsage<'_>,
 ) -> Result<ProfileResult, Error> {
-    let (mut series, mut bytes) = (BTreeSet::<Labels>::new(), 0);
+    let mut series = BTreeSet::<Labels>::new();
+    let mut bytes = 0;
     reader.profile_series(selector, &mut |labels: &Labels| {
         let labels =
             labels.filtered(|name| label_names.is_empty() || label_names.iter().any(|kept| kept == name));
@@ -116,7 +119,8 @@ fn list_label_names(
     selector: &ProfileSelector,
     usage: &mut BatchUsage<'_>,
 ) -> Result<ProfileResult, Error> {
-    let (mut names, mut bytes) = (BTreeSet::<String>::new(), 0);
+    let mut names = BTreeSet::<String>::new();
+    let mut bytes = 0;
     reader.profile_series(selector, &mut |labels: &Labels| {
         for (name, _) in labels.iter() {
             if !names.contains(name) {
@@ -136,7 +140,8 @@ fn list_headers(
     limit: u64,
     usage: &mut BatchUsage<'_>,
 ) -> Result<ProfileResult, Error> {
-    let (mut newest, mut bytes) = (BinaryHeap::<Reverse<ProfileHeader>>::new(), 0);
+    let mut newest = BinaryHeap::<Reverse<ProfileHeader>>::new();
+    let mut bytes = 0;
     let header_bytes =
         |header: &ProfileHeader| size_of::<ProfileHeader>() + estimate_labels_bytes(&header.labels);
     reader.profile_headers(selector, &mut |header: &ProfileHeader| {

@@ -139,7 +139,8 @@ impl FragmentTask {
         };
         let batch_size = batch_size.max(1);
         let budget = FragmentBudget::new(fragment.limits);
-        let (next_shard, merged) = (AtomicUsize::new(0), Mutex::new(None));
+        let next_shard = AtomicUsize::new(0);
+        let merged = Mutex::new(None);
         let cutoff = LimitCutoff::default();
         let compute_time = Mutex::new(Some(Duration::ZERO));
         Ok(Self {
@@ -315,7 +316,9 @@ impl FragmentTask {
 
     /// Evaluates one batch and charges its partial to the budget.
     fn evaluate(&self, reader: &StoreReader) -> Result<Partial, Error> {
-        let (prepared, tags, cutoff) = (&self.prepared, self.tags.as_ref(), &self.cutoff);
+        let prepared = &self.prepared;
+        let tags = self.tags.as_ref();
+        let cutoff = &self.cutoff;
         let partial = dispatch::evaluate(
             reader,
             &self.fragment,

@@ -37,7 +37,8 @@ pub(super) fn by_id(
     limits: &QueryLimits,
     _cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
-    let (id, end_ns) = (TraceId(query.trace_id), end_or_unbounded(query.end_ns));
+    let id = TraceId(query.trace_id);
+    let end_ns = end_or_unbounded(query.end_ns);
     // Reserve part of the limit for resources and scopes.
     let max_bytes = limits.max_bytes - limits.max_bytes / 16;
     let (spans, omitted_spans) = reader.trace_with_limit(&id, query.start_ns, end_ns, max_bytes)?;
@@ -78,7 +79,8 @@ pub(super) fn traceql_series(
     cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
     let result = traceql::evaluate_metric(reader, query, limits, cancelled)?;
-    let (spans, weighted_spans) = (result.spans, result.weighted_spans);
+    let spans = result.spans;
+    let weighted_spans = result.weighted_spans;
     let stats =
         FragmentStats { spans, weighted_spans, bytes: reader.bytes_read(), ..FragmentStats::default() };
     Ok(Partial { stats, ..Partial::new(PartialBody::SpanSeries(result.series)) })

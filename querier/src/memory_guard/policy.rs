@@ -57,8 +57,8 @@ impl MemoryPolicy {
 
     pub(super) fn update(&mut self, resident_bytes: u64, usage: MemoryUsage, now: Instant) -> MemoryLimits {
         let MemoryUsage { memtable_bytes, series_bytes } = usage;
-        let (ceiling, slack) =
-            (self.process_limit / 100 * CEILING_PERCENT, self.process_limit / SLACK_DIVISOR);
+        let ceiling = self.process_limit / 100 * CEILING_PERCENT;
+        let slack = self.process_limit / SLACK_DIVISOR;
         // Grant only half of the headroom, because memtables occupy more pages than their estimate. The next
         // measurement grants more if there is any left.
         let by_process = (memtable_bytes + ceiling.saturating_sub(resident_bytes) / 2)

@@ -42,8 +42,8 @@ impl ReplicaManager {
         let required_seq = tail
             .map_or_else(|| handle.inspect_machine(ShardStateMachine::durable_seq), |(_, through)| through);
         self.wait_committed(shard, required_seq).await?;
-        let (store, known_cold_files) =
-            (self.store.clone(), request.known_cold_files.iter().copied().collect());
+        let store = self.store.clone();
+        let known_cold_files = request.known_cold_files.iter().copied().collect();
         // This can block until an incoming snapshot is installed, which depends on the network.
         let snapshot_task = tokio::task::spawn_blocking(move || {
             let trimmed = || Error::new(ErrorKind::NotFound, format!("the WAL of shard {shard} was trimmed"));

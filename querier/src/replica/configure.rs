@@ -91,8 +91,8 @@ impl ReplicaManager {
         self.apply_format_level(map.format_level);
         if group_generation(map.version) > 0 {
             // If the replaced metadata group returns, its maps must not create shards.
-            let (replicas, first_version) =
-                (self.clone(), group_generation(map.version) * VERSIONS_PER_GROUP);
+            let replicas = self.clone();
+            let first_version = group_generation(map.version) * VERSIONS_PER_GROUP;
             if let Err(error) = blocking(move || replicas.min_map_version.raise(first_version)).await {
                 tracing::error!(%error, "cannot record that the metadata group was recreated");
                 return;
@@ -101,7 +101,8 @@ impl ReplicaManager {
         let min_insync = map.min_insync as usize;
         let mut work = futures::stream::FuturesUnordered::new();
         for config in map.shards.iter().filter(|config| self.should_apply(map, config)) {
-            let (replicas, config) = (self.clone(), config.clone());
+            let replicas = self.clone();
+            let config = config.clone();
             work.push(async move {
                 replicas.wait_for_proposal(config.shard).await;
                 replicas.apply_shard_config(&config, min_insync).await;
@@ -130,7 +131,8 @@ impl ReplicaManager {
         }
         let is_stale = config.has_replica(self.node) && !self.min_map_version.allows(map.version);
         if is_stale {
-            let (shard, version) = (config.shard.0, map.version);
+            let shard = config.shard.0;
+            let version = map.version;
             tracing::warn!(
                 shard,
                 version,
@@ -201,7 +203,8 @@ impl ReplicaManager {
         epoch: Epoch,
         view: Option<(ReplicaConfig, usize)>,
     ) -> Result<(), storage::Error> {
-        let (replicas, handle) = (self.clone(), handle.clone());
+        let replicas = self.clone();
+        let handle = handle.clone();
         blocking(move || {
             let _append_guard = handle.append_lock.lock();
             if handle.inspect_machine(ShardStateMachine::stored_epoch) < epoch {
@@ -232,7 +235,9 @@ impl ReplicaManager {
             if !handle.inspect_machine(|machine| machine.may_be_dropped(config.epoch)) {
                 continue;
             }
-            let (replicas, id, version) = (self.clone(), handle.id, map.version);
+            let replicas = self.clone();
+            let id = handle.id;
+            let version = map.version;
             let dropped = blocking(move || {
                 replicas.raise_min_map_version(version)?;
                 Arc::make_mut(&mut replicas.shards.write()).remove(&id);

@@ -167,7 +167,8 @@ impl ReplicaManager {
         min_format: u32,
         feature: &str,
     ) -> Result<(), Error> {
-        let (view, shard) = (handle.inspect_machine(|machine| machine.view().clone()), handle.id);
+        let view = handle.inspect_machine(|machine| machine.view().clone());
+        let shard = handle.id;
         for node in view.in_sync.iter().chain(&view.joining).filter(|node| **node != self.node) {
             let format = *self.peer(*node).format.lock();
             match format {

@@ -105,7 +105,8 @@ impl ReplicaHandle {
                 other => remaining.push(other),
             }
         }
-        let (unsent_after, durable) = (state.machine.last_delivered_seq(), state.machine.durable_seq());
+        let unsent_after = state.machine.last_delivered_seq();
+        let durable = state.machine.durable_seq();
         state.tail.trim(unsent_after, durable);
         self.read_lease.renew(&state.machine, now_ms);
         (result, remaining)

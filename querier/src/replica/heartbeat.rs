@@ -117,7 +117,9 @@ impl ReplicaManager {
                 machine.prepare_heartbeat(now_ms, peer.node, header.last_acked)
             });
             if let Some((epoch, committed, grant_ms)) = prepared {
-                let (shard, epoch, committed_seq) = (handle.id.0, epoch.0, committed.0);
+                let shard = handle.id.0;
+                let epoch = epoch.0;
+                let committed_seq = committed.0;
                 shards.push(pb::BeaconShard { shard, epoch, committed_seq, grant_ms });
             }
         }

@@ -59,8 +59,10 @@ impl ReplicaManager {
 /// repeats on every attempt while too few replicas are alive.
 fn log_outcome(proposed: &ShardConfig, response: &ProposalResponse) {
     let ids = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(",");
-    let (shard, epoch) = (proposed.shard.0, proposed.epoch.0);
-    let (in_sync, joining) = (ids(&proposed.in_sync), ids(&proposed.joining));
+    let shard = proposed.shard.0;
+    let epoch = proposed.epoch.0;
+    let in_sync = ids(&proposed.in_sync);
+    let joining = ids(&proposed.joining);
     if response.accepted {
         tracing::debug!(shard, epoch, in_sync, joining, "metadata service accepted the shard configuration");
     } else {

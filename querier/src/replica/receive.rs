@@ -77,7 +77,9 @@ impl ReplicaManager {
         if !self.is_current_handle(handle) {
             // The shard was dropped while this message waited for the lock, so the handle's state is
             // obsolete.
-            let (epoch, durable, committed) = (Epoch(0), LogPosition::default(), Seq(0));
+            let epoch = Epoch(0);
+            let durable = LogPosition::default();
+            let committed = Seq(0);
             return Ok(AppendAck { epoch, result: AckResult::NotReplica, durable, committed });
         }
         self.reject_if_corrupt(handle, message.epoch, restored_epoch)?;
@@ -165,7 +167,8 @@ impl ReplicaManager {
             "truncating unacknowledged WAL entries"
         );
         self.metrics.truncations.inc();
-        let (replicas, handle) = (self.clone(), handle.clone());
+        let replicas = self.clone();
+        let handle = handle.clone();
         blocking(move || {
             let _append_guard = handle.append_lock.lock();
             replicas.store.truncate(handle.id, after)?;

@@ -101,7 +101,8 @@ impl ReplicaManager {
                 *config = ShardConfig { shard: handle.id, epoch, primary, in_sync, joining };
             }
         }
-        let (map, dir) = (convert::map_to_proto(&map).encode_to_vec(), dir.to_owned());
+        let map = convert::map_to_proto(&map).encode_to_vec();
+        let dir = dir.to_owned();
         if let Err(error) = blocking(move || write_map(&dir, &map)).await {
             tracing::warn!(%error, "cannot persist the shard map");
         }

@@ -86,7 +86,8 @@ impl ReplicaManager {
         let header = first.header.clone().ok_or_else(|| invalid("the first chunk has no header"))?;
         self.check_recipient(&header.cluster_id, header.to_node)?;
         self.check_backup_compatible(&header)?;
-        let (shard, last) = (ShardId(header.shard), Seq(header.last_seq));
+        let shard = ShardId(header.shard);
+        let last = Seq(header.last_seq);
         let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
         let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
         let response = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
@@ -107,7 +108,8 @@ impl ReplicaManager {
         let installed = {
             let _message_guard = handle.message_lock.lock().await;
             self.step_down(&handle, config.epoch).await?;
-            let (replicas, target) = (self.clone(), handle.clone());
+            let replicas = self.clone();
+            let target = handle.clone();
             receive_chunks(first, chunks, move |chunks| replicas.install_backup(&target, last, chunks)).await
         };
         // Apply any configuration that was skipped while the replica was suspended.
@@ -204,11 +206,13 @@ impl ReplicaManager {
     /// Steps down as primary and suspends the replica. Fails if entries were written or the configuration
     /// changed in the meantime. The caller must hold the shard's `message_lock`.
     async fn step_down(self: &Arc<Self>, handle: &Arc<ReplicaHandle>, epoch: Epoch) -> Result<(), Error> {
-        let (replicas, handle) = (self.clone(), handle.clone());
+        let replicas = self.clone();
+        let handle = handle.clone();
         blocking(move || {
             let _append_guard = handle.append_lock.lock();
             replicas.check_replaceable(&handle)?;
-            let (id, node) = (handle.id, replicas.node);
+            let id = handle.id;
+            let node = replicas.node;
             replicas.with_state(&handle, |state, now_ms| {
                 let view = state.machine.view();
                 let is_sole_replica =

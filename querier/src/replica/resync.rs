@@ -95,7 +95,8 @@ impl ReplicaManager {
     /// `message_lock`.
     fn start_resync(self: &Arc<Self>, handle: &Arc<ReplicaHandle>) {
         let (action, requested_epoch) = self.with_machine(handle, |machine, now_ms| {
-            let (action, previous_request) = (machine.resync_action(), machine.epoch_to_replace());
+            let action = machine.resync_action();
+            let previous_request = machine.epoch_to_replace();
             match action {
                 ResyncAction::Resync => machine.on_snapshot_installed(LogPosition::default()),
                 ResyncAction::RequestEpoch => machine.request_new_epoch(),
@@ -149,7 +150,9 @@ impl ReplicaManager {
         if last.0 > 0 || (self.store.position(handle.id).seq.0 == 0 && is_intact) {
             return Ok(());
         }
-        let (replicas, store, shard) = (self.clone(), self.store.clone(), handle.id);
+        let replicas = self.clone();
+        let store = self.store.clone();
+        let shard = handle.id;
         blocking(move || {
             replicas.raise_min_map_version(0)?;
             store.drop_shard(shard)?;

@@ -110,7 +110,8 @@ impl ReplicaManager {
 
     /// Collects the pending entries of all shards for a peer, up to the message size limit.
     async fn collect_appends(self: &Arc<Self>, peer: &Arc<PeerState>, for_in_sync: bool) -> Vec<ShardAppend> {
-        let (mut appends, mut bytes) = (Vec::new(), 0);
+        let mut appends = Vec::new();
+        let mut bytes = 0;
         for handle in self.handles() {
             if bytes >= MAX_MESSAGE_BYTES {
                 peer.wake();
@@ -151,7 +152,9 @@ impl ReplicaManager {
         plan: &SendPlan,
         to: NodeId,
     ) -> Option<Vec<WalEntry>> {
-        let (store, shard, after) = (self.store.clone(), handle.id, plan.previous.seq);
+        let store = self.store.clone();
+        let shard = handle.id;
+        let after = plan.previous.seq;
         let read = blocking(move || store.entries(shard, after, MAX_SHARD_BYTES)).await;
         let ticket = plan.ticket;
         match read {

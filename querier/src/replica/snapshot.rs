@@ -54,7 +54,8 @@ impl ReplicaManager {
         let node = self.cluster.data_node(to)?;
         let peer_and_format = (to, fetch_format(&*node).await?);
         let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
-        let (replicas, shard) = (self.clone(), handle.id);
+        let replicas = self.clone();
+        let shard = handle.id;
         // The reading thread blocks while the channel is full, and exits if the receiver disconnects.
         let reading = tokio::task::spawn_blocking(move || {
             replicas.read_snapshot(shard, epoch, peer_and_format, &sender)
@@ -117,7 +118,8 @@ impl ReplicaManager {
         let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
         let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
         let _message_guard = handle.message_lock.lock().await;
-        let (from, epoch) = (NodeId(header.from_node), Epoch(header.epoch));
+        let from = NodeId(header.from_node);
+        let epoch = Epoch(header.epoch);
         let end = Seq(header.last_seq);
         match self.with_machine(&handle, |machine, _| machine.validate_snapshot(from, epoch, end)) {
             SnapshotVerdict::Install => {}

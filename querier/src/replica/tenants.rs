@@ -40,7 +40,8 @@ impl TenantSeriesCache {
 }
 
 fn count_series(replicas: &ReplicaManager) -> Vec<TenantUse> {
-    let (now_ms, mut series) = (replicas.now_ms(), BTreeMap::new());
+    let now_ms = replicas.now_ms();
+    let mut series = BTreeMap::new();
     for handle in replicas.handles() {
         if handle.inspect_machine(|machine| machine.status(now_ms).role) == ReplicaRole::Primary {
             replicas.store.add_series_by_tenant(handle.id, &mut series);

@@ -178,7 +178,8 @@ impl TenantCounter {
             let value = span.attribute(name).or_else(|| resource_attribute(origin.resource, name));
             key.push(value.unwrap_or_default().as_bytes());
         }
-        let (exemplar, bytes) = (to_exemplar(view, &span), view.span.len() as u64);
+        let exemplar = to_exemplar(view, &span);
+        let bytes = view.span.len() as u64;
         if config.by_trace_root {
             if span.parent.is_none() {
                 let root = RootSpan { service: Arc::clone(&origin.service), name: span.name.into() };

@@ -90,7 +90,8 @@ impl DurationHistogram {
     }
 
     pub(super) fn to_native(&self) -> SampleValue {
-        let (mut spans, mut bucket_counts) = (Vec::<BucketSpan>::new(), Vec::new());
+        let mut spans = Vec::<BucketSpan>::new();
+        let mut bucket_counts = Vec::new();
         let mut next = 0;
         for (index, count) in &self.native_buckets {
             match spans.last_mut().filter(|_| *index == next) {

@@ -55,7 +55,8 @@ pub(super) fn build_key<'a>(
 
 /// Returns a key without its scopes.
 pub(super) fn unscoped_key(key: &[u8]) -> LabelKey {
-    let (mut values, mut buffer) = (key_values(key).take(UNSCOPED_VALUES), KeyBuffer::default());
+    let mut values = key_values(key).take(UNSCOPED_VALUES);
+    let mut buffer = KeyBuffer::default();
     buffer.begin(values.next().unwrap_or_default().as_bytes());
     for value in values {
         buffer.push(value.as_bytes());

@@ -149,7 +149,8 @@ impl ServiceGraph {
         let database = if endpoint.is_message { None } else { first_peer_attribute(span, &DATABASE_NAMES) };
         if let Some(name) = database {
             let server = database_server(span).unwrap_or(name);
-            let (client, server) = (endpoint.service.values(), endpoint.service.peer_values(&server));
+            let client = endpoint.service.values();
+            let server = endpoint.service.peer_values(&server);
             return self.record_edge(client, server, DATABASE, Some(&endpoint), Some(&endpoint), bounds);
         }
         let id = span_key(&view.trace_id, view.span_id);
@@ -201,7 +202,8 @@ impl ServiceGraph {
             Some(parent) => self.store_unpaired(parent, view.span_id, endpoint),
             None => {
                 let client = span.peer(PeerAttribute::Service).unwrap_or(USER.into());
-                let (client, server) = (endpoint.service.peer_values(&client), endpoint.service.values());
+                let client = endpoint.service.peer_values(&client);
+                let server = endpoint.service.values();
                 self.record_edge(client, server, VIRTUAL, None, Some(&endpoint), bounds);
             }
         }
@@ -231,7 +233,8 @@ impl ServiceGraph {
 
     /// Counts the call if its caller was already seen. Returns whether the caller was found.
     fn try_pair(&mut self, caller: u128, callee: &EdgeEndpoint, bounds: &BucketBounds) -> bool {
-        let (current, previous) = (&mut self.current.callers, &mut self.previous.callers);
+        let current = &mut self.current.callers;
+        let previous = &mut self.previous.callers;
         let Some(caller) = current.get_mut(&caller).or_else(|| previous.get_mut(&caller)) else {
             return false;
         };
@@ -253,7 +256,8 @@ impl ServiceGraph {
     fn record_pair(&mut self, caller: &EdgeEndpoint, callee: &EdgeEndpoint, bounds: &BucketBounds) {
         let is_message = caller.is_message || callee.is_message;
         let connection = if is_message { MESSAGING } else { "" };
-        let (client, server) = (caller.service.values(), callee.service.values());
+        let client = caller.service.values();
+        let server = callee.service.values();
         self.record_edge(client, server, connection, Some(caller), Some(callee), bounds);
     }
 
@@ -290,7 +294,8 @@ impl ServiceGraph {
         let expired = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
         for caller in expired.callers.into_values().filter(|caller| !caller.is_paired) {
             if let Some(peer) = &caller.peer {
-                let (endpoint, service) = (Some(&caller.endpoint), &caller.endpoint.service);
+                let endpoint = Some(&caller.endpoint);
+                let service = &caller.endpoint.service;
                 self.record_edge(
                     service.values(),
                     service.peer_values(peer),

@@ -132,7 +132,8 @@ fn group_by_label_set<'a, T>(
     count: fn(&T) -> u64,
     idle_part: Option<(usize, &'a T)>,
 ) -> (PartsByKey<'a, T>, u64) {
-    let (mut sets, mut over_limit) = (PartsByKey::new(), 0);
+    let mut sets = PartsByKey::new();
+    let mut over_limit = 0;
     for (part, counts) in parts {
         for (key, stats) in counts {
             let is_active =
@@ -224,7 +225,8 @@ impl PeriodOutbox {
             max_label_sets: self.max_label_sets,
             new_label_sets: self.new_label_sets,
         };
-        let (no_calls, no_edge) = (CallStats::default(), EdgeStats::default());
+        let no_calls = CallStats::default();
+        let no_edge = EdgeStats::default();
         let (calls, overflow_calls) = group_by_label_set(
             pending.iter().map(|period| &period.counts.calls).enumerate(),
             &mut active.calls,
@@ -269,7 +271,8 @@ impl PeriodOutbox {
             }
             undelivered.extend(message.shards_by_part.iter().filter(is_undelivered).map(|(index, _)| *index));
         }
-        let (mut index, mut delivered) = (0, Vec::new());
+        let mut index = 0;
+        let mut delivered = Vec::new();
         self.pending.retain(|period| {
             let is_undelivered = undelivered.contains(&index);
             index += 1;

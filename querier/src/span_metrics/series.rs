@@ -70,7 +70,8 @@ impl SeriesNames {
     /// Converts a call key into labels. A key with only a service is an overflow key.
     pub(super) fn call_labels<'a>(&'a self, key: &'a [u8]) -> LabelSet<'a> {
         let mut values = key_values(key);
-        let (service, name) = (values.next().unwrap_or_default(), values.next());
+        let service = values.next().unwrap_or_default();
+        let name = values.next();
         let Some(name) = name else { return overflow_labels("service", service) };
         let kind_and_status = values.next().unwrap_or_default().as_bytes();
         let code_at = |index: usize| kind_and_status.get(index).copied().unwrap_or_default();
@@ -166,7 +167,8 @@ impl SeriesWriter<'_> {
         if !histograms.has_classic() {
             return;
         }
-        let (bucket, mut exemplar) = (format!("{family}_bucket"), exemplar);
+        let bucket = format!("{family}_bucket");
+        let mut exemplar = exemplar;
         for (index, bound) in bounds.iter().enumerate() {
             let values = parts
                 .iter()

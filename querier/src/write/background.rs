@@ -31,7 +31,8 @@ impl ShardWriter {
         decision: SamplingDecision,
     ) -> Result<(), Error> {
         self.replicas.check_sampling_supported(&handle)?;
-        let (job, shard) = (self.admit(tenant.clone(), 0)?, handle.id);
+        let job = self.admit(tenant.clone(), 0)?;
+        let shard = handle.id;
         let validate =
             move |store: &Store| store.validate_sampling(shard, &tenant, evaluated_range, decision);
         self.append_background_entry(job, handle, validate).await

@@ -152,7 +152,8 @@ fn try_restore_checkpoint(
     // Two WALs that have the same sequence number in the same epoch also have the same earlier entries.
     let position = checkpoint.position;
     if position.seq > last || core.wal_epoch_at(id, position.seq) != Some(position.epoch) {
-        let (seq, epoch) = (position.seq, position.epoch);
+        let seq = position.seq;
+        let epoch = position.epoch;
         return Err(Error::Invalid(format!("the WAL no longer has entry {seq} of epoch {epoch}")));
     }
     checkpoint::remove_unused_files(&dir, std::mem::take(&mut checkpoint.scratch_paths))?;

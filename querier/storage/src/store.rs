@@ -297,7 +297,8 @@ impl Store {
     pub fn stats(&self) -> StoreStats {
         let StoreCore { applied_records, deleted_samples, rocks, wal, .. } = &*self.core;
         let (wal_entries, wal_syncs) = wal.get().map(|wal| wal.record_and_sync_counts()).unwrap_or_default();
-        let (corruption, fenced) = (self.core.corruptions.counts(), self.count_fenced_shards());
+        let corruption = self.core.corruptions.counts();
+        let fenced = self.count_fenced_shards();
         let sst_bytes = |family| rocks.property(family, "rocksdb.total-sst-files-size");
         let handles = self.core.shards.all();
         let sum =
@@ -358,7 +359,8 @@ impl Store {
     /// nothing). Unknown shards are skipped. The caller must check that the shards are readable.
     #[must_use]
     pub fn reader(self: &Arc<Self>, shards: &[ShardId], tenant: &Tenant, horizon_ms: i64) -> StoreReader {
-        let (is_replayed, handles) = (self.is_replayed(), self.core.shards.find_all(shards));
+        let is_replayed = self.is_replayed();
+        let handles = self.core.shards.find_all(shards);
         if !is_replayed {
             handles.iter().for_each(|handle| _ = ensure_replayed(&self.core, handle));
         }

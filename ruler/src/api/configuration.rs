@@ -243,7 +243,8 @@ async fn delete_namespace(
     Path(namespace): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
-    let (tenant, set) = (request_tenant(&headers)?, api.all_groups().await?);
+    let tenant = request_tenant(&headers)?;
+    let set = api.all_groups().await?;
     let is_wanted = |key: &&GroupKey| key.tenant == tenant && key.namespace == namespace;
     let mut response = Err(api.not_found(NO_GROUPS_FOUND));
     for key in set.groups.keys().filter(is_wanted) {

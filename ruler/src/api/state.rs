@@ -49,9 +49,11 @@ pub(super) async fn collect_groups(
     let group_set =
         group_set.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
     let settings = context.settings();
-    let (mut groups, mut owners) = (Vec::new(), BTreeSet::new());
+    let mut groups = Vec::new();
+    let mut owners = BTreeSet::new();
     for (key, group) in group_set.groups.iter().filter(|(key, _)| tenants.contains(&key.tenant)) {
-        let (key, group) = (key.clone(), Arc::clone(group));
+        let key = key.clone();
+        let group = Arc::clone(group);
         let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms);
         let query_offset_ms = group.query_offset_ms.unwrap_or(settings.query_offset_ms);
         let status = context.group_status(&key).filter(|status| **status.state.group() == *group);

@@ -87,12 +87,14 @@ impl AlertEnricher {
         deadline: Instant,
     ) -> ServiceTopology {
         let key = tenants.to_vec();
-        let (backend, tenants) = (Arc::clone(&self.backend), key.clone());
+        let backend = Arc::clone(&self.backend);
+        let tenants = key.clone();
         let load_graph = move || async move {
             let edges = run_lookup("service graph", backend.list_calls(&tenants, now_ms)).await?;
             Some(ServiceGraph::new(&edges))
         };
-        let (backend, tenants) = (Arc::clone(&self.backend), key.clone());
+        let backend = Arc::clone(&self.backend);
+        let tenants = key.clone();
         let load_catalog =
             move || async move { run_lookup("catalog", backend.load_catalog(&tenants, now_ms)).await };
         let (graph, catalog) = tokio::join!(
@@ -127,7 +129,8 @@ impl AlertEnricher {
         deadline: Instant,
     ) -> Option<Arc<Vec<ServiceChange>>> {
         let key = tenants.to_vec();
-        let (backend, tenants) = (Arc::clone(&self.backend), key.clone());
+        let backend = Arc::clone(&self.backend);
+        let tenants = key.clone();
         let lookup = move || async move {
             run_lookup("changes", backend.list_changes(&tenants, since_ms..now_ms)).await
         };
@@ -144,8 +147,11 @@ impl AlertEnricher {
         deadline: Instant,
     ) -> Option<Arc<HintAnnotations>> {
         let key = (tenants.to_vec(), service.clone(), time_ms / HINTS_BUCKET_MS);
-        let (tenants, service, external_url) = (tenants.to_vec(), service.clone(), external_url.to_owned());
-        let (backend, lookup_permits) = (Arc::clone(&self.backend), Arc::clone(&self.lookup_permits));
+        let tenants = tenants.to_vec();
+        let service = service.clone();
+        let external_url = external_url.to_owned();
+        let backend = Arc::clone(&self.backend);
+        let lookup_permits = Arc::clone(&self.lookup_permits);
         let log_lines = self.log_lines;
         let lookup = move || async move {
             let _permit = lookup_permits.acquire().await.ok()?;

@@ -154,7 +154,8 @@ impl IncidentAssignments {
             // incident.
             if assignment.starts_ms < starts_ms {
                 let value = |name| labels.get(name).map(str::to_owned);
-                let (incident, role) = (value(INCIDENT_LABEL), value(INCIDENT_ROLE_LABEL));
+                let incident = value(INCIDENT_LABEL);
+                let role = value(INCIDENT_ROLE_LABEL);
                 *assignment = IncidentAssignment {
                     starts_ms,
                     incident,

@@ -47,8 +47,9 @@ impl IncidentLookup {
     pub fn prefetch(&self, tenant: &Tenant, alerts: &[NotifiedAlert]) {
         let permit = Arc::clone(&self.prefetch_permits).try_acquire_owned().ok();
         let Some(permit) = permit.filter(|_| self.enricher.hints_enabled) else { return };
-        let (enricher, tenants, alerts) =
-            (Arc::clone(&self.enricher), [tenant.clone()], to_active_alerts(alerts));
+        let enricher = Arc::clone(&self.enricher);
+        let tenants = [tenant.clone()];
+        let alerts = to_active_alerts(alerts);
         tokio::spawn(async move {
             let _permit = permit;
             enricher.find_scopes(&tenants, &alerts, now_ms()).await;
@@ -57,7 +58,8 @@ impl IncidentLookup {
 
     /// Returns the services of `alerts` and of their likely causes.
     pub async fn find_services(&self, tenant: &Tenant, alerts: &[NotifiedAlert]) -> BTreeSet<ServiceId> {
-        let (tenants, alerts) = (std::slice::from_ref(tenant), to_active_alerts(alerts));
+        let tenants = std::slice::from_ref(tenant);
+        let alerts = to_active_alerts(alerts);
         let mut services = BTreeSet::new();
         for AlertScope { service, incident, suspect, .. } in
             self.enricher.find_scopes(tenants, &alerts, now_ms()).await
@@ -71,9 +73,12 @@ impl IncidentLookup {
     /// Returns what is known about the alerts of one group after at most a second. If hints are disabled, that
     /// is only the link to the investigate screen.
     pub async fn describe(&self, tenant: &Tenant, alerts: &[NotifiedAlert]) -> IncidentContext {
-        let (tenants, now_ms, started) = (std::slice::from_ref(tenant), now_ms(), Instant::now());
+        let tenants = std::slice::from_ref(tenant);
+        let now_ms = now_ms();
+        let started = Instant::now();
         let deadline = started + ENRICHMENT_TIMEOUT;
-        let (mut topology, mut scopes) = (ServiceTopology::default(), Vec::new());
+        let mut topology = ServiceTopology::default();
+        let mut scopes = Vec::new();
         if self.enricher.hints_enabled {
             let active = to_active_alerts(alerts);
             topology = self.enricher.topology(tenants, now_ms, started + TOPOLOGY_TIMEOUT).await;
@@ -130,7 +135,8 @@ impl IncidentLookup {
             ),
             self.enricher.recent_changes(tenants, since_ms, now_ms, deadline)
         );
-        let (hints, changes) = (hints.unwrap_or_default(), changes.unwrap_or_default());
+        let hints = hints.unwrap_or_default();
+        let changes = changes.unwrap_or_default();
         let changes: Vec<&ServiceChange> =
             changes.iter().filter(|change| change.time_ms >= since_ms).collect();
         let annotation = |name: &str| {

@@ -117,7 +117,8 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
         let entry =
             CacheEntry { started: Instant::now(), result: result.clone(), previous: previous.clone() };
         entries.insert(key.clone(), entry);
-        let (future, shutdown) = (lookup(), self.shutdown.clone());
+        let future = lookup();
+        let shutdown = self.shutdown.clone();
         tokio::spawn(async move {
             let value = tokio::select! {
                 biased;

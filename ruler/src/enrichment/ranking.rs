@@ -76,7 +76,8 @@ impl CauseRankings {
             !self.cache.is_fresh(key) && self.cache.latest(key).is_none_or(|done| done.time_ms != *time_ms)
         });
         for (key, time_ms) in due.take(MAX_STARTED_ANALYSES) {
-            let (backend, permits) = (Arc::clone(&self.backend), Arc::clone(&self.permits));
+            let backend = Arc::clone(&self.backend);
+            let permits = Arc::clone(&self.permits);
             let (tenants, service) = key.clone();
             let analyze = async move {
                 let _permit = permits.acquire().await.ok()?;

@@ -129,7 +129,8 @@ impl ServiceGraph {
 
     /// Follows failing calls downstream from a service.
     pub(super) fn follow_failures(&self, from: &ServiceId) -> FailureOrigin {
-        let (mut callers, mut current) = (Vec::<ServiceId>::new(), from.clone());
+        let mut callers = Vec::<ServiceId>::new();
+        let mut current = from.clone();
         while callers.len() < MAX_PATH_LENGTH {
             let Some(edge) = self.worst_callee(&current) else { break };
             let next = edge.server.or_environment(&current.environment);
@@ -176,7 +177,8 @@ impl ServiceGraph {
     pub(super) fn call_path(&self, from: &ServiceId) -> BTreeMap<ServiceId, usize> {
         let mut distances = BTreeMap::from([(from.clone(), 0)]);
         for is_downstream in [true, false] {
-            let (mut visited, mut frontier) = (BTreeSet::from([from.clone()]), vec![from.clone()]);
+            let mut visited = BTreeSet::from([from.clone()]);
+            let mut frontier = vec![from.clone()];
             for distance in 1..=MAX_PATH_LENGTH {
                 for service in std::mem::take(&mut frontier) {
                     let edges = if is_downstream { self.outgoing(&service) } else { self.incoming(&service) };

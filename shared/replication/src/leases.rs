@@ -32,8 +32,10 @@ impl ShardStateMachine {
         to: NodeId,
         last_acked: u64,
     ) -> Option<(Epoch, Seq, u64)> {
-        let (epoch, committed) = (self.view.epoch, self.committed);
-        let (node, lease_ms) = (self.node, self.timing.lease_ms);
+        let epoch = self.view.epoch;
+        let committed = self.committed;
+        let node = self.node;
+        let lease_ms = self.timing.lease_ms;
         let is_current = epoch == self.stored_epoch;
         let RoleState::Primary(primary) = &mut self.role else { return None };
         if !is_current || primary.needs_new_epoch {

@@ -141,7 +141,8 @@ pub struct SendPlan {
 
 impl ShardStateMachine {
     pub(crate) fn add_peers(&mut self, now_ms: u64) {
-        let (node, last) = (self.node, self.log.last().seq);
+        let node = self.node;
+        let last = self.log.last().seq;
         let RoleState::Primary(primary) = &mut self.role else { return };
         let view = &self.view;
         primary.peers.retain(|peer, _| view.has_replica(*peer));
@@ -153,7 +154,8 @@ impl ShardStateMachine {
 
     /// Moves to a new epoch in which this replica remains the primary.
     pub(crate) fn continue_tenure(&mut self, now_ms: u64, previous: &ReplicaConfig) {
-        let (last, settle_ms) = (self.log.last().seq, self.timing.settle_ms);
+        let last = self.log.last().seq;
+        let settle_ms = self.timing.settle_ms;
         if let RoleState::Primary(primary) = &self.role {
             let is_staying = |id: &&NodeId| primary.peers.get(*id).is_some_and(|peer| !peer.leaving);
             let removed = previous.in_sync.iter().filter(|peer| self.view.joining.contains(peer));
@@ -238,7 +240,8 @@ impl ShardStateMachine {
     /// Returns the next message for a peer, if the peer is ready and there is anything to send.
     pub fn next_message(&mut self, now_ms: u64, to: NodeId) -> Option<SendPlan> {
         let last = self.log.last().seq;
-        let (epoch, committed) = (self.view.epoch, self.committed);
+        let epoch = self.view.epoch;
+        let committed = self.committed;
         if epoch != self.stored_epoch {
             return None;
         }
@@ -311,8 +314,10 @@ impl ShardStateMachine {
 
     /// Handles a peer's response to the message `ticket`.
     pub fn on_append_ack(&mut self, now_ms: u64, from: NodeId, ticket: u64, ack: AppendAck) {
-        let (epoch, last) = (self.view.epoch, self.log.last().seq);
-        let (retry_at_ms, timeout_ms) = (now_ms + self.timing.retry_ms, self.timing.follower_timeout_ms);
+        let epoch = self.view.epoch;
+        let last = self.log.last().seq;
+        let retry_at_ms = now_ms + self.timing.retry_ms;
+        let timeout_ms = self.timing.follower_timeout_ms;
         let RoleState::Primary(primary) = &mut self.role else { return };
         let PrimaryState { peers, append_times, prior_leases, .. } = &mut **primary;
         let has_ticket = |progress: &&mut PeerProgress| progress.ticket == Some(ticket);
@@ -386,8 +391,10 @@ impl ShardStateMachine {
 
     /// Recomputes which entries are on all required replicas, then commits and acknowledges them if possible.
     pub(crate) fn advance_commit(&mut self, now_ms: u64) {
-        let (node, lease_ms) = (self.node, self.timing.lease_ms);
-        let (durable, committed) = (self.log.durable(), self.committed);
+        let node = self.node;
+        let lease_ms = self.timing.lease_ms;
+        let durable = self.log.durable();
+        let committed = self.committed;
         let RoleState::Primary(primary) = &mut self.role else { return };
         let min_matched = primary
             .required_peers(&self.view, node)

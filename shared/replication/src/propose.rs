@@ -122,7 +122,9 @@ impl ShardStateMachine {
     /// Makes acknowledgements wait for each joining replica that keeps up, which is the first step of its
     /// admission. Reverts this for a replica that starts to lag before it is proposed.
     fn require_caught_up_joiners(&mut self, now_ms: u64) {
-        let (timing, last, committed) = (self.timing, self.log.last().seq, self.committed);
+        let timing = self.timing;
+        let last = self.log.last().seq;
+        let committed = self.committed;
         // The rejoin backoff applies only if the in-sync set is larger than `min_insync`. Otherwise, a
         // flapping replica is better than no spare replica.
         let has_spare_replica = self.view.in_sync.len() > self.min_insync;
@@ -180,7 +182,8 @@ impl ShardStateMachine {
 
     /// Handles the outcome of the last proposal.
     pub fn on_proposal_outcome(&mut self, now_ms: u64, outcome: ProposalOutcome) {
-        let (retry_ms, confirm_ms) = (self.timing.retry_ms, self.timing.confirm_ms);
+        let retry_ms = self.timing.retry_ms;
+        let confirm_ms = self.timing.confirm_ms;
         let RoleState::Primary(primary) = &mut self.role else { return };
         let proposals = &mut primary.proposals;
         if !proposals.in_flight {

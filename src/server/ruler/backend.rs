@@ -23,7 +23,8 @@ impl QueryBackend for ProxyQueryBackend {
         expression: &RuleExpression,
         grid: EvalGrid,
     ) -> Result<QueryValue, BackendError> {
-        let (engine, text) = (self.0.engine(), expression.text());
+        let engine = self.0.engine();
+        let text = expression.text();
         let result = match (expression.language(), expression.promql()) {
             (QueryLanguage::LogQl, _) => rules::evaluate_logql(engine, tenants, text, grid).await,
             (QueryLanguage::TraceQl, _) => rules::evaluate_traceql(engine, tenants, text, grid).await,

@@ -57,7 +57,8 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         for tenant in tenants {
             let found = alerts::list_calls(&self.session(tenant), now_ms).await.map_err(classify_error)?;
             for CallCounts { client, server, is_virtual, calls, failed } in found {
-                let (client, server) = (to_ruler_id(client), to_ruler_id(server));
+                let client = to_ruler_id(client);
+                let server = to_ruler_id(server);
                 edges.push(CallEdge { client, server, is_virtual, calls, failed });
             }
         }

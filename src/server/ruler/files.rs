@@ -67,7 +67,8 @@ impl RuleSources {
     pub(super) fn watch(self, process: &mut ProcessContext, store: &Arc<ClusterGroupStore>) {
         let sources = Arc::new(Mutex::new([GroupMap::new(), GroupMap::new()]));
         let update_source = |index: usize| {
-            let (sources, store) = (Arc::clone(&sources), Arc::clone(store));
+            let sources = Arc::clone(&sources);
+            let store = Arc::clone(store);
             move |groups: GroupMap| {
                 // The lock is held while publishing, so that concurrent reloads are published in order.
                 let mut sources = sources.lock();

@@ -92,7 +92,9 @@ impl NotificationBackend for ProxyNotificationBackend {
         };
         let services = self.incidents.find_services(tenant, alerts).await;
         let request = snapshot_request(name, &services, range_ms)?;
-        let (proxy, tenant, quota) = (self.proxy.clone(), tenant.clone(), self.snapshot_quota);
+        let proxy = self.proxy.clone();
+        let tenant = tenant.clone();
+        let quota = self.snapshot_quota;
         // The copy continues if the caller times out, because a canceled copy would stay incomplete.
         let copy =
             tokio::spawn(async move { snapshots::create(proxy.engine(), &tenant, request, quota).await });

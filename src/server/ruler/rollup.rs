@@ -114,7 +114,9 @@ impl RollupJob<'_> {
             limit: 0,
         };
         let result = execute(self.store.engine, &request).await?;
-        let (value, warnings, _resources) = (result.value, result.annotations.warnings, result.resources);
+        let value = result.value;
+        let warnings = result.annotations.warnings;
+        let _resources = result.resources;
         let added = blocking(move || -> Result<RollupAggregator, String> {
             aggregator.add_result(&query, samples_at_step(&value, 0)?, warnings)?;
             Ok(aggregator)
@@ -130,7 +132,8 @@ impl RollupJob<'_> {
         period: Range<i64>,
     ) -> Result<RollupAggregator, Error> {
         let engine = self.store.engine;
-        let (mut after_ms, mut slice_ms) = (period.start, MAX_SLICE_MS.min(period.end - period.start));
+        let mut after_ms = period.start;
+        let mut slice_ms = MAX_SLICE_MS.min(period.end - period.start);
         while after_ms < period.end {
             let end_ms = period.end.min(after_ms + slice_ms);
             let query =

@@ -57,11 +57,13 @@ fn to_spans(tree: &MessageTree<'_>) -> Vec<Span> {
         }
     }
     // A callee ID is used only once, because span IDs must be unique.
-    let (mut callees, mut call_spans) = (HashSet::from(["", &*tree.id]), Vec::new());
+    let mut callees = HashSet::from(["", &*tree.id]);
+    let mut call_spans = Vec::new();
     for (index, (transaction, mut events)) in (0u64..).zip(tree.transactions.iter().zip(events)) {
         let mut span = to_span(tree, transaction, &events);
         // The time distinguishes the trees of a retried call, which have the same message ID.
-        let (position, time) = (index.to_be_bytes(), transaction.time_ns.to_be_bytes());
+        let position = index.to_be_bytes();
+        let time = transaction.time_ns.to_be_bytes();
         span.span_id = agent_ids::span_id(&[tree.id.as_bytes(), &position, &time]).to_vec();
         span.parent_span_id = match transaction.parent {
             Some(parent) => spans[parent].span_id.clone(),

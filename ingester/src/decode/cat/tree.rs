@@ -71,7 +71,8 @@ impl<'a> MessageTree<'a> {
         if id.is_empty() {
             return Err(invalid("the message ID is missing"));
         }
-        let (transactions, events) = (Vec::new(), Vec::new());
+        let transactions = Vec::new();
+        let events = Vec::new();
         let mut tree = Self { domain, host, ip, thread, id, parent_id, root_id, transactions, events };
         tree.read_records(&mut reader, budget)?;
         Ok(tree)
@@ -119,8 +120,9 @@ impl<'a> MessageTree<'a> {
 }
 
 fn read_record_start<'a>(reader: &mut Reader<'a>, parent: Option<usize>) -> Result<CatRecord<'a>, Error> {
-    let (time_ns, record_type, name) =
-        (read_time(reader, 1_000_000)?, read_text(reader)?, read_text(reader)?);
+    let time_ns = read_time(reader, 1_000_000)?;
+    let record_type = read_text(reader)?;
+    let name = read_text(reader)?;
     Ok(CatRecord { parent, time_ns, record_type, name, ..CatRecord::default() })
 }
 

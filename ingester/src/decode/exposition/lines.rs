@@ -123,7 +123,8 @@ fn find_series_end(line: &[u8]) -> Option<usize> {
     if !line[name_end..].trim_ascii_start().starts_with(b"{") {
         return Some(name_end);
     }
-    let (mut offset, mut is_quoted) = (name_end, false);
+    let mut offset = name_end;
+    let mut is_quoted = false;
     loop {
         match *line.get(offset)? {
             b'\\' if is_quoted => offset += 1,

@@ -41,7 +41,8 @@ pub(super) fn decode(message: &[u8], options: &ExpositionOptions) -> Result<Opti
 
 fn read_fields(message: &[u8]) -> Result<Option<TimestampedHistogram>, WireError> {
     // The message has separate fields for integer and float counts.
-    let (mut histogram, mut floats) = (FloatHistogram::default(), FloatHistogram::default());
+    let mut histogram = FloatHistogram::default();
+    let mut floats = FloatHistogram::default();
     let mut fields = ProtoFields(message);
     while let Some((number, field)) = fields.try_next()? {
         match number {

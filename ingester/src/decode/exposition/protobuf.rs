@@ -58,7 +58,8 @@ impl<'a> MessageFields<'a> {
     /// Checks the framing of all fields, so the caller may then iterate over repeated fields with
     /// [`messages`].
     fn read(message: &'a [u8]) -> Result<Self, String> {
-        let (mut values, mut fields) = ([None; 8], ProtoFields(message));
+        let mut values = [None; 8];
+        let mut fields = ProtoFields(message);
         while let Some((number, value)) = fields.try_next().map_err(describe)? {
             if let Some(slot) = values.get_mut(number as usize) {
                 *slot = Some(value);
@@ -182,7 +183,8 @@ impl<'a, V: ExpositionVisitor> FamilyScanner<'a, '_, V> {
         self.emit_float("_sum", None, histogram.double(2)?, None)?;
         for bucket in messages(message, BUCKETS) {
             let bucket = MessageFields::read(bucket)?;
-            let (bound, exemplar) = (bucket.double(2)?, bucket.has(3).then_some(bucket.bytes(3)?));
+            let bound = bucket.double(2)?;
+            let exemplar = bucket.has(3).then_some(bucket.bytes(3)?);
             self.emit_float("_bucket", Some(("le", bound)), bucket.count()?, exemplar)?;
             if bound == f64::INFINITY {
                 return Ok(());
@@ -250,7 +252,8 @@ fn decode_exemplar(message: &[u8], now_ms: i64) -> Result<Exemplar, String> {
     }
     let t_ms = if exemplar.has(3) {
         let timestamp = MessageFields::read(exemplar.bytes(3)?)?;
-        let (seconds, nanos) = (timestamp.varint(1)? as i64, timestamp.varint(2)? as i64);
+        let seconds = timestamp.varint(1)? as i64;
+        let nanos = timestamp.varint(2)? as i64;
         seconds.saturating_mul(1000).saturating_add(nanos / 1_000_000)
     } else {
         now_ms

@@ -95,7 +95,8 @@ fn resolve_parent(span: &mut Span) {
 
 /// Moves the tags that stand for OTLP fields into these fields, and returns the span's scope.
 fn convert_tags(span: &mut Span) -> InstrumentationScope {
-    let (mut scope, mut status) = (InstrumentationScope::default(), Status::default());
+    let mut scope = InstrumentationScope::default();
+    let mut status = Status::default();
     span.attributes.retain(|tag| {
         match (tag.key.as_str(), tag_text(tag)) {
             ("span.kind", Some("internal")) => span.kind = SpanKind::Internal.into(),

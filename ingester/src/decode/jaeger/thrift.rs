@@ -44,7 +44,8 @@ pub fn decode_datagram(datagram: &[u8], out: &mut OtlpBuilder) -> Result<(), Err
 }
 
 fn read_batch(reader: &mut ThriftReader<'_>) -> Result<(JaegerProcess, Vec<Span>), Error> {
-    let (mut process, mut spans) = (None, None);
+    let mut process = None;
+    let mut spans = None;
     reader.read_struct(|reader, field| {
         match field {
             (1, Struct) => process = Some(read_process(reader)?),
@@ -74,7 +75,9 @@ fn read_id(reader: &mut ThriftReader<'_>) -> Result<[u8; 8], Error> {
 }
 
 fn read_span(reader: &mut ThriftReader<'_>) -> Result<Span, Error> {
-    let (mut span, mut trace_id, mut duration_ns) = (Span::default(), [[0u8; 8]; 2], 0);
+    let mut span = Span::default();
+    let mut trace_id = [[0u8; 8]; 2];
+    let mut duration_ns = 0;
     reader.read_struct(|reader, field| {
         match field {
             (1, I64) => trace_id[1] = read_id(reader)?,
@@ -98,7 +101,9 @@ fn read_span(reader: &mut ThriftReader<'_>) -> Result<Span, Error> {
 }
 
 fn read_reference(reader: &mut ThriftReader<'_>) -> Result<Link, Error> {
-    let (mut reference_type, mut trace_id, mut span_id) = (0, [[0u8; 8]; 2], [0u8; 8]);
+    let mut reference_type = 0;
+    let mut trace_id = [[0u8; 8]; 2];
+    let mut span_id = [0u8; 8];
     reader.read_struct(|reader, field| {
         match field {
             (1, I32) => reference_type = reader.read_i32()?,
@@ -127,8 +132,13 @@ fn read_log(reader: &mut ThriftReader<'_>) -> Result<Event, Error> {
 
 /// Reads a tag. Its type selects the value, because the Node.js client sends all five value fields.
 fn read_tag(reader: &mut ThriftReader<'_>) -> Result<KeyValue, Error> {
-    let (mut key, mut tag_type) = (String::new(), 0);
-    let (mut text, mut double, mut flag, mut integer, mut bytes) = (String::new(), 0.0, false, 0, Vec::new());
+    let mut key = String::new();
+    let mut tag_type = 0;
+    let mut text = String::new();
+    let mut double = 0.0;
+    let mut flag = false;
+    let mut integer = 0;
+    let mut bytes = Vec::new();
     reader.read_struct(|reader, field| {
         match field {
             (1, Binary) => key = reader.read_string()?,

@@ -77,7 +77,8 @@ impl<'a> ThriftReader<'a> {
             if header == 0 {
                 return Ok(());
             }
-            let (delta, field_type) = (header >> 4, self.parse_type(header)?);
+            let delta = header >> 4;
+            let field_type = self.parse_type(header)?;
             id = if self.is_compact && delta > 0 { id.wrapping_add(delta.into()) } else { self.read_i16()? };
             if self.is_compact && field_type == ThriftType::Bool {
                 self.header_bool = Some(header & 0x0f == COMPACT_TRUE);

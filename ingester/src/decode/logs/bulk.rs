@@ -82,7 +82,8 @@ fn metadata_name(name: &str) -> String {
 /// is the key `_b` nested in `a`.
 fn ignored_names(entry: &str) -> [String; 3] {
     let (path, wildcard) = entry.strip_suffix('*').map_or((entry, ""), |path| (path, "*"));
-    let (mut single, mut nested) = (String::new(), String::new());
+    let mut single = String::new();
+    let mut nested = String::new();
     append_key(path, false, &mut single);
     for (index, key) in path.split('.').enumerate() {
         append_key(key, index > 0, &mut nested);
@@ -145,7 +146,8 @@ impl ItemResults {
     /// precedes `items`.
     #[must_use]
     pub fn to_response_body(&self, accepted: Option<&RangeInclusive<i64>>) -> String {
-        let (mut items, mut has_errors) = (String::new(), false);
+        let mut items = String::new();
+        let mut has_errors = false;
         for (action, result) in &self.0 {
             items.push_str(if items.is_empty() { "{\"" } else { ",{\"" });
             items.push_str(action);
@@ -175,8 +177,9 @@ fn timestamp_rejection(time_ms: i64, accepted: &RangeInclusive<i64>) -> Option<S
     if accepted.contains(&time_ms) {
         return None;
     }
-    let (time, earliest, latest) =
-        (format_timestamp(time_ms), format_timestamp(*accepted.start()), format_timestamp(*accepted.end()));
+    let time = format_timestamp(time_ms);
+    let earliest = format_timestamp(*accepted.start());
+    let latest = format_timestamp(*accepted.end());
     Some(match time_ms < *accepted.start() {
         true => format!("timestamp {time} is before the retention horizon {earliest}"),
         false => {
@@ -197,7 +200,8 @@ pub fn decode(
     items: &mut ItemResults,
 ) -> Result<(), Error> {
     let mut lines = body.split('\n').map(str::trim).filter(|line| !line.is_empty());
-    let (mut fields, mut pairs) = (RecordFields::default(), Vec::new());
+    let mut fields = RecordFields::default();
+    let mut pairs = Vec::new();
     while let Some(line) = lines.next() {
         collector.budget.charge(RESPONSE_ITEM_BYTES)?;
         let action = parse_action(line)?;
@@ -334,7 +338,8 @@ fn push_bulk_document(
         })
     };
     // A wildcard does not exclude the message, so that `ignore_fields=*` drops the metadata but not the text.
-    let (message, time) = (take_first(&mapping.message, &mapping.ignored), take_first(&mapping.time, &[]));
+    let message = take_first(&mapping.message, &mapping.ignored);
+    let time = take_first(&mapping.time, &[]);
     let time_ns = match time {
         None => collector.now_ns,
         Some(time) => match parse_rfc3339(time).or_else(|| parse_epoch_timestamp(time)) {

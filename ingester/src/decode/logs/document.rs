@@ -69,7 +69,8 @@ impl<'a> JsonEditor<'a> {
         depth: u32,
         edit: &mut FieldEdit<'_>,
     ) -> Result<(), JsonError> {
-        let (start, mut is_first) = (*json, true);
+        let start = *json;
+        let mut is_first = true;
         match json.next_token()? {
             JsonToken::Object if depth < MAX_DEPTH => {
                 self.out.push('{');

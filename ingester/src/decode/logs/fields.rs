@@ -69,7 +69,8 @@ impl<'a> RecordFields<'a> {
         if self.keys.len() <= MAX_PAIRWISE_KEYS && !(1..self.keys.len()).any(is_repeated) {
             return;
         }
-        let (mut seen, mut retained) = (HashSet::new(), Vec::new());
+        let mut seen = HashSet::new();
+        let mut retained = Vec::new();
         while let Some((key, first)) = self.keys.pop() {
             let pairs = self.pairs.drain(first..).rev();
             if seen.insert(key) {

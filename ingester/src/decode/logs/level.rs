@@ -123,7 +123,9 @@ fn may_have_logfmt_level(line: &str) -> bool {
 /// Returns the value of the outermost level key in a JSON line. The JSON may be truncated or malformed.
 fn level_from_json(line: &str) -> Option<&'static str> {
     let bytes = line.as_bytes();
-    let (mut offset, mut object_depth, mut array_depth) = (0, 0u32, 0u32);
+    let mut offset = 0;
+    let mut object_depth = 0u32;
+    let mut array_depth = 0u32;
     let mut nested_level: Option<(u32, &'static str)> = None;
     while let Some(byte) = bytes.get(offset) {
         offset += 1;
@@ -180,7 +182,8 @@ fn string_value_after_key(line: &str, offset: usize) -> Option<&str> {
 fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
     let bytes = line.as_bytes();
     // Bytes before `quoted_until` are inside the quoted value of another key.
-    let (mut word_level, mut quoted_until) = (None, 0);
+    let mut word_level = None;
+    let mut quoted_until = 0;
     let mut previous = b' ';
     for (offset, byte) in bytes.iter().enumerate() {
         let preceding = std::mem::replace(&mut previous, *byte);

@@ -28,7 +28,8 @@ fn lossy_text<'a>(bytes: &'a [u8], fields: &mut RecordFields<'a>) -> FieldText<'
 /// # Errors
 /// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode_protobuf(body: &[u8], collector: &mut RecordCollector<'_>) -> Result<usize, Error> {
-    let (mut message, mut streams) = (protobuf::ProtoFields(body), 0);
+    let mut message = protobuf::ProtoFields(body);
+    let mut streams = 0;
     while let Some((number, field)) = message.try_next().map_err(invalid_request)? {
         if number == 1 {
             streams += 1;
@@ -39,7 +40,8 @@ pub fn decode_protobuf(body: &[u8], collector: &mut RecordCollector<'_>) -> Resu
 }
 
 fn decode_protobuf_stream(bytes: &[u8], collector: &mut RecordCollector<'_>) -> Result<(), Error> {
-    let (mut labels, mut entries) = (&[][..], 0);
+    let mut labels = &[][..];
+    let mut entries = 0;
     let mut message = protobuf::ProtoFields(bytes);
     while let Some((number, field)) = message.try_next().map_err(invalid_request)? {
         match number {
@@ -63,7 +65,8 @@ fn decode_protobuf_stream(bytes: &[u8], collector: &mut RecordCollector<'_>) -> 
             return Ok(());
         }
     };
-    let (mut message, mut fields) = (protobuf::ProtoFields(bytes), RecordFields::default());
+    let mut message = protobuf::ProtoFields(bytes);
+    let mut fields = RecordFields::default();
     while let Some((number, field)) = message.try_next().map_err(invalid_request)? {
         if number == 2 {
             fields.clear();
@@ -85,7 +88,9 @@ fn decode_protobuf_entry<'a>(
     entry: &'a [u8],
     fields: &mut RecordFields<'a>,
 ) -> Result<(Option<i64>, FieldText<'a>), WireError> {
-    let (mut seconds, mut nanos, mut line) = (0i64, 0i64, FieldText::Borrowed(""));
+    let mut seconds = 0i64;
+    let mut nanos = 0i64;
+    let mut line = FieldText::Borrowed("");
     let mut message = protobuf::ProtoFields(entry);
     while let Some((number, field)) = message.try_next()? {
         match number {
@@ -101,7 +106,8 @@ fn decode_protobuf_entry<'a>(
             }
             2 => line = lossy_text(field.try_bytes(number)?, fields),
             3 => {
-                let (mut name, mut value) = (FieldText::Borrowed(""), FieldText::Borrowed(""));
+                let mut name = FieldText::Borrowed("");
+                let mut value = FieldText::Borrowed("");
                 let mut pair = protobuf::ProtoFields(field.try_bytes(number)?);
                 while let Some((number, field)) = pair.try_next()? {
                     match number {
@@ -130,7 +136,9 @@ fn decode_protobuf_entry<'a>(
 /// # Errors
 /// Same as [`decode_protobuf`].
 pub fn decode_json(body: &str, collector: &mut RecordCollector<'_>) -> Result<usize, Error> {
-    let (mut json, mut is_first, mut streams) = (JsonReader::new(body), true, 0);
+    let mut json = JsonReader::new(body);
+    let mut is_first = true;
+    let mut streams = 0;
     if json.next_token()? != JsonToken::Object {
         return Err(Error::Invalid("body must be a JSON object with a \"streams\" field".to_owned()));
     }
@@ -172,7 +180,8 @@ fn decode_json_stream<'a>(
     if json.next_token()? != JsonToken::Object {
         return Err(Error::Invalid("each stream must be a JSON object".to_owned()));
     }
-    let (mut stream_fields, mut is_first) = (StreamFields::default(), true);
+    let mut stream_fields = StreamFields::default();
+    let mut is_first = true;
     while let Some(name) = json.next_member(&mut is_first)? {
         match name.as_unescaped() {
             Some("stream") => stream_fields.labels = Some((*json, false)),
@@ -200,7 +209,8 @@ fn decode_json_stream<'a>(
         JsonToken::Null => return Ok(()),
         _ => return Err(Error::Invalid("the values of a stream must be an array".to_owned())),
     }
-    let (mut fields, mut is_first) = (RecordFields::default(), true);
+    let mut fields = RecordFields::default();
+    let mut is_first = true;
     while entries.next_element(&mut is_first)? {
         fields.clear();
         let mut entry = entries;
@@ -226,7 +236,8 @@ fn reject_all_entries(
     reason: String,
     collector: &mut RecordCollector<'_>,
 ) -> Result<(), Error> {
-    let (mut count, mut is_first) = (0, true);
+    let mut count = 0;
+    let mut is_first = true;
     if entries.next_token()? == JsonToken::Array {
         while entries.next_element(&mut is_first)? {
             entries.skip_value()?;
@@ -242,7 +253,8 @@ type CowLabels<'a> = Vec<(Cow<'a, str>, Cow<'a, str>)>;
 /// Decodes labels from an object or, if `is_legacy` is set, also from a string such as `{a="b"}`.
 fn decode_json_labels(mut json: JsonReader<'_>, is_legacy: bool) -> Result<CowLabels<'_>, String> {
     let to_reason = |error: JsonError| error.to_string();
-    let (mut labels, mut is_first) = (Vec::new(), true);
+    let mut labels = Vec::new();
+    let mut is_first = true;
     match json.next_token().map_err(to_reason)? {
         JsonToken::Object => {}
         JsonToken::Null => return Ok(labels),
@@ -344,7 +356,9 @@ fn decode_legacy_entry<'a>(
     json: &mut JsonReader<'a>,
     fields: &mut RecordFields<'a>,
 ) -> Result<EntryResult<'a>, JsonError> {
-    let (mut time, mut line, mut is_first) = (None, None, true);
+    let mut time = None;
+    let mut line = None;
+    let mut is_first = true;
     if json.next_token()? != JsonToken::Object {
         return Ok(Err("entry must be an object with \"ts\" and \"line\"".to_owned()));
     }

@@ -176,7 +176,9 @@ fn split_structured_data(text: &str) -> (&str, &str) {
     if let Some(rest) = text.strip_prefix('-') {
         return ("", rest.strip_prefix(' ').unwrap_or(rest));
     }
-    let (mut is_in_element, mut is_quoted, mut is_escaped) = (false, false, false);
+    let mut is_in_element = false;
+    let mut is_quoted = false;
+    let mut is_escaped = false;
     for (offset, byte) in text.bytes().enumerate() {
         match byte {
             _ if is_escaped => is_escaped = false,
@@ -303,12 +305,15 @@ fn split_tag(text: &str) -> Option<(&str, &str, &str)> {
 /// Parses a timestamp such as `Dec  3 12:04:05`, choosing the year that puts it closest to `now_ns`. Also
 /// returns the remaining text.
 fn parse_bsd_timestamp(text: &str, offset_seconds: i64, now_ns: i64) -> Option<(i64, &str)> {
-    let (month, rest) = (text.get(..3)?, text.get(3..)?.strip_prefix(' ')?);
+    let month = text.get(..3)?;
+    let rest = text.get(3..)?.strip_prefix(' ')?;
     let month = MONTHS.iter().position(|name| *name == month)? as i64 + 1;
     let (day, rest) = split_word(rest.trim_start());
     let (clock, rest) = split_word(rest);
     let mut numbers = clock.trim_end_matches(':').splitn(3, ':').map(|part| part.parse::<f64>().ok());
-    let (hour, minute, second) = (numbers.next()??, numbers.next()??, numbers.next()??);
+    let hour = numbers.next()??;
+    let minute = numbers.next()??;
+    let second = numbers.next()??;
     if !(0.0..24.0).contains(&hour) || !(0.0..60.0).contains(&minute) || !(0.0..61.0).contains(&second) {
         return None;
     }

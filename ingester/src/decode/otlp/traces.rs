@@ -36,7 +36,8 @@ pub fn decode(body: &Bytes, budget: &mut DecodeBudget) -> Result<DecodedRequest,
 /// Counts the spans that are nested `levels` deep in a message. In a request, that is three levels: resource,
 /// scope and span.
 fn count_spans(bytes: &[u8], levels: u32) -> Result<usize, WireError> {
-    let (mut message, mut spans) = (ProtoFields(bytes), 0);
+    let mut message = ProtoFields(bytes);
+    let mut spans = 0;
     while let Some((number, field)) = message.try_next()? {
         // `resource_spans` is field 1; `scope_spans` and `spans` are field 2.
         if number == if levels == 3 { 1 } else { 2 } {
@@ -116,7 +117,8 @@ fn decode_scope_spans(
             _ => {}
         }
     }
-    let (mut message, first_span_index) = (ProtoFields(bytes), decoded.batch.spans.len());
+    let mut message = ProtoFields(bytes);
+    let first_span_index = decoded.batch.spans.len();
     while let Some((number, field)) = message.try_next()? {
         if number == 2 {
             budget.charge(context.copied_bytes(decoded.batch.spans.len() - first_span_index))?;
@@ -139,7 +141,8 @@ fn decode_scope_spans(
 /// Decodes a span. The inner error is a rejection reason.
 fn decode_span(span: Bytes, context: &ScopeContext) -> Result<Result<SpanRecord, String>, WireError> {
     let (mut trace_id, mut span_id, mut name): (&[u8], &[u8], &str) = (&[], &[], "");
-    let (mut start_ns, mut end_ns) = (0, 0);
+    let mut start_ns = 0;
+    let mut end_ns = 0;
     let mut message = ProtoFields(&span);
     while let Some((number, field)) = message.try_next()? {
         match number {

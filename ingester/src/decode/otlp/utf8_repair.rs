@@ -36,7 +36,8 @@ fn repair_message(
     out: &mut Vec<u8>,
 ) -> Option<bool> {
     let depth = depth.checked_sub(1)?;
-    let (mut fields, mut is_changed) = (ProtoFields(bytes), false);
+    let mut fields = ProtoFields(bytes);
+    let mut is_changed = false;
     while let Some((number, value)) = fields.try_next().ok()? {
         match (schema.field_by_number(number).map(|field| field.kind), value) {
             (Some(FieldKind::Message(inner)), WireValue::Bytes(bytes)) => {

@@ -135,7 +135,8 @@ impl<'a> AttributeMap<'a> {
     }
 
     fn add_annotation(&mut self, annotation: &Message<'_>) -> Result<(), Error> {
-        let (name, value) = (annotation_name(annotation.int32(1)), annotation.nested(2)?);
+        let name = annotation_name(annotation.int32(1));
+        let value = annotation.nested(2)?;
         let Some(key) = referenced_key(annotation)? else {
             self.values.extend(annotation_value(&value)?.map(|value| (name, value)));
             return Ok(());

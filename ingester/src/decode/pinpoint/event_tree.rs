@@ -16,7 +16,8 @@ pub(super) enum EventParent {
 
 /// Returns the parent of each `(sequence, depth)`. The events must be sorted by sequence.
 pub(super) fn find_parents(events: impl Iterator<Item = (i32, i32)>) -> Vec<EventParent> {
-    let (mut parents, mut ancestors) = (Vec::new(), Vec::<(usize, i32)>::new());
+    let mut parents = Vec::new();
+    let mut ancestors = Vec::<(usize, i32)>::new();
     let mut next_sequence = 0;
     for (index, (sequence, depth)) in events.enumerate() {
         // Any of the missing events can be the parent of the events after them.

@@ -45,7 +45,10 @@ fn format_stack_trace(exception: &Message<'_>) -> Result<String, Error> {
     let mut text = format!("{}: {}", exception.text(1), exception.text(2));
     for frame in exception.repeated(6) {
         let frame = frame?;
-        let (class, file, line, method) = (frame.text(1), frame.text(2), frame.int32(3), frame.text(4));
+        let class = frame.text(1);
+        let file = frame.text(2);
+        let line = frame.int32(3);
+        let method = frame.text(4);
         text.push_str(&format!("\n\tat {class}.{method}({file}:{line})"));
     }
     Ok(text)

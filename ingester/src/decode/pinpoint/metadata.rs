@@ -122,7 +122,8 @@ impl Agent {
             value if (1..=MAX_NAME_BYTES).contains(&value.len()) => Ok(value),
             _ => Err(Error::Invalid(format!("gRPC header {name} must have 1 to {MAX_NAME_BYTES} bytes"))),
         };
-        let (id, application) = (require("agentid")?, require("applicationname")?);
+        let id = require("agentid")?;
+        let application = require("applicationname")?;
         let start_ms = require("starttime")?.parse::<i64>();
         let start_ms =
             start_ms.map_err(|_| Error::Invalid("gRPC header starttime must be an integer".to_owned()))?;

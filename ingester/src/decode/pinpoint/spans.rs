@@ -61,7 +61,8 @@ impl<'a> SpanOrChunk<'a> {
     /// Returns the events in start order. On the wire, a start time is relative to the previous event, and a
     /// depth of 0 repeats the previous depth.
     fn events(&self) -> Result<Vec<SpanEvent<'a>>, Error> {
-        let (mut depth, mut start_ms) = (1, self.message.int64(if self.is_span { 5 } else { 7 }));
+        let mut depth = 1;
+        let mut start_ms = self.message.int64(if self.is_span { 5 } else { 7 });
         let mut events = Vec::new();
         for message in self.message.repeated(self.events_field()) {
             let message = message?;
@@ -145,7 +146,8 @@ fn new_span(ids: &RequestIds, id: [u8; 8], start_ms: i64, elapsed_ms: i32) -> Sp
 }
 
 fn convert_span(message: &Message<'_>, ids: &RequestIds, agent: &Agent) -> Result<Span, Error> {
-    let (call, request) = (CallFields::from_span(message), message.nested(9)?);
+    let call = CallFields::from_span(message);
+    let request = message.nested(9)?;
     let mut span = new_span(ids, ids.server_span, message.int64(5), message.int32(6));
     if is_span_id(message.int64(4)) {
         span.parent_span_id = pinpoint_call_span_id(message.int64(3)).to_vec();
@@ -166,13 +168,18 @@ fn convert_span(message: &Message<'_>, ids: &RequestIds, agent: &Agent) -> Resul
 }
 
 fn convert_events(source: &SpanOrChunk<'_>, ids: &RequestIds, agent: &Agent) -> Result<Vec<Span>, Error> {
-    let (events, (root, group)) = (source.events()?, source.root(ids)?);
+    let events = source.events()?;
+    let (root, group) = source.root(ids)?;
     let parents = find_parents(events.iter().map(|event| (event.sequence, event.depth)));
-    let (mut spans, mut async_parents, mut used_ids) = (Vec::<Span>::new(), Vec::new(), BTreeSet::new());
+    let mut spans = Vec::<Span>::new();
+    let mut async_parents = Vec::new();
+    let mut used_ids = BTreeSet::new();
     for (event, parent) in events.iter().zip(parents) {
-        let (call, target) = (CallFields::from_event(&event.message), event.message.nested(12)?.nested(1)?);
+        let call = CallFields::from_event(&event.message);
+        let target = event.message.nested(12)?.nested(1)?;
         // A callee and an asynchronous chunk each compute the ID of their parent.
-        let (callee, async_id) = (target.int64(1), event.message.int32(13));
+        let callee = target.int64(1);
+        let async_id = event.message.int32(13);
         let call_id =
             is_span_id(callee).then(|| pinpoint_call_span_id(callee)).filter(|id| used_ids.insert(*id));
         let async_id = (async_id != 0).then(|| ids.async_parent(async_id)).filter(|id| used_ids.insert(*id));
@@ -205,7 +212,8 @@ fn convert_events(source: &SpanOrChunk<'_>, ids: &RequestIds, agent: &Agent) -> 
 
 /// Sets the kind and the peer of an event's span from its `PMessageEvent`.
 fn add_target(span: &mut Span, category: ServiceCategory, target: &Message<'_>) {
-    let (endpoint, destination) = (target.text(2), target.text(3));
+    let endpoint = target.text(2);
+    let destination = target.text(3);
     span.set_kind(category.event_kind(is_span_id(target.int64(1)), !destination.is_empty()));
     match category {
         _ if span.kind() == SpanKind::Internal => return,

@@ -106,7 +106,8 @@ fn read_value(
 }
 
 fn build_metric((_, _, stat_type, name, label): &Stat, snapshot: &Message<'_>, value: f64) -> Metric {
-    let (time_ms, interval_ms) = (snapshot.int64(1), snapshot.int64(2));
+    let time_ms = snapshot.int64(1);
+    let interval_ms = snapshot.int64(2);
     let mut point = number_point(string_attribute("type", label).into_iter().collect(), time_ms, value);
     let data = match stat_type {
         Total | TotalMillis => counter(point, AggregationTemporality::Cumulative),

@@ -45,7 +45,8 @@ pub fn decode(
     let upload = params.to_upload(&[body, profile_type.as_str().as_bytes()], 0, 0);
     let mut profile = DecodedProfile::new(upload, limits);
     let type_index = profile.add_type(profile_type)?;
-    let (mut frames, mut is_empty) = (Vec::new(), true);
+    let mut frames = Vec::new();
+    let mut is_empty = true;
     for (index, line) in text.lines().flat_map(|line| line.split('\r')).map(trim_line).enumerate() {
         if matches!(line, "" | "#") || line.starts_with("# ") {
             continue;

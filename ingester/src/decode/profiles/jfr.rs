@@ -189,8 +189,8 @@ impl RecordingDecoder<'_> {
         let stack = self.intern_stack(chunk, event.number(FieldName::StackTrace))?;
         let span_id = event.number(FieldName::SpanId);
         let span = (span_id != 0).then(|| SpanRef { span_id: span_id.to_be_bytes(), ..SpanRef::default() });
-        let (context_id, span_name_id) =
-            (event.number(FieldName::ContextId), event.number(FieldName::SpanName));
+        let context_id = event.number(FieldName::ContextId);
+        let span_name_id = event.number(FieldName::SpanName);
         let labels = self.contexts.resolve(context_id, span_name_id, &mut self.budget)?;
         self.profile.add_sample(type_index, stack, value, span, &labels)
     }

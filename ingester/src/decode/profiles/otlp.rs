@@ -92,7 +92,8 @@ impl<'a> RequestDecoder<'a> {
         };
         let mut id = ProfileId(parse_id(id.bytes(), "profile")?);
         if id == ProfileId::default() {
-            let (position, time) = (self.profile_count.to_le_bytes(), time_ms.to_le_bytes());
+            let position = self.profile_count.to_le_bytes();
+            let time = time_ms.to_le_bytes();
             id = ProfileId::from_content(&[
                 self.request_id.0.as_slice(),
                 position.as_slice(),
@@ -122,7 +123,8 @@ impl<'a> RequestDecoder<'a> {
     ) -> Result<(ProfileType, u64), Error> {
         let (name, unit) = self.dictionary.value_type(sample_type, &mut self.budget)?;
         let (period_name, period_unit) = self.dictionary.value_type(period_type, &mut self.budget)?;
-        let (sample_type, period_type) = ((&*name, &*unit), (&*period_name, &*period_unit));
+        let sample_type = (&*name, &*unit);
+        let period_type = (&*period_name, &*period_unit);
         match (sample_type, period_type) {
             (("", _), _) => Err(Error::Invalid("profile has no sample type".to_owned())),
             // The eBPF profiler counts CPU samples.

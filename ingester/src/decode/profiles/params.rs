@@ -127,7 +127,8 @@ pub fn parse_query(
         Err(_) if format == ProfileFormat::Pprof => DEFAULT_SAMPLE_RATE_HZ,
         result => result?,
     };
-    let (from_ns, until_ns) = (parse_time("from", get("from"))?, parse_time("until", get("until"))?);
+    let from_ns = parse_time("from", get("from"))?;
+    let until_ns = parse_time("until", get("until"))?;
     Ok((format, UploadParams { from_ns, until_ns, sample_rate_hz, ..UploadParams::new(labels, arrival_ns) }))
 }
 

@@ -200,7 +200,8 @@ impl<'a> PprofTables<'a> {
             } else {
                 Cow::Borrowed(name)
             };
-            let (line, is_inlined) = (u32::try_from(line).unwrap_or(0), index + 1 < lines.len());
+            let line = u32::try_from(line).unwrap_or(0);
+            let is_inlined = index + 1 < lines.len();
             frames.push(profile.intern_frame(Frame { function: &function, file, line, is_inlined })?);
         }
         Ok(())
@@ -228,7 +229,8 @@ impl<'a> SampleReader<'a> {
         self.location_ids.clear();
         self.values.clear();
         self.labels.clear();
-        let (limits, type_count) = (self.limits, self.type_indexes.len());
+        let limits = self.limits;
+        let type_count = self.type_indexes.len();
         let wrong_count =
             || invalid(format!("a sample does not have {type_count} values, one per sample type"));
         for_each_field(sample, |number, value| match number {

@@ -103,7 +103,8 @@ fn convert_message(json: &mut JsonReader<'_>, fields: &[JsonField]) -> Result<Ve
     if json.next_token()? != JsonToken::Object {
         return Err(invalid("expected a JSON object"));
     }
-    let (mut message, mut is_first) = (Vec::new(), true);
+    let mut message = Vec::new();
+    let mut is_first = true;
     while let Some(key) = json.next_member(&mut is_first)? {
         let key = key.unescape();
         let Some(&(name, number, field_type)) = fields.iter().find(|field| key == field.0) else {

@@ -90,7 +90,8 @@ pub fn decode_jvm_metrics(encoded: &[u8], out: &mut OtlpBuilder) -> Result<(), E
     // Each metric scans the snapshots. Charging for the scans bounds their time.
     out.budget.charge(encoded.len().saturating_mul(METRICS.len()))?;
     for snapshot in collection.repeated(1) {
-        let (snapshot, mut metrics) = (snapshot?, Vec::new());
+        let snapshot = snapshot?;
+        let mut metrics = Vec::new();
         out.budget.charge(ITEM_BYTES)?;
         for &(group_field, value_field, value_type, name, label) in METRICS {
             // Several pools or collectors can have the same type.

@@ -42,7 +42,9 @@ impl LogDecoder {
             record.body = string_value(body.wrapped_text(field)?.into_owned());
         }
         let context = message.nested(6)?;
-        let (native_id, segment_id, span_number) = (context.text(1), context.text(2), context.int32(3));
+        let native_id = context.text(1);
+        let segment_id = context.text(2);
+        let span_number = context.int32(3);
         if !PLACEHOLDER_TRACE_IDS.contains(&&*native_id) {
             record.trace_id = agent_ids::trace_id(&native_id).0.to_vec();
             if native_id != hex::encode(&record.trace_id) {

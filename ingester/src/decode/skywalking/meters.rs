@@ -95,7 +95,8 @@ fn convert_buckets(histogram: &Message<'_>, budget: &mut DecodeBudget) -> Result
         buckets.push((lower_bound, count.cast_unsigned()));
     }
     buckets.sort_by(|left, right| left.0.total_cmp(&right.0));
-    let (mut point, mut bucket_count) = (HistogramDataPoint::default(), 0u64);
+    let mut point = HistogramDataPoint::default();
+    let mut bucket_count = 0u64;
     for (lower_bound, count) in buckets {
         if lower_bound.is_finite() && point.explicit_bounds.last() != Some(&lower_bound) {
             point.explicit_bounds.push(lower_bound);

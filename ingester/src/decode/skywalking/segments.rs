@@ -66,7 +66,8 @@ struct SegmentHeader<'a> {
 
 impl<'a> SegmentHeader<'a> {
     fn read(segment: &Message<'a>) -> Result<Self, Error> {
-        let (native_trace_id, segment_id) = (segment.text(1), segment.text(2));
+        let native_trace_id = segment.text(1);
+        let segment_id = segment.text(2);
         for (name, length) in [("trace", native_trace_id.len()), ("segment", segment_id.len())] {
             if !(1..=MAX_ID_BYTES).contains(&length) {
                 return Err(Error::Invalid(format!(
@@ -79,7 +80,8 @@ impl<'a> SegmentHeader<'a> {
     }
 
     fn convert_span(&self, message: &Message<'_>, budget: &mut DecodeBudget) -> Result<Span, Error> {
-        let (number, parent_number) = (message.int32(1), message.int32(2));
+        let number = message.int32(1);
+        let parent_number = message.int32(2);
         let mut span = describe_span(message, budget)?;
         span.trace_id = self.trace_id.0.to_vec();
         span.span_id = skywalking_span_id(&self.segment_id, number).to_vec();
@@ -103,7 +105,8 @@ impl<'a> SegmentHeader<'a> {
 
     /// Makes a reference the parent if the span has none yet and both are in one trace, or else a link.
     fn add_reference(&self, reference: &Message<'_>, span: &mut Span) {
-        let (native_trace_id, segment_id) = (reference.text(2), reference.text(3));
+        let native_trace_id = reference.text(2);
+        let segment_id = reference.text(3);
         let span_id = skywalking_span_id(&segment_id, reference.int32(4)).to_vec();
         if segment_id.is_empty() || span_id == span.span_id || span_id == span.parent_span_id {
             return;

@@ -25,7 +25,8 @@ impl TagList {
         let mut tags: Vec<(String, String)> = Vec::new();
         for pair in message.repeated(field) {
             let pair = pair?;
-            let (key, value) = (pair.text(1), pair.text(2));
+            let key = pair.text(1);
+            let value = pair.text(2);
             if !key.is_empty() && !value.is_empty() {
                 budget.charge(TAG_BYTES + key.len() + value.len())?;
                 let key = renames.iter().find(|(old, _)| key == *old).map_or(&*key, |(_, new)| *new);

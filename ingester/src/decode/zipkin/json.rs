@@ -21,7 +21,9 @@ use crate::error::Error;
 /// # Errors
 /// [`Error::Invalid`] if the body is not a JSON array, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(text: &str, arrival_ns: u64, budget: &mut DecodeBudget) -> Result<DecodedRequest, Error> {
-    let (mut spans, mut list, mut is_first) = (SpanCollector::new(budget), JsonReader::new(text), true);
+    let mut spans = SpanCollector::new(budget);
+    let mut list = JsonReader::new(text);
+    let mut is_first = true;
     if list.next_token()? != JsonToken::Array {
         return Err(Error::Invalid("body is not a JSON array of Zipkin spans".to_owned()));
     }
@@ -77,7 +79,8 @@ struct JsonAnnotation {
 impl JsonEndpoint {
     fn into_endpoint(self) -> ZipkinEndpoint {
         let address = [self.ipv4, self.ipv6].into_iter().flatten().find_map(|address| address.parse().ok());
-        let (service, port) = (self.service_name.unwrap_or_default(), self.port.unwrap_or_default());
+        let service = self.service_name.unwrap_or_default();
+        let port = self.port.unwrap_or_default();
         ZipkinEndpoint { service, address, port }
     }
 }

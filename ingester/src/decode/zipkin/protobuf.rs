@@ -16,7 +16,8 @@ use crate::error::Error;
 /// # Errors
 /// [`Error::Invalid`] if the list is malformed, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(bytes: &[u8], arrival_ns: u64, budget: &mut DecodeBudget) -> Result<DecodedRequest, Error> {
-    let (mut spans, mut list) = (SpanCollector::new(budget), ProtoFields(bytes));
+    let mut spans = SpanCollector::new(budget);
+    let mut list = ProtoFields(bytes);
     while let Some((number, field)) = list.try_next()? {
         if number == 1 {
             let encoded = field.try_bytes(number)?;
@@ -99,7 +100,8 @@ fn decode_endpoint(bytes: &[u8]) -> Result<ZipkinEndpoint, WireError> {
 }
 
 fn decode_annotation(bytes: &[u8]) -> Result<(u64, String), WireError> {
-    let (mut time_us, mut value) = (0, String::new());
+    let mut time_us = 0;
+    let mut value = String::new();
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
@@ -112,7 +114,8 @@ fn decode_annotation(bytes: &[u8]) -> Result<(u64, String), WireError> {
 }
 
 fn decode_tag(bytes: &[u8]) -> Result<(String, String), WireError> {
-    let (mut key, mut value) = (String::new(), String::new());
+    let mut key = String::new();
+    let mut value = String::new();
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {

@@ -133,9 +133,11 @@ impl GrpcCall {
 
     /// Reads messages until the batch is full, its linger time has passed, or the request ends.
     async fn fill(&mut self, batch: &mut MessageBatch) -> Result<(), Error> {
-        let (mut size, mut linger_end, mut unreserved_bytes) = (0, None, self.buffer.len());
-        let (shutdown, body_timeout) =
-            (self.context.shutdown.clone(), self.context.ingester.config.body_timeout.into());
+        let mut size = 0;
+        let mut linger_end = None;
+        let mut unreserved_bytes = self.buffer.len();
+        let shutdown = self.context.shutdown.clone();
+        let body_timeout = self.context.ingester.config.body_timeout.into();
         while size < TARGET_BATCH_BYTES {
             let backoff = WriteBackoff::new(RETRY_TIMEOUT, &shutdown);
             let message = loop {
@@ -201,7 +203,8 @@ impl GrpcCall {
         }
         // Decompression reserves and allocates in steps that are far larger than a typical message, so the batch
         // keeps only the message's actual size.
-        let (payload, in_flight) = (Bytes::copy_from_slice(payload), &self.context.ingester.in_flight);
+        let payload = Bytes::copy_from_slice(payload);
+        let in_flight = &self.context.ingester.in_flight;
         let message = body::decompress(compression, payload, limit, &mut in_flight.begin())?;
         reservation.grow(message.len())?;
         self.buffer.advance(frame_bytes);

@@ -54,7 +54,8 @@ async fn write_http_batch(context: &AgentContext, request: Request) -> Result<Wr
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let context = context.for_request(&parts.headers)?;
     let ingester = &context.ingester;
-    let (limit, mut reservation) = (ingester.config.max_body_bytes.as_usize(), ingester.in_flight.begin());
+    let limit = ingester.config.max_body_bytes.as_usize();
+    let mut reservation = ingester.in_flight.begin();
     let body = body::read(body, limit, ingester.config.body_timeout.into(), &mut reservation).await?;
     let cost = body.len().saturating_mul(DECODE_COST_FACTOR);
     let decompress = move || (body::decompress(compression, body, limit, &mut reservation), reservation);

@@ -116,7 +116,8 @@ async fn store_metadata(mut call: GrpcCall, kind: MetadataKind) -> Result<Vec<u8
 }
 
 async fn write_stream(mut call: GrpcCall, format: MessageFormat) -> Result<Vec<u8>, Error> {
-    let (sender, mut result) = (identify(&call)?, Ok(()));
+    let sender = identify(&call)?;
+    let mut result = Ok(());
     while let Some(batch) = call.next_batch().await? {
         let agent = load_metadata(&call.context, &sender, batch.messages.clone(), format).await;
         result =
@@ -127,7 +128,8 @@ async fn write_stream(mut call: GrpcCall, format: MessageFormat) -> Result<Vec<u
 
 /// Writes the request of a unary call, and returns the items that were rejected.
 async fn write_unary(mut call: GrpcCall, format: MessageFormat) -> Result<Rejections, Error> {
-    let (sender, mut rejected) = (identify(&call)?, Rejections::default());
+    let sender = identify(&call)?;
+    let mut rejected = Rejections::default();
     while let Some(batch) = call.next_batch().await? {
         for message in &batch.messages {
             let agent = load_metadata(&call.context, &sender, vec![message.clone()], format).await;
@@ -149,7 +151,8 @@ async fn write_exceptions(call: GrpcCall) -> Result<Vec<u8>, Error> {
 /// Responds with a `PSpanResultBatch`.
 async fn write_span_batch(call: GrpcCall) -> Result<Vec<u8>, Error> {
     let rejected = write_unary(call, SPAN_BATCH).await?;
-    let (mut partial_success, mut response) = (Vec::new(), Vec::new());
+    let mut partial_success = Vec::new();
+    let mut response = Vec::new();
     if rejected.spans > 0 {
         put::varint(1, rejected.spans, &mut partial_success);
         put::bytes(3, rejected.reasons.join("; ").as_bytes(), &mut partial_success);

@@ -66,7 +66,8 @@ pub(in crate::receive) fn routes() -> Router<AgentContext> {
 /// written like streams, with retries.
 async fn receive(call: GrpcCall, message_type: MessageType) -> Result<Vec<u8>, Error> {
     let received_ms = now_ms();
-    let (mut logs, mut meters) = (LogDecoder::default(), MeterDecoder::new(received_ms));
+    let mut logs = LogDecoder::default();
+    let mut meters = MeterDecoder::new(received_ms);
     let decoder = move |message: &[u8], out: &mut OtlpBuilder| match message_type {
         MessageType::Segment => skywalking::decode_segment(message, out),
         MessageType::SegmentCollection => skywalking::decode_segment_collection(message, out),

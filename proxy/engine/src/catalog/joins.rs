@@ -68,7 +68,8 @@ impl<'a> JoinIndex<'a> {
         let mut scopes = HashSet::new();
         for labels in parsed {
             let resource = &labels.resource;
-            let (service, location) = (resource.service.as_str(), resource.pod_namespace.as_str());
+            let service = resource.service.as_str();
+            let location = resource.pod_namespace.as_str();
             if let Some((job, instance)) = labels.target.filter(|_| labels.is_target_info) {
                 index.add(JoinKey::Target(job, instance), labels);
             }
@@ -118,7 +119,8 @@ impl<'a> JoinIndex<'a> {
     }
 
     fn find_in_pod(&self, resource: &ResourceIdentity) -> Candidates<'a> {
-        let (pod, namespace) = (resource.pod.as_str(), resource.pod_namespace.as_str());
+        let pod = resource.pod.as_str();
+        let namespace = resource.pod_namespace.as_str();
         if namespace.is_empty() {
             return self.find(JoinKey::Pod(pod, None), resource);
         }

@@ -59,7 +59,8 @@ pub(super) fn complete_scopes(entries: &mut [CatalogEntry]) {
     let mut seen = HashSet::new();
     let mut scopes_by_name: HashMap<&str, Vec<ServiceScope<'_>>> = HashMap::new();
     for entry in entries.iter().filter(|entry| !entry.resource.service.is_empty()) {
-        let (name, scope) = (entry.resource.service.as_str(), ServiceScope::new(entry));
+        let name = entry.resource.service.as_str();
+        let scope = ServiceScope::new(entry);
         if seen.insert((name, scope)) {
             scopes_by_name.entry(name).or_default().push(scope);
         }

@@ -175,7 +175,8 @@ fn restrict_to_location(entries: &mut Vec<&CatalogEntry>, candidate: NameCandida
 /// Groups entries by service. Omits the groups that only collect the ambiguous data of other groups.
 fn group_by_service<'a>(entries: &[&'a CatalogEntry]) -> impl Iterator<Item = Vec<&'a ResourceIdentity>> {
     let mut groups: BTreeMap<[&'a str; 3], Vec<&'a ResourceIdentity>> = BTreeMap::new();
-    let (mut partial_keys, mut with_spans) = (HashSet::new(), HashSet::new());
+    let mut partial_keys = HashSet::new();
+    let mut with_spans = HashSet::new();
     for &entry in entries {
         let key @ [environment, namespace, name] = entry.resource.service_key();
         groups.entry(key).or_default().push(&entry.resource);

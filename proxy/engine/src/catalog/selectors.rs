@@ -169,7 +169,8 @@ impl SelectorBuilder {
         }
         for (value, child) in unfinished {
             for matcher in match_any(name, &[value]) {
-                let (selected, excluded) = (child.selected.clone(), child.excluded.clone());
+                let selected = child.selected.clone();
+                let excluded = child.excluded.clone();
                 self.visit(TreeNode { matchers: extend(matcher), selected, excluded });
             }
         }

@@ -69,8 +69,10 @@ impl<'a> LogQueryExecutor<'a> {
         mentions: &TagMentions,
         range: LogRange,
     ) -> Result<Option<Arc<TagMapping>>, Error> {
-        let (start_ms, end_ms) = (range.start_ns / NANOS_PER_MS, range.end_ns / NANOS_PER_MS);
-        let (engine, context) = (self.session.engine, &self.session.context);
+        let start_ms = range.start_ns / NANOS_PER_MS;
+        let end_ms = range.end_ns / NANOS_PER_MS;
+        let engine = self.session.engine;
+        let context = &self.session.context;
         let range = CatalogQuery { start_ms, end_ms };
         let tags = QueryTags::resolve(engine, context, Signal::Logs, mentions, range).await?;
         self.session.hold(tags.resources);
@@ -84,7 +86,8 @@ impl<'a> LogQueryExecutor<'a> {
         body: FragmentBody,
         tags: Option<Arc<TagMapping>>,
     ) -> Result<GatheredPartials, Error> {
-        let (engine, context) = (self.session.engine, &self.session.context);
+        let engine = self.session.engine;
+        let context = &self.session.context;
         let scattered = fetch_with_tags(engine, context, ShardSelection::All, selection, body, tags).await?;
         self.session.hold(scattered.resources);
         self.missing.lock().extend(self.session.context.check_missing(scattered.missing)?);
@@ -109,7 +112,8 @@ impl<'a> LogQueryExecutor<'a> {
     /// Returns the first lines of a query, up to its limit and in its direction.
     #[tricord_runtime::boxed_future]
     pub async fn query_lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
-        let (limit, forward) = (query.limit as usize, query.forward);
+        let limit = query.limit as usize;
+        let forward = query.forward;
         let mut mentions = TagMentions::default();
         mentions.add_logql_text(&query.query);
         let tags =

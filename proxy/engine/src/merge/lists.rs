@@ -36,7 +36,8 @@ fn apply_limit<T>(
 /// # Errors
 /// [`Error::Internal`] if a partial has an unexpected kind.
 pub fn merge_names(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<String>>, Error> {
-    let (mut lists, mut truncated) = (Vec::new(), false);
+    let mut lists = Vec::new();
+    let mut truncated = false;
     for partial in partials {
         let PartialBody::Names(names) = partial.body else { return Err(unexpected_partial("names")) };
         truncated |= partial.truncated;
@@ -50,7 +51,8 @@ pub fn merge_names(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec
 /// # Errors
 /// Same as [`merge_names`].
 pub fn merge_series(partials: Vec<Partial>, limit: u64) -> Result<LimitedList<Vec<Labels>>, Error> {
-    let (mut lists, mut truncated) = (Vec::new(), false);
+    let mut lists = Vec::new();
+    let mut truncated = false;
     for partial in partials {
         let PartialBody::Series(series) = partial.body else { return Err(unexpected_partial("series")) };
         truncated |= partial.truncated;

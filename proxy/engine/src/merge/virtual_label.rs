@@ -21,7 +21,8 @@ const RESOURCE_ATTRIBUTES_FIELD: u32 = 1;
 
 /// Adds the label of `source` to `partial` as specified by `labeling`.
 pub fn add_label(partial: &mut Partial, source: &LabeledSource, labeling: &Labeling) {
-    let (label, value) = (source.label, source.value.as_str());
+    let label = source.label;
+    let value = source.value.as_str();
     let relabel = |labels: &mut Labels| {
         if let Some(relabeled) = with_label(labels, label, (*labeling != Labeling::Groups).then_some(value)) {
             *labels = relabeled;
@@ -131,7 +132,8 @@ fn label_lines(lines: &mut LogLines, source: &LabeledSource, labeling: &Labeling
 
 /// Encodes the label as an OTLP `KeyValue`.
 fn encode_attribute(source: &LabeledSource) -> Vec<u8> {
-    let (mut any_value, mut pair) = (Vec::new(), Vec::new());
+    let mut any_value = Vec::new();
+    let mut pair = Vec::new();
     put::bytes(1, source.value.as_bytes(), &mut any_value);
     put::bytes(1, source.label.name.as_bytes(), &mut pair);
     put::bytes(2, &any_value, &mut pair);

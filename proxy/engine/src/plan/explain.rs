@@ -30,7 +30,8 @@ pub fn describe_subplan(subplan: &Subplan) -> String {
         (_, None) => fragment.expr.clone(),
     };
     if fragment.grid != fragment.query_grid {
-        let (grid, step) = (fragment.grid, fragment.grid.step_ms as f64 / 1000.0);
+        let grid = fragment.grid;
+        let step = fragment.grid.step_ms as f64 / 1000.0;
         let _ = write!(
             out,
             " from {} to {} by {step}s",

@@ -60,7 +60,8 @@ pub fn build_series_query(aggregation: PushedAggregation, steps: StepGrid) -> Lo
 /// Returns a range that contains `steps` and the timestamps of all lines that `aggregations` read.
 #[must_use]
 pub fn read_range(aggregations: &[PushedAggregation], steps: StepGrid) -> LogRange {
-    let (mut start_ns, mut last_ns) = (steps.start_ns, steps.end_ns);
+    let mut start_ns = steps.start_ns;
+    let mut last_ns = steps.end_ns;
     for PushedAggregation { range, .. } in aggregations {
         start_ns =
             start_ns.min(steps.start_ns.saturating_sub(range.offset_ns).saturating_sub(range.range_ns));

@@ -268,7 +268,8 @@ impl<'a> PromqlPlanner<'a> {
             self.subplans.push(subplan);
             self.subplans.len() - 1
         });
-        let (value_type, fixed) = (ValueType::Vector, is_step_invariant(original));
+        let value_type = ValueType::Vector;
+        let fixed = is_step_invariant(original);
         let selector = first_selector(original).cloned().map(Box::new);
         let remote = Remote { id, value_type, fixed, selector, places: positions.into() };
         Expr { pos: original.pos, kind: ExprKind::Remote(remote) }

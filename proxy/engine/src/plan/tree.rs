@@ -159,7 +159,8 @@ impl TreeBuilder<'_> {
 }
 
 fn format_binary(op: BinaryOp, lhs: Option<String>, rhs: Option<String>) -> String {
-    let (lhs, rhs) = (lhs.unwrap_or_else(|| "…".to_owned()), rhs.unwrap_or_else(|| "…".to_owned()));
+    let lhs = lhs.unwrap_or_else(|| "…".to_owned());
+    let rhs = rhs.unwrap_or_else(|| "…".to_owned());
     format!("{lhs} {} {rhs}", op.as_str())
 }
 
@@ -196,7 +197,8 @@ impl SelectionRecorder {
     fn into_steps(self) -> Vec<PlanStep> {
         let read = |query: LabelQuery| {
             let matchers: Vec<_> = query.matchers.iter().flatten().map(ToString::to_string).collect();
-            let (from_ms, until_ms) = (query.start_ms, query.end_ms);
+            let from_ms = query.start_ms;
+            let until_ms = query.end_ms;
             let read = SampleRead { from_ms, until_ms, estimated: None, query };
             PlanStep {
                 read: Some(read),

@@ -72,7 +72,8 @@ impl ScatterExecutor {
         };
         match response.await {
             Ok(mut partial) => {
-                let (resources, bytes) = (assembler.memory.into_resources(), assembler.received_bytes);
+                let resources = assembler.memory.into_resources();
+                let bytes = assembler.received_bytes;
                 let latency = started.elapsed();
                 self.latencies.record(latency);
                 let report = self.record_call(node, ids, &mut partial, latency, bytes);

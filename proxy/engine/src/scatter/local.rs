@@ -22,7 +22,9 @@ impl ScatterExecutor {
     /// Runs `job` synchronously on the local data node. Returns `None` unless that node is the only in-sync
     /// replica of all the job's shards and can respond immediately.
     pub(super) fn try_run_inline(&self, job: &ScatterJob) -> Option<ScatterResult> {
-        let ((node, service), map, started) = (self.local.get()?, self.cluster.map(), Instant::now());
+        let (node, service) = self.local.get()?;
+        let map = self.cluster.map();
+        let started = Instant::now();
         if map.shards.is_empty() || started >= job.deadline {
             return None;
         }

@@ -154,7 +154,8 @@ fn describe_cold(missing: &[MissingShard]) -> Option<String> {
     let from = format_timestamp(gaps.clone().map(|(_, from_ms, _)| from_ms).min()?);
     let until = format_timestamp(gaps.clone().map(|(.., until_ms)| until_ms).max()?);
     let shards: Vec<ShardId> = gaps.map(|(shard, ..)| shard).collect::<BTreeSet<_>>().into_iter().collect();
-    let (noun, shards) = (if shards.len() == 1 { "shard" } else { "shards" }, format_shards(&shards));
+    let noun = if shards.len() == 1 { "shard" } else { "shards" };
+    let shards = format_shards(&shards);
     Some(format!("cold storage is unavailable for {noun} {shards} between {from} and {until}"))
 }
 

@@ -28,7 +28,8 @@ pub(crate) struct InfoMetric {
 
 impl InfoMetric {
     pub(super) fn new(table: &Arc<TagTable>, entries: &[CatalogEntry], range: CatalogQuery) -> Self {
-        let (name, columns) = (tag_info_metric(&table.name), TagColumn::list(table));
+        let name = tag_info_metric(&table.name);
+        let columns = TagColumn::list(table);
         let (unnamed, named) = resolve_timelines(entries, &columns, range);
         let mut timelines = group_by_target(named);
         timelines.extend(group_by_target(unnamed));

@@ -81,7 +81,8 @@ async fn fetch_remote(
     client: &dyn MemberClient,
     body: FragmentBody,
 ) -> Result<ScatterResult, Error> {
-    let (context, name) = (fanout.context, member.name);
+    let context = fanout.context;
+    let name = member.name;
     let without_data = |gap| ScatterResult {
         missing: vec![MissingShard::from_member(name, gap)],
         ..ScatterResult::default()

@@ -151,7 +151,8 @@ impl<'a> TraceQueryExecutor<'a> {
     pub async fn load_trace_with_memory(&self, id: TraceId) -> Result<(LoadedTrace, QueryResources), Error> {
         let body = FragmentBody::TraceById(TraceById { trace_id: id.0, start_ns: 0, end_ns: 0 });
         // Leave memory for rendering the trace and for other queries.
-        let (engine, mut context) = (self.session.engine, self.session.context.clone());
+        let engine = self.session.engine;
+        let mut context = self.session.context.clone();
         context.limits.max_bytes =
             context.limits.max_bytes.min(engine.memory().limit() / TRACE_MEMORY_DIVISOR);
         let scattered =
@@ -309,7 +310,8 @@ impl<'a> TraceQueryExecutor<'a> {
         &self,
         mut query: TraceqlValues,
     ) -> Result<PartialList<(String, String)>, Error> {
-        let (limit, range) = (query.limit, search_range(query.start_ns, query.end_ns));
+        let limit = query.limit;
+        let range = search_range(query.start_ns, query.end_ns);
         if let Ok(Attribute::Named(Scope::Resource | Scope::Any, name)) =
             tricord_traceql::parse_attribute(&query.attribute)
             && let (Some(tags), missing) = self.resolve_tags(&name, range).await?
@@ -340,7 +342,8 @@ impl<'a> TraceQueryExecutor<'a> {
     ) -> Result<(Option<Arc<TagMapping>>, Vec<MissingShard>), Error> {
         let mut mentions = TagMentions::default();
         mentions.add_words(text);
-        let (engine, context) = (self.session.engine, &self.session.context);
+        let engine = self.session.engine;
+        let context = &self.session.context;
         let tags = QueryTags::resolve(engine, context, Signal::Traces, &mentions, range).await?;
         self.session.hold(tags.resources);
         Ok((tags.mapping, context.check_missing(tags.missing)?))

@@ -83,7 +83,8 @@ impl IncrementalSearch {
 
 fn step_starts(query: &TraceqlSearch, now_ns: u64) -> Vec<u64> {
     let mut start_ns = if query.end_ns == 0 { now_ns } else { query.end_ns.min(now_ns) };
-    let (mut starts, mut length_ns) = (Vec::new(), FIRST_STEP_NS);
+    let mut starts = Vec::new();
+    let mut length_ns = FIRST_STEP_NS;
     loop {
         start_ns = start_ns.saturating_sub(length_ns);
         // Include a short remainder in this step.

@@ -152,7 +152,8 @@ impl LineCollector {
 
     /// Returns the lines in query order, and the number of lines that were read.
     pub(super) fn finish(self) -> (LogLines, u64) {
-        let (mut result, mut label_indexes) = (LogLines::default(), HashMap::new());
+        let mut result = LogLines::default();
+        let mut label_indexes = HashMap::new();
         for line in self.heap.into_sorted_vec() {
             let HeapEntry { position: (time_ns, stream, _), labels, text, .. } = line;
             let label_index = *label_indexes.entry(labels).or_insert_with_key(|labels| {

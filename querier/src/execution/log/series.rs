@@ -50,7 +50,8 @@ impl SeriesAggregator {
         (max_bytes, series_key_labels): (u64, Option<Vec<String>>),
     ) -> Self {
         let reads_length = pipeline.required_columns().text == TextUsage::Length;
-        let (classes, error) = (HashMap::default(), None);
+        let classes = HashMap::default();
+        let error = None;
         Self {
             pipeline,
             accumulator,

@@ -65,7 +65,8 @@ fn split_query(query: &LogsQuery, tags: &Arc<TagMapping>) -> Vec<(LogsQuery, i64
     // Per-minute counts include the end of their minute, whereas a segment excludes its end.
     let by_minute = query.by_minute && bounds.len() == 2;
     let build_segment = |bounds: &[i64]| {
-        let (start_ns, end_ns) = (bounds[0], bounds[1]);
+        let start_ns = bounds[0];
+        let end_ns = bounds[1];
         let time_ms = start_ns.div_euclid(NS_PER_MS);
         (LogsQuery { start_ns, end_ns, by_minute, ..rewrite_query(query, tags, time_ms) }, time_ms)
     };
@@ -80,13 +81,15 @@ fn split_query(query: &LogsQuery, tags: &Arc<TagMapping>) -> Vec<(LogsQuery, i64
 fn rewrite_query(query: &LogsQuery, tags: &Arc<TagMapping>, time_ms: i64) -> LogsQuery {
     let mut rewritten = query.clone();
     for required in &mut rewritten.required_strings {
-        let (is_in_labels, tags) = (required.is_in_labels.clone(), tags.clone());
+        let is_in_labels = required.is_in_labels.clone();
+        let tags = tags.clone();
         required.is_in_labels =
             Arc::new(move |labels: &Labels| is_in_labels(&tags.labels_at(labels, time_ms)));
     }
     if query.matchers.iter().flatten().any(|matcher| tags.is_tag(&matcher.name)) {
         rewritten.matchers = query.matchers.iter().map(|selector| tags.without_tags(selector)).collect();
-        let (selectors, tags) = (query.matchers.clone(), tags.clone());
+        let selectors = query.matchers.clone();
+        let tags = tags.clone();
         rewritten.stream_filter = Some(Arc::new(move |labels: &Labels| {
             let tagged = tags.labels_at(labels, time_ms);
             let is_match = |matcher: &Matcher| matcher.matches(tagged.get(&matcher.name).unwrap_or_default());

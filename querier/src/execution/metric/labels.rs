@@ -17,7 +17,8 @@ pub(crate) fn names(
     limits: QueryLimits,
     cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
-    let (fetch_limit, last_needed) = (FetchLimit::new(query.limit, limits), cutoff.last_name());
+    let fetch_limit = FetchLimit::new(query.limit, limits);
+    let last_needed = cutoff.last_name();
     let range = (query.start_ms, query.end_ms);
     let names =
         reader.label_names(&query.matchers, range, fetch_limit.fetch_count(), last_needed.as_deref())?;
@@ -31,7 +32,8 @@ pub(crate) fn values(
     limits: QueryLimits,
     cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
-    let (fetch_limit, last_needed) = (FetchLimit::new(query.limit, limits), cutoff.last_name());
+    let fetch_limit = FetchLimit::new(query.limit, limits);
+    let last_needed = cutoff.last_name();
     let range = (query.start_ms, query.end_ms);
     let values = reader.label_values(
         name,
@@ -49,7 +51,8 @@ pub(crate) fn series(
     limits: QueryLimits,
     cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
-    let (fetch_limit, last_needed) = (FetchLimit::new(query.limit, limits), cutoff.last_series());
+    let fetch_limit = FetchLimit::new(query.limit, limits);
+    let last_needed = cutoff.last_series();
     let range = (query.start_ms, query.end_ms);
     let series = reader.series(&query.matchers, range, fetch_limit.fetch_count(), last_needed.as_ref())?;
     let series_count = series.len();

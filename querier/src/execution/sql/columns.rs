@@ -58,7 +58,8 @@ pub(super) fn dictionary_array<T: AsRef<str>>(
     mut value: impl FnMut(usize) -> Option<T>,
 ) -> Result<ArrayRef, Error> {
     const UNUSED: u32 = u32::MAX;
-    let (mut indexes, mut next_index) = (vec![UNUSED; code_count], 0);
+    let mut indexes = vec![UNUSED; code_count];
+    let mut next_index = 0;
     let mut values = StringViewBuilder::with_capacity(code_count.min(codes.len()));
     for code in &mut codes {
         let index = &mut indexes[*code as usize];

@@ -60,7 +60,8 @@ pub(super) fn scan(
 fn whole_minutes((start_ns, end_ns): (i64, i64)) -> Option<(i64, i64)> {
     let minute = i128::from(MINUTE_NS);
     let round_down = |time_ns: i128| i64::try_from((time_ns - 1).div_euclid(minute) * minute + 1).ok();
-    let (from_ns, to_ns) = (round_down(i128::from(start_ns) + minute - 1)?, round_down(i128::from(end_ns))?);
+    let from_ns = round_down(i128::from(start_ns) + minute - 1)?;
+    let to_ns = round_down(i128::from(end_ns))?;
     (from_ns < to_ns).then_some((from_ns, to_ns))
 }
 

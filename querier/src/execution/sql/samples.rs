@@ -45,7 +45,8 @@ pub(super) fn scan(
     let Some((mut first_ms, mut last_ms)) = reader.sample_time_bounds(start_ms, end_ms)? else {
         return Ok(stats);
     };
-    let (matchers, mut slice_ms) = (matchers(&scan.conditions), FIRST_SLICE_MS);
+    let matchers = matchers(&scan.conditions);
+    let mut slice_ms = FIRST_SLICE_MS;
     let mut fingerprints: HashSet<u128> = HashSet::default();
     while first_ms <= last_ms {
         let (from_ms, until_ms) = match sink.prefers_oldest() {

@@ -52,7 +52,8 @@ impl CompiledCondition {
     }
 
     fn matches_value(&self, value: &ScalarValue<'_>) -> bool {
-        let (op, is_jaeger_tag) = (self.condition.op, matches!(self.condition.field, SpanField::Anywhere(_)));
+        let op = self.condition.op;
+        let is_jaeger_tag = matches!(self.condition.field, SpanField::Anywhere(_));
         if let Some(regex) = &self.regex {
             let is_match = match value {
                 ScalarValue::Text(text) => regex.matches(text),
@@ -71,7 +72,8 @@ impl CompiledCondition {
             (ScalarValue::Text(a), ConditionValue::Text(b)) => (*a).cmp(b.as_str()),
             // Clients send IDs both with and without leading zeros.
             (ScalarValue::Id(_), ConditionValue::Text(b)) => {
-                let (a, b) = (value.to_string(), b.to_ascii_lowercase());
+                let a = value.to_string();
+                let b = b.to_ascii_lowercase();
                 a.trim_start_matches('0').cmp(b.trim_start_matches('0'))
             }
             (ScalarValue::Bool(a), ConditionValue::Bool(b)) => a.cmp(b),

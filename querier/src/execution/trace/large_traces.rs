@@ -50,7 +50,9 @@ pub(super) fn assemble_trace(
     max_bytes: u64,
     on_span: &mut dyn FnMut(&SpanRecord),
 ) -> Result<AssembledTrace, storage::Error> {
-    let (mut full_spans, mut bytes, mut projected) = (Vec::new(), 0, None::<ProjectedTrace>);
+    let mut full_spans = Vec::new();
+    let mut bytes = 0;
+    let mut projected = None::<ProjectedTrace>;
     source.visit_trace(id, range, &mut |mut spans| {
         bytes += spans.iter().map(|span| span.span.len()).sum::<usize>();
         if attributes.is_none() && bytes as u64 > max_bytes {

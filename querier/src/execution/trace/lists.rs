@@ -47,7 +47,9 @@ fn collect_distinct<T: Ord>(
     (max_items, cancelled): (usize, &AtomicBool),
     collect: CollectFn<'_, T>,
 ) -> Result<ScanResult<T>, Error> {
-    let (mut items, mut spans, mut truncated) = (BTreeSet::new(), 0u64, false);
+    let mut items = BTreeSet::new();
+    let mut spans = 0u64;
+    let mut truncated = false;
     let range = (start_ns, end_or_unbounded(end_ns));
     source.visit_batches(range, 0, &block_predicate(filter), &mut |mut batch, _, _| {
         spans += batch.count() as u64;
@@ -110,8 +112,8 @@ pub(super) fn operations(
         let mut seen = HashSet::new();
         for row in rows.iter().filter(|row| verbatim_rows.binary_search(row).is_err()) {
             let context = block.headers()[row].context;
-            let ((name_code, name_text), (kind_code, kind_text)) =
-                (code_and_text(0, row), code_and_text(1, row));
+            let (name_code, name_text) = code_and_text(0, row);
+            let (kind_code, kind_text) = code_and_text(1, row);
             if seen.insert((context, name_code, kind_code)) {
                 let span_service = view::service(&block.contexts()[context as usize].resource);
                 if service.is_empty() || span_service == service {
@@ -232,7 +234,8 @@ pub(super) fn traceql_values(
     cancelled: &AtomicBool,
 ) -> Result<ScanResult<String>, Error> {
     let filter = span_condition(&parse_stages(&query.query)?).as_ref().map(Prefilter::new);
-    let (range, filter) = ((query.start_ns, query.end_ns), filter.as_ref());
+    let range = (query.start_ns, query.end_ns);
+    let filter = filter.as_ref();
     if query.attribute.is_empty() {
         return tags(source, range, filter, cancelled);
     }
@@ -302,7 +305,8 @@ pub(super) fn traceql_values(
                 return for_each_span(batch, rows.iter(), &mut |record| add_record(record, items));
             };
             let verbatim_rows = block.verbatim_rows()?;
-            let (mut rows, mut columns) = (rows.clone(), BlockColumns(block));
+            let mut rows = rows.clone();
+            let mut columns = BlockColumns(block);
             if roots_only {
                 rows.intersect_with(&columns.roots());
             }

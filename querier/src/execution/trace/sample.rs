@@ -164,7 +164,8 @@ pub(crate) fn evaluate_rules(
 ) -> Result<SamplingResult, storage::Error> {
     let source: &dyn SpanReader = reader;
     let assembly_range = (range.0.saturating_sub(TRACE_REACH_NS), range.1.saturating_add(TRACE_REACH_NS));
-    let (attributes, default_threshold) = (rules.referenced_attributes(), rules.default_threshold());
+    let attributes = rules.referenced_attributes();
+    let default_threshold = rules.default_threshold();
     let mut sampler = TraceSampler {
         reader,
         rules,
@@ -190,7 +191,8 @@ pub(crate) fn evaluate_rules(
                     let head = spans.iter().fold(None, |known, span| Some(merge_head_sampling(known, span)));
                     sampler.add(&id, &RecordSpans(&spans), bytes, head.unwrap_or_default())?;
                 } else if assembled.insert(id) {
-                    let (mut bytes, mut head) = (0, None);
+                    let mut bytes = 0;
+                    let mut head = None;
                     let trace = assemble_trace(
                         source,
                         &id,

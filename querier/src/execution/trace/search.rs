@@ -189,7 +189,8 @@ pub(super) fn search(
     cancelled: &AtomicBool,
 ) -> Result<ScanResult<TraceSummary>, Error> {
     let filter = ConditionFilter::new(&query.conditions, &query.select)?;
-    let (prefilter, attributes) = (build_prefilter(&query.conditions), BTreeSet::new());
+    let prefilter = build_prefilter(&query.conditions);
+    let attributes = BTreeSet::new();
     let matcher = ConditionMatcher { query, filter, prefilter, attributes };
     let range = (query.start_ns, end_or_unbounded(query.end_ns));
     find_traces(source, &matcher, SearchLimits { range, max_traces: query.limit as usize, limits, cancelled })
@@ -390,7 +391,8 @@ pub(super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<Tr
     let headers: Vec<SpanHeader> = (0..spans.span_count()).map(|index| spans.header(index)).collect();
     let start_ns = headers.iter().map(|header| header.start_ns).min()?;
     let end_ns = headers.iter().map(|header| header.end_ns).max()?;
-    let (service, status) = (service_name(), Attribute::Intrinsic(Intrinsic::Status));
+    let service = service_name();
+    let status = Attribute::Intrinsic(Intrinsic::Status);
     let text = |index: usize, attribute: &Attribute| match spans
         .values(index, attribute, 0)
         .items

@@ -194,7 +194,8 @@ impl ScanBatch<'_> {
                     && filter.is_none_or(|filter| filter.matches_locally(&RecordSpans(span), 0))
             })),
             Self::Block(block) => {
-                let (headers, start_range) = (block.headers(), block.start_range());
+                let headers = block.headers();
+                let start_range = block.start_range();
                 let mut rows = match range.contains(&start_range.0) && range.contains(&start_range.1) {
                     true => RowSet::all(headers.len()),
                     false => {
@@ -352,10 +353,9 @@ impl SpanColumns for BlockColumns<'_, '_> {
             },
             Attribute::Named(Scope::Span, key) => self.attribute_column(key)?,
             Attribute::Named(Scope::Any, key) => {
-                let (mut merged, resources) = (
-                    self.attribute_column(key)?,
-                    self.context_column(|resource, _| owned_context_values(Scope::Any, key, resource)),
-                );
+                let mut merged = self.attribute_column(key)?;
+                let resources =
+                    self.context_column(|resource, _| owned_context_values(Scope::Any, key, resource));
                 let offset = merged.values.len() as u32;
                 for (code, resource) in
                     merged.codes.iter_mut().zip(resources.codes).filter(|(code, _)| **code == 0)

@@ -130,7 +130,8 @@ pub(super) fn search(
     cancelled: &AtomicBool,
 ) -> Result<ScanResult<TraceSummary>, Error> {
     let stages = parse_stages(&query.query)?;
-    let (pipeline, selection) = (SpansetPipeline::new(&stages), SelectedAttributes::new(&stages));
+    let pipeline = SpansetPipeline::new(&stages);
+    let selection = SelectedAttributes::new(&stages);
     let matcher = CompiledQuery { query, pipeline, selection, attributes: stage_attributes(&stages) };
     // A trace that overlaps the range may have started before it.
     let range = (query.start_ns.saturating_sub(TRACE_REACH_NS), end_or_unbounded(query.end_ns));
@@ -166,7 +167,9 @@ pub(super) fn evaluate_metric(
     // If the query depends on entire traces, the spans that make a trace match may be outside the range.
     let reach_ns = if aggregator.is_span_local() { 0 } else { TRACE_REACH_NS };
     let scan_range = (range.0.saturating_sub(reach_ns), range.1.saturating_add(reach_ns));
-    let (mut assembled, mut spans, mut weighted_spans) = (HashSet::new(), 0, 0);
+    let mut assembled = HashSet::new();
+    let mut spans = 0;
+    let mut weighted_spans = 0;
     let predicate = block_predicate(aggregator.local_filter().or(aggregator.required_filter()))
         .errors_only(aggregator.local_filter().is_some_and(SpanFilter::requires_error_status))
         .with_rollups(rollup::required_resolution(&aggregator));

@@ -61,7 +61,9 @@ fn read_partial_word(bytes: &[u8]) -> u64 {
 
 /// Packs integers of `width` bits each, at most [`PEEK_BITS`]. The last byte is padded with zeros.
 pub(crate) fn pack(numbers: impl Iterator<Item = u64>, width: u32) -> Vec<u8> {
-    let (mut bytes, mut pending, mut pending_bits) = (Vec::new(), 0u64, 0);
+    let mut bytes = Vec::new();
+    let mut pending = 0u64;
+    let mut pending_bits = 0;
     for number in numbers {
         (pending, pending_bits) = (pending | number << pending_bits, pending_bits + width);
         bytes.extend_from_slice(&pending.to_le_bytes()[..pending_bits as usize / 8]);

@@ -88,7 +88,8 @@ pub(crate) fn write_stale_indexes(stale_indexes: &[usize], out: &mut Writer<'_>)
 
 /// Reads the output of [`write_stale_indexes`] for a column of `count` values.
 pub(crate) fn read_stale_indexes(input: &mut Reader<'_>, count: usize) -> Result<Vec<usize>, Error> {
-    let (mut stale_indexes, mut index) = (Vec::new(), 0usize);
+    let mut stale_indexes = Vec::new();
+    let mut index = 0usize;
     for _ in 0..input.count(1)? {
         index = index.saturating_add(input.u64()? as usize);
         if index >= count {
@@ -145,7 +146,8 @@ fn encode_integers(scale: u8, integers: &[i64], flags: u8, out: &mut Vec<u8>) {
     out.extend_from_slice(&[0, scale]);
     encode_column(integers, start, flags, out);
     // Byte sizes are usually multiples of a page or block size, so try dividing by a common factor.
-    let (first, factor) = (integers.first().copied().unwrap_or(0), common_factor(integers));
+    let first = integers.first().copied().unwrap_or(0);
+    let factor = common_factor(integers);
     if factor < 2 {
         return;
     }
@@ -255,7 +257,8 @@ fn decode_integers(
     let out_start = out.len();
     out.reserve(limit);
     if has_factor {
-        let (factor, base) = (input.i64()?, input.i64()?);
+        let factor = input.i64()?;
+        let base = input.i64()?;
         let to_float = |multiple: &i64| base.wrapping_add(multiple.wrapping_mul(factor)) as f64;
         integers::decode(input, layout, count, limit, |multiples| {
             out.extend(multiples.iter().map(to_float))

@@ -32,7 +32,8 @@ struct Deltas {
 
 impl Deltas {
     fn from_integers(integers: &[i64], delta_of_delta: bool) -> Self {
-        let (mut previous, mut delta) = (0i64, 0i64);
+        let mut previous = 0i64;
+        let mut delta = 0i64;
         let mut deltas = integers.iter().map(|integer| {
             let next_delta = integer.wrapping_sub(previous);
             let encoded = if delta_of_delta { next_delta.wrapping_sub(delta) } else { next_delta };
@@ -45,7 +46,8 @@ impl Deltas {
 
     /// Returns the number of byte planes for `rest`, or `None` if varints are preferable.
     fn plane_width(&self) -> Option<u32> {
-        let (width, varint_bytes) = (self.width(), varint_len(&self.rest));
+        let width = self.width();
+        let varint_bytes = varint_len(&self.rest);
         // Planes decode without a branch per value, which justifies up to 50% more bytes. zstd removes most
         // of that overhead.
         let use_planes = width as usize * self.rest.len() <= varint_bytes + varint_bytes / 2;
@@ -90,8 +92,8 @@ fn varint_len(differences: &[u64]) -> usize {
 
 /// Appends a column in the most suitable layout and returns that layout.
 pub(super) fn encode(integers: &[i64], out: &mut Vec<u8>) -> DeltaLayout {
-    let (deltas, deltas_of_deltas) =
-        (Deltas::from_integers(integers, false), Deltas::from_integers(integers, true));
+    let deltas = Deltas::from_integers(integers, false);
+    let deltas_of_deltas = Deltas::from_integers(integers, true);
     let use_delta_of_delta = deltas_of_deltas.encoded_len() < deltas.encoded_len();
     let chosen = if use_delta_of_delta { deltas_of_deltas } else { deltas };
     let plane_width = chosen.plane_width();
@@ -140,7 +142,8 @@ impl<F: FnMut(&[i64])> DeltaDecoder<F> {
     /// Decodes at most [`BATCH_LEN`] deltas and emits the integers.
     #[inline]
     fn decode_batch<const DELTA_OF_DELTA: bool>(&mut self, differences: &[i64]) {
-        let (mut previous, mut delta) = (self.previous, self.delta);
+        let mut previous = self.previous;
+        let mut delta = self.delta;
         for (sum, difference) in self.buffer.iter_mut().zip(differences) {
             delta = if DELTA_OF_DELTA { delta.wrapping_add(*difference) } else { *difference };
             previous = previous.wrapping_add(delta);
@@ -160,7 +163,8 @@ fn decode_varints<const DELTA_OF_DELTA: bool>(
     if count > input.rest().len() {
         return Err(CodecError::Truncated.into());
     }
-    let (limit, mut differences) = (limit.min(count), [0i64; BATCH_LEN]);
+    let limit = limit.min(count);
+    let mut differences = [0i64; BATCH_LEN];
     let mut decoded_count = 0;
     while decoded_count < limit {
         let batch = &mut differences[..BATCH_LEN.min(limit - decoded_count)];
@@ -194,12 +198,14 @@ fn decode_planes<const DELTA_OF_DELTA: bool>(
     decoder.decode_batch::<DELTA_OF_DELTA>(&leading_deltas[..leading_len.min(limit)]);
     let rest_count = count - leading_len;
     let planes = input.raw(rest_count * width)?;
-    let (mut zigzag, mut differences) = ([0u32; BATCH_LEN], [0i64; BATCH_LEN]);
+    let mut zigzag = [0u32; BATCH_LEN];
+    let mut differences = [0i64; BATCH_LEN];
     let mut decoded_count = 0;
     let limit = limit.saturating_sub(leading_len).min(rest_count);
     while decoded_count < limit {
         let len = BATCH_LEN.min(limit - decoded_count);
-        let (zigzag, differences) = (&mut zigzag[..len], &mut differences[..len]);
+        let zigzag = &mut zigzag[..len];
+        let differences = &mut differences[..len];
         zigzag.fill(0);
         for plane in 0..width {
             let bytes = &planes[plane * rest_count + decoded_count..][..len];

@@ -71,7 +71,8 @@ impl GroupLayout {
 
 /// Returns the minimum and maximum of the deltas that are not outliers.
 fn inlier_range(deltas: &[i64]) -> Option<(i64, i64)> {
-    let (mut sorted, outliers) = (deltas.to_vec(), deltas.len() / DELTAS_PER_OUTLIER);
+    let mut sorted = deltas.to_vec();
+    let outliers = deltas.len() / DELTAS_PER_OUTLIER;
     let high = *sorted.select_nth_unstable(deltas.len().checked_sub(outliers + 1)?).1;
     let low = *sorted.select_nth_unstable(outliers).1;
     let margin = (high - low) / 6;
@@ -94,7 +95,8 @@ impl EncodedColumn {
 /// Encodes integers of at most 56 bits. Returns `None` if there are fewer than two integers or the range of
 /// their deltas is too wide.
 pub(crate) fn encode(integers: &[i64]) -> Option<EncodedColumn> {
-    let (first, factor) = (*integers.first()?, common_factor(integers).max(1));
+    let first = *integers.first()?;
+    let factor = common_factor(integers).max(1);
     let mut deltas: Vec<i64> = integers.windows(2).map(|pair| pair[1] - pair[0]).collect();
     if factor > 1 {
         deltas.iter_mut().for_each(|delta| *delta /= factor);
@@ -113,7 +115,8 @@ pub(crate) fn encode(integers: &[i64]) -> Option<EncodedColumn> {
     for stride in deltas.chunks_exact(STRIDE_LEN) {
         out.i64(stride.iter().sum::<i64>().wrapping_sub(expected_stride_sum(min_delta, radix)));
     }
-    let (mut digits, mut previous_outlier) = (vec![0; deltas.len()], 0);
+    let mut digits = vec![0; deltas.len()];
+    let mut previous_outlier = 0;
     for (index, delta) in deltas.into_iter().enumerate() {
         if (min_delta..=max_delta).contains(&delta) {
             digits[index] = delta.abs_diff(min_delta);
@@ -141,14 +144,17 @@ pub(crate) fn decode<'r>(
     buffer: &'r mut Vec<i64>,
 ) -> Result<impl Iterator<Item = i64> + use<'r>, Error> {
     let header = &mut Reader::new(header);
-    let (factor, digits_per_group, min_delta, radix) =
-        (header.i64()?, header.u8()?, header.i64()?, header.u64()?);
+    let factor = header.i64()?;
+    let digits_per_group = header.u8()?;
+    let min_delta = header.i64()?;
+    let radix = header.u64()?;
     let is_consistent = |layout: &GroupLayout| {
         !range.is_empty() && range.end <= count && layout.encoded_len(count - 1) == digits.len()
     };
     let layout = GroupLayout::new(radix, digits_per_group.into()).filter(is_consistent);
     let layout = layout.ok_or_else(|| Error::corrupt("dense column is malformed"))?;
-    let (mut integer, skipped_strides) = (header.i64()?, range.start / STRIDE_LEN);
+    let mut integer = header.i64()?;
+    let skipped_strides = range.start / STRIDE_LEN;
     for stride in 0..(count - 1) / STRIDE_LEN {
         let stride_sum = header.i64()?.wrapping_add(expected_stride_sum(min_delta, radix));
         if stride < skipped_strides {
@@ -181,11 +187,12 @@ fn read_digits<'r>(
     range: Range<usize>,
     buffer: &'r mut Vec<i64>,
 ) -> &'r mut [i64] {
-    let (first_group, skipped) =
-        (range.start / layout.digits_per_group, range.start % layout.digits_per_group);
+    let first_group = range.start / layout.digits_per_group;
+    let skipped = range.start % layout.digits_per_group;
     let count = (skipped + range.len()).next_multiple_of(layout.digits_per_group);
     buffer.resize(buffer.len().max(count), 0);
-    let (input, out) = (BitReader::new(bytes, first_group * layout.bits as usize), &mut buffer[..count]);
+    let input = BitReader::new(bytes, first_group * layout.bits as usize);
+    let out = &mut buffer[..count];
     // Constant arguments let the compiler unroll the inner loop, whose overhead would dominate for small
     // groups.
     match layout.digits_per_group {

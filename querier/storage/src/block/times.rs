@@ -46,7 +46,8 @@ pub fn encode(columns: &[Vec<i64>]) -> Result<Vec<u8>, Error> {
     out.u64(columns.len() as u64);
     for column in columns {
         out.u64(column.len() as u64);
-        let (mut previous, mut delta) = (0i64, 0i64);
+        let mut previous = 0i64;
+        let mut delta = 0i64;
         for time in column {
             let next = time.wrapping_sub(previous);
             out.i64(next.wrapping_sub(delta));
@@ -64,7 +65,8 @@ pub fn decode(block: &[u8]) -> Result<Vec<Vec<i64>>, Error> {
     let mut columns = Vec::with_capacity(count);
     for _ in 0..count {
         let len = input.count(1)?;
-        let (mut previous, mut delta) = (0i64, 0i64);
+        let mut previous = 0i64;
+        let mut delta = 0i64;
         let mut column = Vec::with_capacity(len);
         for _ in 0..len {
             delta = delta.wrapping_add(input.i64()?);

@@ -34,7 +34,8 @@ impl RecordDelete {
         let mut deletion = tombstone.deletion.clone();
         let is_on_identity = |matcher: &Matcher| is_always_kept(signal, &matcher.name);
         deletion.selectors.retain(|selector| selector.iter().all(is_on_identity));
-        let (seq, is_retention_rule) = (tombstone.seq, tombstone.is_retention_rule());
+        let seq = tombstone.seq;
+        let is_retention_rule = tombstone.is_retention_rule();
         (!deletion.selectors.is_empty()).then_some(Self { seq, signal, is_retention_rule, deletion })
     }
 }
@@ -59,7 +60,8 @@ impl HiddenTimes {
         if pending.peek().is_none() {
             return Ok(Self { horizon_ms, deleted: DeletedRanges::default() });
         }
-        let ((signal, labels), mut ranges) = (decode_key(key)?, Vec::new());
+        let (signal, labels) = decode_key(key)?;
+        let mut ranges = Vec::new();
         for delete in pending.filter(|delete| delete.signal == signal && delete.deletion.matches(&labels)) {
             if delete.is_retention_rule {
                 horizon_ms = horizon_ms.max(delete.deletion.end_ms.saturating_add(1));

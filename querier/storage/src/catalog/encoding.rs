@@ -35,14 +35,16 @@ pub(super) fn encode(catalog: &CatalogBuilder) -> Option<Vec<u8>> {
 
 /// Visits the records in the output of [`encode`]. An empty input has no records.
 pub(super) fn visit_records(bytes: &[u8], visit: RecordVisitor<'_>) -> Result<(), Error> {
-    let (input, mut buckets) = (&mut Reader::new(bytes), Vec::new());
+    let input = &mut Reader::new(bytes);
+    let mut buckets = Vec::new();
     if !input.is_empty() && input.u8()? != VERSION {
         return Err(Error::corrupt(
             "catalog has an unknown version; it may have been written by a newer release",
         ));
     }
     while !input.is_empty() {
-        let (key, mut previous_ms) = (input.bytes()?, 0i64);
+        let key = input.bytes()?;
+        let mut previous_ms = 0i64;
         buckets.clear();
         for _ in 0..input.count(2)? {
             let first_ms = previous_ms.wrapping_add(input.i64()?);

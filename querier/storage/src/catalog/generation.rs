@@ -79,7 +79,8 @@ impl CompactionWriter<'_, '_> {
 
 /// Verifies that a tenant's catalog decodes and is within the time range of its generation.
 pub(crate) fn check(stored: &StoredTenant<'_>) -> Result<(), Error> {
-    let (catalog, range) = (stored.reader().stored_catalog()?, stored.range());
+    let catalog = stored.reader().stored_catalog()?;
+    let range = stored.range();
     visit_records(&catalog.unwrap_or_default(), &mut |key, buckets| {
         let (_, labels) = decode_key(key)?;
         if buckets.iter().all(|bounds| range.contains(&bounds.first_ms) && range.contains(&bounds.last_ms)) {
@@ -128,7 +129,8 @@ impl GenerationReader<'_> {
         catalog: &mut CatalogBuilder,
         check_cancel: CancelCheck<'_>,
     ) -> Result<(), Error> {
-        let (mut positions, mut blocks) = (RoaringBitmap::new(), LoadedBlocks::default());
+        let mut positions = RoaringBitmap::new();
+        let mut blocks = LoadedBlocks::default();
         positions.insert_range(0..self.series_count()?);
         self.scan_series(&positions, &mut |_, series| {
             check_cancel()?;

@@ -63,7 +63,8 @@ pub(crate) fn decode(payload: &[u8], seq: Seq) -> Result<ColdEntry, Error> {
     let freeze = Some(Seq(input.u64()?)).filter(|freeze| *freeze > Seq(0)).unwrap_or(seq);
     let mut objects = Vec::new();
     for _ in 0..input.count(5)? {
-        let (class, object) = (input.str()?.to_owned(), ColdObject::decode(input)?);
+        let class = input.str()?.to_owned();
+        let object = ColdObject::decode(input)?;
         let signal_count = input.count(1)?;
         if signal_count > SIGNALS.len() {
             return Err(CodecError::Invalid("cold tier entry has an unknown signal").into());
@@ -97,7 +98,8 @@ impl Shard {
     pub(crate) fn apply_tiering_entry(&mut self, entry: &WalEntry) -> Result<(), Error> {
         let decoded = decode(&entry.payload, entry.seq)?;
         if decoded.freeze == entry.seq {
-            let (day, previous_seq) = (self.day_range(decoded.day_ms), Seq(entry.seq.0.saturating_sub(1)));
+            let day = self.day_range(decoded.day_ms);
+            let previous_seq = Seq(entry.seq.0.saturating_sub(1));
             self.windows.range_mut(day).for_each(|(_, window)| window.seal(previous_seq));
         }
         self.tiering.insert(entry.seq, decoded);

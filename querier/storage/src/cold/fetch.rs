@@ -104,10 +104,12 @@ impl ObjectFetcher {
         range: Range<u64>,
         reader: Option<&ReaderColdState>,
     ) -> Result<Vec<u8>, Error> {
-        let (id, mut out) = (path.object.id.get(), vec![0; (range.end - range.start) as usize]);
+        let id = path.object.id.get();
+        let mut out = vec![0; (range.end - range.start) as usize];
         let mut offset = range.start;
         while offset < range.end {
-            let (chunk, rest) = (offset / CHUNK_BYTES, &mut out[(offset - range.start) as usize..]);
+            let chunk = offset / CHUNK_BYTES;
+            let rest = &mut out[(offset - range.start) as usize..];
             let len = range.end.min((chunk + 1) * CHUNK_BYTES) - offset;
             if self.chunks.read((id, chunk), offset % CHUNK_BYTES, &mut rest[..len as usize]) {
                 reader.inspect(|reader| reader.record_cache_hit(len));
@@ -129,7 +131,8 @@ impl ObjectFetcher {
     /// Returns the bytes to request for the start of `needed`: the adjacent uncached chunks of its segment that
     /// are needed or in the same aligned group of `group_chunks`. Aligned groups serve scans in both directions.
     fn uncached_run(&self, path: &ObjectPath<'_>, needed: Range<u64>, group_chunks: u64) -> Range<u64> {
-        let (id, chunks) = (path.object.id.get(), chunks_of(&needed));
+        let id = path.object.id.get();
+        let chunks = chunks_of(&needed);
         let is_uncached = |chunk: &u64| !self.chunks.contains((id, *chunk));
         let group_start = chunks.start / group_chunks * group_chunks;
         let segment_end = (needed.start / SEGMENT_BYTES + 1) * (SEGMENT_BYTES / CHUNK_BYTES);
@@ -155,7 +158,8 @@ impl ObjectFetcher {
         pages: &[(ObjectPath<'_>, Range<u64>)],
         reader: &ReaderColdState,
     ) -> Result<(), Error> {
-        let (mut requests, mut targets) = (Vec::new(), Vec::new());
+        let mut requests = Vec::new();
+        let mut targets = Vec::new();
         for (path, range) in pages.iter().filter(|(path, range)| range.end <= path.object.bytes) {
             let id = path.object.id.get();
             let Some(chunk) = chunks_of(range).find(|chunk| !self.chunks.contains((id, *chunk))) else {

@@ -23,7 +23,8 @@ impl Store {
     /// [`Error::Cancelled`] if the day has no such record or has changed; [`Error::Cold`] if a request fails;
     /// [`Error::Invalid`] if a retention class is not configured; [`Error`] if the disk fails.
     pub fn install_day(&self, shard: ShardId, day_ms: i64) -> Result<(), Error> {
-        let (core, handle) = (&*self.core, self.core.handle(shard)?);
+        let core = &*self.core;
+        let handle = self.core.handle(shard)?;
         let step = handle.state.read().tiering_step(day_ms);
         let TieringStep::Install(record) = &step else { return Err(Error::Cancelled) };
         self.flush_frozen(&handle, day_ms, record.freeze)?;
@@ -37,7 +38,8 @@ impl Store {
         }
         // After a power loss, the manifest must not refer to a record that the WAL has lost.
         core.sync_wal()?;
-        let (number, mut batch) = (generation_number(core, &handle, day_ms), core.rocks.batch());
+        let number = generation_number(core, &handle, day_ms);
+        let mut batch = core.rocks.batch();
         for (entry, descriptors) in &mut footers {
             entry.number = number;
             let generation = entry.generation(day_ms);
@@ -76,8 +78,8 @@ fn load_footer(
         is_compacted: true,
         cold: Some(*object),
     };
-    let (path, mut descriptors) =
-        (ObjectPath { shard, day_ms: record.day_ms, class, object: *object }, Vec::new());
+    let path = ObjectPath { shard, day_ms: record.day_ms, class, object: *object };
+    let mut descriptors = Vec::new();
     read_footer(&*core.cold()?.bucket, path, &mut |key, value| {
         descriptors.push((key.to_vec(), value.to_vec()))
     })?;

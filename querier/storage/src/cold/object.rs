@@ -71,14 +71,16 @@ impl<'a> ObjectPath<'a> {
     /// the temporary files that a directory uses for atomic writes.
     pub(super) fn parse(shard: ShardId, file_name: &'a str) -> Option<Self> {
         let mut parts = file_name.split_once('.')?.0.splitn(4, '_');
-        let (day_ms, freeze) = (parts.next()?.parse().ok()?, Seq(parts.next()?.parse().ok()?));
+        let day_ms = parts.next()?.parse().ok()?;
+        let freeze = Seq(parts.next()?.parse().ok()?);
         let id = NonZeroU64::new(u64::from_str_radix(parts.next()?, 16).ok()?)?;
         Some(Self { shard, day_ms, class: parts.next()?, object: ColdObject { freeze, id, bytes: 0 } })
     }
 
     /// Returns the segment file that holds the start of `range`, and the part of `range` in that file.
     pub(super) fn locate(&self, range: Range<u64>) -> (String, Range<u64>) {
-        let (segment, start) = (range.start / SEGMENT_BYTES, range.start % SEGMENT_BYTES);
+        let segment = range.start / SEGMENT_BYTES;
+        let start = range.start % SEGMENT_BYTES;
         (self.segment_name(segment), start..SEGMENT_BYTES.min(start + (range.end - range.start)))
     }
 

@@ -56,7 +56,8 @@ impl Page {
             Some(&RAW_PAGE) => page.slice(1..),
             _ => decompress_block(PACKED_PAGE, &page, "cold page")?.into(),
         };
-        let (input, mut pairs) = (&mut Reader::new(&body), Vec::new());
+        let input = &mut Reader::new(&body);
+        let mut pairs = Vec::new();
         let next_field = |input: &mut Reader<'_>| -> Result<Range<usize>, CodecError> {
             let len = input.bytes()?.len();
             let end = body.len() - input.rest().len();
@@ -126,7 +127,9 @@ impl<'a> PageDescriptor<'a> {
 
     pub(super) fn decode(bytes: &'a [u8]) -> Result<Self, CodecError> {
         let input = &mut Reader::new(bytes);
-        let (kind, first_key, filter) = (input.u8()?, input.bytes()?, input.bytes()?);
+        let kind = input.u8()?;
+        let first_key = input.bytes()?;
+        let filter = input.bytes()?;
         let location = match kind {
             INLINE_DESCRIPTOR => PageLocation::Inline(input.bytes()?),
             REMOTE_DESCRIPTOR => {

@@ -89,7 +89,9 @@ impl<'a> ColdSource<'a> {
     /// Returns a cursor over the pairs in `[from, to)`.
     pub(crate) fn cursor(&self, from: &[u8], to: &[u8]) -> Result<ColdCursor<'a>, Error> {
         let descriptors = self.descriptors_from(from)?;
-        let (end, key, page) = (to.to_vec(), from.to_vec(), None);
+        let end = to.to_vec();
+        let key = from.to_vec();
+        let page = None;
         let mut cursor = ColdCursor { source: *self, descriptors, end, key, prefix_len: 0, page };
         cursor.open_page()?;
         Ok(cursor)
@@ -101,7 +103,8 @@ impl<'a> ColdSource<'a> {
             PageLocation::Inline(page) => return Ok(Arc::new(Page::decode(Bytes::copy_from_slice(page))?)),
             PageLocation::Remote(range, checksum) => (range.clone(), *checksum),
         };
-        let (context, (shard, day_ms, entry)) = (self.context.ok_or_else(not_configured)?, self.generation);
+        let context = self.context.ok_or_else(not_configured)?;
+        let (shard, day_ms, entry) = self.generation;
         let (fetcher, path) =
             context.connection.get().zip(context.path(shard, day_ms, &entry)).ok_or_else(not_configured)?;
         let load = || {

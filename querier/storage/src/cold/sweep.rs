@@ -36,7 +36,8 @@ impl Store {
         now_ms: i64,
         delay_ms: i64,
     ) -> Result<SweepReport, Error> {
-        let (core, handle) = (&self.core, self.core.handle(shard)?);
+        let core = &self.core;
+        let handle = self.core.handle(shard)?;
         // Read the references before the listing, which then includes all of their files.
         let (mut live, mut days) = (HashMap::new(), HashMap::<i64, DayContents>::new());
         {
@@ -53,8 +54,10 @@ impl Store {
                 }
             }
         }
-        let (cold, directory) = (core.cold()?, shard_directory(shard));
-        let (files, mut unreferenced) = (cold.bucket.list(&directory)?, Vec::new());
+        let cold = core.cold()?;
+        let directory = shard_directory(shard);
+        let files = cold.bucket.list(&directory)?;
+        let mut unreferenced = Vec::new();
         for file in &files {
             let Some(path) = ObjectPath::parse(shard, &file.name) else { continue };
             match live.get_mut(&path.object.id) {

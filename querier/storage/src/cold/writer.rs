@@ -37,7 +37,9 @@ impl<'a> ObjectWriter<'a> {
 
     /// Appends sorted pairs of one shard's generation. The key ranges of two calls must not overlap.
     pub(super) fn write(&mut self, family: &str, pairs: &[KeyValue]) -> Result<(), Error> {
-        let (mut section, mut page, mut page_bytes) = (&[][..], Vec::new(), 0);
+        let mut section = &[][..];
+        let mut page = Vec::new();
+        let mut page_bytes = 0;
         for (key, value) in pairs {
             let key = key.get(keys::SHARD_PREFIX_BYTES..).unwrap_or_default();
             let (key_section, suffix) = key.split_at(section_len(key)?);
@@ -88,7 +90,8 @@ impl<'a> ObjectWriter<'a> {
 
     /// Uploads the buffered bytes and reads them back, because the local copies are deleted afterwards.
     fn upload_segment(&mut self) -> Result<(), Error> {
-        let (number, mut file) = (self.path.object.segment_count() - 1, std::mem::take(&mut self.segment));
+        let number = self.path.object.segment_count() - 1;
+        let mut file = std::mem::take(&mut self.segment);
         file.reserve_exact(size_of::<u64>());
         append_checksum(&mut file);
         self.bucket.write(&self.path.segment_name(number), file.into())?;
@@ -98,7 +101,8 @@ impl<'a> ObjectWriter<'a> {
 
     /// Appends the footer and uploads the rest of the object.
     pub(super) fn finish(mut self) -> Result<ColdObject, Error> {
-        let (mut descriptors, mut footer) = (std::mem::take(&mut self.descriptors), Vec::new());
+        let mut descriptors = std::mem::take(&mut self.descriptors);
+        let mut footer = Vec::new();
         descriptors.sort_unstable();
         let mut previous_key: &[u8] = &[];
         for (last_key, descriptor) in &descriptors {

@@ -37,7 +37,9 @@ impl ClockField {
             return None;
         }
         let field = Self::with_digits(values[0].len())?;
-        let (mut close_count, mut min, mut max) = (0usize, i64::MAX, i64::MIN);
+        let mut close_count = 0usize;
+        let mut min = i64::MAX;
+        let mut max = i64::MIN;
         for position in (0..SAMPLE_LEN).map(|index| index * values.len() / SAMPLE_LEN) {
             let value = field.parse(values[position])?;
             close_count +=

@@ -129,8 +129,9 @@ impl<'a> ColumnReader<'a> {
     pub(crate) fn read(sections: [LazyFrame<'a>; SECTION_COUNT]) -> Result<Self, Error> {
         let [kinds, indexes, numbers, hex, text, lens] = sections;
         let sections = ColumnSections { kinds: kinds.into_content()?, indexes, numbers, hex, text, lens };
-        let (input, mut offsets, mut columns) =
-            (&mut Reader::new(&sections.kinds), SectionOffsets::default(), Vec::new());
+        let input = &mut Reader::new(&sections.kinds);
+        let mut offsets = SectionOffsets::default();
+        let mut columns = Vec::new();
         while !input.is_empty() {
             columns.push(sections.read_column(input, &mut offsets)?);
         }
@@ -243,12 +244,14 @@ impl ColumnSections<'_> {
         input: &mut Reader<'_>,
         offsets: &mut SectionOffsets,
     ) -> Result<ColumnState, Error> {
-        let (count, kind) = (input.u32()? as usize, input.u8()?);
+        let count = input.u32()? as usize;
+        let kind = input.u8()?;
         if kind != DICTIONARY {
             let values = self.read_values(kind, count, input, offsets)?;
             return Ok(ColumnState { count, is_open: false, values, indexes: None });
         }
-        let (distinct, kind) = (input.u32()? as usize, input.u8()?);
+        let distinct = input.u32()? as usize;
+        let kind = input.u8()?;
         let values = self.read_values(kind, distinct, input, offsets)?;
         let planes =
             BytePlanes::locate_by_size(&mut offsets.indexes, self.indexes.size(), count, input.u8()?)?;
@@ -263,7 +266,8 @@ impl ColumnSections<'_> {
         input: &mut Reader<'_>,
         offsets: &mut SectionOffsets,
     ) -> Result<ColumnValues, Error> {
-        let (mut prefix, mut suffix) = (0..0, 0..0);
+        let mut prefix = 0..0;
+        let mut suffix = 0..0;
         if kind & AFFIX_FLAG != 0 {
             (prefix, suffix) =
                 (read_string_range(input, &self.kinds)?, read_string_range(input, &self.kinds)?);
@@ -271,7 +275,8 @@ impl ColumnSections<'_> {
         let encoding = match kind & !AFFIX_FLAG {
             CONSTANT => ColumnEncoding::Constant(read_string_range(input, &self.kinds)?),
             STRINGS => {
-                let (text_bytes, lens_bytes) = (input.u32()? as usize, input.u32()? as usize);
+                let text_bytes = input.u32()? as usize;
+                let lens_bytes = input.u32()? as usize;
                 ColumnEncoding::Strings {
                     text: take_range(&mut offsets.text, self.text.size(), text_bytes)?,
                     lens: take_range(&mut offsets.lens, self.lens.size(), lens_bytes)?,
@@ -279,7 +284,9 @@ impl ColumnSections<'_> {
                 }
             }
             INTEGERS => {
-                let (padded_width, is_delta, base) = (usize::from(input.u8()?), input.u8()?, input.u64()?);
+                let padded_width = usize::from(input.u8()?);
+                let is_delta = input.u8()?;
+                let base = input.u64()?;
                 let planes = BytePlanes::locate_by_size(
                     &mut offsets.numbers,
                     self.numbers.size(),
@@ -315,7 +322,9 @@ impl ColumnSections<'_> {
                 ColumnEncoding::Uuids { start: range.start }
             }
             TIMESTAMPS => {
-                let (separator, decimal_mark, digits) = (input.u8()?, input.u8()?, input.u8()?);
+                let separator = input.u8()?;
+                let decimal_mark = input.u8()?;
+                let digits = input.u8()?;
                 let format = TimestampFormat::new(separator, decimal_mark, digits, input.str()?)
                     .ok_or_else(corrupt)?;
                 let base = input.i64()?;
@@ -329,7 +338,8 @@ impl ColumnSections<'_> {
             }
             CLOCK_FIELDS => {
                 let field = ClockField::with_digits(usize::from(input.u8()?)).ok_or_else(corrupt)?;
-                let (size, width) = (self.numbers.size(), input.u8()?);
+                let size = self.numbers.size();
+                let width = input.u8()?;
                 let planes = BytePlanes::locate_by_size(&mut offsets.numbers, size, count, width)?;
                 ColumnEncoding::ClockFields(field, planes)
             }
@@ -342,7 +352,9 @@ impl ColumnSections<'_> {
 /// Decodes dictionary indexes. A stored 0 selects the next unused entry, and any other number `n` selects the
 /// entry `n` positions before the next unused entry.
 fn decode_dictionary_indexes(planes: BytePlanes, section: &[u8], distinct: usize) -> Result<Vec<u16>, Error> {
-    let (mut seen, mut is_valid, mut entries) = (0usize, distinct <= 1 << u16::BITS, Vec::new());
+    let mut seen = 0usize;
+    let mut is_valid = distinct <= 1 << u16::BITS;
+    let mut entries = Vec::new();
     entries.reserve_exact(planes.count());
     planes.for_each(section, |distance| {
         seen += usize::from(distance == 0);
@@ -370,8 +382,9 @@ impl ColumnValues {
     fn open(&mut self, sections: &ColumnSections<'_>) -> Result<(), Error> {
         match &mut self.encoding {
             ColumnEncoding::Strings { text, lens, ends } => {
-                let (input, mut end, mut offsets) =
-                    (&mut Reader::new(&sections.lens.get()?[lens.clone()]), 0, Vec::new());
+                let input = &mut Reader::new(&sections.lens.get()?[lens.clone()]);
+                let mut end = 0;
+                let mut offsets = Vec::new();
                 while !input.is_empty() {
                     end += u64::from(input.u32()?);
                     offsets.push(u32::try_from(end).map_err(|_| corrupt())?);
@@ -459,7 +472,8 @@ fn push_hex(byte: u8, digits: &[u8; 16], out: &mut Vec<u8>) {
 
 /// Appends a decimal number, zero-padded to `width`.
 fn push_decimal(mut number: u64, padded_width: usize, out: &mut Vec<u8>) {
-    let (mut digits, mut index) = ([b'0'; 20], 20);
+    let mut digits = [b'0'; 20];
+    let mut index = 20;
     while number > 0 {
         index -= 1;
         digits[index] = b'0' + (number % 10) as u8;

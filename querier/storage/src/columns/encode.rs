@@ -153,7 +153,8 @@ impl ColumnEncoder {
         }
         let (prefix_len, suffix_len) = affix_lengths(values);
         if prefix_len + suffix_len > 0 {
-            let (first, suffix_start) = (values[0], values[0].len() - suffix_len);
+            let first = values[0];
+            let suffix_start = values[0].len() - suffix_len;
             let affixes = Some((&first[..prefix_len], &first[suffix_start..]));
             if let Some(integers) = IntegerColumn::parse(values, prefix_len, suffix_len) {
                 return self.push_numbers(&integers, affixes);
@@ -162,7 +163,8 @@ impl ColumnEncoder {
                 return self.push_hex(values, kind, affixes);
             }
         }
-        let (text_start, lens_start) = (self.text.bytes.len(), self.lens.bytes.len());
+        let text_start = self.text.bytes.len();
+        let lens_start = self.lens.bytes.len();
         for value in values {
             self.lens.writer().u64(value.len() as u64);
             self.text.bytes.extend_from_slice(value.as_bytes());
@@ -212,7 +214,8 @@ fn build_dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> 
         SMALL_DICTIONARY_LEN.min(values.len()),
         foldhash::fast::RandomState::default(),
     );
-    let (mut entries, mut indexes) = (Vec::new(), Vec::with_capacity(values.len()));
+    let mut entries = Vec::new();
+    let mut indexes = Vec::with_capacity(values.len());
     for (index, value) in values.iter().enumerate() {
         let entry_count = entries.len();
         let entry_id = *entry_ids.entry(value).or_insert_with(|| {
@@ -251,7 +254,9 @@ impl IntegerColumn {
     /// padding.
     fn parse(values: &[&str], prefix_len: usize, suffix_len: usize) -> Option<Self> {
         let first_len = values[0].len() - prefix_len - suffix_len;
-        let (mut numbers, mut is_padded, mut has_equal_lengths) = (Vec::new(), false, true);
+        let mut numbers = Vec::new();
+        let mut is_padded = false;
+        let mut has_equal_lengths = true;
         for value in values {
             let digits = &value.as_bytes()[prefix_len..value.len() - suffix_len];
             if digits.is_empty() || digits.len() > MAX_DIGITS || !digits.iter().all(u8::is_ascii_digit) {
@@ -323,7 +328,8 @@ fn hex_kind(values: &[&str], prefix_len: usize, suffix_len: usize) -> Option<u8>
 /// Returns the lengths of the common prefix and suffix, excluding digits next to the varying part.
 fn affix_lengths(values: &[&str]) -> (usize, usize) {
     let first = values[0].as_bytes();
-    let (mut prefix_len, mut suffix_len) = (first.len(), first.len());
+    let mut prefix_len = first.len();
+    let mut suffix_len = first.len();
     for value in values {
         let value = value.as_bytes();
         prefix_len = first[..prefix_len].iter().zip(value).take_while(|(a, b)| a == b).count();

@@ -115,7 +115,8 @@ impl<'a> MetadataReader<'a> {
         };
         let counts = self.value_counts(name_index);
         let reader = self.columns[name_index].open()?;
-        let (value_codes, is_in_every_row) = (reader.value_codes(0)?, counts.iter().all(|count| *count == 1));
+        let value_codes = reader.value_codes(0)?;
+        let is_in_every_row = counts.iter().all(|count| *count == 1);
         let (mut codes_by_value_code, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
         let mut column = DictionaryColumn { codes: vec![0; row_count], values: Vec::new() };
         let mut recent = [0u32; RECENT_VALUE_SLOTS];
@@ -172,7 +173,8 @@ impl<'a> MetadataReader<'a> {
         let Some(LazyColumn::Compressed(compressed)) = self.columns.get(name_index) else {
             return Err(Error::corrupt("metadata column is missing"));
         };
-        let (counts, mut next) = (self.value_counts(name_index), 0u32);
+        let counts = self.value_counts(name_index);
+        let mut next = 0u32;
         let positions = (0..row_count).map(|row| {
             let position = next;
             next = next.saturating_add(counts[self.row_index.shape(row)]);
@@ -306,7 +308,8 @@ impl<'a> LazyColumn<'a> {
 }
 
 fn read_column<'a>(content: &[u8]) -> Result<ColumnReader<'a>, Error> {
-    let (input, mut sections) = (&mut Reader::new(content), [const { Vec::new() }; SECTION_COUNT]);
+    let input = &mut Reader::new(content);
+    let mut sections = [const { Vec::new() }; SECTION_COUNT];
     for section in &mut sections {
         *section = input.bytes()?.to_vec();
     }
@@ -320,7 +323,8 @@ fn read_column<'a>(content: &[u8]) -> Result<ColumnReader<'a>, Error> {
 
 /// Returns the concatenated name indexes of all shapes and the end offset of each shape.
 fn read_shapes(input: &mut Reader<'_>, name_count: usize) -> Result<(Vec<u32>, Vec<u32>), Error> {
-    let (mut name_indexes, mut ends) = (Vec::new(), Vec::new());
+    let mut name_indexes = Vec::new();
+    let mut ends = Vec::new();
     for _ in 0..input.count(1)? {
         for _ in 0..input.count(1)? {
             name_indexes.push(input.u32()?);

@@ -127,7 +127,8 @@ impl RowIndex {
 
     #[cold]
     fn compute_first_shape_positions(&mut self) {
-        let (mut positions, mut count) = (Vec::with_capacity(self.planes.count()), 0u32);
+        let mut positions = Vec::with_capacity(self.planes.count());
+        let mut count = 0u32;
         self.planes.for_each(&self.row_shapes, |shape| {
             positions.push(count);
             count += u32::from(shape == 0);

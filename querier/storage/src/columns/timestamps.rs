@@ -118,8 +118,12 @@ impl TimestampFormat {
         let number = |from: usize, to: usize| {
             text[from..to].bytes().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'))
         };
-        let (year, month, day) = (number(0, 4), number(5, 7), number(8, 10));
-        let (hour, minute, second) = (number(11, 13), number(14, 16), number(17, 19));
+        let year = number(0, 4);
+        let month = number(5, 7);
+        let day = number(8, 10);
+        let hour = number(11, 13);
+        let minute = number(14, 16);
+        let second = number(17, 19);
         if !(1..=12).contains(&month) || hour > 23 || minute > 59 || second > 59 {
             return None;
         }
@@ -141,8 +145,8 @@ impl TimestampFormat {
     pub(crate) fn write(&self, ticks: i64, out: &mut Vec<u8>) -> Option<()> {
         let resolution_ns = self.resolution_ns();
         let per_second = NANOS_PER_SECOND / resolution_ns;
-        let (seconds, fraction) =
-            (ticks.div_euclid(per_second), ticks.rem_euclid(per_second) * resolution_ns);
+        let seconds = ticks.div_euclid(per_second);
+        let fraction = ticks.rem_euclid(per_second) * resolution_ns;
         if !VALID_SECONDS.contains(&seconds) {
             return None;
         }
@@ -152,8 +156,8 @@ impl TimestampFormat {
             text[offset] = b'0' + (number / 10) as u8;
             text[offset + 1] = b'0' + (number % 10) as u8;
         };
-        let (second_of_day, (year, month, day)) =
-            (seconds.rem_euclid(SECONDS_PER_DAY), date_from_days(seconds.div_euclid(SECONDS_PER_DAY)));
+        let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
+        let (year, month, day) = date_from_days(seconds.div_euclid(SECONDS_PER_DAY));
         write_two_digits(0, year / 100);
         write_two_digits(2, year % 100);
         write_two_digits(5, month);
@@ -189,19 +193,22 @@ impl TimestampFormat {
 /// day of its year.
 fn days_from_date(year: i64, month: i64, day: i64) -> i64 {
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let (era, year_of_era) = (year.div_euclid(400), year.rem_euclid(400));
+    let era = year.div_euclid(400);
+    let year_of_era = year.rem_euclid(400);
     era * 146_097 + year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + (month * 153 + 2) / 5 + day
         - 719_469
 }
 
 /// Converts days since 1970 to year, month and day.
 fn date_from_days(days: i64) -> (i64, i64, i64) {
-    let (era, day) = ((days + 719_468).div_euclid(146_097), (days + 719_468).rem_euclid(146_097));
+    let era = (days + 719_468).div_euclid(146_097);
+    let day = (days + 719_468).rem_euclid(146_097);
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (365 * year + year / 4 - year / 100);
     let month = (5 * day + 2) / 153;
     let day = day - (153 * month + 2) / 5 + 1;
-    let (year, month) = (era * 400 + year, if month < 10 { month + 3 } else { month - 9 });
+    let year = era * 400 + year;
+    let month = if month < 10 { month + 3 } else { month - 9 };
     (year + i64::from(month < 3), month, day)
 }
 

@@ -55,8 +55,8 @@ impl FilterProbe {
     /// `(?i)`.
     #[must_use]
     pub fn new(text: &str, ignore_case: bool) -> Self {
-        let (mut hashes, case_mode) =
-            (Vec::new(), if ignore_case { CaseMode::IgnoreCase } else { CaseMode::Exact });
+        let mut hashes = Vec::new();
+        let case_mode = if ignore_case { CaseMode::IgnoreCase } else { CaseMode::Exact };
         NgramHasher::new(case_mode, 1).for_each_hash(text, |hash, is_id| hashes.push((hash, is_id)));
         hashes.sort_unstable();
         hashes.dedup();
@@ -114,7 +114,9 @@ impl<'a> BloomFilter<'a> {
     fn parse(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), Error> {
         let input = &mut Reader::new(bytes);
         let has_sparse_ids = read_version(input, SPARSE_IDS_VERSION)? == SPARSE_IDS_VERSION;
-        let (power, expected, bits) = (input.u8()?, input.raw(4)?, input.rest());
+        let power = input.u8()?;
+        let expected = input.raw(4)?;
+        let bits = input.rest();
         if (MIN_POWER..=MAX_POWER).contains(&power) && bits.len() == 1 << (power - 3) {
             Ok((Self { has_sparse_ids, power, bits }, expected))
         } else {
@@ -183,7 +185,9 @@ impl<'a> FilterBuilder<'a> {
         for (row, template) in rows.iter().zip(&templates.row_templates) {
             let Some(template) = (*template as usize).checked_sub(1) else { continue };
             // The end of the previous token in the template and in the line, and of the last hashed range.
-            let (mut template_end, mut token_end, mut hashed_end) = (0usize, 0usize, 0usize);
+            let mut template_end = 0usize;
+            let mut token_end = 0usize;
+            let mut hashed_end = 0usize;
             for ((offset, extends_run), column) in
                 placeholders[template].iter().zip(&templates.templates[template].1)
             {
@@ -191,7 +195,8 @@ impl<'a> FilterBuilder<'a> {
                 template_end = *offset + PLACEHOLDER.len_utf8();
                 token_end = token_start + columns[*column as usize].next().map_or(0, |token| token.len());
                 if *extends_run && token_end > hashed_end {
-                    let (bytes, is_in_run) = (row.line.as_bytes(), |byte: u8| !is_run_separator(byte));
+                    let bytes = row.line.as_bytes();
+                    let is_in_run = |byte: u8| !is_run_separator(byte);
                     let before =
                         bytes[..token_start].iter().rev().take_while(|byte| is_in_run(**byte)).count();
                     hashed_end =
@@ -221,7 +226,8 @@ impl<'a> FilterBuilder<'a> {
     }
 
     fn add_ngrams(&mut self, text: &'a str) {
-        let (bits, id_bits) = (&mut self.bits, &mut self.id_bits);
+        let bits = &mut self.bits;
+        let id_bits = &mut self.id_bits;
         self.ngram_hasher.for_each_hash(text, |hash, is_id| {
             let [first, second] = bit_positions(hash, MAX_POWER);
             bits[first / 64] |= 1 << (first % 64);
@@ -268,7 +274,8 @@ fn may_extend_run(template: &[u8], offset: usize) -> bool {
     let byte_at = |offset: usize| template.get(offset).copied().unwrap_or_default();
     let is_digit = |byte: u8| byte.is_ascii_digit() || byte == PLACEHOLDER as u8;
     let continues_run = |adjacent: u8, next: u8| !adjacent.is_ascii() || (adjacent == b'.' && is_digit(next));
-    let (previous, second_previous) = (byte_at(offset.wrapping_sub(1)), byte_at(offset.wrapping_sub(2)));
+    let previous = byte_at(offset.wrapping_sub(1));
+    let second_previous = byte_at(offset.wrapping_sub(2));
     // An escape sequence consists of a backslash and the start of the following token.
     continues_run(byte_at(offset + 1), byte_at(offset + 2))
         || continues_run(previous, second_previous)

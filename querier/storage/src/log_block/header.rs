@@ -60,7 +60,8 @@ impl BlockHeader {
         let count = input.count(1)?;
         let levels = (0..count).map(|_| input.str().map(str::to_owned)).collect::<Result<Vec<_>, _>>()?;
         let count = input.count(6)?;
-        let (mut streams, mut row) = (Vec::with_capacity(count), 0usize);
+        let mut streams = Vec::with_capacity(count);
+        let mut row = 0usize;
         for _ in 0..count {
             let labels = Labels::decode(input)?;
             let first = row;
@@ -143,7 +144,8 @@ pub(super) fn write(streams: &[Labels], levels: &[&str], rows: &[BlockRow<'_>], 
     levels.iter().for_each(|level| writer.str(level));
     writer.u64(streams.len() as u64);
     for stream_rows in rows.chunk_by(|a, b| a.stream == b.stream) {
-        let (first, last) = (&stream_rows[0], &stream_rows[stream_rows.len() - 1]);
+        let first = &stream_rows[0];
+        let last = &stream_rows[stream_rows.len() - 1];
         streams[first.stream as usize].encode(writer);
         writer.u64(stream_rows.len() as u64);
         writer.u64(stream_rows.iter().map(|row| row.bytes).sum());

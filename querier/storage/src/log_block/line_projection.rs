@@ -192,7 +192,8 @@ impl LineReader<'_> {
         out: &mut Vec<u8>,
     ) -> Result<(), Error> {
         let Some(columns) = &mut self.columns else { return Ok(()) };
-        let (mut text, mut tokens) = (text.as_bytes(), tokens.iter().peekable());
+        let mut text = text.as_bytes();
+        let mut tokens = tokens.iter().peekable();
         for (index, (column, position)) in self.row_index.row_positions(row).enumerate() {
             if tokens.next_if(|token| **token == index).is_some() {
                 let placeholder = memchr(1, text).unwrap_or(text.len());

@@ -70,7 +70,8 @@ impl<'a> LineReader<'a> {
         let verbatim_column = input.u32()?;
         // The text of template 0 is implicit and not stored.
         let mut templates: Vec<Range<usize>> = std::iter::once(0..0).collect();
-        let (mut columns, mut ends) = (vec![verbatim_column], vec![1]);
+        let mut columns = vec![verbatim_column];
+        let mut ends = vec![1];
         for _ in 0..input.count(1)? {
             let text = input.bytes()?;
             let end = content.len() - input.rest().len();
@@ -190,8 +191,10 @@ pub(super) fn write<'a>(
         .map(|column| if is_v2 { find_equal_metadata(column, rows) } else { None })
         .collect();
     let verbatim_column = equal_names.iter().filter(|name| name.is_none()).count() as u64;
-    let (mut content, mut encoder) = (FrameBuilder::default(), ColumnEncoder::default());
-    let (mut stored_indexes, mut next_index) = (Vec::with_capacity(equal_names.len()), 0u64);
+    let mut content = FrameBuilder::default();
+    let mut encoder = ColumnEncoder::default();
+    let mut stored_indexes = Vec::with_capacity(equal_names.len());
+    let mut next_index = 0u64;
     for (column, name) in templates.columns.iter().zip(equal_names) {
         if let Some(name) = name {
             stored_indexes.push(verbatim_column + 1 + u64::from(name));

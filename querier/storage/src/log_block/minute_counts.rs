@@ -66,7 +66,8 @@ impl MinuteCounts {
     /// [`Error::Corrupt`] if the data is corrupt or belongs to another block.
     pub fn read(header: &BlockHeader, bytes: &[u8]) -> Result<Self, Error> {
         let content = read_single_frame(bytes, VERSION)?;
-        let (input, mut decoded) = (&mut Reader::new(&content), Self::default());
+        let input = &mut Reader::new(&content);
+        let mut decoded = Self::default();
         for _ in 0..input.count(1)? {
             let pair =
                 |input: &mut Reader<'_>| Ok::<_, Error>((input.str()?.to_owned(), input.str()?.to_owned()));
@@ -74,11 +75,13 @@ impl MinuteCounts {
             decoded.levels.push((0..count).map(|_| pair(input)).collect::<Result<_, _>>()?);
         }
         for _ in &header.streams {
-            let (count, mut minute) = (input.count(3)?, 0i64);
+            let count = input.count(3)?;
+            let mut minute = 0i64;
             decoded.counts.reserve(count);
             for _ in 0..count {
                 minute = minute.wrapping_add(input.i64()?);
-                let (level, records) = (input.u32()? as usize, input.u64()?);
+                let level = input.u32()? as usize;
+                let records = input.u64()?;
                 if level >= decoded.levels.len() {
                     return Err(Error::corrupt("log block minute counts have an unknown level index"));
                 }
@@ -143,7 +146,8 @@ type LevelPairs<'a> = Vec<(u32, &'a str)>;
 fn encode_counts(names: &[String], rows: &[BlockRow<'_>]) -> Option<FrameBuilder> {
     let is_level: Vec<bool> = names.iter().map(|name| is_level_name(name)).collect();
     let (mut levels, mut level_ids): (Vec<LevelPairs<'_>>, HashMap<LevelPairs<'_>, u64>) = Default::default();
-    let (mut streams, mut entry_count) = (FrameBuilder::default(), 0);
+    let mut streams = FrameBuilder::default();
+    let mut entry_count = 0;
     for stream_rows in rows.chunk_by(|a, b| a.stream == b.stream) {
         let mut minutes: BTreeMap<(i64, u64), u64> = BTreeMap::new();
         let mut last: Option<(LevelPairs<'_>, u64)> = None;

@@ -72,7 +72,8 @@ impl<'a> NgramHasher<'a> {
 
     /// Calls `emit` with each hash, and with whether its n-gram looks like part of a hex ID.
     pub(super) fn for_each_hash(&mut self, text: &'a str, mut emit: impl FnMut(u64, bool)) {
-        let (bytes, mut offset) = (text.as_bytes(), 0);
+        let bytes = text.as_bytes();
+        let mut offset = 0;
         while offset < bytes.len() {
             let start = offset;
             while let Some(byte) = bytes.get(offset)
@@ -128,10 +129,12 @@ fn is_between_digits(bytes: &[u8], offset: usize) -> bool {
 }
 
 fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64, bool)) {
-    let (mut ngram, mut hashes) = (0u64, [u64::MAX; MINIMIZER_WINDOW]);
+    let mut ngram = 0u64;
+    let mut hashes = [u64::MAX; MINIMIZER_WINDOW];
     // The lengths of two suffixes of the bytes read so far: the longest one with only ASCII letters and `_`,
     // and the longest one with only ASCII characters.
-    let (mut letter_count, mut ascii_count) = (0usize, 0usize);
+    let mut letter_count = 0usize;
+    let mut ascii_count = 0usize;
     let mut last_minimizer = 0;
     for (offset, byte) in run.iter().enumerate() {
         ngram = (ngram << 8 | u64::from(*byte)) & 0xff_ffff_ffff;
@@ -164,7 +167,8 @@ fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64, b
 /// Returns whether an n-gram has only hex digits, and is neither a word nor a decimal number.
 fn is_hex_id(ngram: &[u8]) -> bool {
     // Avoid branches, which random digits make unpredictable.
-    let (mut digit_count, mut letter_count) = (0usize, 0usize);
+    let mut digit_count = 0usize;
+    let mut letter_count = 0usize;
     for byte in ngram {
         digit_count += usize::from(byte.is_ascii_digit());
         letter_count += usize::from((b'a'..=b'f').contains(byte));
@@ -175,7 +179,8 @@ fn is_hex_id(ngram: &[u8]) -> bool {
 /// Replaces the two non-ASCII characters that case-fold to ASCII letters: the long s (U+017F) and the Kelvin
 /// sign (U+212A).
 fn fold_unicode_letters(run: &mut Vec<u8>) {
-    let (mut from, mut to) = (0, 0);
+    let mut from = 0;
+    let mut to = 0;
     while from < run.len() {
         let (byte, len) = match run[from..] {
             [0xc5, 0xbf, ..] => (b's', 2),

@@ -42,7 +42,8 @@ impl LineLengths {
         let input = &mut Reader::new(bytes);
         check_version(input, VERSION)?;
         EncodedFrame::skip(input)?;
-        let (content, mut end) = (frame::read(input)?, 1);
+        let content = frame::read(input)?;
+        let mut end = 1;
         let width = content.first().copied().unwrap_or_default();
         let planes = BytePlanes::locate(&mut end, &content, header.row_count(), width)?;
         if end == content.len() {
@@ -70,11 +71,13 @@ impl RowTimes {
     pub fn read(header: &BlockHeader, bytes: &[u8]) -> Result<Self, Error> {
         let frames = &mut Reader::new(bytes);
         check_version(frames, VERSION)?;
-        let (content, rows) = (frame::read(frames)?, header.row_count());
+        let content = frame::read(frames)?;
+        let rows = header.row_count();
         let input = &mut Reader::new(&content);
         let unit = 1000i64.checked_pow(u32::from(input.u8()?));
         let unit = unit.ok_or_else(|| Error::corrupt("log block timestamps have an invalid unit"))?;
-        let (mut time, width) = (input.i64()?, input.u8()?);
+        let mut time = input.i64()?;
+        let width = input.u8()?;
         let mut end = 0;
         let deltas = BytePlanes::locate(&mut end, input.rest(), rows, width)?.to_vec(input.rest());
         let times = deltas.into_iter().map(|delta| {
@@ -108,7 +111,8 @@ pub(super) fn write(rows: &[BlockRow<'_>], out: &mut Vec<u8>) {
     writer.u8(byte_width(&deltas));
     content.push_planes(&deltas, byte_width(&deltas));
     let lengths: Vec<u64> = rows.iter().map(|row| row.line.len() as u64).collect();
-    let (mut lengths_frame, width) = (FrameBuilder::default(), byte_width(&lengths));
+    let mut lengths_frame = FrameBuilder::default();
+    let width = byte_width(&lengths);
     lengths_frame.writer().u8(width);
     lengths_frame.push_planes(&lengths, width);
     out.push(VERSION);

@@ -29,9 +29,11 @@ pub fn for_each_row(
     texts: &[u8],
     visit: &mut dyn FnMut(usize, &LogRow<'_>) -> Result<(), Error>,
 ) -> Result<(), Error> {
-    let (mut lines, mut metadata) = (LineReader::read(header, texts)?, MetadataReader::read(header, texts)?);
-    let (mut line, mut values, names) =
-        (Vec::new(), MetadataBuffer::default(), metadata.select_names(|_| true));
+    let mut lines = LineReader::read(header, texts)?;
+    let mut metadata = MetadataReader::read(header, texts)?;
+    let mut line = Vec::new();
+    let mut values = MetadataBuffer::default();
+    let names = metadata.select_names(|_| true);
     for (stream_index, stream) in header.streams.iter().enumerate() {
         lines.seek(stream.rows.clone());
         metadata.seek(stream.rows.clone());

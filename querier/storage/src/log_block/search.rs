@@ -180,7 +180,9 @@ pub(crate) struct BlockMatcher<'s> {
 
 impl<'s> BlockMatcher<'s> {
     pub(crate) fn new(line_filters: &'s LineFilters) -> Self {
-        let (template_matches, column_matches, token_matches) = (Vec::new(), Vec::new(), HashMap::default());
+        let template_matches = Vec::new();
+        let column_matches = Vec::new();
+        let token_matches = HashMap::default();
         Self { line_filters, template_matches, column_matches, token_matches, token: Vec::new() }
     }
 
@@ -223,7 +225,8 @@ impl<'s> BlockMatcher<'s> {
         template: usize,
     ) -> Result<TemplateMatch, Error> {
         let is_single_literal = matches!(&self.line_filters.filters[..], [PreparedFilter { literals, .. }] if literals.len() == 1);
-        let (mut combined, mut literal_index) = (MatchResult::Yes, 0);
+        let mut combined = MatchResult::Yes;
+        let mut literal_index = 0;
         for filter in &self.line_filters.filters {
             let mut found = if filter.literals.is_empty() { MatchResult::Maybe } else { MatchResult::No };
             for literal in &filter.literals {
@@ -289,7 +292,9 @@ impl<'s> BlockMatcher<'s> {
         let mut columns = lines.row_index.columns(template).iter();
         // Both states have a bit for each prefix of the literal that ends at the current position.
         // `constant_state` matches only constant text, and `state` also matches tokens.
-        let (mut constant_state, mut state, mut crosses_token_boundary) = (0u128, 0u128, false);
+        let mut constant_state = 0u128;
+        let mut state = 0u128;
+        let mut crosses_token_boundary = false;
         for byte in line.iter().copied() {
             if byte != PLACEHOLDER as u8 {
                 let mask = literal.byte_masks[usize::from(byte)];
@@ -362,7 +367,8 @@ fn any_token_contains(
 /// Returns all literal prefixes that can end inside a token, starting from `initial`. `mask` has the
 /// literal's positions that the token's bytes can match.
 fn advance_through_token(initial: u128, mask: u128) -> u128 {
-    let (mut reachable, mut frontier) = (0, initial & mask);
+    let mut reachable = 0;
+    let mut frontier = initial & mask;
     while frontier & !reachable != 0 {
         reachable |= frontier;
         frontier = frontier << 1 & mask;

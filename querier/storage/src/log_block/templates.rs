@@ -66,8 +66,10 @@ pub(super) fn extract_templates<'a>(rows: &[BlockRow<'a>]) -> BlockTemplates<'a>
     let (mut clusters, mut clusters_by_skeleton): (Vec<GroupCluster<'a>>, FastHashMap<String, Vec<usize>>) =
         Default::default();
     // `variable_tokens` holds the variable tokens of all rows, concatenated.
-    let (mut row_groups, mut variable_tokens) = (Vec::with_capacity(rows.len()), Vec::new());
-    let (mut tokens, mut template) = (Vec::new(), String::new());
+    let mut row_groups = Vec::with_capacity(rows.len());
+    let mut variable_tokens = Vec::new();
+    let mut tokens = Vec::new();
+    let mut template = String::new();
     for row in rows {
         if !tokenize(row.line, &mut tokens, &mut template) {
             row_groups.push(None);
@@ -140,7 +142,9 @@ fn skeleton(line: &str, tokens: &[LineToken<'_>]) -> String {
 /// Rebuilds a line with different tokens. Each item of `tokens` is a pair: the original token's length in
 /// bytes, and the replacement text or `None` for a placeholder.
 fn replace_tokens<'a>(line: &str, tokens: impl Iterator<Item = (usize, Option<&'a str>)>) -> String {
-    let (bytes, mut text, mut from) = (line.as_bytes(), String::with_capacity(line.len()), 0);
+    let bytes = line.as_bytes();
+    let mut text = String::with_capacity(line.len());
+    let mut from = 0;
     for (len, token) in tokens {
         let start = from + bytes[from..].iter().take_while(|byte| !is_word_byte(**byte)).count();
         text.push_str(&line[from..start]);
@@ -163,7 +167,9 @@ impl<'a> BlockTemplates<'a> {
             tokens.iter().map(|token| token.text.len()).zip(cluster.tokens.iter().copied()),
         );
         let hasher = foldhash::fast::FixedState::default();
-        let (mut placeholder_columns, mut column_key, mut from) = (Vec::new(), hasher.hash_one("start"), 0);
+        let mut placeholder_columns = Vec::new();
+        let mut column_key = hasher.hash_one("start");
+        let mut from = 0;
         for (offset, _) in text.match_indices(PLACEHOLDER) {
             let literal = &text[from..offset];
             column_key = if ends_with_key_separator(&text.as_bytes()[..offset]) {

@@ -25,9 +25,11 @@ pub(super) fn tokenize<'a>(line: &'a str, tokens: &mut Vec<LineToken<'a>>, templ
     tokens.clear();
     template.clear();
     let bytes = line.as_bytes();
-    let (mut offset, mut copied) = (0, 0);
+    let mut offset = 0;
+    let mut copied = 0;
     while offset < bytes.len() {
-        let (start, mut classes) = (offset, 0);
+        let start = offset;
+        let mut classes = 0;
         while let Some(class) = bytes.get(offset).map(|byte| BYTE_CLASSES[usize::from(*byte)])
             && class != OTHER
         {

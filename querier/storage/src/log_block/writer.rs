@@ -89,7 +89,8 @@ impl LogBlockWriter {
             let value = self.append_text(value);
             self.pairs.push((name, value));
         }
-        let (time_ns, bytes) = (row.time_ns, row.bytes());
+        let time_ns = row.time_ns;
+        let bytes = row.bytes();
         self.rows.push(RowOffsets { stream, time_ns, line, pairs: first..self.pairs.len(), bytes });
     }
 
@@ -173,7 +174,8 @@ impl LogBlockWriter {
         header::write(&streams, &levels, &rows, &mut block.header);
         row_times::write(&rows, &mut block.row_times);
         minute_counts::write(&names, &rows, &mut block.minute_counts);
-        let (extracted, mut encoded_lines) = (templates::extract_templates(&rows), Vec::new());
+        let extracted = templates::extract_templates(&rows);
+        let mut encoded_lines = Vec::new();
         let mut filter = FilterBuilder::new();
         lines::write(version, &rows, &extracted, &mut filter, &mut encoded_lines);
         Writer::new(&mut block.texts).bytes(&encoded_lines);

@@ -8,7 +8,8 @@ use crate::window::keys::{self, KeySection};
 
 /// Decodes and validates all of a tenant's log blocks, and returns the number of records.
 pub(super) fn check_blocks(stored: &StoredTenant<'_>) -> Result<u64, Error> {
-    let (reader, mut count) = (stored.reader(), 0);
+    let reader = stored.reader();
+    let mut count = 0;
     for window_index in 0..stored.entry.window_count {
         let start_ms =
             stored.window_ms.saturating_add(stored.window_len_ms.saturating_mul(i64::from(window_index)));

@@ -24,13 +24,15 @@ impl CompactionWriter<'_, '_> {
     pub(super) fn compact_logs(&mut self, shard: &ShardSources, tenant: &Tenant) -> Result<u64, Error> {
         let prefix = keys::tenant(self.generation, shard.handle.id, tenant);
         let core = self.core;
-        let (window_ms, version) = (core.config.window_ms, core.log_block_version());
+        let window_ms = core.config.window_ms;
+        let version = core.log_block_version();
         let mut deletes: Vec<Arc<Tombstone>> =
             shard.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
         let expired =
             retention::expired_rule_tombstones(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
         deletes.extend(expired.iter().cloned());
-        let (mut block_counts, mut records) = (vec![0u32; usize::from(self.plan.windows)], 0);
+        let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
+        let mut records = 0;
         let mut sources = Vec::new();
         for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
             let reader = GenerationReader::new(
@@ -114,7 +116,9 @@ fn surviving_block(
     }
     let row_times = reader.log_row_times(header, number)?;
     let texts = get(keys::DATA, KeySection::LogTexts)?;
-    let (mut block, mut rows, mut last_stream) = (LogBlockWriter::with_version(version), 0, None);
+    let mut block = LogBlockWriter::with_version(version);
+    let mut rows = 0;
+    let mut last_stream = None;
     reader.attribute_corruption(for_each_row(header, &row_times, &texts, &mut |stream, row| {
         let labels = &header.streams[stream].labels;
         if last_stream.replace(stream) != Some(stream) {

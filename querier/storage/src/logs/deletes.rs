@@ -113,7 +113,8 @@ impl LogsQuery {
     /// Creates a query for the streams and time range of a deletion.
     pub(crate) fn from_deletion(deletion: &DeletionSpec) -> Self {
         let to_ns = |time_ms: i64| time_ms.saturating_mul(1_000_000);
-        let (start_ns, end_ns) = (to_ns(deletion.start_ms), to_ns(deletion.end_ms.saturating_add(1)));
+        let start_ns = to_ns(deletion.start_ms);
+        let end_ns = to_ns(deletion.end_ms.saturating_add(1));
         Self { matchers: deletion.selectors.clone(), start_ns, end_ns, ..Self::default() }
     }
 }

@@ -56,7 +56,8 @@ impl GenerationReader<'_> {
         headers: &[(u32, Arc<BlockHeader>)],
     ) -> Result<BlockMinuteCounts, Error> {
         let (from, to) = self.block_range(KeySection::LogMinutes, window_index);
-        let (mut counts, mut blocks) = (vec![None; headers.len()], headers.iter().zip(0..).peekable());
+        let mut counts = vec![None; headers.len()];
+        let mut blocks = headers.iter().zip(0..).peekable();
         self.scan(keys::DATA, &from, &to, &mut |key, minutes| {
             let number = keys::block_number(key)?;
             while blocks.next_if(|((candidate, _), _)| *candidate < number).is_some() {}
@@ -100,7 +101,8 @@ impl GenerationReader<'_> {
     pub(super) fn cached_log_filters(&self) -> Result<Option<Arc<LogBlockFilters>>, Error> {
         let load = || -> Result<LogBlockFilters, Error> {
             let (from, to) = self.block_range(KeySection::LogFilters, None);
-            let (mut filters, mut bytes) = (Vec::new(), 0usize);
+            let mut filters = Vec::new();
+            let mut bytes = 0usize;
             self.scan(keys::INDEX, &from, &to, &mut |key, filter| {
                 bytes += filter.len();
                 filters.push((keys::block_number(key)?, filter.to_vec()));

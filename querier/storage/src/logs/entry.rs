@@ -36,7 +36,8 @@ impl EventSignal for LogSignal {
             .map(|chunk| LogsChunk::read(Bytes::copy_from_slice(chunk)))
             .collect::<Result<_, _>>()
             .map_err(malformed)?;
-        let (mut section, mut accepted_chunks) = (Vec::new(), Vec::new());
+        let mut section = Vec::new();
+        let mut accepted_chunks = Vec::new();
         for chunk in chunks {
             if let Some(accepted) = filter_chunk(chunk, &context.dedup, rules, counts).map_err(malformed)? {
                 Writer::new(&mut section).bytes(accepted.encoded());

@@ -25,7 +25,8 @@ pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Err
     let mut count = 0;
     for (tenant, chunks) in chunks_by_tenant(writer.generation.class, job) {
         let prefix = keys::tenant(writer.generation, job.shard, &tenant);
-        let (mut rest, mut next_block) = (chunks.as_slice(), 0);
+        let mut rest = chunks.as_slice();
+        let mut next_block = 0;
         while !rest.is_empty() {
             let (group, later) = rest.split_at(group_len(rest, writer.max_decoded_bytes));
             count += write_blocks(&prefix, group, &window, job.log_block_version, &mut next_block, writer)?;
@@ -106,7 +107,9 @@ fn write_blocks(
     }
     // The chunk and row indexes keep records with equal timestamps in arrival order.
     sort_keys.sort_unstable();
-    let (mut block, mut number, mut pairs) = (LogBlockWriter::with_version(version), *next_block, Vec::new());
+    let mut block = LogBlockWriter::with_version(version);
+    let mut number = *next_block;
+    let mut pairs = Vec::new();
     let mut last = (0, 0);
     for ((slice, stream), _, chunk, row) in &sort_keys {
         let (service, labels) = &streams[*stream as usize];

@@ -29,7 +29,8 @@ impl MinuteTotals {
     /// Creates empty totals for a window, whose start and end are in milliseconds.
     pub(super) fn new(window: (i64, i64)) -> Self {
         let to_minutes = |ms: i64| (i128::from(ms) * 1_000_000).div_euclid(MINUTE_NS.into());
-        let (first, last) = (to_minutes(window.0), to_minutes(window.1) + 1);
+        let first = to_minutes(window.0);
+        let last = to_minutes(window.1) + 1;
         Self {
             first_ns: (first as i64).saturating_mul(MINUTE_NS),
             minute_count: usize::try_from(last - first + 1).unwrap_or(MAX_MINUTES).min(MAX_MINUTES),

@@ -64,7 +64,8 @@ impl StoreReader {
             } else {
                 // One range scan reads the filters in half the time that point reads need.
                 let block_key = |number| keys::block(reader.prefix(), KeySection::LogFilters, number);
-                let (from, to) = (block_key(*first), block_key(last + 1));
+                let from = block_key(*first);
+                let to = block_key(last + 1);
                 reader.scan(keys::INDEX, &from, &to, &mut |key, filter| {
                     test_filter(keys::block_number(key)?, filter)
                 })?;

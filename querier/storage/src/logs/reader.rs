@@ -255,8 +255,8 @@ impl StoreReader {
         // The retention cutoff may fall in the middle of a minute, which rules out per-minute counts.
         let by_minute = query.by_minute && start_ns == query.start_ns;
         let query = &LogsQuery { start_ns, by_minute, ..query.clone() };
-        let (mut windows, mut projections) =
-            (self.log_windows(query)?, ProjectionCache::new(query.projector.as_ref()));
+        let mut windows = self.log_windows(query)?;
+        let mut projections = ProjectionCache::new(query.projector.as_ref());
         // Start with few windows, because the first ones often satisfy the query, and increase the number
         // with each pass.
         let mut windows_per_pass = 3;
@@ -437,7 +437,8 @@ impl StoreReader {
         window_data: Vec<WindowData<'r>>,
     ) -> Result<Vec<RecordSource<'r>>, Error> {
         // Sources are numbered before pruning, so pruned blocks also count toward the order.
-        let (mut sources, mut source_index) = (Vec::new(), 0);
+        let mut sources = Vec::new();
+        let mut source_index = 0;
         for data in window_data {
             match data {
                 WindowData::Memory(shard, chunk) => {
@@ -450,9 +451,10 @@ impl StoreReader {
                         chunk.streams().iter().zip(&selected).filter(|(_, is_selected)| **is_selected);
                     let times = times.map(|(stream, _)| (stream.min_ns, stream.max_ns));
                     if let Some((min_ns, max_ns)) = enclosing_range(times) {
-                        let (first, end) =
-                            (window.0.saturating_mul(1_000_000), window.1.saturating_mul(1_000_000));
-                        let (min_ns, max_ns) = (min_ns.max(first), max_ns.min(end - 1));
+                        let first = window.0.saturating_mul(1_000_000);
+                        let end = window.1.saturating_mul(1_000_000);
+                        let min_ns = min_ns.max(first);
+                        let max_ns = max_ns.min(end - 1);
                         let order = first_order(shard, source_index);
                         source_index += 1;
                         sources.push(RecordSource {
@@ -497,8 +499,10 @@ impl StoreReader {
                         let streams = header.streams.iter().zip(0..);
                         let selected =
                             streams.filter(|(stream, _)| is_selected(stream)).map(|(_, index)| index);
-                        let (selected, tombstones) = (selected.collect(), Vec::new());
-                        let (number, header) = (*number, Arc::clone(header));
+                        let selected = selected.collect();
+                        let tombstones = Vec::new();
+                        let number = *number;
+                        let header = Arc::clone(header);
                         let mut block = SelectedBlock {
                             handle,
                             generation,

@@ -46,8 +46,9 @@ fn to_tombstones(tenant: &Tenant, rules: &[ExpiredLogs]) -> Result<Vec<Arc<Tombs
     let to_tombstone = |rule: &ExpiredLogs| {
         let log = parse_retention_selector(&rule.selector)
             .map_err(|reason| Error::Invalid(format!("retention_logs, {}: {reason}", rule.selector)))?;
-        let (start_ms, end_ms, log_query) =
-            (i64::MIN, rule.before_ms.saturating_sub(1), Some(log.to_string()));
+        let start_ms = i64::MIN;
+        let end_ms = rule.before_ms.saturating_sub(1);
+        let log_query = Some(log.to_string());
         let deletion = DeletionSpec {
             selectors: vec![log.matchers],
             start_ms,
@@ -133,7 +134,8 @@ pub(crate) fn has_expired_logs(
     if core.config.retention.log_rules().is_empty() {
         return Ok(false);
     }
-    let (cache, bytes_read) = (ReadCache::new(0, 0), AtomicU64::new(0));
+    let cache = ReadCache::new(0, 0);
+    let bytes_read = AtomicU64::new(0);
     for tenant in shard.tenants(core)? {
         let expired = expired_rule_tombstones(core, &tenant, end_ms, now_ms)?;
         for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {

@@ -96,7 +96,8 @@ pub(super) fn remove_deleted(
     chunk: &Arc<LogsChunk>,
     deletes: &mut LogDeleteFilter,
 ) -> Result<Option<Arc<LogsChunk>>, Error> {
-    let (mut remaining, mut last_stream) = (LogsWriter::new(), None);
+    let mut remaining = LogsWriter::new();
+    let mut last_stream = None;
     let labels: Vec<Vec<(&str, &str)>> =
         chunk.streams().iter().map(|stream| stream.labels.iter().collect()).collect();
     let rows = chunk.decompress()?;

@@ -59,7 +59,8 @@ impl StoreReader {
         (projections, visitor): (&mut ProjectionCache<'_>, &mut dyn LogsVisitor),
     ) -> Result<(), Error> {
         let SelectedBlock { handle, generation, number, header, tombstones, .. } = block;
-        let (reader, reads) = (self.generation_reader(*generation, handle.id), &query.reads);
+        let reader = self.generation_reader(*generation, handle.id);
+        let reads = &query.reads;
         let row_times = reader.required_block(keys::DATA, KeySection::LogHeads, *number)?;
         let texts = reader.required_block(keys::DATA, KeySection::LogTexts, *number)?;
         let metadata = reader.attribute_corruption(MetadataReader::read(header, &texts))?;
@@ -88,9 +89,10 @@ impl StoreReader {
             values: MetadataBuffer::default(),
         };
         for stream in block.streams() {
-            let (times, visitor_range) = (&row_times.times[stream.rows.clone()], visitor.time_range());
-            let (from_ns, until_ns) =
-                (query.start_ns.max(visitor_range.0), query.end_ns.min(visitor_range.1.saturating_add(1)));
+            let times = &row_times.times[stream.rows.clone()];
+            let visitor_range = visitor.time_range();
+            let from_ns = query.start_ns.max(visitor_range.0);
+            let until_ns = query.end_ns.min(visitor_range.1.saturating_add(1));
             let first = stream.rows.start + times.partition_point(|time_ns| *time_ns < from_ns);
             let end = stream.rows.start + times.partition_point(|time_ns| *time_ns < until_ns);
             if first >= end {
@@ -307,7 +309,8 @@ fn visit_chunk(
     {
         return Ok(());
     }
-    let (rows, mut pairs) = (chunk.decompress()?, Vec::new());
+    let rows = chunk.decompress()?;
+    let mut pairs = Vec::new();
     // Group the rows by stream, because visitors do setup work for each stream.
     let mut row_refs: Vec<(u32, u32)> = Vec::new();
     for ((stream, time_ns), row) in rows.row_keys().iter().zip(0..) {
@@ -348,7 +351,8 @@ fn visit_chunk(
 
 /// Iterates over rows in the query's direction, so that the visitor sees the first results early.
 fn in_scan_order<T>(rows: impl DoubleEndedIterator<Item = T>, forward: bool) -> impl Iterator<Item = T> {
-    let (mut from_start, mut from_end) = (None, None);
+    let mut from_start = None;
+    let mut from_end = None;
     if forward {
         from_start = Some(rows)
     } else {

@@ -30,7 +30,9 @@ fn posting_hash(name: &str, value: &str, id: u32) -> u64 {
 
 /// Reads all series with their samples and verifies that the postings match their labels.
 pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Error> {
-    let (reader, range, mut counts) = (stored.reader(), stored.range(), CheckCounts::default());
+    let reader = stored.reader();
+    let range = stored.range();
+    let mut counts = CheckCounts::default();
     let header_count = reader.series_count()?;
     let mut postings_checksum = 0u64;
     reader.scan_label_pairs(&mut |name, value, ids| {
@@ -73,7 +75,8 @@ pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Err
 
 /// Reads all exemplars and verifies that their timestamps are inside the window.
 pub(super) fn check_exemplars(stored: &StoredTenant<'_>) -> Result<(), Error> {
-    let (reader, range) = (stored.reader(), stored.range());
+    let reader = stored.reader();
+    let range = stored.range();
     let positions = (0..reader.series_count()?).collect();
     let mut cursor = ExemplarCursor::new(&reader, positions, DeletedExemplars::default())?;
     while let Some(position) = cursor.peek_position()? {

@@ -97,7 +97,8 @@ impl ChunkPool {
 
     /// Returns the chunks of a row to the free list.
     pub(crate) fn release(&mut self, row: BitRow) {
-        let (mut link, mut free) = (row.last, self.free_list);
+        let mut link = row.last;
+        let mut free = self.free_list;
         while let Some(chunk) = self.chunk_mut(link) {
             (link, free) = (std::mem::replace(&mut chunk.previous, free), link);
             self.used_chunks -= 1;
@@ -142,7 +143,8 @@ impl ChunkPool {
 
     /// Decodes the output of [`ChunkPool::encode`].
     pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let (free_list, used_chunks) = (input.u32()?, input.u64()? as usize);
+        let free_list = input.u32()?;
+        let used_chunks = input.u64()? as usize;
         let mut chunks = PagedVec::default();
         for _ in 0..input.count(size_of::<BitChunk>())? {
             let mut words = [[0u8; 4]; WORDS_PER_CHUNK];

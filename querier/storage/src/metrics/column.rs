@@ -73,7 +73,8 @@ impl<'a> SeriesColumn<'a> {
         until_ms: i64,
     ) -> Result<Option<RetainedData>, Error> {
         let is_deleted = |t_ms: i64| (from_ms..=until_ms).contains(&t_ms);
-        let (mut samples, mut index) = (Vec::new(), 0);
+        let mut samples = Vec::new();
+        let mut index = 0;
         self.read(&mut ScratchFileReader::default(), |offset, value| {
             let t_ms = window_ms + i64::from(offset);
             if !is_deleted(t_ms) {

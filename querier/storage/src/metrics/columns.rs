@@ -110,8 +110,9 @@ impl MemtableColumns {
 
     /// Returns whether there is enough sample data in memory to justify a spill.
     pub(crate) fn should_spill(&self) -> bool {
-        let (growing, packed, in_file) =
-            (self.chunks.bytes(), self.packed.spillable_bytes(), self.file_bytes());
+        let growing = self.chunks.bytes();
+        let packed = self.packed.spillable_bytes();
+        let in_file = self.file_bytes();
         let threshold = MIN_SPILL_BYTES
             .max(self.by_id.len() * MIN_SPILL_BYTES_PER_COLUMN)
             .max(in_file / SPILL_GROWTH_DIVISOR);

@@ -33,7 +33,9 @@ impl CompactionWriter<'_, '_> {
         let core = self.core;
         let rules = due_rules(core, input, tenant, self.plan.now_ms);
         let bucket_resets = self.find_bucket_resets(input, tenant, &rules)?;
-        let (shard, cache, bytes_read) = (input.handle.id, &self.cache, &self.bytes_read);
+        let shard = input.handle.id;
+        let cache = &self.cache;
+        let bytes_read = &self.bytes_read;
         let open_reader = |generation: &(i64, ManifestEntry)| {
             GenerationReader::new(core.read_context(), cache, *generation, shard, tenant, bytes_read)
         };
@@ -43,7 +45,8 @@ impl CompactionWriter<'_, '_> {
         let mut times = TimestampColumnInterner::new(core.config.hash_seed);
         let is_dense = self.writes_dense.load(Ordering::Relaxed);
         let mut block = if is_dense { ValueBlockBuilder::dense() } else { ValueBlockBuilder::sliced() };
-        let (mut block_number, mut samples) = (0, 0);
+        let mut block_number = 0;
+        let mut samples = 0;
         while let Some((series_labels, mut points)) = merged.next()? {
             downsample(&series_labels, &mut points, &rules, &bucket_resets);
             samples += points.len() as u64;
@@ -93,7 +96,8 @@ impl CompactionWriter<'_, '_> {
         if rules.is_empty() {
             return Ok(resets);
         }
-        let (core, shard) = (self.core, input.handle.id);
+        let core = self.core;
+        let shard = input.handle.id;
         let open_reader = |generation: &(i64, ManifestEntry)| {
             GenerationReader::new(
                 core.read_context(),
@@ -164,7 +168,8 @@ impl CompactionWriter<'_, '_> {
             );
             sources.push(ExemplarCursor::new(&reader, positions, deleted)?);
         }
-        let (mut block_number, mut body) = (0, Vec::new());
+        let mut block_number = 0;
+        let mut body = Vec::new();
         loop {
             let mut next: Option<u32> = None;
             for source in &mut sources {

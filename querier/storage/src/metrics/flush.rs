@@ -51,8 +51,11 @@ impl FlushWriter {
     ) -> Result<u64, Error> {
         let mut times = TimesBuilder::default();
         let mut block = ValueBlockBuilder::default();
-        let (mut block_number, mut file_reader) = (0, ScratchFileReader::default());
-        let (mut locations, mut with_exemplars, mut samples) = (Vec::new(), Vec::new(), 0);
+        let mut block_number = 0;
+        let mut file_reader = ScratchFileReader::default();
+        let mut locations = Vec::new();
+        let mut with_exemplars = Vec::new();
+        let mut samples = 0;
         for (_, entries) in series.label_sets() {
             let (points, exemplars) = collect_series(job, entries, &mut file_reader)?;
             if !exemplars.is_empty() {
@@ -194,7 +197,8 @@ fn collect_series<'a>(
     entries: &[SortedSeriesEntry],
     file_reader: &mut ScratchFileReader<'a>,
 ) -> Result<(SeriesPoints, Vec<Exemplar>), Error> {
-    let (mut columns, mut exemplars) = (Vec::new(), Vec::new());
+    let mut columns = Vec::new();
+    let mut exemplars = Vec::new();
     for memtable in &job.memtables {
         for column in entries.iter().filter_map(|series| memtable.tables.metrics.columns.get(&series.id)) {
             columns.push(column.points(file_reader, job.window_ms, i64::MIN, i64::MAX)?);

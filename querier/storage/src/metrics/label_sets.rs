@@ -114,7 +114,8 @@ impl LabelSnapshot {
         let pairs: Vec<(&str, &str)> = pairs.into_iter().map(|(pair, _)| pair).collect();
         let name_ranks = pairs.partition_point(|(name, _)| *name < METRIC_NAME) as u32
             ..pairs.partition_point(|(name, _)| *name <= METRIC_NAME) as u32;
-        let (mut ranks, mut series) = (Vec::new(), Vec::with_capacity(self.series.len()));
+        let mut ranks = Vec::new();
+        let mut series = Vec::with_capacity(self.series.len());
         for (id, set) in &self.series {
             let start = ranks.len();
             ranks.extend(self.sets.pair_ids(*set).map(|pair_id| rank_of[pair_id as usize]));

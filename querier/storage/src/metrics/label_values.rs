@@ -89,7 +89,8 @@ impl StoreReader {
     ) -> Result<Vec<String>, Error> {
         let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
         // The results of generations without deleted series are cached.
-        let (mut cacheable, mut uncached) = (Vec::with_capacity(self.handles.len()), Vec::new());
+        let mut cacheable = Vec::with_capacity(self.handles.len());
+        let mut uncached = Vec::new();
         let mut generations = Vec::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
@@ -182,7 +183,8 @@ impl StoreReader {
         matchers: &[Vec<Matcher>],
         generations: &[ShardGenerationRef],
     ) -> Result<Vec<String>, Error> {
-        let (mut strings, mut sorted_len) = (Vec::new(), 0);
+        let mut strings = Vec::new();
+        let mut sorted_len = 0;
         for generation in generations {
             self.check_cancel()?;
             for string in self.cached_strings(label, matchers, std::slice::from_ref(generation))?.iter() {
@@ -312,7 +314,8 @@ fn collect_from_generation(
             Ok(true)
         });
     };
-    let (mut scanned, mut is_over_budget) = (0, false);
+    let mut scanned = 0;
+    let mut is_over_budget = false;
     reader.scan_label_values(label, &mut |value, encoded| {
         if collector.is_past_end(value) {
             return Ok(false);

@@ -38,7 +38,8 @@ impl PackedPages {
     /// Packs the columns into pages, and writes each column's offset to the `&mut u32` that is paired with
     /// it.
     fn from_columns<'a>(columns: impl Iterator<Item = (EncodedSamples<'a>, &'a mut u32)>) -> Self {
-        let (mut pages, mut bytes) = (Vec::<Vec<u8>>::new(), Vec::new());
+        let mut pages = Vec::<Vec<u8>>::new();
+        let mut bytes = Vec::new();
         for (floats, offset) in columns {
             bytes.clear();
             floats.pack(&mut bytes);
@@ -73,7 +74,8 @@ pub(super) fn index_of_id(series: &[(u32, u32)], id: u32) -> Option<usize> {
 /// Encodes a list of series IDs in ascending order, each with an offset.
 pub(super) fn encode_offsets(series: &[(u32, u32)], out: &mut Writer<'_>) {
     out.u64(series.len() as u64);
-    let (mut previous_id, mut previous_offset) = (0u32, 0u32);
+    let mut previous_id = 0u32;
+    let mut previous_offset = 0u32;
     for &(id, offset) in series {
         out.u64(u64::from(id.wrapping_sub(previous_id)));
         out.u64(u64::from(offset.wrapping_sub(previous_offset)));
@@ -84,7 +86,9 @@ pub(super) fn encode_offsets(series: &[(u32, u32)], out: &mut Writer<'_>) {
 /// Decodes the output of [`encode_offsets`].
 pub(super) fn decode_offsets(input: &mut Reader<'_>) -> Result<Box<[(u32, u32)]>, CodecError> {
     let count = input.count(2)?;
-    let (mut series, mut id, mut offset) = (Vec::with_capacity(count), 0u32, 0u32);
+    let mut series = Vec::with_capacity(count);
+    let mut id = 0u32;
+    let mut offset = 0u32;
     for _ in 0..count {
         (id, offset) = (id.wrapping_add(input.u32()?), offset.wrapping_add(input.u32()?));
         series.push((id, offset));
@@ -190,8 +194,9 @@ impl PackedColumns {
 
     /// Decodes the output of [`PackedColumns::encode`].
     pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let (series, mut pages, mut non_floats) =
-            (decode_offsets(input)?, PackedPages::default(), Vec::new());
+        let series = decode_offsets(input)?;
+        let mut pages = PackedPages::default();
+        let mut non_floats = Vec::new();
         for _ in 0..input.count(1)? {
             let page = input.bytes()?;
             pages.bytes += page.len();

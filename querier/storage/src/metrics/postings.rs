@@ -107,7 +107,9 @@ impl HeadPostings {
     /// Returns the pair IDs of encoded labels, or `None` if the labels are malformed or any pair is new.
     #[inline]
     fn lookup_encoded(&self, labels: &[u8]) -> Option<PairIds> {
-        let (mut input, mut pair_ids, mut previous_name) = (Reader::new(labels), PairIds::new(), None);
+        let mut input = Reader::new(labels);
+        let mut pair_ids = PairIds::new();
+        let mut previous_name = None;
         for _ in 0..input.u64().ok()? {
             let pair = (input.bytes().ok()?, input.bytes().ok()?);
             pair_ids.push(self.find_pair(pair).filter(|_| previous_name.replace(pair.0) < Some(pair.0))?);

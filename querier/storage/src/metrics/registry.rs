@@ -301,7 +301,8 @@ impl SeriesRegistry {
     }
 
     fn fill_slot(&mut self, series: HeadSeries) -> u32 {
-        let (id, slot) = (series.id, self.free_slots.pop().unwrap_or_else(|| self.slots.push(None) as u32));
+        let id = series.id;
+        let slot = self.free_slots.pop().unwrap_or_else(|| self.slots.push(None) as u32);
         if let Some(entry) = self.slots.get_mut(slot as usize) {
             *entry = Some(series);
         }
@@ -362,7 +363,8 @@ impl SeriesRegistry {
         series.set_flag(SeriesFlag::Evicted, true);
         series.set_flag(SeriesFlag::HasRow, false);
         series.announced_epoch = series.announced_epoch.max(epoch);
-        let (tenant, fingerprint) = (series.tenant, series.fingerprint);
+        let tenant = series.tenant;
+        let fingerprint = series.fingerprint;
         self.unlink_fingerprint(tenant, fingerprint, slot);
     }
 
@@ -387,7 +389,9 @@ impl SeriesRegistry {
 
     fn remove(&mut self, slot: u32) {
         let Some(series) = series_at(&self.slots, slot) else { return };
-        let (id, tenant, fingerprint) = (series.id, series.tenant, series.fingerprint);
+        let id = series.id;
+        let tenant = series.tenant;
+        let fingerprint = series.fingerprint;
         if series.has_flag(SeriesFlag::AwaitsRow) {
             let mut row = Vec::new();
             self.encode(id, &mut Writer::new(&mut row));

@@ -120,7 +120,8 @@ impl ValueLayout {
     }
 
     fn read(input: &mut BitReader<'_>) -> Self {
-        let (scale, width) = (input.read(SCALE_BITS) as u8, input.read(WIDTH_BITS) as u8);
+        let scale = input.read(SCALE_BITS) as u8;
+        let width = input.read(WIDTH_BITS) as u8;
         Self { scale, width, shift: input.read(Self::shift_bits(scale)) as u8 }
     }
 }
@@ -163,11 +164,16 @@ impl SampleEncoder {
     /// Decodes the output of [`SampleEncoder::encode`].
     #[inline]
     pub(super) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let (last, len, offset, step) = (input.u64()?, input.u32()?, input.u32()?, input.u32()?);
+        let last = input.u64()?;
+        let len = input.u32()?;
+        let offset = input.u32()?;
+        let step = input.u32()?;
         let row = BitRow::decode(input)?;
         let layout = ValueLayout { scale: input.u8()?, width: input.u8()?, shift: input.u8()? };
-        let (wasted_bits, flags) = (input.u8()?, input.u8()?);
-        let (is_unsorted, is_spilled) = (flags & 1 != 0, flags & 2 != 0);
+        let wasted_bits = input.u8()?;
+        let flags = input.u8()?;
+        let is_unsorted = flags & 1 != 0;
+        let is_spilled = flags & 2 != 0;
         Ok(Self { last, len, offset, step, row, layout, wasted_bits, is_unsorted, is_spilled })
     }
 
@@ -221,7 +227,8 @@ impl SampleEncoder {
         let mut new = decimals
             .find(|layout| layout.to_exact_number(value).is_some())
             .unwrap_or(ValueLayout { scale: XOR_SCALE, ..old });
-        let (last, number) = (new.to_nearest_number(old.to_value(self.last)), new.to_nearest_number(value));
+        let last = new.to_nearest_number(old.to_value(self.last));
+        let number = new.to_nearest_number(value);
         new.shift = match new.scale {
             XOR_SCALE => ((last ^ number).trailing_zeros() % u64::BITS) as u8,
             _ => {
@@ -246,7 +253,8 @@ impl SampleEncoder {
             Err(_) => (LONG_STEP, step),
         };
         let difference = fitted.unwrap_or_else(|| self.choose_layout(value));
-        let (ValueLayout { scale, width, shift }, row) = (self.layout, &mut self.row);
+        let ValueLayout { scale, width, shift } = self.layout;
+        let row = &mut self.row;
         if kind == SAME_STEP && fitted.is_some() {
             chunks.put(row, 0, 1);
         } else {
@@ -281,7 +289,8 @@ enum BitStorage<'a> {
 impl<'a> EncodedSamples<'a> {
     /// Appends the packed form, which [`EncodedSamples::from_packed`] reads, to `buffer`.
     pub(crate) fn pack(&self, buffer: &mut Vec<u8>) {
-        let (out, mut bytes) = (&mut Writer::new(buffer), RowBytes::new());
+        let out = &mut Writer::new(buffer);
+        let mut bytes = RowBytes::new();
         match self.bits {
             BitStorage::Chunked(row, chunks) => chunks.copy_exact(row, &mut bytes),
             BitStorage::Packed(..) => self.copy_complete_bytes(&mut bytes),
@@ -293,7 +302,8 @@ impl<'a> EncodedSamples<'a> {
     /// Returns a view of the samples that [`EncodedSamples::pack`] wrote at the start of `bytes`.
     pub(crate) fn from_packed(bytes: &'a [u8]) -> Self {
         let mut input = Reader::new(bytes);
-        let (header, byte_len) = (input.u64().unwrap_or(0), input.u64().unwrap_or(0));
+        let header = input.u64().unwrap_or(0);
+        let byte_len = input.u64().unwrap_or(0);
         let bits = BitStorage::Packed(byte_len as usize, input.rest());
         Self { len: (header >> 2) as u32, is_spilled: header & 2 != 0, is_unsorted: header & 1 != 0, bits }
     }
@@ -348,15 +358,20 @@ impl<'a> EncodedSamples<'a> {
             }
         };
         let input = &mut BitReader::new(bytes, 0);
-        let (mut offset, mut step, mut last, mut layout) = (0u32, 0u32, 0u64, ValueLayout::default());
+        let mut offset = 0u32;
+        let mut step = 0u32;
+        let mut last = 0u64;
+        let mut layout = ValueLayout::default();
         for _ in 0..self.len {
-            let (next, width) = (input.peek(), u32::from(layout.width));
+            let next = input.peek();
+            let width = u32::from(layout.width);
             let difference = if next & 1 == 0 && width < PEEK_BITS {
                 input.skip(width + 1);
                 next >> 1 & mask(width)
             } else {
                 if input.read(1) == 1 {
-                    let (kind, has_layout) = (input.read(2) as u32, input.read(1) == 1);
+                    let kind = input.read(2) as u32;
+                    let has_layout = input.read(1) == 1;
                     let time = input.read(TIME_BITS[kind as usize]) as u32;
                     step =
                         if kind <= NEAR_STEP { step.wrapping_add_signed((time as i8).into()) } else { time };

@@ -71,7 +71,8 @@ impl LoadedBlocks {
 
     /// Releases all blocks, which invalidates all runs.
     pub(crate) fn clear(&mut self) {
-        let (scratch, has_downsampled) = (std::mem::take(&mut self.scratch), self.has_downsampled);
+        let scratch = std::mem::take(&mut self.scratch);
+        let has_downsampled = self.has_downsampled;
         *self = Self { scratch, has_downsampled, ..Self::default() };
     }
 
@@ -102,7 +103,8 @@ impl LoadedBlocks {
         let values = self.values(block)?;
         let slot = location.slot as usize;
         let from_ms = if values.has_histograms(slot)? { i64::MIN } else { from_ms };
-        let (number, is_downsampled) = (values.times_number(slot)?, values.is_downsampled(slot)?);
+        let number = values.times_number(slot)?;
+        let is_downsampled = values.is_downsampled(slot)?;
         self.has_downsampled |= is_downsampled;
         let per_block = reader.columns_per_block() as u32;
         let times = self.load_time_block(reader, number / per_block)?;
@@ -146,7 +148,8 @@ impl LoadedBlocks {
         let mut scratch = std::mem::take(&mut self.scratch);
         for run in runs {
             let t_ms = self.times(run.times, run.column)?;
-            let (from, to) = (run.from as usize, run.to as usize);
+            let from = run.from as usize;
+            let to = run.to as usize;
             let first_ms = t_ms.get(from).copied().ok_or_else(missing_block_error)?;
             let buffer = merger.buffer_for(first_ms);
             self.values(run.block)?.append(run.slot as usize, t_ms, from..to, &mut scratch, buffer)?;

@@ -74,7 +74,9 @@ struct SampleCollector {
 
 impl SampleCollector {
     fn new(max_samples: u64, max_labels: Option<Labels>) -> Self {
-        let (by_fingerprint, series, blocks) = (FastMap::default(), Vec::new(), LoadedBlocks::default());
+        let by_fingerprint = FastMap::default();
+        let series = Vec::new();
+        let blocks = LoadedBlocks::default();
         Self { by_fingerprint, series, blocks, samples: 0, max_samples, max_labels }
     }
 
@@ -237,7 +239,8 @@ impl StoreReader {
         finish: FinishSeriesFn<'_>,
     ) -> Result<(SeriesList, bool), Error> {
         let mut collector = SampleCollector::new(max_samples, max_labels.cloned());
-        let (mut generations, mut shards) = (Vec::new(), Vec::with_capacity(self.handles.len()));
+        let mut generations = Vec::new();
+        let mut shards = Vec::with_capacity(self.handles.len());
         for handle in self.handles.iter() {
             self.check_cancel_at(0)?;
             let from = generations.len();
@@ -256,7 +259,8 @@ impl StoreReader {
             shards,
             |ShardScan { id, generations: generation_range, mut deletes }| {
                 self.check_cancel_at(0)?;
-                let (generations, mut has_any) = (&generations[generation_range], false);
+                let generations = &generations[generation_range];
+                let mut has_any = false;
                 let keyed_generations = generations.iter().map(|generation| (id, generation));
                 let key = (generations.len() >= CACHE_MIN_GENERATIONS).then(|| {
                     self.match_cache_key(CacheKeyKind::MatchingGenerations, matchers, keyed_generations)

@@ -64,8 +64,11 @@ impl SpillIndex {
         std::fs::create_dir_all(dir).map_err(io_error)?;
         let file = tempfile::Builder::new().prefix("scratch-").tempfile_in(dir).map_err(io_error)?;
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, file.as_file());
-        let (mut series, mut end, mut hasher) = (Vec::with_capacity(rows.len()), 0, Xxh3::new());
-        let (mut previous_file, mut bytes) = (ScratchFileReader::default(), RowBytes::new());
+        let mut series = Vec::with_capacity(rows.len());
+        let mut end = 0;
+        let mut hasher = Xxh3::new();
+        let mut previous_file = ScratchFileReader::default();
+        let mut bytes = RowBytes::new();
         for (id, spilled_row, append) in rows {
             bytes.clear();
             if let Some(spilled_row) = spilled_row {
@@ -83,7 +86,8 @@ impl SpillIndex {
         out.flush().map_err(io_error)?;
         drop(out);
         let (file, path) = file.keep().map_err(|failure| io_error(failure.error))?;
-        let (hash, is_checkpointed) = (hasher.digest(), AtomicBool::new(false));
+        let hash = hasher.digest();
+        let is_checkpointed = AtomicBool::new(false);
         let scratch =
             ScratchFile { file, path, len: end, hash, is_checkpointed, corruption: OnceLock::new() };
         Ok(Self { scratch: Arc::new(scratch), series: series.into() })
@@ -100,11 +104,14 @@ impl SpillIndex {
     /// Decodes the output of [`SpillIndex::encode`] and opens its file in `dir`. Verifies the entire file,
     /// because a power loss may have discarded any part of it.
     pub(super) fn decode(input: &mut Reader<'_>, dir: &Path) -> Result<Self, Error> {
-        let (path, hash, series) = (dir.join(input.str()?), input.u64()?, decode_offsets(input)?);
+        let path = dir.join(input.str()?);
+        let hash = input.u64()?;
+        let series = decode_offsets(input)?;
         let len = series.last().map_or(0, |(_, end)| *end as usize);
         let io_error = |error: io::Error| Error::io("read", &path, &error);
         let file = File::open(&path).map_err(io_error)?;
-        let (mut hasher, mut buffer) = (Xxh3::new(), vec![0u8; BUFFER_BYTES]);
+        let mut hasher = Xxh3::new();
+        let mut buffer = vec![0u8; BUFFER_BYTES];
         for start in (0..len).step_by(BUFFER_BYTES) {
             let bytes = &mut buffer[..BUFFER_BYTES.min(len - start)];
             file.read_exact_at(bytes, start as u64).map_err(io_error)?;
@@ -180,8 +187,9 @@ pub(crate) struct ScratchFileReader<'a> {
 impl<'a> ScratchFileReader<'a> {
     /// Returns the bytes of a row after verifying its checksum.
     pub(super) fn read(&mut self, spilled_row: SpilledRow<'a>) -> Result<&[u8], Error> {
-        let (scratch, start, end) =
-            (spilled_row.scratch, spilled_row.start as usize, spilled_row.end as usize);
+        let scratch = spilled_row.scratch;
+        let start = spilled_row.start as usize;
+        let end = spilled_row.end as usize;
         let existing = self.buffers.iter().position(|(file, ..)| std::ptr::eq(*file, scratch));
         let index = existing.unwrap_or_else(|| {
             self.buffers.push((scratch, 0, Vec::new()));

@@ -30,7 +30,8 @@ impl StoreReader {
         until: Option<&Labels>,
     ) -> Result<Vec<Labels>, Error> {
         let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
-        let (mut in_memory, mut on_disk) = (Vec::new(), Vec::new());
+        let mut in_memory = Vec::new();
+        let mut on_disk = Vec::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
             let (generations, mut deletes) = {
@@ -91,7 +92,8 @@ impl StoreReader {
     /// [`Error::CorruptRange`] if data in the range is lost.
     pub fn sample_time_bounds(&self, start_ms: i64, end_ms: i64) -> Result<Option<(i64, i64)>, Error> {
         let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(None) };
-        let (mut first_ms, mut last_ms) = (i64::MAX, i64::MIN);
+        let mut first_ms = i64::MAX;
+        let mut last_ms = i64::MIN;
         let mut add = |window_ms: i64, span_ms: i64| {
             (first_ms, last_ms) =
                 (first_ms.min(window_ms), last_ms.max(window_ms.saturating_add(span_ms - 1)));
@@ -107,7 +109,8 @@ impl StoreReader {
                 add(window_ms, self.core.config.window_ms);
             }
         }
-        let (first_ms, last_ms) = (first_ms.max(range.from_ms), last_ms.min(range.until_ms));
+        let first_ms = first_ms.max(range.from_ms);
+        let last_ms = last_ms.min(range.until_ms);
         Ok((first_ms <= last_ms).then_some((first_ms, last_ms)))
     }
 
@@ -129,7 +132,8 @@ impl StoreReader {
             let until = range.until_ms.saturating_add(1).min(start_ms.saturating_add(span_ms));
             until.saturating_sub(from).max(0) as f64 / span_ms as f64
         };
-        let (mut series, mut samples) = (0, 0.0);
+        let mut series = 0;
+        let mut samples = 0.0;
         for handle in self.handles.iter() {
             self.check_cancel()?;
             let (mut max_series, generations) = {

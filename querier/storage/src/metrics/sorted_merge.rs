@@ -123,7 +123,8 @@ impl<'a> GenerationCursor<'a> {
             named -= &nameless;
         }
         reader.scan_series(&unordered, &mut |_, series| on_unordered(series.labels()?))?;
-        let (named, nameless) = (named.into_iter(), nameless.into_iter());
+        let named = named.into_iter();
+        let nameless = nameless.into_iter();
         Ok(Some(Self { reader, named, nameless, index_block: None }))
     }
 

@@ -108,7 +108,8 @@ impl MetricsTable {
         tenant: u32,
         registry: &SeriesRegistry,
     ) -> Result<(), Error> {
-        let (Self { columns, catalog, .. }, mut file_reader) = (self, ScratchFileReader::default());
+        let Self { columns, catalog, .. } = self;
+        let mut file_reader = ScratchFileReader::default();
         catalog.clear_times(tenant);
         let is_in_tenant = |id: &&u32| registry.get(**id).is_some_and(|series| series.tenant == tenant);
         for id in columns.keys().filter(is_in_tenant) {
@@ -136,7 +137,8 @@ impl MetricsTable {
         dir: &Path,
         registry: &mut SeriesRegistry,
     ) -> Result<Self, Error> {
-        let (columns, samples) = (MemtableColumns::decode(input, dir)?, input.u64()?);
+        let columns = MemtableColumns::decode(input, dir)?;
+        let samples = input.u64()?;
         Ok(Self { columns, samples, catalog: CatalogBuilder::decode_checkpoint(input, registry)? })
     }
 }

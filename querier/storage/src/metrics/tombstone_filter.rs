@@ -20,8 +20,8 @@ impl StoreReader {
         }
         // Widen the range, because some queries consider entire windows, which can extend beyond either end.
         let longest_ms = self.max_generation_span_ms();
-        let (from_ms, until_ms) =
-            (range.from_ms.saturating_sub(longest_ms), range.until_ms.saturating_add(longest_ms));
+        let from_ms = range.from_ms.saturating_sub(longest_ms);
+        let until_ms = range.until_ms.saturating_add(longest_ms);
         shard.tombstones.for_samples(&self.tenant, from_ms, until_ms)
     }
 
@@ -57,7 +57,8 @@ impl StoreReader {
                 ids |= reader.select(selector)?;
             }
         }
-        let (mut deleted, mut blocks) = (RoaringBitmap::new(), LoadedBlocks::default());
+        let mut deleted = RoaringBitmap::new();
+        let mut blocks = LoadedBlocks::default();
         reader.scan_series(&ids, &mut |id, series| {
             let row = series.to_row(series.labels()?);
             let ranges =

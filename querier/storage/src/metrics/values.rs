@@ -175,7 +175,8 @@ impl ValueBlock {
             directory.push(DirectoryEntry { times_number, bytes: offset..end, dense });
             offset = end;
         }
-        let (bytes, dense) = (body.len() + dense.memory_bytes(), dense.finish()?);
+        let bytes = body.len() + dense.memory_bytes();
+        let dense = dense.finish()?;
         Ok(Self { sliced, body, directory, dense, bytes })
     }
 
@@ -306,7 +307,8 @@ impl EncodedSeries<'_> {
     ) -> Result<(), Error> {
         let input = &mut Reader::new(self.bytes);
         let flags = input.u8()?;
-        let (count, base) = (times.len(), out.len());
+        let count = times.len();
+        let base = out.len();
         // If the series has only floats, decoding can stop at the end of the range.
         let decode_count = if flags == HAS_FLOATS { to } else { count };
         if flags & IS_DENSE != 0 {
@@ -325,7 +327,8 @@ impl EncodedSeries<'_> {
         }
         if flags & HAS_STARTS != 0 {
             out.start_ms.resize(base, 0);
-            let (mut previous, mut index) = (0i64, 0);
+            let mut previous = 0i64;
+            let mut index = 0;
             input.i64s(count, |difference| {
                 previous = previous.wrapping_add(difference);
                 if (from..to).contains(&index) {
@@ -379,7 +382,8 @@ fn append_slices(
         let slice = &mut Reader::new(input.raw(len)?);
         let first = number * SAMPLES_PER_SLICE;
         let size = (count - first).min(SAMPLES_PER_SLICE);
-        let (from, to) = (from.max(first), to.min(first + size));
+        let from = from.max(first);
+        let to = to.min(first + size);
         if from < to {
             append_floats(slice, size, from - first..to - first, to - first, scratch, out)?;
             if !slice.is_empty() {

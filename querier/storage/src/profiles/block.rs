@@ -48,7 +48,8 @@ pub(super) fn compress_columns(columns: &[Vec<u8>]) -> Vec<u8> {
 
 /// Decodes the output of [`compress_columns`].
 pub(super) fn decompress_columns<const N: usize>(bytes: &[u8]) -> Result<[Vec<u8>; N], Error> {
-    let (mut input, mut columns) = (skip_version(bytes)?, [const { Vec::new() }; N]);
+    let mut input = skip_version(bytes)?;
+    let mut columns = [const { Vec::new() }; N];
     for column in &mut columns {
         *column = frame::read(&mut input)?;
     }
@@ -57,7 +58,8 @@ pub(super) fn decompress_columns<const N: usize>(bytes: &[u8]) -> Result<[Vec<u8
 
 /// Returns the stored value with the headers of a block.
 pub(super) fn encode_headers(headers: &[IndexedHeader]) -> Vec<u8> {
-    let (mut numbers, mut previous_ms) = (Vec::new(), 0);
+    let mut numbers = Vec::new();
+    let mut previous_ms = 0;
     let out = &mut Writer::new(&mut numbers);
     headers.iter().for_each(|(series, _)| out.u64(*series as u64));
     for (_, header) in headers {
@@ -72,7 +74,8 @@ pub(super) fn encode_headers(headers: &[IndexedHeader]) -> Vec<u8> {
 /// Decodes the output of [`encode_headers`]. Every series position in the result is in `index`.
 pub(super) fn decode_headers(bytes: &[u8], index: &PartitionIndex) -> Result<Vec<IndexedHeader>, Error> {
     let [ids, numbers] = decompress_columns::<2>(bytes)?;
-    let (input, mut headers) = (&mut Reader::new(&numbers), Vec::<IndexedHeader>::new());
+    let input = &mut Reader::new(&numbers);
+    let mut headers = Vec::<IndexedHeader>::new();
     for id in ids.as_chunks::<ID_BYTES>().0 {
         let position = input.u32()? as usize;
         let series = index.series.get(position);

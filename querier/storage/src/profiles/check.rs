@@ -8,7 +8,9 @@ use crate::recovery::check::StoredTenant;
 
 /// Decodes all of a tenant's profiles, compares them with the indexes, and returns their number.
 pub(super) fn check_partitions(stored: &StoredTenant<'_>) -> Result<u64, Error> {
-    let (reader, range, mut count) = (stored.reader(), stored.range(), 0);
+    let reader = stored.reader();
+    let range = stored.range();
+    let mut count = 0;
     for (number, summary) in list_partitions(&reader)? {
         let partition = StoredPartition::open(&reader, number)?;
         let symbols = partition.symbols()?;

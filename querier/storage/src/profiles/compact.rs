@@ -20,10 +20,14 @@ pub(super) fn compact(
     tenant: &Tenant,
     output: &mut CompactionWriter<'_, '_>,
 ) -> Result<u64, Error> {
-    let (core, throttle_fn, shard_id) = (output.core, output.throttle_fn, shard.handle.id);
+    let core = output.core;
+    let throttle_fn = output.throttle_fn;
+    let shard_id = shard.handle.id;
     let prefix = keys::tenant(output.generation, shard_id, tenant);
-    let (cache, bytes_read) = (&output.cache, &output.bytes_read);
-    let (index, data) = (&mut output.index, &mut output.data);
+    let cache = &output.cache;
+    let bytes_read = &output.bytes_read;
+    let index = &mut output.index;
+    let data = &mut output.data;
     let mut readers = Vec::new();
     // The reader position and the number of each service's partitions.
     let mut services: BTreeMap<String, Vec<(usize, u32)>> = BTreeMap::new();

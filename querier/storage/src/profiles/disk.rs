@@ -81,7 +81,8 @@ impl<'r> StoredPartition<'r> {
         let mut columns = RowColumns::default();
         self.read_rows(block, &mut columns)?;
         self.read_spans(block, &mut columns)?;
-        let (mut rows, mut profiles) = (columns.reader(), Vec::new());
+        let mut rows = columns.reader();
+        let mut profiles = Vec::new();
         for (series, header) in self.headers(block)? {
             let mut profile = Profile { header, spans: Vec::new(), rows: Vec::new() };
             self.reader.attribute_corruption(rows.read(symbols.stack_count(), &mut profile))?;

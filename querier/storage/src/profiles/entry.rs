@@ -35,7 +35,8 @@ impl EventSignal for ProfileSignal {
                 .map_err(|error| Error::Invalid(format!("cannot decode profiles: {error}")))?;
             let original_count = chunk.profiles.len();
             chunk.profiles.retain(|profile| {
-                let (header, hash) = (&profile.header, profile.header.retry_hash());
+                let header = &profile.header;
+                let hash = profile.header.retry_hash();
                 if context.dedup.contains(hash) || accepted_hashes.contains(&hash) {
                     counts.profiles += 1;
                     counts.duplicates += 1;
@@ -68,7 +69,8 @@ impl EventSignal for ProfileSignal {
     }
 
     fn apply(&self, section: &[u8], context: &mut ApplyContext<'_>) -> Result<(), Error> {
-        let (input, window_len_ms) = (&mut Reader::new(section), context.window_len_ms());
+        let input = &mut Reader::new(section);
+        let window_len_ms = context.window_len_ms();
         while !input.is_empty() {
             let ProfileChunk { symbols, mut profiles } = ProfileChunk::decode(input.bytes()?)?;
             context.record_part_hashes(profiles.iter().map(|profile| profile.header.retry_hash()));
@@ -77,7 +79,8 @@ impl EventSignal for ProfileSignal {
             };
             profiles.sort_by(compare);
             for run in profiles.chunk_by_mut(|a, b| compare(a, b).is_eq()) {
-                let (time_ms, count) = (run[0].header.time_ms, run.len() as u64);
+                let time_ms = run[0].header.time_ms;
+                let count = run.len() as u64;
                 context.insert_records(time_ms, count, |tables, tenant| {
                     tables.profiles.push(tenant, &symbols, run);
                 });

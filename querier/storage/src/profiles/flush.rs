@@ -12,8 +12,10 @@ use crate::window::keys::{self, KeySection};
 
 /// Writes the job's profiles that belong to the writer's retention class, and returns their number.
 pub(super) fn flush(job: &FlushJob, output: &mut FlushWriter) -> Result<u64, Error> {
-    let (generation, buffer_bytes) = (output.generation, output.max_decoded_bytes);
-    let (mut count, mut profile) = (0, Profile::default());
+    let generation = output.generation;
+    let buffer_bytes = output.max_decoded_bytes;
+    let mut count = 0;
+    let mut profile = Profile::default();
     for (tenant_id, tenant) in &job.names.tenants {
         if job.classes.get(tenant) != Some(&generation.class) {
             continue;

@@ -53,7 +53,8 @@ impl PartitionSummary {
 impl PartitionIndex {
     /// Returns the stored value.
     pub(super) fn encode(&self, summary: &PartitionSummary) -> Vec<u8> {
-        let (mut content, base_ms) = (Vec::new(), summary.bounds.first_ms);
+        let mut content = Vec::new();
+        let base_ms = summary.bounds.first_ms;
         let out = &mut Writer::new(&mut content);
         out.u64(self.series.len() as u64);
         for series in &self.series {
@@ -83,15 +84,20 @@ impl PartitionIndex {
     /// Decodes the output of [`PartitionIndex::encode`]. Every series position in the result is in range.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, Error> {
         let (summary, mut rest) = PartitionSummary::decode(bytes)?;
-        let (content, base_ms) = (frame::read(&mut rest)?, summary.bounds.first_ms);
-        let (input, mut index) = (&mut Reader::new(&content), Self::default());
+        let content = frame::read(&mut rest)?;
+        let base_ms = summary.bounds.first_ms;
+        let input = &mut Reader::new(&content);
+        let mut index = Self::default();
         for _ in 0..input.count(3)? {
             let labels = Labels::decode(input)?;
             index.series.push(SeriesEntry { labels, bounds: read_bounds(input, base_ms)? });
         }
         for _ in 0..input.count(5)? {
-            let (number, bounds, has_spans) = (input.u32()?, read_bounds(input, base_ms)?, input.u8()? != 0);
-            let (mut series, mut position) = (Vec::new(), 0usize);
+            let number = input.u32()?;
+            let bounds = read_bounds(input, base_ms)?;
+            let has_spans = input.u8()? != 0;
+            let mut series = Vec::new();
+            let mut position = 0usize;
             for _ in 0..input.count(1)? {
                 position = position.saturating_add(input.u32()? as usize);
                 if position >= index.series.len() {

@@ -44,7 +44,8 @@ impl<'a> SeriesLimiter<'a> {
     }
 
     fn is_full(&mut self) -> bool {
-        let (tables, remaining) = (&self.tables, self.limit.saturating_sub(self.admitted.len() as u64));
+        let tables = &self.tables;
+        let remaining = self.limit.saturating_sub(self.admitted.len() as u64);
         // Counting distinct series visits all of them, so try the upper and the lower bound first.
         let sizes = || tables.iter().map(|table| table.series.len() as u64);
         sizes().sum::<u64>() >= remaining

@@ -249,7 +249,9 @@ impl StoreReader {
         visitor: &mut dyn ProfileVisitor,
     ) -> ScanResult {
         let needs_spans = selector.has_span_filter() || visitor.needs_spans();
-        let (symbols, mut profile, mut has_visited) = (head.interner.symbols(), Profile::default(), false);
+        let symbols = head.interner.symbols();
+        let mut profile = Profile::default();
+        let mut has_visited = false;
         for group in head.profiles.chunks(CANCEL_CHECK_INTERVAL) {
             (self.pause_hook)();
             self.check_cancel()?;
@@ -272,7 +274,9 @@ impl StoreReader {
         selector: &ProfileSelector,
         visitor: &mut dyn ProfileVisitor,
     ) -> ScanResult {
-        let (partition, mut profile, mut has_visited) = (&disk.partition, Profile::default(), false);
+        let partition = &disk.partition;
+        let mut profile = Profile::default();
+        let mut has_visited = false;
         let mut loaded_symbols: Option<Symbols> = None;
         for block in partition.index.blocks.iter().filter(|block| disk.may_select(block, selector)) {
             (self.pause_hook)();

@@ -101,8 +101,10 @@ impl<'a> RowReader<'a> {
     /// have. `stack_count` is the size of the symbol table.
     pub(super) fn read(&mut self, stack_count: usize, profile: &mut Profile) -> Result<(), Error> {
         let [stacks, values] = &mut self.rows;
-        let (count, divisor) = (stacks.count(1)?, values.u64()?);
-        let (mut stack, mut total) = (0u64, 0u64);
+        let count = stacks.count(1)?;
+        let divisor = values.u64()?;
+        let mut stack = 0u64;
+        let mut total = 0u64;
         profile.spans.clear();
         profile.rows.clear();
         profile.rows.reserve(count);

@@ -94,7 +94,8 @@ impl ProfileTable {
         }
         let Some(partition) = partitions.last_mut() else { return };
         let interner = Arc::make_mut(&mut partition.interner);
-        let (interner_bytes, mut remap) = (interner.memory_bytes(), SymbolRemap::new(symbols));
+        let interner_bytes = interner.memory_bytes();
+        let mut remap = SymbolRemap::new(symbols);
         for profile in profiles {
             profile.renumber(&mut remap, interner);
             let entry = series.entry(profile.header.labels.clone());

@@ -100,7 +100,8 @@ impl<'s> PartitionWriter<'s> {
         let times = index.blocks.iter().flat_map(|block| [block.bounds.first_ms, block.bounds.last_ms]);
         let (Some(series), Some(bounds)) = (index.series.first(), time_bounds(times)) else { return Ok(()) };
         let service = series.labels.get(SERVICE_LABEL).unwrap_or_default().to_owned();
-        let (number, mut symbols) = (self.next_partition, Vec::new());
+        let number = self.next_partition;
+        let mut symbols = Vec::new();
         self.next_partition += 1;
         interner.into_symbols().encode(&mut Writer::new(&mut symbols));
         (self.sink)(KeySection::ProfileSymbols, number, compress_columns(&[symbols]))?;
@@ -122,7 +123,8 @@ impl<'s> PartitionWriter<'s> {
         series.sort_unstable();
         series.dedup();
         series.shrink_to_fit();
-        let (number, has_spans) = (self.next_block, columns.span_refs().next().is_some());
+        let number = self.next_block;
+        let has_spans = columns.span_refs().next().is_some();
         self.next_block += 1;
         self.partition.index_bytes += size_of::<BlockEntry>() + size_of_val(series.as_slice());
         self.partition.index.blocks.push(BlockEntry { number, bounds, has_spans, series });

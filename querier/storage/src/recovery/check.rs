@@ -197,7 +197,9 @@ impl StoreChecker<'_> {
     }
 
     fn report_problem(&mut self, path: &str, problem: String, lost: &str, advice: &str) {
-        let (path, lost, advice) = (path.to_owned(), lost.to_owned(), advice.to_owned());
+        let path = path.to_owned();
+        let lost = lost.to_owned();
+        let advice = advice.to_owned();
         self.add_finding(CheckFinding {
             place: path,
             what: problem,

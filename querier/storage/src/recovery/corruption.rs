@@ -98,8 +98,8 @@ impl CorruptionRegistry {
             None if corruption.lost.is_some() || generations.len() < MAX_TRACKED_CORRUPTIONS => {}
             _ => return,
         }
-        let (from, until) =
-            (format_timestamp(window_ms), format_timestamp(window_ms.saturating_add(corruption.span_ms)));
+        let from = format_timestamp(window_ms);
+        let until = format_timestamp(window_ms.saturating_add(corruption.span_ms));
         let reason = &corruption.reason;
         if !self.is_quiet {
             tracing::error!(

@@ -35,7 +35,8 @@ pub(super) fn drop_corrupt_files(
         return Ok(());
     }
     let handles: Vec<_> = core.handles().into_iter().filter(|handle| handle.id != removed).collect();
-    let (mut lost, mut blocking_files) = (core.rocks.corrupt_files(keys::INDEX)?, Vec::new());
+    let mut lost = core.rocks.corrupt_files(keys::INDEX)?;
+    let mut blocking_files = Vec::new();
     lost.extend(core.rocks.corrupt_files(keys::DATA)?);
     for file in lost.extract_if(.., |file| file.is_present && is_in_use(file, &handles)) {
         if file.level > 0 && blocks_reads(core, &file, removed)? {
@@ -92,8 +93,8 @@ fn rewrite_range(
         for generation in
             generations.into_iter().filter(|generation| may_contain(file, handle.id, *generation))
         {
-            let (prefix, manifest_key) =
-                (keys::shard(generation, handle.id), keys::manifest_entry(generation, handle.id));
+            let prefix = keys::shard(generation, handle.id);
+            let manifest_key = keys::manifest_entry(generation, handle.id);
             for (from, to) in
                 [(&manifest_key, keys::prefix_end(&manifest_key)), (&prefix, keys::prefix_end(&prefix))]
             {

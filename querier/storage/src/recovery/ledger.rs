@@ -146,7 +146,8 @@ impl Ledger {
                 let records = RecordCounts::read(input, signal_count)?;
                 let window_count = u16::try_from(input.u32()?)
                     .map_err(|_| Error::corrupt("ledger contains an invalid window count"))?;
-                let (deletes_applied_through, layout) = (Seq(input.u64()?), input.u64()?);
+                let deletes_applied_through = Seq(input.u64()?);
+                let layout = input.u64()?;
                 let cold = (layout == COLD_LAYOUT).then(|| ColdObject::decode(input)).transpose()?;
                 let GenerationId { class, number, .. } = generation;
                 let entry = ManifestEntry {

@@ -65,7 +65,8 @@ pub(crate) fn restore(
     }
     let mut handles = BTreeMap::new();
     for stored in stored {
-        let (id, shard_ledger) = (stored.id, ledger.shards.get(&stored.id));
+        let id = stored.id;
+        let shard_ledger = ledger.shards.get(&stored.id);
         let shard_manifest = manifest.remove(&id).unwrap_or_default();
         if stored.is_void {
             tracing::warn!(shard = id.0, "removing incomplete shard replica");
@@ -127,7 +128,8 @@ fn load_shard(
     let loaded = stored_meta.and_then(|meta| {
         let meta = ShardMeta { epoch, ..meta };
         if meta.base.seq < expected.base.seq && !wal.has_entries_after(id, meta.base.seq) {
-            let (found, base) = (meta.base.seq, expected.base.seq);
+            let found = meta.base.seq;
+            let base = expected.base.seq;
             let reason = format!(
                 "state rows of shard {id} are at WAL entry {found}, but the ledger records entry {base}"
             );
@@ -157,7 +159,8 @@ fn remove_orphans(
     used: &HashSet<GenerationId>,
     ledger_prefixes: &BTreeSet<Vec<u8>>,
 ) -> Result<HashSet<GenerationId>, Error> {
-    let (mut orphans, mut without_index) = (Vec::new(), used.clone());
+    let mut orphans = Vec::new();
+    let mut without_index = used.clone();
     scan_generations(&core.rocks, keys::INDEX, ledger_prefixes, &mut |generation, _, _| {
         without_index.remove(&generation);
         if !used.contains(&generation) {

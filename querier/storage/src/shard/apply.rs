@@ -61,7 +61,8 @@ fn push_run(
     payload: &mut PayloadReader<'_>,
     column_hint: &mut usize,
 ) -> Result<RunOutcome, Error> {
-    let (mut sample, mut pushed) = (first, 0);
+    let mut sample = first;
+    let mut pushed = 0;
     while window.contains(sample.t_ms) && table.try_push_existing(window.start_ms, sample, column_hint) {
         pushed += 1;
         match payload.next_single_sample()? {
@@ -206,7 +207,9 @@ impl Shard {
             self.metadata.insert((tenant_name.clone(), family), metadata);
         }
         for ((signal, events), section) in EVENT_SIGNALS.into_iter().zip(&sections.events) {
-            let (shard, cursor, seq) = (&mut *self, &mut cursor, entry.seq);
+            let shard = &mut *self;
+            let cursor = &mut cursor;
+            let seq = entry.seq;
             let payload = &entry.payload;
             let tenant_name = &tenant_name;
             let mut context =
@@ -247,7 +250,8 @@ impl Shard {
         cursor: &mut ApplyCursor,
         entry: &WalEntry,
     ) -> Result<u64, Error> {
-        let (mut count, mut next) = (0, payload.next_single_sample()?);
+        let mut count = 0;
+        let mut next = payload.next_single_sample()?;
         while let Some(sample) = next {
             let window = self.window_at(sample.t_ms, entry.seq, cursor);
             if window.is_flushed {
@@ -319,8 +323,10 @@ impl Shard {
         cursor: &mut ApplyCursor,
         entry: &WalEntry,
     ) -> Result<u64, Error> {
-        let (id, slot) = (series.id, self.apply_series_state(tenant, &series, samples, cursor, entry)?);
-        let (mut rest, mut count) = (samples, 0);
+        let id = series.id;
+        let slot = self.apply_series_state(tenant, &series, samples, cursor, entry)?;
+        let mut rest = samples;
+        let mut count = 0;
         while let Some(first) = rest.first() {
             let window = self.window_at(first.t_ms, entry.seq, cursor);
             let is_outside = |sample: &Sample| !window.contains(sample.t_ms);

@@ -116,7 +116,8 @@ impl Shard {
     /// Stops tracking the entries up to the base, and the checkpoint if all of its tables are flushed.
     /// Returns whether the caller must remove the checkpoint from disk.
     pub(crate) fn expire_checkpoint(&mut self) -> bool {
-        let (tracker, base_seq) = (&mut self.checkpoint, self.base.seq);
+        let tracker = &mut self.checkpoint;
+        let base_seq = self.base.seq;
         let expired = tracker.required.partition_point(|(_, through)| *through <= base_seq);
         tracker.required.drain(..expired);
         let mut memtables = self.windows.values().flat_map(HeadWindow::memtables);
@@ -161,14 +162,16 @@ impl Shard {
     /// [`Error`] if a scratch file is missing or corrupt, or the checkpoint does not fit the shard's base and
     /// manifest. The caller must still check that the WAL has the checkpoint's position.
     pub(crate) fn decode_checkpoint(&mut self, bytes: &[u8], dir: &Path) -> Result<Checkpoint, Error> {
-        let (input, base_seq) = (&mut Reader::new(bytes), self.base.seq);
+        let input = &mut Reader::new(bytes);
+        let base_seq = self.base.seq;
         let position = WalPosition { seq: Seq(input.u64()?), epoch: Epoch(input.u64()?) };
         let has_client_data = input.u8()? != 0;
         if !(Seq(input.u64()?)..position.seq).contains(&base_seq) {
             return Err(stale_error("replay starts outside the range of entries that it covers"));
         }
         for _ in 0..input.count(2)? {
-            let (window_ms, through) = (input.i64()?, Seq(input.u64()?));
+            let window_ms = input.i64()?;
+            let through = Seq(input.u64()?);
             if through > base_seq.max(self.flushed_through(window_ms)) {
                 return Err(stale_error("it omits a window that is no longer on disk"));
             }
@@ -181,9 +184,11 @@ impl Shard {
                 required.push((after.max(base_seq), through));
             }
         }
-        let (mut tables, mut scratch_paths) = (Vec::new(), Vec::new());
+        let mut tables = Vec::new();
+        let mut scratch_paths = Vec::new();
         while !input.is_empty() {
-            let (window_ms, first_seq) = (input.i64()?, Seq(input.u64()?));
+            let window_ms = input.i64()?;
+            let first_seq = Seq(input.u64()?);
             let metrics = MetricsTable::decode(input, dir, &mut self.registry)?;
             scratch_paths.extend(metrics.columns.file_path().map(Path::to_path_buf));
             let flushed_through = base_seq.max(self.flushed_through(window_ms));

@@ -98,7 +98,9 @@ impl Shard {
         if start_ms > end_ms {
             return Ok(0);
         }
-        let (mut deleted, mut released, mut to_release) = (0, Vec::new(), Vec::new());
+        let mut deleted = 0;
+        let mut released = Vec::new();
+        let mut to_release = Vec::new();
         let first_ms = start_ms.saturating_sub(self.window_len_ms - 1);
         for (window_ms, window) in self.windows.range_mut(first_ms..=end_ms) {
             let has_matches =

@@ -151,9 +151,11 @@ impl ShardHandle {
         pending_replay: PendingReplay,
         replay_result: OnceLock<Result<(), Error>>,
     ) -> Arc<Self> {
-        let (memory_bytes, retain_wal_after, ledger_base) =
-            (AtomicU64::new(0), AtomicU64::new(u64::MAX), AtomicU64::new(0));
-        let (id, state) = (shard.id, RwLock::new(shard));
+        let memory_bytes = AtomicU64::new(0);
+        let retain_wal_after = AtomicU64::new(u64::MAX);
+        let ledger_base = AtomicU64::new(0);
+        let id = shard.id;
+        let state = RwLock::new(shard);
         let handle =
             Self { id, state, pending_replay, replay_result, memory_bytes, retain_wal_after, ledger_base };
         handle.update_memory_usage();

@@ -52,7 +52,8 @@ impl Store {
             return Err(error);
         }
         let StoreConfig { retention, max_future_ms: future_ms, count_spans, .. } = &self.core.config;
-        let (retention_ms, future_ms) = (retention.class_for(tenant).period_ms, *future_ms);
+        let retention_ms = retention.class_for(tenant).period_ms;
+        let future_ms = *future_ms;
         // Self-monitoring spans produce no span metrics, because deriving them would cause more work to
         // monitor. The spans in an archive are copies, which have already been counted.
         let counts_spans = *count_spans && *tenant != Tenant::self_monitoring() && !tenant.is_archive();

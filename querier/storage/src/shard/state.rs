@@ -52,7 +52,8 @@ pub(crate) struct StoredShard {
 
 impl ShardMeta {
     pub(crate) fn from_shard(shard: &Shard) -> Self {
-        let (next_id, is_internal_only) = (shard.registry.next_id(), !shard.has_client_data);
+        let next_id = shard.registry.next_id();
+        let is_internal_only = !shard.has_client_data;
         Self { epoch: shard.epoch, base: shard.base, next_id, is_internal_only }
     }
 

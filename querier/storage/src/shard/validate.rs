@@ -92,7 +92,8 @@ impl ValidationRules {
             ));
         }
         if time_ms > now_ms.saturating_add(max_future_ms) {
-            let (time, max_future_s) = (format_timestamp(time_ms), max_future_ms / 1000);
+            let time = format_timestamp(time_ms);
+            let max_future_s = max_future_ms / 1000;
             return Some(format!(
                 "timestamp {time} is more than {max_future_s} s in the future; check the clocks of the \
                  client and the server"
@@ -132,7 +133,8 @@ impl Shard {
         if let Some(parts) = batch.idempotency_keys.take() {
             return self.validate_idempotent_batch(tenant, &batch, &parts, rules);
         }
-        let (series, metadata) = (std::mem::take(&mut batch.series), std::mem::take(&mut batch.metadata));
+        let series = std::mem::take(&mut batch.series);
+        let metadata = std::mem::take(&mut batch.metadata);
         let tenant_number = self.registry.intern_tenant(tenant);
         let series_limit = rules.series_quota.map(|quota| {
             (self.registry.active_series_count(tenant_number).saturating_add(quota.remaining), quota)
@@ -144,7 +146,8 @@ impl Shard {
         let raw_from_ms =
             cutoffs.iter().map(|cutoff| cutoff.before_ms).fold(*accepted_range.start(), i64::max);
         let accepted_range = raw_from_ms..=*accepted_range.end();
-        let (mut counts, mut sections) = (WriteCounts::default(), NonSeriesSections::default());
+        let mut counts = WriteCounts::default();
+        let mut sections = NonSeriesSections::default();
         // Validate the other signals before changing any series, because this can fail.
         let mut event_counts = WriteCounts::default();
         let mut context = ValidationContext {
@@ -159,7 +162,8 @@ impl Shard {
         for hash in context.accepted_hashes {
             context.dedup.insert(hash);
         }
-        let (mut payload, mut samples) = (PayloadWriter::with_capacity(series.len()), Vec::new());
+        let mut payload = PayloadWriter::with_capacity(series.len());
+        let mut samples = Vec::new();
         for ((index, view), lookup) in (0u32..).zip(&series).zip(lookups) {
             match (view.as_plain_samples(), &lookup) {
                 (Some(plain), SeriesLookup::Known(slot))

@@ -274,7 +274,8 @@ impl<'a> SnapshotInstaller<'a> {
 
     fn add_entry(&mut self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         let input = &mut Reader::new(key);
-        let (seq, epoch) = (Seq(input.u64()?), Epoch(input.u64()?));
+        let seq = Seq(input.u64()?);
+        let epoch = Epoch(input.u64()?);
         let payload = match self.origin {
             SnapshotOrigin::Replica => Bytes::copy_from_slice(value),
             SnapshotOrigin::Backup if is_tiering_entry(value) => without_objects(value, seq)?,

@@ -123,7 +123,8 @@ impl Store {
         // Shard removal takes the same locks, so this handle matches the rows that are read below.
         let handle = core.handle(shard)?;
         let pin = core.locks.pin();
-        let (mut ranges, mut cold_files) = (VecDeque::new(), VecDeque::new());
+        let mut ranges = VecDeque::new();
+        let mut cold_files = VecDeque::new();
         let mut buffer = Vec::new();
         let (position, base) = {
             let state = handle.state.read();
@@ -184,7 +185,8 @@ impl Store {
         after: Seq,
         through: Seq,
     ) -> Result<Option<(WalPosition, SnapshotChunks)>, Error> {
-        let (core, handle) = (Arc::clone(&self.core), self.core.handle(shard)?);
+        let core = Arc::clone(&self.core);
+        let handle = self.core.handle(shard)?;
         let pin = Some(core.locks.pin());
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
         let Some(epoch) = core.wal_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
@@ -209,7 +211,8 @@ impl Store {
     /// # Errors
     /// [`Error::UnknownShard`].
     pub fn required_format(&self, shard: ShardId) -> Result<u32, Error> {
-        let (handle, is_dense) = (self.core.handle(shard)?, self.compactor.writes_dense_columns());
+        let handle = self.core.handle(shard)?;
+        let is_dense = self.compactor.writes_dense_columns();
         let logs_format = match self.core.log_block_version() {
             LogBlockVersion::V1 => LOGS_SINCE,
             LogBlockVersion::V2 => LOG_BLOCKS_V2_SINCE,
@@ -288,9 +291,11 @@ impl SnapshotSender {
     /// Checks that the shard was neither removed nor found corrupt, which means that all reads so far were
     /// complete.
     fn check_shard_intact(&self) -> Result<(), Error> {
-        let (core, shard) = (&self.core, self.handle.id);
+        let core = &self.core;
+        let shard = self.handle.id;
         if !core.is_registered(&self.handle) {
-            let (from, until) = ("its start".to_owned(), "its end".to_owned());
+            let from = "its start".to_owned();
+            let until = "its end".to_owned();
             return Err(Error::Removed { shard, from, until });
         }
         // A scan silently skips a generation that was lost during the transfer.

@@ -14,7 +14,8 @@ const MAX_CACHED_BLOCKS: usize = 128;
 
 /// Decodes all spans, verifies that each starts within its window, and returns their count.
 pub(super) fn check_spans(stored: &StoredTenant<'_>) -> Result<u64, Error> {
-    let (reader, mut count) = (stored.reader(), 0);
+    let reader = stored.reader();
+    let mut count = 0;
     for window_index in 0..stored.entry.window_count {
         let compacted_index = stored.entry.is_compacted.then_some(window_index);
         let start_ms =
@@ -36,7 +37,8 @@ pub(super) fn check_spans(stored: &StoredTenant<'_>) -> Result<u64, Error> {
 
 /// Verifies that each block listed in the trace index contains the trace.
 pub(super) fn check_trace_index(stored: &StoredTenant<'_>) -> Result<(), Error> {
-    let (reader, manifest_entry) = (stored.reader(), stored.entry);
+    let reader = stored.reader();
+    let manifest_entry = stored.entry;
     let mut blocks: HashMap<u32, HashSet<TraceId>> = HashMap::new();
     let mut traces = TraceIndexCursor::new(reader.source()?, reader.prefix())?;
     while let Some(id) = traces.peek_id() {

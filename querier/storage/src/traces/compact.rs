@@ -27,7 +27,8 @@ impl CompactionWriter<'_, '_> {
         let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
         let core = self.core;
         let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
-        let (mut readers, mut long_spans) = (Vec::new(), BTreeSet::new());
+        let mut readers = Vec::new();
+        let mut long_spans = BTreeSet::new();
         for generation in &shard_sources.sources {
             let reader = GenerationReader::new(
                 core.read_context(),
@@ -182,10 +183,11 @@ impl CompactionWriter<'_, '_> {
                 if source.peek_id().as_ref() != Some(&id) {
                     continue;
                 }
-                let (mut rewritten_windows, mut blocks) = (BTreeSet::new(), Vec::new());
+                let mut rewritten_windows = BTreeSet::new();
+                let mut blocks = Vec::new();
                 for first_block in source.take_first_blocks()? {
-                    let (source_window, number) =
-                        (first_block / BLOCKS_PER_WINDOW, first_block % BLOCKS_PER_WINDOW);
+                    let source_window = first_block / BLOCKS_PER_WINDOW;
+                    let number = first_block % BLOCKS_PER_WINDOW;
                     match remaps.get(source_window as usize) {
                         Some(BlockRemap::Offset(base)) => blocks.push(base + number),
                         Some(BlockRemap::Rewritten(_)) => drop(rewritten_windows.insert(source_window)),

@@ -123,9 +123,10 @@ impl GenerationReader<'_> {
         let mut key = self.cache_key(CacheKeyKind::SpanContexts);
         key.number(window_index.map_or(u64::MAX, u64::from));
         self.cache.span_contexts(key.finish(), || {
-            let ((from, to), mut found) =
-                (self.block_range(keys::KeySection::Spans, window_index), BTreeSet::new());
-            let (mut min_ns, mut max_ns) = (u64::MAX, 0);
+            let (from, to) = self.block_range(keys::KeySection::Spans, window_index);
+            let mut found = BTreeSet::new();
+            let mut min_ns = u64::MAX;
+            let mut max_ns = 0;
             self.scan(keys::DATA, &from, &to, &mut |_, block| {
                 let bounds = spans::bounds(block)?;
                 (min_ns, max_ns) = (min_ns.min(bounds.min_ns), max_ns.max(bounds.max_ns));

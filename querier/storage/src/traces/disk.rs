@@ -119,7 +119,8 @@ impl GenerationReader<'_> {
                 }
             }
         }
-        let (mut numbers, indexed) = (Vec::new(), pending.clone());
+        let mut numbers = Vec::new();
+        let indexed = pending.clone();
         while let Some(number) = pending.pop_first() {
             let stored = self.get(keys::DATA, &keys::block(self.prefix(), KeySection::Spans, number))?;
             // If an indexed block is missing, the caller reports that when it reads the block.
@@ -171,8 +172,8 @@ impl GenerationReader<'_> {
         let mut key = self.cache_key(CacheKeyKind::SpanFilters);
         let key = key.number(window_index.map_or(u64::MAX, u64::from)).finish();
         let filters = self.cache.span_filters(key, || {
-            let ((from, to), mut filters) =
-                (self.block_range(KeySection::SpanFilters, window_index), SpanFilters::default());
+            let (from, to) = self.block_range(KeySection::SpanFilters, window_index);
+            let mut filters = SpanFilters::default();
             self.scan(keys::INDEX, &from, &to, &mut |key, filter| {
                 self.bytes_read.fetch_add(filter.len() as u64, Ordering::Relaxed);
                 filters.push(keys::block_number(key)?, filter);
@@ -200,7 +201,8 @@ impl GenerationReader<'_> {
 
     /// Returns whether the trace index has any entries.
     pub(crate) fn has_traces(&self) -> Result<bool, Error> {
-        let (from, mut has_any) = (keys::section(self.prefix(), KeySection::Traces), false);
+        let from = keys::section(self.prefix(), KeySection::Traces);
+        let mut has_any = false;
         self.scan(keys::INDEX, &from, &keys::prefix_end(&from), &mut |_, _| {
             has_any = true;
             Ok(false)

@@ -106,7 +106,8 @@ impl DistinctSpanScan<'_> {
 
     /// Visits the sources of one shard in one window.
     fn visit_window(&mut self, window_ms: i64, sources: &[SpanSource<'_>]) -> Result<(), Error> {
-        let (reader, predicate) = (self.reader, self.predicate);
+        let reader = self.reader;
+        let predicate = self.predicate;
         let first_ns = to_ns(window_ms);
         let last_ns = to_ns(window_ms.saturating_add(reader.core.config.window_ms)).saturating_sub(1);
         let (start_ns, end_ns) = self.time_range();
@@ -164,7 +165,8 @@ impl DistinctSpanScan<'_> {
     }
 
     fn visit_block(&mut self, bytes: &[u8], duplicates: &mut DuplicateFilter) -> Result<(), Error> {
-        let ((start_ns, end_ns), bounds) = (self.time_range(), spans::bounds(bytes)?);
+        let (start_ns, end_ns) = self.time_range();
+        let bounds = spans::bounds(bytes)?;
         if bounds.max_ns < start_ns || bounds.min_ns > end_ns {
             return Ok(());
         }

@@ -98,7 +98,8 @@ fn accept_without_copying<'a>(
     if span_note(section).is_some() {
         return Ok(None);
     }
-    let (accepted_range, mut count) = (rules.accepted_range(), 0);
+    let accepted_range = rules.accepted_range();
+    let mut count = 0;
     for span in SpansView::read(section)? {
         if !accepted_range.contains(&((span?.start_ns / 1_000_000) as i64)) {
             return Ok(None);

@@ -43,7 +43,8 @@ impl FlushWriter {
         if error_spans.is_empty() {
             put(Vec::new());
         }
-        let (mut first, mut bytes) = (0, 0);
+        let mut first = 0;
+        let mut bytes = 0;
         for (end, span) in (1..).zip(error_spans) {
             bytes += span.estimated_size();
             if bytes >= spans::TARGET_BLOCK_BYTES || end == error_spans.len() {
@@ -74,7 +75,8 @@ impl CompactionWriter<'_, '_> {
     ) -> Result<(), Error> {
         let prefix = keys::tenant(self.generation, shard_sources.handle.id, tenant);
         let key = |number| keys::block(&prefix, KeySection::FailedSpans, number);
-        let (mut blocks, mut has_any) = (Vec::new(), false);
+        let mut blocks = Vec::new();
+        let mut has_any = false;
         for (reader, window_index, sampling) in self.window_readers(shard_sources, tenant, window) {
             if !reader.has_spans(window_index)? {
                 continue;

@@ -35,8 +35,12 @@ pub(super) fn flush(job: &FlushJob, writer: &mut FlushWriter) -> Result<u64, Err
 impl FlushWriter {
     fn write_spans(&mut self, prefix: &[u8], all: &[HeadSpan<'_>]) -> Result<(), Error> {
         let mut traces: Vec<(TraceId, u32)> = Vec::new();
-        let (mut block, mut error_spans, mut long_spans) = (Vec::new(), Vec::new(), BTreeSet::new());
-        let (mut bytes, mut number, mut boundary) = (0, 0, BoundaryFlags::default());
+        let mut block = Vec::new();
+        let mut error_spans = Vec::new();
+        let mut long_spans = BTreeSet::new();
+        let mut bytes = 0;
+        let mut number = 0;
+        let mut boundary = BoundaryFlags::default();
         for trace in order_by_root(all) {
             traces.push((trace[0].trace_id, number));
             for (span, remaining) in trace.iter().copied().zip((0..trace.len()).rev()) {

@@ -107,7 +107,8 @@ impl SpanRollup {
 impl RollupKey<'_> {
     fn into_owned(self) -> RollupKey<'static> {
         let Self { service, name, kind, status, is_root } = self;
-        let (service, name) = (service.into_owned().into(), name.into_owned().into());
+        let service = service.into_owned().into();
+        let name = name.into_owned().into();
         RollupKey { service, name, kind, status, is_root }
     }
 }

@@ -42,7 +42,9 @@ impl StoreReader {
         shard: ShardId,
         resolution: &RollupResolution,
     ) -> Result<Option<WindowRollups>, Error> {
-        let (mut readers, mut rollups, mut snapshots) = (Vec::new(), Vec::new(), Vec::new());
+        let mut readers = Vec::new();
+        let mut rollups = Vec::new();
+        let mut snapshots = Vec::new();
         for source in sources.iter().filter(|source| source.shard() == shard) {
             match source {
                 SpanSource::Head(_, snapshot) => snapshots.push(snapshot),

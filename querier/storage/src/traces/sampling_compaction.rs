@@ -43,14 +43,16 @@ pub(super) fn write_sampled_blocks(
     first_block: u32,
     put: BlockSink<'_>,
 ) -> Result<SampledBlocks, Error> {
-    let (mut first_blocks, mut block_count, mut dropped_spans) = (HashMap::default(), 0, 0);
+    let mut first_blocks = HashMap::default();
+    let mut block_count = 0;
+    let mut dropped_spans = 0;
     // The trace that continues from the last block written.
     let mut continuing_trace = None;
     let mut write = |retained: &mut RetainedSpans| -> Result<(), Error> {
         dropped_spans += retained.dropped_spans;
         if !retained.is_empty() {
-            let (number, is_continued) =
-                (first_block + block_count, retained.link_to_previous(continuing_trace));
+            let number = first_block + block_count;
+            let is_continued = retained.link_to_previous(continuing_trace);
             for id in retained.trace_ids().skip(usize::from(is_continued)) {
                 first_blocks.entry(id).or_insert_with(Vec::new).push(number);
             }

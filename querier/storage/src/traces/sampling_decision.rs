@@ -139,7 +139,8 @@ impl SamplingDecision {
             if value & ID_HASH_FLAG == 0 { RandomnessSource::IdSuffix } else { RandomnessSource::IdHash };
         let threshold = SamplingThreshold::from_value(value & !ID_HASH_FLAG)
             .ok_or(CodecError::Invalid("sampling threshold is out of range"))?;
-        let (count, mut hash) = (input.count(2)?, 0u64);
+        let count = input.count(2)?;
+        let mut hash = 0u64;
         let mut exceptions = Vec::with_capacity(count);
         for _ in 0..count {
             hash = hash

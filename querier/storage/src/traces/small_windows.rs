@@ -40,7 +40,8 @@ impl CachedSpanWindow {
     fn read(reader: &GenerationReader<'_>, window_index: Option<u16>) -> Result<Self, Error> {
         let (from, to) = reader.block_range(KeySection::Spans, window_index);
         let mut blocks = Vec::with_capacity(1);
-        let (mut stored_bytes, mut is_cacheable) = (0usize, true);
+        let mut stored_bytes = 0usize;
+        let mut is_cacheable = true;
         reader.scan(keys::DATA, &from, &to, &mut |key, block| {
             if block.is_empty() {
                 return Ok(true);

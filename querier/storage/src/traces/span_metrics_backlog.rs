@@ -186,7 +186,8 @@ impl Store {
                 state.span_metrics_backlog.recent.take(),
             )
         };
-        let (mut found, mut bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut bytes = 0;
         for (seq, size) in pending {
             if bytes > 0 && bytes + size > max_bytes {
                 break;

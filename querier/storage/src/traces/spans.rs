@@ -28,7 +28,8 @@ pub(crate) struct StartTimeBounds {
 /// Returns a block's start time bounds without decompressing it.
 pub(crate) fn bounds(block: &[u8]) -> Result<StartTimeBounds, Error> {
     let time = |offset: usize| block.get(offset..)?.first_chunk().map(|time| u64::from_le_bytes(*time));
-    let (min, max) = (time(0), time(8));
+    let min = time(0);
+    let max = time(8);
     min.zip(max)
         .map(|(min_ns, max_ns)| StartTimeBounds { min_ns, max_ns })
         .ok_or_else(|| Error::corrupt("span block is truncated"))
@@ -87,7 +88,8 @@ pub(crate) fn decode_traces(
         spans.retain(|span| ids.contains(&span.trace_id) && Some(span.trace_id) != last);
         return Ok((spans, last));
     }
-    let (mut span_block, mut spans) = (SpanBlock::read(block)?, Vec::new());
+    let mut span_block = SpanBlock::read(block)?;
+    let mut spans = Vec::new();
     let last = span_block.boundary_traces()[1].filter(|id| ids.contains(id));
     let is_wanted = |(id, _): &&(TraceId, _)| ids.contains(id) && Some(*id) != last;
     let rows: Vec<_> = span_block.traces().iter().filter(is_wanted).map(|(_, rows)| rows.clone()).collect();

@@ -54,7 +54,8 @@ impl SpanTable {
     /// Appends spans that have the same context. Skips the spans that it recognizes as duplicates.
     pub(super) fn push(&mut self, tenant: u32, context: &SpanContextView<'_>, spans: &[SpanView<'_>]) {
         let bytes_before = self.spans.get(&tenant).map_or(0, |table| table.bytes());
-        let (table, catalog) = (self.spans.entry(tenant).or_default(), &mut self.catalog);
+        let table = self.spans.entry(tenant).or_default();
+        let catalog = &mut self.catalog;
         let (context_id, record) =
             table.contexts.intern(context, |resource| catalog.resource_record(tenant, resource));
         for span in spans {
@@ -105,7 +106,8 @@ impl TenantSpans {
         let row = self.rows.push(span.span_id, span.start_ns, write_body);
         let id = u64::from_le_bytes(span.span_id);
         let id_tag = (id ^ (id >> 32)) as u32;
-        let (trace, rows) = (self.traces.entry(span.trace_id).or_default(), &mut self.rows);
+        let trace = self.traces.entry(span.trace_id).or_default();
+        let rows = &mut self.rows;
         if trace.len() > MAX_DEDUP_SPANS {
             (self.may_have_duplicates, self.rollup_builder) = (true, None);
         } else if trace.iter().any(|entry| entry.id_tag == id_tag && rows.get(entry.row) == rows.get(row)) {

@@ -172,7 +172,8 @@ fn scan_intact(mut input: impl Read) -> io::Result<Option<SegmentScan>> {
         if bytes_read == 0 {
             return Ok((filled == 0).then_some(scanned));
         }
-        let (end, mut offset) = (filled + bytes_read, 0);
+        let end = filled + bytes_read;
+        let mut offset = 0;
         while end - offset >= record::HEADER_BYTES {
             let Some(len) = record::declared_len(&bytes[offset..end]) else { return Ok(None) };
             if len > end - offset {
@@ -202,7 +203,8 @@ pub(crate) fn scan_all(
     let last = segments.last().map(|segment| segment.number);
     let scanned =
         parallel_map(segments, MAX_PARALLEL_SCANS, |segment: &SegmentFile| -> Result<SegmentScan, Error> {
-            let (path, is_last) = (&segment.path, Some(segment.number) == last);
+            let path = &segment.path;
+            let is_last = Some(segment.number) == last;
             if let Some(summary) = (!is_last && verify_mode == VerifyMode::OnRead)
                 .then(|| summary::read(files, segment))
                 .flatten()

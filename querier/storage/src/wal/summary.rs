@@ -54,11 +54,14 @@ pub(super) fn read(files: &dyn WalFileSystem, segment: &SegmentFile) -> Option<S
     let bytes = files.read(&segment.path.with_extension(EXTENSION)).ok()?;
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     let body = body.strip_prefix(&[VERSION]).filter(|_| crc32c::crc32c(body) == u32::from_le_bytes(*crc))?;
-    let (input, mut scanned) =
-        (&mut Reader::new(body), SegmentScan { records: Vec::new(), len: MAGIC.len() as u64 });
+    let input = &mut Reader::new(body);
+    let mut scanned = SegmentScan { records: Vec::new(), len: MAGIC.len() as u64 };
     while !input.is_empty() {
-        let (kind, shard) = (*KINDS.get(usize::from(input.u8().ok()?))?, ShardId(input.u32().ok()?));
-        let (seq, epoch, len) = (Seq(input.u64().ok()?), Epoch(input.u64().ok()?), input.u32().ok()?);
+        let kind = *KINDS.get(usize::from(input.u8().ok()?))?;
+        let shard = ShardId(input.u32().ok()?);
+        let seq = Seq(input.u64().ok()?);
+        let epoch = Epoch(input.u64().ok()?);
+        let len = input.u32().ok()?;
         scanned.records.push(RecordHeader {
             kind,
             shard,
@@ -70,7 +73,8 @@ pub(super) fn read(files: &dyn WalFileSystem, segment: &SegmentFile) -> Option<S
         });
         scanned.len += u64::from(len);
     }
-    let (last, read_at) = (scanned.records.last()?, files.reader(&segment.path).ok()?);
+    let last = scanned.records.last()?;
+    let read_at = files.reader(&segment.path).ok()?;
     let found = record::parse(&read_at(last.offset, last.len as usize).ok()?).ok()?.0;
     let matches_summary = RecordHeader { after_sync: false, offset: last.offset, ..found } == *last;
     (matches_summary && read_at(scanned.len, 1).is_err()).then_some(scanned)

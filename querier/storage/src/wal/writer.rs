@@ -245,7 +245,8 @@ pub(super) fn start(
         failure: Mutex::new(None),
     });
     let (sender, receiver) = sync_channel(APPLY_QUEUE_CAPACITY);
-    let (buffer, summary) = (Vec::new(), (len == MAGIC.len() as u64).then(SegmentSummary::new));
+    let buffer = Vec::new();
+    let summary = (len == MAGIC.len() as u64).then(SegmentSummary::new);
     let writer =
         SegmentWriter { shared: Arc::clone(&shared), file, number, len, dirty: false, buffer, summary };
     let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {

@@ -26,7 +26,8 @@ impl Store {
         let max_bytes = MAX_WARMUP_BYTES.min(self.core.config.block_cache_bytes / WARMUP_CACHE_DIVISOR);
         let mut bytes_read = 0;
         for generation in self.generations_newest_first() {
-            let (from, to) = (keys::generation(generation), keys::prefix_end(&keys::generation(generation)));
+            let from = keys::generation(generation);
+            let to = keys::prefix_end(&keys::generation(generation));
             let mut keys_read = 0;
             self.core.rocks.scan::<Error>(keys::INDEX, &from, &to, &mut |key, value| {
                 bytes_read += key.len() + value.len();

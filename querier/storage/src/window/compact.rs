@@ -117,7 +117,8 @@ impl Compactor {
         throttle: ThrottleFn<'_>,
     ) -> Result<CompactionReport, Error> {
         let _compaction_guard = self.lock.lock();
-        let (mut report, mut first_corruption) = (CompactionReport::default(), None);
+        let mut report = CompactionReport::default();
+        let mut first_corruption = None;
         let plans = plan::plan_compactions(&self.core, &self.corrupt_ranges, now_ms, forced);
         let mut remaining = plans.len() as u64;
         for plan in plans {

@@ -125,8 +125,9 @@ impl Shard {
             manifest.flat_map(|(start_ms, manifest)| manifest.iter().map(|entry| (*start_ms, *entry)));
         let existing_generations =
             existing_generations.filter(|(start_ms, entry)| covers(*start_ms, entry)).collect();
-        let (classes, existing_spans, window_len_ms) =
-            (BTreeMap::new(), BTreeMap::new(), self.window_len_ms());
+        let classes = BTreeMap::new();
+        let existing_spans = BTreeMap::new();
+        let window_len_ms = self.window_len_ms();
         let shard = self.id;
         Some(FlushJob {
             shard,
@@ -234,7 +235,8 @@ impl Flusher {
         // After a power loss, the SST files must not contain entries that the WAL has lost.
         self.core.sync_wal()?;
         let number = self.core.next_generation(window_ms);
-        let (mut files, mut manifest) = (Vec::new(), Vec::with_capacity(jobs.len()));
+        let mut files = Vec::new();
+        let mut manifest = Vec::with_capacity(jobs.len());
         for class in self.core.classes.numbers() {
             let class_jobs: Vec<&FlushJob> = jobs.iter().filter(|job| job.includes_class(class)).collect();
             if class_jobs.is_empty() {
@@ -316,7 +318,8 @@ impl Flusher {
         if self.core.locks.is_pinned() {
             return Ok(());
         }
-        let (wal, max_retained_segments) = (self.core.wal()?, self.core.config.max_retained_segments);
+        let wal = self.core.wal()?;
+        let max_retained_segments = self.core.config.max_retained_segments;
         let replicated = |shard| self.core.find(shard).and_then(|handle| handle.retain_wal_after());
         let mut trim_stats =
             wal.preview_trim(max_retained_segments, &|shard| self.core.base_seq(shard), &replicated);
@@ -405,7 +408,8 @@ pub(crate) fn decode_manifest_entry(
             replaced.push(input.u32()?);
         }
     }
-    let (windows, is_compacted) = (replaced.len().max(1) as u16, !replaced.is_empty());
+    let windows = replaced.len().max(1) as u16;
+    let is_compacted = !replaced.is_empty();
     let cold = (first_byte & COLD_MANIFEST_FLAG != 0).then(|| ColdObject::decode(input)).transpose()?;
     let GenerationId { class, number, .. } = generation;
     Ok((

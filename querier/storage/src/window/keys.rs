@@ -144,7 +144,8 @@ pub(crate) fn parse_generation(key: &[u8]) -> Option<GenerationId> {
     let (class, rest) = key.split_first()?;
     let (window, rest) = rest.split_first_chunk::<8>()?;
     let (number, _) = rest.split_first_chunk::<4>()?;
-    let (window_ms, number) = (decode_sortable_time(*window), u32::from_be_bytes(*number));
+    let window_ms = decode_sortable_time(*window);
+    let number = u32::from_be_bytes(*number);
     Some(GenerationId { class: *class, window_ms, number })
 }
 

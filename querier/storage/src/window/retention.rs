@@ -58,7 +58,8 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i6
     }
     if dropped > 0 {
         core.classes.record_dropped(class, dropped);
-        let (from, to) = (keys::window(class, i64::MIN), keys::window(class, end_ms));
+        let from = keys::window(class, i64::MIN);
+        let to = keys::window(class, end_ms);
         // Delete the manifest entries first. A crash in between then leaves an index without manifest
         // entries, which startup removes.
         core.rocks.delete_range(keys::DATA, &from, &to)?;

@@ -13,7 +13,8 @@ const MAX_DEPTH: u32 = 32;
 
 /// Returns the key and the encoded value of a `KeyValue`.
 fn decode_key_value(bytes: &[u8]) -> Result<(&str, &[u8]), WireError> {
-    let (mut key, mut value) = ("", &[][..]);
+    let mut key = "";
+    let mut value = &[][..];
     let mut message = protobuf::ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
@@ -133,7 +134,8 @@ fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Resul
         AnyValueRef::Empty | AnyValueRef::Double(_) => out.push_str("null"),
         AnyValueRef::Bytes(bytes) => push_quoted(&BASE64_STANDARD.encode(bytes), out),
         AnyValueRef::List(values) => {
-            let (mut message, remaining_depth) = (protobuf::ProtoFields(values), remaining_depth()?);
+            let mut message = protobuf::ProtoFields(values);
+            let remaining_depth = remaining_depth()?;
             out.push('[');
             let start = out.len();
             while let Some((number, field)) = message.try_next()? {
@@ -145,7 +147,8 @@ fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Resul
             out.push(']');
         }
         AnyValueRef::Map(members) => {
-            let (mut message, remaining_depth) = (protobuf::ProtoFields(members), remaining_depth()?);
+            let mut message = protobuf::ProtoFields(members);
+            let remaining_depth = remaining_depth()?;
             // If a key is repeated, the last value wins.
             let mut sorted = BTreeMap::new();
             while let Some((number, field)) = message.try_next()? {

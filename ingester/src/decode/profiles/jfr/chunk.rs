@@ -56,14 +56,16 @@ impl<'a> JfrChunk<'a> {
     /// Reads the next chunk of `recording`, and indexes its constants.
     pub(super) fn read(recording: &mut Cursor<'a>, budget: &mut ExpansionBudget) -> Result<Self, Error> {
         let mut header = Cursor(recording.0.strip_prefix(MAGIC).ok_or_else(|| malformed("no chunk header"))?);
-        let (major, minor) = (header.fixed(2)?, header.fixed(2)?);
+        let major = header.fixed(2)?;
+        let minor = header.fixed(2)?;
         if !matches!(major, 1 | 2) {
             return Err(Error::Invalid(format!(
                 "unsupported JFR version {major}.{minor}; use version 1 or 2"
             )));
         }
-        let (size, _checkpoint_offset, metadata_offset) =
-            (header.fixed(8)?, header.fixed(8)?, header.fixed(8)?);
+        let size = header.fixed(8)?;
+        let _checkpoint_offset = header.fixed(8)?;
+        let metadata_offset = header.fixed(8)?;
         // The start time, duration and start ticks.
         header.bytes(24)?;
         let ticks_per_second = header.fixed(8)?;
@@ -71,7 +73,8 @@ impl<'a> JfrChunk<'a> {
             return Err(malformed("chunk has no clock frequency"));
         }
         let bytes = recording.bytes(size)?;
-        let (mut events, mut metadata) = (Cursor(bytes), Cursor(bytes));
+        let mut events = Cursor(bytes);
+        let mut metadata = Cursor(bytes);
         events.bytes(HEADER_BYTES)?;
         metadata.bytes(metadata_offset)?;
         let metadata = Metadata::parse(metadata, budget)?;

@@ -18,7 +18,8 @@ pub(super) struct LabelContexts<'a> {
 
 impl<'a> LabelContexts<'a> {
     pub(super) fn parse(message: &'a [u8], budget: &mut ExpansionBudget) -> Result<Self, Error> {
-        let (mut parsed, mut fields) = (Self::default(), ProtoFields(message));
+        let mut parsed = Self::default();
+        let mut fields = ProtoFields(message);
         let invalid = |error| Error::Invalid(format!("JFR labels are not a valid protobuf message: {error}"));
         while let Some((number, value)) = fields.try_next().map_err(invalid)? {
             if number > 2 {

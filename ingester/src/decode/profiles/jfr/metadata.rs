@@ -195,9 +195,13 @@ impl Metadata {
         let mut unread_elements = 1u64;
         while unread_elements > 0 {
             let element = lookup(input.varint()?)?;
-            let (mut name, mut id, mut is_pooled, mut is_array) = ("", "", false, false);
+            let mut name = "";
+            let mut id = "";
+            let mut is_pooled = false;
+            let mut is_array = false;
             for _ in 0..input.varint()? {
-                let (key, value) = (lookup(input.varint()?)?, lookup(input.varint()?)?);
+                let key = lookup(input.varint()?)?;
+                let value = lookup(input.varint()?)?;
                 match (element, key) {
                     (_, "name") => name = value,
                     ("class", "id") | ("field", "class") => id = value,

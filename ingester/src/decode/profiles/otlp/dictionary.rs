@@ -149,7 +149,8 @@ pub(super) fn parse_id<const N: usize>(bytes: &[u8], name: &str) -> Result<[u8; 
 
 /// Returns the last value of each of the fields 1 to `N`. A missing field is 0 or empty.
 pub(super) fn read_fields<const N: usize>(message: &[u8]) -> Result<[WireValue<'_>; N], Error> {
-    let (mut values, mut fields) = ([WireValue::Varint(0); N], ProtoFields(message));
+    let mut values = [WireValue::Varint(0); N];
+    let mut fields = ProtoFields(message);
     while let Some((number, value)) = fields.try_next()? {
         if let Some(slot) = values.get_mut(number as usize - 1) {
             *slot = value;

@@ -44,7 +44,8 @@ impl<'a> SampleDecoder<'a> {
         profile: &'a mut DecodedProfile,
         max_stack_depth: usize,
     ) -> Self {
-        let (locations, stacks) = (HashMap::default(), HashMap::default());
+        let locations = HashMap::default();
+        let stacks = HashMap::default();
         Self { dictionary, budget, profile, max_stack_depth, locations, stacks }
     }
 
@@ -118,7 +119,8 @@ impl<'a> SampleDecoder<'a> {
                 name = Cow::Owned(unsymbolized_name(&self.dictionary.string(binary.number(), self.budget)?));
             }
             let file = self.dictionary.string(file.number(), self.budget)?;
-            let (line, is_inlined) = (u32::try_from(line.number()).unwrap_or(0), position + 1 < lines.len());
+            let line = u32::try_from(line.number()).unwrap_or(0);
+            let is_inlined = position + 1 < lines.len();
             frames.push(self.profile.intern_frame(Frame {
                 function: &name,
                 file: &file,

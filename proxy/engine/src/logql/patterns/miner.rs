@@ -81,7 +81,9 @@ impl LineCluster {
         let line_differences = self.tokens.iter().zip(line).map(compare);
         let merged: Vec<TokenDifference> =
             line_differences.zip(&self.differences).map(|(new, old)| new.max(*old)).collect();
-        let (mut equal, mut changed, mut follows_change) = (0, 0, false);
+        let mut equal = 0;
+        let mut changed = 0;
+        let mut follows_change = false;
         for (token, difference) in self.tokens.iter().zip(&merged) {
             match (token.kind, *difference) {
                 (TokenKind::Separator, _) => follows_change &= token.text.trim().is_empty(),
@@ -175,7 +177,8 @@ impl PatternMiner {
 /// Splits a line into alternating words and separators.
 fn tokenize(line: &str) -> Vec<LineToken> {
     let is_separator = |c: char| c.is_whitespace() || DELIMITERS.contains(c);
-    let (mut tokens, mut rest) = (Vec::new(), line);
+    let mut tokens = Vec::new();
+    let mut rest = line;
     while !rest.is_empty() {
         let in_separator = rest.starts_with(is_separator);
         let (text, remainder) =

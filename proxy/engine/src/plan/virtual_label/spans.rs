@@ -183,7 +183,8 @@ fn rewrite_spans(source: &LabeledSource, spans: &mut Spans) -> bool {
         }
         Spans::Pipeline(stages) => rewrite_stages(source, stages),
         Spans::Binary(op, left, right) => {
-            let (left, right) = (rewrite_spans(source, left), rewrite_spans(source, right));
+            let left = rewrite_spans(source, left);
+            let right = rewrite_spans(source, right);
             match op {
                 SpansOp::Or => left || right,
                 SpansOp::Structure(_, StructuralResult::Not) => right,

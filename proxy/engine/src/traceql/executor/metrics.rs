@@ -44,7 +44,8 @@ impl TraceQueryExecutor<'_> {
         exemplars: Option<u32>,
         is_weighted: bool,
     ) -> Result<PartialList<TimeSeries>, Error> {
-        let (may_sample, exemplars) = (exemplars.is_none(), exemplars.unwrap_or(DEFAULT_EXEMPLARS));
+        let may_sample = exemplars.is_none();
+        let exemplars = exemplars.unwrap_or(DEFAULT_EXEMPLARS);
         let settings = MetricSettings { grid, exemplars, may_sample, is_weighted };
         let (tags, mut missing) = self.resolve_tags(&series.to_string(), grid_range(grid)).await?;
         let mut results = Vec::new();

@@ -19,7 +19,8 @@ const MAX_PROBED_VALUES: usize = 16_384;
 pub(super) fn build(scan: &TableScan) -> LogsQuery {
     let mut query = LogsQuery::default();
     let mut label_tests: Vec<(String, ValueTest)> = Vec::new();
-    let (mut line_filters, mut filter_labels) = (Vec::new(), Vec::new());
+    let mut line_filters = Vec::new();
+    let mut filter_labels = Vec::new();
     for condition in &scan.conditions {
         let (Some(field), test) = (LogField::from_column(&condition.column), &condition.test) else {
             continue;

@@ -43,7 +43,9 @@ pub(super) struct RowCollector<'a> {
 
 impl<'a> RowCollector<'a> {
     pub(super) fn new(scan: &'a TableScan, sink: &'a mut dyn RowSink) -> Result<Self, Error> {
-        let (mut fields, mut counts_rows, mut has_time) = (Vec::new(), false, false);
+        let mut fields = Vec::new();
+        let mut counts_rows = false;
+        let mut has_time = false;
         for column in &scan.columns {
             match column {
                 ScanColumn::RowCount => counts_rows = true,

@@ -103,7 +103,8 @@ impl<'a> BlockRows<'a> {
     pub(super) fn combine_equal_rows(&mut self, columns: &[ScanColumn]) -> Result<(), storage::Error> {
         const UNUSED: u32 = u32::MAX;
         // Groups are numbered in the order of their first rows.
-        let (mut groups, mut group_count) = (vec![0u32; self.rows.len()], 1usize);
+        let mut groups = vec![0u32; self.rows.len()];
+        let mut group_count = 1usize;
         for column in columns.iter().filter(|column| **column != ScanColumn::RowCount) {
             let Some(dictionary) = self.dictionary(column)? else { return Ok(()) };
             let code_count = dictionary.values.len();
@@ -122,7 +123,8 @@ impl<'a> BlockRows<'a> {
                 *group = *subgroup;
             }
         }
-        let (mut first_rows, mut counts) = (Vec::with_capacity(group_count), vec![0i64; group_count]);
+        let mut first_rows = Vec::with_capacity(group_count);
+        let mut counts = vec![0i64; group_count];
         for (group, row) in groups.iter().zip(&self.rows) {
             if *group as usize == first_rows.len() {
                 first_rows.push(*row);
@@ -180,7 +182,8 @@ impl<'a> BlockRows<'a> {
     }
 
     fn trace_ids(&self, rows: &[u32]) -> Result<ArrayRef, ColumnError> {
-        let (mut ids, mut codes) = (Vec::new(), Vec::with_capacity(rows.len()));
+        let mut ids = Vec::new();
+        let mut codes = Vec::with_capacity(rows.len());
         for (id, trace_rows) in self.block.traces()? {
             let count =
                 rows[codes.len()..].iter().take_while(|row| (**row as usize) < trace_rows.end).count();

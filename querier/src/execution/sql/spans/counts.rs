@@ -36,7 +36,8 @@ impl RowBlock for RollupRows<'_> {
     }
 
     fn column(&mut self, column: &ScanColumn, rows: Option<&[u32]>) -> Result<ArrayRef, Error> {
-        let (all_groups, rows) = (self.0, row_indexes(rows, self.0.len()));
+        let all_groups = self.0;
+        let rows = row_indexes(rows, self.0.len());
         let groups = rows.iter().map(|row| &all_groups[*row as usize]);
         Ok(match column {
             ScanColumn::RowCount => integer_array(

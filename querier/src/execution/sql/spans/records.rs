@@ -111,7 +111,8 @@ pub(super) fn to_integer(number: u64) -> i64 {
 
 /// Builds a column of IDs of at most 16 bytes, as lowercase hex digits.
 pub(super) fn id_array<const N: usize>(ids: impl Iterator<Item = Option<[u8; N]>>) -> ArrayRef {
-    let (mut builder, mut buffer) = (StringViewBuilder::with_capacity(ids.size_hint().0), [0u8; 32]);
+    let mut builder = StringViewBuilder::with_capacity(ids.size_hint().0);
+    let mut buffer = [0u8; 32];
     for id in ids {
         let digits = &mut buffer[..2 * N];
         let is_encoded = id.is_some_and(|id| hex::encode_to_slice(id, &mut *digits).is_ok());
@@ -129,7 +130,8 @@ impl RowBlock for RecordRows<'_> {
     }
 
     fn column(&mut self, column: &ScanColumn, rows: Option<&[u32]>) -> Result<ArrayRef, Error> {
-        let (records, rows) = (self.0, row_indexes(rows, self.0.len()));
+        let records = self.0;
+        let rows = row_indexes(rows, self.0.len());
         let spans = rows.iter().map(|row| records[*row as usize]);
         Ok(match (ColumnSource::from_column(column), column) {
             (ColumnSource::Context, _) => context_array(column, spans)?,

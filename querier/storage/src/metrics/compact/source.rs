@@ -147,7 +147,8 @@ impl<'a> SeriesMerger<'a> {
     pub(crate) fn next(&mut self) -> Result<Option<(Labels, SeriesPoints)>, Error> {
         while let Some(Reverse((LabelsByName(labels), first))) = self.heads.pop() {
             let mut merger = SampleMerger::default();
-            let (mut counts, mut has_exemplars) = (SampleCounts::default(), false);
+            let mut counts = SampleCounts::default();
+            let mut has_exemplars = false;
             let mut series_sources: SmallVec<[usize; 8]> = SmallVec::from_slice(&[first]);
             while let Some(Reverse((LabelsByName(next_labels), _))) = self.heads.peek() {
                 if *next_labels != labels {

@@ -27,7 +27,8 @@ impl DeletedExemplars {
         deletes: &mut TombstoneMatcher,
         applied_through: Seq,
     ) -> Result<Self, Error> {
-        let (mut ids, mut times) = (RoaringBitmap::new(), BTreeMap::new());
+        let mut ids = RoaringBitmap::new();
+        let mut times = BTreeMap::new();
         ids.insert_range(0..reader.series_count()?);
         reader.scan_exemplars(&ids, &mut |id, exemplars| {
             times.insert(id, exemplars.iter().map(|exemplar| exemplar.t_ms).collect::<Vec<_>>());
@@ -64,7 +65,8 @@ impl TombstoneFilter {
         mut deletes: TombstoneMatcher,
         sources: &[(GenerationReader<'_>, Seq)],
     ) -> Result<(Self, Vec<DeletedExemplars>), Error> {
-        let (mut surviving_series, mut exemplars) = (Vec::new(), Vec::new());
+        let mut surviving_series = Vec::new();
+        let mut exemplars = Vec::new();
         for (reader, applied_through) in sources {
             let mut deleted = DeletedExemplars::read(reader, &mut deletes, *applied_through)?;
             surviving_series.push(std::mem::take(&mut deleted.surviving_series));

@@ -48,7 +48,8 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
             .is_none_or(|retention_ms| tombstone.deletion.end_ms >= now_ms.saturating_sub(retention_ms))
     };
     for handle in core.handles() {
-        let (mut retired, mut sampling_markers) = (Vec::new(), Vec::new());
+        let mut retired = Vec::new();
+        let mut sampling_markers = Vec::new();
         {
             let lost = core.corruptions.lost_generations(handle.id);
             let shard = handle.state.read();

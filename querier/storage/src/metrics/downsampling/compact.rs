@@ -93,7 +93,8 @@ pub(crate) fn has_pending_downsampling(
     if !core.writes_downsampled() {
         return Ok(false);
     }
-    let (cache, bytes_read) = (ReadCache::new(0, 0), AtomicU64::new(0));
+    let cache = ReadCache::new(0, 0);
+    let bytes_read = AtomicU64::new(0);
     for tenant in input.tenants(core)? {
         let rules = due_rules(core, input, &tenant, now_ms);
         if rules.is_empty() {

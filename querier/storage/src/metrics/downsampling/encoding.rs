@@ -46,7 +46,8 @@ pub(crate) fn append(
     for _ in 0..count {
         first = first.saturating_add(input.u32()? as usize);
         let last = first.saturating_add(input.u32()? as usize);
-        let (first_ms, last_ms) = (time_at(first)?, time_at(last)?);
+        let first_ms = time_at(first)?;
+        let last_ms = time_at(last)?;
         info.dropped.push(DroppedSamples { first_ms, last_ms, count: input.u32()?, sum: 0.0 });
     }
     if count > 0 {

@@ -53,7 +53,8 @@ impl StoreReader {
             0 => range,
             _ => TimeRange { from_ms: read_range.from_ms.max(self.horizon_ms), ..read_range },
         };
-        let (cutoffs, no_resets) = (self.cutoffs(), BucketResets::default());
+        let cutoffs = self.cutoffs();
+        let no_resets = BucketResets::default();
         let finish = |labels: &Labels, points: &mut SeriesPoints| {
             if !is_classic_bucket(labels) {
                 downsample(labels, points, cutoffs, &no_resets);

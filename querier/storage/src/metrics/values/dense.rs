@@ -153,10 +153,12 @@ impl DenseColumns {
 
     /// Parses the header of the next column and returns the column's index.
     pub(super) fn push(&mut self, header: &[u8]) -> Result<usize, Error> {
-        let (input, number) = (&mut Reader::new(header), self.columns.len());
+        let input = &mut Reader::new(header);
+        let number = self.columns.len();
         let power = *POWERS_OF_TEN.get(usize::from(input.u8()?)).ok_or_else(malformed)?;
         let base = number.checked_sub(input.u8()?.into()).ok_or_else(malformed)?;
-        let (count, from) = (input.u32()? as usize, self.digits_end());
+        let count = input.u32()? as usize;
+        let from = self.digits_end();
         let digits = from..from + input.u32()? as usize;
         let stale_indexes = floats::read_stale_indexes(input, count)?;
         let header = self.bytes.len()..self.bytes.len() + input.rest().len();

@@ -47,7 +47,8 @@ impl StoreChecker<'_> {
                 Ok(meta) => {
                     bases.insert(id, meta.base.seq);
                     if meta.base.seq < expected.base.seq || meta.epoch < expected.epoch {
-                        let (found, base) = (meta.base.seq, expected.base.seq);
+                        let found = meta.base.seq;
+                        let base = expected.base.seq;
                         let problem =
                             format!("rows are at WAL entry {found}, but the ledger records entry {base}");
                         self.report_corrupt_rows(rocks, id, problem);

@@ -129,7 +129,8 @@ impl StoreChecker<'_> {
 
     fn report_corrupt_generation(&mut self, rocks: &RocksDb, generation: ShardGeneration, problem: String) {
         let until_ms = generation.end_ms(self.window_ms);
-        let (from, until) = (format_timestamp(generation.window_ms), format_timestamp(until_ms));
+        let from = format_timestamp(generation.window_ms);
+        let until = format_timestamp(until_ms);
         self.add_finding(CheckFinding {
             place: rocks.path().display().to_string(),
             what: format!(
@@ -256,7 +257,8 @@ fn read_generation(
     };
     let mut records = RecordCounts::default();
     for tenant in &list_tenants(rocks, generation)? {
-        let (cache, bytes_read) = (&ReadCache::new(0, 0), &AtomicU64::new(0));
+        let cache = &ReadCache::new(0, 0);
+        let bytes_read = &AtomicU64::new(0);
         let stored_tenant =
             StoredTenant { window_ms, entry, window_len_ms, context, shard, tenant, cache, bytes_read };
         for (signal, storage) in SIGNALS {

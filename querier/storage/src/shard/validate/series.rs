@@ -121,8 +121,9 @@ impl Shard {
                 None => return,
             },
         };
-        let (fingerprint, samples, mut exemplars) =
-            (view.fingerprint, view.samples(), view.exemplars().to_vec());
+        let fingerprint = view.fingerprint;
+        let samples = view.samples();
+        let mut exemplars = view.exemplars().to_vec();
         if labels.is_empty() {
             counts.rejected_samples += samples.len() as u64;
             counts.rejected_exemplars += exemplars.len() as u64;

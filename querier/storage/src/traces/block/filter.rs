@@ -122,7 +122,8 @@ fn hash_string_value(key_hash: u64, value: &str) -> u64 {
 }
 
 fn bit_positions(hash: u64, bytes: usize) -> impl Iterator<Item = usize> {
-    let (bits, step) = (bytes as u64 * 8, hash.rotate_left(32) | 1);
+    let bits = bytes as u64 * 8;
+    let step = hash.rotate_left(32) | 1;
     (0..PROBES_PER_ENTRY).map(move |probe| {
         let probe_hash = hash.wrapping_add(step.wrapping_mul(probe));
         ((u128::from(probe_hash) * u128::from(bits)) >> 64) as usize
@@ -150,7 +151,8 @@ impl BloomFilterBuilder {
     /// Adds the attributes of an encoded OTLP resource.
     pub(super) fn add_resource(&mut self, resource: &[u8]) {
         for attribute in protobuf::messages(resource, 1) {
-            let (key, value) = (protobuf::text(attribute, 1), protobuf::bytes(attribute, 2));
+            let key = protobuf::text(attribute, 1);
+            let value = protobuf::bytes(attribute, 2);
             let string_value = protobuf::text(value, STRING_VALUE_FIELD);
             self.add(key, (!string_value.is_empty()).then_some(string_value));
         }

@@ -53,7 +53,8 @@ impl HeaderLayout {
     fn read(content: &[u8]) -> Result<Self, Error> {
         let input = &mut Reader::new(content);
         let trace_count = input.count(1)?;
-        let (mut trace_ends, mut rows) = (Vec::with_capacity(trace_count), 0usize);
+        let mut trace_ends = Vec::with_capacity(trace_count);
+        let mut rows = 0usize;
         for _ in 0..trace_count {
             rows = rows.checked_add(input.u32()? as usize).ok_or_else(malformed_block)?;
             trace_ends.push(rows);
@@ -66,7 +67,10 @@ impl HeaderLayout {
             offset += 1;
             BytePlanes::locate(&mut offset, content, rows, width)
         };
-        let (parents, starts, durations, contexts) = (column()?, column()?, column()?, column()?);
+        let parents = column()?;
+        let starts = column()?;
+        let durations = column()?;
+        let contexts = column()?;
         if offset != content.len() {
             return Err(malformed_block());
         }

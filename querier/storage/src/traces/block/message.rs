@@ -104,8 +104,12 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
     };
     // `last_rank` checks the field order, `seen_fields` is a bit set of ranks, and `len` is the re-encoded
     // length.
-    let (mut last_rank, mut seen_fields, mut len, mut round_trips) = (0, 0u32, 0, true);
-    let (mut fields, encoded) = (ProtoFields(&record.span), &record.span[..]);
+    let mut last_rank = 0;
+    let mut seen_fields = 0u32;
+    let mut len = 0;
+    let mut round_trips = true;
+    let mut fields = ProtoFields(&record.span);
+    let encoded = &record.span[..];
     let mut remainder: Option<Range<usize>> = None;
     loop {
         let start = encoded.len() - fields.0.len();
@@ -118,7 +122,8 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
         };
         len += match field {
             1 | 2 => {
-                let (id, expected) = (wire.bytes(), [&record.trace_id.0[..], &record.span_id]);
+                let id = wire.bytes();
+                let expected = [&record.trace_id.0[..], &record.span_id];
                 round_trips &= id == expected[field as usize - 1];
                 field_len(id.len())
             }
@@ -155,7 +160,8 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
                 end - start
             }
             15 => {
-                let (status, message) = (wire.bytes(), text(wire.bytes(), 2));
+                let status = wire.bytes();
+                let message = text(wire.bytes(), 2);
                 // A fixed-width status code would be re-encoded as a varint.
                 let is_code_varint = |(field, wire)| field != 3 || matches!(wire, WireValue::Varint(_));
                 round_trips &= matches!(wire, WireValue::Bytes(_)) && ProtoFields(status).all(is_code_varint);

@@ -44,7 +44,9 @@ pub(crate) struct DecodedHeaders {
 impl DecodedHeaders {
     /// Decodes the header, ID and context frames.
     fn read(input: &mut Reader<'_>) -> Result<Self, Error> {
-        let (headers, ids, contexts) = (frame::read(input)?, frame::read(input)?, frame::read(input)?);
+        let headers = frame::read(input)?;
+        let ids = frame::read(input)?;
+        let contexts = frame::read(input)?;
         let contexts = read_contexts(&contexts)?;
         let (traces, headers) = read_headers(&headers, &ids, contexts.len())?;
         Ok(Self { traces: Arc::new(traces), headers: Arc::new(headers), contexts: Arc::new(contexts) })
@@ -92,8 +94,10 @@ impl LazyRemainders<'_> {
     fn decode(&self) -> Result<Remainders, Error> {
         let content = self.frame.decompress()?;
         let input = &mut Reader::new(&content);
-        let (mut lens, bytes) = (Reader::new(input.bytes()?), input.rest().to_vec());
-        let (mut end, mut ends) = (0u32, Vec::with_capacity(self.rows));
+        let mut lens = Reader::new(input.bytes()?);
+        let bytes = input.rest().to_vec();
+        let mut end = 0u32;
+        let mut ends = Vec::with_capacity(self.rows);
         while !lens.is_empty() {
             end = end.checked_add(lens.u32()?).ok_or_else(malformed_block)?;
             ends.push(end);
@@ -182,7 +186,8 @@ impl<'a> SpanBlock<'a> {
             }
             None => DecodedHeaders::read(input)?,
         };
-        let (mut weight_input, mut weights) = (Reader::new(weights), Vec::new());
+        let mut weight_input = Reader::new(weights);
+        let mut weights = Vec::new();
         while !weight_input.is_empty() {
             weights.push(weight_input.u32()?);
         }
@@ -220,7 +225,8 @@ impl<'a> SpanBlock<'a> {
     /// [`Error::Corrupt`] if the block is corrupt.
     pub fn decode_spans(&mut self, rows: Range<usize>, out: &mut Vec<SpanRecord>) -> Result<(), Error> {
         self.columns.seek(rows.clone());
-        let (names, mut values) = (self.columns.select_names(|_| true), MetadataBuffer::default());
+        let names = self.columns.select_names(|_| true);
+        let mut values = MetadataBuffer::default();
         let first = self.traces.partition_point(|(_, trace_rows)| trace_rows.end <= rows.start);
         let mut traces = self.traces[first..].iter().peekable();
         for row in rows {
@@ -367,7 +373,8 @@ pub(crate) fn decode_contexts(block: &[u8]) -> Result<Vec<SpanContext>, Error> {
 }
 
 pub(super) fn read_contexts(content: &[u8]) -> Result<Vec<SpanContext>, Error> {
-    let (input, mut contexts) = (&mut Reader::new(content), Vec::new());
+    let input = &mut Reader::new(content);
+    let mut contexts = Vec::new();
     while !input.is_empty() {
         contexts.push(SpanContext {
             resource: Bytes::copy_from_slice(input.bytes()?),
@@ -382,8 +389,10 @@ pub(super) fn read_contexts(content: &[u8]) -> Result<Vec<SpanContext>, Error> {
 type TracesAndHeaders = (Vec<(TraceId, Range<usize>)>, Vec<SpanHeader>);
 
 fn read_headers(content: &[u8], ids: &[u8], context_count: usize) -> Result<TracesAndHeaders, Error> {
-    let (input, ids) = (&mut Reader::new(content), &mut Reader::new(ids));
-    let (mut traces, mut rows) = (Vec::new(), 0usize);
+    let input = &mut Reader::new(content);
+    let ids = &mut Reader::new(ids);
+    let mut traces = Vec::new();
+    let mut rows = 0usize;
     for _ in 0..input.count(1)? {
         let first = rows;
         rows = rows.checked_add(input.u32()? as usize).ok_or_else(malformed_block)?;
@@ -393,11 +402,15 @@ fn read_headers(content: &[u8], ids: &[u8], context_count: usize) -> Result<Trac
     let unit = 1000u64.checked_pow(u32::from(input.u8()?)).ok_or_else(malformed_block)?;
     let min_start = input.u64()? / unit;
     let mut column = || -> Result<Vec<u64>, Error> {
-        let (width, mut end) = (input.u8()?, 0);
+        let width = input.u8()?;
+        let mut end = 0;
         let planes = BytePlanes::locate(&mut end, input.rest(), rows, width)?;
         Ok(planes.to_vec(input.raw(end)?))
     };
-    let (parents, starts, durations, context_indexes) = (column()?, column()?, column()?, column()?);
+    let parents = column()?;
+    let starts = column()?;
+    let durations = column()?;
+    let context_indexes = column()?;
     if !input.is_empty() || context_indexes.iter().any(|index| *index >= context_count as u64) {
         return Err(malformed_block());
     }

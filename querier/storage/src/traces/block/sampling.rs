@@ -31,7 +31,8 @@ impl RetainedSpans {
         let (spans, boundary, previous_weights) = match spans::is_legacy(block) {
             true => (spans::decode(block)?, BoundaryFlags::UNKNOWN, HashMap::default()),
             false => {
-                let (mut span_block, mut spans) = (SpanBlock::read(block)?, Vec::new());
+                let mut span_block = SpanBlock::read(block)?;
+                let mut spans = Vec::new();
                 span_block.decode_spans(0..span_block.rows(), &mut spans)?;
                 let weights = span_block.weights().unwrap_or_default().iter().copied();
                 let trace_ids = span_block.traces().iter().map(|(id, _)| *id);
@@ -93,7 +94,8 @@ impl RetainedSpans {
 
     /// Encodes the retained spans as one block. Also returns the number of duplicates removed.
     pub(crate) fn encode(&mut self) -> Result<(EncodedBlock, u64), Error> {
-        let (mut all, mut duplicates) = (Vec::new(), 0);
+        let mut all = Vec::new();
+        let mut duplicates = 0;
         for (_, spans) in &mut self.traces {
             let len_before = spans.len();
             // Combining blocks may have brought duplicates together. Sorting removes them.

@@ -97,7 +97,8 @@ impl<'a> SpanColumns<'a> {
         if rows().any(|row| row.is_verbatim) {
             filter.disable();
         }
-        let (mut content, mut lens) = (FrameBuilder::default(), Vec::with_capacity(order.len()));
+        let mut content = FrameBuilder::default();
+        let mut lens = Vec::with_capacity(order.len());
         rows().for_each(|row| Writer::new(&mut lens).u64(row.remainder.len() as u64));
         content.writer().bytes(&lens);
         rows().for_each(|row| content.bytes.extend_from_slice(row.remainder));

@@ -77,7 +77,8 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     let (order, parents) = tree_order(spans, &columns);
     let parent_ids: Vec<&[u8]> = order.iter().map(|index| columns.parent(*index)).collect();
     let starts = spans.iter().map(|span| span.start_ns);
-    let (min_start_ns, max_start_ns) = (starts.clone().min().unwrap_or(0), starts.max().unwrap_or(0));
+    let min_start_ns = starts.clone().min().unwrap_or(0);
+    let max_start_ns = starts.max().unwrap_or(0);
     let mut block = Vec::new();
     block.extend_from_slice(&min_start_ns.to_le_bytes());
     block.extend_from_slice(&max_start_ns.to_le_bytes());
@@ -89,7 +90,8 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     block.extend_from_slice(&max_end_ns.to_le_bytes());
     block.push(u8::from(boundary.continues_previous) | u8::from(boundary.continues_in_next) << 1);
     let rows: Vec<&SpanRecord> = order.iter().map(|index| spans[*index as usize]).collect();
-    let (mut encoded_columns, mut filter) = (Vec::new(), BloomFilterBuilder::default());
+    let mut encoded_columns = Vec::new();
+    let mut filter = BloomFilterBuilder::default();
     columns.write(&order, &mut filter, &mut encoded_columns);
     let (contexts, context_indexes) = encode_contexts(&rows, &mut filter);
     // Older versions stored the Bloom filter here.
@@ -109,7 +111,8 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
 /// Orders each trace depth-first, with siblings by start time. Returns the input index and the parent row of
 /// each output row.
 fn tree_order(spans: &[&SpanRecord], columns: &SpanColumns<'_>) -> (Vec<u32>, Vec<Option<u32>>) {
-    let (mut order, mut parents) = (Vec::with_capacity(spans.len()), Vec::with_capacity(spans.len()));
+    let mut order = Vec::with_capacity(spans.len());
+    let mut parents = Vec::with_capacity(spans.len());
     let mut first = 0;
     for trace in spans.chunk_by(|a, b| a.trace_id == b.trace_id) {
         let by_id: FastMap<[u8; 8], u32> =

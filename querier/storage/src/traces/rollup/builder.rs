@@ -26,7 +26,11 @@ pub(crate) struct RollupFields<'a> {
 
 impl<'a> RollupFields<'a> {
     pub(crate) fn parse(message: &'a [u8], trace_id: &TraceId) -> Self {
-        let (mut name, mut kind, mut status, mut parent, mut trace_state) = (&[][..], 0, 0, &[][..], &[][..]);
+        let mut name = &[][..];
+        let mut kind = 0;
+        let mut status = 0;
+        let mut parent = &[][..];
+        let mut trace_state = &[][..];
         // As usual in protobuf, the last occurrence of a field wins.
         for (field, wire) in ProtoFields(message) {
             match field {
@@ -111,8 +115,9 @@ impl RollupBuilder {
             is_root,
             duration_log2,
         };
-        let (cell_s, groups, heap_bytes) =
-            (self.rollup.cell_s, &mut self.rollup.groups, &mut self.heap_bytes);
+        let cell_s = self.rollup.cell_s;
+        let groups = &mut self.rollup.groups;
+        let heap_bytes = &mut self.heap_bytes;
         let group_index = *self.group_indexes.entry(interned).or_insert_with(|| {
             let key = RollupKey { service: service.into(), name: name.into(), kind, status, is_root };
             groups.push(RollupGroup { key: key.into_owned(), duration_log2, cells: Vec::new() });
@@ -120,7 +125,8 @@ impl RollupBuilder {
             groups.len() as u32 - 1
         });
         let cells = &mut groups[group_index as usize].cells;
-        let (end_s, capacity) = (start_ns.div_ceil(cell_s * NANOS_PER_SECOND) * cell_s, cells.capacity());
+        let end_s = start_ns.div_ceil(cell_s * NANOS_PER_SECOND) * cell_s;
+        let capacity = cells.capacity();
         // Most spans arrive soon after they start, so try the last cell first.
         match cells.last_mut() {
             Some((last, spans)) if *last == end_s => *spans = spans.saturating_add(weight),

@@ -55,7 +55,8 @@ impl ExistingSpans {
         readers: &[GenerationReader<'_>],
         ids: &BTreeSet<TraceId>,
     ) -> Result<Option<Self>, Error> {
-        let (mut existing, mut bytes) = (Self { has_spans: !readers.is_empty(), ..Self::default() }, 0);
+        let mut existing = Self { has_spans: !readers.is_empty(), ..Self::default() };
+        let mut bytes = 0;
         for reader in readers {
             let is_complete = reader.visit_traces(ids, &mut |spans| {
                 for span in spans {
@@ -86,7 +87,8 @@ impl ExistingSpans {
     /// `None` if one of the generations has no roll-up, because queries could then not use a new roll-up
     /// either.
     fn for_tenant(core: &StoreCore, job: &FlushJob, tenant: &Tenant) -> Option<Self> {
-        let (cache, bytes) = (ReadCache::new(0, 0), AtomicU64::new(0));
+        let cache = ReadCache::new(0, 0);
+        let bytes = AtomicU64::new(0);
         let mut readers = Vec::new();
         for generation in &job.existing_generations {
             // The caller holds the flush lock, so it must not wait for timeouts.

@@ -42,7 +42,10 @@ pub(super) fn encode(rollup: &SpanRollup) -> Vec<u8> {
     let out = &mut Writer::new(&mut encoded);
     out.u64(rollup.cell_s);
     out.u8(u8::from(rollup.has_names));
-    let (mut services, mut cells, mut first, mut end) = (Vec::new(), 0, 0, 0);
+    let mut services = Vec::new();
+    let mut cells = 0;
+    let mut first = 0;
+    let mut end = 0;
     for service_groups in groups.chunk_by(|a, b| a.key.service == b.key.service) {
         services.push(&service_groups[0].key.service);
         cells += service_groups.iter().map(|group| group.cells.len()).sum::<usize>();
@@ -72,7 +75,9 @@ fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8
         strings.insert(non_dangling(&group.key.name), 0);
     });
     strings.values_mut().zip(0..).for_each(|(index, position)| *index = position);
-    let (mut content, mut cell_deltas, mut span_counts) = (Vec::new(), Vec::new(), Vec::new());
+    let mut content = Vec::new();
+    let mut cell_deltas = Vec::new();
+    let mut span_counts = Vec::new();
     let out = &mut Writer::new(&mut content);
     out.u64(rollup.cell_s);
     out.u8(u8::from(rollup.has_names));
@@ -173,18 +178,24 @@ pub(super) fn decode(stored: &[u8], service: Option<&str>) -> Result<SpanRollup,
 
 fn decode_frame(content: &[u8]) -> Result<SpanRollup, Error> {
     let input = &mut Reader::new(content);
-    let ((cell_s, has_names), first_s) = (read_resolution(input)?, input.u64()?);
+    let (cell_s, has_names) = read_resolution(input)?;
+    let first_s = input.u64()?;
     let strings: Vec<&str> = (0..input.count(1)?).map(|_| input.str()).collect::<Result<_, _>>()?;
     let string = |index: u64| -> Result<Cow<'static, str>, Error> {
         let string =
             usize::try_from(index).ok().and_then(|index| strings.get(index)).ok_or_else(malformed_rollup)?;
         Ok(Cow::Owned((*string).to_owned()))
     };
-    let (mut groups, mut cell_budget) = (Vec::new(), content.len() / 2);
+    let mut groups = Vec::new();
+    let mut cell_budget = content.len() / 2;
     for _ in 0..input.count(7)? {
-        let (service, name) = (string(input.u64()?)?, string(input.u64()?)?);
-        let (kind, status, is_root) = (input.u64()?, input.u64()?, input.u8()? != 0);
-        let (duration_log2, cells) = (input.u8()?, input.count(2)?);
+        let service = string(input.u64()?)?;
+        let name = string(input.u64()?)?;
+        let kind = input.u64()?;
+        let status = input.u64()?;
+        let is_root = input.u8()? != 0;
+        let duration_log2 = input.u8()?;
+        let cells = input.count(2)?;
         // Each cell takes at least two bytes, which limits the allocation for a corrupt count.
         cell_budget = cell_budget.checked_sub(cells).ok_or_else(malformed_rollup)?;
         let key = RollupKey { service, name, kind, status, is_root };

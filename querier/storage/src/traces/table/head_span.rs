@@ -59,7 +59,8 @@ fn split_message<'a>(span: &SpanView<'a>, name: &str) -> Option<[&'a [u8]; 3]> {
     if name.is_empty() {
         return None;
     }
-    let (message, name_range) = (span.span, subslice_range(span.span, name.as_bytes()));
+    let message = span.span;
+    let name_range = subslice_range(span.span, name.as_bytes());
     let ids = id_fields(&span.trace_id, &span.span_id);
     let before_name = message.get(..name_range.start)?.strip_prefix(&ids[..])?;
     let after_name = message.get(name_range.end..)?;
@@ -116,8 +117,12 @@ impl<'a> DecodedRow<'a> {
     pub(super) fn new(table: &'a TenantSpans, row: Row<'a>) -> Self {
         let mut input = Reader::new(row.body);
         let mut number = || input.u64().unwrap_or_default();
-        let (context_id, name_id, duration_ns) = (number(), number(), number());
-        let (kind, status, weight) = (number(), number(), number());
+        let context_id = number();
+        let name_id = number();
+        let duration_ns = number();
+        let kind = number();
+        let status = number();
+        let weight = number();
         let flags = input.u8().unwrap_or_default();
         let name = table.names.get(name_id as u32);
         Self {

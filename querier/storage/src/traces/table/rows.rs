@@ -87,7 +87,8 @@ impl SpanRows {
     /// Returns a row. `index` must be less than the number of rows.
     #[inline]
     pub(super) fn get(&self, index: u32) -> Row<'_> {
-        let (page_index, slot) = (index as usize / ROWS_PER_PAGE, index as usize % ROWS_PER_PAGE);
+        let page_index = index as usize / ROWS_PER_PAGE;
+        let slot = index as usize % ROWS_PER_PAGE;
         let page: &Page = self.full_pages.get(page_index).map_or(&self.open_page, |page| &**page);
         let RowHeader { span_id, start_ns, offset } = page.headers[slot];
         let end = page.headers.get(slot + 1).map_or(page.bodies.len(), |next| next.offset);

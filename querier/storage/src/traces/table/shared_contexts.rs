@@ -113,7 +113,8 @@ impl ContextDictionary {
             return (*id, self.entries[*id as usize].1);
         }
         let context = INTERNER.intern(view, hash);
-        let (id, record) = (self.entries.len() as u32, find_record(&context.resource));
+        let id = self.entries.len() as u32;
+        let record = find_record(&context.resource);
         self.shared_bytes += context.bytes() / Arc::strong_count(&context);
         self.entries.push((context, record));
         self.ids.insert_unique(hash, id, |id| self.entries[*id as usize].0.hash);

@@ -54,7 +54,8 @@ impl ShardSources {
     /// Returns the tenants that have data in the sources. For a cold generation, the keys of its page
     /// descriptors name them.
     pub(crate) fn tenants(&self, core: &StoreCore) -> Result<BTreeSet<Tenant>, Error> {
-        let (source, mut tenants) = (GenerationSource::Local(&core.rocks), BTreeSet::new());
+        let source = GenerationSource::Local(&core.rocks);
+        let mut tenants = BTreeSet::new();
         for (window_ms, entry) in &self.sources {
             let generation = entry.generation(*window_ms);
             let prefix = keys::shard(generation, self.handle.id);
@@ -205,7 +206,9 @@ fn group_by_range(
 
 /// Returns whether a compaction saves more than it costs.
 fn is_worthwhile(shards: &[ShardSources], windows: u16) -> bool {
-    let (mut compacted_records, mut late_records, mut max_late_generations) = (0, 0, 0);
+    let mut compacted_records = 0;
+    let mut late_records = 0;
+    let mut max_late_generations = 0;
     for shard_sources in shards {
         let (compacted, late): (Vec<_>, Vec<_>) =
             shard_sources.sources.iter().partition(|(_, entry)| entry.window_count == windows);

@@ -138,14 +138,16 @@ fn applicable_tombstones<'a>(
     tombstones: &'a [Arc<Tombstone>],
     (window_ms, entry): &(i64, ManifestEntry),
 ) -> impl Iterator<Item = &'a Arc<Tombstone>> + use<'a> {
-    let (after, from_ms, until_ms) =
-        (entry.deletes_applied_through, *window_ms, generation_end_ms(core, *window_ms, entry) - 1);
+    let after = entry.deletes_applied_through;
+    let from_ms = *window_ms;
+    let until_ms = generation_end_ms(core, *window_ms, entry) - 1;
     tombstones.iter().filter(move |tombstone| tombstone.may_hide(after, from_ms, until_ms))
 }
 
 /// Returns whether a tombstone matches a series, a stream, traces or an archive in any source generation.
 fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bool, Error> {
-    let (cache, bytes_read) = (ReadCache::new(0, 0), AtomicU64::new(0));
+    let cache = ReadCache::new(0, 0);
+    let bytes_read = AtomicU64::new(0);
     for source in &shard_sources.sources {
         for tombstone in applicable_tombstones(core, &shard_sources.tombstones, source) {
             let reader = GenerationReader::new(
@@ -192,7 +194,8 @@ fn mark_tombstones_applied(core: &StoreCore, shard_sources: &ShardSources) -> Re
     if !core.is_registered(&shard_sources.handle) {
         return Ok(());
     }
-    let (mut batch, mut changed) = (core.rocks.batch(), Vec::new());
+    let mut batch = core.rocks.batch();
+    let mut changed = Vec::new();
     for (window_ms, old) in &shard_sources.sources {
         let contains_entry = |manifest: &Vec<ManifestEntry>| manifest.contains(old);
         if !shard_sources.handle.state.read().manifest.get(window_ms).is_some_and(contains_entry) {

@@ -76,7 +76,8 @@ pub(crate) fn oldest_windows_above(core: &StoreCore, max_bytes: u64) -> HashSet<
             }
         }
     }
-    let (mut remaining, mut chosen) = (open_bytes.values().sum::<u64>(), HashSet::new());
+    let mut remaining = open_bytes.values().sum::<u64>();
+    let mut chosen = HashSet::new();
     for (window_ms, bytes) in open_bytes {
         if remaining <= max_bytes {
             break;

@@ -30,7 +30,9 @@ pub(super) struct FlushOutput {
 
 /// Ingests all index files atomically, and then all data files atomically. Returns their total size in bytes.
 pub(super) fn ingest(rocks: &RocksDb, files: Vec<FlushOutput>) -> Result<u64, Error> {
-    let (mut indexes, mut data, mut bytes) = (Vec::new(), Vec::new(), 0);
+    let mut indexes = Vec::new();
+    let mut data = Vec::new();
+    let mut bytes = 0;
     for file in files {
         indexes.extend(file.index);
         data.push(file.data);
@@ -46,7 +48,8 @@ pub(super) fn ingest(rocks: &RocksDb, files: Vec<FlushOutput>) -> Result<u64, Er
 impl FlushWriter {
     /// Creates both files in the staging directory.
     pub(super) fn create(core: &StoreCore, generation: GenerationId) -> Result<Self, Error> {
-        let (rocks, dir) = (&core.rocks, &core.staging_dir());
+        let rocks = &core.rocks;
+        let dir = &core.staging_dir();
         std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
         let file = |family: &str| -> Result<(SstWriter, PathBuf), Error> {
             let path = dir.join(format!(
