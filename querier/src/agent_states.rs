@@ -55,6 +55,7 @@ impl AgentTable {
     ) -> Result<Option<pb::AgentEntry>, Error> {
         let agents = self.tenants.get(&tenant);
         let previous = agents.and_then(|agents| agents.by_uid.get(&request.uid)).cloned();
+
         // Fields are copied, because a slice of the request would keep its whole buffer alive.
         let mut entry = match previous.clone() {
             Some(entry) => entry,
@@ -66,6 +67,7 @@ impl AgentTable {
         }
         entry.sequence = request.sequence.unwrap_or(entry.sequence);
         entry.last_seen_ms = now_ms;
+
         let resize = |bytes: usize| bytes + entry_bytes(&entry) - previous.as_ref().map_or(0, entry_bytes);
         let tenant_bytes = resize(agents.map_or(0, |agents| agents.bytes));
         let total_bytes = resize(self.bytes);
@@ -79,6 +81,7 @@ impl AgentTable {
                 return Err(Error::new(ErrorKind::Limit, message));
             }
         }
+
         let agents = self.tenants.entry(tenant).or_default();
         agents.by_uid.insert(entry.uid.clone(), entry);
         (agents.bytes, self.bytes) = (tenant_bytes, total_bytes);

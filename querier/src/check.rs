@@ -21,6 +21,7 @@ pub fn check(data_dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckR
         storage::Error::Invalid(reason) => Error::Config(reason),
         error => error.into(),
     })?;
+
     let identity_finding = |problem: String| CheckFinding {
         place: dir.display().to_string(),
         what: problem,
@@ -38,5 +39,6 @@ pub fn check(data_dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckR
         }
         Err(error) => return Err(Error::Io(error.to_string())),
     }
+
     Ok(report)
 }

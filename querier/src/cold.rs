@@ -131,6 +131,7 @@ impl ColdTier {
         let started = Instant::now();
         let mut last_cleanup_day = None;
         let mut next_sweep = started + sweep_interval.min(FIRST_CLEANUP_DELAY);
+
         loop {
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
@@ -139,10 +140,12 @@ impl ColdTier {
             if !self.replicas.store.is_replayed() {
                 continue;
             }
+
             let day = cleanup_day(now_ms());
             if last_cleanup_day != Some(day) && started.elapsed() >= FIRST_CLEANUP_DELAY {
                 last_cleanup_day = self.report(self.find_rewrites().await).then_some(day);
             }
+
             self.report(self.run_pass(writer, PassMode::Background).await);
             if Instant::now() >= next_sweep && self.report(self.sweep().await) {
                 next_sweep = Instant::now() + sweep_interval;
@@ -207,6 +210,7 @@ impl ColdTier {
         let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
         let rewrites = self.queue.lock().rewrites(&shards);
         let after_ms = self.settings.after.as_millis().cast_signed();
+
         let find = move |store: &Store| {
             let now_ms = now_ms();
             let is_forced = mode == PassMode::Forced;
@@ -220,6 +224,7 @@ impl ColdTier {
             days
         };
         let mut days = self.with_store(find).await;
+
         let queue = self.queue.lock();
         days.retain(|(day, _)| mode == PassMode::Forced || queue.is_ready(*day, Instant::now()));
         days.sort_unstable_by_key(|(day, is_frozen)| (!is_frozen, *day));
@@ -286,6 +291,7 @@ impl ColdTier {
             };
             store.shards().into_iter().flat_map(days).collect()
         };
+
         let mut result = Ok(());
         for day in self.with_store(find).await {
             if mode == PassMode::Background && !self.queue.lock().is_ready(day, Instant::now()) {
@@ -319,6 +325,7 @@ impl ColdTier {
     async fn sweep(&self) -> Result<(), Error> {
         let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
         let delay_ms = self.settings.delete_delay.as_millis().cast_signed();
+
         let sweep = move |store: &Store| {
             store.trim_cold_cache();
             let mut missing_objects = 0;
@@ -333,6 +340,7 @@ impl ColdTier {
             }
             Ok(missing_objects)
         };
+
         self.metrics.missing_objects.set(self.with_store(sweep).await?.cast_signed());
         Ok(())
     }

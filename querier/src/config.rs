@@ -214,6 +214,7 @@ impl Config {
             0 => (cache_basis / 16).clamp(8 << 20, 256 << 20),
             bytes => bytes,
         };
+
         Ok(StoreConfig {
             retention: self.retention()?,
             fsync: match self.fsync {

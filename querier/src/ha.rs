@@ -82,12 +82,14 @@ impl HaCoordinator {
             }
             Vec::new()
         });
+
         let mut table = ElectionTable::default();
         for saved in saved.into_iter().take(MAX_ELECTIONS) {
             let entry = table.entries.entry((saved.tenant, saved.cluster)).or_default();
             entry.election.merge(saved.grants);
             entry.last_claim_ms = saved.last_claim_ms;
         }
+
         Self {
             table: Mutex::new(table),
             path: Mutex::new(path),
@@ -115,12 +117,14 @@ impl HaCoordinator {
             let message = format!("this data node has reached its limit of {MAX_ELECTIONS} HA clusters");
             return Err(Error::new(ErrorKind::Limit, message));
         }
+
         table.has_unsaved_changes = true;
         let entry = table.entries.entry(key.clone()).or_default();
         entry.last_claim_ms = now_ms;
         entry.election.merge(grants_from_proto(request.known.unwrap_or_default()));
         let timeout_ms = i64::try_from(request.failover_timeout_ms).unwrap_or(i64::MAX);
         let outcome = entry.election.claim(&request.replica, request.max_time_ms, now_ms, timeout_ms);
+
         let tenant = key.0.as_str();
         let cluster = key.1.as_str();
         if let ClaimOutcome::FailedOver { previous, after_ms } = &outcome {
@@ -138,10 +142,12 @@ impl HaCoordinator {
         if matches!(outcome, ClaimOutcome::Elected | ClaimOutcome::FailedOver { .. }) {
             self.owner_changed.notify_one();
         }
+
         let owner = entry.election.owner().unwrap_or_default();
         let labels = [("tenant", tenant), ("ha_cluster", cluster), ("replica", owner)]
             .map(|(name, value)| (name.to_owned(), escape_label_value(value)));
         self.report_owner(entry, Some(labels.into()));
+
         Ok(pb::ClaimSamplesResponse {
             election: Some(grants_to_proto(entry.election.grants())),
             must_wait: outcome == ClaimOutcome::Wait,
@@ -199,6 +205,7 @@ impl HaCoordinator {
         if !std::mem::take(&mut table.has_unsaved_changes) {
             return;
         }
+
         let saved: Vec<SavedElection> = table
             .entries
             .iter()
@@ -210,6 +217,7 @@ impl HaCoordinator {
             })
             .collect();
         drop(table);
+
         let json = serde_json::to_vec(&saved).map_err(io::Error::from);
         if let Err(error) = json.and_then(|json| tricord_file_io::replace(&path, &json)) {
             self.table.lock().has_unsaved_changes = true;

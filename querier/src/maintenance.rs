@@ -86,14 +86,17 @@ impl MaintenanceThreads {
         let failure_metrics = metrics.clone();
         let memory = memory_guard.budget.clone();
         let guard_metrics = metrics.clone();
+
         maintenance
             .spawn("store-memory", move |stop_signal| memory_guard.run(stop_signal, &guard_metrics))?;
         maintenance.spawn_warmup(Arc::clone(&store))?;
+
         maintenance.spawn("store-maintenance", move |stop_signal| {
             if let Err(error) = finish_replay(&maintained_store, &memory, stop_signal) {
                 failure_metrics.maintenance_failures.inc();
                 tracing::error!(%error, "WAL replay failed and the affected shards are fenced; restart to retry");
             }
+
             while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(MAINTENANCE_INTERVAL) {
                 if let Err(error) = maintained_store.maintain(now_ms()) {
                     failure_metrics.maintenance_failures.inc();
@@ -102,6 +105,7 @@ impl MaintenanceThreads {
                 memory.set_store_usage(maintained_store.memory());
             }
         })?;
+
         maintenance.spawn("store-merge", move |stop_signal| {
             let throttle = ByteThrottle::new(compaction_bytes_per_s);
             let pace = |bytes: u64| {
@@ -114,11 +118,13 @@ impl MaintenanceThreads {
                     tracing::error!(%error, "{message}");
                 }
             };
+
             let mut last_cleanup_day = None;
             while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(COMPACTION_INTERVAL) {
                 if !store.is_replayed() {
                     continue;
                 }
+
                 match store.compact(now_ms(), false, &pace) {
                     Ok(report) if report.windows > 0 => {
                         tracing::info!(windows = report.windows, bytes = report.bytes, "compacted windows");
@@ -126,6 +132,7 @@ impl MaintenanceThreads {
                     Ok(_) => {}
                     Err(error) => report_failure(error, "cannot compact windows"),
                 }
+
                 let day = cleanup_day(now_ms());
                 // Sampling may drop most of a day's traces, which is worth an immediate cleanup.
                 if last_cleanup_day == Some(day) && !store.has_pending_sampling() {
@@ -144,6 +151,7 @@ impl MaintenanceThreads {
                 }
             }
         })?;
+
         Ok(maintenance)
     }
 

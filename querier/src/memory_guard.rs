@@ -91,9 +91,11 @@ impl MemoryGuard {
             if !self.store.is_replayed() {
                 continue;
             }
+
             let result = self.enforce_limits(&mut policy);
             let used = self.store.memory();
             self.budget.set_store_usage(used);
+
             let is_changing = used.abs_diff(last_used) >= self.budget.limit() / FAST_CHANGE_DIVISOR;
             last_used = used;
             interval = match result {
@@ -113,12 +115,14 @@ impl MemoryGuard {
         let usage = self.store.memory_usage();
         let resident_bytes = tricord_platform::resident_bytes().unwrap_or(0);
         let limits = policy.update(resident_bytes, usage, Instant::now());
+
         self.write_limit.store(usage.series_bytes + limits.memtable_bytes, Ordering::Relaxed);
         self.series_headroom_bytes.store(limits.series_headroom_bytes, Ordering::Relaxed);
         self.spans.set_memory_low(limits.is_near_ceiling);
         self.store.set_process_memory_low(limits.is_above_ceiling);
         let had_too_many_series =
             self.has_too_many_series.swap(limits.has_too_many_series, Ordering::Relaxed);
+
         let third = limits.memtable_bytes / 3;
         let report = if limits.has_too_many_series && !had_too_many_series {
             // A series can be evicted only after all of its samples are flushed.

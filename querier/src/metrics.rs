@@ -268,6 +268,7 @@ impl Collector for StoreCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let stats = self.0.stats();
         let cold = self.0.cold_stats();
+
         let gauges = [
             (
                 "tricord_querier_memory_bytes",
@@ -321,6 +322,7 @@ impl Collector for StoreCollector {
             let unit: Option<&Unit> = None;
             gauge.encode(encoder.encode_descriptor(name, help, unit, gauge.metric_type())?)?;
         }
+
         let counters = [
             ("tricord_querier_stored_samples", "Samples applied, as primary or follower", stats.samples),
             (
@@ -351,6 +353,7 @@ impl Collector for StoreCollector {
             let counter = ConstCounter::new(value);
             counter.encode(encoder.encode_descriptor(name, help, None, counter.metric_type())?)?;
         }
+
         encode_classes(&self.0.class_stats(), &mut encoder)
     }
 }
@@ -378,6 +381,7 @@ fn encode_classes(classes: &[ClassStats], encoder: &mut DescriptorEncoder<'_>) -
             gauge.encode(family.encode_family(&[("class", class.name.as_str())])?)?;
         }
     }
+
     let name = "tricord_querier_class_dropped_windows";
     let help = "Expired windows dropped, by retention class";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;

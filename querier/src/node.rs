@@ -105,6 +105,7 @@ pub async fn start_with_gate(
 ) -> Result<Querier, Error> {
     let metrics = QuerierMetrics::new(&deps.metrics);
     let timing = config.timing()?;
+
     // In a cluster, replay the WAL before joining. Other replicas serve in the meantime, and their writes
     // would have to wait for this node if it joined earlier.
     let store = open_store(&config, deps.is_single_process).await?;
@@ -112,6 +113,7 @@ pub async fn start_with_gate(
         cold::check_not_required(&store)?;
     }
     deps.metrics.registry().register_collector(Box::new(StoreCollector(store.clone())));
+
     let dir = config.data_dir.join("querier");
     std::fs::create_dir_all(&dir)
         .map_err(|error| Error::Io(format!("cannot create directory {}: {error}", dir.display())))?;
@@ -120,11 +122,13 @@ pub async fn start_with_gate(
     let identity =
         deps.cluster.register(Some(&dir), &address, REGISTER_TIMEOUT).await.map_err(Error::Cluster)?;
     tracing::info!(node = identity.node_id.0, cluster = %identity.cluster_id, "data node registered");
+
     // Replication continues until the node is drained, which happens after the servers stop accepting
     // requests.
     let background_shutdown = Shutdown::new();
     let ha = Arc::new(HaCoordinator::open(&dir, &deps.metrics));
     tokio::spawn(ha.clone().run(background_shutdown.clone()));
+
     let cold_bucket = match deps.cold_storage.map(|location| location.child(&identity.cluster_id)) {
         Some(location) => Some(
             cold::attach(&store, location, config.cold_tier(), &deps.metrics, background_shutdown.clone())
@@ -132,6 +136,7 @@ pub async fn start_with_gate(
         ),
         None => None,
     };
+
     let replicas = ReplicaManager::start(ReplicaDeps {
         node: identity.node_id,
         cluster_id: identity.cluster_id.clone(),
@@ -146,6 +151,7 @@ pub async fn start_with_gate(
     let cold = cold_bucket.map(|bucket| {
         Arc::new(ColdTier::new(bucket, replicas.clone(), config.cold_tier(), background_shutdown.clone()))
     });
+
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
     let memory_guard = Arc::new(MemoryGuard::new(
         store.clone(),
@@ -162,6 +168,7 @@ pub async fn start_with_gate(
         &deps.metrics,
         metrics.clone(),
     );
+
     let executor = FragmentExecutor::new(
         replicas.clone(),
         config.executor_limits(),
@@ -170,6 +177,7 @@ pub async fn start_with_gate(
         &deps.metrics,
         metrics.clone(),
     );
+
     let service = Arc::new(QuerierService {
         scheduler: deps.scheduler.clone(),
         replicas: replicas.clone(),
@@ -183,6 +191,7 @@ pub async fn start_with_gate(
         cold: cold.clone(),
     });
     gate.open(service.clone());
+
     let cleanup_service = service.clone();
     let cleanup_shutdown = background_shutdown.clone();
     tokio::spawn(async move { cleanup_service.writer.run_idle_eviction(cleanup_shutdown).await });
@@ -190,18 +199,21 @@ pub async fn start_with_gate(
         let service = service.clone();
         tokio::spawn(async move { cold.run(&service.writer).await });
     }
+
     deps.cluster.set_local(identity.node_id, service.clone());
     if config.span_metrics.enabled {
         let cluster = deps.cluster.clone();
         let settings = config.span_metrics.clone();
         tokio::spawn(span_metrics::run(service.clone(), cluster, settings, background_shutdown.clone()));
     }
+
     let latest_report =
         spawn_reporter(replicas.clone(), config.data_dir.clone(), background_shutdown.clone()).await;
     let report = move || latest_report.lock().clone();
     let heartbeat = deps.cluster.start_heartbeat(&identity, &address, report).map_err(Error::Cluster)?;
     let health_replicas = replicas.clone();
     deps.health.add_check("shards", move || health_replicas.check_ready());
+
     let maintenance =
         MaintenanceThreads::start(store, memory_guard, metrics, config.merge_bytes_per_s.as_u64())?;
     Ok(Querier {
@@ -265,6 +277,7 @@ impl Querier {
         self.draining.store(true, Ordering::Relaxed);
         self.heartbeat.stop().await;
         self.shutdown.trigger();
+
         let store = self.replicas.store.clone();
         let maintenance = self.maintenance;
         let ha = self.service.ha.clone();
@@ -279,6 +292,7 @@ impl Querier {
             store.close();
             flushed
         });
+
         let report = flushed.await?;
         tracing::info!(windows = report.windows, bytes = report.bytes, "data node flushed and stopped");
         Ok(())
@@ -354,6 +368,7 @@ async fn spawn_reporter(
             build_report(&replicas, &dir)
         })
     };
+
     let latest_report = Arc::new(Mutex::new(refresh().await));
     let shared = latest_report.clone();
     tokio::spawn(async move {
@@ -366,6 +381,7 @@ async fn spawn_reporter(
             *shared.lock() = report;
         }
     });
+
     latest_report
 }
 
@@ -383,10 +399,12 @@ fn build_report(replicas: &Arc<ReplicaManager>, dir: &Path) -> HeartbeatReport {
             arrived_bytes: handle.snapshot_received_bytes.load(Ordering::Relaxed),
         }
     };
+
     let stats = replicas.store.stats();
     let (disk_free_bytes, disk_total_bytes) = disk_space(dir);
     replicas.metrics.disk_free.set(i64::try_from(disk_free_bytes).unwrap_or(i64::MAX));
     replicas.metrics.disk_total.set(i64::try_from(disk_total_bytes).unwrap_or(i64::MAX));
+
     HeartbeatReport {
         replicas: replicas.handles().into_iter().map(replica_report).collect(),
         disk_used_bytes: stats.disk_bytes + stats.wal_bytes,

@@ -143,9 +143,11 @@ impl ReplicaManager {
             stopping: AtomicBool::new(false),
             shutdown: deps.shutdown,
         });
+
         for shard in replicas.store.shards() {
             replicas.host_shard(shard);
         }
+
         tokio::spawn(replicas.clone().follow_map());
         tokio::spawn(replicas.clone().run_ticker());
         tokio::spawn(replicas.clone().resync_corrupt_replicas());
@@ -260,6 +262,7 @@ impl ReplicaManager {
         if handle.read_lease.is_valid(epoch, now_ms) {
             return Ok(());
         }
+
         let shard = handle.id;
         let (stored_epoch, may_read) =
             handle.inspect_machine(|machine| (machine.stored_epoch(), machine.may_read(now_ms)));
@@ -269,6 +272,7 @@ impl ReplicaManager {
             );
             return Err(Error::new(ErrorKind::StaleEpoch, message));
         }
+
         let is_in_sync = || {
             let in_sync = handle.inspect_machine(|machine| {
                 machine.view().epoch == epoch && machine.view().in_sync.contains(&self.node)
@@ -308,10 +312,12 @@ impl ReplicaManager {
         let handles = self.handles();
         let is_resigning =
             |handle: &&Arc<ReplicaHandle>| handle.inspect_machine(ShardStateMachine::is_resigning);
+
         for handle in &handles {
             self.with_machine(handle, |machine, _| machine.resign());
         }
         let shards = handles.iter().filter(is_resigning).count();
+
         let done = async {
             while handles.iter().any(|handle| is_resigning(&handle))
                 || self.pending_releases.load(Ordering::Acquire) > 0

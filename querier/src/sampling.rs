@@ -88,6 +88,7 @@ pub(crate) async fn run(
                 sample_shard(&service, &handle, &current_rules, sample_after_ms, &mut history).await;
             }
         }
+
         tokio::select! {
             () = shutdown.cancelled() => return,
             changed = rules.changed() => match changed {
@@ -116,6 +117,7 @@ async fn sample_shard(
     if !is_primary() {
         return;
     }
+
     let scan_store = Arc::clone(store);
     let scan_rules = Arc::clone(rules);
     let mut scan_cache = std::mem::take(&mut history.scan_cache);
@@ -126,17 +128,20 @@ async fn sample_shard(
     })
     .await;
     history.scan_cache = scan_cache;
+
     let due_ranges = match due_ranges {
         Ok(due_ranges) => due_ranges,
         Err(error) => {
             return tracing::warn!(shard = shard.0, %error, "cannot find the traces that are due for sampling");
         }
     };
+
     for (tenant, range) in due_ranges {
         let was_evaluated = rules.dry_run && !history.dry_run_ranges.insert((shard, tenant.clone(), range));
         if was_evaluated || !store.has_sampling_capacity() {
             continue;
         }
+
         let store = Arc::clone(store);
         let owned_tenant = tenant.clone();
         let tenant_rules = rules.for_tenant(&tenant);
@@ -151,6 +156,7 @@ async fn sample_shard(
                 continue;
             }
         };
+
         for (range_and_seq, decision, rule_stats) in outcomes {
             if !rules.dry_run {
                 let appended = service
@@ -163,6 +169,7 @@ async fn sample_shard(
                     break;
                 }
             }
+
             for (rule, RuleStats { traces, kept_traces, bytes, kept_bytes }) in rule_stats {
                 service.metrics.record_sampling(&rule, (traces, kept_traces), (bytes, kept_bytes));
             }
@@ -189,6 +196,7 @@ fn evaluate_range(
     let to_ns_range = |(first_ms, last_ms): SamplingRange| {
         (nanos(first_ms), nanos(last_ms.saturating_add(1)).saturating_sub(1))
     };
+
     while let Some((first_ms, last_ms)) = pending.pop() {
         let range_and_seq = ((first_ms, last_ms), store.last_change_seq(shard, (first_ms, last_ms))?);
         let reader = store.reader(&[shard], tenant, i64::MIN);
@@ -196,6 +204,7 @@ fn evaluate_range(
         let rules = rules
             .clone()
             .with_pins(pins.iter().map(|(pin_range, query)| (to_ns_range(*pin_range), &**query)));
+
         let SamplingResult { decision, rule_stats } =
             evaluate_rules(&reader, &rules, to_ns_range(range_and_seq.0), sources, &AtomicBool::new(false))?;
         match (decision, store.middle_window_start(first_ms, last_ms)) {

@@ -159,11 +159,13 @@ fn flush_store(
     draining: &AtomicBool,
 ) -> Result<pb::FlushResponse, storage::Error> {
     let flushed = store.flush()?;
+
     let should_continue = |_| !draining.load(Ordering::Relaxed);
     let compacted = match request.merge {
         true => store.compact(now_ms(), true, &should_continue)?,
         false => CompactionReport::default(),
     };
+
     let cleaned = match request.clean {
         true => store.clean_tombstones(now_ms(), &should_continue)?,
         false => CleanupReport::default(),
@@ -171,6 +173,7 @@ fn flush_store(
     if cleaned.windows > 0 {
         tracing::info!(windows = cleaned.windows, bytes = cleaned.bytes, "removed deleted data from disk");
     }
+
     Ok(pb::FlushResponse {
         windows: flushed.windows,
         bytes: flushed.bytes,
@@ -195,6 +198,7 @@ fn node_status(replicas: &ReplicaManager) -> pb::NodeStatusResponse {
             ..Default::default()
         }
     };
+
     pb::NodeStatusResponse {
         node: replicas.node.0,
         replicas: replicas.handles().into_iter().map(replica_status).collect(),

@@ -93,6 +93,7 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
         outbox: PeriodOutbox::new(&config),
         overflow_log_limiter: LogLimiter::new(Duration::from_secs(600)),
     };
+
     let started = Instant::now();
     let mut period_start = started;
     let mut interval_start = started;
@@ -105,6 +106,7 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
         if !service.replicas.store.is_replayed() {
             continue;
         }
+
         let now = Instant::now();
         let ends_period = now - period_start >= interval || span_load.is_period_full();
         span_load.mark_read(ends_period);
@@ -113,10 +115,12 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
         if ends_interval {
             interval_start = now;
         }
+
         if ends_period {
             period_start = now;
             service.writer.end_span_periods(generator.periods_to_end(&service.replicas)).await;
         }
+
         generator.outbox.set_series_headroom(service.writer.memory.series_headroom_bytes());
         let replicas = Arc::clone(&service.replicas);
         generator = blocking(move || {
@@ -127,6 +131,7 @@ async fn run_generator(service: Arc<QuerierService>, cluster: ClusterHandle, con
             generator
         })
         .await;
+
         generator = generator.send(&cluster, config.interval.as_millis(), ends_interval).await;
         service.metrics.spans_over_limit.inc_by(generator.take_over_limit());
     }
@@ -152,6 +157,7 @@ impl SpanMetricsGenerator {
         };
         let primaries: BTreeMap<ShardId, &Arc<ReplicaHandle>> =
             handles.iter().filter(is_primary).map(|handle| (handle.id, handle)).collect();
+
         let is_current = |source: &SourceShard| {
             let tenure = source.handle.acknowledged.borrow().tenure;
             primaries.get(&source.handle.id).is_some_and(|current| Arc::ptr_eq(current, &source.handle))
@@ -161,6 +167,7 @@ impl SpanMetricsGenerator {
         // is this node again.
         self.sources.retain(|_, source| is_current(source));
         self.outbox.pending.retain(|period| self.sources.contains_key(&period.source));
+
         for (shard, handle) in primaries {
             let source = self.sources.entry(shard).or_insert_with(|| SourceShard {
                 handle: Arc::clone(handle),
@@ -205,9 +212,11 @@ impl SpanMetricsGenerator {
             if message.batches.is_empty() {
                 continue;
             }
+
             let deadline = Instant::now() + SEND_TIMEOUT;
             let batches = std::mem::take(&mut message.batches);
             let results = cluster.call_primaries(&DeltaWrite(&message.tenant), batches, deadline).await;
+
             let failed = results.into_iter().filter_map(|(shard, result)| Some((shard, result.err()?)));
             let failed: BTreeSet<ShardId> = failed
                 .inspect(|(shard, error)| {
@@ -217,6 +226,7 @@ impl SpanMetricsGenerator {
                 .collect();
             sent.push((message, failed));
         }
+
         for (shard, end) in self.outbox.remove_delivered(&sent) {
             if let Some(source) = self.sources.get_mut(&shard) {
                 source.mark_delivered(end);
@@ -238,6 +248,7 @@ impl SourceShard {
             if entries.is_empty() {
                 return Ok(());
             }
+
             for (seq, entry) in entries {
                 self.read_seq = seq;
                 match entry {
@@ -263,6 +274,7 @@ impl SourceShard {
         if end <= self.delivered_seq {
             return;
         }
+
         if !has_edge_scopes {
             // An older version may deliver this period too, before or after a failover. Both must use the same
             // series, because only the shards of those series recognize the duplicate.
@@ -270,6 +282,7 @@ impl SourceShard {
                 counts.edges = edges::remove_scopes(std::mem::take(&mut counts.edges));
             }
         }
+
         let source = self.handle.id;
         let hash = period_hash(self.handle.id, epoch, end);
         self.pending_ends.insert(end, counts.len());

@@ -70,6 +70,7 @@ impl UnregisteredNode {
         self.claim.acquire(&request.claim)?;
         let identity =
             NodeIdentity::load(&self.dir).map_err(Error::internal)?.unwrap_or_else(NodeIdentity::generate);
+
         let replica_status = |shard: ShardId| pb::ReplicaStatus {
             shard: shard.0,
             epoch: self.store.stored_epoch(shard).0,
@@ -79,6 +80,7 @@ impl UnregisteredNode {
             series: self.store.series_count(shard),
             ..Default::default()
         };
+
         Ok(pb::NodeStatusResponse {
             node: identity.node_id.0,
             replicas: self.store.shards().into_iter().map(replica_status).collect(),

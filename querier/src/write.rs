@@ -114,11 +114,13 @@ impl ShardWriter {
         let tenant = Tenant::from_internal_name(&request.tenant)?;
         let bytes: u64 = request.shards.iter().map(|part| part.batch.len() as u64).sum();
         self.metrics.write_bytes.observe(bytes as f64);
+
         let shards: Vec<u32> = request.shards.iter().map(|part| part.shard).collect();
         let job = self.admit(tenant, bytes)?;
         if !request.internal {
             self.wait_for_memory(&request, started).await?;
         }
+
         let _write = self.scheduler.begin_write();
         let scheduler = self.scheduler.clone();
         let validate = move || {
@@ -128,6 +130,7 @@ impl ShardWriter {
         };
         let run_inline = bytes <= MAX_INLINE_BYTES && self.replicas.store.is_replayed();
         let response = self.append_and_wait(shards, run_inline, validate, started, request.timeout_ms).await;
+
         let counts = response.shards.iter().filter_map(|result| result.counts.as_ref());
         self.memory.spans.record(counts.map(|counts| counts.spans).sum(), bytes);
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
@@ -197,10 +200,12 @@ impl ShardWriter {
             let _wake = WalWakeGuard(&replicas.store);
             validate()
         };
+
         let parts = match run_inline {
             true => self.pool.run_in_place(validate).await,
             false => self.pool.run(validate).await,
         };
+
         let mut results = Vec::with_capacity(parts.len());
         for (shard, part) in shards.into_iter().zip(parts) {
             let outcome = self.wait_for_ack(part, deadline).await;
@@ -235,6 +240,7 @@ impl ShardWriter {
             AppendOutcome::Empty(counts) => return Ok(counts),
             AppendOutcome::Failed(error) => return Err(error),
         };
+
         let tenure = appended.tenure;
         let seq = appended.seq;
         let mut acknowledged = appended.handle.acknowledged.subscribe();
@@ -300,6 +306,7 @@ impl WriteJob {
         let handle = self.writable_replica(shard, epoch)?;
         let batch = BatchView::read(&part.batch)
             .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
+
         if !is_internal && !batch.series.is_empty() && self.memory.has_too_many_series() {
             return Err(memory_limit_error());
         }
@@ -309,6 +316,7 @@ impl WriteJob {
         if !batch.profiles.is_empty() {
             self.replicas.check_profiles_supported(&handle)?;
         }
+
         let store = &self.replicas.store;
         let series = part.series.map(|quota| SeriesQuota { allowed: quota.allowed, remaining: quota.left });
         // Samples that are too old or too far in the future are detected with the wall clock.
@@ -326,11 +334,13 @@ impl WriteJob {
             if deletion.log_query.is_some() {
                 self.replicas.check_logs_supported(&handle)?;
             }
+
             let store = &self.replicas.store;
             if deletion.pin_query.is_some() {
                 self.replicas.check_sampling_supported(&handle)?;
                 return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
             }
+
             // A write thread must not wait for cold storage, so uncached cold data counts as matching.
             let reader = store.reader(&[shard], &self.tenant, i64::MIN).with_cold_reads(Some(Arc::default()));
             let has_matching_series = deletion.is_whole_archive()
@@ -338,6 +348,7 @@ impl WriteJob {
                     Err(storage::Error::ColdReadDeferred) => true,
                     found => found?,
                 };
+
             // Check again, because another primary may have accepted writes during the lookup.
             self.writable_replica(shard, epoch)?;
             match has_matching_series {
@@ -346,6 +357,7 @@ impl WriteJob {
                 false => Ok(AppendOutcome::wait_for_last_entry(&handle, WriteCounts::default())),
             }
         };
+
         start().unwrap_or_else(AppendOutcome::Failed)
     }
 
@@ -379,6 +391,7 @@ impl WriteJob {
         // Check again, because the role may have changed while this thread waited. It cannot change while the
         // lock is held.
         self.check_writable(handle, epoch)?;
+
         let validated = validate()?;
         if validated.is_empty {
             return Ok(match validated.counts.duplicates {
@@ -386,6 +399,7 @@ impl WriteJob {
                 _ => AppendOutcome::wait_for_last_entry(handle, validated.counts),
             });
         }
+
         let tenure = handle.acknowledged.borrow().tenure;
         let payload = validated.payload;
         let seq = replicas.with_state(handle, |state, now_ms| {
@@ -396,6 +410,7 @@ impl WriteJob {
             position.seq
         });
         drop(append_guard);
+
         Ok(AppendOutcome::Appended(PendingAppend {
             handle: Arc::clone(handle),
             seq,
@@ -415,6 +430,7 @@ impl WriteJob {
         let handle = handle.clone();
         let admission = self.admission.clone();
         let runtime = self.runtime.clone();
+
         Box::new(move |durable| {
             let _admission = admission;
             match durable {

@@ -96,6 +96,7 @@ impl ObjectStorageBucket {
         if is_read && self.last_read_failure.lock().is_some_and(|time| time.elapsed() < CIRCUIT_OPEN_TIME) {
             return Err(BucketError::Unavailable("a get request has just failed".to_owned()));
         }
+
         let started = Instant::now();
         let timeout = self.timeout + Duration::from_secs(bytes / MIN_BYTES_PER_S);
         let result = tokio::select! {
@@ -103,6 +104,7 @@ impl ObjectStorageBucket {
             () = self.shutdown.cancelled() => return Err(BucketError::Unavailable("the data node is shutting down".to_owned())),
         };
         self.metrics.record_request(operation, matches!(result, Ok(Ok(_))), started.elapsed());
+
         // Errors reach tenants, so only the log names the bucket.
         let (reason, details) = match result {
             Ok(Ok(value)) => return Ok(value),
@@ -113,6 +115,7 @@ impl ObjectStorageBucket {
             let location = self.display_name();
             tracing::error!(location, operation, error = details, suppressed, "cold storage request failed");
         }
+
         self.has_passed_probe.store(false, Ordering::Relaxed);
         if is_read {
             *self.last_read_failure.lock() = Some(Instant::now());

@@ -48,6 +48,7 @@ impl FastPathCache {
             let hours_ago = fragment.now_ms.saturating_sub(end_ms).max(0) / HOUR_MS;
             (end_ms.abs_diff(start_ms).leading_zeros(), hours_ago.leading_zeros())
         };
+
         let hash_label_query = |kind: u8, name: &str, query: &LabelQuery| {
             let matchers = query.matchers.iter().flatten();
             let matchers = matchers.fold(0, |hash: u64, matcher| {
@@ -61,6 +62,7 @@ impl FastPathCache {
                 query.limit,
             ))
         };
+
         let body = match &fragment.body {
             FragmentBody::Downsampled { body, .. } => &**body,
             body => body,
@@ -81,6 +83,7 @@ impl FastPathCache {
             FragmentBody::Series(query) => hash_label_query(2, "", query),
             _ => return None,
         };
+
         // The top bit distinguishes a fingerprint from an empty slot.
         Some(FragmentFingerprint(self.hasher.hash_one((tenant.as_str(), shard_count, body_hash)) | 1 << 63))
     }

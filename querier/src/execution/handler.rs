@@ -114,9 +114,11 @@ impl FragmentExecutor {
         let tenant = Tenant::from_internal_name(&request.tenant)?;
         let encoding = ResponseEncoding { uncompressed: request.uncompressed, in_parts: request.in_parts };
         let fragment = Fragment::decode(&request.fragment).map_err(|error| invalid(error.to_string()))?;
+
         let shards: Vec<(ShardId, Epoch)> =
             request.shards.iter().map(|entry| (ShardId(entry.shard), Epoch(entry.epoch))).collect();
         self.replicas.check_all_readable(&shards, request.may_be_behind)?;
+
         let time_limit = match request.timeout_ms {
             0 => MAX_FRAGMENT_TIMEOUT,
             ms => Duration::from_millis(ms).min(MAX_FRAGMENT_TIMEOUT),
@@ -134,6 +136,7 @@ impl FragmentExecutor {
                 timeout(time_limit, attempts).await.map_err(timed_out)??
             }
         };
+
         // This process may have been paused during the query and lost its shards to other replicas.
         self.replicas.check_all_readable(&shards, request.may_be_behind)?;
         Ok(response)
@@ -232,8 +235,10 @@ impl FragmentExecutor {
         let pools =
             if attempt.may_send_requests() { self.pools.for_cold_reads() } else { self.pools.clone() };
         self.check_queue(&pools)?;
+
         let cancelled = Arc::new(AtomicBool::new(false));
         let _guard = CancelOnDrop(cancelled.clone());
+
         let max_bytes = fragment.limits.max_bytes;
         let fast_path = Arc::clone(&self.fast_path);
         let fingerprint = context.fingerprint;
@@ -250,6 +255,7 @@ impl FragmentExecutor {
             }
             Ok(response)
         };
+
         let task = self.create_task(context, fragment, cancelled)?.with_cold_reads(attempt);
         run_parallel(task, &pools, self.metrics.cancelled_fragments.clone(), finish).await
     }

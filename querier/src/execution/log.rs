@@ -40,14 +40,17 @@ pub(super) fn evaluate_lines(
     let Expr::Log(log) = parse_query(&query.query)? else {
         return Err(invalid("expected a log query, got a metric query"));
     };
+
     let required_labels = RequiredLabels::All;
     let pipeline = Pipeline::new(&log, None, &required_labels, now_ns(fragment));
     let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
     let mut scan = build_scan(&log, &mut pipeline);
+
     let mut collector =
         LineCollector::new(pipeline, query, (fragment.limits.max_bytes, cutoff.time_ns(query.forward)));
     (scan.start_ns, scan.end_ns) = (query.start_ns, query.end_ns);
     scan.forward = query.forward;
+
     if let Some(LogCursor { time_ns, stream, preceding_lines }) = query.cursor {
         let cursor_range = (time_ns.max(query.start_ns), time_ns.saturating_add(1).min(query.end_ns));
         if preceding_lines > 0 {
@@ -64,11 +67,13 @@ pub(super) fn evaluate_lines(
             reader.scan_logs(&cursor_scan, &mut collector)?;
             collector.set_scanning_cursor_group(false);
         }
+
         match query.forward {
             true => scan.start_ns = cursor_range.0,
             false => scan.end_ns = cursor_range.1,
         }
     }
+
     reader.scan_logs(&scan, &mut collector)?;
     let (result, lines_read) = collector.finish();
     Ok(build_partial(reader.store, lines_read, PartialBody::LogLines(result)))
@@ -83,21 +88,25 @@ pub(super) fn evaluate_series(
     let Expr::Metric(MetricExpr::Range(range)) = parse_query(&query.query)? else {
         return Err(invalid("expected a range aggregation in a log series fragment"));
     };
+
     let groups = query.groups.clone().map(|(without, labels)| Grouping { without, labels });
     let aggregation =
         PushedAggregation { range, outer_grouping: groups, label_names_only: query.label_names_only };
     let steps = StepGrid::from_range(query.start_ns, query.end_ns, query.step_ns);
     let accumulator = RangeAggregator::new(&aggregation, steps);
     let (after_ns, until_ns) = accumulator.time_range();
+
     let pipeline =
         Pipeline::for_range_aggregation(&aggregation.range, &accumulator.required_labels(), now_ns(fragment));
     let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
     let mut scan = build_scan(&aggregation.range.log, &mut pipeline);
+
     let only_counts_lines =
         scan.line_filters.is_empty() && scan.reads.text == TextUsage::Unused && !pipeline.has_unwrap();
     scan.by_minute = only_counts_lines && accumulator.is_aligned_to(MINUTE_NS);
     scan.forward = true;
     (scan.start_ns, scan.end_ns) = (after_ns.saturating_add(1), until_ns.saturating_add(1));
+
     // Without pipeline stages, the stream labels determine the series of a line.
     let series_key_labels = match accumulator.required_labels() {
         RequiredLabels::Only(names)
@@ -107,6 +116,7 @@ pub(super) fn evaluate_series(
         }
         _ => None,
     };
+
     let mut aggregator =
         SeriesAggregator::new(pipeline, accumulator, (fragment.limits.max_bytes, series_key_labels));
     let scan_result = reader.scan_logs(&scan, &mut aggregator).map_err(Error::from);
@@ -123,6 +133,7 @@ pub(super) fn evaluate_streams(
     let LogStreamsQuery { matchers, start_ns, end_ns, detail } = query.clone();
     let query = LogsQuery { matchers, start_ns, end_ns, ..LogsQuery::default() };
     let max_series = fragment.limits.max_series;
+
     let body = match detail {
         StreamDetail::Counts => stream_summaries(reader.log_streams(&query)?, max_series)?,
         StreamDetail::Sums(names) => {
@@ -162,6 +173,7 @@ pub(super) fn evaluate_streams(
             sorted_distinct(label_sets.iter().filter_map(|labels| labels.get(&name)), "values", max_series)?
         }
     };
+
     Ok(build_partial(reader.store, 0, body))
 }
 
@@ -226,6 +238,7 @@ fn build_scan(log: &LogExpr, pipeline: &mut Pipeline) -> LogsQuery {
         })
     });
     let needles = needles.collect();
+
     LogsQuery {
         matchers: vec![log.matchers.clone()],
         required_strings: needles,

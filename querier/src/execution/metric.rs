@@ -125,6 +125,7 @@ impl Storage for StorageAdapter<'_> {
                 StorageError::Failed(message)
             }
         })?;
+
         self.budget.charge_read(&series).map_err(StorageError::Limit)?;
         if !selection.any_order && self.last_series.is_none() {
             fair_scheduler::sort_by(&mut series, |(a, _), (b, _)| a.cmp(b));
@@ -159,6 +160,7 @@ impl PreparedFragment {
         let mut expr = parse(&fragment.expr, &ParserOptions::default())
             .map_err(|error| super::invalid(error.to_string()))?;
         let node_count = expr.number_nodes();
+
         let options = EvalOptions {
             lookback_ms: fragment.lookback_ms,
             delayed_name_removal: fragment.delayed_name_removal,
@@ -234,6 +236,7 @@ impl PreparedFragment {
                 (PartialBody::Groups(groups), annotations, stats)
             }
         };
+
         let stats = FragmentStats {
             series: stats.series,
             samples: stats.samples_read,
@@ -258,6 +261,7 @@ pub(crate) fn evaluate_raw(
         [matchers] => matchers,
         _ => return Err(super::invalid("raw samples need exactly one set of matchers")),
     };
+
     let limit_error = |message: String| Error::new(ErrorKind::Limit, message);
     let select = |last_series: Option<&Labels>| {
         // The query's start is inclusive, but the reader's start is exclusive.
@@ -270,17 +274,20 @@ pub(crate) fn evaluate_raw(
             ErrorKind::Limit => limit_error(too_many_samples(budget.limits.max_samples)),
             _ => error.into(),
         })?;
+
         budget.charge_read(&series).map_err(limit_error)?;
         series.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         let result_count =
             if query.limit == 0 { 0 } else { truncate_to_live_series(&mut series, query.limit) };
         Ok((series, result_count))
     };
+
     let range = (query.start_ms, query.end_ms);
     let series = match query.limit {
         0 => select(None)?.0,
         limit => run_with_series_limit(reader, (matchers, range), limit, cutoff, select)?,
     };
+
     let samples = series.iter().map(|(_, points)| points.len() as u64).sum();
     let stats = FragmentStats {
         series: series.len() as u64,

@@ -33,6 +33,7 @@ pub(super) fn evaluate(
 ) -> Result<Partial, Error> {
     let selector = &query.selector;
     let mut usage = BatchUsage::new(budget);
+
     let result = match &query.operation {
         ProfileOperation::Series { label_names } => list_series(reader, selector, label_names, &mut usage)?,
         ProfileOperation::LabelNames => list_label_names(reader, selector, &mut usage)?,
@@ -63,6 +64,7 @@ pub(super) fn evaluate(
         }
     };
     usage.take_error()?;
+
     let stats = FragmentStats {
         series: count_series(&result) as u64,
         samples: usage.rows,
@@ -144,6 +146,7 @@ fn list_headers(
     let mut bytes = 0;
     let header_bytes =
         |header: &ProfileHeader| size_of::<ProfileHeader>() + estimate_labels_bytes(&header.labels);
+
     reader.profile_headers(selector, &mut |header: &ProfileHeader| {
         newest.push(Reverse(header.clone()));
         bytes += header_bytes(header);
@@ -154,6 +157,7 @@ fn list_headers(
         }
         usage.update(0, bytes)
     })?;
+
     Ok(ProfileResult::Headers(newest.into_sorted_vec().into_iter().map(|Reverse(header)| header).collect()))
 }
 

@@ -74,6 +74,7 @@ impl EncodedResponse {
                 return Err(too_many_bytes(max_bytes));
             }
         }
+
         let first_partial = encode(&partial, encoding)?;
         match first_partial.len() as u64 > max_bytes {
             true => Err(too_many_bytes(max_bytes)),

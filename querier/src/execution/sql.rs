@@ -47,11 +47,13 @@ impl PreparedSql {
                 streams: Vec::new(),
             })));
         };
+
         let scan = match fragment.scan.table {
             StoredTable::Spans => spans::scan,
             StoredTable::Logs => logs::scan,
             StoredTable::Samples => samples::scan,
         };
+
         let mut partition = pipeline.start_partition()?;
         let stats = scan(reader, &fragment.scan, limits, &mut partition)?;
         let rows = SqlRows { is_plan_rejected: false, streams: partition.finish()?.into_iter().collect() };

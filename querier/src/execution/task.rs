@@ -116,6 +116,7 @@ impl FragmentTask {
         let (fragment, tags) = fragment.split_tags();
         let (fragment, downsampling) =
             fragment.split_downsampling().map_err(|error| super::invalid(error.to_string()))?;
+
         let prepared = match &fragment.body {
             FragmentBody::Promql(promql) => {
                 let prepared = PreparedFragment::new(promql, tags.clone(), fragment.limits, &cancelled)?;
@@ -132,12 +133,14 @@ impl FragmentTask {
             }
             _ => PreparedBody::None,
         };
+
         let batch_size = if can_split_into_batches(&fragment.body) {
             shards.len().div_ceil(TARGET_BATCH_COUNT)
         } else {
             shards.len()
         };
         let batch_size = batch_size.max(1);
+
         let budget = FragmentBudget::new(fragment.limits);
         let next_shard = AtomicUsize::new(0);
         let merged = Mutex::new(None);
@@ -224,6 +227,7 @@ impl FragmentTask {
         let mut outcome = WorkerOutcome::Done;
         let mut progress: Option<WorkerProgress> = None;
         let clock = ThreadClock::start();
+
         loop {
             if progress.is_some()
                 && self.next_shard.load(Ordering::Relaxed) < self.shards.len()
@@ -233,11 +237,13 @@ impl FragmentTask {
                 break;
             }
             fair_scheduler::yield_if_throttled();
+
             let Some((shards, remaining)) = self.next_batch(progress) else { break };
             let batch_start = Instant::now();
             if self.cancelled.load(Ordering::Relaxed) {
                 return Err(Error::new(tricord_wire::ErrorKind::Cancelled, "the query was cancelled"));
             }
+
             let reader = self.reader(shards)?;
             let partial = self.evaluate(&reader)?;
             // `bytes_read` omits some scans, but includes every sample block.
@@ -245,6 +251,7 @@ impl FragmentTask {
                 !matches!(self.prepared, PreparedBody::Promql(_)) || reader.bytes_read() > 0;
             let used_files = reader.has_attempted_file_read();
             drop(reader);
+
             merger = Some(match merger {
                 Some(merger) => merger.merge_partial(partial)?,
                 None => PartialMerger::new(&self.fragment, partial),
@@ -253,6 +260,7 @@ impl FragmentTask {
                 self.cutoff.trim_list(&self.fragment, body)?;
                 self.apply_result_limit(body);
             }
+
             let elapsed = batch_start.elapsed();
             progress.get_or_insert_default().add(shards.len(), elapsed);
             self.record_batch(elapsed, used_files);
@@ -267,6 +275,7 @@ impl FragmentTask {
                 });
             }
         }
+
         let Some(mut combined) = merger else { return Ok(outcome) };
         loop {
             let stored = self.merged.lock().take();

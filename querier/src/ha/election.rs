@@ -109,6 +109,7 @@ impl Election {
             self.grants.newest_ms = granted_ms.max(i64::MIN + 1);
             return ClaimOutcome::Elected;
         };
+
         let is_lagging = |time_ms: i64| now_ms.saturating_sub(time_ms) > timeout_ms;
         if owner == replica {
             let newest_ms = self.grants.newest_ms.max(granted_ms);
@@ -117,6 +118,7 @@ impl Election {
             self.lag = self.lag.filter(|_| is_lagging(newest_ms));
             return ClaimOutcome::Decided;
         }
+
         let newest_ms = self.grants.newest_ms;
         if max_time_ms <= newest_ms {
             return ClaimOutcome::Decided;
@@ -124,6 +126,7 @@ impl Election {
         if granted_ms <= newest_ms {
             return ClaimOutcome::Wait;
         }
+
         let wait = *self.wait.get_or_insert(StandbyWait { since_ms: now_ms, sample_ms: granted_ms });
         // A slow owner ends each wait in time, because a waiting standby cannot send its newer samples.
         let ongoing_lag = self.lag.filter(|lag| !is_lagging(lag.last_seen_ms));
@@ -132,6 +135,7 @@ impl Election {
         if now_ms.saturating_sub(wait.since_ms.min(lag_since_ms)) < timeout_ms {
             return ClaimOutcome::Wait;
         }
+
         self.add_changes(change(newest_ms));
         (self.grants.newest_ms, self.wait, self.lag) = (granted_ms, None, None);
         ClaimOutcome::FailedOver { previous: owner, after_ms: newest_ms }

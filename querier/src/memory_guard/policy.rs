@@ -59,11 +59,13 @@ impl MemoryPolicy {
         let MemoryUsage { memtable_bytes, series_bytes } = usage;
         let ceiling = self.process_limit / 100 * CEILING_PERCENT;
         let slack = self.process_limit / SLACK_DIVISOR;
+
         // Grant only half of the headroom, because memtables occupy more pages than their estimate. The next
         // measurement grants more if there is any left.
         let by_process = (memtable_bytes + ceiling.saturating_sub(resident_bytes) / 2)
             .saturating_sub(resident_bytes.saturating_sub(ceiling));
         let by_store = self.store_limit.saturating_sub(series_bytes) / 100 * STORE_PERCENT;
+
         let is_above_ceiling = resident_bytes > ceiling;
         let has_expired = self.rejecting_since.is_some_and(|since| now - since >= MAX_REJECTION_PERIOD);
         self.series_baseline = if is_above_ceiling && !has_expired {
@@ -71,14 +73,17 @@ impl MemoryPolicy {
         } else {
             series_bytes
         };
+
         let max_series_bytes = (self.series_baseline + slack).max(self.process_limit / MIN_SERIES_DIVISOR);
         let has_too_many_series = series_bytes > max_series_bytes;
         self.rejecting_since = has_too_many_series.then(|| self.rejecting_since.unwrap_or(now));
+
         let series_target = (self.store_limit / 100 * SERIES_HEADROOM_PERCENT).min(if is_above_ceiling {
             max_series_bytes
         } else {
             u64::MAX
         });
+
         MemoryLimits {
             memtable_bytes: by_process.min(by_store).max(slack).max(MIN_MEMTABLE_BYTES),
             is_near_ceiling: resident_bytes > self.process_limit / 100 * NEAR_CEILING_PERCENT,

@@ -34,6 +34,7 @@ impl ReplicaManager {
         self.check_recipient(&request.cluster_id, request.to_node)?;
         let shard = ShardId(request.shard);
         let permit = self.backup_permits.clone().acquire_owned().await.map_err(Error::internal)?;
+
         // A replica with a valid lease has all acknowledged entries, but may not know yet that they are
         // committed.
         self.check_readable(shard, Epoch(request.epoch), false)?;
@@ -42,6 +43,7 @@ impl ReplicaManager {
         let required_seq = tail
             .map_or_else(|| handle.inspect_machine(ShardStateMachine::durable_seq), |(_, through)| through);
         self.wait_committed(shard, required_seq).await?;
+
         let store = self.store.clone();
         let known_cold_files = request.known_cold_files.iter().copied().collect();
         // This can block until an incoming snapshot is installed, which depends on the network.
@@ -54,6 +56,7 @@ impl ReplicaManager {
             Ok::<_, Error>((end, chunks, store.shard_classes(shard)?))
         });
         let (end, chunks, classes) = snapshot_task.await.map_err(Error::internal)??;
+
         if end.seq < required_seq {
             let message = format!(
                 "shard {shard} was replaced before it could be backed up and now ends at entry {}",
@@ -61,6 +64,7 @@ impl ReplicaManager {
             );
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
+
         let (format, window_ms) = self.store.layout();
         let header = pb::SnapshotHeader {
             cluster_id: self.cluster_id.clone(),
@@ -75,6 +79,7 @@ impl ReplicaManager {
             classes,
             is_tail: tail.is_some(),
         };
+
         let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
         let replicas = self.clone();
         tokio::task::spawn_blocking(move || {
@@ -94,6 +99,7 @@ impl ReplicaManager {
                 }
             }
         });
+
         Ok(ReceiverStream::new(receiver).boxed())
     }
 

@@ -50,6 +50,7 @@ impl ReplicaManager {
                 "timeout waiting for the snapshot receiver to accept a chunk",
             )),
         };
+
         let mut header = Some(header);
         for chunk in chunks {
             let data = match chunk {
@@ -60,11 +61,13 @@ impl ReplicaManager {
                     return Err(error);
                 }
             };
+
             self.throttle_chunk(data.len());
             sent_bytes.inc_by(data.len() as u64);
             let crc = crc32c::crc32c(&data);
             send(Ok(pb::SnapshotChunk { header: header.take(), data: data.into(), crc, last: false }))?;
         }
+
         send(Ok(pb::SnapshotChunk { header: header.take(), last: true, ..Default::default() }))
     }
 }
@@ -95,6 +98,7 @@ pub(super) async fn receive_chunks(
             None => Some(Err(storage::Error::Corrupt("the snapshot was interrupted".to_owned()))),
         }))
     });
+
     let (installed, ()) = tokio::join!(installing, forward_chunks(first, chunks, sender));
     installed.map_err(Error::internal)?
 }
@@ -135,6 +139,7 @@ async fn forward_chunks(
             let _ = sender.send(SnapshotEvent::End).await;
             return;
         }
+
         chunk = match next_chunk(&mut chunks).await {
             Ok(next) => next,
             Err(error) => {

@@ -88,6 +88,7 @@ impl ReplicaManager {
         if map.cluster_id != self.cluster_id {
             return;
         }
+
         self.apply_format_level(map.format_level);
         if group_generation(map.version) > 0 {
             // If the replaced metadata group returns, its maps must not create shards.
@@ -98,6 +99,7 @@ impl ReplicaManager {
                 return;
             }
         }
+
         let min_insync = map.min_insync as usize;
         let mut work = futures::stream::FuturesUnordered::new();
         for config in map.shards.iter().filter(|config| self.should_apply(map, config)) {
@@ -155,10 +157,12 @@ impl ReplicaManager {
                 }
             },
         };
+
         // The restore applies the newest configuration when it finishes.
         if handle.is_suspended() {
             return;
         }
+
         let current_epoch = handle.inspect_machine(|machine| machine.view().epoch);
         if current_epoch >= config.epoch && current_epoch > Epoch(0) {
             self.with_state(&handle, |state, now_ms| {
@@ -166,6 +170,7 @@ impl ReplicaManager {
             });
             return;
         }
+
         let _message_guard = handle.message_lock.lock().await;
         tracing::debug!(
             shard = config.shard.0, epoch = config.epoch.0, current_epoch = current_epoch.0, primary = ?config.primary,
@@ -210,6 +215,7 @@ impl ReplicaManager {
             if handle.inspect_machine(ShardStateMachine::stored_epoch) < epoch {
                 replicas.store.store_epoch(handle.id, epoch)?;
             }
+
             replicas.with_state(&handle, |state, now_ms| {
                 state.machine.on_epoch_stored(epoch);
                 if let Some((view, min_insync)) = view {
@@ -230,11 +236,13 @@ impl ReplicaManager {
             if config.has_replica(self.node) || !is_fully_replicated {
                 continue;
             }
+
             // No entries are stored while `message_lock` is held, so the state machine's view is complete.
             let _message_guard = handle.message_lock.lock().await;
             if !handle.inspect_machine(|machine| machine.may_be_dropped(config.epoch)) {
                 continue;
             }
+
             let replicas = self.clone();
             let id = handle.id;
             let version = map.version;
@@ -248,6 +256,7 @@ impl ReplicaManager {
                 Err(error) => tracing::warn!(shard = id.0, %error, "cannot drop a shard that has moved"),
             }
         }
+
         if dropped_shards > 0 {
             tracing::info!(shards = dropped_shards, "dropped shards that have moved to other nodes");
         }

@@ -101,6 +101,7 @@ impl ReplicaManager {
         if peer.format_session.swap(session, Ordering::AcqRel) == session {
             return;
         }
+
         let peer = Arc::clone(peer);
         tokio::spawn(async move {
             let response = fetch_format(&*node).await;
@@ -169,6 +170,7 @@ impl ReplicaManager {
     ) -> Result<(), Error> {
         let view = handle.inspect_machine(|machine| machine.view().clone());
         let shard = handle.id;
+
         for node in view.in_sync.iter().chain(&view.joining).filter(|node| **node != self.node) {
             let format = *self.peer(*node).format.lock();
             match format {

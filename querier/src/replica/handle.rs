@@ -89,6 +89,7 @@ impl ReplicaHandle {
         let mut state = self.state.lock();
         self.read_lease.revoke();
         let result = work(&mut state);
+
         let mut remaining = Vec::new();
         for action in state.machine.take_actions() {
             match action {
@@ -105,6 +106,7 @@ impl ReplicaHandle {
                 other => remaining.push(other),
             }
         }
+
         let unsent_after = state.machine.last_delivered_seq();
         let durable = state.machine.durable_seq();
         state.tail.trim(unsent_after, durable);

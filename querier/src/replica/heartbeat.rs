@@ -38,6 +38,7 @@ impl ReplicaManager {
                 () = self.shutdown.cancelled() => return,
                 _ = ticks.tick() => {}
             }
+
             let wal_just_failed = self.take_new_wal_failure();
             let mut awaits_lease = false;
             for handle in self.handles() {
@@ -49,6 +50,7 @@ impl ReplicaManager {
                     machine.is_waiting_for_lease(now_ms)
                 });
             }
+
             let now_ms = self.now_ms();
             let interval_ms = self.timing.heartbeat_interval_ms;
             if now_ms >= next_heartbeat_ms
@@ -58,6 +60,7 @@ impl ReplicaManager {
                 next_heartbeat_ms = now_ms + interval_ms;
                 self.send_heartbeats();
             }
+
             // Ticking a state machine that is not quiescent has already requested the next tick.
             tokio::select! {
                 biased;
@@ -111,6 +114,7 @@ impl ReplicaManager {
     async fn exchange_heartbeat(self: &Arc<Self>, peer: &Arc<PeerState>) {
         let now_ms = self.now_ms();
         let header = peer.heartbeat_sender.lock().send(now_ms);
+
         let mut shards = Vec::new();
         for handle in self.handles() {
             let prepared = self.with_machine(&handle, |machine, _| {
@@ -123,10 +127,12 @@ impl ReplicaManager {
                 shards.push(pb::BeaconShard { shard, epoch, committed_seq, grant_ms });
             }
         }
+
         let released = std::mem::take(&mut *peer.releases.lock());
         if shards.is_empty() && released.is_empty() {
             return;
         }
+
         let request = pb::BeaconRequest {
             cluster_id: self.cluster_id.clone(),
             from_node: self.node.0,
@@ -138,16 +144,19 @@ impl ReplicaManager {
             answered_by: header.acked_by,
             released,
         };
+
         let Ok(node) = self.cluster.data_node(peer.node) else { return };
         let lease = Duration::from_millis(self.timing.lease_ms);
         let Ok(Ok(response)) = timeout(lease, node.beacon(request)).await else {
             self.metrics.lost_heartbeats.inc();
             return;
         };
+
         let Some(sent_ms) = peer.heartbeat_sender.lock().record_ack(header.number, response.session) else {
             return;
         };
         self.peer_latencies.lock().record_ack(self.now_ms(), peer.node, sent_ms);
+
         for ack in &response.shards {
             if let Some(handle) = self.shard(ShardId(ack.shard)) {
                 self.with_machine(&handle, |machine, now_ms| {
@@ -168,6 +177,7 @@ impl ReplicaManager {
                 });
             }
         }
+
         self.refresh_peer_format(peer, node, response.session);
     }
 
@@ -177,6 +187,7 @@ impl ReplicaManager {
         request: &pb::BeaconRequest,
     ) -> Result<pb::BeaconResponse, Error> {
         self.check_recipient(&request.cluster_id, request.to_node)?;
+
         let from = NodeId(request.from_node);
         let pb::BeaconRequest { session, number, answered: last_acked, answered_by: acked_by, .. } = *request;
         let header = HeartbeatHeader { session, number, last_acked, acked_by };
@@ -186,11 +197,13 @@ impl ReplicaManager {
             now_ms,
             self.session,
         );
+
         let reports_slow = {
             let mut latencies = self.peer_latencies.lock();
             ack_sent_ms.inspect(|sent_ms| latencies.record_confirmation(now_ms, from, *sent_ms));
             latencies.is_peer_slow(now_ms, from)
         };
+
         for released in &request.released {
             if let Some(handle) = self.shard(ShardId(released.shard)) {
                 self.with_machine(&handle, |machine, now_ms| {
@@ -198,6 +211,7 @@ impl ReplicaManager {
                 });
             }
         }
+
         let shards = request
             .shards
             .iter()
@@ -217,6 +231,7 @@ impl ReplicaManager {
         let Some(handle) = self.shard(ShardId(shard.shard)) else {
             return pb::BeaconShardAck { shard: shard.shard, ..Default::default() };
         };
+
         let (verdict, shard_ack) = self.with_machine(&handle, |machine, now_ms| {
             let verdict = machine.on_heartbeat(now_ms, from, epoch, Seq(shard.committed_seq), grant);
             let shard_ack = pb::BeaconShardAck {
@@ -230,6 +245,7 @@ impl ReplicaManager {
             };
             (verdict, shard_ack)
         });
+
         if verdict == HeartbeatVerdict::StoreEpoch {
             // Store the epoch in the background, in time for the next heartbeat. This response covers other
             // shards too, so it must not wait for the disk.
@@ -241,6 +257,7 @@ impl ReplicaManager {
                 }
             });
         }
+
         shard_ack
     }
 }

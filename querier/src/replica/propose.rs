@@ -26,6 +26,7 @@ impl ReplicaManager {
             joining: proposed.joining,
         };
         let response = self.cluster.propose(self.node, expected_epoch, &config, PROPOSE_TIMEOUT).await;
+
         let outcome = match response {
             Ok(response) => {
                 self.metrics.record_proposal(if response.accepted { "accepted" } else { "refused" });
@@ -35,6 +36,7 @@ impl ReplicaManager {
                     let min_insync = self.cluster.map().min_insync as usize;
                     self.apply_shard_config(&response.config, min_insync).await;
                 }
+
                 match (response.accepted, is_newer) {
                     (true, _) => ProposalOutcome::Accepted,
                     (false, false) => ProposalOutcome::Rejected,
@@ -51,6 +53,7 @@ impl ReplicaManager {
                 ProposalOutcome::Unknown
             }
         };
+
         self.with_machine(&handle, |machine, now_ms| machine.on_proposal_outcome(now_ms, outcome));
     }
 }

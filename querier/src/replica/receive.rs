@@ -46,6 +46,7 @@ impl ReplicaManager {
             message,
             ..Default::default()
         };
+
         let Some(handle) = self.shard(ShardId(shard)) else {
             return failure_ack(
                 pb::shard_ack::Result::NotReplica,
@@ -56,6 +57,7 @@ impl ReplicaManager {
             Ok(message) => message,
             Err(error) => return failure_ack(pb::shard_ack::Result::Failed, error.message),
         };
+
         match self.store_entries(&handle, from, message, Epoch(append.restored_epoch), append.entries).await {
             Ok(ack) => ack_to_proto(shard, ack),
             Err(error) => {
@@ -82,6 +84,7 @@ impl ReplicaManager {
             let committed = Seq(0);
             return Ok(AppendAck { epoch, result: AckResult::NotReplica, durable, committed });
         }
+
         self.reject_if_corrupt(handle, message.epoch, restored_epoch)?;
         loop {
             match self.with_machine(handle, |machine, _| machine.on_append(from, &message)) {
@@ -90,6 +93,7 @@ impl ReplicaManager {
                 AppendVerdict::Truncate(after) => self.truncate_wal(handle, after).await?,
                 AppendVerdict::Append(skip) => {
                     self.drop_obsolete_data(handle).await?;
+
                     let new_positions = message.entries.get(skip..).unwrap_or_default();
                     // Copy each payload, so that a retained entry does not keep the entire message buffer
                     // alive.
@@ -102,11 +106,13 @@ impl ReplicaManager {
                         payload,
                     };
                     let entries: Vec<WalEntry> = new_positions.iter().zip(payloads).map(to_entry).collect();
+
                     let appended = (!entries.is_empty()).then(|| {
                         self.with_machine(handle, |machine, _| machine.append_as_follower(new_positions));
                         self.store.append(entries)
                     });
                     drop(message_guard);
+
                     let end = message.entries.last().copied().unwrap_or(message.previous);
                     return self.acknowledge_when_durable(handle, message.epoch, end, appended).await;
                 }
@@ -160,6 +166,7 @@ impl ReplicaManager {
     ) -> Result<(), storage::Error> {
         let last = handle.inspect_machine(|machine| machine.last_position().seq);
         self.wait_durable(handle, last).await?;
+
         tracing::info!(
             shard = handle.id.0,
             after_seq = after.0,
@@ -167,6 +174,7 @@ impl ReplicaManager {
             "truncating unacknowledged WAL entries"
         );
         self.metrics.truncations.inc();
+
         let replicas = self.clone();
         let handle = handle.clone();
         blocking(move || {
@@ -186,6 +194,7 @@ fn decode_append(append: &pb::ShardEntries) -> Result<AppendMessage, Error> {
         .iter()
         .map(|entry| LogPosition { seq: Seq(entry.seq), epoch: Epoch(entry.epoch) })
         .collect();
+
     let mut expected = append.previous_seq;
     for entry in &entries {
         expected += 1;
@@ -197,6 +206,7 @@ fn decode_append(append: &pb::ShardEntries) -> Result<AppendMessage, Error> {
             ));
         }
     }
+
     Ok(AppendMessage {
         epoch: Epoch(append.epoch),
         epoch_start: Seq(append.epoch_start),

@@ -92,6 +92,7 @@ impl ReplicaManager {
         if map.version == 0 || map.cluster_id != self.cluster_id {
             return;
         }
+
         for handle in self.handles() {
             let view = handle.inspect_machine(|machine| machine.view().clone());
             if let Some(config) =
@@ -101,6 +102,7 @@ impl ReplicaManager {
                 *config = ShardConfig { shard: handle.id, epoch, primary, in_sync, joining };
             }
         }
+
         let map = convert::map_to_proto(&map).encode_to_vec();
         let dir = dir.to_owned();
         if let Err(error) = blocking(move || write_map(&dir, &map)).await {
@@ -122,9 +124,11 @@ impl ReplicaManager {
         if !request.cluster {
             return Ok(());
         }
+
         status.cluster_id.clone_from(&self.cluster_id);
         status.map_age_ms = u64::try_from(self.cluster.map_age().as_millis()).unwrap_or(u64::MAX);
         status.map = convert::map_to_proto(&self.cluster.map()).encode_to_vec().into();
+
         for replica in &mut status.replicas {
             let Some(handle) = self.shard(ShardId(replica.shard)) else { continue };
             let view = handle.inspect_machine(|machine| machine.view().clone());

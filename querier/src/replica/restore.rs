@@ -86,11 +86,13 @@ impl ReplicaManager {
         let header = first.header.clone().ok_or_else(|| invalid("the first chunk has no header"))?;
         self.check_recipient(&header.cluster_id, header.to_node)?;
         self.check_backup_compatible(&header)?;
+
         let shard = ShardId(header.shard);
         let last = Seq(header.last_seq);
         let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
         let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
         let response = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
+
         // If the shard already ends at the backup's last entry, an earlier, interrupted run has restored it.
         // The restoring state permits only one backup, so the data is the same.
         if self.cluster.is_restoring()
@@ -99,12 +101,14 @@ impl ReplicaManager {
         {
             return Ok(response);
         }
+
         let config = self.become_sole_replica(&handle, Epoch(header.epoch)).await?;
         if self.cluster.is_restoring() {
             // The other replicas learn this epoch from the first message that they receive afterwards.
             let has_epoch = |map: &ShardMap| map.restore.epochs.get(&shard) >= Some(&config.epoch);
             self.cluster.wait_for(PROPOSE_TIMEOUT, has_epoch).await?;
         }
+
         let installed = {
             let _message_guard = handle.message_lock.lock().await;
             self.step_down(&handle, config.epoch).await?;
@@ -112,11 +116,13 @@ impl ReplicaManager {
             let target = handle.clone();
             receive_chunks(first, chunks, move |chunks| replicas.install_backup(&target, last, chunks)).await
         };
+
         // Apply any configuration that was skipped while the replica was suspended.
         let map = self.cluster.map();
         let latest = map.shard(shard).filter(|latest| latest.epoch > config.epoch).unwrap_or(&config);
         self.apply_shard_config(latest, map.min_insync as usize).await;
         installed?;
+
         self.metrics.restored_shards.inc();
         tracing::info!(shard = shard.0, last_seq = last.0, "restored from a backup");
         Ok(response)
@@ -140,6 +146,7 @@ impl ReplicaManager {
         if header.last_seq == 0 {
             return Err(invalid("cannot restore a shard backup that has no entries"));
         }
+
         if header.format == 0 || header.format > format {
             let message = format!(
                 "the backup has format {}, but this node supports formats up to {format}; use a newer \
@@ -149,6 +156,7 @@ impl ReplicaManager {
             return Err(invalid(&message));
         }
         self.check_cluster_supports_format(header.format)?;
+
         if header.window_ms != window_ms {
             let message = format!(
                 "the backup has windows of {} ms, but this node has windows of {window_ms} ms",
@@ -156,6 +164,7 @@ impl ReplicaManager {
             );
             return Err(invalid(&message));
         }
+
         let known_classes = self.store.classes();
         match header.classes.iter().find(|class| !known_classes.contains(class)) {
             Some(class) => Err(invalid(&format!(
@@ -176,6 +185,7 @@ impl ReplicaManager {
         let (view, stored_epoch) =
             handle.inspect_machine(|machine| (machine.view().clone(), machine.stored_epoch()));
         let shard = handle.id;
+
         if view.primary != Some(self.node) {
             let message = format!("node {} is not the primary of shard {shard}", self.node);
             return Err(Error::new(ErrorKind::NotServing, message));
@@ -187,6 +197,7 @@ impl ReplicaManager {
             return Err(Error::new(ErrorKind::StaleEpoch, message));
         }
         self.check_replaceable(handle)?;
+
         // Skip the proposal if there is no other replica. If there is one, a new epoch is needed to
         // invalidate any pending proposal that would add an empty joining replica to the in-sync set. In the
         // restoring state, the proposal is always needed because it records the epoch of the restore.
@@ -194,10 +205,12 @@ impl ReplicaManager {
             let ReplicaConfig { epoch, primary, in_sync, joining } = view;
             return Ok(ShardConfig { shard, epoch, primary, in_sync, joining });
         }
+
         let response = self.cluster.propose_restore(self.node, epoch, shard, PROPOSE_TIMEOUT).await?;
         if !response.accepted {
             return Err(Error::new(ErrorKind::StaleEpoch, response.message));
         }
+
         let min_insync = self.cluster.map().min_insync as usize;
         self.apply_shard_config(&response.config, min_insync).await;
         Ok(response.config)
@@ -211,6 +224,7 @@ impl ReplicaManager {
         blocking(move || {
             let _append_guard = handle.append_lock.lock();
             replicas.check_replaceable(&handle)?;
+
             let id = handle.id;
             let node = replicas.node;
             replicas.with_state(&handle, |state, now_ms| {
@@ -227,6 +241,7 @@ impl ReplicaManager {
                     );
                     return Err(Error::new(ErrorKind::StaleEpoch, message));
                 }
+
                 state.suspend(now_ms);
                 Ok(())
             })

@@ -40,6 +40,7 @@ impl ReplicaManager {
         let mut ticks = tokio::time::interval(CORRUPTION_CHECK_INTERVAL);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut maps = self.cluster.subscribe();
+
         loop {
             // The only node of a cluster has no replica to copy from.
             let is_alone = maps.borrow_and_update().nodes.len() == 1 && corrupt.leaving.is_empty();
@@ -52,6 +53,7 @@ impl ReplicaManager {
             if self.stopping.load(Ordering::Acquire) {
                 return;
             }
+
             for handle in self.handles() {
                 match self.store.corruption(handle.id) {
                     Some(corruption) => self.advance_resync(&handle, &corruption, &mut corrupt).await,
@@ -105,6 +107,7 @@ impl ReplicaManager {
             machine.cancel_resignation(now_ms);
             (action, previous_request != machine.epoch_to_replace())
         });
+
         if action == ResyncAction::Resync {
             self.metrics.resyncs.inc();
             tracing::info!(shard = handle.id.0, "resyncing a corrupt or obsolete replica");
@@ -150,6 +153,7 @@ impl ReplicaManager {
         if last.0 > 0 || (self.store.position(handle.id).seq.0 == 0 && is_intact) {
             return Ok(());
         }
+
         let replicas = self.clone();
         let store = self.store.clone();
         let shard = handle.id;

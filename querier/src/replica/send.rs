@@ -99,6 +99,7 @@ impl ReplicaManager {
                     _ = timeout(IDLE_POLL_INTERVAL, woken) => continue,
                 }
             }
+
             let replicas = self.clone();
             let node = peer.node;
             tokio::spawn(async move {
@@ -117,6 +118,7 @@ impl ReplicaManager {
                 peer.wake();
                 break;
             }
+
             let plan = self.with_state(&handle, |state, now_ms| {
                 let in_sync = state.machine.view().in_sync.contains(&peer.node);
                 let plan = (in_sync == for_in_sync)
@@ -130,6 +132,7 @@ impl ReplicaManager {
                 };
                 Some((plan, entries))
             });
+
             let Some((plan, entries)) = plan else { continue };
             let entries = match entries {
                 Some(entries) => entries,
@@ -138,6 +141,7 @@ impl ReplicaManager {
                     None => continue,
                 },
             };
+
             bytes += entries.iter().map(|entry| entry.payload.len()).sum::<usize>();
             appends.push(ShardAppend { handle, plan, entries });
         }
@@ -156,6 +160,7 @@ impl ReplicaManager {
         let shard = handle.id;
         let after = plan.previous.seq;
         let read = blocking(move || store.entries(shard, after, MAX_SHARD_BYTES)).await;
+
         let ticket = plan.ticket;
         match read {
             Ok(Some(entries)) if entries.first().is_some_and(|first| first.seq == after.next()) => {
@@ -183,6 +188,7 @@ impl ReplicaManager {
                 .map(|append| append_to_proto(append, self.restored_epoch(&append.handle)))
                 .collect(),
         };
+
         let started = self.now_ms();
         let rpc_timeout = match for_in_sync {
             true => Duration::from_millis(self.timing.follower_timeout_ms),
@@ -193,6 +199,7 @@ impl ReplicaManager {
             Err(error) => Ok(Err(error)),
         };
         self.metrics.record_replication(self.now_ms() - started, &response);
+
         let acks = match response {
             Ok(Ok(response)) => response.shards,
             Ok(Err(error)) => {
@@ -201,6 +208,7 @@ impl ReplicaManager {
             }
             Err(_) => Vec::new(),
         };
+
         for append in appends {
             let ack = acks.iter().find(|ack| ack.shard == append.handle.id.0).map(ack_from_proto);
             let ticket = append.plan.ticket;

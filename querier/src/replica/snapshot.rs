@@ -29,6 +29,7 @@ impl ReplicaManager {
             Ok(_permit) => self.try_send_snapshot(&handle, to).await,
             Err(_) => return,
         };
+
         let end = match result {
             Ok(end) => {
                 tracing::info!(shard, node = to.0, last_seq = end.0, "sent a snapshot");
@@ -42,6 +43,7 @@ impl ReplicaManager {
                 None
             }
         };
+
         self.with_machine(&handle, |machine, now_ms| machine.on_snapshot_done(now_ms, to, end));
     }
 
@@ -53,6 +55,7 @@ impl ReplicaManager {
         let epoch = handle.inspect_machine(|machine| machine.view().epoch);
         let node = self.cluster.data_node(to)?;
         let peer_and_format = (to, fetch_format(&*node).await?);
+
         let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
         let replicas = self.clone();
         let shard = handle.id;
@@ -60,6 +63,7 @@ impl ReplicaManager {
         let reading = tokio::task::spawn_blocking(move || {
             replicas.read_snapshot(shard, epoch, peer_and_format, &sender)
         });
+
         let sent =
             timeout(SNAPSHOT_TIMEOUT, node.install_snapshot(ReceiverStream::new(receiver).boxed())).await;
         let sent = sent.map_err(|_| Error::new(ErrorKind::Timeout, "snapshot transfer timed out"))?;
@@ -84,6 +88,7 @@ impl ReplicaManager {
         let (end, chunks) = self.store.snapshot(shard)?;
         // Check again, because a concurrent flush may have raised the shard's format.
         self.check_peer_supports_shard(shard, (to, format))?;
+
         let header = pb::SnapshotHeader {
             cluster_id: self.cluster_id.clone(),
             from_node: self.node.0,
@@ -114,10 +119,12 @@ impl ReplicaManager {
         let first = next_chunk(&mut chunks).await?;
         let header = first.header.clone().ok_or_else(|| invalid("the first chunk has no header"))?;
         self.check_recipient(&header.cluster_id, header.to_node)?;
+
         let shard = ShardId(header.shard);
         let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
         let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
         let _message_guard = handle.message_lock.lock().await;
+
         let from = NodeId(header.from_node);
         let epoch = Epoch(header.epoch);
         let end = Seq(header.last_seq);
@@ -131,10 +138,12 @@ impl ReplicaManager {
                 return Err(Error::new(ErrorKind::StaleEpoch, message));
             }
         }
+
         let end = LogPosition { seq: end, epoch: Epoch(header.last_epoch) };
         let replicas = self.clone();
         let target = handle.clone();
         receive_chunks(first, chunks, move |chunks| replicas.install_chunks(&target, end, chunks)).await?;
+
         self.metrics.snapshots_installed.inc();
         tracing::info!(shard = shard.0, last_seq = end.seq.0, "installed a snapshot");
         Ok(pb::SnapshotResponse { shard: shard.0, durable_seq: end.seq.0 })
@@ -148,6 +157,7 @@ impl ReplicaManager {
     ) -> Result<(), Error> {
         let _append_guard = handle.append_lock.lock();
         self.raise_min_map_version(0)?;
+
         let position = storage::WalPosition { seq: end.seq, epoch: end.epoch };
         let mut counted = chunks.inspect(|chunk| {
             let bytes = chunk.as_ref().map_or(0, Vec::len);
@@ -155,12 +165,14 @@ impl ReplicaManager {
         });
         let installed = self.store.install(handle.id, position, &mut counted);
         handle.snapshot_received_bytes.store(0, Ordering::Relaxed);
+
         if installed.is_err() {
             // The old data is gone. Recreate the shard as empty, and store its epoch again, because this
             // replica has already responded in that epoch.
             self.store.create_shard(handle.id)?;
             self.store.store_epoch(handle.id, handle.inspect_machine(|machine| machine.stored_epoch()))?;
         }
+
         let end = if installed.is_ok() { end } else { LogPosition::default() };
         self.with_machine(handle, |machine, _| machine.on_snapshot_installed(end));
         Ok(installed?)

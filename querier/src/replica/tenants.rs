@@ -47,11 +47,13 @@ fn count_series(replicas: &ReplicaManager) -> Vec<TenantUse> {
             replicas.store.add_series_by_tenant(handle.id, &mut series);
         }
     }
+
     // The series of an archive are reported as its owner's.
     let mut by_owner: BTreeMap<&str, u64> = BTreeMap::new();
     for (tenant, count) in &series {
         *by_owner.entry(tenant.owner_name()).or_default() += count;
     }
+
     let tenant =
         |(name, series): (&str, u64)| TenantUse { tenant: name.to_owned(), series, ..TenantUse::default() };
     let mut tenants: Vec<TenantUse> = by_owner.into_iter().map(tenant).collect();

@@ -173,11 +173,13 @@ impl TenantCounter {
         )) {
             return;
         }
+
         let key = self.key.begin(origin.service.as_bytes()).push(span.name).push(&[span.kind, span.status]);
         for name in &config.dimensions {
             let value = span.attribute(name).or_else(|| resource_attribute(origin.resource, name));
             key.push(value.unwrap_or_default().as_bytes());
         }
+
         let exemplar = to_exemplar(view, &span);
         let bytes = view.span.len() as u64;
         if config.by_trace_root {
@@ -192,6 +194,7 @@ impl TenantCounter {
         } else {
             record_call(&mut self.calls, key.key(), exemplar, bytes, &config.span_bounds);
         }
+
         self.edges.add(view, &span, exemplar, &origin.node, &config.edge_bounds);
     }
 

@@ -47,6 +47,7 @@ impl DurationHistogram {
         self.count = self.count.saturating_add(weight);
         self.sum_ns = self.sum_ns.saturating_add(u128::from(exemplar.duration_ns) * u128::from(weight));
         self.exemplar = self.exemplar.max(Some(exemplar));
+
         if bounds.histograms.has_classic() {
             self.classic_buckets.resize(bounds.upper_bounds_ns.len(), 0);
             let index = bounds.upper_bounds_ns.partition_point(|bound| *bound < exemplar.duration_ns);
@@ -54,6 +55,7 @@ impl DurationHistogram {
                 *bucket = bucket.saturating_add(weight);
             }
         }
+
         if bounds.histograms.has_native() {
             let bucket = match exemplar.duration_ns {
                 0 => &mut self.zero_count,
@@ -101,6 +103,7 @@ impl DurationHistogram {
             bucket_counts.push(*count as f64);
             next = *index + 1;
         }
+
         SampleValue::Histogram(Arc::new(FloatHistogram {
             counter_reset_hint: CounterResetHint::Unknown,
             schema: SCHEMA,

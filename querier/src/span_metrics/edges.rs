@@ -107,6 +107,7 @@ impl ServiceGraph {
         if !(kind::SERVER..=kind::CONSUMER).contains(&span.kind) {
             return;
         }
+
         let endpoint = EdgeEndpoint {
             service: Arc::clone(service),
             span: exemplar,
@@ -153,6 +154,7 @@ impl ServiceGraph {
             let server = endpoint.service.peer_values(&server);
             return self.record_edge(client, server, DATABASE, Some(&endpoint), Some(&endpoint), bounds);
         }
+
         let id = span_key(&view.trace_id, view.span_id);
         let mut callees: SmallVec<[EdgeEndpoint; 1]> = SmallVec::new();
         let parent = span.parent.filter(|_| span.may_share_id);
@@ -168,10 +170,12 @@ impl ServiceGraph {
                 });
             }
         }
+
         callees.retain(|callee| !endpoint.is_fetch_for(callee));
         for callee in &callees {
             self.record_pair(&endpoint, callee, bounds);
         }
+
         // Name the server only by `peer.service`, not by its network address. Otherwise a server whose spans
         // arrive late would appear as a separate service, named after its address.
         if self.current.callers.len() < MAX_UNPAIRED_SPANS {
@@ -193,11 +197,13 @@ impl ServiceGraph {
         if endpoint.is_message {
             return self.add_consumer(view, span, &endpoint, bounds);
         }
+
         let parent = span.parent.map(|parent| span_key(&view.trace_id, parent));
         let shared_id = span.may_share_id.then(|| span_key(&view.trace_id, view.span_id));
         if parent.into_iter().chain(shared_id).any(|id| self.try_pair(id, &endpoint, bounds)) {
             return;
         }
+
         match parent {
             Some(parent) => self.store_unpaired(parent, view.span_id, endpoint),
             None => {
@@ -275,11 +281,13 @@ impl ServiceGraph {
             Some(edge) => edge,
             None => self.edges.entry(key.into()).or_default(),
         };
+
         let weight = call_weight(caller, callee);
         edge.count = edge.count.saturating_add(weight);
         if caller.into_iter().chain(callee).any(|endpoint| endpoint.failed) {
             edge.failed = edge.failed.saturating_add(weight);
         }
+
         if let Some(caller) = caller {
             edge.client.add(ExemplarSpan { weight, ..caller.span }, bounds);
         }

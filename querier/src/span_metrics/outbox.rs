@@ -144,6 +144,7 @@ fn group_by_label_set<'a, T>(
                 limits.new_label_sets -= 1;
                 active.insert(key.clone(), limits.period);
             }
+
             let key = if is_active || has_capacity {
                 Cow::Borrowed(&**key)
             } else {
@@ -153,6 +154,7 @@ fn group_by_label_set<'a, T>(
             sets.entry(key).or_default().push((part, stats));
         }
     }
+
     if let Some(idle_part) = idle_part {
         for (key, _) in active
             .iter()
@@ -161,6 +163,7 @@ fn group_by_label_set<'a, T>(
             sets.entry(Cow::Borrowed(key)).or_insert_with(|| vec![idle_part]);
         }
     }
+
     (sets, over_limit)
 }
 
@@ -219,12 +222,14 @@ impl PeriodOutbox {
             self.pending.iter().enumerate().filter(|(_, period)| period.tenant == tenant).unzip();
         let hashes = pending.iter().map(|period| period.hash).chain(idle_hash).collect();
         let parts = IdempotencyKeys { hashes, interval_ms };
+
         let active = self.active.entry(tenant.clone()).or_default();
         let mut limits = LabelSetLimit {
             period: self.period,
             max_label_sets: self.max_label_sets,
             new_label_sets: self.new_label_sets,
         };
+
         let no_calls = CallStats::default();
         let no_edge = EdgeStats::default();
         let (calls, overflow_calls) = group_by_label_set(
@@ -242,6 +247,7 @@ impl PeriodOutbox {
             idle_hash.map(|_| (pending.len(), &no_edge)),
         );
         self.new_label_sets = limits.new_label_sets;
+
         let mut batches = ShardBatches::new(ShardResolver::new(tenant.clone(), shard_count), &parts);
         for (key, part_values) in &calls {
             let set = self.names.call_labels(key);
@@ -253,6 +259,7 @@ impl PeriodOutbox {
             SeriesWriter { names: &self.names, batch: batches.batch_for(&set, part_values) }
                 .write_edge(&set, part_values);
         }
+
         let (batches, shards_by_part) = batches.finish(&outbox_indexes);
         TenantMessage { tenant, batches, shards_by_part, over_limit: overflow_calls + overflow_edges }
     }
@@ -271,6 +278,7 @@ impl PeriodOutbox {
             }
             undelivered.extend(message.shards_by_part.iter().filter(is_undelivered).map(|(index, _)| *index));
         }
+
         let mut index = 0;
         let mut delivered = Vec::new();
         self.pending.retain(|period| {

@@ -159,6 +159,7 @@ impl SeriesWriter<'_> {
             t_ms: longest.end_ms,
             value: longest.duration_ns as f64 / 1e9,
         });
+
         let histograms = self.names.config.histograms;
         if histograms.has_native() {
             let values = parts.iter().map(|(part, durations)| (*part, durations.to_native()));
@@ -167,6 +168,7 @@ impl SeriesWriter<'_> {
         if !histograms.has_classic() {
             return;
         }
+
         let bucket = format!("{family}_bucket");
         let mut exemplar = exemplar;
         for (index, bound) in bounds.iter().enumerate() {
@@ -179,6 +181,7 @@ impl SeriesWriter<'_> {
             let bucket_exemplar = exemplar.take_if(is_inside);
             self.write_series(&bucket, Some(bound), set, values, bucket_exemplar.as_slice());
         }
+
         let count = |(part, durations): &(usize, &DurationHistogram)| (*part, float(durations.count as f64));
         self.write_series(&bucket, Some("+Inf"), set, parts.iter().map(count), exemplar.as_slice());
         self.write_series(&format!("{family}_count"), None, set, parts.iter().map(count), &[]);
@@ -209,6 +212,7 @@ impl SeriesWriter<'_> {
         labels.push((METRIC_NAME, name));
         labels.extend(bound.map(|bound| ("le", bound)));
         labels.sort_unstable();
+
         // In a batch with idempotency keys, the timestamp field holds the index of the sample's part.
         let sample = |(part, value)| Sample { t_ms: part as i64, start_ms: 0, value };
         let mut samples: Vec<Sample> = values.map(sample).collect();
@@ -216,6 +220,7 @@ impl SeriesWriter<'_> {
         // exists.
         let mut is_first = true;
         samples.retain(|sample| std::mem::take(&mut is_first) || sample.value != SampleValue::Float(0.0));
+
         self.batch.push_series(labels.into_iter(), &SeriesData { samples: &samples, exemplars, delta: true });
     }
 }

@@ -94,6 +94,7 @@ impl SpanMetricsConfig {
                 "interval: must be greater than 0; set enabled: false to disable span metrics".to_owned(),
             );
         }
+
         for (name, bounds) in [("buckets", &self.buckets), ("graph_buckets", &self.graph_buckets)] {
             let is_ascending = bounds.iter().zip(bounds.iter().skip(1)).all(|(bound, next)| bound < next);
             if !is_ascending
@@ -105,6 +106,7 @@ impl SpanMetricsConfig {
                 ));
             }
         }
+
         if let Some(reserved) = self.dimensions.iter().find(|name| super::labels::is_reserved(name)) {
             return invalid(format!("dimensions: {reserved:?} is empty or collides with a built-in label"));
         }

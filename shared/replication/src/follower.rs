@@ -160,6 +160,7 @@ impl ShardStateMachine {
         if message.epoch < self.stored_epoch || from == self.node || !self.accept_primary(from) {
             return self.respond_with(AckResult::Stale);
         }
+
         // The sender has every committed entry too, so compare only later entries. Committed entries may have
         // been trimmed from the local WAL, in which case their epochs are unknown.
         let common_end = message.epoch_start.max(self.committed);
@@ -171,6 +172,7 @@ impl ShardStateMachine {
         if !self.has_matching_entry(message.previous) {
             return self.respond_with(AckResult::Mismatch);
         }
+
         let mut skip = 0;
         for entry in &message.entries {
             if entry.seq > self.log.last().seq {
@@ -181,6 +183,7 @@ impl ShardStateMachine {
             }
             skip += 1;
         }
+
         self.record_verified(message);
         AppendVerdict::Append(skip)
     }
@@ -311,6 +314,7 @@ impl ShardStateMachine {
         if epoch < self.stored_epoch || from == self.node || !self.accept_primary(from) {
             return HeartbeatVerdict::Rejected;
         }
+
         self.last_heartbeat_ack_ms = Some(now_ms);
         if let RoleState::Follower(follower) = &mut self.role {
             follower.primary_committed = follower.primary_committed.max(committed);
@@ -320,6 +324,7 @@ impl ShardStateMachine {
                 follower.read_until_ms = follower.read_until_ms.max(ack_sent_ms + grant_ms);
             }
         }
+
         self.commit_as_follower();
         HeartbeatVerdict::Accepted
     }

@@ -160,6 +160,7 @@ impl ShardStateMachine {
     /// successor exists.
     pub(crate) fn successor_config(&self, now_ms: u64) -> Option<ReplicaConfig> {
         let RoleState::Primary(primary) = &self.role else { return None };
+
         let timing = self.timing;
         let oldest_pending_ms = primary.append_times.appended_ms(self.log.durable().next());
         let is_disk_stuck =
@@ -169,6 +170,7 @@ impl ShardStateMachine {
         if !self.resigning && !is_disk_slow && !is_link_slow {
             return None;
         }
+
         let is_eligible = |id: &&NodeId| {
             primary.peers.get(*id).is_some_and(|peer| {
                 let leased =
@@ -180,10 +182,12 @@ impl ShardStateMachine {
                 leased && handover_helps && is_fast && !failing
             })
         };
+
         let members = self.view.in_sync.iter().filter(|id| **id != self.node);
         let matched = |id: &&NodeId| primary.peers.get(*id).map(|peer| peer.matched);
         let successor = members.clone().filter(is_eligible).max_by_key(matched)?;
         let others: Vec<NodeId> = members.copied().collect();
+
         let mut proposed = ReplicaConfig { primary: Some(*successor), ..self.view.clone() };
         if others.len() >= self.min_insync {
             proposed.in_sync = others;

@@ -86,11 +86,13 @@ impl HeartbeatReceiver {
             self.session = header.session;
             self.acks.clear();
         }
+
         let confirmed = self
             .acks
             .iter()
             .find(|(number, _)| *number == header.last_acked)
             .map(|(_, ack_sent_ms)| *ack_sent_ms);
+
         // A duplicate heartbeat must not advance the recorded time of its ack.
         if self.acks.back().is_none_or(|(number, _)| *number < header.number) {
             self.acks.push_back((header.number, now_ms));
@@ -98,6 +100,7 @@ impl HeartbeatReceiver {
         if self.acks.len() > HISTORY_LEN {
             self.acks.pop_front();
         }
+
         confirmed.filter(|_| [0, local_session].contains(&header.acked_by))
     }
 }

@@ -41,6 +41,7 @@ impl ShardStateMachine {
         if !is_current || primary.needs_new_epoch {
             return None;
         }
+
         let lease_until_ms = primary.lease_until_ms(&self.view, node, lease_ms);
         let can_grant =
             primary.is_serving(now_ms) && now_ms < lease_until_ms && self.view.in_sync.contains(&to);
@@ -49,6 +50,7 @@ impl ShardStateMachine {
             // responds or its lease expires.
             return self.granted_until_ms.contains_key(&to).then_some((epoch, committed, 0));
         };
+
         let can_grant = can_grant && !peer.leaving;
         let confirmed =
             peer.last_heartbeat.filter(|last| last.number == last_acked && can_grant && last_acked > 0);
@@ -57,6 +59,7 @@ impl ShardStateMachine {
             let until_ms = self.granted_until_ms.entry(to).or_default();
             *until_ms = lease_until_ms.max(*until_ms);
         }
+
         Some((epoch, committed, grant_ms))
     }
 
@@ -67,6 +70,7 @@ impl ShardStateMachine {
         if sent_ms < primary.tenure_start_ms {
             return;
         }
+
         primary.prior_leases.record_confirmation(from);
         if let Some(peer) = primary.peers.get_mut(&from)
             && peer.last_heartbeat.is_none_or(|last| last.number < number)
@@ -85,6 +89,7 @@ impl ShardStateMachine {
                 self.granted_until_ms.remove(&from);
             }
         }
+
         self.advance_commit(now_ms);
     }
 

@@ -161,6 +161,7 @@ impl ShardStateMachine {
             let removed = previous.in_sync.iter().filter(|peer| self.view.joining.contains(peer));
             removed.filter(is_staying).for_each(|id| self.flaps.record_removal(*id, now_ms, settle_ms));
         }
+
         let RoleState::Primary(primary) = &mut self.role else { return };
         primary.epoch_start = last;
         primary.needs_new_epoch = false;
@@ -172,6 +173,7 @@ impl ShardStateMachine {
                 peer.kept_up_since_ms = None;
             }
         }
+
         self.delay_acks_for_removed(now_ms);
         self.add_peers(now_ms);
     }
@@ -214,6 +216,7 @@ impl ShardStateMachine {
         if !primary.is_serving(now_ms) {
             return Err(WriteRejection::NotReady);
         }
+
         // A lease that has only just expired will probably be renewed, so accept the write and let it wait
         // for its acknowledgement.
         let lease_ms = self.timing.lease_ms;
@@ -245,15 +248,18 @@ impl ShardStateMachine {
         if epoch != self.stored_epoch {
             return None;
         }
+
         let RoleState::Primary(primary) = &mut self.role else { return None };
         let peer = primary.peers.get_mut(&to)?;
         let idle = peer.ticket.is_none() && !peer.snapshot_in_flight && now_ms >= peer.retry_at_ms;
         if primary.needs_new_epoch || !idle || !(peer.needs_probe || peer.next <= last) {
             return None;
         }
+
         let ticket = primary.next_ticket;
         primary.next_ticket += 1;
         peer.ticket = Some(ticket);
+
         let previous = Seq(peer.next.0 - 1);
         // The epoch is unknown if the entry is trimmed here. A follower then accepts the message only if it
         // has committed that entry.
@@ -318,11 +324,13 @@ impl ShardStateMachine {
         let last = self.log.last().seq;
         let retry_at_ms = now_ms + self.timing.retry_ms;
         let timeout_ms = self.timing.follower_timeout_ms;
+
         let RoleState::Primary(primary) = &mut self.role else { return };
         let PrimaryState { peers, append_times, prior_leases, .. } = &mut **primary;
         let has_ticket = |progress: &&mut PeerProgress| progress.ticket == Some(ticket);
         let Some(progress) = peers.get_mut(&from).filter(has_ticket) else { return };
         progress.ticket = None;
+
         match ack.result {
             AckResult::Ok if ack.epoch == epoch => {
                 prior_leases.record_confirmation(from);
@@ -335,6 +343,7 @@ impl ShardStateMachine {
             }
             AckResult::Ok | AckResult::Stale | AckResult::NotReplica => progress.schedule_retry(retry_at_ms),
         }
+
         if ack.epoch > self.stored_epoch {
             self.actions.push(ReplicaAction::Refresh);
         }
@@ -362,6 +371,7 @@ impl ShardStateMachine {
         let last_entry_matches =
             ack.durable.seq <= last && self.log.epoch_at(ack.durable.seq) == Some(ack.durable.epoch);
         let retry_at_ms = now_ms + self.timing.retry_ms;
+
         let RoleState::Primary(primary) = &mut self.role else { return };
         let Some(progress) = primary.peers.get_mut(&peer) else { return };
         progress.kept_up_since_ms = None;
@@ -369,6 +379,7 @@ impl ShardStateMachine {
             // A failed snapshot installation may have erased the peer's entries.
             progress.matched = progress.matched.min(ack.durable.seq);
         }
+
         let hints =
             [last_entry_matches.then_some(ack.durable.seq), Some(ack.committed).filter(|seq| *seq <= last)];
         match hints.into_iter().flatten().find(|seq| seq.next() < progress.next) {
@@ -396,24 +407,29 @@ impl ShardStateMachine {
         let durable = self.log.durable();
         let committed = self.committed;
         let RoleState::Primary(primary) = &mut self.role else { return };
+
         let min_matched = primary
             .required_peers(&self.view, node)
             .map(|peer| peer.map_or(Seq(0), |peer| peer.matched))
             .min();
         let replicated = min_matched.map_or(durable, |min_matched| min_matched.min(durable));
         primary.append_times.trim(replicated);
+
         let all_accepted_epoch =
             primary.required_peers(&self.view, node).all(|peer| peer.is_some_and(|peer| !peer.needs_probe));
         primary.reconciled |=
             all_accepted_epoch && replicated >= primary.epoch_start && !primary.needs_new_epoch;
+
         for peer in primary.peers.values_mut() {
             let is_close = peer.matched.0 + MAX_JOIN_LAG >= committed.0;
             let kept_up = is_close && !peer.needs_probe && !peer.snapshot_in_flight;
             peer.kept_up_since_ms = peer.kept_up_since_ms.filter(|_| kept_up).or(kept_up.then_some(now_ms));
         }
+
         if !primary.reconciled {
             return;
         }
+
         let has_min_insync = self.view.in_sync.len() >= self.min_insync;
         let leased = now_ms < primary.lease_until_ms(&self.view, node, lease_ms);
         let may_acknowledge = primary.is_serving(now_ms) && !primary.is_delaying_acks(now_ms);
@@ -427,6 +443,7 @@ impl ShardStateMachine {
             primary.acknowledged = committed;
             self.actions.push(ReplicaAction::Acknowledge(committed));
         }
+
         self.commit(committed);
     }
 

@@ -69,6 +69,7 @@ impl ShardStateMachine {
         if let Some(proposed) = self.successor_config(now_ms) {
             return Some(proposed);
         }
+
         let timeout_ms = self.timing.follower_timeout_ms;
         let failing = |id: &NodeId| {
             primary
@@ -81,14 +82,17 @@ impl ShardStateMachine {
         if failing.is_empty() {
             failing = self.slow_followers(primary, now_ms);
         }
+
         let ready: Vec<NodeId> = self.view.joining.iter().filter(|id| ready(id)).copied().collect();
         let without_failing = self.view.in_sync.iter().filter(|id| !failing.contains(id)).chain(&ready);
         let without_failing: Vec<NodeId> = without_failing.copied().collect();
         let remaining = self.view.joining.iter().filter(|id| !ready.contains(id));
+
         if !failing.is_empty() && without_failing.len() >= self.min_insync {
             let joining = remaining.chain(&failing).copied().collect();
             return Some(ReplicaConfig { in_sync: without_failing, joining, ..self.view.clone() });
         }
+
         if ready.is_empty() && primary.peers.values().any(|peer| peer.requests_new_epoch) {
             // Propose the same membership to get a new epoch. If a proposal to add the joining replica is
             // already pending, only one of the two takes effect.
@@ -104,6 +108,7 @@ impl ShardStateMachine {
                 ..self.view.clone()
             });
         }
+
         let in_sync = self.view.in_sync.iter().chain(&ready).copied().collect();
         Some(ReplicaConfig { in_sync, joining: remaining.copied().collect(), ..self.view.clone() })
     }
@@ -129,6 +134,7 @@ impl ShardStateMachine {
         // flapping replica is better than no spare replica.
         let has_spare_replica = self.view.in_sync.len() > self.min_insync;
         let RoleState::Primary(primary) = &mut self.role else { return };
+
         let is_healthy = |id: &&NodeId| {
             let peer = primary.peers.get(*id);
             peer.is_some_and(|peer| {
@@ -137,6 +143,7 @@ impl ShardStateMachine {
         };
         // A slow replica is admitted if writes would otherwise stop.
         let has_enough_healthy = self.view.in_sync.iter().filter(is_healthy).count() + 1 >= self.min_insync;
+
         let serving = primary.is_serving(now_ms);
         // A primary that cannot reconcile its followers does not know the commit position, only that its own
         // log contains every acknowledged entry. It may replace an unreachable replica only after a delay:
@@ -144,6 +151,7 @@ impl ShardStateMachine {
         // first.
         let has_waited_out_old_primary =
             now_ms >= primary.tenure_start_ms + timing.confirm_ms + timing.confirm_ms / 4;
+
         for (id, peer) in primary.peers.iter_mut().filter(|(id, _)| self.view.joining.contains(id)) {
             let leased =
                 peer.last_heartbeat.is_some_and(|heartbeat| now_ms < heartbeat.sent_ms + timing.lease_ms);
@@ -153,6 +161,7 @@ impl ShardStateMachine {
             let failing = peer.is_failing(now_ms, &primary.append_times, timing.follower_timeout_ms);
             let slow = has_enough_healthy && peer.is_slow(now_ms, timing.follower_timeout_ms);
             let is_ineligible = failing || slow || peer.requests_new_epoch;
+
             if peer.required_after.is_none()
                 && leased
                 && settled
@@ -189,6 +198,7 @@ impl ShardStateMachine {
         if !proposals.in_flight {
             return;
         }
+
         proposals.in_flight = false;
         match outcome {
             ProposalOutcome::Accepted | ProposalOutcome::Unknown => {

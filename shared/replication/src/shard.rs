@@ -282,6 +282,7 @@ impl ShardStateMachine {
         if view == self.view {
             return true;
         }
+
         self.release_leases(now_ms, &view);
         if view.primary == Some(self.node) {
             self.become_primary(now_ms, view);
@@ -299,6 +300,7 @@ impl ShardStateMachine {
         let is_newer_than_boot = view.epoch > self.boot_epoch;
         let is_sole_replica = view.is_sole_replica();
         let previous = std::mem::replace(&mut self.view, view);
+
         if matches!(self.role, RoleState::Primary(_)) && self.view.epoch.0 == previous.epoch.0 + 1 {
             self.continue_tenure(now_ms, &previous);
         } else {
@@ -307,15 +309,18 @@ impl ShardStateMachine {
             let is_first_epoch = self.view.epoch <= FIRST_EPOCH;
             let last_ack_ms = self.last_heartbeat_ack_ms.filter(|_| !(is_first_epoch && is_sole_replica));
             let serve_after_ms = last_ack_ms.map_or(0, |ack_ms| ack_ms + self.timing.grace_ms);
+
             let start = self.log.last().seq;
             let needs_new_epoch = !(is_newer_than_boot || is_sole_replica);
             let prior_leases = PriorLeases::new(&previous, &self.view);
             let primary = PrimaryState::new(now_ms, prior_leases, start, serve_after_ms, needs_new_epoch);
             self.role = RoleState::Primary(Box::new(primary));
+
             self.delay_acks_for_removed(now_ms);
             self.add_peers(now_ms);
             self.apply_release(now_ms);
         }
+
         self.advance_commit(now_ms);
     }
 

@@ -168,6 +168,7 @@ impl LineCollector {
                 text: text.into(),
             });
         }
+
         match self.cursor {
             Some(cursor) if self.forward => {
                 number_lines(
@@ -182,6 +183,7 @@ impl LineCollector {
             }
             None => {}
         }
+
         (result, self.lines_read)
     }
 }

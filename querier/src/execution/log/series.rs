@@ -138,6 +138,7 @@ impl LogsVisitor for SeriesAggregator {
             let bytes = if self.reads_length { line_bytes } else { output.line.len() };
             self.accumulator.push(output.labels, row.time_ns, order, bytes, output.value)
         });
+
         let cacheable_series = match push_result.transpose() {
             Err(error) => return self.fail(invalid(error.to_string())),
             // The line's timestamp is outside the range of every step. Other lines of its class may be inside
@@ -151,6 +152,7 @@ impl LogsVisitor for SeriesAggregator {
         {
             self.classes.insert(run_key, LineClass { series, pending_runs: Vec::new() });
         }
+
         if self.lines_read >= self.next_size_check {
             self.next_size_check = self.lines_read + SIZE_CHECK_INTERVAL_LINES;
             if self.accumulator.memory_bytes() as u64 > self.max_bytes {

@@ -86,6 +86,7 @@ fn rewrite_query(query: &LogsQuery, tags: &Arc<TagMapping>, time_ms: i64) -> Log
         required.is_in_labels =
             Arc::new(move |labels: &Labels| is_in_labels(&tags.labels_at(labels, time_ms)));
     }
+
     if query.matchers.iter().flatten().any(|matcher| tags.is_tag(&matcher.name)) {
         rewritten.matchers = query.matchers.iter().map(|selector| tags.without_tags(selector)).collect();
         let selectors = query.matchers.clone();
@@ -96,6 +97,7 @@ fn rewrite_query(query: &LogsQuery, tags: &Arc<TagMapping>, time_ms: i64) -> Log
             selectors.iter().any(|selector| selector.iter().all(is_match))
         }));
     }
+
     rewritten
 }
 

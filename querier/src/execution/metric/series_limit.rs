@@ -22,6 +22,7 @@ pub(super) fn run_with_series_limit<T>(
     if let Some(last) = cutoff.last_series() {
         return Ok(run(Some(&last))?.0);
     }
+
     let mut series_to_read = limit;
     loop {
         let series = reader.series(std::slice::from_ref(matchers), range, series_to_read, None)?;

@@ -49,9 +49,11 @@ impl ProfileBudget {
                 self.limits.max_bytes
             )));
         }
+
         if *bytes <= MAX_UNRESERVED_BYTES || reservation.try_resize(*bytes) {
             return Ok(());
         }
+
         self.memory.record_rejection();
         let limit_mib = self.memory.limit() >> 20;
         if *bytes > self.memory.limit() {
@@ -60,6 +62,7 @@ impl ProfileBudget {
                  queries; select fewer profiles, or raise the setting memory_limit"
             )));
         }
+
         let message = format!(
             "the query memory budget of {limit_mib} MiB is exhausted on a data node; retry later, or raise \
              the setting memory_limit"

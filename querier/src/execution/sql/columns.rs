@@ -58,6 +58,7 @@ pub(super) fn dictionary_array<T: AsRef<str>>(
     mut value: impl FnMut(usize) -> Option<T>,
 ) -> Result<ArrayRef, Error> {
     const UNUSED: u32 = u32::MAX;
+
     let mut indexes = vec![UNUSED; code_count];
     let mut next_index = 0;
     let mut values = StringViewBuilder::with_capacity(code_count.min(codes.len()));
@@ -70,6 +71,7 @@ pub(super) fn dictionary_array<T: AsRef<str>>(
         }
         *code = *index;
     }
+
     gather_array(&values.finish(), codes)
 }
 

@@ -32,6 +32,7 @@ pub(super) fn scan(
     let (start_ns, last_ns) = wanted_range(scan, sink);
     let range = (start_ns.max(reader.horizon_ms().saturating_mul(1_000_000)), last_ns.saturating_add(1));
     let mut collector = RowCollector::new(scan, sink)?;
+
     let can_count_minutes =
         collector.counts_rows() && query.reads.text == TextUsage::Unused && query.line_filters.is_empty();
     let parts = match whole_minutes(range).filter(|_| can_count_minutes) {
@@ -40,11 +41,13 @@ pub(super) fn scan(
         }
         None => vec![(range.0, range.1, false)],
     };
+
     let result = parts.into_iter().try_for_each(|(start_ns, end_ns, by_minute)| {
         (query.start_ns, query.end_ns, query.by_minute) = (start_ns, end_ns, by_minute);
         reader.scan_logs(&query, &mut collector)
     });
     let lines = collector.finish(result)?;
+
     let (skipped_lines, skipped_bytes) = reader.skipped();
     Ok(FragmentStats {
         lines,

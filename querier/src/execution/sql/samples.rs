@@ -45,6 +45,7 @@ pub(super) fn scan(
     let Some((mut first_ms, mut last_ms)) = reader.sample_time_bounds(start_ms, end_ms)? else {
         return Ok(stats);
     };
+
     let matchers = matchers(&scan.conditions);
     let mut slice_ms = FIRST_SLICE_MS;
     let mut fingerprints: HashSet<u128> = HashSet::default();
@@ -53,6 +54,7 @@ pub(super) fn scan(
             true => (first_ms, last_ms.min(first_ms.saturating_add(slice_ms - 1))),
             false => (first_ms.max(last_ms.saturating_sub(slice_ms - 1)), last_ms),
         };
+
         // A series has at most one sample per millisecond, so the shortest slice needs no limit of its own.
         // Downsampling reads whole intervals, so a shorter slice would not read less.
         let shortest_ms = if reader.has_downsampling_from(from_ms) { MAX_INTERVAL_MS } else { 1 };
@@ -64,6 +66,7 @@ pub(super) fn scan(
             }
             result => result?,
         };
+
         let samples: u64 = series.iter().map(|(_, points)| points.len() as u64).sum();
         stats.samples += samples;
         stats.peak_samples = stats.peak_samples.max(samples);
@@ -71,13 +74,16 @@ pub(super) fn scan(
         for info in series.iter().filter_map(|(_, points)| points.downsampling.as_ref()) {
             stats.resolution_ms = stats.resolution_ms.max(info.max_interval_ms(from_ms, until_ms));
         }
+
         fingerprints.extend(series.iter().map(|(labels, _)| labels.fingerprint()));
         if fingerprints.len() as u64 > limits.max_series {
             return Err(storage::Error::QueryLimit { resource: "series", limit: limits.max_series }.into());
         }
+
         if push_series(scan, &series, sink)?.is_break() {
             break;
         }
+
         let (start_ms, end_ms) = to_millis(wanted_range(scan, sink));
         (first_ms, last_ms) =
             if from_ms == first_ms { (until_ms + 1, last_ms) } else { (first_ms, from_ms - 1) };
@@ -85,6 +91,7 @@ pub(super) fn scan(
         let growth = (TARGET_SLICE_SAMPLES / samples.max(1)) as i64;
         slice_ms = slice_ms.saturating_mul(growth.clamp(1, MAX_SLICE_GROWTH));
     }
+
     Ok(FragmentStats { series: fingerprints.len() as u64, bytes: reader.bytes_read(), ..stats })
 }
 
@@ -113,6 +120,7 @@ fn push_series(
     };
     let counts_samples =
         scan.columns.contains(&ScanColumn::RowCount) && !scan.columns.iter().any(differs_by_sample);
+
     let mut rows = SampleRows::default();
     for (labels, points) in series {
         let mut is_listed = false;
@@ -125,12 +133,14 @@ fn push_series(
                 rows.counts[rows.series.len() - 1] += 1;
                 continue;
             }
+
             if rows.row_count() == TARGET_BLOCK_ROWS {
                 if sink.push(&mut rows)?.is_break() {
                     return Ok(ControlFlow::Break(()));
                 }
                 (rows, is_listed) = (SampleRows::default(), false);
             }
+
             if !is_listed {
                 rows.series.push(labels);
                 rows.counts.push(1);
@@ -142,6 +152,7 @@ fn push_series(
             rows.histograms.push(histogram);
         }
     }
+
     if rows.row_count() == 0 { Ok(ControlFlow::Continue(())) } else { sink.push(&mut rows) }
 }
 

@@ -68,12 +68,14 @@ fn block_predicate(scan: &TableScan) -> BlockPredicate {
             }
             _ => continue,
         };
+
         // Bloom filters do not contain numbers and booleans, which the text may also match.
         let is_string = |text: &String| text.parse::<f64>().is_err() && text.parse::<bool>().is_err();
         if values.len() <= MAX_PROBED_VALUES && values.iter().all(is_string) {
             predicate = predicate.with_any_value(key, values.iter().map(String::as_str));
         }
     }
+
     predicate.with_rollups(counts::required_resolution(scan)).with_trace_ids(trace_ids)
 }
 

@@ -63,6 +63,7 @@ impl PartialMerger {
             }
         }
         self.truncated |= partial.truncated;
+
         match (&mut self.body, partial.body) {
             (MergedBody::Groups(groups), PartialBody::Groups(incoming)) => {
                 groups.add(incoming).map_err(|error| invalid(error.to_string()))?;

@@ -32,12 +32,14 @@ impl CompiledCondition {
             }
             _ => None,
         };
+
         let json = match (&condition.field, &condition.value) {
             (SpanField::Anywhere(_), ConditionValue::Text(text)) if text.starts_with(['[', '{']) => {
                 serde_json::from_str(text).ok()
             }
             _ => None,
         };
+
         Ok(Self { condition: condition.clone(), regex, json })
     }
 
@@ -54,6 +56,7 @@ impl CompiledCondition {
     fn matches_value(&self, value: &ScalarValue<'_>) -> bool {
         let op = self.condition.op;
         let is_jaeger_tag = matches!(self.condition.field, SpanField::Anywhere(_));
+
         if let Some(regex) = &self.regex {
             let is_match = match value {
                 ScalarValue::Text(text) => regex.matches(text),
@@ -64,9 +67,11 @@ impl CompiledCondition {
             };
             return is_match != (op == ComparisonOp::NotRegex);
         }
+
         if is_jaeger_tag && op == ComparisonOp::Equal {
             return self.equals_tag(value);
         }
+
         let order = match (value, &self.condition.value) {
             (ScalarValue::Other(_), _) | (_, ConditionValue::Nil) => return false,
             (ScalarValue::Text(a), ConditionValue::Text(b)) => (*a).cmp(b.as_str()),

@@ -89,6 +89,7 @@ impl ConditionFilter {
                 SpanField::EventTimeSinceStart => Some("event:timeSinceStart"),
                 _ => None,
             };
+
             let key_value = match (intrinsic, event_or_link_key) {
                 (Some((key, value)), _) => Some(text_attribute(key, value)),
                 (None, Some(key)) => self.first_match(field, record).map(|value| text_attribute(key, &value)),
@@ -157,6 +158,7 @@ fn for_each_attribute<'a>(
                 .flat_map(|list| view::attributes_with_key(list, attributes_field, key));
             attributes.for_each(visit);
         };
+
     match field {
         SpanField::Span(key) => view::attributes_with_key(span, span::ATTRIBUTES, key).for_each(visit),
         SpanField::Resource(key) => {
@@ -198,6 +200,7 @@ pub(super) fn field_values<'a>(field: &'a SpanField, record: &'a SpanRecord) -> 
             out.push(ScalarValue::Text(value));
         }
     };
+
     match field {
         SpanField::Name => out.push(ScalarValue::Text(span::name(bytes))),
         SpanField::Duration => {

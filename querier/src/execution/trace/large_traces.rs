@@ -58,6 +58,7 @@ pub(super) fn assemble_trace(
         if attributes.is_none() && bytes as u64 > max_bytes {
             return Err(storage::Error::QueryLimit { resource: "partial_bytes", limit: max_bytes });
         }
+
         match attributes.filter(|_| bytes > LARGE_TRACE_BYTES) {
             Some(attributes) => {
                 let projected = projected.get_or_insert_with(|| ProjectedTrace::new(*id, attributes));
@@ -72,9 +73,11 @@ pub(super) fn assemble_trace(
         }
         Ok(())
     })?;
+
     if let Some(projected) = projected {
         return Ok(AssembledTrace::Projected(projected.into_sorted()));
     }
+
     sort_spans(&mut full_spans);
     full_spans.iter().for_each(on_span);
     Ok(AssembledTrace::Full(full_spans))

@@ -51,16 +51,19 @@ fn collect_distinct<T: Ord>(
     let mut spans = 0u64;
     let mut truncated = false;
     let range = (start_ns, end_or_unbounded(end_ns));
+
     source.visit_batches(range, 0, &block_predicate(filter), &mut |mut batch, _, _| {
         spans += batch.count() as u64;
         let rows = batch.matching_rows(filter, range)?;
         if !rows.is_empty() {
             collect(&mut batch, &rows, &mut items)?;
         }
+
         truncated = spans >= MAX_SCANNED_SPANS || items.len() > max_items;
         let should_stop = truncated || cancelled.load(Ordering::Relaxed);
         Ok(if should_stop { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
     })?;
+
     check_cancelled(cancelled)?;
     Ok(ScanResult { items: items.into_iter().take(max_items).collect(), spans, truncated })
 }
@@ -89,6 +92,7 @@ pub(super) fn operations(
         name: name.to_owned(),
         kind: kind.to_owned(),
     };
+
     collect_distinct(source, range, None, (MAX_LIST_ITEMS, cancelled), &mut |batch, rows, items| {
         let add_record = |record: &SpanRecord, items: &mut BTreeSet<ServiceOperation>| {
             let span_service = view::service(&record.resource);
@@ -99,6 +103,7 @@ pub(super) fn operations(
         let ScanBatch::Block(block) = batch else {
             return for_each_span(batch, rows.iter(), &mut |record| add_record(record, items));
         };
+
         let verbatim_rows = block.verbatim_rows()?;
         let columns =
             [block.column(column::NAME)?, block.column(column::KIND)?].map(Option::unwrap_or_default);
@@ -109,6 +114,7 @@ pub(super) fn operations(
                 code.checked_sub(1).map_or("", |index| columns[column_index].values[index as usize].as_str()),
             )
         };
+
         let mut seen = HashSet::new();
         for row in rows.iter().filter(|row| verbatim_rows.binary_search(row).is_err()) {
             let context = block.headers()[row].context;
@@ -122,6 +128,7 @@ pub(super) fn operations(
                 }
             }
         }
+
         let verbatim_rows = verbatim_rows.into_iter().filter(|row| rows.contains(*row));
         for_each_span(batch, verbatim_rows, &mut |record| add_record(record, items))
     })
@@ -164,18 +171,22 @@ pub(super) fn tags(
         let ScanBatch::Block(block) = batch else {
             return for_each_span(batch, rows.iter(), &mut add_record);
         };
+
         let attributes = block.column_names(rows.iter()).into_iter();
         let attributes =
             attributes.filter(|name| name.starts_with(|letter: char| letter.is_ascii_lowercase()));
         names.extend(attributes.map(|name| format!("span\0{}", &name[1..])));
+
         for context in used_contexts(block, rows) {
             let context = &block.contexts()[context];
             add_names("resource", &context.resource, view::RESOURCE_ATTRIBUTES, names);
             add_names("instrumentation", &context.scope, view::SCOPE_ATTRIBUTES, names);
         }
+
         for row in rows.iter() {
             add_event_and_link_names(block.remainder(row)?, names);
         }
+
         // A span that is stored verbatim has its attributes in its remainder (the encoded fields that are not
         // in columns).
         let verbatim_rows = block.verbatim_rows()?.into_iter().filter(|row| rows.contains(*row));
@@ -210,6 +221,7 @@ pub(super) fn tag_values(
         other => (other.clone(), false),
     };
     let is_keyword = matches!(field, SpanField::Status | SpanField::Kind);
+
     collect_distinct(source, range, None, (effective_limit(limit), cancelled), &mut |batch, rows, items| {
         for_each_span(batch, rows.iter(), &mut |record| {
             if (roots_only && span::parent(&record.span).is_some()) || !filter.span_matches(record) {
@@ -239,6 +251,7 @@ pub(super) fn traceql_values(
     if query.attribute.is_empty() {
         return tags(source, range, filter, cancelled);
     }
+
     let attribute = tricord_traceql::parse_attribute(&query.attribute);
     // The root name and root service are listed from root spans only.
     let (attribute, roots_only) = match attribute.map_err(|error| invalid(error.to_string()))? {
@@ -248,6 +261,7 @@ pub(super) fn traceql_values(
         Attribute::OfParent(inner) => (*inner, false),
         attribute => (attribute, false),
     };
+
     // IDs, timestamps and durations are not useful as suggestions.
     let is_listable = !matches!(
         attribute,
@@ -267,6 +281,7 @@ pub(super) fn traceql_values(
     if !is_listable || attribute.is_of_trace() {
         return Ok(ScanResult::default());
     }
+
     if filter.is_none() && !roots_only && is_context_attribute(&attribute) {
         return list_context_values(
             source,
@@ -275,6 +290,7 @@ pub(super) fn traceql_values(
             effective_limit(query.limit),
         );
     }
+
     collect_distinct(
         source,
         range,
@@ -295,21 +311,25 @@ pub(super) fn traceql_values(
                             .filter_map(format_typed_value),
                     );
                 }
+
                 for member in 0..attribute.of_many().map_or(1, |scope| records.member_count(0, scope)) {
                     items.extend(
                         records.values(0, &attribute, member).items.iter().filter_map(format_typed_value),
                     );
                 }
             };
+
             let ScanBatch::Block(block) = batch else {
                 return for_each_span(batch, rows.iter(), &mut |record| add_record(record, items));
             };
+
             let verbatim_rows = block.verbatim_rows()?;
             let mut rows = rows.clone();
             let mut columns = BlockColumns(block);
             if roots_only {
                 rows.intersect_with(&columns.roots());
             }
+
             let Some(column) = columns.column(&attribute)? else {
                 // Events and links have no columns. They are stored in each span's remainder (the encoded
                 // fields that are not in columns).
@@ -323,12 +343,14 @@ pub(super) fn traceql_values(
                     add_record(record, items)
                 });
             };
+
             let mut is_used = vec![false; column.values.len()];
             let columnar_rows = rows.iter().filter(|row| verbatim_rows.binary_search(row).is_err());
             columnar_rows.for_each(|row| is_used[column.codes[row] as usize] = true);
             for (values, _) in column.values.iter().zip(is_used).filter(|(_, is_used)| *is_used) {
                 items.extend(values.items.iter().filter_map(format_typed_value));
             }
+
             if attribute == service_name() && !roots_only {
                 // Also list service names that were not sent as strings.
                 for context in used_contexts(columns.0, &rows) {
@@ -341,6 +363,7 @@ pub(super) fn traceql_values(
                     );
                 }
             }
+
             let verbatim_rows = verbatim_rows.into_iter().filter(|row| rows.contains(*row));
             for_each_span(batch, verbatim_rows, &mut |record| add_record(record, items))
         },
@@ -370,6 +393,7 @@ fn list_context_values(
             Attribute::Named(Scope::Resource, _) => (resource, true),
             _ => (scope, false),
         };
+
         // Most spans share a few contexts, so skip the contexts that were already seen.
         if items.len() > max_items || seen.contains(&message.hash) {
             return;
@@ -377,6 +401,7 @@ fn list_context_values(
         if seen.len() < MAX_LIST_ITEMS {
             seen.insert(message.hash);
         }
+
         let message = message.bytes;
         let mut add = |values: &AttributeValues<'_>| {
             // Many resources share a value, for example the pods of one service.
@@ -386,6 +411,7 @@ fn list_context_values(
             };
             items.extend(values.items.iter().filter(is_new).filter_map(format_typed_value));
         };
+
         match attribute {
             Attribute::Intrinsic(field) => add(&owned_scope_field(*field, message)),
             Attribute::Named(scope, key) => {
@@ -399,6 +425,7 @@ fn list_context_values(
             Attribute::OfParent(_) => {}
         }
     })?;
+
     let truncated = items.len() > max_items;
     Ok(ScanResult { items: items.into_iter().take(max_items).collect(), spans: 0, truncated })
 }

@@ -32,6 +32,7 @@ impl ProjectedColumns {
         if !block.verbatim_rows()?.is_empty() {
             return Ok(None);
         }
+
         let kind = Attribute::Intrinsic(Intrinsic::Kind);
         let mut needed = required_columns(attributes);
         needed.insert(kind.clone());
@@ -40,11 +41,13 @@ impl ProjectedColumns {
             let Some(column) = BlockColumns(block).column(&attribute)? else { return Ok(None) };
             columns.push((attribute, column));
         }
+
         let is_server =
             |values: &AttributeValues<'_>| values.items.first() == Some(&Value::Kind(Kind::Server));
         let kinds = columns.iter().find(|(attribute, _)| *attribute == kind);
         let is_server_row =
             |row: usize| kinds.is_some_and(|(_, kinds)| is_server(&kinds.values[kinds.codes[row] as usize]));
+
         let header = |(row, header): (usize, &storage::traces::SpanHeader)| SpanHeader {
             id: header.id,
             parent_id: header.parent.unwrap_or_default(),

@@ -182,6 +182,7 @@ impl SpanSource for RecordSpans<'_> {
             // Parent attributes are resolved through the trace tree.
             Attribute::OfParent(_) => return AttributeValues::default(),
         };
+
         let found = match scope {
             Scope::Any => find_attribute(&record.span, span::ATTRIBUTES, key)
                 .or_else(|| find_attribute(&record.resource, view::RESOURCE_ATTRIBUTES, key)),

@@ -71,6 +71,7 @@ impl TraceSampler<'_> {
         let weight =
             if already_dropped { 0 } else { self.sample_weight(id, threshold, spans, head_sampling) };
         self.has_dropped_traces |= weight == 0;
+
         for (source, weights) in &mut self.explicit_weights {
             if weight != SamplingDecision::default_weight(self.default_threshold, *source, id)
                 && weights.len() <= MAX_EXPLICIT_TRACES
@@ -81,6 +82,7 @@ impl TraceSampler<'_> {
         if already_dropped {
             return Ok(());
         }
+
         let stats =
             self.rule_stats.entry(rule.map(|rule| rule.name.clone()).unwrap_or_default()).or_default();
         let kept = u64::from(weight > 0);
@@ -110,6 +112,7 @@ impl TraceSampler<'_> {
             };
             return if threshold.keeps(randomness) { sampling_weight(id, ratio) } else { 0 };
         }
+
         // The clients sampled without recording it in the trace state. They also decide by trace ID, but each
         // with its own algorithm, so the rule's threshold cannot be combined with theirs.
         let is_root = |span: &usize| spans.header(*span).parent_id == [0; 8];
@@ -175,6 +178,7 @@ pub(crate) fn evaluate_rules(
         has_dropped_traces: false,
         rule_stats: BTreeMap::new(),
     };
+
     let mut assembled: HashSet<TraceId, RandomState> = HashSet::default();
     source.visit_batches(
         range,
@@ -184,6 +188,7 @@ pub(crate) fn evaluate_rules(
             if cancelled.load(Ordering::Relaxed) {
                 return Err(storage::Error::Cancelled);
             }
+
             for (id, rows) in batch.traces() {
                 if is_complete(&id, LookupRange::Nearby)? {
                     let spans = batch.spans(rows)?;
@@ -210,6 +215,7 @@ pub(crate) fn evaluate_rules(
             Ok(ControlFlow::Continue(()))
         },
     )?;
+
     let TraceSampler { explicit_weights, rule_stats, has_dropped_traces, .. } = sampler;
     let shortest = explicit_weights.into_iter().min_by_key(|(_, weights)| weights.len());
     let decision = match has_dropped_traces {

@@ -176,6 +176,7 @@ fn build_prefilter(conditions: &[SpanCondition]) -> Option<Prefilter> {
         };
         Some(Expr::Binary(op, Box::new(Expr::Attribute(attribute)), Box::new(Expr::Value(value))))
     };
+
     let combined = conditions.iter().filter_map(to_expr);
     let combined = combined.reduce(|left, right| Expr::Binary(Op::And, Box::new(left), Box::new(right)));
     combined.as_ref().map(Prefilter::new)
@@ -391,6 +392,7 @@ pub(super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<Tr
     let headers: Vec<SpanHeader> = (0..spans.span_count()).map(|index| spans.header(index)).collect();
     let start_ns = headers.iter().map(|header| header.start_ns).min()?;
     let end_ns = headers.iter().map(|header| header.end_ns).max()?;
+
     let service = service_name();
     let status = Attribute::Intrinsic(Intrinsic::Status);
     let text = |index: usize, attribute: &Attribute| match spans
@@ -402,6 +404,7 @@ pub(super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<Tr
         Some(Value::Text(text)) => text,
         _ => Cow::Borrowed(""),
     };
+
     let mut services: BTreeMap<Cow<'_, str>, (u32, u32)> = BTreeMap::new();
     let mut errors = 0;
     for index in 0..headers.len() {
@@ -411,13 +414,16 @@ pub(super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<Tr
         *counts = (counts.0 + 1, counts.1 + failed);
         errors += failed;
     }
+
     let ids: HashSet<[u8; 8], RandomState> = headers.iter().map(|header| header.id).collect();
     let is_root = |header: &SpanHeader| header.parent_id == [0; 8];
     let orphans =
         headers.iter().filter(|header| !is_root(header) && !ids.contains(&header.parent_id)).count();
+
     let root = find_root(&headers);
     let name = Attribute::Intrinsic(Intrinsic::Name);
     let root_text = |attribute| root.map_or_else(String::new, |root| text(root, attribute).into_owned());
+
     Some(TraceSummary {
         trace_id: id.0,
         root_service: root_text(&service),

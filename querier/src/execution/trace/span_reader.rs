@@ -202,6 +202,7 @@ impl ScanBatch<'_> {
                         RowSet::from_predicate(headers.len(), |row| range.contains(&headers[row].start_ns))
                     }
                 };
+
                 if let Some(filter) = filter {
                     rows.intersect_with(&filter_block(block, filter)?);
                 }
@@ -315,6 +316,7 @@ impl SpanColumns for BlockColumns<'_, '_> {
     fn column(&mut self, attribute: &Attribute) -> Result<Option<DictionaryColumn>, storage::Error> {
         let text = |text: &str| Value::Text(text.to_owned().into());
         let number = |text: &str| text.parse().unwrap_or(0);
+
         Ok(Some(match attribute {
             Attribute::Intrinsic(field) => match field {
                 Intrinsic::Name => self.string_column(column::NAME, text)?,

@@ -104,6 +104,7 @@ impl CompiledQuery<'_> {
             duration_ns: header.end_ns.saturating_sub(header.start_ns),
             ..MatchedSpan::default()
         };
+
         for (attribute, values) in self.selection.values_for_span(source, tree, index) {
             match (attribute, values.items.first()) {
                 (Attribute::Intrinsic(Intrinsic::Name), Some(Value::Text(name))) => {
@@ -159,14 +160,17 @@ pub(super) fn evaluate_metric(
     let Body::Series(Series::Of(metric)) = parsed.body else {
         return Err(invalid("expected a single metrics query"));
     };
+
     let grid = StepGrid::with_points(query.first_ns, query.step_ns, query.points as usize);
     let mut aggregator =
         SpanAggregator::new(&metric, grid, query.exemplars as usize).with_sampling_weights(is_weighted);
+
     let to_unsigned = |ns: i64| u64::try_from(ns).unwrap_or(0);
     let range = (to_unsigned(grid.after_ns().saturating_add(1)), to_unsigned(grid.until_ns()));
     // If the query depends on entire traces, the spans that make a trace match may be outside the range.
     let reach_ns = if aggregator.is_span_local() { 0 } else { TRACE_REACH_NS };
     let scan_range = (range.0.saturating_sub(reach_ns), range.1.saturating_add(reach_ns));
+
     let mut assembled = HashSet::new();
     let mut spans = 0;
     let mut weighted_spans = 0;
@@ -176,6 +180,7 @@ pub(super) fn evaluate_metric(
     let attributes = metric_attributes(&metric);
     let long_traces =
         if aggregator.is_span_local() { LongTraces::new() } else { source.long_traces(scan_range)? };
+
     source.visit_batches(scan_range, reach_ns, &predicate, &mut |mut batch, window, is_complete| {
         spans += batch.count() as u64;
         if spans > limits.max_samples
@@ -184,15 +189,18 @@ pub(super) fn evaluate_metric(
         {
             return Ok(ControlFlow::Break(()));
         }
+
         if let ScanBatch::Rollup(rollup) = batch {
             rollup::add_rollup(&mut aggregator, rollup);
             return Ok(ControlFlow::Continue(()));
         }
+
         let (is_local, filter) = match aggregator.local_filter() {
             Some(local) => (true, Some(local)),
             None => (false, aggregator.required_filter()),
         };
         let mut rows = batch.matching_rows(filter, scan_range)?;
+
         let weights = batch.trace_weights().map(<[u32]>::to_vec);
         let mut rows_by_weight: BTreeMap<u32, RowSet> = BTreeMap::new();
         for (index, (id, trace_rows)) in batch.traces().into_iter().enumerate() {
@@ -205,6 +213,7 @@ pub(super) fn evaluate_metric(
             if weight > 1 {
                 weighted_spans += trace_rows.len() as u64;
             }
+
             let extent = long_traces.get(&id).copied();
             let lookup = if is_local { LookupRange::SameWindow } else { LookupRange::Nearby };
             if extent.is_none() && is_complete(&id, lookup)? {
@@ -220,9 +229,11 @@ pub(super) fn evaluate_metric(
                 }
                 continue;
             }
+
             // Assemble the trace, so that no span is counted twice.
             drop(matching);
             trace_rows.for_each(|row| rows.set(row, false));
+
             // If spans match independently, each span is counted in its own window.
             let (window_key, span_range) = match is_local {
                 true => (window.start, (scan_range.0.max(window.start), scan_range.1.min(window.end - 1))),
@@ -243,6 +254,7 @@ pub(super) fn evaluate_metric(
                 });
             }
         }
+
         if is_local {
             for (weight, weighted_rows) in rows_by_weight {
                 weighted_rows.iter().for_each(|row| rows.set(row, false));
@@ -254,6 +266,7 @@ pub(super) fn evaluate_metric(
         }
         Ok(ControlFlow::Continue(()))
     })?;
+
     // Evaluate the traces with long spans that the scan did not assemble. In such a trace, the span that
     // satisfies the filter may start outside the scanned range.
     aggregator.set_multiplier(1);
@@ -264,6 +277,7 @@ pub(super) fn evaluate_metric(
             assemble_trace(source, &id, span_range, attributes.as_ref(), limits.max_bytes, &mut |_| {})?;
         trace.with_spans(|spans| aggregator.add_trace(spans, &TraceTree::new(spans)));
     }
+
     check_cancelled(cancelled)?;
     check_limits(&metric, spans, aggregator.memory_bytes(), limits)?;
     Ok(MetricScanResult { series: aggregator.finish(), spans, weighted_spans })
@@ -301,10 +315,12 @@ fn add_rows(
     if rows.iter().next().is_none() {
         return Ok(());
     }
+
     if let ScanBatch::Block(block) = batch {
         let verbatim_rows: Vec<usize> =
             block.verbatim_rows()?.into_iter().filter(|row| rows.contains(*row)).collect();
         verbatim_rows.iter().for_each(|row| rows.set(*row, false));
+
         // Caches the current trace's end row and hash. Rows are visited in ascending order, so each trace is
         // hashed once.
         let current_trace = Cell::new((0, 0));
@@ -313,6 +329,7 @@ fn add_rows(
             if row < end {
                 return hash;
             }
+
             let traces = columns.0.traces();
             let index = traces.partition_point(|(_, trace_rows)| trace_rows.end <= row);
             let (id, end) = traces
@@ -323,16 +340,19 @@ fn add_rows(
             current_trace.set((end, hash));
             hash
         };
+
         let span_labels_at = |columns: &mut BlockColumns<'_, '_>, row: usize| {
             let mut span = Vec::new();
             columns.0.decode_spans(row..row + 1, &mut span)?;
             Ok(span_labels(&RecordSpans(&span), 0))
         };
+
         if aggregator.add_rows(&mut BlockColumns(block), &rows, &trace_hash_at, &span_labels_at)? {
             rows = RowSet::none(rows.row_count());
         }
         verbatim_rows.into_iter().for_each(|row| rows.set(row, true));
     }
+
     for row in rows.iter() {
         aggregator.add_span(&RecordSpans(&batch.spans(row..row + 1)?), 0);
     }

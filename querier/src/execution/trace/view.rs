@@ -162,6 +162,7 @@ pub(super) fn equals_json(any_value: &[u8], json: &Value) -> bool {
     let Some((field_number, field_value)) = ProtoFields(any_value).last() else {
         return json.is_null();
     };
+
     match (field_number, json) {
         (1, Value::String(text)) => field_value.bytes() == text.as_bytes(),
         (2, Value::Bool(flag)) => (field_value.number() != 0) == *flag,
@@ -187,6 +188,7 @@ pub(super) fn push_scalars<'a>(any_value: &'a [u8], out: &mut ScalarValues<'a>) 
     let Some((field_number, field_value)) = ProtoFields(any_value).last() else {
         return;
     };
+
     out.push(match field_number {
         1 => ScalarValue::Text(std::str::from_utf8(field_value.bytes()).unwrap_or_default()),
         2 => ScalarValue::Bool(field_value.number() != 0),

@@ -41,16 +41,19 @@ pub(super) fn build(scan: &TableScan) -> LogsQuery {
             LogField::AllLabels | LogField::AllMetadata => {}
         }
     }
+
     if !label_tests.is_empty() {
         query.stream_filter = Some(Arc::new(move |labels: &Labels| {
             label_tests.iter().all(|(name, test)| test.accepts(labels.get(name)))
         }));
     }
+
     // The filters only skip lines, so the scan is still correct without them.
     let log = LogExpr { matchers: Vec::new(), stages: line_filters };
     if let Ok(mut pipeline) = Pipeline::new(&log, None, &RequiredLabels::All, 0) {
         query.line_filters = LineFilters::new(pipeline.take_line_filters());
     }
+
     query.reads = required_columns(scan, filter_labels);
     query
 }

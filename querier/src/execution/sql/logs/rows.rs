@@ -97,6 +97,7 @@ impl RowBlock for LogRows<'_> {
             return rows
                 .map_or_else(|| Ok(Arc::clone(array)), |rows| gather_array(array.as_ref(), rows.to_vec()));
         }
+
         let rows = row_indexes(rows, self.row_count());
         let streams = self.streams.as_slice();
         let stream_indexes = || gather(&self.stream_indexes, &rows);

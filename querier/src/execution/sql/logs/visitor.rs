@@ -53,12 +53,14 @@ impl<'a> RowCollector<'a> {
                 _ => fields.push(LogField::from_column(column).ok_or_else(|| unknown_column(column))?),
             }
         }
+
         let metadata_tests = scan.conditions.iter().filter_map(|condition| {
             let field =
                 LogField::from_column(&condition.column).filter(|field| field.metadata_name().is_some())?;
             Some((field, &condition.test))
         });
         let wanted_times = sink.wanted_times();
+
         Ok(Self {
             sink,
             metadata_tests: metadata_tests.collect(),

@@ -102,6 +102,7 @@ impl<'a> BlockRows<'a> {
     /// nothing if a column has no dictionary or there are too many combinations.
     pub(super) fn combine_equal_rows(&mut self, columns: &[ScanColumn]) -> Result<(), storage::Error> {
         const UNUSED: u32 = u32::MAX;
+
         // Groups are numbered in the order of their first rows.
         let mut groups = vec![0u32; self.rows.len()];
         let mut group_count = 1usize;
@@ -111,6 +112,7 @@ impl<'a> BlockRows<'a> {
             if group_count.saturating_mul(code_count) > MAX_CODE_COMBINATIONS {
                 return Ok(());
             }
+
             let mut subgroups = vec![UNUSED; group_count * code_count];
             group_count = 0;
             for (group, row) in groups.iter_mut().zip(&self.rows) {
@@ -123,6 +125,7 @@ impl<'a> BlockRows<'a> {
                 *group = *subgroup;
             }
         }
+
         let mut first_rows = Vec::with_capacity(group_count);
         let mut counts = vec![0i64; group_count];
         for (group, row) in groups.iter().zip(&self.rows) {
@@ -131,6 +134,7 @@ impl<'a> BlockRows<'a> {
             }
             counts[*group as usize] += 1;
         }
+
         (self.rows, self.counts) = (first_rows, Some(counts));
         Ok(())
     }
@@ -141,6 +145,7 @@ impl<'a> BlockRows<'a> {
             let TextDictionary { codes, values } = &*dictionary;
             return Ok(dictionary_array(gather(codes, rows), values.len(), |code| values[code].as_deref())?);
         }
+
         let ScanColumn::Table(table_column) = column else { return Err(unknown_column(column).into()) };
         let integers = |values: Vec<u64>| -> Vec<i64> {
             rows.iter().map(|row| to_integer(values[*row as usize])).collect()
@@ -209,10 +214,12 @@ impl<'a> BlockRows<'a> {
                 }
             }
         }
+
         let verbatim_rows = self.block.verbatim_rows()?;
         for (row, span) in verbatim_rows.iter().zip(self.block.spans(&verbatim_rows)?) {
             weights[*row as usize] = head_weight(&span);
         }
+
         if self.block.has_weights() {
             let block = &*self.block.decoded()?;
             for ((_, rows), tail_weight) in block.traces().iter().zip(block.weights().unwrap_or_default()) {
@@ -221,6 +228,7 @@ impl<'a> BlockRows<'a> {
                 }
             }
         }
+
         Ok(weights)
     }
 
@@ -229,6 +237,7 @@ impl<'a> BlockRows<'a> {
         if let Some((_, dictionary)) = self.dictionaries.iter().find(|(cached, _)| cached == column) {
             return Ok(Some(Rc::clone(dictionary)));
         }
+
         let number = |text: String| text.parse::<u64>().unwrap_or(0);
         let mut undecided_rows = Vec::new();
         let mut dictionary = match column {
@@ -251,6 +260,7 @@ impl<'a> BlockRows<'a> {
             ScanColumn::Member(TableColumn::Attributes, key) => self.attribute(key, &mut undecided_rows)?,
             _ => return Ok(None),
         };
+
         if ColumnSource::from_column(column) == ColumnSource::Message {
             undecided_rows.extend(self.block.verbatim_rows()?);
             undecided_rows.sort_unstable();
@@ -259,6 +269,7 @@ impl<'a> BlockRows<'a> {
                 dictionary.values.push(span_text(column, &span.span).map(Cow::into_owned));
             }
         }
+
         let dictionary = Rc::new(dictionary);
         self.dictionaries.push((column.clone(), Rc::clone(&dictionary)));
         Ok(Some(dictionary))
@@ -294,12 +305,14 @@ impl<'a> BlockRows<'a> {
                 merged.codes = typed.codes;
                 continue;
             }
+
             for (row, typed_code) in typed.codes.into_iter().enumerate().filter(|(_, code)| *code > 0) {
                 if std::mem::replace(&mut merged.codes[row], offset + typed_code) > 0 {
                     undecided_rows.push(row as u32);
                 }
             }
         }
+
         merged.codes.resize(self.block.rows(), 0);
         Ok(merged)
     }

@@ -80,6 +80,7 @@ pub(super) fn span_text<'a>(column: &ScanColumn, span: &'a [u8]) -> Option<Cow<'
         ScanColumn::Member(_, key) => return json::attribute_text(messages(span, ATTRIBUTES), key),
         ScanColumn::RowCount => return None,
     };
+
     Some(match column {
         TableColumn::Name => text(span, NAME).into(),
         TableColumn::Kind => Kind::of_number(number(span, KIND)).name().into(),
