@@ -136,6 +136,7 @@ impl AgentDictionary {
         let should_wait = self.last_misses.get(id).is_none_or(|time| time.elapsed() >= WAIT_SUSPENSION);
         let started = Instant::now();
         let deadline = started + if should_wait { UNAVAILABLE_TIMEOUT } else { MISS_TIMEOUT };
+
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
         let error = loop {
             let result = self.read_entries(id, &pending, deadline, found).await;
@@ -143,6 +144,7 @@ impl AgentDictionary {
             if pending.is_empty() {
                 return;
             }
+
             let timeout = if result.is_ok() { MISS_TIMEOUT } else { UNAVAILABLE_TIMEOUT };
             let delay = backoff.next_delay();
             if !should_wait || started.elapsed() + delay >= timeout {
@@ -150,6 +152,7 @@ impl AgentDictionary {
             }
             sleep(delay).await;
         };
+
         if let Some(suppressed) = self.log_limiter.should_log() {
             match error {
                 Some(error) => tracing::warn!(agent = %id, %error, suppressed, "cannot read agent metadata"),
@@ -158,6 +161,7 @@ impl AgentDictionary {
                 }
             }
         }
+
         let since = Instant::now();
         self.last_misses.insert(id.clone(), since);
         for key in pending {
@@ -183,12 +187,14 @@ impl AgentDictionary {
             if found_bytes >= MAX_LOOKUP_BYTES {
                 break;
             }
+
             for (key, text) in self.store.read(id, keys, deadline).await? {
                 found_bytes += text.len();
                 self.entries.insert((id.clone(), key.clone()), CachedEntry::Text(Arc::clone(&text)));
                 found.insert(key, text);
             }
         }
+
         Ok(())
     }
 }

@@ -130,9 +130,11 @@ impl Config {
                 "{name} is 0, which would reject every write; set a positive value"
             )));
         }
+
         if self.max_profile_stack_depth > MAX_STACK_DEPTH {
             return Err(Error::Invalid(format!("max_profile_stack_depth must be at most {MAX_STACK_DEPTH}")));
         }
+
         self.validate_ha().map_err(|message| Error::Invalid(message.to_owned()))?;
         self.cors().validate().map_err(Error::Invalid)
     }

@@ -61,6 +61,7 @@ impl ForwardResult {
             written.spans += counts.spans;
             written.records += records.saturating_sub(counts.rejected_logs);
             written.profiles += counts.profiles;
+
             rejected.add(Rejections {
                 samples: counts.rejected_samples,
                 exemplars: counts.rejected_exemplars,
@@ -72,6 +73,7 @@ impl ForwardResult {
                 ..Rejections::default()
             });
         }
+
         (written, rejected)
     }
 }
@@ -116,6 +118,7 @@ impl Forwarder {
         let shard = ShardResolver::new(tenant.clone(), map.shard_count()).series(&[]);
         let no_primary = || WireError::new(ErrorKind::Unavailable, format!("shard {shard} has no primary"));
         let node = map.shard(shard).and_then(|config| config.primary).ok_or_else(no_primary)?;
+
         let request = pb::TakeRateRequest {
             cluster_id: map.cluster_id.clone(),
             tenant: charge.bucket.clone(),
@@ -123,6 +126,7 @@ impl Forwarder {
             rate: charge.limit.rate,
             burst: charge.limit.burst,
         };
+
         let service = self.cluster.data_node(node)?;
         let response = tokio::time::timeout(RATE_LIMIT_RPC_TIMEOUT, service.take_rate(request)).await;
         let response = response
@@ -160,9 +164,11 @@ impl Forwarder {
         for round in &mut rounds {
             round.retain(|shard_batch| needs_labels.contains(&shard_batch.shard));
         }
+
         let kind = ErrorKindLabel { kind: ErrorKind::UnknownSeries.as_str() };
         self.metrics.retries.get_or_create(&kind).inc_by(needs_labels.len() as u64);
         self.send_rounds((tenant, max_series), rounds, deadline, result).await;
+
         for shard in std::mem::take(&mut result.needs_labels) {
             let message =
                 format!("shard {shard} reported an unknown series even though its labels were sent");
@@ -207,6 +213,7 @@ impl Forwarder {
             .iter_mut()
             .map(|shard_batch| (shard_batch.shard, std::mem::take(&mut shard_batch.batch)))
             .collect();
+
         let series_counts: Vec<_> =
             batches.iter().map(|shard_batch| (shard_batch.shard, u64::from(shard_batch.series))).collect();
         let write = WriteRound {
@@ -215,6 +222,7 @@ impl Forwarder {
             series_quotas: self.series_usage.quotas(tenant, max_series, &series_counts),
         };
         let mut responses = self.cluster.call_primaries(&write, parts, deadline).await;
+
         for shard_batch in batches {
             let response = responses.remove(&shard_batch.shard);
             match response
@@ -225,6 +233,7 @@ impl Forwarder {
                     if max_series > 0 && shard_batch.profiles == 0 {
                         self.series_usage.record_report(tenant, shard_batch.shard, counts.series);
                     }
+
                     let rejected_auxiliary =
                         shard_batch.count_auxiliary(&std::mem::take(&mut counts.refused_series));
                     counts.rejected_samples = counts.rejected_samples.saturating_sub(rejected_auxiliary);
@@ -263,6 +272,7 @@ impl Forwarder {
                 .entry(node)
                 .or_insert_with(|| Arc::new(Semaphore::new(total_permits))),
         );
+
         let permits = bytes.div_ceil(PERMIT_BYTES).clamp(1, total_permits) as u32;
         match tokio::time::timeout_at(deadline, semaphore.acquire_many_owned(permits)).await {
             Ok(Ok(permit)) => Ok(InFlightGuard::new(permit, bytes, &self.metrics)),
@@ -309,6 +319,7 @@ impl PrimaryRequest for WriteRound<'_> {
         let PrimaryMessage { node, map, parts, .. } = message;
         let bytes = parts.iter().map(|part| part.body.len()).sum();
         let _in_flight = self.forwarder.acquire_node_capacity(*node, bytes, message.deadline).await?;
+
         let shard = |part: &ShardPart| pb::ShardWrite {
             shard: part.shard.0,
             epoch: part.epoch.0,
@@ -322,6 +333,7 @@ impl PrimaryRequest for WriteRound<'_> {
             timeout_ms: message.timeout_ms(),
             internal: self.forwarder.is_internal,
         };
+
         let response = message.with_deadline(message.service.write(request)).await;
         let address = map.node(*node).map_or("", |info| &info.rpc);
         response.map_err(|error| {

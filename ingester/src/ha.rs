@@ -59,6 +59,7 @@ impl HaTracker {
         if config.ha_replica_label.is_empty() {
             return None;
         }
+
         Some(Arc::new(Self {
             replica_label: config.ha_replica_label.clone(),
             cluster_label: config.ha_cluster_label.clone(),
@@ -87,16 +88,19 @@ impl HaTracker {
                 !clusters.is_empty()
             });
         }
+
         if cache.tenants.len() >= MAX_TENANTS && !cache.tenants.contains_key(tenant) {
             return Err(format!(
                 "this ingester has reached its limit of {MAX_TENANTS} tenants with HA clusters"
             ));
         }
+
         let clusters = cache.tenants.entry(tenant.clone()).or_default();
         if let Some(cached) = clusters.get_mut(cluster) {
             cached.last_used = now;
             return Ok(cached.election.clone());
         }
+
         if clusters.len() >= self.max_clusters {
             return Err(format!(
                 "HA cluster {cluster:?} exceeds the limit of {} HA clusters per tenant; raise \

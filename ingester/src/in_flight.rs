@@ -74,12 +74,14 @@ impl InFlightReservation {
                 self.reservations.is_some()
             }
         };
+
         if !is_reserved {
             let message = "in-flight writes exceed the memory limit; retry later, or raise \
                  ingester.max_in_flight_bytes or the process memory limit"
                 .to_owned();
             return Err(Error::Overloaded { message, retry_after: RETRY_AFTER });
         }
+
         self.bytes += bytes;
         self.limiter.gauge.inc_by(bytes as i64);
         Ok(())

@@ -97,6 +97,7 @@ impl Ingester {
         );
         let max_bytes_per_node = config.max_in_flight_bytes_per_node.as_usize();
         let forwarder = Forwarder::new(deps.cluster, max_bytes_per_node, metrics.clone(), is_internal);
+
         Arc::new(Self {
             agent_dictionary,
             limiter: TenantLimiter::new(config.limits.clone()),
@@ -141,6 +142,7 @@ impl Ingester {
             self.usage.record_rejections(tenant, "invalid", &decoded.rejected);
             return Ok(WriteOutcome { written: WrittenCounts::default(), rejected: decoded.rejected });
         }
+
         let items = decoded.batch.sample_count() + decoded.batch.spans.len();
         let mut router = self.new_router(tenant, items * 256, deadline).await?;
         let routing = move || {
@@ -148,6 +150,7 @@ impl Ingester {
             router.finish()
         };
         let routed = self.run_cpu_work(tenant, items * 512, routing).await;
+
         let request = self.send(tenant, routed, deadline).await?;
         self.finish(request, protocol)
     }
@@ -194,18 +197,21 @@ impl Ingester {
             .map_with_shards(deadline)
             .await
             .map_err(|error| unavailable(error.message))?;
+
         self.limiter.update_overrides(&map);
         self.check_throttled(tenant)?;
         let write_rules = match self.is_internal {
             true => None,
             false => self.write_rules.for_request(&map, tenant).await.map_err(unavailable)?,
         };
+
         let shards = map.shard_count();
         let now_ns = now_ms().saturating_mul(1_000_000);
         let request_spreader = self
             .spreader
             .as_ref()
             .map(|spreader| spreader.for_request(shards, self.started.elapsed(), now_ns));
+
         let router = ShardRouter::new(tenant.clone(), shards, self.limiter.limits_for(tenant), bytes)
             .with_spreader(request_spreader)
             .with_write_rules(write_rules);
@@ -231,6 +237,7 @@ impl Ingester {
             relabeled,
             rules_revision,
         } = routed;
+
         self.metrics.record_rejected("invalid", &rejected);
         self.metrics.record_rejected("limit", &over_limit);
         self.usage.record_rejections(tenant, "invalid", &rejected);
@@ -239,6 +246,7 @@ impl Ingester {
         if rounds.is_empty() {
             return Ok(ForwardedRequest { rejected, relabeled, ..ForwardedRequest::new(tenant) });
         }
+
         let counts = limits::RequestCounts { items, spans, records, profiles };
         let charged = self.charge_rate_limits(tenant, &limits, &counts).await;
         charged.inspect_err(|error| {
@@ -246,12 +254,14 @@ impl Ingester {
             let counts = SignalCounts { samples, spans, records, profiles, requests: 0 };
             self.usage.record_rejected(tenant, "rate", counts, Some(&error.to_string()));
         })?;
+
         let span = forward_span(tenant, &rounds, items);
         let writing = self.forwarder.write(tenant, limits.max_series, rounds, deadline);
         let forwarded = tracing::Instrument::instrument(writing, span.clone()).await;
         if !forwarded.failed.is_empty() {
             span.record("otel.status", "error");
         }
+
         Ok(ForwardedRequest {
             rejected,
             forwarded,
@@ -312,6 +322,7 @@ impl Ingester {
             request.fail_resend(&unavailable(message.to_owned()));
             return;
         }
+
         let span = forward_span(tenant, &routed.rounds, routed.items);
         let max_series = routed.limits.max_series;
         let writing = self.forwarder.write_with_labels(
@@ -334,6 +345,7 @@ impl Ingester {
         let failed = std::mem::take(&mut forwarded.failed);
         let over_series_limit = forwarded.over_series_limit();
         let (written, shard_rejected) = forwarded.into_totals();
+
         self.metrics.record_written(protocol, &written);
         self.metrics.relabel_dropped.inc_by(relabeled.dropped);
         self.metrics.relabel_collisions.inc_by(relabeled.collisions);
@@ -341,10 +353,12 @@ impl Ingester {
         self.usage.record_accepted(&tenant, written);
         self.usage.record_shard_rejections(&tenant, &shard_rejected, over_series_limit);
         rejected.add(shard_rejected);
+
         let representative = failed.iter().find(|(_, error)| error.retryable()).or(failed.iter().next());
         let Some((shard, shard_error)) = representative else {
             return Ok(WriteOutcome { written: relabeled.add_to(written), rejected });
         };
+
         let error = shard_failure_error(&failed, *shard, shard_error, written, rejected);
         if let Some(suppressed) = self.failure_log_limiter.should_log() {
             tracing::warn!(%error, suppressed, "shards did not acknowledge a write");
@@ -474,6 +488,7 @@ fn shard_failure_error(
             format!("{count} shards did not acknowledge, including shard {shard}: {}", shard_error.message)
         }
     };
+
     let retry_after = failed.values().filter_map(|error| error.retry_after).max();
     let retry_after = retry_after.unwrap_or(Duration::from_secs(1));
     match shard_error.kind {

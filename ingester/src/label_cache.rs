@@ -152,6 +152,7 @@ impl LabelCache {
         let mut sink =
             CachingRouter { router, table, tenant_hash, key_mode, next_position: 0, pending: Vec::new() };
         let result = work(&mut sink);
+
         let CachingRouter { table, pending, .. } = sink;
         let now = Instant::now();
         if table.is_sweep_due(now) || !pending.is_empty() && table.entries.len() < self.max_entries {
@@ -160,6 +161,7 @@ impl LabelCache {
             if table.is_sweep_due(now) {
                 table.sweep(now, self.max_entries);
             }
+
             for entry in pending {
                 // A concurrent request may have inserted the same key.
                 if table.entries.len() < self.max_entries && table.find(entry.key, usize::MAX).is_none() {
@@ -168,6 +170,7 @@ impl LabelCache {
             }
             self.size_gauge.set(table.entries.len() as i64);
         }
+
         result
     }
 }

@@ -164,6 +164,7 @@ pub fn rate_charges(tenant: &Tenant, limits: &TenantLimits, counts: &RequestCoun
             TOTAL_RATE_SETTING,
         ),
     ];
+
     let is_limited =
         |(_, limit, items, ..): &(String, TokenRate, u64, &str, &str)| limit.rate > 0.0 && *items > 0;
     let to_charge = |(bucket, limit, items, item_description, setting)| RateCharge {
@@ -284,6 +285,7 @@ pub(crate) fn check_label_lengths(
 ) -> Option<String> {
     let max_name = limits.max_label_name_bytes.as_usize();
     let max_value = limits.max_label_value_bytes.as_usize();
+
     labels.iter().find_map(|(name, value)| {
         if name.len() > max_name {
             let len = name.len();

@@ -66,6 +66,7 @@ impl LogRules {
                 format!("file has {} rules, which exceeds the limit of {MAX_RULES}", file.rules.len());
             return Err(Error::Invalid(reason));
         }
+
         let mut steps: Vec<RuleStep> = Vec::with_capacity(file.rules.len());
         for (index, config) in file.rules.into_iter().enumerate() {
             let name = file::describe_rule(index, &config);
@@ -76,6 +77,7 @@ impl LogRules {
                     tricord_yaml::Error::at_path(text, ["rules", index.as_str()], message).to_string(),
                 )
             };
+
             let step = file::parse_rule(config).and_then(|rule| RuleStep::new(rule, key.as_ref()));
             let step = step.map_err(invalid)?;
             if steps.iter().any(|earlier| earlier.rule.name == step.rule.name) {
@@ -83,6 +85,7 @@ impl LogRules {
             }
             steps.push(step);
         }
+
         Ok(Self { steps, step_pool: Mutex::default() })
     }
 

@@ -85,6 +85,7 @@ impl IngesterMetrics {
             .family("tricord_ingester_retries_total", "Shard writes that were retried, by error kind");
         // A family without series is not exposed, so create one before the first retry.
         retries.get_or_create(&ErrorKindLabel { kind: ErrorKind::Unavailable.as_str() }).inc_by(0);
+
         Self {
             samples: registry
                 .family("tricord_ingester_samples_total", "Samples acknowledged by every in-sync replica"),

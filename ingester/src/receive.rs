@@ -58,12 +58,14 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         let ingester = Arc::clone(&ingester);
         post(move |request| otlp::export(ingester, signal, request))
     };
+
     let for_remote_write = Arc::clone(&ingester);
     let for_text = Arc::clone(&ingester);
     let for_loki = Arc::clone(&ingester);
     let for_journald = Arc::clone(&ingester);
     let for_zipkin = Arc::clone(&ingester);
     let for_import = Arc::clone(&ingester);
+
     let elasticsearch = || {
         let ingester = Arc::clone(&ingester);
         any(move |request| elasticsearch::serve(ingester, request))
@@ -77,6 +79,7 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         let ingester = Arc::clone(&ingester);
         post(move |request| otlp_profiles::export(ingester, request))
     };
+
     let cors = ingester.config().cors();
     let routes = Router::new()
         .route("/api/v1/write", post(move |request| remote_write::write(for_remote_write, request)))

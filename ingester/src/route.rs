@@ -234,9 +234,11 @@ impl ShardRouter {
         self.routed.items += spans.len() as u64;
         self.routed.spans += spans.len() as u64;
         self.add_receipts(spans);
+
         let shards = spans.iter().map(|span| self.shard_resolver.trace(&span.trace_id));
         let mut order: Vec<(ShardId, u32)> = shards.zip(0..).collect();
         order.sort_unstable();
+
         for shard_spans in order.chunk_by(|(a, _), (b, _)| a == b) {
             let shard = shard_spans[0].0;
             let mut bytes = 0;
@@ -253,6 +255,7 @@ impl ShardRouter {
                 bytes += size;
                 pending.push(span);
             }
+
             self.writer_for(shard, bytes).push_spans(&pending);
         }
     }
@@ -275,6 +278,7 @@ impl ShardRouter {
                 self.builders.len() - 1
             });
         }
+
         let builder = &mut self.builders[self.last_builder];
         if !builder.batch.is_empty() && builder.batch.len() + additional_bytes > TARGET_BATCH_BYTES {
             let round = builder.finished_batches;
@@ -319,6 +323,7 @@ impl ShardRouter {
                 .unwrap_or(unwritten.len())
                 .max(1)
                 .min(unwritten.len());
+
             let (samples, remaining) = unwritten.split_at(count);
             fingerprint = self
                 .writer_for_series(shard, TARGET_BATCH_BYTES)
@@ -349,12 +354,14 @@ impl ShardRouter {
                 self.writer_for(shard, size).push_metadata(&family, &metadata);
             }
         }
+
         for mut builder in self.builders {
             push_to_round(&mut self.routed.rounds, builder.finished_batches, builder.take_batch());
         }
         for round in &mut self.routed.rounds {
             round.sort_unstable_by_key(|shard_batch| shard_batch.shard);
         }
+
         RoutedRequest { limits: self.limits, ..self.routed }
     }
 }

@@ -83,6 +83,7 @@ impl Scraper {
         let started = Instant::now();
         let mut configs = self.config.subscribe();
         let mut pools = self.reconfigure(Vec::new(), &configs.borrow_and_update(), &discovery);
+
         let mut ticks = tokio::time::interval(SYNC_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !pools.iter().all(ScrapePool::is_ready) && started.elapsed() < FIRST_DISCOVERY_TIMEOUT {
@@ -91,10 +92,12 @@ impl Scraper {
                 _ = ticks.tick() => {}
             }
         }
+
         let cluster = self.writer.ingester.forwarder.cluster.clone();
         let membership = ScraperMembership::join(cluster, self.writer.tenant.clone(), self.address.clone());
         let mut ownership = membership.ownership();
         let (mut owned, mut is_forced) = (ownership.borrow_and_update().clone(), true);
+
         loop {
             self.sync(&mut pools, &owned, is_forced).await;
             is_forced = tokio::select! {
@@ -110,6 +113,7 @@ impl Scraper {
                 _ = ticks.tick() => false,
             };
         }
+
         // Keep scraping until the other scrapers have taken over.
         membership.leave().await;
         drop(pools);

@@ -38,12 +38,14 @@ impl SeriesUsage {
         if max_series == 0 {
             return SeriesQuotas::default();
         }
+
         let remaining = self.remaining(tenant, max_series);
         let total: u64 = series_per_shard.iter().map(|(_, series)| series).sum();
         let quota = |series: u64| match total <= remaining {
             true => remaining,
             false => (u128::from(remaining) * u128::from(series)).div_ceil(total.into()) as u64,
         };
+
         series_per_shard
             .iter()
             .map(|(shard, series)| (*shard, SeriesRoom { allowed: max_series, left: quota(*series) }))

@@ -35,16 +35,19 @@ pub async fn run(
     let routes = tricord_http_server::instrument_router(routes, metrics);
     let http =
         tricord_http_server::serve_http(listeners.otlp_http, routes, shutdown.clone(), listeners.web.clone());
+
     let grpc = tricord_http_server::serve_grpc(
         listeners.otlp_grpc,
         grpc_routes(Arc::clone(&ingester)),
         shutdown.clone(),
         listeners.web.clone(),
     );
+
     let serve = |listener: ProtocolListener| {
         listener.serve(Arc::clone(&ingester), listeners.web.clone(), shutdown.clone())
     };
     let optional = futures::future::try_join_all(listeners.optional.into_iter().map(serve));
+
     tokio::try_join!(http, grpc, optional)?;
     Ok(())
 }

@@ -207,6 +207,7 @@ impl UsageTracker {
         let current_minute = now.as_secs() / 60;
         let mut tenants = self.tenants.lock();
         let TenantHistories { minutes, labeled, .. } = &mut *tenants;
+
         if minutes.len() >= MAX_TENANTS && !minutes.contains_key(tenant) {
             minutes.retain(|_, minutes| minutes.back().is_some_and(|last| last.index + 1 >= current_minute));
         }
@@ -220,6 +221,7 @@ impl UsageTracker {
             }
             minutes.back_mut().map(update);
         }
+
         if labeled.len() < MAX_LABELED_TENANTS && !labeled.contains(tenant) {
             labeled.insert(tenant.clone());
         }
@@ -235,6 +237,7 @@ impl UsageTracker {
         let current_minute = now.as_secs() / 60;
         // The rate is averaged over the previous minute and the elapsed part of the current minute.
         let window_s = (now.as_secs_f64() - current_minute.saturating_sub(1) as f64 * 60.0).max(1.0);
+
         let tenants = self.tenants.lock();
         let report = |(tenant, minutes): (&Tenant, &VecDeque<MinuteCounts>)| {
             let mut accepted = SignalCounts::default();
@@ -249,6 +252,7 @@ impl UsageTracker {
                     *rejected.entry(*reason).or_default() += *counts;
                 }
             }
+
             let to_proto = |(reason, counts): (&'static str, SignalCounts)| {
                 let (message_time_ms, message) =
                     tenants.messages.get(&(tenant.clone(), reason)).cloned().unwrap_or_default();
@@ -264,6 +268,7 @@ impl UsageTracker {
                 }
             };
             let refused: Vec<RefusedItems> = rejected.into_iter().map(to_proto).collect();
+
             (accepted.total() > 0 || !refused.is_empty()).then(|| TenantUse {
                 tenant: tenant.as_str().to_owned(),
                 items_per_s: accepted.total() as f64 / window_s,
@@ -275,6 +280,7 @@ impl UsageTracker {
                 ..TenantUse::default()
             })
         };
+
         tenants.minutes.iter().filter_map(report).collect()
     }
 }

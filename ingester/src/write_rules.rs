@@ -95,6 +95,7 @@ impl RequestRules {
             let is_repeated = self.collisions.collides_in_request(fingerprint, sample);
             let collides = is_repeated || self.collisions.collides_with_recent(fingerprint, sample);
             counts.collisions += u64::from(collides);
+
             // The earlier request may have failed, so let the shard choose the first sample. A shard would
             // reject a conflicting increment with an error, though.
             if is_repeated || (collides && data.delta) {
@@ -104,6 +105,7 @@ impl RequestRules {
                 remaining.push(sample.clone());
             }
         }
+
         remaining
     }
 }

@@ -73,11 +73,13 @@ impl DictionaryMaintenance {
         {
             usage.last_sweep = Some(Instant::now());
         }
+
         usage.bytes += RECORD_OVERHEAD_BYTES + bytes as u64;
         shards.insert(shard.clone(), usage);
         if usage.bytes <= MAX_SHARD_BYTES {
             return Ok(());
         }
+
         let message = format!(
             "the tenant's agent metadata exceeds the quota of {} MiB per shard; the metadata of a stopped \
              agent expires after {} days",

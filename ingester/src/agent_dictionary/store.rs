@@ -96,6 +96,7 @@ impl DictionaryStore {
     ) -> Result<(), Error> {
         let shard = self.locate(id, deadline).await?;
         let batch = encode_record(&id.instance(), &format!("{key} {text}"), now_ms());
+
         let counts = self
             .call_primary(
                 &WriteCommand { tenant: &shard.archive, is_internal: false },
@@ -104,6 +105,7 @@ impl DictionaryStore {
                 deadline,
             )
             .await?;
+
         match counts.rejected_logs {
             0 => Ok(()),
             _ => Err(Error::new(ErrorKind::Unavailable, counts.reasons.join("; "))),
@@ -172,6 +174,7 @@ impl DictionaryStore {
             log_query: Some(format!("{{instance=~{pattern:?}}}")),
             ..DeletionSpec::default()
         };
+
         let mut encoded = Vec::new();
         deletion.encode(&mut Writer::new(&mut encoded));
         let command = DeleteCommand { tenant: &shard.archive, deletion: encoded.into() };
@@ -204,6 +207,7 @@ impl DictionaryStore {
             forward: false,
             cursor: None,
         };
+
         let shard = self.locate(id, deadline).await?;
         match self.execute(&shard, FragmentBody::LogLines(query), deadline).await? {
             PartialBody::LogLines(result) => Ok(result.lines),
@@ -221,12 +225,14 @@ impl DictionaryStore {
         let fragment =
             Fragment { now_ms: now_ms(), horizon_ms: i64::MIN, expired_logs: Vec::new(), limits, body };
         let fragment = fragment.encode().map_err(Error::internal)?;
+
         let call = async {
             let _permit = self.read_permits.acquire().await.map_err(Error::internal)?;
             let map = self.cluster.map();
             let primary = map.shard(shard.id).and_then(|config| Some((config.primary?, config.epoch)));
             let (node, epoch) =
                 primary.ok_or_else(|| Error::new(ErrorKind::Unavailable, "the shard has no primary"))?;
+
             let request = pb::ExecuteRequest {
                 cluster_id: map.cluster_id.clone(),
                 tenant: shard.archive.as_str().to_owned(),
@@ -235,6 +241,7 @@ impl DictionaryStore {
                 timeout_ms: deadline.saturating_duration_since(Instant::now()).as_millis() as u64 + 1,
                 ..pb::ExecuteRequest::default()
             };
+
             let mut chunks = self.cluster.data_node(node)?.execute(request).await?;
             let mut encoded = Vec::new();
             while let Some(chunk) = chunks.next().await {
@@ -242,6 +249,7 @@ impl DictionaryStore {
             }
             Partial::decode_shared(Bytes::from(encoded)).map(|partial| partial.body).map_err(Error::internal)
         };
+
         let result = timeout_at(deadline, call).await;
         result.map_err(|_| Error::new(ErrorKind::Timeout, "timeout while reading from the data node"))?
     }

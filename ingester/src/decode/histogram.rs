@@ -33,6 +33,7 @@ pub struct TimestampedHistogram {
 pub fn decode(bytes: &[u8], budget: &mut DecodeBudget) -> Result<TimestampedHistogram, Error> {
     // A one-byte delta becomes an eight-byte float.
     budget.charge(size_of::<FloatHistogram>() + 8 * bytes.len())?;
+
     let mut decoded = TimestampedHistogram::default();
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
@@ -63,6 +64,7 @@ pub fn decode(bytes: &[u8], budget: &mut DecodeBudget) -> Result<TimestampedHist
             _ => {}
         }
     }
+
     decoded.reduce_resolution();
     Ok(decoded)
 }
@@ -115,10 +117,12 @@ impl TimestampedHistogram {
         if is_stale(histogram.sum) {
             return Ok(());
         }
+
         histogram.validate().map_err(|error| error.to_string())?;
         if !self.is_integer {
             return Ok(());
         }
+
         let buckets = histogram.positive_buckets.iter().chain(&histogram.negative_buckets);
         let observed = buckets.sum::<f64>() + histogram.zero_count;
         // NaN observations are included in the count but not in any bucket.
@@ -154,6 +158,7 @@ fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: 
     if spans.iter().map(|span| u64::from(span.length)).sum::<u64>() != buckets.len() as u64 {
         return;
     }
+
     let (mut merged, mut counts): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
     let mut source_buckets = buckets.iter();
     // The next bucket index in the input and in the output.
@@ -167,6 +172,7 @@ fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: 
             if !keep(*count) {
                 continue;
             }
+
             match (merged.last_mut(), counts.last_mut()) {
                 (Some(_), Some(last)) if merged_index == merged_end - 1 => {
                     *last += count;
@@ -179,6 +185,7 @@ fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: 
             merged_end = merged_index + 1;
         }
     }
+
     (*spans, *buckets) = (merged, counts);
 }
 
@@ -191,6 +198,7 @@ pub(super) fn decode_deltas(number: u32, field: WireValue<'_>, out: &mut Vec<f64
         count = count.wrapping_add(delta);
         out.push(count as f64);
     };
+
     match field {
         WireValue::Varint(value) => push(unzigzag(value)),
         WireValue::Bytes(packed) => {

@@ -285,6 +285,7 @@ impl<'a> JsonReader<'a> {
         let Some(remaining_depth) = max_depth.checked_sub(1) else {
             return self.syntax_error("nested too deeply");
         };
+
         let mut is_first = true;
         match self.next_token()? {
             JsonToken::Object => {

@@ -44,6 +44,7 @@ pub fn decode(
         if line.is_empty() {
             continue;
         }
+
         match parse_with_labels(line, extra_labels) {
             Ok(mut series) => {
                 budget.charge(
@@ -58,6 +59,7 @@ pub fn decode(
             }
         }
     }
+
     decoded.batch.series.sort_by_key(|series| series.samples.first().map(|sample| sample.t_ms));
     Ok(decoded)
 }
@@ -67,6 +69,7 @@ fn parse_with_labels(line: &[u8], extra_labels: &[(String, String)]) -> Result<S
     if reader.next_token() != Ok(JsonToken::Object) {
         return Err("expected a JSON object with metric, values and timestamps".to_owned());
     }
+
     let mut labels = Vec::new();
     let mut values = "";
     let mut timestamps = "";
@@ -82,6 +85,7 @@ fn parse_with_labels(line: &[u8], extra_labels: &[(String, String)]) -> Result<S
         }
     }
     reader.expect_end().map_err(describe)?;
+
     let mut pairs: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (&**name, &**value)).collect();
     override_labels(&mut pairs, extra_labels);
     let labels = build_series_labels(&mut pairs)?;
@@ -126,6 +130,7 @@ fn parse_samples(timestamps: &str, values: &str) -> Result<Vec<Sample>, String> 
              least one"
         ));
     }
+
     // A valid element and its comma take at least two bytes.
     let mut samples = Vec::with_capacity(value_count.min(values.len() / 2 + 1));
     for (timestamp, value) in timestamps.split(',').zip(values.split(',')) {

@@ -24,6 +24,7 @@ pub fn normalize_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
     if !is_strictly_sorted {
         pairs.sort_unstable();
     }
+
     if pairs.first().is_some_and(|(name, _)| name.is_empty()) {
         return Err(format!("label with value {:?} has an empty name", truncate_for_message(pairs[0].1)));
     }
@@ -37,6 +38,7 @@ pub fn normalize_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
             truncate_for_message(metric)
         ));
     }
+
     if pairs.iter().any(|(_, value)| value.is_empty()) {
         pairs.retain(|(_, value)| !value.is_empty());
     }

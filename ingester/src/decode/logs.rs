@@ -236,15 +236,18 @@ impl<'s> RecordCollector<'s> {
             self.reject(1, fields::oversized_reason());
             return Ok(false);
         }
+
         let mut duplicate_names = Vec::new();
         let mut pairs = recycle_pairs(std::mem::take(&mut self.metadata_buffer));
         pairs.extend_from_slice(shared);
         fields.append_to(&mut pairs);
         sort_fields(&mut pairs, &mut duplicate_names);
+
         if let Err(index) = pairs.binary_search_by(|(name, _)| (*name).cmp(LEVEL_FIELD)) {
             let level = stream.level.unwrap_or_else(|| level::detect_level(&pairs, line));
             pairs.insert(index, (LEVEL_FIELD, level));
         }
+
         let row = LogRow { time_ns, line, metadata: &pairs };
         self.charge_record(stream, &row)?;
         let is_accepted = self.sink.push_record(&stream.labels, &row);

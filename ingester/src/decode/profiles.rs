@@ -128,6 +128,7 @@ pub fn derive_profile_type(
 ) -> ProfileType {
     let (sample, unit) = sample_type;
     let (period, period_unit) = period_type;
+
     let name = match (name.strip_prefix("godeltaprof_").unwrap_or(name), sample) {
         ("" | "wall", "cpu") => "process_cpu",
         ("", _) if is_wall => "wall",
@@ -139,6 +140,7 @@ pub fn derive_profile_type(
         ("", _) => sample,
         (name, _) => name,
     };
+
     ProfileType::new(name, sample, unit, period, period_unit)
 }
 

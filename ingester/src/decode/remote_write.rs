@@ -29,6 +29,7 @@ pub fn decode(bytes: &[u8], budget: &mut DecodeBudget, sink: &mut impl SeriesSin
                 let leading = leading_labels(bytes);
                 pairs.clear();
                 decode_series(bytes, leading.len(), &mut pairs, &mut buffers, budget)?;
+
                 // The label cache applies only if all labels are at the start of the message.
                 let has_only_leading_labels = pairs.is_empty() && !buffers.has_invalid_label;
                 if has_only_leading_labels
@@ -37,6 +38,7 @@ pub fn decode(bytes: &[u8], budget: &mut DecodeBudget, sink: &mut impl SeriesSin
                 {
                     continue;
                 }
+
                 prepend_leading_labels(leading, &mut pairs, &mut buffers, budget)?;
                 let validated = validate_labels(&mut pairs, buffers.has_invalid_label);
                 buffers.finish(validated.map(|()| &*pairs), has_only_leading_labels.then_some(leading), sink);
@@ -135,6 +137,7 @@ impl SeriesBuffers {
                 reasons.insert(0, reason);
             }
         }
+
         if self.rejected_samples > 0 || self.rejected_exemplars > 0 || !reasons.is_empty() {
             let rejected = sink.rejected();
             rejected.samples += self.rejected_samples;
@@ -289,6 +292,7 @@ fn decode_exemplar(bytes: &[u8], budget: &mut DecodeBudget) -> Result<Result<Exe
     let mut t_ms = 0;
     let mut has_invalid_label = false;
     budget.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
+
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match (number, field) {
@@ -305,6 +309,7 @@ fn decode_exemplar(bytes: &[u8], budget: &mut DecodeBudget) -> Result<Result<Exe
             _ => {}
         }
     }
+
     if has_invalid_label {
         return Ok(Err("exemplar has a label that is not valid UTF-8".to_owned()));
     }

@@ -128,6 +128,7 @@ impl SeriesDecoder<'_> {
         let Self { symbols, references, pairs, wire_labels, buffers } = self;
         buffers.clear();
         references.clear();
+
         let mut metadata = None;
         let mut created_ms = 0;
         let mut packed = None;
@@ -162,6 +163,7 @@ impl SeriesDecoder<'_> {
                 _ => {}
             }
         }
+
         // Older clients send one start timestamp for the entire series.
         for sample in buffers.samples.iter_mut().filter(|sample| sample.start_ms == 0) {
             sample.start_ms = created_ms;
@@ -169,6 +171,7 @@ impl SeriesDecoder<'_> {
         let float_count =
             buffers.samples.iter().filter(|sample| matches!(sample.value, SampleValue::Float(_))).count();
         let is_mixed = float_count > 0 && float_count < buffers.samples.len();
+
         wire_labels.clear();
         let metric = packed.and_then(|packed| symbols.encode_wire_labels(packed, wire_labels));
         if let Some(metric) = metric
@@ -179,6 +182,7 @@ impl SeriesDecoder<'_> {
             budget.charge(wire_labels.len())?;
             return metadata.map_or(Ok(()), |refs| refs.push_once(metric, symbols, families, budget, sink));
         }
+
         if let Some(packed) = packed {
             decode_references(1, WireValue::Bytes(packed), references, budget)?;
         }
@@ -191,10 +195,12 @@ impl SeriesDecoder<'_> {
         if is_mixed && validated.is_ok() {
             validated = Err(format!("series {} has both float and histogram samples", display_labels(pairs)));
         }
+
         if let (Ok(()), Some(metadata)) = (&validated, metadata) {
             let name = pairs.iter().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value);
             metadata.push_once(name, symbols, families, budget, sink)?;
         }
+
         let wire_labels =
             (metric.is_some() && labels_equal(wire_labels, pairs)).then_some(wire_labels.as_slice());
         buffers.finish(validated.map(|()| &**pairs), wire_labels, sink);
@@ -229,6 +235,7 @@ fn decode_exemplar(
     budget: &mut DecodeBudget,
 ) -> Result<Result<Exemplar, String>, Error> {
     budget.charge(size_of::<Exemplar>() + 64 + bytes.len())?;
+
     let mut references = Vec::new();
     let mut value = 0.0;
     let mut t_ms = 0;
@@ -241,6 +248,7 @@ fn decode_exemplar(
             _ => {}
         }
     }
+
     budget.charge(references.len() * size_of::<&str>())?;
     let mut pairs = Vec::new();
     let labels = symbols.resolve_labels(&references, &mut pairs).and_then(|()| {
@@ -288,6 +296,7 @@ impl MetadataRefs {
         if self.kind == MetricKind::Unknown && unit.is_empty() && help.is_empty() {
             return Ok(());
         }
+
         let family = family_name(name, self.kind);
         if !families.contains(family) {
             // Many families can reference the same long string, so charge for each copy.

@@ -44,6 +44,7 @@ pub fn decode(
     let openmetrics = options.openmetrics || bytes.trim_ascii_end().ends_with(b"# EOF");
     let mut parser =
         TextParser { options, openmetrics, families: Vec::new(), decoded: DecodedRequest::default() };
+
     // Some editors end lines with only a carriage return.
     let separator = if bytes.contains(&b'\n') { b'\n' } else { b'\r' };
     for (index, line) in bytes.split(|byte| *byte == separator).enumerate() {
@@ -53,6 +54,7 @@ pub fn decode(
             Ok(text) => parser.parse_line(file_encoding::trim_line(text), budget)?,
             Err(_) => Err("not valid UTF-8".to_owned()),
         };
+
         let rejected = &mut parser.decoded.rejected;
         match parsed {
             Ok(None) => {}
@@ -67,6 +69,7 @@ pub fn decode(
             }
         }
     }
+
     let TextParser { mut families, mut decoded, .. } = parser;
     if !bytes.contains(&separator) && looks_like_joined_lines(bytes, &decoded) {
         // Discard the metadata, because a `# HELP` comment would include the text of all the lines that were
@@ -75,6 +78,7 @@ pub fn decode(
         decoded.rejected.samples = decoded.rejected.samples.max(1);
         decoded.rejected.add_reason(SINGLE_LINE_HINT);
     }
+
     decoded.batch.metadata =
         families.into_iter().map(|(name, data)| (family_name(name, &data, openmetrics), data)).collect();
     Ok(decoded)
@@ -112,11 +116,13 @@ impl TextParser<'_> {
         if line.is_empty() {
             return Ok(Ok(None));
         }
+
         budget.charge(size_of::<SeriesBatch>() + size_of::<Sample>() + 64)?;
         // Every series gets its own copy of the extra labels.
         budget
             .charge(self.options.extra_labels.iter().map(|(name, value)| name.len() + value.len()).sum())?;
         budget.charge_items(line.len(), || line.matches('=').count())?;
+
         Ok(self.parse_sample(line).map(|(series, exemplar_error)| {
             self.decoded.batch.series.push(series);
             exemplar_error
@@ -146,6 +152,7 @@ impl TextParser<'_> {
         if !cursor.rest().is_empty() && !cursor.rest().starts_with('#') {
             t_ms = parse_timestamp(cursor.read_word("a timestamp")?, self.openmetrics)?;
         }
+
         let trailing = cursor.rest();
         let exemplar = trailing.strip_prefix('#').map(str::trim_start).filter(|text| text.starts_with('{'));
         if exemplar.is_none() && !trailing.is_empty() {
@@ -156,6 +163,7 @@ impl TextParser<'_> {
             Some(Err(reason)) => (None, Some(reason)),
             None => (None, None),
         };
+
         let mut pairs: Vec<(&str, &str)> = labels.iter().map(|(name, value)| (&**name, &**value)).collect();
         override_labels(&mut pairs, &self.options.extra_labels);
         let labels = build_series_labels(&mut pairs)?;

@@ -96,6 +96,7 @@ impl<'a> SpanCollector<'a> {
         let end_ns = span.end_time_unix_nano;
         let span = span.encode_to_vec();
         self.budget.charge(size_of::<SpanRecord>() + span.len())?;
+
         let (resource, scope) = match self.sources.get(&source) {
             Some(cached) => cached.clone(),
             None => {
@@ -105,6 +106,7 @@ impl<'a> SpanCollector<'a> {
                 encoded
             }
         };
+
         let records = if start_ns == 0 { &mut self.fragments } else { &mut self.decoded.batch.spans };
         records.push(SpanRecord {
             trace_id,
@@ -194,9 +196,11 @@ fn to_otlp(zipkin_span: ZipkinSpan) -> (SpanSource, Span) {
             }
         }
     }
+
     attributes.extend(network_attributes("local", &zipkin_span.local));
     attributes.extend(string_attribute("peer.service", &zipkin_span.remote.service));
     attributes.extend(network_attributes("peer", &zipkin_span.remote));
+
     let event =
         |(time_us, name): (u64, String)| Event { time_unix_nano: nanos(time_us), name, ..Event::default() };
     let is_root = zipkin_span.parent == [0; 8] || zipkin_span.parent == zipkin_span.id;

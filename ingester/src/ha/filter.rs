@@ -53,6 +53,7 @@ impl<'a, S: SeriesSink> HaFilter<'a, S> {
         {
             return push(&mut *self.inner, self.wire_labels.as_slice(), data);
         }
+
         // For a standby, these are empty and do not allocate.
         let samples: Vec<Sample> =
             data.samples.iter().filter(|sample| replica.owns(sample.t_ms)).cloned().collect();
@@ -63,6 +64,7 @@ impl<'a, S: SeriesSink> HaFilter<'a, S> {
         if !is_empty && !push(&mut *self.inner, self.wire_labels.as_slice(), &owned) {
             return false;
         }
+
         for sample in data.samples.iter().filter(|sample| !replica.owns(sample.t_ms)) {
             match sample.value {
                 SampleValue::Float(_) => discarded.samples += 1,
@@ -85,6 +87,7 @@ impl<S: SeriesSink> SeriesSink for HaFilter<'_, S> {
             self.inner.push_series(labels, wire_labels, data);
             return;
         };
+
         let index = match self.state.find_replica(
             request,
             labels[cluster].1.as_bytes(),
@@ -99,6 +102,7 @@ impl<S: SeriesSink> SeriesSink for HaFilter<'_, S> {
                 return;
             }
         };
+
         let mut has_wire_labels = false;
         if let Some(wire_labels) = wire_labels
             && let LabelScan::Found { replica_label, .. } = scan_wire_labels(wire_labels, tracker)
@@ -106,6 +110,7 @@ impl<S: SeriesSink> SeriesSink for HaFilter<'_, S> {
             self.set_wire_labels(wire_labels, &replica_label);
             has_wire_labels = true;
         }
+
         self.push_owned(index, data, |inner, wire_labels, data| {
             let labels = [&labels[..replica], &labels[replica + 1..]].concat();
             inner.push_series(&labels, has_wire_labels.then_some(wire_labels), data);
@@ -163,6 +168,7 @@ fn scan_wire_labels<'a>(wire_labels: &'a [u8], tracker: &HaTracker) -> LabelScan
         let Some((name, value, len)) = split_label(&wire_labels[start..]) else {
             return LabelScan::Irregular;
         };
+
         let is_duplicate = if name == tracker.cluster_label.as_bytes() {
             cluster.replace(value).is_some()
         } else {
@@ -173,6 +179,7 @@ fn scan_wire_labels<'a>(wire_labels: &'a [u8], tracker: &HaTracker) -> LabelScan
         }
         start += len;
     }
+
     match (cluster, replica) {
         (Some(cluster @ [_, ..]), Some((replica @ [_, ..], replica_label))) => {
             LabelScan::Found { cluster, replica, replica_label }

@@ -132,12 +132,14 @@ impl RequestState {
             _ => Err(format!("HA cluster and replica names must be UTF-8 of at most {MAX_NAME_BYTES} bytes")),
         };
         let key = (parse(cluster)?, parse(replica)?);
+
         if let Some(index) = self.indexes.get(&key) {
             return index.clone();
         }
         if self.indexes.len() >= MAX_REPLICAS {
             return Err(format!("request has more than {MAX_REPLICAS} HA replicas; send smaller requests"));
         }
+
         let index = request.tracker.admit_cluster(&request.tenant, &key.0).map(|election| {
             self.replicas.push(ReplicaSamples {
                 cluster: key.0.clone(),
@@ -185,10 +187,12 @@ impl HaRequest {
             known: Some(samples.election.clone()),
             ..Default::default()
         };
+
         let requests: Vec<_> = self.state.lock().replicas.iter().map(to_request).collect();
         let claims: Vec<_> =
             requests.into_iter().map(|request| self.claim_replica(cluster, request, timeout)).collect();
         let elections = try_join_all(claims).await?;
+
         let mut has_changed = false;
         for (samples, election) in self.state.lock().replicas.iter_mut().zip(elections) {
             has_changed |= samples.set_election(election);
@@ -213,11 +217,13 @@ impl HaRequest {
                 written: Box::default(),
                 rejected: Box::default(),
             })?;
+
             let election = response.election.unwrap_or_default();
             self.tracker.cache_election(&self.tenant, &request.ha_cluster, &election);
             if !response.must_wait {
                 return Ok(election);
             }
+
             if Instant::now() >= hold_deadline {
                 return Err(Error::StandbyAhead(format!(
                     "standby replica {:?} of HA cluster {:?} is ahead of the elected replica; retry until \
@@ -225,6 +231,7 @@ impl HaRequest {
                     request.replica, request.ha_cluster
                 )));
             }
+
             request.known = Some(election);
             held.get_or_insert_with(|| GaugeGuard::new(&self.tracker.held_requests));
             tokio::time::sleep(POLL_INTERVAL).await;

@@ -172,6 +172,7 @@ fn apply_rules(
         if !step.is_active || step.matcher.as_mut().is_some_and(|matcher| !matcher.matches(stream, row)) {
             continue;
         }
+
         let CompiledRule { action, records, .. } = &*step.rule;
         match action {
             RuleAction::Keep(sampler) if sampler.should_keep(stream, row) => {}
@@ -190,6 +191,7 @@ fn apply_rules(
                         return false;
                     }
                 };
+
                 records.inc();
                 let metadata = masked.metadata(row.metadata);
                 let row = LogRow { line: masked.line(row.line), metadata: &metadata, time_ns: row.time_ns };
@@ -203,5 +205,6 @@ fn apply_rules(
             }
         }
     }
+
     downstream.sink.push_record(stream, row)
 }

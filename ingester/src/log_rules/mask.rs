@@ -93,6 +93,7 @@ impl RegexMask {
             (None, true) => Replacement::Hash(key.ok_or("hash requires a key; set hash_key")?.clone()),
             (None, false) => Replacement::Remove,
         };
+
         let in_all_fields = config.targets.iter().any(|target| target == ALL_TARGETS);
         let is_field = |target: &String| target != LINE_TARGET && target != ALL_TARGETS;
         let in_line = in_all_fields || config.targets.iter().any(|target| target == LINE_TARGET);
@@ -101,6 +102,7 @@ impl RegexMask {
         if !in_line && fields.is_empty() {
             return Err("in: list is empty; specify `line`, field names, or \"*\" for all".to_owned());
         }
+
         Ok(Self { regex, replacement, in_line, in_all_fields, fields })
     }
 
@@ -130,6 +132,7 @@ impl RegexMask {
             // no value is hashed twice.
             masked.push((FieldRef::Line, text));
         }
+
         for (index, (name, value)) in row.metadata.iter().enumerate() {
             let text = if self.covers_field(name) {
                 self.mask_value(value, budget)?
@@ -142,6 +145,7 @@ impl RegexMask {
             };
             masked.extend(text.map(|text| (FieldRef::Metadata(index), text)));
         }
+
         for (index, (name, value)) in
             stream.iter().enumerate().filter(|(_, (name, _))| self.covers_field(name))
         {
@@ -155,6 +159,7 @@ impl RegexMask {
             }
             masked.push((FieldRef::Label(index), text));
         }
+
         Ok(MaskedFields(masked))
     }
 
@@ -169,6 +174,7 @@ impl RegexMask {
         if !self.in_all_fields && self.fields.is_empty() {
             return Ok(None);
         }
+
         let mut failure = None;
         let edited = edit_fields(document, outer, &mut |name, value| {
             if !self.covers_field(name) {
@@ -179,6 +185,7 @@ impl RegexMask {
         if let Some(error) = failure {
             return Err(error);
         }
+
         // An earlier mask can break the JSON syntax. The unparsed rest may contain a selected field, so it is
         // masked too.
         let rest = self.mask_value(edited.unparsed, budget)?;
@@ -191,6 +198,7 @@ impl RegexMask {
         if !self.regex.is_match(text) {
             return Ok(None);
         }
+
         let mut masked = String::new();
         let mut end = 0;
         for captures in self.regex.captures_iter(text) {
@@ -203,6 +211,7 @@ impl RegexMask {
                 if matched.is_empty() {
                     continue;
                 }
+
                 masked.push_str(prefix);
                 match &self.replacement {
                     Replacement::Remove => {}
@@ -218,6 +227,7 @@ impl RegexMask {
                 end = span.end;
             }
         }
+
         masked.push_str(&text[end..]);
         Ok((end > 0).then_some(masked))
     }
@@ -250,6 +260,7 @@ fn count_group_refs(regex: &Regex, template: &str) -> Result<usize, String> {
             unknown_number.get_or_insert(number.to_string());
         }
     };
+
     let mut unknown_name = None;
     let by_name = |name: &str| {
         let number = info.to_index(PatternID::ZERO, name);
@@ -258,6 +269,7 @@ fn count_group_refs(regex: &Regex, template: &str) -> Result<usize, String> {
         }
         number
     };
+
     interpolate::string(template, by_number, by_name, &mut String::new());
     match unknown_name.or(unknown_number) {
         Some(name) => Err(format!(

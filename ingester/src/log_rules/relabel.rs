@@ -85,11 +85,13 @@ impl RelabelAction {
             Self::ToMetadata(names) => move_fields(names, &mut labels, &mut new_metadata),
             Self::ToLabels(names) => move_fields(names, &mut new_metadata, &mut labels),
         }
+
         normalize_pairs(&mut labels);
         normalize_pairs(&mut new_metadata);
         if labels == stream && new_metadata == metadata {
             return None;
         }
+
         // The new labels may identify a service that was unknown before.
         labels.retain(|label| *label != (SERVICE_NAME, UNKNOWN_SERVICE));
         ensure_service_name(&mut labels);

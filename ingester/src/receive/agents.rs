@@ -104,6 +104,7 @@ impl AgentContext {
                     Err(error) => Err(error),
                 },
             };
+
             *decoder = advanced_decoder;
             errors.iter().for_each(|error| self.record_dropped(1, error));
             return result.inspect_err(|error| self.record_dropped(messages.len() - errors.len(), error));

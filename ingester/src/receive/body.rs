@@ -84,6 +84,7 @@ pub(crate) async fn read(
         discard(body, deadline).await;
         return Err(too_large(limit));
     }
+
     // Preallocate the declared length to avoid copies, but cap it because the client may never send that
     // much.
     let mut buffer = BytesMut::with_capacity((size_hint.lower() as usize).min(RESERVATION_STEP_BYTES * 4));
@@ -99,6 +100,7 @@ pub(crate) async fn read(
                 return Err(Error::BodyTimeout(message));
             }
         };
+
         let Some(frame) = frame else { return Ok(buffer.freeze()) };
         let frame = frame.map_err(|error| Error::Invalid(format!("cannot read request body: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
@@ -106,12 +108,14 @@ pub(crate) async fn read(
             discard(body, deadline).await;
             return Err(too_large(limit));
         }
+
         let size = buffer.len() + data.len();
         if size > reserved {
             let additional = (size - reserved).max(RESERVATION_STEP_BYTES);
             reservation.grow(additional)?;
             reserved += additional;
         }
+
         if buffer.capacity() < size {
             // Trust the declared length in proportion to the data that the client has already sent.
             let remaining = (size_hint.lower() as usize).saturating_sub(buffer.len());
@@ -197,10 +201,12 @@ fn read_decompressed(
             reservation.grow(step)?;
             reserved += step;
         }
+
         let previous_len = out.len();
         out.reserve_exact(step);
         let read = decoder.by_ref().take(step as u64).read_to_end(&mut out);
         read.map_err(|error| Error::Invalid(format!("body is not valid {name}: {error}")))?;
+
         if out.len() > limit {
             return Err(too_large(limit));
         }
@@ -238,11 +244,13 @@ pub(super) fn with_snappy_decoded<R>(
             format!("a block of {} bytes cannot decompress to the declared {declared} bytes", body.len());
         return Err(Error::Invalid(format!("body is not a valid snappy block: {message}")));
     }
+
     reservation.grow(declared)?;
     let mut buffer = DECOMPRESSION_BUFFER.take();
     if buffer.len() < declared {
         buffer.resize(declared, 0);
     }
+
     let decompressed = snap::raw::Decoder::new().decompress(body, &mut buffer).map_err(invalid);
     let result = decompressed.and_then(|len| work(&buffer[..len], reservation));
     if buffer.capacity() <= MAX_REUSED_BUFFER_BYTES {

@@ -46,6 +46,7 @@ fn stub_response(path: &str, request: &Request) -> Response {
     let first = path.split('/').next().unwrap_or_default();
     let license = json!({"uid": "tricord", "type": "basic", "mode": "basic", "status": "active"});
     let is_index = !path.is_empty() && !path.starts_with('_') && !path.contains('/');
+
     let response_body = match (request.method(), first) {
         (&Method::GET | &Method::HEAD, "") => server_info(request.headers()),
         (&Method::GET | &Method::HEAD, "_license") => json!({ "license": license }),
@@ -67,6 +68,7 @@ fn stub_response(path: &str, request: &Request) -> Response {
             return elasticsearch_error(StatusCode::NOT_FOUND, &message);
         }
     };
+
     axum::Json(response_body).into_response()
 }
 
@@ -111,12 +113,14 @@ async fn ingest_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) 
     let mapping = parse_field_mapping(&parts.uri, &parts.headers);
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
+
     let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     let estimated_bytes =
         body.len().saturating_mul(if compression == body::ContentEncoding::None { 1 } else { 8 });
+
     let items = Arc::new(Mutex::new(ItemResults::default()));
     let shared_items = Arc::clone(&items);
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
@@ -131,6 +135,7 @@ async fn ingest_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) 
         *shared_items.lock() = items;
         Ok(size)
     };
+
     let outcome = pipeline::write(metrics_guard, &tenant, estimated_bytes, reservation, decode).await?;
     let response_body = items.lock().to_response_body(outcome.rejected.accepted_logs.as_ref());
     Ok(response_body)
@@ -150,6 +155,7 @@ fn parse_field_mapping(uri: &http::Uri, headers: &HeaderMap) -> FieldMapping {
             mapping.set_parameter(parameter, value);
         }
     }
+
     if let Ok(axum::extract::Query(pairs)) = axum::extract::Query::<Vec<(String, String)>>::try_from_uri(uri)
     {
         for (parameter, value) in pairs {

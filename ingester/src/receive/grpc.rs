@@ -43,6 +43,7 @@ pub fn routes(ingester: Arc<Ingester>) -> Routes {
         post(move |request| export(ingester, service, request))
     };
     let service = |signal: OtlpSignal| handler(ExportService::Signal(signal));
+
     let router = router
         .route(
             "/opentelemetry.proto.collector.profiles.v1development.ProfilesService/Export",
@@ -54,6 +55,7 @@ pub fn routes(ingester: Arc<Ingester>) -> Routes {
         )
         .route("/opentelemetry.proto.collector.trace.v1.TraceService/Export", service(OtlpSignal::Traces))
         .route("/opentelemetry.proto.collector.logs.v1.LogsService/Export", service(OtlpSignal::Logs));
+
     *routes.axum_router_mut() = router.layer(from_fn(throttle_delay::apply_delay));
     routes
 }
@@ -62,6 +64,7 @@ async fn export(ingester: Arc<Ingester>, service: ExportService, request: Reques
     if !tricord_http_server::is_grpc(request.headers()) {
         return tricord_http_server::grpc_only_response();
     }
+
     let metrics_guard = RequestMetricsGuard::new(&ingester, "otlp_grpc");
     let tenant = request.headers().get(tricord_model::Tenant::HEADER).and_then(|name| name.to_str().ok());
     let span = tracing::info_span!(
@@ -73,6 +76,7 @@ async fn export(ingester: Arc<Ingester>, service: ExportService, request: Reques
         tenant = tenant.unwrap_or(tricord_model::Tenant::DEFAULT),
         otel.status = tracing::field::Empty,
     );
+
     let result =
         tracing::Instrument::instrument(ingest(&metrics_guard, service, request), span.clone()).await;
     match result {
@@ -101,10 +105,12 @@ async fn ingest(
     let (parts, body) = request.into_parts();
     let compression = grpc_framing::parse_request_headers(&parts.headers)?;
     let tenant = tenant_from_headers(&parts.headers)?;
+
     let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize() + FRAME_HEADER_BYTES;
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     let (compression, message) = parse_frame(body, compression)?;
+
     match service {
         ExportService::Signal(signal) => {
             let encoding = OtlpEncoding::Protobuf;

@@ -64,9 +64,11 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
             )));
         }
     };
+
     let tenant = tenant_from_headers(&parts.headers)?;
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(MAX_BATCH_BYTES)?;
+
     let mut reader = JournalReader::default();
     let mut total = WriteOutcome::default();
     let timeout: Duration = metrics_guard.ingester.config().body_timeout.into();
@@ -81,6 +83,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
             }
         }
     }
+
     reader.finish()?;
     write_batch(metrics_guard, &tenant, reader.take_all(), &mut total).await?;
     Ok(total)
@@ -138,6 +141,7 @@ async fn write_batch(
     if entries.is_empty() {
         return Ok(());
     }
+
     let entries = Bytes::from(entries);
     let deadline = Instant::now() + RATE_LIMIT_TIMEOUT;
     let WriteOutcome { written, rejected } = loop {
@@ -148,6 +152,7 @@ async fn write_batch(
             result => break result?,
         }
     };
+
     total.written.records += written.records;
     total.rejected.add(rejected);
     Ok(())

@@ -60,6 +60,7 @@ async fn ingest(
             return Err(Error::Unsupported(message));
         }
     };
+
     let mut import = ImportWriter {
         metrics_guard,
         tenant: tenant_from_headers(&parts.headers)?,
@@ -67,6 +68,7 @@ async fn ingest(
         next_line: 1,
         total: WriteOutcome::default(),
     };
+
     let mut buffer = LineBuffer::new(metrics_guard.ingester.in_flight.begin());
     let timeout = Duration::from(metrics_guard.ingester.config().body_timeout);
     let invalid_gzip = |error: io::Error| Error::Invalid(format!("body is not valid gzip: {error}"));
@@ -81,11 +83,13 @@ async fn ingest(
             } else {
                 buffer.push(chunk)?;
             }
+
             if let Some(lines) = buffer.take_batch() {
                 import.write(lines).await?;
             }
         }
     }
+
     if let Some(decoder) = gzip {
         buffer.push(&decoder.finish().map_err(invalid_gzip)?)?;
     }

@@ -108,6 +108,7 @@ impl ProtocolListener {
         let tcp = tricord_http_server::bind(&address, flag);
         let listen_error =
             |source| tricord_http_server::Error::Listen { flag, address: address.clone(), source };
+
         let sockets = match protocol {
             ListenerProtocol::Syslog => {
                 let tcp = tcp.await?;
@@ -123,6 +124,7 @@ impl ProtocolListener {
             ListenerProtocol::Pinpoint => ProtocolSockets::Pinpoint(tcp.await?),
             ListenerProtocol::Cat => ProtocolSockets::Cat(tcp.await?),
         };
+
         Ok(Self { tenant, sockets })
     }
 
@@ -155,6 +157,7 @@ impl ProtocolListener {
         let authenticator = web.for_agent_listener(self.tenant);
         let context =
             |protocol| AgentContext::new(Arc::clone(&ingester), tenant.clone(), protocol, shutdown.clone());
+
         match self.sockets {
             ProtocolSockets::Syslog(tcp, udp) => run_syslog(&ingester, &tenant, &tcp, &udp, &shutdown).await,
             ProtocolSockets::Jaeger(tcp) => {

@@ -31,12 +31,14 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
         header_value(&parts.headers, &CONTENT_TYPE).to_ascii_lowercase().starts_with("application/json");
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING), is_json)?;
     let tenant = tenant_from_headers(&parts.headers)?;
+
     let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     let estimated_bytes =
         body.len().saturating_mul(if is_json && compression == ContentEncoding::None { 1 } else { 8 });
+
     let raw_body = body.clone();
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         if !is_json {
@@ -53,6 +55,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
                 require_streams(streams, size)
             });
         }
+
         let body = body::decompress(compression, body.clone(), limit, reservation)?;
         let size = body.len();
         let text = String::from_utf8_lossy(&body);
@@ -62,6 +65,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
             })?;
         require_streams(streams, size)
     };
+
     let result = pipeline::write(metrics_guard, &tenant, estimated_bytes, reservation, decode).await;
     result.map_err(|error| body::with_header_hint(error, &raw_body, compression, is_json))
 }

@@ -35,6 +35,7 @@ pub async fn not_found(request: Request) -> Response {
              4317 by default)",
         );
     }
+
     let message = format!(
         "unknown path {path}; send OTLP to /v1/metrics, /v1/traces and /v1/logs, Prometheus remote \
          write to /api/v1/write, the Prometheus text format to /api/v1/import/prometheus, \
@@ -42,6 +43,7 @@ pub async fn not_found(request: Request) -> Response {
          /loki/api/v1/push, /elasticsearch or /journald/upload; send profiles to /ingest or \
          /push.v1.PusherService/Push"
     );
+
     let encoding = OtlpEncoding::from_content_type(header_value(request.headers(), &CONTENT_TYPE));
     status::status_response(
         StatusCode::NOT_FOUND,

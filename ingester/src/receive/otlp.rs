@@ -51,10 +51,12 @@ async fn ingest(
     })?;
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
+
     let mut reservation = ingester.in_flight.begin();
     let config = &ingester.config;
     let limit = config.max_body_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+
     let result =
         write(metrics_guard, &tenant, signal, encoding, compression, body.clone(), reservation).await;
     result.map_err(|error| body::with_header_hint(error, &body, compression, encoding == OtlpEncoding::Json))
@@ -97,6 +99,7 @@ pub(super) async fn write(
         Err(Error::Invalid(reason)) => reason,
         result => return result,
     };
+
     if let Some((body, reservation)) =
         repair_utf8(metrics_guard.ingester, tenant, signal, encoding, compression, body).await?
     {
@@ -115,6 +118,7 @@ pub(super) async fn write(
             outcome
         });
     }
+
     Err(Error::Invalid(reason))
 }
 
@@ -131,6 +135,7 @@ async fn repair_utf8(
     let mut reservation = ingester.in_flight.begin();
     let limit = ingester.config.max_body_bytes.as_usize();
     reservation.grow(body.len())?;
+
     let work = move || {
         let body = body::decompress(compression, body, limit, &mut reservation)?;
         // Each invalid byte can become a three-byte U+FFFD.
@@ -141,6 +146,7 @@ async fn repair_utf8(
         };
         Ok(repaired.map(|body| (Bytes::from(body), reservation)))
     };
+
     // Passing `usize::MAX` as the size runs this rare work on the blocking pool, so that it does not delay
     // other requests.
     ingester.run_cpu_work(tenant, usize::MAX, work).await
@@ -160,9 +166,11 @@ async fn write_without_repair(
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let translation = config.otlp.clone();
+
     let size = body.len();
     // Estimate the decompressed size, assuming a compression ratio of 8.
     let estimated_bytes = if compression == ContentEncoding::None { size } else { size.saturating_mul(8) };
+
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let body = body::decompress(compression, body.clone(), limit, reservation)?;
         let size = body.len();
@@ -171,6 +179,7 @@ async fn write_without_repair(
         decode_protobuf(signal, &body, &translation, decoded_limit, reservation, routing)?;
         Ok(size)
     };
+
     pipeline::write(metrics_guard, tenant, estimated_bytes, reservation, decode).await
 }
 

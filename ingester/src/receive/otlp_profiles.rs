@@ -67,6 +67,7 @@ pub(super) async fn write(
     let arrival_ms = now_ms();
     let limit = limits.max_bytes.min(config.max_body_bytes.as_usize());
     let estimated_bytes = body.len().saturating_mul(if compression == ContentEncoding::None { 1 } else { 8 });
+
     let decode =
         move |reservation: &mut InFlightReservation, sink: &mut dyn ProfileSink| -> Result<usize, Error> {
             let body = body::decompress(compression, body.clone(), limit, reservation)?;
@@ -75,5 +76,6 @@ pub(super) async fn write(
             otlp::decode(&body, arrival_ms, limits, sink)?;
             Ok(body.len())
         };
+
     pyroscope::write_profiles(metrics_guard, tenant, estimated_bytes, reservation, decode).await
 }

@@ -66,6 +66,7 @@ where
     let (mut routed, size, mut reservation) =
         request.route(reservation, SeriesKeyMode::ByFingerprint).await?;
     metrics_guard.record_body_size(size);
+
     if let Some(ha) = ha {
         let started = Instant::now();
         let claimed = ha.claim(&ingester.forwarder.cluster, ingester.config.request_timeout.into()).await;
@@ -77,6 +78,7 @@ where
             (routed, _, reservation) = request.route(reservation, SeriesKeyMode::ByFingerprint).await?;
         }
     }
+
     let deadline = request.deadline;
     let mut forwarded = ingester.send(tenant, routed, deadline).await?;
     if forwarded.needs_labels() {
@@ -88,6 +90,7 @@ where
             Err(error) => forwarded.fail_resend(&error),
         }
     }
+
     let mut outcome = ingester.finish(forwarded, metrics_guard.protocol)?;
     if let Some(ha) = ha {
         ha.acknowledge_discarded(&mut outcome.written);

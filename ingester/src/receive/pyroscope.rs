@@ -50,10 +50,12 @@ where
     let deadline = Instant::now() + Duration::from(config.profile_timeout);
     wait_for_format_level(ingester).await?;
     let mut router = ingester.new_router(tenant, estimated_bytes, deadline).await?;
+
     let decoded_limit = config.max_decoded_bytes.as_usize();
     // Uploads are decoded one at a time.
     let upload_bytes = estimated_bytes.min(config.max_profile_bytes.as_usize());
     reservation.grow(upload_bytes.saturating_mul(DECODING_MEMORY_FACTOR))?;
+
     let work = move || {
         let size = router.add_profiles(decoded_limit, |sink| decode(&mut reservation, sink))?;
         Ok::<_, Error>((router.finish(), size))
@@ -61,6 +63,7 @@ where
     // A small upload can expand greatly, so decoding always runs on the blocking pool.
     let (routed, size) = ingester.run_cpu_work(tenant, usize::MAX, work).await?;
     metrics_guard.record_body_size(size);
+
     // The body and its reservation are gone, so a write that waits for a failover holds only its batches.
     let mut reservation = ingester.in_flight.begin();
     reservation.grow(routed.bytes())?;
@@ -98,6 +101,7 @@ pub(super) async fn push_profiles(ingester: Arc<Ingester>, request: Request) -> 
                 "unsupported content type {media_type:?}; use application/proto or application/json"
             ))),
         };
+
         let response = match result {
             Ok(()) if is_json => ([(CONTENT_TYPE, "application/json")], "{}").into_response(),
             Ok(()) => ([(CONTENT_TYPE, "application/proto")], "").into_response(),
@@ -111,6 +115,7 @@ pub(super) async fn push_profiles(ingester: Arc<Ingester>, request: Request) -> 
                 error_response(&error, (error.http_status(), body))
             }
         };
+
         metrics_guard.record_response(response)
     })
     .await
@@ -175,11 +180,13 @@ where
     let (parts, body) = request.into_parts();
     let compression = content_encoding(&parts.headers)?;
     let tenant = tenant_from_headers(&parts.headers)?;
+
     let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let limits = config.profile_limits();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+
     // Most uploads are compressed, with or without a header that declares it.
     let estimated_bytes = body.len().saturating_mul(4);
     let decode_body = move |reservation: &mut InFlightReservation, sink: &mut dyn ProfileSink| {
@@ -190,6 +197,7 @@ where
         decode(body, &mut uploads, sink)?;
         Ok::<_, Error>(size.max(uploads.budget.used()))
     };
+
     write_profiles(metrics_guard, &tenant, estimated_bytes, reservation, decode_body).await
 }
 
@@ -270,6 +278,7 @@ impl IngestUpload {
         let names = ["profile", "prev_profile", "sample_type_config", "jfr", "labels"];
         let [profile, previous, type_config, recording, labels] =
             multipart::find_parts(&body, boundary, names)?;
+
         if previous.is_some_and(|previous| !previous.is_empty()) {
             return Err(Error::Invalid(
                 "cumulative profiles with the part prev_profile are not supported; upgrade the SDK so that it \
@@ -277,10 +286,12 @@ impl IngestUpload {
                     .to_owned(),
             ));
         }
+
         // Go's block and mutex profiles have the same sample types, and differ only in their display names.
         if type_config.is_some_and(|config| memchr::memmem::find(config, b"\"block_").is_some()) {
             params.labels = params.labels.to_builder().set(METRIC_NAME, "block").finish();
         }
+
         let (format, content) = match (recording, profile) {
             (Some(recording), _) => (ProfileFormat::Jfr, recording),
             (None, Some(profile)) => (format, profile),
@@ -306,6 +317,7 @@ impl IngestUpload {
                 return jfr::decode(&body, labels.as_deref(), &upload, limits, sink);
             }
         };
+
         match decoded {
             Err(Error::Invalid(reason)) => {
                 sink.reject_profile(reason);

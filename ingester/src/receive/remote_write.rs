@@ -87,14 +87,17 @@ async fn ingest(
     })?;
     require_snappy(&parts.headers)?;
     let tenant = tenant_from_headers(&parts.headers)?;
+
     let mut reservation = ingester.in_flight.begin();
     let limit = config.max_remote_write_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+
     let decoded_limit = config.max_decoded_bytes.as_usize();
     // Snappy compresses most requests by a factor of about 4.
     let estimated_bytes = body.len().saturating_mul(4);
     let ha = ingester.ha.clone().map(|tracker| Arc::new(HaRequest::new(tracker, tenant.clone(), now_ms())));
     let ha_for_decode = ha.clone();
+
     let decode = move |reservation: &mut InFlightReservation, mut routing: RoutingContext<'_>| {
         body::with_snappy_decoded(&body, limit, reservation, |body, reservation| {
             let mut budget = DecodeBudget::new(decoded_limit);
@@ -108,6 +111,7 @@ async fn ingest(
             Ok(body.len())
         })
     };
+
     pipeline::write_deduplicated(metrics_guard, &tenant, estimated_bytes, reservation, ha.as_deref(), decode)
         .await
 }
@@ -147,6 +151,7 @@ fn outcome_response(version: Option<RemoteWriteVersion>, result: Result<WriteOut
             (error_response(error, (error.http_status(), format!("{error}\n"))), written)
         }
     };
+
     if version == Some(RemoteWriteVersion::V2) {
         for (name, count) in [
             ("x-prometheus-remote-write-samples-written", written.samples),

@@ -157,6 +157,7 @@ pub(super) async fn accept_connections<F: Future<Output = ()> + Send + 'static>(
             }
         }
     };
+
     until_shutdown(shutdown.clone(), accepting).await;
 }
 

@@ -88,6 +88,7 @@ pub(super) fn success_response(
             serde_json::json!({ "partialSuccess": partial }).to_string().into_bytes()
         }
     };
+
     encoding.response(StatusCode::OK, body)
 }
 

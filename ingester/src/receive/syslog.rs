@@ -55,6 +55,7 @@ pub(super) async fn run_syslog(
             tracing::warn!(suppressed, "syslog queue is full; dropping UDP messages");
         }
     };
+
     // The writer finishes after all readers have dropped their queue senders.
     tokio::join!(
         socket_queue::accept_connections(tcp, queue.clone(), shutdown, read_connection),
@@ -108,6 +109,7 @@ async fn write_batches(
             identity: RecordIdentity::unique(),
             accepted_ms: None,
         };
+
         match write_with_retries(ingester, tenant, &batch, &log_limiter, shutdown).await {
             // Only data nodes know the tenant's retention. Messages that they reject as too old, typically
             // from a device whose clock was never set, are written again with the arrival time.
@@ -141,6 +143,7 @@ async fn write_with_retries(
             Ok(outcome) => return Ok(outcome),
             Err(error) => error,
         };
+
         if let Some(suppressed) = log_limiter.should_log() {
             tracing::warn!(%error, suppressed, "cannot write syslog batch");
         }
@@ -159,8 +162,10 @@ async fn write_batch(
     let config = ingester.config();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let offset_seconds = config.syslog_offset.seconds();
+
     let mut reservation = ingester.in_flight.begin();
     reservation.grow(size)?;
+
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
             out.now_ns = arrival_ns;
@@ -175,6 +180,7 @@ async fn write_batch(
         })?;
         Ok(size)
     };
+
     let result = pipeline::write(&metrics_guard, tenant, size, reservation, decode).await;
     metrics_guard.record_result(result)
 }

@@ -52,11 +52,13 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let options = parse_options(&parts.uri, header_value(&parts.headers, &CONTENT_TYPE))?;
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
+
     let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
     ingester.check_throttled(&tenant)?;
+
     // Text is much slower to parse than the same amount of protobuf.
     let cost = body.len().saturating_mul(32);
     let work = move || {
@@ -69,6 +71,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
         });
         (result, reservation)
     };
+
     let (result, _reservation) = ingester.run_cpu_work(&tenant, cost, work).await;
     let (decoded, size) = result?;
     metrics_guard.record_body_size(size);
@@ -81,6 +84,7 @@ pub(super) fn parse_options(uri: &http::Uri, content_type: &str) -> Result<TextO
     let pairs: Vec<(String, String)> = axum::extract::Query::try_from_uri(uri)
         .map(|axum::extract::Query(pairs)| pairs)
         .map_err(|error| Error::Invalid(format!("invalid query string: {error}")))?;
+
     for (name, value) in pairs {
         match name.as_str() {
             "timestamp" => {

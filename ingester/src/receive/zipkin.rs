@@ -52,14 +52,17 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
             "unsupported content type {content_type:?}; use the Zipkin v2 format as JSON or protobuf"
         )));
     }
+
     // A missing or unknown content type means JSON.
     let is_protobuf = content_type.contains("protobuf");
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
+
     let mut reservation = ingester.in_flight.begin();
     let limit = config.max_body_bytes.as_usize();
     let decoded_limit = config.max_decoded_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
+
     let cost = body.len().saturating_mul(if compression == ContentEncoding::None { 1 } else { 8 });
     let arrival_ns = now_ms().unsigned_abs().saturating_mul(1_000_000);
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
@@ -69,10 +72,12 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
             true => decode_protobuf(&body, arrival_ns, &mut budget)?,
             false => decode_json(&String::from_utf8_lossy(&body), arrival_ns, &mut budget)?,
         };
+
         // Reserve memory for both the decoded spans and their encoded batches.
         reservation.grow(budget.used().saturating_mul(2))?;
         routing.router.add_decoded(decoded);
         Ok(body.len())
     };
+
     pipeline::write(metrics_guard, &tenant, cost, reservation, decode).await
 }

@@ -150,6 +150,7 @@ impl ShardRouter {
         } else if slice == self.chunks.slice {
             return self.chunks.chunk_index;
         }
+
         self.chunks.slice = slice;
         self.chunks.chunk_index = self.chunks.home_shard.map(|home_shard| {
             let shard = self
@@ -198,6 +199,7 @@ impl RecordSink for ShardRouter {
             self.routed.over_limit.records += 1;
             return false;
         };
+
         let metadata_bytes: usize = row.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
         let bytes = row.line.len() + metadata_bytes;
         if bytes > MAX_RECORD_BYTES {
@@ -208,18 +210,21 @@ impl RecordSink for ShardRouter {
             ));
             return false;
         }
+
         self.routed.items += 1;
         self.routed.records += 1;
         let open = &mut self.chunks.open[chunk_index];
         if let Some(spreader) = &mut self.spreader {
             spreader.count_record(bytes, self.chunks.home_shard != Some(open.shard));
         }
+
         if open.records > 0 && open.chunk.bytes() + bytes > MAX_CHUNK_BYTES {
             let next =
                 OpenChunk { shard: open.shard, chunk: LogsWriter::new(), index: open.index + 1, records: 0 };
             let full = std::mem::replace(open, next);
             self.close_chunk(full);
         }
+
         let open = &mut self.chunks.open[chunk_index];
         match self.chunks.identity {
             RecordIdentity::Content => open.chunk.push_distinct(stream, row),

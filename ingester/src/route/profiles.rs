@@ -36,6 +36,7 @@ impl ProfileSink for ProfileRouter<'_> {
         let shard = profile_shard(&router.tenant, profile.labels(), router.shard_count);
         let mut chunk = profile.finish();
         self.budget.charge(chunk.memory_bytes())?;
+
         let decoded_count = chunk.profiles.len();
         chunk.profiles.retain(|profile| {
             let Some(reason) = check_profile_limits(&profile.header.labels, &router.limits) else {
@@ -48,16 +49,19 @@ impl ProfileSink for ProfileRouter<'_> {
         if chunk.profiles.is_empty() {
             return Ok(());
         }
+
         if chunk.profiles.len() < decoded_count {
             // Leave out the symbols that only the rejected profiles use.
             let mut builder = ChunkBuilder::default();
             builder.add(&chunk.symbols, std::mem::take(&mut chunk.profiles));
             chunk = builder.finish();
         }
+
         let count = chunk.profiles.len() as u64;
         let encoded = chunk.encode();
         self.budget.charge(encoded.len())?;
         router.writer_for(shard, encoded.len()).push_profile_chunk(&encoded);
+
         router.builders[router.last_builder].profiles += count;
         router.routed.items += count;
         router.routed.profiles += count;

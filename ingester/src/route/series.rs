@@ -81,6 +81,7 @@ impl ShardRouter {
             reject(&mut self.routed.over_limit, data, self.is_auxiliary, reason);
             return None;
         }
+
         let shard = self.shard_resolver.series(labels);
         let mut remaining = None;
         if effect == RuleEffect::Rewritten {
@@ -90,9 +91,11 @@ impl ShardRouter {
                 return SeriesRoute::new(fingerprint, shard, effect);
             }
         }
+
         let samples = remaining.as_deref().unwrap_or(data.samples);
         let data = &SeriesData { samples, exemplars: data.exemplars, delta: data.delta };
         self.routed.items += data.samples.len() as u64;
+
         let label_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
         let size = label_bytes + data_bytes(data);
         let fingerprint = if size > TARGET_BATCH_BYTES {
@@ -119,10 +122,12 @@ impl ShardRouter {
             self.routed.relabeled.count_dropped(data);
             return true;
         }
+
         let size = wire_labels.map_or(0, <[u8]>::len) + data_bytes(data);
         if size > TARGET_BATCH_BYTES || (route.is_rewritten() && wire_labels.is_some()) {
             return false;
         }
+
         let fingerprint = u128::from_le_bytes(route.fingerprint);
         let shard = ShardId(u16::from_le_bytes(route.shard).into());
         if route.is_rewritten()
@@ -135,6 +140,7 @@ impl ShardRouter {
             }
             return true;
         }
+
         self.routed.items += data.samples.len() as u64;
         let writer = self.writer_for_series(shard, size);
         match wire_labels {

@@ -101,8 +101,10 @@ impl StreamRate {
         if elapsed < RATE_INTERVAL {
             return;
         }
+
         let rate = self.bytes as f64 / elapsed.as_secs_f64();
         (self.bytes, self.interval_start) = (0, now);
+
         let is_enough = |log2: &u8| rate <= max_bytes_per_s * f64::from(1u32 << log2);
         let needed_log2 = (0..MAX_SHARDS_LOG2).find(is_enough).unwrap_or(MAX_SHARDS_LOG2);
         let log2 = self.shards_log2(i64::MAX);
@@ -111,6 +113,7 @@ impl StreamRate {
             Ordering::Less => log2 - 1,
             Ordering::Equal | Ordering::Greater => needed_log2,
         };
+
         self.last_needed = now;
         if next_log2 != log2 {
             self.changes.push((

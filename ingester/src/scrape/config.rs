@@ -110,6 +110,7 @@ impl ScrapeConfig {
             if entry.has_failure_log() {
                 self.ignored_keys.insert("scrape_failure_log_file");
             }
+
             let name = entry.name().to_owned();
             let job = match names.insert(name.clone()) {
                 true => entry.into_job(&self.global, dir),

@@ -99,12 +99,14 @@ impl Scrape {
         if let Some(router) = &router {
             cache.set_rules_revision(router.rules_revision());
         }
+
         self.writes_metadata = self.time_ms >= cache.metadata_due_ms;
         let mut cursor = cache.cursor(&self.labeler);
         self.summary = self.route_response(Some(&mut cursor), router.as_deref_mut(), reservation);
         if self.summary.is_skipped {
             return;
         }
+
         if matches!(self.result, ScrapeResult::Response(_)) && self.summary.error.is_none() {
             self.summary.series_added = cursor.added;
             self.stale = cursor.commit();
@@ -121,6 +123,7 @@ impl Scrape {
             }
             router.as_deref_mut().into_iter().for_each(ShardRouter::clear);
         }
+
         router.into_iter().for_each(|router| self.route_generated(router));
     }
 
@@ -158,10 +161,12 @@ impl Scrape {
             ScrapeResult::Failed(error) => return failed(Some(error.clone())),
             ScrapeResult::TargetRemoved => return failed(None),
         };
+
         let settings = &self.labeler.settings;
         let summary = ScrapeSummary { body_bytes: text.len(), ..ScrapeSummary::default() };
         let mut visitor = SampleRouter { scrape: self, cursor, router, reservation, summary, labeled: 0 };
         let scanned = exposition::scan(&text, format, &settings.exposition, self.time_ms, &mut visitor);
+
         let count = visitor.summary.post_relabeling;
         let limit = settings.sample_limit;
         let over_limit = (limit > 0 && count > limit)
@@ -178,6 +183,7 @@ impl Scrape {
         for labels in &self.stale {
             add(&labels.iter().collect::<Vec<_>>(), STALE_NAN);
         }
+
         let summary = &self.summary;
         let settings = &self.labeler.settings;
         let standard = [
@@ -192,6 +198,7 @@ impl Scrape {
             ("scrape_sample_limit", settings.sample_limit as f64),
             ("scrape_body_size_bytes", summary.body_bytes as f64),
         ];
+
         let is_removed = matches!(self.result, ScrapeResult::TargetRemoved);
         let extra = extra.into_iter().filter(|_| settings.extra_scrape_metrics);
         for (name, value) in standard.into_iter().chain(extra) {
@@ -216,11 +223,13 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
     fn sample(&mut self, exposed: ExposedSample<'_>) -> Result<(), String> {
         let Self { scrape, cursor, router, reservation, summary, labeled } = self;
         summary.scraped += 1;
+
         let settings = &*scrape.labeler.settings;
         let timestamp_ms = exposed.timestamp_ms.filter(|_| settings.honor_timestamps);
         let t_ms = timestamp_ms.unwrap_or(scrape.time_ms);
         let samples = [Sample { t_ms, start_ms: 0, value: exposed.value }];
         let data = SeriesData { samples: &samples, exemplars: exposed.exemplars, delta: false };
+
         let mut route = |state| {
             let is_done = match (state, router.as_deref_mut()) {
                 (SeriesState::Routed(route), Some(router)) => router.add_cached_series(route, None, &data),
@@ -229,12 +238,14 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
             if is_done {
                 return Ok(state);
             }
+
             *labeled += 1;
             if *labeled % RESERVATION_STEP_SERIES == 0 {
                 let reserved = reservation.grow(RESERVATION_STEP_SERIES * NEW_SERIES_BYTES);
                 summary.is_skipped = reserved.is_err();
                 reserved.map_err(|error| error.to_string())?;
             }
+
             let Some(labels) = scrape.labeler.series_labels(exposed.series)? else {
                 return Ok(SeriesState::Dropped);
             };
@@ -242,6 +253,7 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
             let route = router.as_deref_mut().and_then(|router| router.add_series(&pairs, &data));
             Ok(route.map_or(SeriesState::Unrouted, SeriesState::Routed))
         };
+
         let needs_marker = timestamp_ms.is_none() || settings.track_timestamps_staleness;
         let state = match cursor {
             Some(cursor) => cursor.visit(exposed.series, needs_marker, route)?,

@@ -75,20 +75,24 @@ pub(super) async fn fetch(
         0 => config.max_scrape_bytes.as_usize(),
         limit => limit.min(config.max_scrape_bytes.as_usize()),
     };
+
     let request = async {
         let response = client.get(&target.url, request_headers(target, settings)).await;
         let (head, body) = http::Response::from(response.map_err(FetchError::Target)?).into_parts();
         if head.status != StatusCode::OK {
             return Err(FetchError::Target(format!("server returned HTTP status {}", head.status)));
         }
+
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
         let format = ExpositionFormat::from_content_type(header(CONTENT_TYPE));
         let format = format.or(settings.fallback_format).unwrap_or(ExpositionFormat::Text);
         let encoding = ContentEncoding::from_name(header(CONTENT_ENCODING)).unwrap_or(ContentEncoding::None);
+
         let bytes = body::read(axum::body::Body::new(body), max_bytes, target.timeout, reservation).await;
         let bytes = bytes.map_err(|error| FetchError::from_body_error(error, max_bytes))?;
         Ok(ScrapeBody { bytes, encoding, format, max_bytes })
     };
+
     tokio::time::timeout(target.timeout, request).await.unwrap_or_else(|_| {
         Err(FetchError::Target(format!("scrape timed out after {:?}; see scrape_timeout", target.timeout)))
     })

@@ -139,6 +139,7 @@ impl ScraperLeaseRenewer {
                     if failures == FAILURES_BEFORE_WARNING {
                         tracing::warn!(%error, "cannot renew the scraper lease; targets are not redistributed");
                     }
+
                     // If there are too many scrapers, the others already cover all targets.
                     let is_needed = self.started_at.is_none() && error.kind != ErrorKind::Limit;
                     if is_needed && joined_at.elapsed() >= FIRST_LIST_TIMEOUT {
@@ -147,12 +148,14 @@ impl ScraperLeaseRenewer {
                     RETRY_BACKOFF
                 }
             };
+
             tokio::select! {
                 biased;
                 signal = &mut leave => break signal.is_ok(),
                 () = sleep(delay) => {}
             }
         };
+
         if should_release {
             self.release().await;
         }

@@ -84,10 +84,12 @@ impl ScrapePool {
             return false;
         }
         self.discovery_errors = errors;
+
         let mut known = std::mem::take(&mut self.relabeled);
         if std::mem::take(&mut self.is_outdated) {
             known.clear();
         }
+
         let job = self.job.clone();
         let discovered = self.discovery.targets();
         let relabel = move |labels: Arc<LabelSet>| {
@@ -110,10 +112,12 @@ impl ScrapePool {
                 *chosen = (target, discovered);
             }
         }
+
         let count = targets.len();
         let limit = self.job.settings.target_limit;
         let forced_error = (limit > 0 && count > limit)
             .then(|| format!("target_limit exceeded (number of targets: {count}, limit: {limit})"));
+
         let mut old_loops = std::mem::take(&mut self.loops);
         for (key, (target, discovered)) in targets {
             // A loop that is dropped here writes no staleness markers, because another scraper continues.
@@ -121,6 +125,7 @@ impl ScrapePool {
             if !ownership.owns(key.0) {
                 continue;
             }
+
             let status = match running.as_ref().map(LoopHandle::status) {
                 Some(status) if status.target == *target => status,
                 _ => Arc::new(ActiveTarget {
@@ -130,6 +135,7 @@ impl ScrapePool {
                 }),
             };
             status.discovered.lock().clone_from(discovered);
+
             let config = LoopConfig {
                 status,
                 settings: self.job.settings.clone(),
@@ -142,6 +148,7 @@ impl ScrapePool {
             };
             self.loops.insert(key, handle);
         }
+
         old_loops.into_values().for_each(LoopHandle::remove);
     }
 
@@ -155,14 +162,17 @@ impl ScrapePool {
                 Err(error) => invalid.push(error.clone()),
             }
         }
+
         dropped.sort_unstable_by(|a, b| (a.get("__address__"), a).cmp(&(b.get("__address__"), b)));
         let dropped_count = dropped.len();
         if self.job.settings.keep_dropped_targets > 0 {
             dropped.truncate(self.job.settings.keep_dropped_targets);
         }
+
         invalid.sort_unstable();
         invalid.dedup();
         invalid.truncate(MAX_TARGET_ERRORS);
+
         ScrapePoolStatus {
             job: self.job.clone(),
             active: self.loops.values().map(LoopHandle::status).collect(),

@@ -144,11 +144,13 @@ impl CacheCursor<'_> {
             entry.state = update(entry.state)?;
             return Ok(entry.state);
         }
+
         let rebuild =
             self.rebuild.get_or_insert_with(|| CacheRebuild::from_prefix(self.cache, self.position));
         let known = rebuild.previous.get(&key).copied();
         let state = update(known.unwrap_or(SeriesState::Unrouted))?;
         self.added += usize::from(known.is_none() && state != SeriesState::Dropped);
+
         rebuild.entries.push(CacheEntry { key, state });
         rebuild.texts.extend_from_slice(series);
         rebuild.texts.push(b'\n');
@@ -170,10 +172,12 @@ impl CacheCursor<'_> {
             stale = cache.stale_series(|entry| {
                 !keys.contains(&entry.key) && entry.route().is_none_or(|route| !routes.contains(&route))
             });
+
             cache.texts =
                 zstd::bulk::compress(&rebuild.texts, ZSTD_LEVEL).unwrap_or_default().as_slice().into();
             cache.entries = rebuild.entries.as_slice().into();
         }
+
         (cache.labeler, cache.is_stale) = (Some(labeler.clone()), false);
         stale
     }

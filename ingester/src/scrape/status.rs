@@ -82,6 +82,7 @@ impl TargetRegistry {
             if !filter.pool.is_empty() && filter.pool != *name {
                 continue;
             }
+
             for error in pool.errors.iter().take(MAX_POOL_ERRORS) {
                 report.warnings.insert(format!("scrape pool {name:?}: {}", redact_urls(error)));
             }
@@ -89,6 +90,7 @@ impl TargetRegistry {
                 let omitted = pool.errors.len() - MAX_POOL_ERRORS;
                 report.warnings.insert(format!("scrape pool {name:?}: {omitted} more errors are omitted"));
             }
+
             if filter.includes_active {
                 report
                     .data
@@ -102,6 +104,7 @@ impl TargetRegistry {
                 }));
             }
         }
+
         report
     }
 }
@@ -123,6 +126,7 @@ impl ActiveTarget {
             scraper: scraper.to_owned(),
             ..ActiveTargetStatus::default()
         };
+
         let Some(scrape) = self.last_scrape.lock().clone() else { return status };
         let start = jiff::Timestamp::from_millisecond(scrape.start_ms).unwrap_or_default();
         ActiveTargetStatus {

@@ -35,6 +35,7 @@ pub(crate) struct ScrapeTarget {
 pub(crate) fn discovered_labels(job: &ScrapeJob, discovered: &LabelSet) -> LabelSet {
     let mut labels = discovered.clone();
     labels.retain(|_, value| !value.is_empty());
+
     let mut set_default = |name: &str, value: &str| {
         if !value.is_empty() && !labels.contains_key(name) {
             labels.insert(name.to_owned(), value.to_owned());
@@ -45,6 +46,7 @@ pub(crate) fn discovered_labels(job: &ScrapeJob, discovered: &LabelSet) -> Label
     set_default(PATH_LABEL, &job.metrics_path);
     set_default(INTERVAL_LABEL, &format_duration(job.timing.interval));
     set_default(TIMEOUT_LABEL, &format_duration(job.timing.timeout));
+
     for (name, values) in &job.params {
         if let Some(first) = values.first() {
             set_default(&format!("{PARAM_PREFIX}{name}"), first);
@@ -86,12 +88,14 @@ fn build_url(job: &ScrapeJob, address: &str, labels: &LabelSet) -> Result<Url, S
     if address.contains(|c: char| c.is_whitespace() || c.is_control() || "/\\@?#".contains(c)) {
         return Err("the address must be HOST or HOST:PORT".to_owned());
     }
+
     // As in Go, a port without a host refers to this machine.
     let default_host = if address.starts_with(':') { "localhost" } else { "" };
     let mut url = Url::parse(&format!("{scheme}://{default_host}{address}"))
         .map_err(|error| format!("invalid address: {error}"))?;
     // The label holds the decoded path, and `set_path` does not escape these two characters.
     url.set_path(&label_value(labels, PATH_LABEL).replace('%', "%25").replace('\\', "%5C"));
+
     let mut params = job.params.clone();
     for (name, value) in labels {
         let Some(name) = name.strip_prefix(PARAM_PREFIX) else { continue };
@@ -101,6 +105,7 @@ fn build_url(job: &ScrapeJob, address: &str, labels: &LabelSet) -> Result<Url, S
             None => values.push(value.clone()),
         }
     }
+
     for (name, values) in &params {
         for value in values {
             url.query_pairs_mut().append_pair(name, value);
@@ -157,6 +162,7 @@ pub(super) fn format_duration(duration: impl Into<Duration>) -> String {
         ("s", 1_000),
         ("ms", 1),
     ];
+
     for (unit, ms) in units {
         if rest >= ms && (ms <= DAY_MS || rest.is_multiple_of(ms)) {
             text.push_str(&(rest / ms).to_string());

@@ -92,6 +92,7 @@ impl TargetLoop {
                 () = sleep(time_until(scheduled_ms)) => scheduled_ms = Box::pin(self.scrape_at(scheduled_ms)).await,
             }
         }
+
         Box::pin(self.mark_stale(scheduled_ms)).await;
     }
 
@@ -123,12 +124,14 @@ impl TargetLoop {
         let LoopConfig { status, settings, client, forced_error } = &self.config;
         let ingester = &self.writer.ingester;
         let metrics = &self.writer.metrics;
+
         let started = Instant::now();
         let mut reservation = ingester.in_flight.begin();
         let response = match forced_error {
             Some(error) => Err(FetchError::Target(error.clone())),
             None => fetch(client, &status.target, settings, ingester.config(), &mut reservation).await,
         };
+
         let mut report =
             ScrapeReport { start_ms: time_ms, duration: started.elapsed(), samples: 0, error: None };
         let result = match response {
@@ -140,16 +143,19 @@ impl TargetLoop {
                 return ScrapeReport { error: Some(error), ..report };
             }
         };
+
         let scrape = Scrape::new(self.labeler(), time_ms, report.duration, result);
         let cache = self.cache.take().unwrap_or_default();
         let (cache, summary) = self.writer.submit(scrape, cache, reservation).await;
         self.cache = Some(cache);
+
         if summary.is_skipped {
             metrics.skipped_scrapes.inc();
         } else {
             metrics.scrapes.inc();
             metrics.failed_scrapes.inc_by(summary.error.is_some().into());
         }
+
         (report.samples, report.error) = (summary.scraped, summary.error);
         report
     }

@@ -73,12 +73,14 @@ impl ScrapeWriter {
         let bytes = scrape.input_bytes();
         // Do not wait for a shard map here, because that would delay the next scrape.
         let mut router = self.ingester.new_router(&self.tenant, bytes * 16, Instant::now()).await.ok();
+
         let convert = move || {
             scrape.route_first(&mut cache, router.as_mut(), &mut reservation);
             (scrape, cache, router.map(|router| router.finish()), reservation)
         };
         let (scrape, cache, routed, reservation) =
             self.ingester.run_cpu_work(&self.tenant, bytes, convert).await;
+
         let summary = scrape.summary.clone();
         if !summary.is_skipped {
             self.tasks.spawn(self.clone().write(Arc::new(scrape), routed, reservation));
@@ -108,11 +110,13 @@ impl ScrapeWriter {
             }
         };
         drop(reservation);
+
         if let Err(error) = result.as_ref().map_err(Error::clone)
             && error.retryable()
         {
             result = self.buffer_and_retry(&scrape, error).await;
         }
+
         if let Err(error) = result {
             self.metrics.dropped_samples.inc_by(scrape.sample_count() as u64);
             if let Some(suppressed) = self.drop_log_limiter.should_log() {
@@ -126,11 +130,13 @@ impl ScrapeWriter {
         if let Some(suppressed) = self.delay_log_limiter.should_log() {
             tracing::warn!(%error, suppressed, "a scrape cannot be written now");
         }
+
         let bytes = scrape.memory_bytes() + TASK_BYTES;
         let _buffered = self.buffer.try_reserve(bytes as u64).ok_or(error)?;
         let mut reservation = self.ingester.in_flight.begin();
         reservation.grow(bytes)?;
         self.metrics.buffered_bytes.inc_by(bytes as i64);
+
         let _permit = self.retry_permits.acquire().await;
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
         let attempt = async || self.send(scrape, self.route_with_labels(scrape).await?.0).await;
@@ -140,6 +146,7 @@ impl ScrapeWriter {
                 result => break result,
             }
         };
+
         self.metrics.buffered_bytes.dec_by(bytes as i64);
         result
     }
@@ -156,6 +163,7 @@ impl ScrapeWriter {
                 Err(error) => forwarded.fail_resend(&error),
             }
         }
+
         let reasons = ingester.finish(forwarded, "scrape")?.rejected.reasons;
         if !reasons.is_empty()
             && let Some(suppressed) = self.rejection_log_limiter.should_log()

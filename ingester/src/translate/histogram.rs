@@ -24,6 +24,7 @@ pub(super) fn from_exponential(point: &ExponentialHistogramDataPoint) -> Result<
             point.scale
         ));
     }
+
     let scale_reduction = (point.scale - MAX_SCALE).max(0) as u32;
     let (positive_spans, positive_buckets) = convert_buckets(point.positive.as_ref(), scale_reduction)?;
     let (negative_spans, negative_buckets) = convert_buckets(point.negative.as_ref(), scale_reduction)?;
@@ -43,6 +44,7 @@ pub(super) fn from_exponential(point: &ExponentialHistogramDataPoint) -> Result<
         negative_buckets,
         ..FloatHistogram::default()
     };
+
     histogram.validate().map_err(|error| error.to_string())?;
     Ok(histogram)
 }
@@ -108,9 +110,11 @@ fn build_spans<'a>(
                 spans.push(BucketSpan { offset, length: 1 });
             }
         }
+
         counts.push(*count as f64);
         end = index + 1;
     }
+
     Ok((spans, counts))
 }
 

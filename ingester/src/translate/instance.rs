@@ -47,12 +47,14 @@ pub(super) fn derive_instance(attributes: &[KeyValue]) -> String {
             Some(attribute_to_string(attribute.value.as_ref())).filter(|value| !value.is_empty())
         })
     };
+
     let mut path = String::new();
     for (kind, keys) in SEGMENTS {
         if let Some(value) = first_value(keys) {
             push_segment(&mut path, kind, &value);
         }
     }
+
     // Other named objects, such as `k8s.deployment.name` or `postgresql.table.name`.
     let is_pod = first_value(POD_KEYS).is_some();
     let mut objects: Vec<(&KeyValue, &str)> = attributes
@@ -66,6 +68,7 @@ pub(super) fn derive_instance(attributes: &[KeyValue]) -> String {
             push_segment(&mut path, Some(kind), &value);
         }
     }
+
     truncate_with_hash(path)
 }
 

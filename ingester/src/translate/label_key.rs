@@ -57,6 +57,7 @@ fn push_attribute(bytes: &[u8], strategy: TranslationStrategy, cache_key: &mut V
     if usize::from(*any_len) != any_value.len() {
         return None;
     }
+
     let is_valid_name = is_valid_label_name(key) || !strategy.escapes_names();
     let mut digits = [0; 20];
     let value = match any_value {
@@ -74,6 +75,7 @@ fn push_attribute(bytes: &[u8], strategy: TranslationStrategy, cache_key: &mut V
         [0x18, ..] => format_integer(any_value, &mut digits)?,
         _ => return None,
     };
+
     let pushed = if is_valid_name {
         push_label_bytes(key, value, cache_key)
     } else {

@@ -50,6 +50,7 @@ impl<'a> LabelPairs<'a> {
             }
             pairs.push((name, attribute_to_string(attribute.value.as_ref())));
         }
+
         // The sort is stable, so colliding names stay in key order.
         pairs.sort_by(|(a, _), (b, _)| a.cmp(b));
         pairs.dedup_by(|(later, later_value), (name, value)| {
@@ -63,6 +64,7 @@ impl<'a> LabelPairs<'a> {
             }
             is_same
         });
+
         // An empty value means that the label is absent, so it must not hide a promoted resource attribute.
         pairs.retain(|(_, value)| !value.is_empty());
         Ok(Self(pairs))
@@ -156,6 +158,7 @@ impl<'a> LabelPairs<'a> {
         let is_overridden = |name: &str| {
             name == METRIC_NAME || extra_label.is_some_and(|(extra_label, _)| extra_label == name)
         };
+
         let mut pairs: Vec<(&str, &str)> = Vec::with_capacity(self.0.len() + 2);
         pairs.push((METRIC_NAME, metric));
         pairs.extend(
@@ -165,6 +168,7 @@ impl<'a> LabelPairs<'a> {
                 .filter(|(n, v)| !is_overridden(n) && !v.is_empty()),
         );
         pairs.extend(extra_label);
+
         normalize_labels(&mut pairs).map_err(|error| {
             format!("invalid labels for metric {:?}: {error}", truncate_for_message(metric))
         })?;

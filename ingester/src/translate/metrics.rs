@@ -189,6 +189,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
             }
             Data::Summary(_) => (SuffixKind::Other, MetricKind::Summary, None),
         };
+
         let descriptor = MetricDescriptor {
             name: &metric.name,
             description: &metric.description,
@@ -199,6 +200,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
             point_count: count_points(metric),
         };
         let Some(family) = self.register_family(&descriptor, scope)? else { return Ok(()) };
+
         match data {
             Data::Gauge(gauge) => {
                 gauge.data_points.iter().try_for_each(|p| self.write_number_point(p, &family, target, None))
@@ -237,6 +239,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
             );
             return Ok(None);
         }
+
         let temporality = descriptor.temporality.map(AggregationTemporality::try_from);
         let is_delta = matches!(temporality, Some(Ok(AggregationTemporality::Delta)));
         if !is_delta && !matches!(temporality, None | Some(Ok(AggregationTemporality::Cumulative))) {
@@ -247,12 +250,14 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
             self.reject(descriptor.point_count, reason);
             return Ok(None);
         }
+
         if !self.seen_families.contains(&name) {
             self.budget.charge(2 * name.len() + description.len() + unit.len() + 128)?;
             self.seen_families.insert(name.clone());
             let metadata = MetricMetadata { kind, unit: unit_name(unit), help: description.to_owned() };
             self.sink.push_metadata(name.clone(), metadata);
         }
+
         Ok(Some(MetricFamily {
             name,
             scope,
@@ -338,6 +343,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
             self.reject(1, reason);
             return Ok(());
         }
+
         let mut exemplars = self.convert_exemplars(&point.exemplars, point.time_unix_nano);
         if self.translation.convert_histograms_to_nhcb {
             return self.write_native_histogram(
@@ -348,12 +354,14 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
                 target,
             );
         }
+
         // Each exemplar is attached to the lowest bucket that contains its value.
         let mut take_exemplars_up_to = |bound: f64| -> Vec<Exemplar> {
             let (inside, rest) = std::mem::take(&mut exemplars).into_iter().partition(|e| e.value <= bound);
             exemplars = rest;
             inside
         };
+
         let header = PointHeader::from(point);
         let mut series_points = Vec::with_capacity(3);
         if let Some(sum) = point.sum {
@@ -363,6 +371,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
         if !self.write_series(&header, family, target, series_points.into_iter(), false)? {
             return Ok(());
         }
+
         let mut cumulative_count = 0u64;
         let finite = bounds.iter().zip(counts).filter(|(bound, _)| **bound != f64::INFINITY);
         let finite_buckets: Vec<(String, f64, Vec<Exemplar>)> = finite
@@ -371,6 +380,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
                 (format_label_float(*bound), cumulative_count as f64, take_exemplars_up_to(*bound))
             })
             .collect();
+
         let inf_bucket = SeriesPoint {
             label: Some(("le", "+Inf")),
             exemplars,
@@ -381,6 +391,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
             exemplars: exemplars.clone(),
             ..SeriesPoint::float("_bucket", *cumulative_count)
         });
+
         self.write_series(&header, family, target, buckets.chain([inf_bucket]), true).map(drop)
     }
 
@@ -421,10 +432,12 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
                 return Ok(false);
             }
         };
+
         let t_ms = ns_to_ms(point.time_ns);
         target.observe_timestamp(t_ms);
         let target = &*target;
         target.merge_resource_labels(&mut pairs, family.scope);
+
         let start_ms = if family.has_start_time { ns_to_ms(point.start_ns) } else { 0 };
         let is_stale = point.flags & NO_RECORDED_VALUE_FLAG != 0;
         let mut series_points = series_points.peekable();
@@ -432,6 +445,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
             self.sink.set_auxiliary(!completes_point || series_points.peek().is_some());
             self.budget
                 .charge(size_of::<SeriesBatch>() + size_of::<Sample>() + pairs.size() + family.name.len())?;
+
             let suffixed;
             let name = if series_point.suffix.is_empty() {
                 &family.name
@@ -439,16 +453,19 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
                 suffixed = format!("{}{}", family.name, series_point.suffix);
                 &suffixed
             };
+
             let value = if is_stale { SampleValue::Float(STALE_NAN) } else { series_point.value };
             let sample = Sample { t_ms, start_ms: if is_stale { 0 } else { start_ms }, value };
             let data =
                 SeriesData { samples: &[sample], exemplars: &series_point.exemplars, delta: family.is_delta };
+
             self.cache_key.clear();
             let is_cacheable = point.cache_key.is_none()
                 && pairs.append_series_cache_key(name, series_point.label, &mut self.cache_key);
             if is_cacheable && self.sink.try_push_cached(&self.cache_key, &data) {
                 continue;
             }
+
             let labels = match pairs.series_labels(name, series_point.label) {
                 Ok(labels) => labels,
                 Err(reason) => {
@@ -457,6 +474,7 @@ impl<S: SeriesSink> MetricTranslator<'_, S> {
                     return Ok(false);
                 }
             };
+
             let cache_key = point.cache_key.or(is_cacheable.then_some(self.cache_key.as_slice()));
             self.sink.push_series(
                 &labels,
@@ -487,11 +505,13 @@ fn convert_exemplar(source: &pb::Exemplar, time_ns: u64) -> Option<Exemplar> {
         pb::exemplar::Value::AsDouble(value) => *value,
         pb::exemplar::Value::AsInt(value) => *value as f64,
     };
+
     let ids: Vec<(&str, String)> = [("trace_id", &source.trace_id), ("span_id", &source.span_id)]
         .into_iter()
         .filter(|(_, id)| id.iter().any(|byte| *byte != 0))
         .map(|(name, id)| (name, hex::encode(id)))
         .collect();
+
     // Skip attributes with an empty key instead of rejecting the exemplar and losing its trace ID.
     let named = source.filtered_attributes.iter().filter(|attribute| !attribute.key.is_empty());
     let mut pairs = LabelPairs::default();
@@ -501,6 +521,7 @@ fn convert_exemplar(source: &pb::Exemplar, time_ns: u64) -> Option<Exemplar> {
         pairs = LabelPairs::default();
     }
     ids.into_iter().for_each(|(name, id)| pairs.set(name, id));
+
     let t_ms = ns_to_ms(if source.time_unix_nano == 0 { time_ns } else { source.time_unix_nano });
     Some(Exemplar { labels: pairs.to_labels(), t_ms, value })
 }

@@ -129,6 +129,7 @@ fn escaped_with_suffixes(name: &str, unit: &str, suffix_kind: SuffixKind) -> Str
     let (main, per) = unit_words(unit);
     let main = sanitize_unit(&main);
     let per = sanitize_unit(&per);
+
     let mut tokens = split_tokens(name, is_name_char);
     let per = if per == "per_" { "" } else { per.strip_suffix('_').unwrap_or(&per) };
     if !main.is_empty() && !tokens.contains(&&*main) {
@@ -138,11 +139,13 @@ fn escaped_with_suffixes(name: &str, unit: &str, suffix_kind: SuffixKind) -> Str
     if !per.is_empty() {
         tokens.push(per);
     }
+
     if let Some(type_word) = type_suffix(unit, suffix_kind) {
         // If the name already contains the suffix, move it to the end.
         tokens.retain(|token| *token != type_word);
         tokens.push(type_word);
     }
+
     prefix_leading_digit(tokens.join("_"))
 }
 

@@ -52,15 +52,18 @@ impl<'a> ResourceTarget<'a> {
                 .find(|attribute| attribute.key == key)
                 .map(|a| attribute_to_string(a.value.as_ref()))
         };
+
         let job = match (find(IDENTIFYING_ATTRIBUTES[0]), find(IDENTIFYING_ATTRIBUTES[1])) {
             (Some(namespace), Some(name)) => format!("{namespace}/{name}"),
             (_, name) => name.unwrap_or_default().into_owned(),
         };
+
         let promoted =
             attributes.iter().filter(|attribute| match translation.promote_all_resource_attributes {
                 true => !translation.ignore_resource_attributes.contains(&attribute.key),
                 false => translation.promote_resource_attributes.contains(&attribute.key),
             });
+
         let is_identifying = |attribute: &&KeyValue| IDENTIFYING_ATTRIBUTES.contains(&attribute.key.as_str());
         // An attribute with an invalid key is omitted from `target_info`, and causes no rejection unless it
         // is promoted.
@@ -70,6 +73,7 @@ impl<'a> ResourceTarget<'a> {
             .iter()
             .filter(is_usable)
             .filter(|a| translation.keep_identifying_resource_attributes || !is_identifying(a));
+
         let instance = find(IDENTIFYING_ATTRIBUTES[2]).unwrap_or_default().into_owned();
         let promoted = LabelPairs::from_promoted(promoted, translation.strategy)?;
         let is_anonymous = job.is_empty() && instance.is_empty() && !has_identity(&promoted);

@@ -144,6 +144,7 @@ impl<'a> NumberMetric<'a> {
                 _ => {}
             }
         }
+
         let (is_sum, data) = data?;
         let mut temporality = 0;
         let mut is_monotonic = false;
@@ -157,6 +158,7 @@ impl<'a> NumberMetric<'a> {
                 _ => {}
             }
         }
+
         let (suffix_kind, kind) = match (is_sum, is_monotonic) {
             (false, _) => (SuffixKind::Gauge, MetricKind::Gauge),
             (true, true) => (SuffixKind::MonotonicSum, MetricKind::Counter),
@@ -224,21 +226,25 @@ impl<S: SeriesSink> MetricsWalker<'_, S> {
             let message = self.decode_with_prost(build::metric, bytes)?;
             return self.translator.translate_metric(&message, scope, target);
         };
+
         if metric.has_metadata {
             let budget = &mut *self.translator.budget;
             repeated_field(bytes, NumberMetric::METADATA_FIELD)
                 .try_for_each(|pair| build::check_metadata_attribute(pair, budget))?;
         }
+
         let mut points = repeated_field(metric.data, NumberMetric::DATA_POINTS_FIELD);
         let Some(family) = self.translator.register_family(&metric.descriptor, scope)? else {
             // The data points have been counted as rejected, but a malformed one must still fail the request.
             return points
                 .try_for_each(|point| self.decode_with_prost(build::number_point, point).map(|_| ()));
         };
+
         self.cache_key.clear();
         let is_cacheable = push_label(METRIC_NAME, &family.name, &mut self.cache_key)
             && target.append_cache_key(&mut self.cache_key)
             && scope.append_cache_key(&mut self.cache_key);
+
         let prefix_len = self.cache_key.len();
         for bytes in points {
             self.cache_key.truncate(prefix_len);
@@ -272,9 +278,11 @@ impl<S: SeriesSink> MetricsWalker<'_, S> {
             value: SampleValue::Float(if is_stale { STALE_NAN } else { point.value }),
         };
         let data = SeriesData { samples: &[sample], exemplars: &[], delta: family.is_delta };
+
         if !self.translator.sink.try_push_cached(&self.cache_key, &data) {
             return self.write_point_with_prost(bytes, family, target, true);
         }
+
         target.observe_timestamp(t_ms);
         self.translator.budget.charge(cost)
     }

@@ -59,6 +59,7 @@ impl CollisionDetector {
         key[16..24].copy_from_slice(&sample.t_ms.to_le_bytes());
         key[24..].copy_from_slice(&self.revision.to_le_bytes());
         let key = xxh3_128(&key);
+
         let value_bits = match &sample.value {
             SampleValue::Float(value) => value.to_bits(),
             SampleValue::Histogram(histogram) => {
@@ -66,6 +67,7 @@ impl CollisionDetector {
             }
         };
         let entry = ((key as u64) & !VALUE_MASK) | (xxh3_64(&value_bits.to_le_bytes()) & VALUE_MASK);
+
         let slots =
             self.recent.0.get_or_init(|| (0..RECENT_SAMPLE_SLOTS).map(|_| AtomicU64::new(0)).collect());
         let slot = &slots[((key >> 64) as usize) % RECENT_SAMPLE_SLOTS];
@@ -73,6 +75,7 @@ impl CollisionDetector {
         if (previous & !VALUE_MASK) == (entry & !VALUE_MASK) {
             return previous != entry;
         }
+
         slot.store(entry, Ordering::Relaxed);
         false
     }

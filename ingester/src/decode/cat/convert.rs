@@ -56,6 +56,7 @@ fn to_spans(tree: &MessageTree<'_>) -> Vec<Span> {
             events[parent].push(event);
         }
     }
+
     // A callee ID is used only once, because span IDs must be unique.
     let mut callees = HashSet::from(["", &*tree.id]);
     let mut call_spans = Vec::new();
@@ -70,6 +71,7 @@ fn to_spans(tree: &MessageTree<'_>) -> Vec<Span> {
             None if tree.parent_id.is_empty() => Vec::new(),
             None => call_span_id(&tree.id),
         };
+
         events.retain(|&event| event.record_type == REMOTE_CALL && callees.insert(&*event.data));
         match events.as_slice() {
             [call] if call.name != CONTINUATION && span.kind() != SpanKind::Server => {
@@ -80,6 +82,7 @@ fn to_spans(tree: &MessageTree<'_>) -> Vec<Span> {
         }
         spans.push(span);
     }
+
     spans.extend(call_spans);
     spans
 }
@@ -96,6 +99,7 @@ fn to_span(tree: &MessageTree<'_>, transaction: &CatRecord<'_>, events: &[&CatRe
         None => SpanKind::Server,
         Some(_) => SpanKind::Internal,
     };
+
     let peer = events.iter().find(|event| matches!(&*event.record_type, "Call.app" | "PigeonCall.app"));
     let mut span_attributes = attributes(&[
         (NATIVE_TRACE_ID_ATTRIBUTE, tree.native_trace_id()),
@@ -107,6 +111,7 @@ fn to_span(tree: &MessageTree<'_>, transaction: &CatRecord<'_>, events: &[&CatRe
     if transaction.parent.is_none() {
         span_attributes.extend(attributes(&[("cat.message_id", &tree.id), ("thread.name", &tree.thread)]));
     }
+
     let error = || Status { code: StatusCode::Error.into(), message: transaction.status.to_string() };
     Span {
         trace_id: agent_ids::trace_id(tree.native_trace_id()).0.to_vec(),

@@ -30,11 +30,13 @@ pub fn router_response(request: &[u8], local_address: SocketAddr) -> String {
             &format!("this port serves only {ROUTER_PATH}\n"),
         );
     };
+
     let routers = match requested_address(&url, &request) {
         Some(address) => format!("{address};"),
         None => format!("{};", SocketAddr::new(local_address.ip().to_canonical(), local_address.port())),
     };
     let settings = [("routers", routers.as_str())].into_iter().chain(CLIENT_SETTINGS);
+
     let (content_type, body) = match query.split('&').find_map(|parameter| parameter.strip_prefix("op=")) {
         Some("json") => {
             let members: Vec<_> = settings.map(|(key, value)| format!(r#""{key}":"{value}""#)).collect();
@@ -47,6 +49,7 @@ pub fn router_response(request: &[u8], local_address: SocketAddr) -> String {
         }
         _ => ("text/plain", routers.clone()),
     };
+
     http_response("200 OK", content_type, &body)
 }
 

@@ -60,17 +60,20 @@ impl<'a> MessageTree<'a> {
                 encoding.escape_ascii()
             )));
         }
+
         let mut header: [Cow<'a, str>; 10] = Default::default();
         for field in &mut header {
             *field = read_text(&mut reader)?;
         }
         let [domain, host, ip, _thread_group, _thread_id, thread, id, parent_id, root_id, _token] = header;
+
         if [&id, &parent_id, &root_id].iter().any(|id| id.len() > MAX_MESSAGE_ID_BYTES) {
             return Err(invalid(format!("a message ID is longer than {MAX_MESSAGE_ID_BYTES} bytes")));
         }
         if id.is_empty() {
             return Err(invalid("the message ID is missing"));
         }
+
         let transactions = Vec::new();
         let events = Vec::new();
         let mut tree = Self { domain, host, ip, thread, id, parent_id, root_id, transactions, events };
@@ -115,6 +118,7 @@ impl<'a> MessageTree<'a> {
                 _ => return Err(invalid(format!("unknown record type {marker:#04x}"))),
             }
         }
+
         if open.is_some() { Err(invalid("a transaction has no end")) } else { Ok(()) }
     }
 }

@@ -20,6 +20,7 @@ pub(super) fn scan(
     let body = if openmetrics { strip_eof(body)? } else { body };
     let wants_metadata = visitor.wants_metadata();
     let mut family = PendingFamily { current: None, openmetrics };
+
     let mut start = 0;
     for (index, end) in memchr_iter(b'\n', body).chain([body.len()]).enumerate() {
         let line = body[start..end].trim_ascii_start();
@@ -37,6 +38,7 @@ pub(super) fn scan(
         };
         result.map_err(|reason| format!("line {}: {reason}", index + 1))?;
     }
+
     family.flush(visitor);
     Ok(())
 }
@@ -93,10 +95,12 @@ fn scan_sample(
         memrchr(b'}', line).map(|brace| brace + 1).or_else(|| memchr2(b' ', b'\t', line))
     };
     let (series, rest) = line.split_at(end.unwrap_or(line.len()));
+
     if let Some(value) = rest.strip_prefix(b" ").and_then(parse_integer) {
         let value = SampleValue::Float(value);
         return visitor.sample(ExposedSample { series, value, timestamp_ms: None, exemplars: &[] });
     }
+
     if rest.ends_with(b"\r") {
         return Err("line ends with a carriage return; the format requires Unix line endings".to_owned());
     }
@@ -108,12 +112,14 @@ fn scan_sample(
         }
         None => (rest, None),
     };
+
     let mut words = rest.split_ascii_whitespace();
     let value = SampleValue::Float(parse_value(words.next().ok_or("a value is missing")?)?);
     let timestamp_ms = words.next().map(|word| parse_timestamp(word, openmetrics)).transpose()?;
     if let Some(word) = words.next() {
         return Err(format!("unexpected {:?} after the sample", truncate_for_message(word)));
     }
+
     visitor.sample(ExposedSample { series, value, timestamp_ms, exemplars: exemplar.as_slice() })
 }
 

@@ -14,12 +14,14 @@ pub(super) fn decode(message: &[u8], options: &ExpositionOptions) -> Result<Opti
     if message.len() > MAX_MESSAGE_BYTES {
         return Err(format!("histogram exceeds the limit of {} MiB", MAX_MESSAGE_BYTES >> 20));
     }
+
     let Some(mut decoded) = read_fields(message).map_err(|error| error.to_string())? else { return Ok(None) };
     decoded.validate()?;
     decoded.remove_empty_buckets();
     if let Some(schema) = options.native_histogram_max_schema {
         decoded.limit_schema(schema);
     }
+
     let limit = options.native_histogram_bucket_limit;
     loop {
         let buckets = decoded.histogram.positive_buckets.len() + decoded.histogram.negative_buckets.len();
@@ -34,6 +36,7 @@ pub(super) fn decode(message: &[u8], options: &ExpositionOptions) -> Result<Opti
             ));
         }
     }
+
     // Removing buckets can make the gap between two spans overflow.
     decoded.validate()?;
     Ok(Some(decoded.histogram))
@@ -62,11 +65,13 @@ fn read_fields(message: &[u8]) -> Result<Option<TimestampedHistogram>, WireError
             _ => {}
         }
     }
+
     // Client libraries mark an empty native histogram with an empty span or a zero threshold.
     let is_native = !histogram.positive_spans.is_empty()
         || !histogram.negative_spans.is_empty()
         || histogram.zero_threshold > 0.0
         || histogram.zero_count > 0.0;
+
     let is_float = floats.count > 0.0 || floats.zero_count > 0.0;
     if is_float {
         histogram.count = floats.count;
@@ -74,5 +79,6 @@ fn read_fields(message: &[u8]) -> Result<Option<TimestampedHistogram>, WireError
         histogram.positive_buckets = floats.positive_buckets;
         histogram.negative_buckets = floats.negative_buckets;
     }
+
     Ok(is_native.then(|| TimestampedHistogram::new(histogram, !is_float)))
 }

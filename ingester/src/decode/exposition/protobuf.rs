@@ -34,6 +34,7 @@ pub(super) fn scan(
         timestamp_ms: None,
         series: SeriesTextBuilder::default(),
     };
+
     let mut rest = body;
     while !rest.is_empty() {
         let mut prefix = ProtoFields(rest);
@@ -42,6 +43,7 @@ pub(super) fn scan(
             .and_then(|length| prefix.0.split_at_checked(length))
             .ok_or("protobuf response is truncated")?;
         rest = remaining;
+
         scanner.family = &[];
         if let Err(reason) = scanner.scan_family(family) {
             let name = String::from_utf8_lossy(scanner.family);
@@ -116,11 +118,13 @@ impl<'a, V: ExpositionVisitor> FamilyScanner<'a, '_, V> {
         if !family.has(FAMILY_METRICS) {
             return Ok(());
         }
+
         let name = family.text(1)?;
         if name.is_empty() {
             return Err("the metric name is missing".to_owned());
         }
         self.family = name.as_bytes();
+
         // Each type has its own field in a `Metric` message.
         let (kind, value_field) = match family.varint(3)? {
             0 => (MetricKind::Counter, 3),
@@ -131,11 +135,13 @@ impl<'a, V: ExpositionVisitor> FamilyScanner<'a, '_, V> {
             5 => (MetricKind::GaugeHistogram, 7),
             other => return Err(format!("unknown metric type {other}")),
         };
+
         if self.visitor.wants_metadata() {
             let help = String::from_utf8_lossy(family.bytes(2).unwrap_or_default()).into_owned();
             let unit = String::from_utf8_lossy(family.bytes(5).unwrap_or_default()).into_owned();
             self.visitor.metadata(name, MetricMetadata { kind, unit, help });
         }
+
         messages(message, FAMILY_METRICS).try_for_each(|metric| self.scan_metric(metric, kind, value_field))
     }
 
@@ -147,6 +153,7 @@ impl<'a, V: ExpositionVisitor> FamilyScanner<'a, '_, V> {
             let label = MessageFields::read(label)?;
             self.series.add_label(label.bytes(1)?, label.bytes(2)?);
         }
+
         let message = metric.bytes(value_field)?;
         let value = MessageFields::read(message)?;
         match kind {
@@ -181,6 +188,7 @@ impl<'a, V: ExpositionVisitor> FamilyScanner<'a, '_, V> {
         let count = histogram.count()?;
         self.emit_float("_count", None, count, None)?;
         self.emit_float("_sum", None, histogram.double(2)?, None)?;
+
         for bucket in messages(message, BUCKETS) {
             let bucket = MessageFields::read(bucket)?;
             let bound = bucket.double(2)?;
@@ -190,6 +198,7 @@ impl<'a, V: ExpositionVisitor> FamilyScanner<'a, '_, V> {
                 return Ok(());
             }
         }
+
         // The last bucket is optional in this format.
         self.emit_float("_bucket", Some(("le", f64::INFINITY)), count, None)
     }
@@ -200,12 +209,14 @@ impl<'a, V: ExpositionVisitor> FamilyScanner<'a, '_, V> {
         if kind == MetricKind::GaugeHistogram {
             histogram.counter_reset_hint = CounterResetHint::Gauge;
         }
+
         let mut encoded: Vec<&[u8]> = messages(message, NATIVE_EXEMPLARS).collect();
         if encoded.is_empty() {
             for bucket in messages(message, BUCKETS) {
                 encoded.push(MessageFields::read(bucket)?.bytes(3)?);
             }
         }
+
         let mut exemplars = Vec::new();
         for exemplar in encoded {
             // Without timestamps, the exemplars of one series could not be deduplicated between scrapes.
@@ -214,6 +225,7 @@ impl<'a, V: ExpositionVisitor> FamilyScanner<'a, '_, V> {
             }
         }
         exemplars.sort_by_key(|exemplar| exemplar.t_ms);
+
         self.visitor.sample(ExposedSample {
             series: self.series.build(self.family, "", None),
             value: SampleValue::Histogram(Arc::new(histogram)),
@@ -244,12 +256,14 @@ fn decode_exemplar(message: &[u8], now_ms: i64) -> Result<Exemplar, String> {
     if message.len() > MAX_EXEMPLAR_BYTES {
         return Err(format!("exemplar exceeds the limit of {} KiB", MAX_EXEMPLAR_BYTES >> 10));
     }
+
     let exemplar = MessageFields::read(message)?;
     let mut pairs = Vec::new();
     for label in messages(message, LABELS) {
         let label = MessageFields::read(label)?;
         pairs.push((label.text(1)?, label.text(2)?));
     }
+
     let t_ms = if exemplar.has(3) {
         let timestamp = MessageFields::read(exemplar.bytes(3)?)?;
         let seconds = timestamp.varint(1)? as i64;
@@ -258,6 +272,7 @@ fn decode_exemplar(message: &[u8], now_ms: i64) -> Result<Exemplar, String> {
     } else {
         now_ms
     };
+
     let labels = build_labels(&mut pairs).map_err(|reason| format!("exemplar: {reason}"))?;
     Ok(Exemplar { labels, t_ms, value: exemplar.double(2)? })
 }

@@ -22,11 +22,13 @@ pub fn parse_series(series: &[u8]) -> Result<Vec<LabelPair<'_>>, String> {
     if series.len() > MAX_SERIES_BYTES {
         return Err(invalid(&format!("longer than the limit of {} MiB", MAX_SERIES_BYTES >> 20)));
     }
+
     let mut cursor = LineCursor::new(std::str::from_utf8(series).map_err(|_| invalid("not valid UTF-8"))?);
     let mut labels = cursor.read_series().map_err(|reason| invalid(&reason))?;
     if !cursor.rest().is_empty() {
         return Err(invalid(&format!("unexpected {:?}", truncate_for_message(cursor.rest()))));
     }
+
     labels.sort_unstable();
     if labels.first().is_some_and(|(name, _)| name.is_empty()) {
         return Err(invalid("a label name is empty"));
@@ -37,6 +39,7 @@ pub fn parse_series(series: &[u8]) -> Result<Vec<LabelPair<'_>>, String> {
     if !labels.iter().any(|(name, value)| *name == METRIC_NAME && !value.is_empty()) {
         return Err(invalid("the metric name is missing"));
     }
+
     Ok(labels)
 }
 
@@ -106,11 +109,13 @@ impl SeriesTextBuilder {
             text.extend_from_slice(suffix.as_bytes());
             text.extend_from_slice(b"\",");
         }
+
         text.extend_from_slice(&self.labels);
         if let Some((name, value)) = bound {
             format_bound(value, &mut self.bound);
             push_label(name.as_bytes(), self.bound.as_bytes(), text);
         }
+
         // Replace the last comma.
         text.pop();
         text.push(b'}');

@@ -60,6 +60,7 @@ pub(super) fn add_batch(
         resource.insert(0, service);
     }
     add_aliases(&mut resource, PROCESS_ALIASES);
+
     let mut by_scope: BTreeMap<(String, String), Vec<Span>> = BTreeMap::new();
     for mut span in spans {
         span.flags &= SAMPLED_FLAG;
@@ -68,6 +69,7 @@ pub(super) fn add_batch(
         span.events.iter_mut().for_each(|event| convert_log(event, !scope.name.is_empty()));
         by_scope.entry((scope.name, scope.version)).or_default().push(span);
     }
+
     let scope_spans = by_scope.into_iter().map(|((name, version), spans)| {
         let scope = InstrumentationScope { name, version, ..InstrumentationScope::default() };
         ScopeSpans { scope: Some(scope), spans, ..ScopeSpans::default() }
@@ -117,6 +119,7 @@ fn convert_tags(span: &mut Span) -> InstrumentationScope {
         }
         false
     });
+
     span.status = (status != Status::default()).then_some(status);
     add_aliases(&mut span.attributes, SPAN_ALIASES);
     scope

@@ -95,6 +95,7 @@ fn read_span(reader: &mut ThriftReader<'_>) -> Result<Span, Error> {
         }
         Ok(())
     })?;
+
     span.trace_id = trace_id.concat();
     span.end_time_unix_nano = span.start_time_unix_nano.saturating_add(duration_ns);
     Ok(span)
@@ -139,6 +140,7 @@ fn read_tag(reader: &mut ThriftReader<'_>) -> Result<KeyValue, Error> {
     let mut flag = false;
     let mut integer = 0;
     let mut bytes = Vec::new();
+
     reader.read_struct(|reader, field| {
         match field {
             (1, Binary) => key = reader.read_string()?,
@@ -152,6 +154,7 @@ fn read_tag(reader: &mut ThriftReader<'_>) -> Result<KeyValue, Error> {
         }
         Ok(())
     })?;
+
     let value = match tag_type {
         1 => Value::DoubleValue(double),
         2 => Value::BoolValue(flag),

@@ -140,6 +140,7 @@ impl<'a> ThriftReader<'a> {
         if depth > MAX_SKIP_DEPTH {
             return Err(invalid(format!("values are nested deeper than {MAX_SKIP_DEPTH} levels")));
         }
+
         match value_type {
             ThriftType::Bool => self.read_bool().map(drop),
             ThriftType::Byte => self.read_byte().map(drop),

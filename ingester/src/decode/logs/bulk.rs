@@ -110,6 +110,7 @@ impl FieldMapping {
             }
             _ => return false,
         };
+
         if entries().next().is_some() {
             *list = entries().map(metadata_name).collect();
         }
@@ -151,6 +152,7 @@ impl ItemResults {
         for (action, result) in &self.0 {
             items.push_str(if items.is_empty() { "{\"" } else { ",{\"" });
             items.push_str(action);
+
             let rejection = match result {
                 Ok(time_ms) => {
                     accepted.and_then(|accepted| timestamp_rejection(*time_ms, accepted)).map(Cow::Owned)
@@ -161,6 +163,7 @@ impl ItemResults {
                 items.push_str("\":{\"status\":201}}");
                 continue;
             };
+
             has_errors = true;
             items.push_str(
                 "\":{\"status\":400,\"error\":{\"type\":\"document_parsing_exception\",\"reason\":",
@@ -168,6 +171,7 @@ impl ItemResults {
             push_quoted(&reason, &mut items);
             items.push_str("}}}");
         }
+
         format!("{{\"took\":1,\"errors\":{has_errors},\"items\":[{items}]}}")
     }
 }
@@ -210,6 +214,7 @@ pub fn decode(
             items.0.push((action, Err("deleting individual log records is not supported".into())));
             continue;
         }
+
         let document = lines.next().ok_or_else(|| {
             Error::Invalid(format!("body ends after action {action:?}; expected a document line"))
         })?;
@@ -220,6 +225,7 @@ pub fn decode(
             items.0.push((action, Err(REASON.into())));
             continue;
         }
+
         fields.clear();
         let mut duplicate_names = Vec::new();
         let mut record_pairs = recycle_pairs(std::mem::take(&mut pairs));
@@ -234,6 +240,7 @@ pub fn decode(
             Ok(()) => Err(oversized_reason()),
             Err(reason) => Err(reason),
         };
+
         match result {
             Ok(Some(time_ns)) => items.0.push((action, Ok(time_ns.div_euclid(1_000_000)))),
             Ok(None) => items.0.push((action, Err("document exceeds a tenant limit".into()))),
@@ -246,6 +253,7 @@ pub fn decode(
         }
         pairs = recycle_pairs(record_pairs);
     }
+
     Ok(())
 }
 
@@ -295,6 +303,7 @@ fn flatten_members<'a>(
             (None, Some(key)) => fields.sanitize_name(key),
             (None, None) => fields.sanitize_name_copied(&key.unescape()),
         };
+
         let start = *json;
         let value = match json.next_token()? {
             JsonToken::Null => continue,
@@ -337,6 +346,7 @@ fn push_bulk_document(
             Some(pairs.remove(index).1)
         })
     };
+
     // A wildcard does not exclude the message, so that `ignore_fields=*` drops the metadata but not the text.
     let message = take_first(&mapping.message, &mapping.ignored);
     let time = take_first(&mapping.time, &[]);
@@ -347,6 +357,7 @@ fn push_bulk_document(
             None => return Ok(Err(format!("invalid timestamp {:?}", super::truncate_for_message(time)))),
         },
     };
+
     let mut labels = Vec::new();
     pairs.retain(|pair| {
         let is_label = mapping.stream.iter().any(|name| name == pair.0);
@@ -356,10 +367,12 @@ fn push_bulk_document(
         }
         !is_label && is_kept
     });
+
     let stream = match LogStream::new(labels) {
         Ok(stream) => stream,
         Err(reason) => return Ok(Err(reason)),
     };
+
     let is_accepted = match message {
         Some(message) => collector.push_record(&stream, time_ns, message, pairs, &RecordFields::default())?,
         None => {

@@ -38,6 +38,7 @@ pub(crate) fn edit_fields<'a>(
         is_changed: false,
         checkpoint: (0, 0),
     };
+
     let mut json = JsonReader::new(source);
     let mut unparsed = "";
     if editor
@@ -49,6 +50,7 @@ pub(crate) fn edit_fields<'a>(
         editor.out.truncate(out_offset);
         unparsed = &source[source_offset..];
     }
+
     EditedJson { text: editor.out, is_changed: editor.is_changed, unparsed }
 }
 
@@ -106,6 +108,7 @@ impl<'a> JsonEditor<'a> {
     ) -> Result<(), JsonError> {
         let outer_len = self.name.len();
         append_key(key, depth > 0, &mut self.name);
+
         let mut lookahead = *json;
         let replacement = match lookahead.next_token()? {
             JsonToken::Null => None,
@@ -116,6 +119,7 @@ impl<'a> JsonEditor<'a> {
                 edit(&self.name, lookahead.skip_value()?)
             }
         };
+
         if let Some(value) = replacement {
             let raw = json.skip_value()?;
             if !value.is_empty() {
@@ -128,6 +132,7 @@ impl<'a> JsonEditor<'a> {
             self.push_key(key);
             self.copy_value(json, depth + 1, edit)?;
         }
+
         self.name.truncate(outer_len);
         Ok(())
     }

@@ -116,6 +116,7 @@ impl JournalReader {
                     return Err(invalid_export("binary value is longer than its declared length"));
                 }
             };
+
             bytes = &bytes[consumed..];
         }
         Ok(())
@@ -260,9 +261,11 @@ impl<'a> JournalEntry<'a> {
             ("SYSLOG_IDENTIFIER", Some(identifier)) => self.identifier = identifier,
             _ => {}
         }
+
         if IGNORED_FIELDS.contains(&name) {
             return;
         }
+
         let value = match utf8_value {
             Some(value) => FieldText::Borrowed(value),
             None => fields.write_text(|out| out.push_str(&String::from_utf8_lossy(value))),

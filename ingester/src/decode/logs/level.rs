@@ -127,6 +127,7 @@ fn level_from_json(line: &str) -> Option<&'static str> {
     let mut object_depth = 0u32;
     let mut array_depth = 0u32;
     let mut nested_level: Option<(u32, &'static str)> = None;
+
     while let Some(byte) = bytes.get(offset) {
         offset += 1;
         match byte {
@@ -139,6 +140,7 @@ fn level_from_json(line: &str) -> Option<&'static str> {
                 // The line is truncated here, but a level found earlier still applies.
                 let Some(end) = find_string_end(bytes, offset) else { break };
                 offset = end;
+
                 let is_key = line.get(start..end - 1).is_some_and(|name| level_key_rank(name).is_some());
                 if array_depth > 0 || object_depth > MAX_JSON_KEY_DEPTH || !is_key {
                     continue;
@@ -146,6 +148,7 @@ fn level_from_json(line: &str) -> Option<&'static str> {
                 let Some(level) = string_value_after_key(line, offset).and_then(canonical_field_level) else {
                     continue;
                 };
+
                 if object_depth <= 1 {
                     return Some(level);
                 }
@@ -156,6 +159,7 @@ fn level_from_json(line: &str) -> Option<&'static str> {
             _ => {}
         }
     }
+
     nested_level.map(|(_, level)| level)
 }
 
@@ -185,6 +189,7 @@ fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
     let mut word_level = None;
     let mut quoted_until = 0;
     let mut previous = b' ';
+
     for (offset, byte) in bytes.iter().enumerate() {
         let preceding = std::mem::replace(&mut previous, *byte);
         match byte.to_ascii_lowercase() {
@@ -208,6 +213,7 @@ fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
             _ => {}
         }
     }
+
     word_level
 }
 

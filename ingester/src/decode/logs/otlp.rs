@@ -108,28 +108,34 @@ fn decode_scope_logs(
         }
         Ok(())
     })?;
+
     charge_attributes(&fields, collector)?;
     // Every scope repeats the resource's attributes, even if it has no records.
     collector.budget.charge(pair_bytes(resource_metadata) / FIELD_COST_DIVISOR)?;
+
     let mut duplicate_names = Vec::new();
     let mut shared = resource_metadata.to_vec();
     fields.append_to(&mut shared);
     sort_fields(&mut shared, &mut duplicate_names);
+
     let mut record_fields = RecordFields::default();
     for_each_message(bytes, 2, |record| {
         record_fields.clear();
         let OtlpRecord { time_ns, observed_ns, line } =
             OtlpRecord::decode(record, &mut record_fields).map_err(invalid_request)?;
+
         let timestamp_ns = if time_ns > 0 { time_ns } else { observed_ns };
         let Ok(timestamp_ns) = i64::try_from(timestamp_ns) else {
             collector
                 .reject(1, format!("record timestamp {timestamp_ns} is out of range (after the year 2262)"));
             return Ok(());
         };
+
         if observed_ns > 0 && observed_ns != timestamp_ns as u64 {
             let observed = record_fields.write_display(observed_ns);
             record_fields.push(FieldText::Borrowed("observed_timestamp"), observed);
         }
+
         let time_ns = if timestamp_ns > 0 { timestamp_ns } else { collector.now_ns };
         collector.push_record(stream, time_ns, record_fields.get(line), &shared, &record_fields).map(drop)
     })
@@ -157,6 +163,7 @@ impl<'a> OtlpRecord<'a> {
             }
         }
         record_fields.drop_repeated_keys();
+
         // The record's built-in fields are added last, so that they take precedence over attributes of the
         // same name.
         let mut message = protobuf::ProtoFields(bytes);
@@ -175,6 +182,7 @@ impl<'a> OtlpRecord<'a> {
                 _ => {}
             }
         }
+
         Ok(record)
     }
 }

@@ -50,6 +50,7 @@ fn decode_protobuf_stream(bytes: &[u8], collector: &mut RecordCollector<'_>) -> 
             _ => {}
         }
     }
+
     let labels = String::from_utf8_lossy(labels);
     let pairs = match labels::parse(&labels) {
         Ok(pairs) => pairs,
@@ -58,6 +59,7 @@ fn decode_protobuf_stream(bytes: &[u8], collector: &mut RecordCollector<'_>) -> 
             return Ok(());
         }
     };
+
     let stream = match LogStream::new(pairs.iter().map(|(name, value)| (*name, &**value)).collect()) {
         Ok(stream) => stream,
         Err(reason) => {
@@ -65,6 +67,7 @@ fn decode_protobuf_stream(bytes: &[u8], collector: &mut RecordCollector<'_>) -> 
             return Ok(());
         }
     };
+
     let mut message = protobuf::ProtoFields(bytes);
     let mut fields = RecordFields::default();
     while let Some((number, field)) = message.try_next().map_err(invalid_request)? {
@@ -127,6 +130,7 @@ fn decode_protobuf_entry<'a>(
             _ => {}
         }
     }
+
     let time = seconds.checked_mul(1_000_000_000).and_then(|time| time.checked_add(nanos));
     Ok((time, line))
 }
@@ -142,11 +146,13 @@ pub fn decode_json(body: &str, collector: &mut RecordCollector<'_>) -> Result<us
     if json.next_token()? != JsonToken::Object {
         return Err(Error::Invalid("body must be a JSON object with a \"streams\" field".to_owned()));
     }
+
     while let Some(name) = json.next_member(&mut is_first)? {
         if name.as_unescaped() != Some("streams") {
             json.skip_value()?;
             continue;
         }
+
         match json.next_token()? {
             JsonToken::Array => {
                 let mut is_first = true;
@@ -159,6 +165,7 @@ pub fn decode_json(body: &str, collector: &mut RecordCollector<'_>) -> Result<us
             _ => return Err(Error::Invalid("\"streams\" must be an array".to_owned())),
         }
     }
+
     json.expect_end()?;
     Ok(streams)
 }
@@ -180,6 +187,7 @@ fn decode_json_stream<'a>(
     if json.next_token()? != JsonToken::Object {
         return Err(Error::Invalid("each stream must be a JSON object".to_owned()));
     }
+
     let mut stream_fields = StreamFields::default();
     let mut is_first = true;
     while let Some(name) = json.next_member(&mut is_first)? {
@@ -192,6 +200,7 @@ fn decode_json_stream<'a>(
         }
         json.skip_value()?;
     }
+
     let Some((mut entries, is_legacy)) = stream_fields.entries else { return Ok(()) };
     let labels = match stream_fields
         .labels
@@ -204,11 +213,13 @@ fn decode_json_stream<'a>(
         Ok(stream) => stream,
         Err(reason) => return reject_all_entries(entries, reason, collector),
     };
+
     match entries.next_token()? {
         JsonToken::Array => {}
         JsonToken::Null => return Ok(()),
         _ => return Err(Error::Invalid("the values of a stream must be an array".to_owned())),
     }
+
     let mut fields = RecordFields::default();
     let mut is_first = true;
     while entries.next_element(&mut is_first)? {
@@ -220,6 +231,7 @@ fn decode_json_stream<'a>(
         } else {
             self::decode_json_entry(&mut entry, &mut fields)
         };
+
         match parsed? {
             Ok((time_ns, line)) => {
                 collector.push_record(&stream, time_ns, fields.get(line), &[], &fields)?;
@@ -268,6 +280,7 @@ fn decode_json_labels(mut json: JsonReader<'_>, is_legacy: bool) -> Result<CowLa
         }
         _ => return Err("stream labels must be a JSON object".to_owned()),
     }
+
     while let Some(name) = json.next_member(&mut is_first).map_err(to_reason)? {
         let value = match json.next_token().map_err(to_reason)? {
             JsonToken::String(value) => value.unescape(),
@@ -281,6 +294,7 @@ fn decode_json_labels(mut json: JsonReader<'_>, is_legacy: bool) -> Result<CowLa
                 ));
             }
         };
+
         labels::check_count(labels.len())?;
         labels.push((name.unescape(), value));
     }
@@ -303,6 +317,7 @@ fn decode_json_entry<'a>(
     if json.next_token()? != JsonToken::Array {
         return Ok(Err("entry must be an array of a timestamp and a line".to_owned()));
     }
+
     let mut next_item =
         || if json.next_element(&mut is_first)? { json.next_token().map(Some) } else { Ok(None) };
     let time = match next_item()? {
@@ -312,10 +327,12 @@ fn decode_json_entry<'a>(
     let Some(time_ns) = time else {
         return Ok(Err("entry timestamp must be a string of nanoseconds since the Unix epoch".to_owned()));
     };
+
     let Some(JsonToken::String(line)) = next_item()? else {
         return Ok(Err("entry line is missing or is not a string".to_owned()));
     };
     let line = unescaped_text(line, fields);
+
     let metadata = next_item()?;
     match metadata {
         None | Some(JsonToken::Null) => {}
@@ -326,6 +343,7 @@ fn decode_json_entry<'a>(
         }
         Some(_) => return Ok(Err("entry metadata must be a JSON object".to_owned())),
     }
+
     Ok(Ok((time_ns, line)))
 }
 
@@ -341,6 +359,7 @@ fn decode_json_metadata<'a>(
                 super::truncate_for_message(&name.unescape())
             )));
         };
+
         let name = match name.as_unescaped() {
             Some(name) => fields.sanitize_name(name),
             None => fields.sanitize_name_copied(&name.unescape()),
@@ -362,6 +381,7 @@ fn decode_legacy_entry<'a>(
     if json.next_token()? != JsonToken::Object {
         return Ok(Err("entry must be an object with \"ts\" and \"line\"".to_owned()));
     }
+
     while let Some(name) = json.next_member(&mut is_first)? {
         match (name.as_unescaped(), *json) {
             (Some("ts"), mut value_reader) => {
@@ -379,6 +399,7 @@ fn decode_legacy_entry<'a>(
         }
         json.skip_value()?;
     }
+
     Ok(match (time, line) {
         (Some(time_ns), Some(line)) => Ok((time_ns, unescaped_text(line, fields))),
         _ => Err("entry must have an RFC 3339 timestamp in \"ts\" and a string in \"line\"".to_owned()),

@@ -92,6 +92,7 @@ impl SyslogDecoder {
         let (priority, rest) = split_priority(message);
         let parsed = parse_rfc5424(rest)
             .unwrap_or_else(|| parse_rfc3164(rest, context.offset_seconds, collector.now_ns));
+
         let mut time_ns = parsed.time_ns.unwrap_or(collector.now_ns);
         if time_ns > collector.now_ns.saturating_add(MAX_FUTURE_NS) {
             time_ns = collector.now_ns;
@@ -102,9 +103,11 @@ impl SyslogDecoder {
             }
             time_ns = collector.now_ns;
         }
+
         let host = if parsed.host.is_empty() { context.address } else { parsed.host };
         let stream =
             LogStream::new(vec![("app_name", parsed.app), ("hostname", host)]).map_err(Error::Invalid)?;
+
         let mut fields = std::mem::take(&mut self.field_buffer).recycle();
         push_structured_data(parsed.structured_data, &mut fields);
         fields.push_borrowed("proc_id", parsed.proc_id);
@@ -115,12 +118,14 @@ impl SyslogDecoder {
         );
         fields.push_borrowed("severity", SEVERITIES[usize::from(priority & 7)]);
         fields.push_borrowed(super::LEVEL_FIELD, severity_to_level(priority & 7));
+
         if parsed.time_ns.is_some_and(|sent_ns| sent_ns != time_ns) {
             fields.push_borrowed("original_timestamp", parsed.timestamp);
         }
         if context.is_truncated {
             fields.push_borrowed("truncated", "true");
         }
+
         collector.push_record(&stream, time_ns, parsed.text, &[], &fields)?;
         self.field_buffer = fields.recycle();
         Ok(())
@@ -152,12 +157,14 @@ fn parse_rfc5424(message: &str) -> Option<SyslogFields<'_>> {
     let rest = message.strip_prefix("1 ")?;
     let (time, rest) = split_word(rest);
     let time_ns = if time == "-" { None } else { Some(parse_date_time(time)?) };
+
     let nil_to_empty = |text| if text == "-" { "" } else { text };
     let (host, rest) = split_word(rest);
     let (app, rest) = split_word(rest);
     let (proc_id, rest) = split_word(rest);
     let (msg_id, rest) = split_word(rest);
     let (structured_data, text) = split_structured_data(rest);
+
     Some(SyslogFields {
         time_ns,
         timestamp: time,
@@ -176,6 +183,7 @@ fn split_structured_data(text: &str) -> (&str, &str) {
     if let Some(rest) = text.strip_prefix('-') {
         return ("", rest.strip_prefix(' ').unwrap_or(rest));
     }
+
     let mut is_in_element = false;
     let mut is_quoted = false;
     let mut is_escaped = false;
@@ -190,6 +198,7 @@ fn split_structured_data(text: &str) -> (&str, &str) {
             _ => return (&text[..offset], text[offset..].strip_prefix(' ').unwrap_or(&text[offset..])),
         }
     }
+
     // Unterminated structured data is treated as message text.
     if is_in_element { ("", text) } else { (text, "") }
 }
@@ -201,6 +210,7 @@ fn push_structured_data<'a>(structured_data: &'a str, fields: &mut RecordFields<
         let Some(end) = element.find([' ', ']']) else { return };
         let outer = fields.sanitize_name(&element[..end]);
         rest = &element[end..];
+
         while let Some(parameter) = rest.strip_prefix(' ') {
             let Some((name, value)) = parameter.split_once("=\"") else { return };
             let name = fields.nested_name(outer, name.trim());
@@ -214,6 +224,7 @@ fn push_structured_data<'a>(structured_data: &'a str, fields: &mut RecordFields<
             fields.push(name, value_text);
             rest = &value[end + 1..];
         }
+
         let Some(after_element) = rest.strip_prefix(']') else { return };
         rest = after_element;
     }
@@ -254,6 +265,7 @@ fn parse_rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> SyslogField
             }
         }
     };
+
     let timestamp = message[..message.len() - rest.len()].trim_end();
     let mut parsed = SyslogFields { time_ns, timestamp, text: rest, ..SyslogFields::default() };
     // Without a timestamp, a hostname cannot be distinguished from the first word of the text.
@@ -263,6 +275,7 @@ fn parse_rfc3164(message: &str, offset_seconds: i64, now_ns: i64) -> SyslogField
     {
         (parsed.host, parsed.text) = (host, rest);
     }
+
     if let Some((app, proc_id, text)) = split_tag(parsed.text) {
         (parsed.app, parsed.proc_id, parsed.text) = (app, proc_id, text);
     }
@@ -308,6 +321,7 @@ fn parse_bsd_timestamp(text: &str, offset_seconds: i64, now_ns: i64) -> Option<(
     let month = text.get(..3)?;
     let rest = text.get(3..)?.strip_prefix(' ')?;
     let month = MONTHS.iter().position(|name| *name == month)? as i64 + 1;
+
     let (day, rest) = split_word(rest.trim_start());
     let (clock, rest) = split_word(rest);
     let mut numbers = clock.trim_end_matches(':').splitn(3, ':').map(|part| part.parse::<f64>().ok());
@@ -318,6 +332,7 @@ fn parse_bsd_timestamp(text: &str, offset_seconds: i64, now_ns: i64) -> Option<(
         return None;
     }
     let time_of_day_ns = ((hour * 3600.0 + minute * 60.0 + second) * 1e6).round() as i64 * 1000;
+
     let day = day.parse().ok()?;
     let this_year = year_from_days(now_ns.div_euclid(86_400_000_000_000));
     let candidates = (this_year - 1..=this_year + 1).filter_map(|year| {

@@ -12,10 +12,12 @@ pub(crate) fn parse_rfc3339(text: &str) -> Option<i64> {
             .iter()
             .try_fold(0, |value, byte| byte.is_ascii_digit().then(|| value * 10 + i64::from(byte - b'0')))
     };
+
     if bytes.get(4) != Some(&b'-') || bytes.get(7) != Some(&b'-') {
         return None;
     }
     let mut seconds = days_since_epoch(number(0, 4)?, number(5, 2)?, number(8, 2)?)? * 86_400;
+
     let mut end: usize = 10;
     for (separator, max, unit_seconds) in [(b'T', 23, 3600), (b':', 59, 60), (b':', 60, 1)] {
         match bytes.get(end) {
@@ -26,12 +28,14 @@ pub(crate) fn parse_rfc3339(text: &str) -> Option<i64> {
         seconds += number(end + 1, 2).filter(|value| *value <= max)? * unit_seconds;
         end += 3;
     }
+
     let mut rest = &bytes[end..];
     let mut nanos = 0;
     let has_seconds = end == 19;
     if has_seconds && let Some(fraction) = rest.strip_prefix(b".").or_else(|| rest.strip_prefix(b",")) {
         (nanos, rest) = split_fraction(fraction);
     }
+
     let zone = rest.trim_ascii_start();
     if zone != b"UTC" {
         seconds -= parse_zone(zone)?;

@@ -62,6 +62,7 @@ fn validate_message(
     if is_materialized || std::ptr::eq(schema, &SPAN) {
         schema.charge(budget)?;
     }
+
     let mut fields = ProtoFields(bytes);
     while let Some((number, value)) = fields.try_next().map_err(invalid)? {
         // Unknown fields are valid, because clients may use a newer OTLP version.
@@ -109,6 +110,7 @@ fn validate_scalar(field: &FieldSchema, value: WireValue<'_>) -> Result<usize, W
         WireValue::Bytes(bytes) if field.repeated && bytes.len() % width == 0 => Ok(bytes.len()),
         _ => Err(WireError::WrongType(number)),
     };
+
     match (field.kind, value) {
         (FieldKind::Str, value) => Ok(value.try_str(number)?.len() + if field.repeated { 24 } else { 0 }),
         (FieldKind::Bytes | FieldKind::Id, value) => Ok(value.try_bytes(number)?.len()),

@@ -27,6 +27,7 @@ pub fn to_protobuf(signal: OtlpSignal, json: &[u8]) -> Result<Vec<u8>, Error> {
     let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
     let mut out = Vec::with_capacity(json.len() / 2);
     let invalid = |error| Error::Invalid(format!("body is not valid OTLP JSON: {error}"));
+
     // serde_json limits nesting to 128 levels.
     let mut deserializer = serde_json::Deserializer::from_slice(json);
     let stats = ParseStats::default();
@@ -34,6 +35,7 @@ pub fn to_protobuf(signal: OtlpSignal, json: &[u8]) -> Result<Vec<u8>, Error> {
         .deserialize(&mut deserializer)
         .map_err(invalid)?;
     deserializer.end().map_err(invalid)?;
+
     match stats.first_unknown_field.take() {
         Some(unknown) if !stats.has_items.get() => {
             let expected = signal.request_schema().fields.first().map_or("", |field| field.json_name);
@@ -84,6 +86,7 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
         if [&METRIC, &SPAN, &LOG_RECORD].iter().any(|item| std::ptr::eq(*item, schema)) {
             stats.has_items.set(true);
         }
+
         while let Some(name) = map.next_key::<std::borrow::Cow<'de, str>>()? {
             match schema.field_by_json_name(&name) {
                 Some(field) => {

@@ -86,10 +86,12 @@ fn decode_resource_spans(
             _ => {}
         }
     }
+
     let rewriter = DeepFlowRewriter::from_resource(&context.resource, budget)?;
     if let Some(rewriter) = &rewriter {
         context.resource = rewriter.resource.clone();
     }
+
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         if number == 2 {
@@ -117,6 +119,7 @@ fn decode_scope_spans(
             _ => {}
         }
     }
+
     let mut message = ProtoFields(bytes);
     let first_span_index = decoded.batch.spans.len();
     while let Some((number, field)) = message.try_next()? {
@@ -126,6 +129,7 @@ fn decode_scope_spans(
                 Some(rewriter) => rewriter.rewrite_span(field.try_bytes(number)?, budget)?,
                 None => body.slice_ref(field.try_bytes(number)?),
             };
+
             match decode_span(span, &context)? {
                 Ok(record) => decoded.batch.spans.push(record),
                 Err(reason) => {
@@ -154,6 +158,7 @@ fn decode_span(span: Bytes, context: &ScopeContext) -> Result<Result<SpanRecord,
             _ => {}
         }
     }
+
     let invalid_id = |id: &str, len: usize| {
         let name = super::super::labels::truncate_for_message(name);
         format!("span {name:?} has an invalid {id} ID; expected {len} bytes, not all zero")
@@ -164,6 +169,7 @@ fn decode_span(span: Bytes, context: &ScopeContext) -> Result<Result<SpanRecord,
     let Some(span_id) = parse_id::<8>(span_id) else {
         return Ok(Err(invalid_id("span", 8)));
     };
+
     let ScopeContext { resource, resource_schema_url, scope, scope_schema_url } = context.clone();
     Ok(Ok(SpanRecord {
         trace_id: TraceId(trace_id),

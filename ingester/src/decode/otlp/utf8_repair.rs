@@ -36,6 +36,7 @@ fn repair_message(
     out: &mut Vec<u8>,
 ) -> Option<bool> {
     let depth = depth.checked_sub(1)?;
+
     let mut fields = ProtoFields(bytes);
     let mut is_changed = false;
     while let Some((number, value)) = fields.try_next().ok()? {
@@ -56,5 +57,6 @@ fn repair_message(
             (_, WireValue::Fixed32(value)) => put::fixed32(number, value, out),
         }
     }
+
     Some(is_changed)
 }

@@ -84,6 +84,7 @@ impl<'a> CallFields<'a> {
             attributes
                 .extend(custom_value(&custom.nested(2)?).map(|value| attribute(&custom.text(1), value)));
         }
+
         attributes.extend(std::mem::take(&mut span.attributes));
         attributes.extend([attribute("pinpoint.service_type", Value::IntValue(self.service_type.into()))]);
         let method = attributes.resolve(self.method);
@@ -91,6 +92,7 @@ impl<'a> CallFields<'a> {
         for annotation in self.message.repeated(self.annotations_field) {
             attributes.add_annotation(&annotation?)?;
         }
+
         if span.name.is_empty() {
             span.name = match attributes.values.get(METHOD_ATTRIBUTE) {
                 Some(Value::StringValue(signature)) if !signature.is_empty() => {
@@ -99,16 +101,19 @@ impl<'a> CallFields<'a> {
                 _ => fallback_name(self.service_type),
             };
         }
+
         // Agents do not always set the error flag for a failed response.
         let min_error_status = if span.kind() == SpanKind::Client { 400 } else { 500 };
         let status = attributes.values.get(HTTP_STATUS_ATTRIBUTE);
         if self.has_error_flag || matches!(status, Some(Value::IntValue(code)) if *code >= min_error_status) {
             span.status = error_status("");
         }
+
         if self.message.has(self.exception_field) {
             let exception = self.message.nested(self.exception_field)?;
             add_exception(attributes.resolve(exception_class(&exception)), &exception.wrapped_text(2)?, span);
         }
+
         span.attributes = attributes.into_list();
         Ok(())
     }

@@ -25,6 +25,7 @@ pub(super) fn find_parents(events: impl Iterator<Item = (i32, i32)>) -> Vec<Even
             ancestors.clear();
         }
         next_sequence = sequence.wrapping_add(1);
+
         ancestors.truncate(ancestors.partition_point(|(_, ancestor_depth)| *ancestor_depth < depth));
         parents.push(match ancestors.last() {
             Some((parent, _)) => EventParent::Event(*parent),
@@ -33,6 +34,7 @@ pub(super) fn find_parents(events: impl Iterator<Item = (i32, i32)>) -> Vec<Even
         });
         ancestors.push((index, depth));
     }
+
     parents
 }
 

@@ -22,6 +22,7 @@ pub fn decode_exceptions(encoded: &[u8], agent: &Agent, out: &mut OtlpBuilder) -
     let report = Message::parse(encoded)?;
     let ids = RequestIds::from_message(&report, agent)?;
     out.budget.charge(2 * encoded.len())?;
+
     let mut records = Vec::new();
     for exception in report.repeated(1) {
         let exception = exception?;
@@ -37,6 +38,7 @@ pub fn decode_exceptions(encoded: &[u8], agent: &Agent, out: &mut OtlpBuilder) -
             ..LogRecord::default()
         });
     }
+
     out.add_logs(agent.resource.clone(), records)
 }
 

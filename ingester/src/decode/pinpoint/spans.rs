@@ -152,6 +152,7 @@ fn convert_span(message: &Message<'_>, ids: &RequestIds, agent: &Agent) -> Resul
     if is_span_id(message.int64(4)) {
         span.parent_span_id = pinpoint_call_span_id(message.int64(3)).to_vec();
     }
+
     let path = request.text(1);
     span.name = route_name(&path);
     span.set_kind(SpanKind::Server);
@@ -159,6 +160,7 @@ fn convert_span(message: &Message<'_>, ids: &RequestIds, agent: &Agent) -> Resul
         span.set_kind(SpanKind::Consumer);
         add_text(&mut span, "messaging.system", system);
     }
+
     add_text(&mut span, NATIVE_TRACE_ID_ATTRIBUTE, &ids.transaction);
     add_text(&mut span, if path.starts_with('/') { "url.path" } else { "pinpoint.rpc" }, &path);
     add_server_address(&mut span, &request.text(2));
@@ -171,12 +173,14 @@ fn convert_events(source: &SpanOrChunk<'_>, ids: &RequestIds, agent: &Agent) -> 
     let events = source.events()?;
     let (root, group) = source.root(ids)?;
     let parents = find_parents(events.iter().map(|event| (event.sequence, event.depth)));
+
     let mut spans = Vec::<Span>::new();
     let mut async_parents = Vec::new();
     let mut used_ids = BTreeSet::new();
     for (event, parent) in events.iter().zip(parents) {
         let call = CallFields::from_event(&event.message);
         let target = event.message.nested(12)?.nested(1)?;
+
         // A callee and an asynchronous chunk each compute the ID of their parent.
         let callee = target.int64(1);
         let async_id = event.message.int32(13);
@@ -186,26 +190,31 @@ fn convert_events(source: &SpanOrChunk<'_>, ids: &RequestIds, agent: &Agent) -> 
         let id = call_id
             .or(async_id)
             .unwrap_or_else(|| span_id(&[group.as_bytes(), &event.sequence.to_be_bytes()]));
+
         // An event cannot have both IDs, so an empty child takes the second one.
         if let Some(async_id) = call_id.and(async_id) {
             let child = new_span(ids, async_id, event.start_ms, 0);
             async_parents.push(Span { parent_span_id: id.to_vec(), name: "async".to_owned(), ..child });
         }
+
         let mut span = new_span(ids, id, event.start_ms, event.message.int32(4));
         span.parent_span_id = match parent {
             EventParent::Event(index) => spans[index].span_id.clone(),
             EventParent::Root | EventParent::Unknown => root.to_vec(),
         };
+
         add_text(&mut span, "pinpoint.event.root", &group);
         span.attributes.push(attribute("pinpoint.event.sequence", Value::IntValue(event.sequence.into())));
         span.attributes.push(attribute("pinpoint.event.depth", Value::IntValue(event.depth.into())));
         if parent == EventParent::Unknown {
             span.attributes.push(attribute("pinpoint.event.parent_unknown", Value::BoolValue(true)));
         }
+
         add_target(&mut span, ServiceCategory::from_code(call.service_type), &target);
         call.apply(agent, &mut span)?;
         spans.push(span);
     }
+
     spans.append(&mut async_parents);
     Ok(spans)
 }
@@ -215,6 +224,7 @@ fn add_target(span: &mut Span, category: ServiceCategory, target: &Message<'_>) 
     let endpoint = target.text(2);
     let destination = target.text(3);
     span.set_kind(category.event_kind(is_span_id(target.int64(1)), !destination.is_empty()));
+
     match category {
         _ if span.kind() == SpanKind::Internal => return,
         ServiceCategory::Database(system) => {
@@ -228,6 +238,7 @@ fn add_target(span: &mut Span, category: ServiceCategory, target: &Message<'_>) 
         }
         ServiceCategory::Other => add_text(span, "peer.service", &destination),
     }
+
     // For an HTTP call, the Node.js agent sends the caller's own address as the endpoint.
     add_server_address(span, if category == ServiceCategory::Other { &destination } else { &endpoint });
 }

@@ -94,6 +94,7 @@ fn read_value(
             Ok(None)
         };
     }
+
     Ok(Some(match stat_type {
         Ratio => message.double(field),
         Millis | TotalMillis => message.int64(field) as f64 / 1000.0,
@@ -117,11 +118,13 @@ fn build_metric((_, _, stat_type, name, label): &Stat, snapshot: &Message<'_>, v
         }
         _ => gauge(point),
     };
+
     let unit = match stat_type {
         Bytes => "By",
         Millis | TotalMillis => "s",
         Ratio => "1",
         _ => "",
     };
+
     Metric { name: format!("pinpoint.{name}"), unit: unit.to_owned(), data: Some(data), ..Metric::default() }
 }

@@ -64,6 +64,7 @@ impl DecodedProfile {
         let labels = merge_labels(&Labels::empty(), upload.labels.iter());
         let default_span = find_span(upload.labels.iter());
         let work_bytes = encoded_bytes(&upload.labels);
+
         Self {
             upload: ProfileUpload { labels, ..upload },
             default_span,
@@ -153,9 +154,11 @@ impl DecodedProfile {
         if value == 0 {
             return Ok(());
         }
+
         let label_set = self.intern_label_set(labels)?;
         let span = span.filter(|span| *span != SpanRef::default());
         let span = span.or_else(|| find_span(labels.iter().copied())).or(self.default_span);
+
         let values = self.values.entry((type_index, label_set)).or_default();
         let previous_len = values.len();
         let sum = values.entry((stack, span)).or_default();
@@ -163,6 +166,7 @@ impl DecodedProfile {
         if values.len() == previous_len {
             return Ok(());
         }
+
         self.sample_count += 1;
         if self.sample_count > self.limits.max_samples {
             return Err(Error::TooLarge(format!(
@@ -171,6 +175,7 @@ impl DecodedProfile {
                 self.limits.max_samples
             )));
         }
+
         let header = match previous_len {
             0 => header_bytes(&self.types[type_index], &self.label_sets[label_set]),
             _ => 0,
@@ -183,6 +188,7 @@ impl DecodedProfile {
     fn intern_label_set(&mut self, labels: &[(&str, &str)]) -> Result<usize, Error> {
         check_label_count(labels.len())?;
         self.charge(0, labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum())?;
+
         self.key_buffer.clear();
         for (name, value) in labels.iter().filter(|(name, _)| !is_id_label(name)) {
             for text in [name, value] {
@@ -194,9 +200,11 @@ impl DecodedProfile {
         if let Some(index) = self.label_set_by_key.get(&self.key_buffer) {
             return Ok(*index);
         }
+
         let key_bytes = self.key_buffer.len() + ENTRY_BYTES;
         let base_bytes = encoded_bytes(&self.upload.labels) + self.upload.labels.len() * ENTRY_BYTES;
         self.charge(key_bytes, key_bytes + base_bytes)?;
+
         let merged = merge_labels(&self.upload.labels, labels.iter().copied());
         let index = *self.label_set_by_labels.entry(merged.clone()).or_insert(self.label_sets.len());
         if index == self.label_sets.len() {
@@ -209,6 +217,7 @@ impl DecodedProfile {
                 self.limits.max_label_sets
             )));
         }
+
         self.label_set_by_key.insert(self.key_buffer.clone(), index);
         Ok(index)
     }
@@ -227,16 +236,19 @@ impl DecodedProfile {
             };
             Profile::from_samples(header, samples)
         };
+
         let mut profiles = Vec::with_capacity(values.len());
         for (index, profile_type) in types.iter().enumerate() {
             if !values.keys().any(|(type_index, _)| *type_index == index) {
                 profiles.push(build(profile_type, &upload.labels, Vec::new()));
             }
         }
+
         for ((type_index, label_set), rows) in values {
             let samples = rows.into_iter().map(|((stack, span), value)| (stack, span, value)).collect();
             profiles.push(build(&types[type_index], &label_sets[label_set], samples));
         }
+
         profiles.sort_unstable_by(|a, b| a.header.labels.cmp(&b.header.labels));
         ProfileChunk { symbols: interner.into_symbols(), profiles }
     }

@@ -38,6 +38,7 @@ pub fn decode(
                 .to_owned(),
         ));
     }
+
     let scale = match profile_type.sample_type() {
         "cpu" | "wall" => 1_000_000_000 / u64::from(params.sample_rate_hz.max(1)),
         _ => 1,
@@ -45,6 +46,7 @@ pub fn decode(
     let upload = params.to_upload(&[body, profile_type.as_str().as_bytes()], 0, 0);
     let mut profile = DecodedProfile::new(upload, limits);
     let type_index = profile.add_type(profile_type)?;
+
     let mut frames = Vec::new();
     let mut is_empty = true;
     for (index, line) in text.lines().flat_map(|line| line.split('\r')).map(trim_line).enumerate() {
@@ -53,15 +55,18 @@ pub fn decode(
         }
         let counted = if has_counts { split_count(line) } else { Some((line, 1)) };
         let (stack, count) = counted.ok_or_else(|| count_error(index + 1, line))?;
+
         frames.clear();
         for frame in stack.split(';').map(str::trim).filter(|frame| !frame.is_empty()) {
             limits.check_stack_depth(frames.len() + 1)?;
             frames.push(profile.intern_frame(parse_frame(frame))?);
         }
+
         let stack = profile.intern_stack(&frames)?;
         profile.add_sample(type_index, stack, count.saturating_mul(scale), None, &[])?;
         is_empty = false;
     }
+
     if is_empty {
         return Err(Error::EmptyRequest("body contains no stacks".to_owned()));
     }

@@ -59,6 +59,7 @@ pub fn decode(
     limits.check_size(recording.len() + labels.len())?;
     let mut budget = ExpansionBudget::new(limits.max_bytes);
     let contexts = LabelContexts::parse(labels, &mut budget)?;
+
     let mut decoder = RecordingDecoder {
         profile: DecodedProfile::new(upload.clone(), limits),
         contexts,
@@ -71,6 +72,7 @@ pub fn decode(
         frames: HashMap::default(),
         stacks: HashMap::default(),
     };
+
     let mut input = Cursor(recording);
     loop {
         let chunk = JfrChunk::read(&mut input, &mut decoder.budget)?;
@@ -137,6 +139,7 @@ impl RecordingDecoder<'_> {
             EventKind::MonitorEnter => (MUTEX, chunk.ticks_to_ns(amount(FieldName::Duration))),
             EventKind::ThreadPark => (BLOCK, chunk.ticks_to_ns(amount(FieldName::Duration))),
         };
+
         self.add_sample(chunk, event, count_type, 1)?;
         self.add_sample(chunk, event, amount_type, value)
     }
@@ -168,6 +171,7 @@ impl RecordingDecoder<'_> {
             || (self.wall_period_ns.is_some() && state != ThreadState::Default);
         let wall_period_ns = self.wall_period_ns.filter(|period| is_wall && *period > 0);
         let time_ns = count.saturating_mul(wall_period_ns.unwrap_or(self.period_ns));
+
         if is_wall {
             self.add_sample(chunk, event, WALL, time_ns)?;
         }

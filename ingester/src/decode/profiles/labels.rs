@@ -34,6 +34,7 @@ pub(super) fn merge_labels<'a>(base: &'a Labels, pairs: impl Iterator<Item = (&'
         if name.is_empty() || value.is_empty() || name.starts_with("__") {
             continue;
         }
+
         // A name that was sent in its valid form takes precedence over one that becomes equal to it.
         if is_valid_label_name(name) {
             merged.insert(name.to_owned(), value);
@@ -43,6 +44,7 @@ pub(super) fn merge_labels<'a>(base: &'a Labels, pairs: impl Iterator<Item = (&'
             merged.entry(sanitized).or_insert(value);
         }
     }
+
     merged.retain(|name, _| !is_id_label(name));
     merged.extend(base.iter().map(|(name, value)| (name.to_owned(), value)));
     for (source, target) in SOURCE_LABELS {
@@ -50,6 +52,7 @@ pub(super) fn merge_labels<'a>(base: &'a Labels, pairs: impl Iterator<Item = (&'
             merged.entry(target.to_owned()).or_insert(value);
         }
     }
+
     let pairs: Vec<(String, &str)> = merged.into_iter().collect();
     Labels::from_sorted(&pairs)
 }

@@ -32,6 +32,7 @@ pub fn find_parts<'a, const N: usize>(
     let delimiter = delimiter.as_bytes();
     let mut parts: [Option<&'a [u8]>; N] = [None; N];
     let finder = memmem::Finder::new(delimiter);
+
     // The first delimiter needs no line break before it.
     let start =
         memmem::find(body, &delimiter[2..]).ok_or_else(|| invalid("the boundary is not in the body"))?;
@@ -40,6 +41,7 @@ pub fn find_parts<'a, const N: usize>(
         let end = finder.find(rest).ok_or_else(|| invalid("the closing boundary is missing"))?;
         let part = &rest[..end];
         rest = &rest[end + delimiter.len()..];
+
         let headers_end = memmem::find(part, b"\r\n\r\n").ok_or_else(|| invalid("a part has no headers"))?;
         let headers = String::from_utf8_lossy(&part[..headers_end]);
         let name = headers.lines().find_map(|line| {
@@ -50,12 +52,14 @@ pub fn find_parts<'a, const N: usize>(
                 None
             }
         });
+
         if let Some(index) = names.iter().position(|wanted| Some(*wanted) == name)
             && parts[index].replace(&part[headers_end + 4..]).is_some()
         {
             return Err(invalid(&format!("the part {} is repeated; send one per request", names[index])));
         }
     }
+
     Ok(parts)
 }
 

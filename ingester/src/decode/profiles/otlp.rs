@@ -36,10 +36,12 @@ pub fn decode(
     let dictionary = Dictionary::parse(request, &mut budget)?;
     let request_id = ProfileId::from_content(&[request]);
     let mut decoder = RequestDecoder { dictionary, budget, limits, now_ms, request_id, profile_count: 0 };
+
     for_each_message(request, 1, |resource_profiles| {
         let [resource] = read_fields(resource_profiles)?;
         let attributes = decoder.resource_attributes(resource.bytes());
         decoder.budget.check()?;
+
         for_each_message(resource_profiles, 2, |scope_profiles| {
             for_each_message(scope_profiles, 2, |profile| {
                 decoder.budget.charge_bytes(PROFILE_OVERHEAD_BYTES)?;
@@ -48,6 +50,7 @@ pub fn decode(
                     Err(error) => Err(error.clone()),
                 };
                 decoder.budget.check()?;
+
                 match decoded {
                     Ok(decoded) => sink.push_profile(decoded)?,
                     Err(error) => sink.reject_profile(error.to_string()),
@@ -90,6 +93,7 @@ impl<'a> RequestDecoder<'a> {
             0 => self.now_ms,
             time_ns => (time_ns / 1_000_000).cast_signed(),
         };
+
         let mut id = ProfileId(parse_id(id.bytes(), "profile")?);
         if id == ProfileId::default() {
             let position = self.profile_count.to_le_bytes();
@@ -100,12 +104,14 @@ impl<'a> RequestDecoder<'a> {
                 time.as_slice(),
             ]);
         }
+
         let labels = self.profile_labels(message, resource)?.finish();
         // The sample rate is not used, because `scale` converts counts.
         let upload =
             ProfileUpload { labels, time_ms, duration_ns: duration_ns.number(), id, sample_rate_hz: 100 };
         let mut profile = DecodedProfile::new(upload, self.limits);
         let type_index = profile.add_type(profile_type)?;
+
         let mut samples =
             SampleDecoder::new(&self.dictionary, &mut self.budget, &mut profile, self.limits.max_stack_depth);
         let result = for_each_message(message, 2, |sample| samples.add_sample(sample, type_index, scale));
@@ -125,6 +131,7 @@ impl<'a> RequestDecoder<'a> {
         let (period_name, period_unit) = self.dictionary.value_type(period_type, &mut self.budget)?;
         let sample_type = (&*name, &*unit);
         let period_type = (&*period_name, &*period_unit);
+
         match (sample_type, period_type) {
             (("", _), _) => Err(Error::Invalid("profile has no sample type".to_owned())),
             // The eBPF profiler counts CPU samples.
@@ -142,12 +149,14 @@ impl<'a> RequestDecoder<'a> {
         for_each_varint(message, 11, |index| {
             push_attribute(&mut attributes, self.dictionary.string_attribute(index, &mut self.budget)?)
         })?;
+
         let mut labels = LabelsBuilder::new();
         for (key, value) in resource.iter().chain(&attributes) {
             self.budget.charge_bytes(size_of::<Attribute<'_>>() + key.len() + value.len())?;
             let key: &str = key;
             labels.set(if key == "service.name" { SERVICE_LABEL } else { key }, value);
         }
+
         if labels.get(SERVICE_LABEL).is_none() {
             // The default of the OpenTelemetry semantic conventions.
             let service = match labels.get("process.executable.name") {

@@ -57,6 +57,7 @@ impl UploadParams {
         let start_ns = self.from_ns.or((time_ns > 0).then_some(time_ns));
         let start_ns =
             start_ns.unwrap_or_else(|| self.until_ns.unwrap_or(self.arrival_ns).saturating_sub(duration_ns));
+
         let uuid = ProfileId::parse(&self.client_id).filter(|id| *id != ProfileId::default());
         let id = uuid.unwrap_or_else(|| {
             let times = [start_ns, duration_ns, i64::from(self.sample_rate_hz)].map(i64::to_le_bytes);
@@ -65,6 +66,7 @@ impl UploadParams {
             parts.extend_from_slice(content);
             ProfileId::from_content(&parts)
         });
+
         ProfileUpload {
             labels: self.labels.clone(),
             time_ms: start_ns.div_euclid(1_000_000),
@@ -101,6 +103,7 @@ pub fn parse_query(
     let get = |name: &str| pairs.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.trim());
     let (application, mut labels) = parse_name(get("name"))?;
     let (text_service, text_type) = split_type_suffix(application);
+
     let (format, service) = match get("format") {
         "" if is_multipart => (ProfileFormat::Pprof, application),
         "pprof" => (ProfileFormat::Pprof, application),
@@ -114,6 +117,7 @@ pub fn parse_query(
             )));
         }
     };
+
     // The last value of a label wins, so an explicit service label replaces the application name.
     labels.insert(0, (SERVICE_LABEL, service));
     let labels = Labels::from_pairs(labels);
@@ -122,6 +126,7 @@ pub fn parse_query(
             "the parameter name has no service; set it as in name=cart or name=cart{env=prod}".to_owned(),
         ));
     }
+
     let sample_rate_hz = match parse_sample_rate(get("sampleRate")) {
         // pprof has its own units.
         Err(_) if format == ProfileFormat::Pprof => DEFAULT_SAMPLE_RATE_HZ,

@@ -30,8 +30,10 @@ pub fn decode(message: &[u8], params: &UploadParams, limits: ProfileLimits) -> R
     if tables.sample_types.is_empty() {
         return Err(invalid("it has no sample types"));
     }
+
     let upload = params.to_upload(&[message], tables.time_ns, tables.duration_ns);
     let mut profile = DecodedProfile::new(upload, limits);
+
     let sample_types: Vec<(&str, &str)> =
         tables.sample_types.iter().map(|indexes| tables.string_pair(*indexes)).collect::<Result<_, _>>()?;
     let period_type = tables.string_pair(tables.period_type)?;
@@ -41,6 +43,7 @@ pub fn decode(message: &[u8], params: &UploadParams, limits: ProfileLimits) -> R
         let profile_type = derive_profile_type(params.labels.name(), sample_type, period_type, is_wall);
         type_indexes.push(profile.add_type(profile_type)?);
     }
+
     let mut reader = SampleReader { type_indexes, limits, ..SampleReader::default() };
     for sample in messages(message, 2) {
         reader.read(sample, &tables)?;
@@ -146,6 +149,7 @@ impl<'a> PprofTables<'a> {
             11 => self.period_type = read_varints(number, value, [1, 2])?,
             _ => {}
         }
+
         let entries = self.strings.len() + self.mappings.len() + self.locations.len() + self.functions.len();
         if entries > MAX_TABLE_ENTRIES {
             return Err(Error::TooLarge(format!(
@@ -178,6 +182,7 @@ impl<'a> PprofTables<'a> {
         let location =
             self.locations.get(&id).ok_or_else(|| invalid(format!("location {id} is not defined")));
         let (mapping, message) = *location?;
+
         let mut lines: Vec<[u64; 2]> = Vec::new();
         for_each_field(message, |number, value| {
             if number == 4 {
@@ -188,6 +193,7 @@ impl<'a> PprofTables<'a> {
         if lines.is_empty() {
             lines.push([0, 0]);
         }
+
         for (index, &[function_id, line]) in lines.iter().enumerate() {
             let (name, file) = match self.functions.get(&function_id) {
                 Some(indexes) => self.string_pair(*indexes)?,
@@ -200,6 +206,7 @@ impl<'a> PprofTables<'a> {
             } else {
                 Cow::Borrowed(name)
             };
+
             let line = u32::try_from(line).unwrap_or(0);
             let is_inlined = index + 1 < lines.len();
             frames.push(profile.intern_frame(Frame { function: &function, file, line, is_inlined })?);
@@ -229,6 +236,7 @@ impl<'a> SampleReader<'a> {
         self.location_ids.clear();
         self.values.clear();
         self.labels.clear();
+
         let limits = self.limits;
         let type_count = self.type_indexes.len();
         let wrong_count =
@@ -253,6 +261,7 @@ impl<'a> SampleReader<'a> {
             }
             _ => Ok(()),
         })?;
+
         if self.values.len() < type_count {
             return Err(wrong_count());
         }
@@ -267,6 +276,7 @@ impl<'a> SampleReader<'a> {
         if self.values.iter().all(|value| *value == 0) {
             return Ok(());
         }
+
         self.stack.clear();
         for id in &self.location_ids {
             let range = match self.resolved.get(id).cloned() {
@@ -281,6 +291,7 @@ impl<'a> SampleReader<'a> {
             self.stack.extend_from_slice(&self.location_frames[range]);
             self.limits.check_stack_depth(self.stack.len())?;
         }
+
         self.stack.reverse();
         let stack = profile.intern_stack(&self.stack)?;
         for (type_index, value) in self.type_indexes.iter().zip(&self.values) {

@@ -33,10 +33,12 @@ pub fn decode(
             pairs.push((String::from_utf8_lossy(name), String::from_utf8_lossy(value)));
             check_label_count(pairs.len())
         })?;
+
         // Building a label set from unsorted pairs takes quadratic time.
         pairs.sort();
         let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (&**name, &**value)));
         let mut params = UploadParams::new(labels, arrival_ns);
+
         for_each_message(series, 2, |upload| {
             let [pprof, id] = read_pair(upload)?;
             params.client_id = String::from_utf8_lossy(id).into_owned();
@@ -103,6 +105,7 @@ fn convert_message(json: &mut JsonReader<'_>, fields: &[JsonField]) -> Result<Ve
     if json.next_token()? != JsonToken::Object {
         return Err(invalid("expected a JSON object"));
     }
+
     let mut message = Vec::new();
     let mut is_first = true;
     while let Some(key) = json.next_member(&mut is_first)? {
@@ -111,6 +114,7 @@ fn convert_message(json: &mut JsonReader<'_>, fields: &[JsonField]) -> Result<Ve
             json.skip_value()?;
             continue;
         };
+
         match (field_type, json.next_token()?) {
             (_, JsonToken::Null) => {}
             (FieldType::Text, JsonToken::String(text)) => {
@@ -132,5 +136,6 @@ fn convert_message(json: &mut JsonReader<'_>, fields: &[JsonField]) -> Result<Ve
             _ => return Err(invalid(&format!("{name} has the wrong JSON type"))),
         }
     }
+
     Ok(message)
 }

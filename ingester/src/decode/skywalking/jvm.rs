@@ -89,10 +89,12 @@ pub fn decode_jvm_metrics(encoded: &[u8], out: &mut OtlpBuilder) -> Result<(), E
     let resource = ServiceInstance::read(&collection, 2).resource()?;
     // Each metric scans the snapshots. Charging for the scans bounds their time.
     out.budget.charge(encoded.len().saturating_mul(METRICS.len()))?;
+
     for snapshot in collection.repeated(1) {
         let snapshot = snapshot?;
         let mut metrics = Vec::new();
         out.budget.charge(ITEM_BYTES)?;
+
         for &(group_field, value_field, value_type, name, label) in METRICS {
             // Several pools or collectors can have the same type.
             let mut sums = BTreeMap::<_, f64>::new();
@@ -104,11 +106,13 @@ pub fn decode_jvm_metrics(encoded: &[u8], out: &mut OtlpBuilder) -> Result<(), E
                     *sums.entry(label.read(&group)).or_default() += value;
                 }
             }
+
             let time_ms = snapshot.int64(1);
             metrics.extend(
                 sums.into_iter().map(|(label, sum)| value_type.build_metric(name, label, time_ms, sum)),
             );
         }
+
         out.add_metrics(resource.clone(), metrics)?;
     }
     Ok(())

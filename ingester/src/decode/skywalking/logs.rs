@@ -29,6 +29,7 @@ impl LogDecoder {
     pub fn decode(&mut self, encoded: &[u8], out: &mut OtlpBuilder) -> Result<(), Error> {
         let message = Message::parse(encoded)?;
         self.sender.update(ServiceInstance::read(&message, 2));
+
         let mut tags = TagList::read(&message.nested(7)?, 1, TAG_RENAMES, &mut out.budget)?;
         // The endpoint is not inherited, because agents omit it for the lines outside a request.
         tags.insert_missing("endpoint", &message.text(4));
@@ -37,10 +38,12 @@ impl LogDecoder {
             severity_text: tags.take("level").unwrap_or_default(),
             ..LogRecord::default()
         };
+
         let body = message.nested(5)?;
         if let Some(field) = CONTENT_FIELDS.into_iter().find(|field| body.has(*field)) {
             record.body = string_value(body.wrapped_text(field)?.into_owned());
         }
+
         let context = message.nested(6)?;
         let native_id = context.text(1);
         let segment_id = context.text(2);
@@ -54,6 +57,7 @@ impl LogDecoder {
                 record.span_id = agent_ids::skywalking_span_id(&segment_id, span_number).to_vec();
             }
         }
+
         record.attributes = tags.into_attributes();
         out.add_logs(self.sender.resource()?, vec![record])
     }

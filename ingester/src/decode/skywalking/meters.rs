@@ -43,6 +43,7 @@ impl MeterDecoder {
         if message.int64(5) > 0 {
             self.time_ms = message.int64(5);
         }
+
         let is_histogram = message.has(2);
         let meter = message.nested(if is_histogram { 2 } else { 1 })?;
         let attributes = TagList::read(&meter, 2, &[], &mut out.budget)?.into_attributes();
@@ -59,6 +60,7 @@ impl MeterDecoder {
         } else {
             gauge(number_point(attributes, self.time_ms, meter.double(3)))
         };
+
         let metric = Metric { name: meter.text(1).into_owned(), data: Some(data), ..Metric::default() };
         out.add_metrics(self.sender.resource()?, vec![metric])
     }
@@ -95,6 +97,7 @@ fn convert_buckets(histogram: &Message<'_>, budget: &mut DecodeBudget) -> Result
         buckets.push((lower_bound, count.cast_unsigned()));
     }
     buckets.sort_by(|left, right| left.0.total_cmp(&right.0));
+
     let mut point = HistogramDataPoint::default();
     let mut bucket_count = 0u64;
     for (lower_bound, count) in buckets {
@@ -105,6 +108,7 @@ fn convert_buckets(histogram: &Message<'_>, budget: &mut DecodeBudget) -> Result
         bucket_count = bucket_count.saturating_add(count);
         point.count = point.count.saturating_add(count);
     }
+
     point.bucket_counts.push(bucket_count);
     Ok(point)
 }

@@ -85,6 +85,7 @@ impl<'a> SegmentHeader<'a> {
         let mut span = describe_span(message, budget)?;
         span.trace_id = self.trace_id.0.to_vec();
         span.span_id = skywalking_span_id(&self.segment_id, number).to_vec();
+
         if parent_number >= 0 && parent_number != number {
             span.parent_span_id = skywalking_span_id(&self.segment_id, parent_number).to_vec();
         } else {
@@ -96,6 +97,7 @@ impl<'a> SegmentHeader<'a> {
                 span.attributes.push(attribute("skywalking.segment.truncated", Value::BoolValue(true)));
             }
         }
+
         for reference in message.repeated(5) {
             budget.charge(ITEM_BYTES)?;
             self.add_reference(&reference?, &mut span);

@@ -52,6 +52,7 @@ pub(super) fn describe_span(message: &Message<'_>, budget: &mut DecodeBudget) ->
         (EXIT_SPAN, _) => SpanKind::Client,
         _ => SpanKind::Internal,
     };
+
     let mut tags = TagList::read(message, 12, tag_renames(layer), budget)?;
     tags.insert_missing("skywalking.layer", layer);
     let peer = message.text(7);
@@ -61,6 +62,7 @@ pub(super) fn describe_span(message: &Message<'_>, budget: &mut DecodeBudget) ->
         let host = peer.rsplit_once(':').filter(|_| has_port).map_or(&*peer, |(host, _)| host);
         tags.insert_missing("client.address", host.trim_matches(['[', ']']));
     }
+
     let start_ns = to_nanos(message.int64(3));
     let end_ns = to_nanos(message.int64(4)).max(start_ns);
     let is_error = message.int64(11) != 0;
@@ -73,12 +75,14 @@ pub(super) fn describe_span(message: &Message<'_>, budget: &mut DecodeBudget) ->
         status: is_error.then(|| Status { code: StatusCode::Error.into(), message: String::new() }),
         ..Span::default()
     };
+
     if kind != SpanKind::Server {
         add_server_address(&mut span, &peer);
     }
     if let component @ 1.. = message.int64(10) {
         span.attributes.push(attribute("skywalking.component.id", Value::IntValue(component)));
     }
+
     for log in message.repeated(13) {
         let log = log?;
         budget.charge(ITEM_BYTES)?;

@@ -33,6 +33,7 @@ impl TagList {
                 tags.push((key.to_owned(), value.into_owned()));
             }
         }
+
         tags.sort_by(|left, right| left.0.cmp(&right.0));
         tags.dedup_by(|(key, value), (previous_key, joined)| {
             let is_repeated = key == previous_key;

@@ -29,10 +29,12 @@ impl NameKind {
         if self.is_valid(name.as_bytes()) {
             return Ok(name);
         }
+
         let truncated = truncate_for_message(name);
         if truncated.contains(is_curly_quote) {
             return Err(format!("{truncated:?} contains a curly quote; use a straight quote (\")"));
         }
+
         Err(match self {
             Self::Metric => format!(
                 "invalid metric name {truncated:?}; if a name starts with a digit or has characters \
@@ -99,6 +101,7 @@ impl<'a> LineCursor<'a> {
             if self.accept('}') {
                 return Ok(());
             }
+
             let is_quoted = self.rest.starts_with('"');
             let name = if is_quoted {
                 self.read_quoted()?
@@ -108,12 +111,14 @@ impl<'a> LineCursor<'a> {
                 self.rest = rest.trim_start();
                 Cow::Borrowed(NameKind::Label.validate(name)?)
             };
+
             if is_quoted && (self.rest.starts_with(',') || self.rest.starts_with('}')) {
                 out.push((Cow::Borrowed(METRIC_NAME), name));
             } else {
                 self.expect('=')?;
                 out.push((name, self.read_quoted()?));
             }
+
             if !self.accept(',') && !self.rest.starts_with('}') {
                 return Err("expected a comma or closing brace after a label".to_owned());
             }
@@ -127,6 +132,7 @@ impl<'a> LineCursor<'a> {
                 None => "label value must be in double quotes".to_owned(),
             });
         };
+
         let mut escaped = false;
         for (offset, c) in inside.char_indices() {
             match c {
@@ -138,6 +144,7 @@ impl<'a> LineCursor<'a> {
                 _ => escaped = false,
             }
         }
+
         Err(match inside.chars().find(|c| is_curly_quote(*c)) {
             Some(curly) => {
                 format!("unterminated string; replace the curly quote {curly} with a straight quote (\")")
@@ -169,6 +176,7 @@ pub(crate) fn unescape(text: &str) -> Cow<'_, str> {
     if !text.contains('\\') {
         return Cow::Borrowed(text);
     }
+
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();
     while let Some(c) = chars.next() {

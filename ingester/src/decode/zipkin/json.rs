@@ -144,6 +144,7 @@ impl JsonSpan {
                     .to_owned(),
             );
         }
+
         let name = self.name.unwrap_or_default();
         let with_span_name = |reason: String| format!("span {:?}: {reason}", truncate_for_message(&name));
         let kind = match self.kind.as_deref() {
@@ -157,6 +158,7 @@ impl JsonSpan {
                 return Err(with_span_name(format!("unknown kind {:?}", truncate_for_message(unknown))));
             }
         };
+
         let annotation = |annotation: JsonAnnotation| {
             Ok((parse_micros("timestamp", &annotation.timestamp)?, annotation.value.unwrap_or_default()))
         };

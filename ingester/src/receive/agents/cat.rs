@@ -76,9 +76,11 @@ async fn enqueue_trees(
         if unread.is_empty() {
             return Ok(());
         }
+
         if unread.len() < buffer.len() {
             (buffer, reservation) = (unread.to_vec(), context.ingester.in_flight.begin_buffering());
         }
+
         let bytes = read_more(context, connection).await?;
         let backoff = WriteBackoff::new(RETRY_TIMEOUT, &context.shutdown);
         while let Err(error) = reservation.grow(bytes.len()) {

@@ -39,12 +39,14 @@ where
     if !tricord_http_server::is_grpc(request.headers()) {
         return tricord_http_server::grpc_only_response();
     }
+
     let result = match GrpcCall::new(&context, request) {
         Ok(call) => tokio::spawn(handler(call))
             .await
             .unwrap_or_else(|error| Err(Error::Internal(format!("gRPC handler failed: {error}")))),
         Err(error) => Err(error),
     };
+
     match result {
         Ok(message) => grpc_framing::success_response(&message),
         Err(error) => grpc_framing::error_response(&error),
@@ -138,6 +140,7 @@ impl GrpcCall {
         let mut unreserved_bytes = self.buffer.len();
         let shutdown = self.context.shutdown.clone();
         let body_timeout = self.context.ingester.config.body_timeout.into();
+
         while size < TARGET_BATCH_BYTES {
             let backoff = WriteBackoff::new(RETRY_TIMEOUT, &shutdown);
             let message = loop {
@@ -147,12 +150,14 @@ impl GrpcCall {
                     Err(error) => backoff.wait(error).await?,
                 }
             };
+
             if let Some(message) = message {
                 size += message.len() + MESSAGE_OVERHEAD_BYTES;
                 batch.messages.push(message);
                 linger_end.get_or_insert_with(|| Instant::now() + BATCH_LINGER);
                 continue;
             }
+
             let timeout =
                 linger_end.map_or(body_timeout, |end| end.saturating_duration_since(Instant::now()));
             let frame = tokio::select! {
@@ -160,6 +165,7 @@ impl GrpcCall {
                 frame = body::next_data_frame(&mut self.body, timeout) => frame,
                 () = shutdown.cancelled() => Err(unavailable("the ingester is shutting down".to_owned())),
             };
+
             match frame {
                 Ok(Some(data)) => {
                     unreserved_bytes = data.len();
@@ -190,17 +196,20 @@ impl GrpcCall {
             reservation.grow(*unreserved_bytes)?;
             *unreserved_bytes = 0;
         }
+
         let Some(header) = self.buffer.first_chunk() else { return Ok(None) };
         let (compression, length) = grpc_framing::parse_frame_header(*header, self.compression)?;
         let limit = self.context.ingester.config.max_body_bytes.as_usize();
         if length > limit {
             return Err(body::too_large(limit));
         }
+
         let frame_bytes = FRAME_HEADER_BYTES + length;
         let Some(payload) = self.buffer.get(FRAME_HEADER_BYTES..frame_bytes) else { return Ok(None) };
         if compression == ContentEncoding::None {
             return Ok(Some(self.buffer.split_to(frame_bytes).freeze().slice(FRAME_HEADER_BYTES..)));
         }
+
         // Decompression reserves and allocates in steps that are far larger than a typical message, so the batch
         // keeps only the message's actual size.
         let payload = Bytes::copy_from_slice(payload);

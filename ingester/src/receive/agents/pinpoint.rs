@@ -175,9 +175,11 @@ async fn load_metadata(
         keys
     };
     let keys = context.ingester.run_cpu_work(&context.tenant, cost, collect).await;
+
     let stored_keys: BTreeSet<String> = keys.iter().map(MetadataKey::to_string).collect();
     let mut texts = context.ingester.agent_dictionary.lookup(dictionary, stored_keys).await;
     context.ingester.metrics.unresolved_names.inc_by(keys.len().saturating_sub(texts.len()) as u64);
+
     agent.clone().with_metadata(
         keys.into_iter().filter_map(|key| Some((key, texts.remove(&key.to_string())?))).collect(),
     )

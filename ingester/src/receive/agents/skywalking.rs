@@ -79,6 +79,7 @@ async fn receive(call: GrpcCall, message_type: MessageType) -> Result<Vec<u8>, E
         MessageType::KeepAlive => skywalking::decode_keep_alive(message, received_ms, out),
         MessageType::Ignored => Ok(()),
     };
+
     match message_type {
         MessageType::Ignored => call.discard().await,
         MessageType::SegmentCollection => call.write_unary(decoder).await,

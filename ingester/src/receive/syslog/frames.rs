@@ -53,6 +53,7 @@ impl FrameDecoder {
                     if end.is_none() && rest.len() <= MAX_MESSAGE_BYTES {
                         return None;
                     }
+
                     let frame_len = end.unwrap_or(rest.len()).min(MAX_MESSAGE_BYTES);
                     let message = rest[..frame_len].to_vec();
                     self.is_skipping_line = end != Some(frame_len);

@@ -118,6 +118,7 @@ impl JobConfig {
         if self.name().is_empty() {
             return Err(ValidationError::for_section("job_name is required"));
         }
+
         let scheme =
             self.scheme.take().map_or_else(|| "http".to_owned(), |scheme| scheme.to_ascii_lowercase());
         if !matches!(scheme.as_str(), "http" | "https") {
@@ -125,6 +126,7 @@ impl JobConfig {
         }
         reject_histogram_conversion(self.convert_classic_histograms_to_nhcb)?;
         self.validate_static_targets()?;
+
         Ok(ScrapeJob {
             name: self.name().to_owned(),
             sources: self.take_discovery_config().into_sources(dir).map_err(ValidationError::for_section)?,
@@ -159,9 +161,11 @@ impl JobConfig {
             job.filter(|limit| *limit > 0).or(global).unwrap_or_default()
         };
         let bytes = |size: Option<BinarySize>| size.map(|size| size.0);
+
         let native_histograms = is_enabled(self.scrape_native_histograms.or(global.scrape_native_histograms));
         let protocols = self.scrape_protocols.as_deref().or(global.scrape_protocols.as_deref());
         let protocols = protocols.unwrap_or(ScrapeProtocol::defaults(native_histograms));
+
         // A job with its own validation scheme does not inherit the escaping scheme.
         let escaping = match self.metric_name_validation_scheme {
             Some(validation) => NameEscaping::resolve(self.metric_name_escaping_scheme, Some(validation))?,
@@ -171,6 +175,7 @@ impl JobConfig {
             )?,
         };
         let accept = accept_header(protocols, escaping)?;
+
         Ok(ScrapeSettings {
             honor_labels: is_enabled(self.honor_labels),
             honor_timestamps: self.honor_timestamps.is_none_or(|value| value.0),

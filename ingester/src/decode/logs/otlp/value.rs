@@ -76,6 +76,7 @@ fn push_flattened<'a>(
         fields.push(name, value);
         return Ok(());
     };
+
     let remaining_depth = max_depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH))?;
     let mut message = protobuf::ProtoFields(members);
     while let Some((number, field)) = message.try_next()? {
@@ -106,6 +107,7 @@ fn value_to_text<'a>(
     {
         return Ok(FieldText::Borrowed(""));
     }
+
     Ok(match value {
         AnyValueRef::Empty => FieldText::Borrowed(""),
         AnyValueRef::Text(text) => FieldText::Borrowed(text),
@@ -136,6 +138,7 @@ fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Resul
         AnyValueRef::List(values) => {
             let mut message = protobuf::ProtoFields(values);
             let remaining_depth = remaining_depth()?;
+
             out.push('[');
             let start = out.len();
             while let Some((number, field)) = message.try_next()? {
@@ -157,6 +160,7 @@ fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Resul
                     sorted.insert(key, value);
                 }
             }
+
             out.push('{');
             for (index, (key, value)) in sorted.into_iter().enumerate() {
                 out.push_str(if index > 0 { "," } else { "" });

@@ -22,20 +22,24 @@ pub(super) fn parse(text: &str) -> Result<Vec<(&str, Cow<'_, str>)>, String> {
             super::super::truncate_for_message(text)
         ))
     };
+
     let trimmed = text.trim();
     let Some(mut rest) = trimmed.strip_prefix('{').and_then(|rest| rest.strip_suffix('}')) else {
         return syntax_error(text);
     };
+
     let mut pairs = Vec::new();
     loop {
         rest = rest.trim_start();
         if rest.is_empty() {
             return Ok(pairs);
         }
+
         let Some((name, value)) = rest.split_once('=') else { return syntax_error(rest) };
         let Some((value, after_value)) = split_quoted(value.trim_start()) else { return syntax_error(value) };
         check_count(pairs.len())?;
         pairs.push((name.trim_end(), value));
+
         rest = after_value.trim_start();
         match rest.strip_prefix(',') {
             Some(more) => rest = more,
@@ -50,11 +54,13 @@ fn split_quoted(text: &str) -> Option<(Cow<'_, str>, &str)> {
     if let Some(raw) = text.strip_prefix('`') {
         return raw.split_once('`').map(|(value, rest)| (Cow::Borrowed(value), rest));
     }
+
     let inside = text.strip_prefix('"')?;
     let end = inside.find(['"', '\\'])?;
     if inside.as_bytes()[end] == b'"' {
         return Some((Cow::Borrowed(&inside[..end]), &inside[end + 1..]));
     }
+
     let mut out = Vec::from(&inside.as_bytes()[..end]);
     let mut rest = &inside[end..];
     loop {
@@ -92,6 +98,7 @@ fn push_escape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
             return Some(rest);
         }
     };
+
     let value = u32::from_str_radix(digit_text.get(..digits)?, radix).ok()?;
     if matches!(kind, b'u' | b'U') {
         let c = char::from_u32(value).unwrap_or(char::REPLACEMENT_CHARACTER);

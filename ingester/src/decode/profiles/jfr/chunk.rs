@@ -63,6 +63,7 @@ impl<'a> JfrChunk<'a> {
                 "unsupported JFR version {major}.{minor}; use version 1 or 2"
             )));
         }
+
         let size = header.fixed(8)?;
         let _checkpoint_offset = header.fixed(8)?;
         let metadata_offset = header.fixed(8)?;
@@ -72,6 +73,7 @@ impl<'a> JfrChunk<'a> {
         if ticks_per_second == 0 {
             return Err(malformed("chunk has no clock frequency"));
         }
+
         let bytes = recording.bytes(size)?;
         let mut events = Cursor(bytes);
         let mut metadata = Cursor(bytes);
@@ -79,6 +81,7 @@ impl<'a> JfrChunk<'a> {
         metadata.bytes(metadata_offset)?;
         let metadata = Metadata::parse(metadata, budget)?;
         let mut chunk = Self { metadata, events, ticks_per_second, pools: ConstantPools::default() };
+
         // Checkpoints also link to each other, but a sequential scan cannot loop or read a byte twice.
         while !events.0.is_empty() {
             if let (CHECKPOINT_EVENT_ID, checkpoint) = events.event()? {
@@ -92,6 +95,7 @@ impl<'a> JfrChunk<'a> {
         // The start time, duration and offset of the previous checkpoint, then the checkpoint's type.
         input.skip_varints(3)?;
         input.bytes(1)?;
+
         let pools = &mut self.pools;
         for _ in 0..input.varint()? {
             let class = self.metadata.class(input.varint()?)?;
@@ -116,6 +120,7 @@ impl<'a> JfrChunk<'a> {
                     }
                     _ => false,
                 };
+
                 if is_new {
                     budget.charge_entry()?;
                 }

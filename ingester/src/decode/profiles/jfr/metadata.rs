@@ -182,6 +182,7 @@ impl Metadata {
         }
         // The start time, duration and metadata ID.
         input.skip_varints(3)?;
+
         let mut strings = Vec::new();
         for _ in 0..input.varint()? {
             budget.charge_entry()?;
@@ -191,6 +192,7 @@ impl Metadata {
             let string = usize::try_from(index).ok().and_then(|index| strings.get(index));
             string.map(|string| &**string).ok_or_else(|| malformed("metadata string index is out of range"))
         };
+
         let mut classes: Vec<(u64, ClassLayout)> = Vec::new();
         let mut unread_elements = 1u64;
         while unread_elements > 0 {
@@ -210,10 +212,12 @@ impl Metadata {
                     _ => {}
                 }
             }
+
             unread_elements = (unread_elements - 1).saturating_add(input.varint()?);
             if !matches!(element, "class" | "field") {
                 continue;
             }
+
             budget.charge_entry()?;
             budget.charge_bytes(id.len())?;
             let class_id = id.parse::<u64>().map_err(|_| malformed("class ID is not a number"))?;
@@ -225,6 +229,7 @@ impl Metadata {
                 class.fields.push(FieldLayout { name, class_id, is_pooled, is_array });
             }
         }
+
         Ok(Self { classes: classes.into_iter().collect() })
     }
 
@@ -247,6 +252,7 @@ impl Metadata {
             record.0[FieldName::Value as usize] = value;
             return Ok(record);
         }
+
         for field in &class.fields {
             let length = if field.is_array { input.varint()? } else { 1 };
             let start = input.0;
@@ -254,6 +260,7 @@ impl Metadata {
             if scalar.is_none() {
                 self.skip_values(field, length, input)?;
             }
+
             let bytes = &start[..start.len() - input.0.len()];
             let objects = ObjectArray { class_id: field.class_id, length, input: Cursor(bytes) };
             record.0[field.name as usize] = scalar.unwrap_or(FieldValue::Objects(objects));
@@ -296,6 +303,7 @@ impl Metadata {
                 }
                 fields
             };
+
             if let Some((first, rest)) = fields.split_first() {
                 levels.push((first, if first.is_array { input.varint()? } else { 1 }, rest));
             }

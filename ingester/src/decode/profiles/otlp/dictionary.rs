@@ -64,6 +64,7 @@ impl<'a> Dictionary<'a> {
                 )));
             }
         };
+
         // A lookup takes time even if the entry is empty.
         budget.charge_bytes(size_of::<&[u8]>() + entry.len())?;
         Ok(entry)

@@ -67,6 +67,7 @@ impl<'a> SampleDecoder<'a> {
         if let Some(stack) = self.stacks.get(&index) {
             return Ok(*stack);
         }
+
         let mut frames: Vec<FrameId> = Vec::new();
         let entry = self.dictionary.entry(DictionaryTable::Stack, index, self.budget)?;
         for_each_varint(entry, 1, |location| {
@@ -74,6 +75,7 @@ impl<'a> SampleDecoder<'a> {
             if frames.len() > self.max_stack_depth {
                 return Ok(());
             }
+
             if !self.locations.contains_key(&location) {
                 let location_frames = self.intern_location(location)?;
                 self.locations.insert(location, location_frames);
@@ -81,6 +83,7 @@ impl<'a> SampleDecoder<'a> {
             frames.extend_from_slice(&self.locations[&location]);
             Ok(())
         })?;
+
         self.budget.charge_bytes(size_of_val(frames.as_slice()))?;
         frames.reverse();
         let stack = self.profile.intern_stack(&frames)?;
@@ -92,6 +95,7 @@ impl<'a> SampleDecoder<'a> {
     fn intern_location(&mut self, index: u64) -> Result<Vec<FrameId>, Error> {
         let location = self.dictionary.entry(DictionaryTable::Location, index, self.budget)?;
         let [mapping_index] = read_fields(location)?;
+
         let mut lines: Vec<&[u8]> = Vec::new();
         for_each_message::<Error>(location, 3, |line| {
             if lines.len() <= self.max_stack_depth {
@@ -102,12 +106,14 @@ impl<'a> SampleDecoder<'a> {
         if lines.is_empty() {
             lines.push(&[]);
         }
+
         let mut frames = Vec::with_capacity(lines.len());
         for (position, line) in lines.iter().enumerate() {
             let [function_index, line] = read_fields(line)?;
             let function =
                 self.dictionary.entry(DictionaryTable::Function, function_index.number(), self.budget)?;
             let [name, system_name, file] = read_fields(function)?;
+
             let mut name = self.dictionary.string(name.number(), self.budget)?;
             if name.is_empty() {
                 name = self.dictionary.string(system_name.number(), self.budget)?;
@@ -118,6 +124,7 @@ impl<'a> SampleDecoder<'a> {
                 let [_, _, _, binary] = read_fields(mapping)?;
                 name = Cow::Owned(unsymbolized_name(&self.dictionary.string(binary.number(), self.budget)?));
             }
+
             let file = self.dictionary.string(file.number(), self.budget)?;
             let line = u32::try_from(line.number()).unwrap_or(0);
             let is_inlined = position + 1 < lines.len();
@@ -142,6 +149,7 @@ fn sample_value(sample: &[u8]) -> Result<u64, Error> {
         sum = Some(sum.unwrap_or(0).saturating_add(value));
         Ok(())
     })?;
+
     let timestamps: u64 = ProtoFields(sample)
         .map(|field| match field {
             (5, WireValue::Bytes(packed)) => packed.len() as u64 / 8,
@@ -149,6 +157,7 @@ fn sample_value(sample: &[u8]) -> Result<u64, Error> {
             _ => 0,
         })
         .sum();
+
     // Before version 1.10, the values were field 2. Accepting such samples would silently store nothing.
     sum.or((timestamps > 0).then_some(timestamps)).ok_or_else(|| {
         Error::Invalid("sample has neither values nor timestamps; use OTLP 1.10 or later".to_owned())
