@@ -63,6 +63,7 @@ impl BoundListeners {
         let http = bind(&settings.http_listen, "--http-listen").await?;
         let rpc =
             if role.is_stateful() { Some(bind(&settings.rpc_listen, "--rpc-listen").await?) } else { None };
+
         let ingester_listeners = if role.has_ingester() {
             let mut optional = Vec::new();
             for (protocol, address) in settings.optional_listeners()? {
@@ -77,6 +78,7 @@ impl BoundListeners {
         } else {
             None
         };
+
         let postgres = postgres::bind(role, settings).await?;
         Ok(Self { http, rpc, postgres, ingester_listeners })
     }
@@ -104,6 +106,7 @@ impl BoundListeners {
                 );
             }
         }
+
         for listener in self.ingester_listeners.iter().flat_map(|listeners| &listeners.optional) {
             let address = listener.local_addr()?;
             let is_authenticated = requires_auth && listener.supports_authentication();
@@ -111,6 +114,7 @@ impl BoundListeners {
                 tracing::warn!(%address, "listener accepts unauthenticated writes; restrict network access");
             }
         }
+
         if let Some(rpc) = self.rpc.as_ref().filter(|_| !has_rpc_tls)
             && is_exposed(rpc)?
         {
@@ -131,6 +135,7 @@ impl BoundListeners {
             Some(rpc) => rpc.local_addr()?,
             None => http,
         };
+
         let rpc = match settings.advertise.as_str() {
             "" if listen.ip().is_unspecified()
                 && matches!(role, ProcessRole::Querier | ProcessRole::Metadata) =>
@@ -144,6 +149,7 @@ impl BoundListeners {
             "" => listen.to_string(),
             advertised => advertised.to_owned(),
         };
+
         let host = rpc.rsplit_once(':').map_or(rpc.as_str(), |(host, _)| host);
         Ok(NodeAddress {
             role: role.as_str().to_owned(),
@@ -163,11 +169,13 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
              one role to join that cluster (tricord querier, ingester or proxy)"
         );
     }
+
     let files = RoleFiles::load(role, &process.settings)?;
     if !process.settings.scrape_config.as_os_str().is_empty() {
         scrape::ignore_reload_signal()?;
     }
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
+
     let web_config = WebConfigFile::open(&process.settings.web_config)?;
     let access = AccessFile::open(&process.settings.access)?;
     let rpc_tls = web_config::load_rpc_tls(&process.settings.rpc_tls)?;
@@ -175,6 +183,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     let requires_auth =
         access.is_some() || web_config.as_ref().is_some_and(|file| file.parsed.requires_authentication());
     listeners.warn_if_unauthenticated(requires_auth, rpc_tls.is_some())?;
+
     // Apply TLS and authentication before any port serves requests.
     if let Some(file) = web_config {
         auth::watch_web_config(file, &mut process);
@@ -185,6 +194,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     if let Some(file) = access {
         auth::watch_access(file, &mut process);
     }
+
     let address = listeners.advertised_address(role, &process.settings)?;
     if process.settings.zone.is_empty() && std::env::var_os("TRICORD_ZONE").is_some() {
         tracing::warn!(
@@ -193,6 +203,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         );
     }
     tracing::info!(role = role.as_str(), version = address.version, http = address.http, "starting");
+
     let BoundListeners { http, rpc, postgres, ingester_listeners } = listeners;
     // The OTLP listeners already have their authenticator, so this applies only to the HTTP port.
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
@@ -200,6 +211,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         process.client_auth = process.client_auth.with_browser_policy(policy);
     }
     process.serve_http(http);
+
     // A shutdown must not wait for a long WAL replay to finish.
     let started = tokio::select! {
         started = start_roles(role, &mut process, &address, rpc, postgres, ingester_listeners, files) => started,
@@ -223,6 +235,7 @@ async fn start_roles(
     files: RoleFiles,
 ) -> Result<()> {
     let trace_rules = files.trace_rules.map(|file| trace_sampling::watch_rules(file, process));
+
     let mut grpc = Routes::default();
     let cluster = match role {
         ProcessRole::All | ProcessRole::Metadata => {
@@ -238,12 +251,14 @@ async fn start_roles(
         }
         _ => ClusterHandle::connect(&process.settings.metadata)?,
     };
+
     cluster.register_metrics(&mut process.metrics.registry());
     credentials::watch_tokens(process, &cluster);
     if !matches!(role, ProcessRole::All | ProcessRole::Metadata) {
         let cluster_for_check = cluster.clone();
         process.health.add_check("metadata", move || cluster_for_check.check_connectivity());
     }
+
     let startup_gate = StartupGate::default();
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
         grpc = grpc.add_service(DataNodeServer::service(startup_gate.service()));
@@ -252,6 +267,7 @@ async fn start_roles(
     // node may be waiting for `cluster recover`, which reads the node's shard map. Both commands connect to
     // this listener.
     serve_rpc(process, rpc, grpc);
+
     let mut local_data_node = None;
     let mut replay_check = None;
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
@@ -265,6 +281,7 @@ async fn start_roles(
         }
         process.on_close("data node", async move { Ok(querier.stop().await?) });
     }
+
     let mut routes = Router::new();
     let otlp_ports = ingester_listeners.as_ref().map(OtlpPorts::from_listeners).transpose()?;
     let ingester = match role.has_ingester() {
@@ -273,6 +290,7 @@ async fn start_roles(
     };
     let scrape_targets = scrape::start(files.scrape_config, process, &ingester, address);
     routes = routes.merge(targets::routes(role, process, &cluster, address, scrape_targets));
+
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let proxy = start_proxy(role, process, &cluster)?;
         // Apply the members before the ruler starts, so that no rule is evaluated on local data only.
@@ -283,6 +301,7 @@ async fn start_roles(
                 proxy.engine().set_federation(config.connect(&metrics));
             });
         }
+
         routes = routes.merge(whoami::routes(&process.settings, proxy.clone(), otlp_ports));
         routes = routes.merge(trace_sampling::routes(&proxy, trace_rules));
         if let Some(is_replayed) = replay_check {
@@ -291,6 +310,7 @@ async fn start_roles(
         local_data_node.into_iter().for_each(|(node, service)| proxy.scatter().set_local(node, service));
         #[cfg(feature = "sql")]
         postgres::start(postgres_listener, process, &proxy);
+
         let query_routes = match files.ruler {
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
             None => proxy.router(),
@@ -300,6 +320,7 @@ async fn start_roles(
         let ui_routes = tricord_ui::routes(tricord_proxy::not_found);
         routes = routes.merge(ui_routes.method_not_allowed_fallback(tricord_proxy::method_not_allowed));
     }
+
     heartbeat::start(process, cluster.clone(), address.clone(), ingester.clone());
     self_monitoring::start(process, role.as_str(), address.http.clone(), ingester);
     process.set_routes(role, routes);
@@ -349,6 +370,7 @@ async fn start_querier(
         scheduler: process.scheduler.clone(),
         cold_storage: process.settings.cold_storage()?,
     };
+
     tricord_querier::start_with_gate(startup_gate, config, deps, process.backend_shutdown.clone())
         .await
         .context("data node")
@@ -368,6 +390,7 @@ fn start_ingester(
         scheduler: process.scheduler.clone(),
     };
     let ingester = Ingester::new(process.settings.ingester.clone(), deps);
+
     // Apply the log rules before any listener starts, so that no record bypasses them.
     if let Some(file) = log_rules {
         let ingester = ingester.clone();
@@ -375,6 +398,7 @@ fn start_ingester(
             ingester.set_log_rules(rules);
         });
     }
+
     *routes = std::mem::take(routes).merge(tricord_ingester::router(ingester.clone()));
     let cluster_for_check = cluster.clone();
     process.health.add_check("shard map", move || match cluster_for_check.map().is_placed() {
@@ -385,6 +409,7 @@ fn start_ingester(
                 .to_owned())
         }
     });
+
     if let Some(listeners) = listeners {
         let server = ingester.clone();
         let metrics = process.metrics.clone();
@@ -412,6 +437,7 @@ fn start_proxy(role: ProcessRole, process: &ProcessContext, cluster: &ClusterHan
             limits.for_tenant(tenant).to_overrides()
         }),
     };
+
     let proxy = Proxy::new(config, deps).context("query proxy")?;
     let proxy_for_check = proxy.clone();
     process.health.add_check("proxy", move || proxy_for_check.ready());

@@ -112,6 +112,7 @@ impl Config {
         {
             return invalid("the advertised address must have the form host:port; set --advertise");
         }
+
         if self.node_lease.as_millis() < 200 {
             return invalid("node_lease must be at least 200 ms, or busy nodes would be considered dead");
         }
@@ -127,6 +128,7 @@ impl Config {
                 "heartbeat_interval must be positive, and election_timeout at least three times as long",
             );
         }
+
         validate_bootstrap(&self.bootstrap_params(String::new()))
     }
 
@@ -182,6 +184,7 @@ pub(crate) fn validate_bootstrap(bootstrap: &BootstrapParams) -> Result<(), Erro
             bootstrap.min_insync, bootstrap.replicas
         ));
     }
+
     let mut members = bootstrap.members.clone();
     members.sort();
     members.dedup();

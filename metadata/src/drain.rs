@@ -30,6 +30,7 @@ pub(crate) fn validate(
     if !state.data_nodes().any(|info| info.id == node) {
         return Err(Error::new(ErrorKind::NotFound, format!("data node {node} not found")));
     }
+
     let other_nodes = count_other_usable_nodes(state, node);
     let summary = format!("draining node {node} would leave {other_nodes} live data nodes");
     if other_nodes < state.min_insync as usize {
@@ -39,6 +40,7 @@ pub(crate) fn validate(
         );
         return Err(Error::new(ErrorKind::Invalid, message));
     }
+
     let replicas = (state.replicas as usize).min(other_nodes + 1);
     if other_nodes < replicas && !allow_fewer_copies {
         let message = format!(
@@ -47,10 +49,12 @@ pub(crate) fn validate(
         );
         return Err(Error::new(ErrorKind::Conflict, message));
     }
+
     if let Some(unreported) = input.disk_usage.unreported.first() {
         let message = format!("data node {unreported} has not reported its disk usage yet");
         return Err(Error::new(ErrorKind::Unavailable, message));
     }
+
     let unmovable = placement::unmovable_shards(state, input, node);
     if !unmovable.is_empty() {
         let message = format!(
@@ -77,11 +81,13 @@ fn describe_capacity_shortfall(
     };
     let others = state.data_nodes().filter(|other| other.id != node && !other.draining);
     let others = others.filter(|other| unmovable.iter().any(|shard| is_missing_replica(other, shard)));
+
     let describe_node = |other: &NodeInfo| match input.disk_usage.capacities.get(&other.id) {
         _ if !other.alive => format!("node {} is unreachable", other.id),
         Some(capacity) => format!("node {} has capacity for {} more", other.id, format_bytes(*capacity)),
         None => format!("node {} has not reported its disk usage", other.id),
     };
+
     let size = unmovable.iter().map(|shard| input.disk_usage.replica_size(*shard)).sum();
     let capacities = others.map(describe_node).collect::<Vec<_>>().join(", ");
     format!("{} of data that does not fit on any other data node ({capacities})", format_bytes(size))
@@ -122,6 +128,7 @@ pub(crate) fn describe_blockers(state: &ClusterState, input: &PlacementInput, no
         if !config.has_replica(node) && !targets.contains(&node) {
             continue;
         }
+
         let missing =
             targets.iter().filter(|target| !config.in_sync.contains(target) || !state.is_alive(**target));
         let dead_targets =
@@ -134,10 +141,12 @@ pub(crate) fn describe_blockers(state: &ClusterState, input: &PlacementInput, no
             _ => dead.extend(dead_targets),
         }
     }
+
     // Shards that still target this node are blocked only if they fit nowhere else. The others are about to
     // be reassigned.
     let unmovable = if staying > 0 { placement::unmovable_shards(state, input, node) } else { Vec::new() };
     about_to_move += staying - staying.min(unmovable.len());
+
     let mut reasons = Vec::new();
     let shards =
         |count: usize| if count == 1 { "1 shard is".to_owned() } else { format!("{count} shards are") };

@@ -174,27 +174,32 @@ impl LeaderController {
         if self.term != Some(term) || was_stalled {
             self.reset_timers(state, term, now);
         }
+
         self.processes.expire(now);
         self.track_new_nodes(state, now);
         self.track_drains(state);
+
         if state.version != self.map_version {
             self.map_version = state.version;
             if self.moving_shards.is_empty() {
                 self.last_change = now;
             }
         }
+
         let moving_count = self.moving_shards.len();
         self.moving_shards.retain(|shard| !is_fully_placed(state, *shard));
         if self.moving_shards.len() < moving_count {
             // Give the removed replica time to learn of its removal before the shard changes again.
             self.last_move = Some(now);
         }
+
         let liveness = self.update_liveness(state, now);
         if !liveness.is_empty() {
             self.moving_shards.clear();
             self.last_change = now;
             return vec![MetadataCommand::Liveness(liveness)];
         }
+
         let removable = self.removable_nodes(state, now);
         if !removable.is_empty() {
             return vec![MetadataCommand::RemoveNodes(removable)];
@@ -253,6 +258,7 @@ impl LeaderController {
                 changes.push((*id, is_alive));
             }
         }
+
         self.dead_since.retain(|id, _| state.nodes.contains_key(id));
         self.declared_gone.retain(|id| state.nodes.contains_key(id));
         self.last_heartbeats.retain(|id, _| state.nodes.contains_key(id));
@@ -306,6 +312,7 @@ impl LeaderController {
             if has_enough_nodes { self.initial_placement_delay } else { self.initial_placement_delay * 5 };
         let may_move = self.last_move.is_none_or(|last_move| now.duration_since(last_move) >= MOVE_INTERVAL);
         let may_rebalance = may_move && now.duration_since(self.last_change) >= self.rebalance_delay;
+
         let input = PlacementInput {
             may_place_initially: now.duration_since(self.last_node_added) >= placement_delay,
             may_rebalance,
@@ -313,11 +320,13 @@ impl LeaderController {
             weights: if may_rebalance { self.shard_weights(state) } else { BTreeMap::new() },
             ..self.placement_input(state, now)
         };
+
         let changes = placement::plan(state, &input);
         if changes.is_empty() {
             self.log_node_shortage(state, &input);
             return Vec::new();
         }
+
         if input.may_rebalance && is_primary_move(state, &changes) {
             self.last_move = Some(now);
             // The map change caused by this move must not restart the `rebalance_delay` timer.

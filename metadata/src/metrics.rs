@@ -90,12 +90,15 @@ impl MemberMetrics {
         self.leader.set(leadership.leader as i64);
         self.is_leader.set(i64::from(leadership.is_leader));
         self.applied_index.set(leadership.applied as i64);
+
         self.nodes.set(state.nodes.len() as i64);
         self.nodes_alive.set(state.nodes.values().filter(|node| node.info.alive).count() as i64);
         self.map_version.set(state.version as i64);
+
         let without_primary =
             state.shards.iter().filter(|shard| !shard.primary.is_some_and(|node| state.is_alive(node)));
         self.shards_without_primary.set(without_primary.count() as i64);
+
         let count_live =
             |nodes: &[tricord_model::NodeId]| nodes.iter().filter(|node| state.is_alive(**node)).count();
         let under_replicated =
@@ -104,6 +107,7 @@ impl MemberMetrics {
         let read_only =
             state.shards.iter().filter(|shard| count_live(&shard.in_sync) < state.min_insync as usize);
         self.shards_read_only.set(read_only.count() as i64);
+
         self.format_level.set(i64::from(state.format_level.max(1)));
         self.rule_groups.set(state.rules.groups.len() as i64);
         self.rulers.set(state.rules.rulers.len() as i64);

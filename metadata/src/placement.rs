@@ -56,6 +56,7 @@ impl NodeLoads {
             loads.replicas.insert(node.id, 0);
             loads.primaries.insert(node.id, 0);
         }
+
         for node in state.target_nodes.iter().flatten() {
             *loads.replicas.entry(*node).or_default() += 1;
         }
@@ -120,6 +121,7 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
     if state.shards.iter().any(|config| config.primary.is_none()) {
         return if input.may_place_initially { plan_initial_placement(state) } else { Vec::new() };
     }
+
     let mut loads = NodeLoads::from_state(state);
     let mut capacity = RemainingCapacity::new(state, &input.disk_usage);
     let mut changes: Vec<PlacementChange> = Vec::new();
@@ -136,6 +138,7 @@ pub fn plan(state: &ClusterState, input: &PlacementInput) -> Vec<PlacementChange
             changes.push(PlacementChange::Configure { expected: config.epoch, config: next });
         }
     }
+
     if changes.is_empty() && input.may_rebalance {
         changes.extend(rebalance::plan_rebalance(state, input, &loads, &capacity));
     }
@@ -149,6 +152,7 @@ fn plan_initial_placement(state: &ClusterState) -> Vec<PlacementChange> {
     if candidates.len() < state.min_insync.max(1) as usize {
         return Vec::new();
     }
+
     let replica_count = candidates.len().min(state.replicas as usize);
     let mut loads = NodeLoads::from_state(state);
     let mut changes = Vec::new();
@@ -160,6 +164,7 @@ fn plan_initial_placement(state: &ClusterState) -> Vec<PlacementChange> {
             targets.push(target);
         }
         let primary = loads.assign_primary(&targets);
+
         let from = state.target_nodes.get(config.shard.0 as usize).cloned().unwrap_or_default();
         changes.push(PlacementChange::SetTargetNodes { shard: config.shard, from, to: targets.clone() });
         let config = ShardConfig { primary, in_sync: targets, joining: Vec::new(), ..config.clone() };
@@ -180,10 +185,12 @@ fn reassign_replicas(
     let usable: Vec<&NodeInfo> = state.data_nodes().filter(|node| is_staying(node)).collect();
     let candidates: Vec<NodeId> = usable.iter().filter(|node| node.alive).map(|node| node.id).collect();
     let replica_count = (state.replicas as usize).min(usable.len());
+
     let (mut new_targets, dropped): (Vec<NodeId>, Vec<NodeId>) = targets.iter().partition(|target| {
         let is_usable = usable.iter().any(|node| node.id == **target);
         is_usable && !(candidates.contains(target) && capacity.release_if_overcommitted(**target, config))
     });
+
     while new_targets.len() < replica_count {
         let fitting: Vec<NodeId> =
             candidates.iter().copied().filter(|node| capacity.fits(*node, config)).collect();
@@ -191,6 +198,7 @@ fn reassign_replicas(
         capacity.reserve(target, config);
         new_targets.push(target);
     }
+
     // No other live node has capacity. Keep the replica on a draining node for now rather than reduce the
     // replica count.
     if new_targets.len() < replica_count {
@@ -198,6 +206,7 @@ fn reassign_replicas(
         let staying: Vec<NodeId> = config.in_sync.iter().filter(can_stay).copied().collect();
         new_targets.extend(staying.into_iter().take(replica_count - new_targets.len()));
     }
+
     // Keep a draining or lost target rather than drop below `min_insync`.
     let missing = (state.min_insync as usize).saturating_sub(new_targets.len());
     let fallbacks: Vec<NodeId> = dropped.into_iter().filter(|target| !new_targets.contains(target)).collect();
@@ -239,6 +248,7 @@ fn next_config(
             next.in_sync = live;
         }
     }
+
     remove_surplus_replicas(state, &mut next, targets, loads);
     next.joining.retain(|node| targets.contains(node) && state.is_alive(*node));
     for target in targets {

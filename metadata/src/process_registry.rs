@@ -34,8 +34,10 @@ impl ProcessRegistry {
             self.sessions.remove(&heartbeat.session);
             return;
         }
+
         let is_within_length_limit =
             [role, rpc, http, zone, version].iter().all(|text| text.len() <= MAX_STRING_BYTES);
+
         for pb::CredentialUse { name, secret, last_used_s } in std::mem::take(&mut heartbeat.credentials) {
             let key = (name, secret);
             let is_known = self.last_used.contains_key(&key);
@@ -47,6 +49,7 @@ impl ProcessRegistry {
                 *last = last_used_s.max(*last);
             }
         }
+
         if is_within_length_limit
             && (self.sessions.len() < MAX_PROCESSES || self.sessions.contains_key(&heartbeat.session))
         {

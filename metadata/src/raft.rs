@@ -114,11 +114,13 @@ impl RaftGroup {
             ..Default::default()
         };
         let config = Arc::new(config.validate().map_err(Error::internal)?);
+
         let log = log_store::LogStore::new(disk.clone());
         let machine = state_machine::StateMachine::open(disk, states)?;
         let last_contact = network::LastContact::default();
         let peers =
             network::PeerFactory::new(dialer, identity.bootstrap.cluster_id.clone(), last_contact.clone());
+
         let raft = openraft::Raft::new(identity.member, config, peers, log, machine)
             .await
             .map_err(Error::internal)?;

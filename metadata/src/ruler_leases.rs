@@ -90,12 +90,14 @@ impl RulerLeaseManager {
         now: Instant,
     ) -> pb::LeaseRulesResponse {
         self.observe_term(term, now);
+
         let unregistered = RulerInfo::default();
         let registered = state.rules.rulers.get(&request.ruler);
         let assigned = &registered.unwrap_or(&unregistered).buckets;
         for held in request.held.iter().filter(|held| assigned.get(&held.bucket) == Some(&held.epoch)) {
             self.leases.entry(held.bucket).or_insert_with(|| (request.ruler.clone(), now));
         }
+
         if request.leaving {
             self.last_requests.remove(&request.ruler);
             // An earlier request from this ruler may still be in flight.
@@ -104,12 +106,14 @@ impl RulerLeaseManager {
                 *until = now;
             }
         }
+
         let is_over_limit =
             self.last_requests.len() >= MAX_RULERS && !self.last_requests.contains_key(&request.ruler);
         if self.departing.contains_key(&request.ruler) || is_over_limit {
             return self.response(Vec::new(), if is_over_limit { self.lease } else { FAST_RETRY_DELAY });
         }
         self.last_requests.insert(request.ruler.clone(), (now, request.address.clone()));
+
         let mut next_request_delay = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
         let mut buckets = Vec::new();
         let lease_with_grace = self.lease_with_grace();
@@ -127,6 +131,7 @@ impl RulerLeaseManager {
                 next_request_delay = next_request_delay.min(free_at - now);
             }
         }
+
         self.response(buckets, next_request_delay)
     }
 
@@ -140,6 +145,7 @@ impl RulerLeaseManager {
     /// periodically.
     pub(crate) fn tick(&mut self, state: &ClusterState, term: u64, now: Instant) -> Option<MetadataCommand> {
         self.observe_term(term, now);
+
         let rules = &state.rules;
         let lease_with_grace = self.lease_with_grace();
         for (id, ruler) in &rules.rulers {
@@ -147,11 +153,13 @@ impl RulerLeaseManager {
                 self.last_requests.entry(id.clone()).or_insert_with(|| (now, ruler.address.clone()));
             }
         }
+
         // A leader that was paused or starved of CPU has missed requests, so it must not expire rulers.
         if now.duration_since(self.last_tick) > self.lease / 2 {
             self.last_requests.values_mut().for_each(|(requested_at, _)| *requested_at = now);
         }
         self.last_tick = now;
+
         let departing = &mut self.departing;
         self.last_requests.retain(|id, (requested_at, _)| {
             let is_alive = now.duration_since(*requested_at) < lease_with_grace;
@@ -161,9 +169,11 @@ impl RulerLeaseManager {
             is_alive
         });
         departing.retain(|id, until| rules.rulers.contains_key(id) || now < *until);
+
         if self.last_requests.keys().eq(rules.rulers.keys()) {
             return None;
         }
+
         let assignments = distribute_buckets(&rules.rulers, self.last_requests.keys());
         let ruler = |(id, buckets): (String, BTreeSet<u32>)| {
             let address = self.last_requests.get(&id).map(|(_, address)| address.clone()).unwrap_or_default();
@@ -184,6 +194,7 @@ fn distribute_buckets<'a>(
     };
     let mut assignments: Vec<(String, BTreeSet<u32>)> =
         rulers.map(|id| (id.clone(), current_buckets(id))).collect();
+
     // If the buckets do not divide evenly, the rulers that currently have the most buckets get one extra
     // each.
     assignments.sort_by_key(|(_, buckets)| std::cmp::Reverse(buckets.len()));
@@ -195,6 +206,7 @@ fn distribute_buckets<'a>(
             buckets.pop_last();
         }
     }
+
     let assigned: BTreeSet<u32> = assignments.iter().flat_map(|(_, buckets)| buckets).copied().collect();
     let mut unassigned = (0..RULE_BUCKETS).filter(|bucket| !assigned.contains(bucket));
     for (index, (_, buckets)) in assignments.iter_mut().enumerate() {

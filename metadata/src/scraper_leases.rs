@@ -34,11 +34,13 @@ impl ScraperLeases {
         now: Instant,
     ) -> Result<pb::LeaseScraperResponse, Error> {
         self.leases.retain(|_, (_, expiry)| *expiry > now);
+
         if let Some(scraper) = request.scraper {
             if self.last_renewal.is_none_or(|last| now.duration_since(last) > MAX_RENEWAL_GAP) {
                 self.incomplete_until = Some(now + LEASE_TTL);
             }
             self.last_renewal = Some(now);
+
             if request.leaving {
                 self.leases.remove(&scraper.id);
             } else if self.leases.len() < MAX_SCRAPERS || self.leases.contains_key(&scraper.id) {
@@ -48,6 +50,7 @@ impl ScraperLeases {
                 return Err(Error::new(ErrorKind::Limit, message));
             }
         }
+
         // Scrapers renew early if a lease is about to expire, so that they take over its targets at once.
         let expiries = self.leases.values().map(|(_, expiry)| *expiry);
         let next_renewal = expiries.fold(now + RENEW_INTERVAL, Instant::min);

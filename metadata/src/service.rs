@@ -98,9 +98,11 @@ pub async fn start(
 ) -> Result<Arc<MetadataMember>, Error> {
     config.validate()?;
     config.validate_initial_members()?;
+
     let dir = config.data_dir.clone();
     let disk = tokio::task::spawn_blocking(move || RaftDb::open(&dir)).await.map_err(Error::internal)??;
     let superseded = disk.get::<u64>(MetaKey::Superseded)?;
+
     let member = Arc::new_cyclic(|weak_self| MetadataMember {
         weak_self: weak_self.clone(),
         controller: Mutex::new(LeaderController::new(&config, Instant::now())),
@@ -121,8 +123,10 @@ pub async fn start(
         config,
         shutdown,
     });
+
     member.resume().await?;
     tokio::spawn(member.clone().run_leader_loop());
+
     if member.config.auto_init {
         member.bootstrap_single_member().await?;
     } else if member.should_create_cluster() {
@@ -208,6 +212,7 @@ impl MetadataMember {
         let shortest_lease_ms = self.config.node_lease.as_millis().min(self.config.rule_lease.as_millis());
         let standalone_interval =
             Duration::from_millis(shortest_lease_ms / 5 * 2).min(MAX_STANDALONE_TICK_INTERVAL);
+
         loop {
             let interval = if self.is_standalone() { standalone_interval } else { tick_interval };
             tokio::select! {
@@ -217,6 +222,7 @@ impl MetadataMember {
             }
             self.tick().await;
         }
+
         let group = self.group();
         if let Some(group) = group {
             group.stop().await;
@@ -241,6 +247,7 @@ impl MetadataMember {
         let state = self.state();
         self.metrics.update(&status, &state);
         self.metrics.scrapers.set(self.scraper_leases.lock().live(Instant::now()).count() as i64);
+
         let leader = if status.has_leader { status.leader } else { 0 };
         if self.logged_leader.swap(leader, Ordering::Relaxed) != leader {
             match leader {
@@ -248,17 +255,20 @@ impl MetadataMember {
                 _ => tracing::info!(leader, term = status.term, "metadata leader elected"),
             }
         }
+
         if !status.is_leader {
             self.controller.lock().step_down();
             self.ruler_leases.lock().step_down();
             self.metrics.update_members(0, 0);
             return;
         }
+
         let members = group.members();
         let is_unresponsive = |(member, ..): &&(u64, String, bool)| {
             group.last_contact_age_ms(*member).is_none_or(|age_ms| age_ms > LIVENESS_TIMEOUT_MS)
         };
         self.metrics.update_members(members.len(), members.iter().filter(is_unresponsive).count());
+
         let commands = if state.is_bootstrapped() {
             let mut commands = self.controller.lock().tick(&state, status.term, Instant::now());
             commands.extend(self.format_level_upgrade(&group, &state));
@@ -272,6 +282,7 @@ impl MetadataMember {
             let recovery = identity.recovery.clone().map(MetadataCommand::Recover);
             vec![recovery.unwrap_or_else(|| MetadataCommand::Bootstrap(identity.bootstrap.clone()))]
         };
+
         for command in commands {
             tracing::debug!(?command, "metadata leader proposing command");
             log_command(&command, &state);

@@ -375,6 +375,7 @@ impl ClusterState {
         if self.is_bootstrapped() {
             return rejected(ErrorKind::Conflict, format!("cluster {} already exists", self.cluster_id));
         }
+
         let unplaced = |shard| ShardConfig {
             shard: ShardId(shard),
             epoch: Epoch(0),
@@ -382,6 +383,7 @@ impl ClusterState {
             in_sync: Vec::new(),
             joining: Vec::new(),
         };
+
         self.cluster_id = bootstrap.cluster_id;
         self.replicas = bootstrap.replicas;
         self.min_insync = bootstrap.min_insync;
@@ -396,6 +398,7 @@ impl ClusterState {
         let Some(current) = self.shards.get(proposed.shard.0 as usize) else {
             return rejected(ErrorKind::NotFound, format!("shard {} not found", proposed.shard));
         };
+
         // Accept a retry of a proposal that was applied but whose response was lost.
         let matches_current = ShardConfig { epoch: current.epoch, ..proposed.clone() } == *current;
         if matches_current && current.epoch == Epoch(expected.0 + 1) {
@@ -405,6 +408,7 @@ impl ClusterState {
                 message: String::new(),
             };
         }
+
         let verdict = if current.primary == Some(from) {
             self.validate_config(expected, &proposed, true)
         } else {
@@ -464,6 +468,7 @@ impl ClusterState {
                 proposed.shard, current.epoch
             ));
         }
+
         // While a shard is being restored, it has fewer than `min_insync` in-sync replicas. That is allowed
         // as long as the set does not shrink further.
         let min_replicas = match current.in_sync.len() {
@@ -477,6 +482,7 @@ impl ClusterState {
                 self.min_insync
             ));
         }
+
         if !proposed.primary.is_some_and(|primary| proposed.in_sync.contains(&primary)) {
             return Err("the primary is not in the in-sync set".to_owned());
         }
@@ -488,6 +494,7 @@ impl ClusterState {
         {
             return Err(format!("node {unknown} not found"));
         }
+
         let first_placement = current.primary.is_none();
         let has_complete_replica = |node: &NodeId| {
             current.in_sync.contains(node)

@@ -103,10 +103,12 @@ async fn list_alerts(
         Some((name, value)) => state::parse_bool(name, value).map_err(ApiError::bad_request)?,
         None => false,
     };
+
     let tenants = request_tenants(&headers)?;
     let alerting_only = [("type".to_owned(), "alert".to_owned())];
     let mut listing = state::collect_groups(&context, &tenants, &alerting_only, &headers).await?;
     let mut alerts = state::render_alerts(&listing.groups);
+
     if includes_incidents {
         listing.warnings.extend(state::unknown_alerts_warning(&listing.groups));
         let tenants: Vec<Tenant> = tenants.into_iter().collect();

@@ -68,6 +68,7 @@ impl RulerContext {
             resend_delay_ms: to_millis(config.resend_delay),
             ..EvaluationSettings::default()
         };
+
         Self {
             groups,
             queries,

@@ -90,6 +90,7 @@ impl AlertEnricher {
         if self.incidents_enabled {
             self.analyze_pending_alerts(evaluator, state, interval_ms, now_ms);
         }
+
         let mut alerts: Vec<EnrichedAlert> = state
             .take_due_notifications(now_ms)
             .into_iter()
@@ -102,6 +103,7 @@ impl AlertEnricher {
         if alerts.is_empty() || !self.incidents_enabled && !self.hints_enabled {
             return alerts.into_iter().map(|alert| alert.notification).collect();
         }
+
         let mut batch = BatchContext {
             tenant: &evaluator.key.tenant,
             tenants,
@@ -111,6 +113,7 @@ impl AlertEnricher {
             now_ms,
             deadline: Instant::now() + ENRICHMENT_TIMEOUT,
         };
+
         let identities = self.identify_alerts(&mut batch, &alerts, assignments).await;
         for (alert, identity) in alerts.iter_mut().zip(&identities) {
             self.assign_incident(&batch, alert, identity, assignments);
@@ -119,12 +122,14 @@ impl AlertEnricher {
         if self.hints_enabled {
             self.add_hints(&batch, &mut alerts, assignments).await;
         }
+
         // Start the analyses last, so that they do not compete with the lookups that the alerts wait for.
         let since_ms = now_ms.saturating_sub(ANALYSIS_PERIOD_MS);
         let recent =
             alerts.iter().filter(|alert| alert.is_firing && alert.notification.starts_at_ms >= since_ms);
         let services = recent.filter_map(|alert| batch.topology.traced_service(alert.service.as_ref()?));
         self.rankings.refresh(&batch.tenants, services.collect(), now_ms);
+
         assignments.evict_expired(now_ms, batch.resend_ms);
         alerts.into_iter().map(|alert| alert.notification).collect()
     }
@@ -151,6 +156,7 @@ impl AlertEnricher {
         if pending.is_empty() {
             return;
         }
+
         let enricher = Arc::clone(self);
         let tenants = source_tenants(evaluator, state);
         tokio::spawn(async move {
@@ -180,6 +186,7 @@ impl AlertEnricher {
             (identity.has_pod || !identity.candidates.is_empty())
                 && (self.hints_enabled && alert.is_firing || self.incidents_enabled && is_unassigned)
         });
+
         if is_topology_needed {
             batch.topology =
                 self.topology(&batch.tenants, batch.now_ms, Instant::now() + TOPOLOGY_TIMEOUT).await;
@@ -202,6 +209,7 @@ impl AlertEnricher {
         let starts_ms = alert.notification.starts_at_ms;
         let name = alert.rule_labels.get(ALERT_NAME_LABEL).unwrap_or_default();
         let service = topology.resolve(identity);
+
         // An analysis is at least as old as the previous notification, which started it.
         let since_ms =
             starts_ms.max(now_ms.saturating_sub(batch.resend_ms)).saturating_sub(MAX_ANALYSIS_AGE_MS);
@@ -213,6 +221,7 @@ impl AlertEnricher {
             }
             None => Incident::named(&identity.environment, name),
         };
+
         let cause = incident.cause.clone();
         let new_incident = || self.incidents_enabled.then(|| with_tenant_prefix(incident, batch.tenant));
         let assignment = assignments.get_or_assign(&alert.rule_labels, starts_ms, *now_ms, new_incident);
@@ -222,6 +231,7 @@ impl AlertEnricher {
         if service.is_some() && (alert.is_firing || assignment.service.is_none()) {
             assignment.service = service;
         }
+
         alert.cause.clone_from(&assignment.cause);
         alert.service.clone_from(&assignment.service);
     }
@@ -235,6 +245,7 @@ impl AlertEnricher {
         let BatchContext { tenants, topology, external_url, .. } = batch;
         let now_ms = batch.now_ms;
         let deadline = batch.deadline;
+
         // Hints describe the time when an alert started firing, so its service is looked up only once.
         let mut lookup_times: BTreeMap<ResolvedService, i64> = BTreeMap::new();
         let mut needs_changes = false;
@@ -247,6 +258,7 @@ impl AlertEnricher {
                 *latest = alert.notification.starts_at_ms.max(*latest);
             }
         }
+
         let lookups =
             lookup_times.into_iter().take(MAX_HINTED_SERVICES).map(|(service, time_ms)| async move {
                 let hints = self.service_hints(tenants, &service, time_ms, external_url, deadline).await?;
@@ -257,10 +269,12 @@ impl AlertEnricher {
             if needs_changes { self.recent_changes(tenants, since_ms, now_ms, deadline).await } else { None }
         };
         let (hints, changes) = tokio::join!(join_all(lookups), list_changes);
+
         let hints: BTreeMap<ResolvedService, Arc<HintAnnotations>> = hints.into_iter().flatten().collect();
         let changes = changes.unwrap_or_default();
         let changes: Vec<&ServiceChange> =
             changes.iter().filter(|change| change.time_ms >= since_ms).collect();
+
         let mut change_lists: BTreeMap<(ServiceId, Option<ServiceId>), String> = BTreeMap::new();
         for alert in alerts {
             let assignment = alert.assignment(assignments, now_ms);
@@ -269,6 +283,7 @@ impl AlertEnricher {
                 if let Some(hints) = hints.get(service).filter(|_| is_outdated) {
                     assignment.hints = Some((service.clone(), Arc::clone(hints)));
                 }
+
                 let cause = alert.cause.as_ref().map(|cause| cause.service.id.clone());
                 let list =
                     change_lists.entry((service.id.clone(), cause)).or_insert_with_key(|(service, cause)| {
@@ -304,6 +319,7 @@ async fn write_assignments(
     if samples.is_empty() {
         return;
     }
+
     let writer = evaluator.clone();
     let write = tokio::spawn(async move { timeout(WRITE_TIMEOUT, writer.write(samples)).await.ok() });
     match timeout_at(deadline, write).await.ok().and_then(Result::ok).flatten() {

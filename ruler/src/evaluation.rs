@@ -98,6 +98,7 @@ impl GroupEvaluator {
         progress.started.get_or_insert_with(Instant::now);
         progress.rule_stats.resize(state.group().rules.len(), EvaluationStats::default());
         let retry_on_timeout = progress.attempts < MAX_TIMEOUT_ATTEMPTS;
+
         let mut first_error: Option<String> = None;
         for batch in dependencies.batches() {
             let remaining: Vec<usize> =
@@ -107,6 +108,7 @@ impl GroupEvaluator {
                 remaining.into_iter().for_each(|index| record_rule_failure(state, index, eval_ms, &reason));
                 continue;
             }
+
             let rules = remaining
                 .iter()
                 .map(|index| self.query_and_evaluate_rule(state.clone(), *index, eval_ms, retry_on_timeout));
@@ -114,6 +116,7 @@ impl GroupEvaluator {
             if !is_stored {
                 self.write_results(&mut results).await;
             }
+
             for (index, evaluated) in remaining.iter().zip(results) {
                 self.metrics.evaluations.inc();
                 match evaluated {
@@ -138,9 +141,11 @@ impl GroupEvaluator {
                 }
             }
         }
+
         if let Some(reason) = first_error {
             return Err(reason);
         }
+
         if !is_stored {
             self.record_completed(&[(eval_ms, state.query_time_ms(eval_ms))]).await?;
         }
@@ -165,6 +170,7 @@ impl GroupEvaluator {
         let step_ms = eval_times_ms.get(1).map_or(1, |second| second - first);
         let grid =
             EvalGrid { start_ms: state.query_time_ms(*first), end_ms: state.query_time_ms(*last), step_ms };
+
         let mut next = Arc::clone(state);
         for index in dependencies.batches().iter().flatten().copied() {
             let Some(rule) = state.group().rules.get(index) else { continue };
@@ -178,6 +184,7 @@ impl GroupEvaluator {
                 record_rule_failure(state, index, *first, reason);
             }
             let value = result?;
+
             let mut samples = Vec::new();
             for (step, eval_ms) in eval_times_ms.iter().enumerate() {
                 let result = result_at_step(&value, grid, step);
@@ -188,15 +195,18 @@ impl GroupEvaluator {
                 self.metrics.evaluations.inc();
                 Arc::make_mut(&mut next).commit(outcome, Ok(()));
             }
+
             while !samples.is_empty() {
                 let rest = samples.split_off(samples.len().min(MAX_SAMPLES_PER_WRITE));
                 self.write(std::mem::replace(&mut samples, rest)).await.map_err(BackendError::Transient)?;
             }
         }
+
         if !is_stored {
             let times = eval_times_ms.iter().map(|eval_ms| (*eval_ms, state.query_time_ms(*eval_ms)));
             self.record_completed(&times.collect::<Vec<_>>()).await.map_err(BackendError::Transient)?;
         }
+
         *state = next;
         Ok(())
     }
@@ -220,6 +230,7 @@ impl GroupEvaluator {
                 }
             }
         }
+
         for result in evaluated {
             let Ok(rule_result) = result else { continue };
             match self.write(samples(rule_result)).await {
@@ -241,11 +252,13 @@ impl GroupEvaluator {
         let _permit = self.context.evaluation_permits.acquire().await;
         let started_ms = now_ms();
         let started = Instant::now();
+
         let group = Arc::clone(state.group());
         let rule = group
             .rules
             .get(index)
             .ok_or_else(|| BackendError::Permanent("the group has no such rule".to_owned()))?;
+
         let time_ms = state.query_time_ms(eval_ms);
         let step_ms = group.interval_ms.unwrap_or(self.context.settings().interval_ms);
         let grid = EvalGrid { start_ms: time_ms, end_ms: time_ms, step_ms };
@@ -255,6 +268,7 @@ impl GroupEvaluator {
             Err(failure @ BackendError::Timeout(_)) if retry_on_timeout => return Err(failure),
             Err(BackendError::Timeout(reason) | BackendError::Permanent(reason)) => Err(reason),
         };
+
         let outcome = self.evaluate_rule(state, index, eval_ms, result).await;
         Ok(RuleResult {
             outcome,
@@ -272,6 +286,7 @@ impl GroupEvaluator {
         if let Some(reason) = self.context.recent_unavailability() {
             return Err(BackendError::Transient(reason));
         }
+
         let result = self.context.queries.evaluate_query(&tenants, expression, grid).await;
         // An unavailable member of a federation must not delay the rules that do not read it, and other tenants
         // must not learn its name.
@@ -308,6 +323,7 @@ impl GroupEvaluator {
         if series_count == 0 || !is_alerting && series_count < 1000 {
             return state.evaluate(index, eval_ms, result, &|_| Err("only alerts have templates".to_owned()));
         }
+
         let evaluator = self.clone();
         let fallback_state = Arc::clone(&state);
         let runtime = Handle::current();
@@ -318,6 +334,7 @@ impl GroupEvaluator {
                 |text: &str| runtime.block_on(evaluator.run_template_query(state.group(), text, eval_ms));
             state.evaluate(index, eval_ms, result, &template_query)
         });
+
         task.await.unwrap_or_else(|error| {
             tracing::error!(%error, group = %self.key, "rule evaluation panicked; this is a bug");
             fallback_state.evaluate(
@@ -360,6 +377,7 @@ impl GroupEvaluator {
         if !self.has_lease() {
             return Err("this process no longer holds the lease on the rule group".to_owned());
         }
+
         match self.context.writer.write(tenant, samples, temporality).await {
             Ok(rejection) => Ok(rejection),
             Err(BackendError::Permanent(reason)) => Ok(Some(reason)),

@@ -89,6 +89,7 @@ impl ClusterGroupStore {
                 },
                 false => Duration::MAX,
             };
+
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
                 _ = changed.changed() => {}
@@ -175,6 +176,7 @@ fn parse_changed(raw: &RuleGroups, mut previous: ParsedGroups) -> ParsedGroups {
         let tenant = key.tenant.clone();
         let namespace = key.namespace.to_string();
         let key = GroupKey { tenant, namespace, name: key.group.to_string() };
+
         let cached = previous.remove(&key).filter(|(revision, _)| *revision == group.revision);
         let parsed = cached.or_else(|| match RuleGroup::parse(&group.text) {
             Ok(parsed) => Some((group.revision, Arc::new(parsed))),
@@ -221,6 +223,7 @@ impl GroupStore for ClusterGroupStore {
             );
             return Err(GroupStoreError::ReadOnly(text));
         }
+
         let text = group.map(|group| serde_yaml_ng::to_string(&group)).transpose();
         let text = text.map_err(|error| GroupStoreError::Rejected(error.to_string()))?;
         let result =
@@ -231,6 +234,7 @@ impl GroupStore for ClusterGroupStore {
             }
             _ => GroupStoreError::Unavailable(error.message),
         })?;
+
         // The next read must see the change.
         self.refresh().await.map_err(|error| GroupStoreError::Unavailable(error.message))
     }

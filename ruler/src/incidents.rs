@@ -91,6 +91,7 @@ impl ServiceTopology {
     ) -> Incident {
         let ResolvedService { id, selector } = service;
         let origin = self.graph.follow_failures(id);
+
         if let Some(ranked) =
             ranked.filter(|cause| is_compatible(&cause.service.environment, &id.environment))
         {
@@ -103,6 +104,7 @@ impl ServiceTopology {
             };
             return self.incident_with_cause(id, cause, evidence);
         }
+
         let is_in_graph = self.graph.services(&id.name).iter().any(|other| other.is_compatible_with(id));
         match origin {
             FailureOrigin::Service { service, evidence, .. } => {

@@ -145,6 +145,7 @@ impl Ruler {
         let notifier = self.notifier.as_ref().filter(|notifier| notifier.has_tenants());
         // The sender and the notifier stop last, so that they drain the alerts of the final evaluations.
         let stop_sending = Shutdown::new();
+
         let evaluate = async {
             store.wait_for_first_group(shutdown).await;
             if !has_alertmanagers && notifier.is_none() && !shutdown.is_triggered() {
@@ -153,6 +154,7 @@ impl Ruler {
                      --alertmanager URL"
                 );
             }
+
             store.wait_for_placement(shutdown).await;
             if !shutdown.is_triggered() {
                 store.acquire_leases();
@@ -160,6 +162,7 @@ impl Ruler {
             }
             stop_sending.trigger();
         };
+
         // The notifier needs neither rule groups nor shards, because it also receives alerts over HTTP.
         let notify = async {
             if let Some(notifier) = notifier {
@@ -167,6 +170,7 @@ impl Ruler {
                 notifier.run(stop_sending.clone()).await;
             }
         };
+
         let use_leases = async {
             tokio::join!(evaluate, notify);
             store.release_leases().await;
@@ -183,12 +187,14 @@ impl Ruler {
         let mut runners = JoinSet::new();
         let mut running: BTreeMap<GroupKey, watch::Sender<Option<Arc<RuleGroup>>>> = BTreeMap::new();
         let mut revision = None;
+
         while !shutdown.is_triggered() {
             while let Some(joined) = runners.try_join_next() {
                 if let Err(error) = joined {
                     tracing::error!(%error, "rule group task panicked and will be restarted; this is a bug");
                 }
             }
+
             let count = running.len();
             running.retain(|_, runner| !runner.is_closed());
             match self.context.groups.all().await {
@@ -201,6 +207,7 @@ impl Ruler {
                         }
                         still_exists
                     });
+
                     for (key, group) in &set.groups {
                         if let Some(runner) = running.get(key) {
                             runner.send_if_modified(|current| {
@@ -212,6 +219,7 @@ impl Ruler {
                             });
                             continue;
                         }
+
                         let (sender, definition) = watch::channel(Some(Arc::clone(group)));
                         let runner = GroupRunner::new(
                             self.context.clone(),
@@ -230,8 +238,10 @@ impl Ruler {
                     tracing::debug!(%error, "failed to read rule groups; keeping the current groups")
                 }
             }
+
             let _ = tokio::time::timeout(GROUP_POLL_INTERVAL, shutdown.cancelled()).await;
         }
+
         while runners.join_next().await.is_some() {}
         self.enricher.stop();
     }

@@ -49,11 +49,13 @@ impl GroupEvaluator {
             let state = GroupState::new(Arc::clone(group), Arc::clone(settings));
             return Ok(RecoveredGroup { state, last_eval_ms, stored_until_ms: last_eval_ms });
         };
+
         let replay_start = choose_replay_start(&completed, last, group, settings, schedule);
         let mut output = Vec::new();
         for query in group.output_queries() {
             output.push(self.query_own_tenant(&query, replay_start.time_ms).await?);
         }
+
         let state = GroupState::rebuild(
             Arc::clone(group),
             Arc::clone(settings),
@@ -114,11 +116,13 @@ fn choose_replay_start(
         schedule.at_or_before(evaluation.eval_ms) == evaluation.eval_ms
             && empty_state.query_time_ms(evaluation.eval_ms) == evaluation.time_ms
     };
+
     let replay_ms = group.replay_duration_ms();
     // Evaluations from a different schedule or query offset cannot be replayed.
     if replay_ms == 0 || !is_on_schedule(&last) {
         return last;
     }
+
     let on_schedule: Vec<CompletedEvaluation> =
         completed.iter().rev().copied().take_while(is_on_schedule).collect();
     let is_early_enough =

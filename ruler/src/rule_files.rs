@@ -24,6 +24,7 @@ pub fn parse_rule_files(texts: &BTreeMap<(Tenant, PathBuf), String>) -> Result<G
         if file.has_more_documents {
             tracing::warn!(file = namespace, "ignoring all but the first YAML document in a rule file");
         }
+
         for group in file.groups {
             let tenant = tenant.clone();
             let namespace = namespace.clone();

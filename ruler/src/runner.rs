@@ -102,6 +102,7 @@ impl GroupRunner {
                 self.run_scheduled_group(group).await;
                 continue;
             }
+
             if !self.evaluator.has_lease() {
                 // Another ruler may be evaluating the group, so the local state is out of date.
                 if active.take().is_some() {
@@ -111,6 +112,7 @@ impl GroupRunner {
                 self.sleep_or_wake(Duration::from_secs(1)).await;
                 continue;
             }
+
             let settings = self.evaluator.context.settings();
             let mut group = match active.take() {
                 Some(mut existing) => {
@@ -129,6 +131,7 @@ impl GroupRunner {
                     }
                 },
             };
+
             // Canceling is safe: an interrupted evaluation is repeated later and writes the same samples.
             let shutdown = self.shutdown.clone();
             let wait = tokio::select! {
@@ -138,6 +141,7 @@ impl GroupRunner {
             active = Some(group);
             self.sleep_or_wake(wait).await;
         }
+
         if let Some(active) = active.filter(|_| !self.shutdown.is_triggered()) {
             self.mark_series_stale(active).await;
         }
@@ -195,6 +199,7 @@ impl GroupRunner {
             .enricher
             .restore_assignments(&self.evaluator, &state, last_eval_ms, stored_until_ms, now_ms())
             .await?;
+
         self.evaluator.metrics = self.evaluator.context.metrics.for_group(&self.evaluator.key);
         let active = ActiveGroup {
             state: Arc::new(state),
@@ -225,6 +230,7 @@ impl GroupRunner {
         if next_ms > now_ms {
             return Duration::from_millis(next_ms.abs_diff(now_ms));
         }
+
         let is_catching_up = due > 1;
         let context = Arc::clone(&self.evaluator.context);
         let mut permit = pin!(context.catch_up_permits.acquire());
@@ -240,6 +246,7 @@ impl GroupRunner {
                 },
             }
         };
+
         let is_stored = next_ms <= group.stored_until_ms;
         let started = Instant::now();
         let started_ms = now_ms;
@@ -268,6 +275,7 @@ impl GroupRunner {
                 self.evaluator.evaluate_once(state, dependencies, next_ms, is_stored, progress).await;
             result.map(|()| group.finish_evaluation(next_ms))
         };
+
         let metrics = &self.evaluator.metrics;
         let wait = match result {
             Ok(last_eval_ms) => {
@@ -287,6 +295,7 @@ impl GroupRunner {
             }
             Err(reason) => self.record_failure(&reason),
         };
+
         // While catching up, send alerts only after the latest evaluation. Also send them while evaluations
         // fail, because Alertmanager would otherwise expire them.
         if !wait.is_zero() && group.is_replay_complete() {
@@ -295,6 +304,7 @@ impl GroupRunner {
         } else if group.last_eval_ms == latest_ms {
             self.send_alerts(group, latest_ms).await;
         }
+
         self.publish_status(
             group,
             EvaluationStats { started_ms, duration: started.elapsed(), write_rejection: None },
@@ -319,6 +329,7 @@ impl GroupRunner {
         if !self.evaluator.has_lease() {
             return;
         }
+
         let ActiveGroup { state, assignments, settings, .. } = group;
         let state = Arc::make_mut(state);
         let sender = &self.evaluator.context.sender;
@@ -328,11 +339,13 @@ impl GroupRunner {
             state.take_due_notifications(now_ms);
             return;
         }
+
         let notifications =
             self.enricher.enriched_notifications(&self.evaluator, state, assignments, settings, now_ms).await;
         if notifications.is_empty() {
             return;
         }
+
         if let Some(notifier) = &self.notifier {
             let alerts =
                 self.enricher.to_incoming_alerts(notifications.clone(), sender, &settings.external_url);
@@ -355,6 +368,7 @@ impl GroupRunner {
                 return;
             }
         }
+
         let key = &self.evaluator.key;
         let other_groups: Vec<Arc<GroupStatus>> = {
             let statuses = self.evaluator.context.statuses.read();
@@ -365,6 +379,7 @@ impl GroupRunner {
         };
         let continued: std::collections::BTreeSet<&Labels> =
             other_groups.iter().flat_map(|status| status.state.series()).collect();
+
         let t_ms = group.state.query_time_ms(end_ms);
         let orphaned = group.state.series().filter(|labels| !continued.contains(labels));
         let markers = orphaned.map(|labels| (labels.clone(), Sample::float(t_ms, STALE_NAN))).collect();

@@ -36,11 +36,13 @@ pub(crate) async fn run_while_leased(
     status_cell: &GroupStatusCell,
 ) {
     wait_for_lease_state(evaluator, true).await;
+
     let metrics = evaluator.context.metrics.for_group(&evaluator.key);
     let settings = evaluator.context.settings();
     let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms).max(1);
     metrics.interval.set(interval_ms as f64 / 1000.0);
     metrics.rules.set(group.scheduled_rules.len() as f64);
+
     let runner = ScheduledGroupRunner {
         evaluator: GroupEvaluator { metrics, ..evaluator.clone() },
         interval_ms,
@@ -48,6 +50,7 @@ pub(crate) async fn run_while_leased(
         statuses: Mutex::new(vec![ScheduledRuleStatus::default(); group.scheduled_rules.len()]),
         status_cell,
     };
+
     let rules =
         join_all(group.scheduled_rules.iter().enumerate().map(|(index, rule)| runner.run_rule(index, rule)));
     tokio::select! {
@@ -88,12 +91,14 @@ impl ScheduledGroupRunner<'_> {
                     continue;
                 }
             }
+
             let permit = self.evaluator.context.scheduled_permits.acquire().await;
             let started = Instant::now();
             status.stats.started_ms = now_ms();
             let result = self.advance(rule, &mut status).await;
             status.stats.duration = started.elapsed();
             drop(permit);
+
             self.evaluator.metrics.evaluations.inc();
             let wait = match result {
                 Ok(()) => {
@@ -112,6 +117,7 @@ impl ScheduledGroupRunner<'_> {
                     backoff.next_delay()
                 }
             };
+
             self.publish_status(index, status.clone());
             tokio::time::sleep(wait).await;
         }
@@ -128,6 +134,7 @@ impl ScheduledGroupRunner<'_> {
         let catch_up_ms = self.evaluator.context.catch_up_ms;
         let tenant = self.tenant();
         let id = rule.id();
+
         if self.tenant_rules().await?.iter().filter(|(_, other_id)| *other_id == id).count() > 1 {
             let other = match rule.rollup() {
                 Some(_) => "a roll-up with the same name",
@@ -135,6 +142,7 @@ impl ScheduledGroupRunner<'_> {
             };
             return Err(format!("another group has {other}; rename or remove one"));
         }
+
         let start_ms = match backend.load_progress(tenant, rule).await? {
             Some(progress_ms) => progress_ms,
             None => {
@@ -148,6 +156,7 @@ impl ScheduledGroupRunner<'_> {
         if self.due_ms(rule, start_ms) > now_ms() {
             return Ok(());
         }
+
         let period = ScheduledRule::period_from(start_ms, self.interval_ms);
         let output = backend.run_period(tenant, rule, period, self.interval_ms).await?;
         let temporality = match rule.rollup() {
@@ -156,6 +165,7 @@ impl ScheduledGroupRunner<'_> {
         };
         let target = rule.target_tenant().unwrap_or(tenant);
         let rejection = self.evaluator.write_to(target, output.samples, temporality).await?;
+
         // Periods are skipped only after the oldest one has run, so a period whose query fails is never
         // skipped.
         let oldest_ms = rule.latest_start_ms(self.interval_ms, now_ms().saturating_sub(catch_up_ms));
@@ -168,6 +178,7 @@ impl ScheduledGroupRunner<'_> {
         let progress_ms = output.end_ms.max(oldest_ms);
         backend.save_progress(tenant, rule, progress_ms).await?;
         status.progress_ms = Some(progress_ms);
+
         for warning in output.warnings.iter().filter(|warning| !status.warnings.contains(warning)) {
             tracing::warn!(group = %self.evaluator.key, rule = id, warning, "scheduled rule ignored some input");
         }
@@ -223,6 +234,7 @@ impl ScheduledGroupRunner<'_> {
         let group_stats: EvaluationStats = status.stats.clone();
         let mut statuses = self.statuses.lock();
         statuses[index] = status;
+
         let count_due = |(rule, status): (&ScheduledRule, &ScheduledRuleStatus)| {
             let until_ms = now_ms().saturating_sub(rule.delay_ms);
             status
@@ -230,10 +242,12 @@ impl ScheduledGroupRunner<'_> {
                 .map_or(0, |progress_ms| until_ms.saturating_sub(progress_ms).max(0) / self.interval_ms)
         };
         let overdue = self.state.group().scheduled_rules.iter().zip(statuses.iter()).map(count_due).max();
+
         let metrics = &self.evaluator.metrics;
         metrics.overdue.set(overdue.unwrap_or(0) as f64);
         metrics.duration.set(group_stats.duration.as_secs_f64());
         metrics.last_evaluation_time.set(group_stats.started_ms as f64 / 1000.0);
+
         self.status_cell.set(Some(GroupStatus {
             state: Arc::clone(&self.state),
             rule_stats: Vec::new(),

@@ -36,13 +36,16 @@ pub(super) fn redirect_to_screen(request: &Request) -> Option<Response> {
     if !is_browser_navigation(request) {
         return None;
     }
+
     let params = LinkParams(Query::<Vec<(String, String)>>::try_from_uri(request.uri()).ok()?.0);
     // The screens would show live data instead of the snapshot.
     if params.get("snapshot").is_some() {
         return None;
     }
+
     let (screen, mut screen_params) = find_screen(request.uri().path(), &params)?;
     screen_params.extend(params.get("tenant").map(|tenant| ("tenant", tenant)));
+
     // The location is relative, so that it also works under a reverse proxy's path prefix. The browser
     // resolves it against the path that it sent, not the normalized path.
     let sent_uri = request.extensions().get::<OriginalUri>().map_or(request.uri(), |original| &original.0);
@@ -52,6 +55,7 @@ pub(super) fn redirect_to_screen(request: &Request) -> Option<Response> {
         "" => format!("{to_root}ui/{screen}"),
         query => format!("{to_root}ui/{screen}?{query}"),
     };
+
     let headers = [
         (header::LOCATION, location.as_str()),
         (header::VARY, "accept"),

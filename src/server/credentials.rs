@@ -30,6 +30,7 @@ pub(crate) fn watch_tokens(process: &mut ProcessContext, cluster: &ClusterHandle
         Box::pin(refresh_tokens(refresh_cluster.clone(), authenticator.clone()))
     };
     client_auth.set_credential_sources(Box::new(refresh), Arc::new(|source| Box::pin(fetch_keys(source))));
+
     let mut maps = cluster.subscribe();
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {

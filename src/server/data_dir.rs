@@ -33,6 +33,7 @@ pub(crate) fn lock(dir: &Path) -> Result<DataDirLock> {
     let display_path = dir.display();
     create(dir).with_context(|| error_with_hint(dir, "cannot create"))?;
     deny_others(dir);
+
     let path = dir.join(LOCK_FILE);
     let opened = OpenOptions::new().create(true).truncate(false).read(true).write(true).open(&path);
     let mut file = opened.map_err(|error| match error.kind() {
@@ -48,6 +49,7 @@ pub(crate) fn lock(dir: &Path) -> Result<DataDirLock> {
         }
         _ => anyhow::anyhow!("data directory {display_path}: {error}"),
     })?;
+
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
@@ -65,6 +67,7 @@ pub(crate) fn lock(dir: &Path) -> Result<DataDirLock> {
             return Err(error).with_context(|| format!("cannot lock data directory {display_path}"));
         }
     }
+
     // The PID is only informational, so a failure to write it is ignored.
     let _ =
         file.set_len(0).and_then(|()| file.rewind()).and_then(|()| write!(file, "{}", std::process::id()));

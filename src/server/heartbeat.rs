@@ -29,6 +29,7 @@ pub(crate) fn start(
         "Time of the last authentication with a credential, by user or token name and the prefix of the \
          token's hash",
     );
+
     let client_auth = process.client_auth.clone();
     let shutdown = process.frontend_shutdown.clone();
     let report = move || {
@@ -37,6 +38,7 @@ pub(crate) fn start(
             let label = CredentialLabels { name: name.clone(), secret: secret_id.clone() };
             last_used.get_or_create(&label).set(*last_used_s);
         }
+
         let credential = |CredentialLastUse { name, secret_id: secret, last_used_s }| CredentialUse {
             name,
             secret,
@@ -48,6 +50,7 @@ pub(crate) fn start(
             ..HeartbeatReport::default()
         }
     };
+
     process.spawn_frontend(async move {
         cluster.run_stateless_heartbeat(address, report, shutdown.cancelled()).await;
         Ok(())

@@ -42,6 +42,7 @@ fn normalize_path(path: &str) -> Option<String> {
     if is_common_normalized_path(path) || matches!(path, "/" | "/ui/") {
         return None;
     }
+
     let mut parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let api_start = usize::from(parts.first() == Some(&"prometheus"));
     if parts[api_start..].starts_with(&["api", "v1"]) {
@@ -54,6 +55,7 @@ fn normalize_path(path: &str) -> Option<String> {
             parts.remove(0);
         }
     }
+
     if matches!(parts.as_slice(), ["tempo" | "jaeger", "api", "api", ..]) {
         parts.remove(1);
     }
@@ -62,11 +64,13 @@ fn normalize_path(path: &str) -> Option<String> {
     if parts.starts_with(&["loki", "loki"]) {
         parts.remove(0);
     }
+
     // The server address of a profiling SDK included `/pyroscope` or `/ingest`.
     let is_extra =
         |pair: &[&str]| matches!(pair, ["pyroscope" | "ingest", "ingest" | "push.v1.PusherService"]);
     let extra_count = parts.windows(2).take_while(|pair| is_extra(pair)).count();
     parts.drain(..extra_count);
+
     let mut normalized = format!("/{}", parts.join("/"));
     for (prefix, suffix) in NAME_PATH_PATTERNS {
         let name = normalized.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));

@@ -20,6 +20,7 @@ pub(crate) async fn not_found(role: ProcessRole, request: Request) -> Response {
     if tricord_http_server::is_grpc(request.headers()) || is_write && role.has_ingester() {
         return tricord_ingester::not_found(request).await;
     }
+
     let hint = match role {
         _ if is_write => "does not accept writes; send them to an ingester",
         ProcessRole::All | ProcessRole::Proxy if UNPREFIXED_ALERTMANAGER_PATHS.iter().any(has_prefix) => {

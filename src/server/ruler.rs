@@ -71,6 +71,7 @@ pub(crate) fn start(
         QueueOptions { drain_timeout: DRAIN_TIMEOUT, ..QueueOptions::default() },
         &process.metrics,
     );
+
     let deps = RulerDeps {
         groups: groups.clone(),
         queries: Arc::new(ProxyQueryBackend(proxy.clone())),
@@ -87,6 +88,7 @@ pub(crate) fn start(
     let ruler =
         Ruler::new(&process.settings.rules, deps).map_err(|message| anyhow!(message)).context("rules")?;
     files.watch(process, &groups);
+
     let external_url = match process.settings.external_url.as_str() {
         "" => format!("{scheme}://{}", address.http),
         configured => configured.to_owned(),
@@ -94,14 +96,17 @@ pub(crate) fn start(
     let store = ClusterStateStore { cluster: cluster.clone(), groups: groups.clone() };
     let notifier = create_notifier(notifications, process, store, &proxy, &ruler, &external_url);
     let ruler = ruler.with_notifier(notifier.clone());
+
     let has_alertmanagers = alerting.is_configured();
     alerting.watch(process, ruler.clone(), sender, external_url);
+
     let routes = proxy.router_with_rules(RuleRoutes {
         state: ruler.state_routes(),
         loki: ruler.configuration_routes(ApiFlavor::Loki),
         is_editable: groups.is_writable(),
     });
     let routes = ruler.add_root_routes(routes).merge(tricord_notifications::routes(notifier));
+
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
         ruler.run_in_cluster(&groups, has_alertmanagers, &shutdown).await;
@@ -128,12 +133,14 @@ fn create_notifier(
             max_bytes: config.max_snapshot_bytes.as_u64(),
         },
     };
+
     let notifier = Notifier::new(NotifierDeps {
         store: Arc::new(store),
         backend: Arc::new(backend),
         external_url: external_url.trim_end_matches('/').to_owned(),
         metrics: process.metrics.clone(),
     });
+
     if let Some(files) = files {
         let notifier = notifier.clone();
         files.watch(process, "tricord_notifications_config_last_reload_successful", move |configs| {

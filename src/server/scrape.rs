@@ -29,10 +29,12 @@ pub(super) fn start(
     let tenant = file.content.tenant().clone();
     let scraper = Scraper::new(ingester.clone(), tenant, address.http.clone(), &process.metrics);
     let targets = scraper.targets();
+
     let scraper_for_reload = scraper.clone();
     file.watch(process, "tricord_scrape_config_last_reload_successful", move |config| {
         scraper_for_reload.apply(config);
     });
+
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
         scraper.run(shutdown).await;

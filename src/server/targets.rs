@@ -24,12 +24,14 @@ pub(super) fn routes(
     if !has_proxy && local.is_none() {
         return Router::new();
     }
+
     let local = local.map(|registry| {
         let tenant = registry.tenant().clone();
         let scraper = address.http.clone();
         let report = Arc::new(move |filter: &TargetFilter| registry.report(filter, &scraper));
         LocalScraper { tenant, address: address.http.clone(), report }
     });
+
     let scheme = if process.client_auth.has_tls() { "https" } else { "http" };
     let collector = TargetCollector { local, cluster: has_proxy.then(|| cluster.clone()), scheme };
     tricord_proxy::target_routes(collector, &process.settings.proxy_config(), process.scheduler.clone())

@@ -30,6 +30,7 @@ impl<C: FileContent> WatchedFile<C> {
             .gauge(gauge_name, &format!("Whether the last reload of the {} succeeded", C::DESCRIPTION));
         reload_successful.set(1);
         apply(parsed);
+
         let shutdown = process.frontend_shutdown.clone();
         process.spawn_frontend(async move {
             let mut current = content;
@@ -54,6 +55,7 @@ impl<C: FileContent> WatchedFile<C> {
                     }
                     Err(error) => Some(format!("{error:#}")),
                 };
+
                 if let Some(error) = error.as_ref().filter(|error| last_error.as_ref() != Some(*error)) {
                     tracing::error!(
                         file = %C::display_path(&path), error, "cannot reload {}; keeping the previous configuration", C::DESCRIPTION

@@ -71,10 +71,12 @@ async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<C
         tenants.extend(state.proxy.scatter().cluster().map().limits.keys().cloned());
         tenants.insert(Tenant::DEFAULT.to_owned());
     }
+
     let default_tenant = match client.can_list_tenants {
         true => preferred_tenant(&active),
         false => preferred_tenant(&tenants).or(tenants.first()),
     };
+
     if tenants.len() > MAX_TENANTS {
         warnings.push(format!("the tenant list is truncated to {MAX_TENANTS} of {}", tenants.len()));
     }
@@ -90,6 +92,7 @@ async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<C
         "otlp": state.otlp,
         "version": env!("CARGO_PKG_VERSION"),
     });
+
     let mut body = json!({ "status": "success", "data": data });
     if !warnings.is_empty() {
         body["warnings"] = json!(warnings);

@@ -38,8 +38,10 @@ impl ClusterDiskUsage {
                 usage.unreported.insert(node);
                 continue;
             };
+
             let Some(disk) = DiskUsage::from_heartbeat(heartbeat) else { continue };
             usage.capacities.insert(node, disk.available_bytes());
+
             for (shard, bytes) in estimate_replica_sizes(heartbeat) {
                 let Some(config) = state.shards.get(shard.0 as usize) else { continue };
                 if config.in_sync.contains(&node) {

@@ -26,6 +26,7 @@ pub(super) fn plan_rebalance(
     if is_busy || nodes.iter().any(|node| !state.is_alive(*node)) {
         return Vec::new();
     }
+
     let primaries = PrimaryMoves { state, input };
     let replicas = ReplicaMoves { state, input, capacity };
     let step = balance_counts(&primaries, &nodes, |node| loads.primaries(node))
@@ -142,6 +143,7 @@ fn balance_load(strategy: &impl MoveStrategy, nodes: &[NodeId]) -> Option<Vec<Pl
     let total: u64 = nodes.iter().map(|node| strategy.load(*node)).sum();
     let mean = total / (nodes.len() as u64).max(1);
     let min_gap = (mean / 100 * MIN_IMBALANCE_PERCENT).max(1);
+
     imbalanced_pairs(nodes, |node| strategy.load(node), min_gap).find_map(|(high, low)| {
         let gap = strategy.load(high) - strategy.load(low);
         let mut return_moves: Vec<(u64, PlacementChange)> = strategy
@@ -150,9 +152,11 @@ fn balance_load(strategy: &impl MoveStrategy, nodes: &[NodeId]) -> Option<Vec<Pl
             .filter_map(|(weight, shard)| Some((weight, strategy.plan_move(shard, low, high)?)))
             .collect();
         return_moves.sort_by_key(|(weight, _)| *weight);
+
         let forward_moves = strategy.shards_on(high).into_iter();
         let forward_moves =
             forward_moves.filter_map(|(weight, shard)| Some((weight, strategy.plan_move(shard, high, low)?)));
+
         // Pair each shard with the move in the opposite direction that leaves the smallest load gap. An ideal
         // swap transfers half of the gap.
         let pairs = forward_moves.filter_map(|(weight, change)| {
@@ -166,6 +170,7 @@ fn balance_load(strategy: &impl MoveStrategy, nodes: &[NodeId]) -> Option<Vec<Pl
             let (remaining_gap, return_move) = options.min_by_key(|(remaining_gap, _)| *remaining_gap)?;
             Some((remaining_gap, [change, return_move.clone()]))
         });
+
         let (remaining_gap, changes) = pairs.min_by_key(|(remaining_gap, _)| *remaining_gap)?;
         let gain = gap.saturating_sub(remaining_gap);
         (gain >= (mean / 100 * MIN_GAIN_PERCENT).max(1)).then(|| changes.to_vec())

@@ -198,6 +198,7 @@ impl RaftDb {
             }
             Ok(decode_error.is_none() && bytes < max_bytes)
         };
+
         let scanned: Result<(), tricord_rocks::Error> =
             self.rocks.scan(COLUMN_FAMILY, &entry_key(from), &entry_key(to), &mut visit);
         scanned.map_err(|error| rocks_error(&error))?;

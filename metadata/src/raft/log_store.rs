@@ -121,6 +121,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let bytes = serde_json::to_vec(&entry).map_err(|error| write_error(Error::internal(error)))?;
             encoded.push((entry.log_id.index, bytes));
         }
+
         match self.write(move |disk| disk.append(&encoded)).await {
             Ok(()) => {
                 callback.log_io_completed(Ok(()));

@@ -64,6 +64,7 @@ impl RaftGroup {
             )
         };
         result.map_err(timeout_error)?.map_err(|error| write_error(&error))?;
+
         let mut voters = self.voters();
         voters.insert(member);
         voters.retain(|voter| Some(*voter) != replaces);
@@ -96,6 +97,7 @@ impl RaftGroup {
             if unresponsive.len() * 2 < voters.len() {
                 return self.change_membership(ChangeMembers::ReplaceAllVoters(voters)).await;
             }
+
             if started.elapsed() > Duration::from_millis(self.election_ms * 2) {
                 let names = unresponsive.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
                 let message = format!(

@@ -86,6 +86,7 @@ impl PeerClient {
             to_member: self.target,
             body: body.into(),
         };
+
         let response = match tokio::time::timeout(option.hard_ttl(), client.raft(request)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(RPCError::Unreachable(Unreachable::new(&error))),
@@ -98,6 +99,7 @@ impl PeerClient {
             );
             return Err(RPCError::Unreachable(Unreachable::new(&Error::new(ErrorKind::Invalid, message))));
         }
+
         self.last_contact.lock().insert(self.target, (Instant::now(), response.format_level));
         let result: Result<A, RaftError<u64, E>> = serde_json::from_slice(&response.body)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;

@@ -178,6 +178,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
             });
         }
+
         self.publish();
         Ok(replies)
     }
@@ -201,6 +202,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         };
         let applied: AppliedState = run_blocking(parse).await.map_err(snapshot_error)?;
         check_schema(&applied.state).map_err(snapshot_error)?;
+
         // The log ID and membership in `meta` take precedence over their copies in the body.
         let applied =
             AppliedState { last: meta.last_log_id, membership: meta.last_membership.clone(), ..applied };
@@ -208,6 +210,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             .save(StoredSnapshot { meta: meta.clone(), applied: applied.clone() })
             .await
             .map_err(snapshot_error)?;
+
         self.applied = applied;
         self.publish();
         Ok(())

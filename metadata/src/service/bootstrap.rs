@@ -37,6 +37,7 @@ impl MetadataMember {
             cluster = identity.bootstrap.cluster_id,
             "starting metadata member"
         );
+
         let group = RaftGroup::open(
             self.disk.clone(),
             identity,
@@ -46,6 +47,7 @@ impl MetadataMember {
         )
         .await?;
         let group = Arc::new(group);
+
         let local = group.members().into_iter().find(|(member, ..)| *member == group.identity().member);
         if let Some((member, stored_address, _)) =
             local.filter(|(_, address, _)| *address != self.config.advertise)
@@ -58,6 +60,7 @@ impl MetadataMember {
                 "the advertised address differs from this member's address in the Raft membership"
             );
         }
+
         *self.group.write() = Some(group.clone());
         self.wake.notify_one();
         Ok(group)
@@ -74,16 +77,19 @@ impl MetadataMember {
             {
                 return Ok(group);
             }
+
             if identity.recovery.is_some() && self.is_cluster_unused() {
                 self.discard_cluster(&group, &identity).await?;
                 return self.open_group(identity).await;
             }
+
             let message = format!(
                 "{} is already member {} of cluster {}",
                 self.config.advertise, local.member, local.bootstrap.cluster_id
             );
             return Err(Error::new(ErrorKind::Conflict, message));
         }
+
         self.disk.put(MetaKey::Identity, &identity, true)?;
         self.open_group(identity).await
     }
@@ -114,6 +120,7 @@ impl MetadataMember {
         let replicas = self.config.replicas;
         let min_insync = self.config.min_insync;
         let request = InitRequest { members, shards, replicas, min_insync, recover: None };
+
         loop {
             match self.bootstrap_cluster(request.clone()).await {
                 // The leader loop logs the new cluster.
@@ -123,6 +130,7 @@ impl MetadataMember {
                 }
                 Err(error) => tracing::debug!(%error, "cannot create the cluster yet"),
             }
+
             tokio::select! {
                 () = self.shutdown.cancelled() => return,
                 () = tokio::time::sleep(CREATE_RETRY_INTERVAL) => {}
@@ -135,6 +143,7 @@ impl MetadataMember {
     /// may belong to a cluster whose data this member has lost.
     pub(super) async fn bootstrap_cluster(&self, request: InitRequest) -> Result<String, Error> {
         let _guard = self.membership_lock.lock().await;
+
         let recovery = request.recover.map(convert::map_from_proto).transpose()?;
         let mut recovery =
             recovery.map(|map| RecoveryParams::from_map(map, request.members.len())).transpose()?;
@@ -149,6 +158,7 @@ impl MetadataMember {
             bootstrap.cluster_id.clone_from(&recovery.cluster_id);
         }
         validate_bootstrap(&bootstrap)?;
+
         let local_index = bootstrap.members.iter().position(|member| *member == self.config.advertise);
         let Some(local_index) = local_index else {
             let message = format!(
@@ -157,12 +167,14 @@ impl MetadataMember {
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         };
+
         let replaces_cluster = recovery.is_some() && self.is_cluster_unused();
         if let Some(group) = self.group().filter(|_| !replaces_cluster) {
             let existing = group.identity();
             self.check_not_bootstrapped(&group, &bootstrap, recovery.as_ref())?;
             (bootstrap, recovery) = (existing.bootstrap.clone(), existing.recovery.clone());
         }
+
         let identity = |index| MemberIdentity::initial(index, &bootstrap, recovery.as_ref());
         self.check_peer_identities(&identity, local_index).await?;
         let group = self.adopt_identity(identity(local_index)).await?;
@@ -171,6 +183,7 @@ impl MetadataMember {
         {
             self.assign_identity(address, &identity(index)).await?;
         }
+
         group.initialize().await?;
         self.wait_bootstrapped().await
     }
@@ -185,14 +198,17 @@ impl MetadataMember {
         if self.group().is_none() {
             self.wait_for_foreign_calls(identity(local_index).bootstrap.members.len() == 1).await;
         }
+
         let MemberIdentity { bootstrap, recovery, .. } = identity(local_index);
         // During a recovery, calls from processes of the recovered cluster are expected.
         let is_being_recovered =
             |caller_cluster: &str| recovery.is_some() && caller_cluster == bootstrap.cluster_id;
+
         let others = bootstrap.members.iter().enumerate().filter(|(index, _)| *index != local_index);
         let requests =
             others.map(|(index, address)| async move { (index, address, self.identify(address).await) });
         let responses = futures::future::join_all(requests).await;
+
         for (index, address, peer) in &responses {
             let message = match peer {
                 Ok(PeerIdentity::Member { member, cluster_id, .. })
@@ -217,6 +233,7 @@ impl MetadataMember {
             };
             return Err(Error::new(ErrorKind::Conflict, message));
         }
+
         if self.group().is_none()
             && let Some((caller_cluster, hint)) = self.calling_cluster().zip(self.lost_disk_hint())
             && !is_being_recovered(&caller_cluster)
@@ -239,6 +256,7 @@ impl MetadataMember {
                 format!("cluster {} already exists", existing.cluster_id),
             ));
         }
+
         let requested_params =
             BootstrapParams { cluster_id: existing.cluster_id.clone(), ..requested_params.clone() };
         // Compare the shards too: if the old group was running in the meantime, the in-sync sets may have
@@ -265,6 +283,7 @@ impl MetadataMember {
             to_member: identity.member,
             body: serde_json::to_vec(identity).map_err(Error::internal)?.into(),
         };
+
         let client = self.dialer.metadata(address)?;
         match timeout(ASSIGN_IDENTITY_TIMEOUT, client.raft(request)).await {
             Ok(Ok(response)) if response.member == identity.member => Ok(()),

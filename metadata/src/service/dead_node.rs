@@ -34,8 +34,10 @@ impl MetadataMember {
             );
             return Err(Error::new(ErrorKind::Conflict, message));
         }
+
         self.controller.lock().declare_gone(node);
         self.wake.notify_one();
+
         let is_placed = |state: &ClusterState| {
             !state.target_nodes.iter().any(|targets| awaits_reassignment(state, targets, node))
         };
@@ -48,6 +50,7 @@ impl MetadataMember {
                 return Err(Error::new(ErrorKind::Unavailable, message));
             }
         };
+
         let had_replica = |shard: usize| {
             before.target_nodes[shard].contains(&node) || before.shards[shard].has_replica(node)
         };
@@ -55,6 +58,7 @@ impl MetadataMember {
         let count = |predicate: &dyn Fn(usize) -> bool| {
             shards.iter().filter(|shard| predicate(**shard)).count() as u32
         };
+
         Ok(pb::GoneResponse {
             copies: shards.len() as u32,
             homeless: count(&|shard| state.target_nodes[shard].len() < state.replicas as usize),

@@ -30,6 +30,7 @@ impl Metadata for MetadataMember {
         self.record_foreign_call(&request.cluster_id, None);
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
+
         let info = node_info(&request)?;
         if request.node == 0 && self.state().nodes.len() >= MAX_NODES {
             return Err(Error::new(
@@ -37,6 +38,7 @@ impl Metadata for MetadataMember {
                 format!("the limit of {MAX_NODES} registered processes has been reached"),
             ));
         }
+
         let CommandReply::Node(node) =
             group.write(MetadataCommand::Register { token: request.token, info }).await?
         else {
@@ -44,6 +46,7 @@ impl Metadata for MetadataMember {
         };
         self.controller.lock().on_register(node, Instant::now());
         self.wake.notify_one();
+
         let state = self.state();
         let shards = state.shards.len() as u32;
         Ok(pb::RegisterResponse { node: node.0, cluster_id: state.cluster_id.clone(), shards })
@@ -80,6 +83,7 @@ impl Metadata for MetadataMember {
     async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeResponse, Error> {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
+
         let from = NodeId(request.from_node);
         let expected = Epoch(request.expected_epoch);
         let command = if request.restore {
@@ -97,6 +101,7 @@ impl Metadata for MetadataMember {
             }
             MetadataCommand::Propose { from, expected, proposed: convert::config_from_proto(&proposed) }
         };
+
         match group.write(command).await? {
             CommandReply::Proposal { accepted, config, message } => {
                 let counter = if accepted {
@@ -116,6 +121,7 @@ impl Metadata for MetadataMember {
     async fn status(&self, _request: pb::MetadataStatusRequest) -> Result<pb::MetadataStatusResponse, Error> {
         let group = self.require_leader()?;
         group.ensure_linearizable().await?;
+
         let status = group.leader_status();
         let now = Instant::now();
         let state = self.state();
@@ -124,16 +130,19 @@ impl Metadata for MetadataMember {
         let targets = targets
             .map(|targets| pb::ShardHomes { nodes: targets.iter().map(|node| node.0).collect() })
             .collect();
+
         let controller = self.controller.lock();
         let draining = state.data_nodes().filter(|node| node.draining);
         let input = controller.placement_input(&state, now);
         let drains = draining
             .map(|node| drain::progress(&state, &input, node.id, controller.initial_drain_replicas(node.id)));
+
         let dead_nodes = controller.dead_nodes(now);
         let dead_nodes = dead_nodes.map(|(node, remaining)| pb::AbsentNode {
             node: node.0,
             gone_in_ms: remaining.as_millis() as u64,
         });
+
         let reports = controller.last_heartbeats().iter().map(|(node, heartbeat)| pb::NodeReport {
             node: node.0,
             heartbeat_age_ms: now.duration_since(heartbeat.received_at).as_millis() as u64,
@@ -142,6 +151,7 @@ impl Metadata for MetadataMember {
             disk_free_bytes: heartbeat.request.disk_free_bytes,
             disk_total_bytes: heartbeat.request.disk_total_bytes,
         });
+
         Ok(pb::MetadataStatusResponse {
             map: Some(convert::map_to_proto(&state.map())),
             leader: status.leader,
@@ -181,6 +191,7 @@ impl Metadata for MetadataMember {
         let draining = self.state().nodes.get(&node).map(|node| node.info.draining);
         let draining =
             draining.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("node {node} not found")))?;
+
         if draining == request.undo {
             if !request.undo {
                 let state = self.state();
@@ -191,6 +202,7 @@ impl Metadata for MetadataMember {
             group.write(MetadataCommand::Drain { node, undo: request.undo }).await?;
             self.wake.notify_one();
         }
+
         let state = self.state();
         let input = self.controller.lock().placement_input(&state, Instant::now());
         let waits_for = drain::describe_blockers(&state, &input, node);
@@ -212,6 +224,7 @@ impl Metadata for MetadataMember {
                 "cannot set limits for Tricord's self-monitoring tenant",
             ));
         }
+
         let limits = convert::limits_from_proto(&request.limits.unwrap_or_default());
         if limits.profile_rate.is_some() {
             self.require_level(&group, tricord_routing::PROFILES_FORMAT_LEVEL)?;
@@ -219,9 +232,11 @@ impl Metadata for MetadataMember {
         if !limits.fits_format_level_1() {
             self.require_level_2(&group)?;
         }
+
         let command =
             MetadataCommand::Limits { tenant: request.tenant.clone(), limits, clear: request.clear };
         group.write(command).await?;
+
         let state = self.state();
         let limits = state.limits.get(&request.tenant).map(convert::limits_to_proto);
         Ok(pb::SetLimitsResponse { limits })
@@ -342,6 +357,7 @@ impl Metadata for MetadataMember {
         if kind == Kind::Who {
             return Ok(self.identity_response());
         }
+
         self.record_foreign_call(&request.cluster_id, Some(request.to_member));
         let group = self.require_group()?;
         let identity = group.identity();
@@ -353,6 +369,7 @@ impl Metadata for MetadataMember {
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
         let body = group.receive(kind, &request.body).await?;
         Ok(pb::RaftResponse {
             body: body.into(),
@@ -410,15 +427,18 @@ fn credential_change(request: pb::SetCredentialRequest) -> Result<CredentialChan
     for tenant in request.tenants.iter().filter(|tenant| *tenant != "*") {
         Tenant::new(tenant).map_err(|error| invalid(format!("tenant {tenant:?}: {error}")))?;
     }
+
     let parse_permission = |name: &String| {
         Permission::from_name(name)
             .ok_or_else(|| invalid(format!("unknown permission {name:?}: expected read, write or admin")))
     };
     let permissions = request.rights.iter().map(parse_permission).collect::<Result<_, _>>()?;
+
     let is_hash = |value: &str| value.len() == 64 && value.bytes().all(|byte| byte.is_ascii_hexdigit());
     if !request.add_sha256.is_empty() && !is_hash(&request.add_sha256) {
         return Err(invalid("the SHA-256 hash of a secret must have 64 hex digits".to_owned()));
     }
+
     let adds_nothing = request.tenants.is_empty()
         && request.rights.is_empty()
         && request.origins.is_empty()
@@ -426,6 +446,7 @@ fn credential_change(request: pb::SetCredentialRequest) -> Result<CredentialChan
     if adds_nothing && request.withdraw.is_empty() && !request.remove {
         return Err(invalid("the request specifies no change to the token".to_owned()));
     }
+
     let non_empty_lowercase =
         |value: String| Some(value.to_ascii_lowercase()).filter(|value| !value.is_empty());
     Ok(CredentialChange {
@@ -446,12 +467,14 @@ fn node_info(request: &pb::RegisterRequest) -> Result<NodeInfo, Error> {
     if request.token.is_empty() || fields.iter().any(|value| value.len() > MAX_STRING_BYTES) {
         return Err(invalid("the registration has no token, or one of its fields exceeds 256 bytes"));
     }
+
     let role = convert::role_from_name(&address.role)?;
     if matches!(role, NodeRole::Querier | NodeRole::All) && address.rpc.is_empty() {
         return Err(invalid(
             "a data node needs an RPC address that the other roles can reach; set --advertise",
         ));
     }
+
     Ok(NodeInfo {
         id: NodeId(request.node),
         role,

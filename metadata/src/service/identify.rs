@@ -47,6 +47,7 @@ impl MetadataMember {
         if cluster_id.is_empty() || self.group().is_some() {
             return;
         }
+
         let mut call = self.foreign_call.lock();
         // Only calls from members name the recipient, so keep that ID when a data node calls.
         let previous = call
@@ -60,6 +61,7 @@ impl MetadataMember {
             member,
         });
         drop(call);
+
         if has_changed && let Some(hint) = self.lost_disk_hint() {
             tracing::warn!("{hint}");
         }

@@ -38,6 +38,7 @@ impl MetadataMember {
         let cluster_id = &group.identity().bootstrap.cluster_id;
         let is_replaced = |(member, ..): &&MemberInfo| Some(*member) == replaces;
         let replaced = members.iter().find(is_replaced);
+
         let member = match self.identify(address).await? {
             PeerIdentity::Member { member, cluster_id: peer_cluster, .. } if peer_cluster == *cluster_id => {
                 match members.iter().find(|(id, ..)| *id == member) {
@@ -73,10 +74,12 @@ impl MetadataMember {
             }
             PeerIdentity::LostDisk(_) | PeerIdentity::Empty => None,
         };
+
         if let (Some(missing), None) = (replaces, replaced) {
             let message = format!("member {missing} not found; use `tricord cluster join` to add a member");
             return Err(Error::new(ErrorKind::NotFound, message));
         }
+
         if member.is_none() {
             self.remove_lost_members_at(group, &members, address, replaces).await?;
         }
@@ -87,6 +90,7 @@ impl MetadataMember {
                 _ => return Err(Error::internal("unexpected reply to a member ID allocation")),
             },
         };
+
         self.assign_identity(address, &MemberIdentity::joining(member, group.identity().bootstrap.clone()))
             .await?;
         group.add_member(member, address, replaces).await

@@ -37,6 +37,7 @@ impl MetadataMember {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
         self.require_level(&group, RECORDS_FORMAT_LEVEL)?;
+
         let pb::CommitRecordsRequest { tenant, base_revision, commit_id, changes, .. } = request;
         Tenant::new(&tenant)?;
         let changes = changes.into_iter().map(|change| (change.key.into(), change.value.map(Into::into)));
@@ -48,11 +49,13 @@ impl MetadataMember {
             changes: changes.collect(),
         };
         self.state().records.check_limits(&commit)?;
+
         let CommandReply::Committed(is_committed) =
             group.write(MetadataCommand::CommitRecords(commit)).await?
         else {
             return Err(Error::internal("unexpected reply to a commit of records"));
         };
+
         let changes = self.state().records.changes_since(&tenant, base_revision, Some(commit_id));
         Ok(pb::CommitRecordsResponse { is_committed, changes: Some(changes) })
     }

@@ -25,6 +25,7 @@ impl MetadataMember {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
         self.require_level_2(&group)?;
+
         let key = RuleKey::from_proto(request.key)?;
         let is_valid_name = |name: &str| {
             !name.is_empty() && name.len() <= MAX_STRING_BYTES && !name.contains(char::is_control)
@@ -36,11 +37,13 @@ impl MetadataMember {
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
         // Serialize changes, so that concurrent requests cannot exceed the limits together.
         let _guard = self.rules_lock.lock().await;
         if let Some(text) = &request.text {
             self.state().rules.check_limits(&key, text)?;
         }
+
         let change = RuleGroupChange { key, expected: request.expected, text: request.text.map(Into::into) };
         match group.write(MetadataCommand::Rules(change)).await? {
             CommandReply::Revision(revision) => Ok(revision),
@@ -56,16 +59,19 @@ impl MetadataMember {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
         self.require_level_2(&group)?;
+
         let is_valid = |value: &str| !value.is_empty() && value.len() <= MAX_STRING_BYTES;
         if !is_valid(&request.ruler) || !is_valid(&request.address) {
             let message = format!("a ruler's ID and address must each have 1 to {MAX_STRING_BYTES} bytes");
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
         // Confirm leadership for every request, because this member may have been paused for longer than a
         // lease.
         group.ensure_linearizable().await?;
         let term = group.leader_status().term;
         group.require_leader()?;
+
         loop {
             let (response, command) = {
                 let mut manager = self.ruler_leases.lock();
@@ -75,6 +81,7 @@ impl MetadataMember {
                 let rulers_changed = request.leaving || !state.rules.rulers.contains_key(&request.ruler);
                 (response, rulers_changed.then(|| manager.tick(&state, term, now)).flatten())
             };
+
             // Write the command here, because the leader loop may not run again if all roles are shutting
             // down together.
             let Some(command) = command else { return Ok(response) };
@@ -90,6 +97,7 @@ fn changes_since(rules: &RuleState, since: u64) -> pb::RuleGroupsResponse {
     if since == revision {
         return pb::RuleGroupsResponse { revision, ..Default::default() };
     }
+
     let is_full_sync = !rules.has_history_since(since);
     let since = if is_full_sync { 0 } else { since };
     let groups = rules.groups.iter().filter(|(_, group)| group.revision > since);
@@ -98,6 +106,7 @@ fn changes_since(rules: &RuleState, since: u64) -> pb::RuleGroupsResponse {
         revision: group.revision,
         text: group.text.to_string(),
     });
+
     let removed = rules
         .tombstones
         .iter()
@@ -106,6 +115,7 @@ fn changes_since(rules: &RuleState, since: u64) -> pb::RuleGroupsResponse {
         address: ruler.address.clone(),
         buckets: ruler.buckets.keys().copied().collect(),
     });
+
     pb::RuleGroupsResponse {
         revision,
         whole: is_full_sync,

@@ -78,6 +78,7 @@ impl MapWatcher {
                 _ = timeout_at(next_aligned_instant(KEEPALIVE_INTERVAL), newer) => {}
             }
         }
+
         // A partitioned member must not confirm a map that may be stale.
         if !self.group.leader_status().has_leader {
             return Err(unavailable("this metadata member has no known leader"));
@@ -86,6 +87,7 @@ impl MapWatcher {
         if !state.is_bootstrapped() {
             return Err(unavailable("the cluster is being created"));
         }
+
         self.sent_first_message = true;
         self.rules_revision = state.rules.revision;
         if state.version > self.version {
@@ -95,6 +97,7 @@ impl MapWatcher {
                 ..convert::map_to_proto(&state.map())
             });
         }
+
         Ok(pb::ShardMap {
             version: state.version,
             cluster_id: state.cluster_id.clone(),

@@ -52,6 +52,7 @@ impl ClusterState {
                 self.updated_credential(existing.cloned().unwrap_or_default(), change).map(Some)
             }
         };
+
         match updated {
             Ok(Some(credential)) if self.credentials.get(&name) == Some(&credential) => {
                 return CommandReply::Done;
@@ -60,6 +61,7 @@ impl ClusterState {
             Ok(None) => drop(self.credentials.remove(&name)),
             Err((kind, message)) => return rejected(kind, message),
         }
+
         self.version += 1;
         CommandReply::Done
     }
@@ -70,6 +72,7 @@ impl ClusterState {
         change: CredentialChange,
     ) -> Result<TokenCredential, (ErrorKind, String)> {
         let CredentialChange { name, tenants, permissions, origins, add_secret, revoke_secret, .. } = change;
+
         // The secrets of a browser token are public, so a token never changes its type.
         let is_browser_token =
             self.credentials.get(&name).map_or(!origins.is_empty(), TokenCredential::is_browser_token);
@@ -77,6 +80,7 @@ impl ClusterState {
             let message = format!("token {name} is a browser token and cannot have permissions");
             return Err((ErrorKind::Conflict, message));
         }
+
         if !origins.is_empty() {
             if !is_browser_token {
                 let message = format!("token {name} exists and is not a browser token; use another name");
@@ -90,6 +94,7 @@ impl ClusterState {
         if !permissions.is_empty() {
             credential.rights = permissions;
         }
+
         if let Some(prefix) = revoke_secret {
             let matches: Vec<String> =
                 credential.secrets.keys().filter(|secret| secret.starts_with(&prefix)).cloned().collect();
@@ -107,6 +112,7 @@ impl ClusterState {
                 }
             }
         }
+
         if let Some((sha256, created_s)) = add_secret {
             let has_secret = |other: &TokenCredential| other.secrets.contains_key(&sha256);
             if self.credentials.values().any(has_secret) {
@@ -121,6 +127,7 @@ impl ClusterState {
             }
             credential.secrets.insert(sha256, created_s);
         }
+
         if is_browser_token {
             TokenCredential::validate_browser_token(&credential.tenants, &credential.origins)
                 .map_err(|message| (ErrorKind::Invalid, message))?;

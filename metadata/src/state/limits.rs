@@ -21,6 +21,7 @@ impl ClusterState {
         if after == before {
             return CommandReply::Done;
         }
+
         if after.is_empty() {
             self.limits.remove(&tenant);
         } else if self.limits.len() >= MAX_TENANT_OVERRIDES && !self.limits.contains_key(&tenant) {
@@ -31,6 +32,7 @@ impl ClusterState {
         } else {
             self.limits.insert(tenant, after);
         }
+
         self.version += 1;
         CommandReply::Done
     }

@@ -14,11 +14,13 @@ impl ClusterState {
                 format!("node ID {} was not issued by this cluster", info.id),
             );
         }
+
         if info.id.0 == 0 {
             // A known token means that the node is retrying a registration whose response was lost.
             let registered_node = self.nodes.values().find(|node| node.token == token);
             info.id = registered_node.map_or(NodeId(self.next_node), |node| node.info.id);
         }
+
         let existing = self.nodes.get(&info.id);
         // A node that was recovered from a lost group has no token yet, so any token is accepted.
         if existing.is_some_and(|node| node.token != token && !node.token.is_empty()) {
@@ -29,10 +31,12 @@ impl ClusterState {
             );
             return rejected(ErrorKind::Conflict, message);
         }
+
         info.alive = true;
         info.draining = existing.is_some_and(|node| node.info.draining);
         let id = info.id;
         self.next_node = self.next_node.max(id.0 + 1);
+
         let node = RegisteredNode { token, info };
         if existing != Some(&node) {
             self.nodes.insert(id, node);

@@ -134,6 +134,7 @@ impl RecordStore {
         let Some(tenant) = self.tenants.get(tenant) else {
             return pb::RecordChanges { revision: 0, is_complete: true, records: Vec::new() };
         };
+
         let change = |key: &str, value: Option<&Arc<str>>| pb::RecordChange {
             key: key.to_owned(),
             value: value.map(|value| value.to_string()),
@@ -149,6 +150,7 @@ impl RecordStore {
             last_writers.retain(|_, commit_id| Some(*commit_id) != own_commit_id);
             last_writers.into_keys().map(|key| change(key, tenant.records.get(key))).collect()
         };
+
         pb::RecordChanges { revision: tenant.revision, is_complete, records }
     }
 
@@ -169,6 +171,7 @@ impl RecordStore {
                  {MAX_COMMIT_BYTES}; send fewer or smaller alerts per request"
             ));
         }
+
         let tenant = self.tenants.get(&commit.tenant).cloned().unwrap_or_default();
         let added: usize = changes().map(|(key, value)| record_bytes(key, value.as_ref())).sum();
         let removed: usize = changes().map(|(key, _)| record_bytes(key, tenant.records.get(key))).sum();
@@ -176,6 +179,7 @@ impl RecordStore {
         if growth == 0 || tenant.has_applied(commit) {
             return Ok(());
         }
+
         let advice = "reduce the number of alerts and silences, and repair receivers that fail";
         if tenant.record_bytes + growth > MAX_TENANT_BYTES {
             let name = &commit.tenant;

@@ -60,10 +60,12 @@ impl RecoveryParams {
                 "cannot recover from a shard map that has no cluster ID or has shards without a primary";
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
         let max_epoch = map.shards.iter().map(|config| config.epoch.0).max().unwrap_or(0);
         let next_generation = group_generation(map.version).max(max_epoch / EPOCHS_PER_GROUP) + 1;
         let with_new_epoch =
             |config: ShardConfig| ShardConfig { epoch: Epoch(next_generation * EPOCHS_PER_GROUP), ..config };
+
         Ok(Self {
             cluster_id: map.cluster_id,
             version: next_generation * VERSIONS_PER_GROUP,
@@ -90,6 +92,7 @@ impl ClusterState {
         if self.is_bootstrapped() {
             return rejected(ErrorKind::Conflict, format!("cluster {} already exists", self.cluster_id));
         }
+
         self.next_member = recovery.first_member_id() + recovery.members;
         let is_usable = |node: &&NodeId| {
             recovery.nodes.iter().any(|info| info.id == **node && info.alive && !info.draining)
@@ -103,11 +106,13 @@ impl ClusterState {
             usable.chain(others).copied().take(recovery.replicas as usize).collect()
         };
         self.target_nodes = recovery.shards.iter().map(choose_targets).collect();
+
         let max_node_id = recovery.nodes.iter().map(|node| node.id.0).max().unwrap_or(0);
         self.next_node = max_node_id + SKIPPED_NODE_IDS;
         // Only the nodes know their tokens, so the first token that each node presents is accepted.
         let node = |info: NodeInfo| (NodeId(info.id.0), RegisteredNode { token: String::new(), info });
         self.nodes = recovery.nodes.into_iter().map(node).collect();
+
         self.cluster_id = recovery.cluster_id;
         self.version = recovery.version;
         self.shards = recovery.shards;

@@ -34,6 +34,7 @@ impl ClusterState {
             let message = format!("node {from} is not the primary of shard {shard}");
             return CommandReply::Proposal { accepted: false, config, message };
         }
+
         let is_retry = config.epoch == Epoch(expected.0 + 1) && config.in_sync == [from];
         if config.epoch == expected {
             let others = config.in_sync.iter().chain(&config.joining).filter(|node| **node != from);
@@ -43,6 +44,7 @@ impl ClusterState {
             let message = format!("the epoch of shard {shard} is {}, not {expected}", config.epoch);
             return CommandReply::Proposal { accepted: false, config, message };
         }
+
         // Record the epoch only while a restore is in progress. Older Tricord versions never record the
         // epoch, but the cluster cannot enter the restoring state while a member runs such a version. All
         // members therefore apply the same change.

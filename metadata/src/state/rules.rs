@@ -112,6 +112,7 @@ impl RuleState {
                  several groups"
             ));
         }
+
         let is_new = !self.groups.contains_key(key);
         let tenant_groups = self.groups.keys().filter(|other| other.tenant == key.tenant).count();
         if is_new && tenant_groups >= MAX_GROUPS_PER_TENANT {
@@ -121,6 +122,7 @@ impl RuleState {
                  or combine some"
             ));
         }
+
         let size = |key: &RuleKey, text: &str| {
             key.namespace.len() + key.group.len() + text.len() + GROUP_OVERHEAD_BYTES
         };
@@ -189,12 +191,14 @@ impl ClusterState {
         if assignment.expected != self.rules.assignment_revision || !is_valid {
             return CommandReply::AppliedCount(0);
         }
+
         let rules = Arc::make_mut(&mut self.rules);
         rules.revision += 1;
         let revision = rules.revision;
         if rules.rulers.is_empty() && !rules.recovered {
             rules.first_assignment_revision = revision;
         }
+
         let before = std::mem::take(&mut rules.rulers);
         let ruler = |(id, (address, buckets)): (String, (String, BTreeSet<u32>))| {
             let previous = before.get(&id).map(|ruler| &ruler.buckets);
@@ -203,6 +207,7 @@ impl ClusterState {
             let buckets = buckets.into_iter().map(|bucket| (bucket, assigned_in(bucket))).collect();
             (id, RulerInfo { address, buckets })
         };
+
         rules.rulers = assignment.rulers.into_iter().map(ruler).collect();
         rules.assignment_revision = revision;
         CommandReply::AppliedCount(1)

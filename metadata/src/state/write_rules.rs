@@ -21,6 +21,7 @@ impl ClusterState {
         if current.map(|rules| &*rules.text) == text.as_deref() {
             return CommandReply::Revision(revision);
         }
+
         if let Some(expected) = expected.filter(|expected| *expected != revision) {
             let message = format!(
                 "the write relabeling rules were modified concurrently: they have revision {revision}, not \
@@ -28,11 +29,13 @@ impl ClusterState {
             );
             return rejected(ErrorKind::Conflict, message);
         }
+
         let Some(text) = text else {
             self.write_rules.remove(&tenant);
             self.version += 1;
             return CommandReply::Revision(0);
         };
+
         let others = self.write_rules.iter().filter(|(name, _)| **name != tenant);
         let other_bytes: usize = others.map(|(name, rules)| name.len() + rules.text.len()).sum();
         let bytes = other_bytes + tenant.len() + text.len();
@@ -43,6 +46,7 @@ impl ClusterState {
             );
             return rejected(ErrorKind::Limit, message);
         }
+
         self.version += 1;
         self.write_rules.insert(tenant, StoredWriteRules { revision: self.version, text: text.into() });
         CommandReply::Revision(self.version)

@@ -93,12 +93,14 @@ impl AdmissionQueue {
                 self.order.push_back(tenant);
                 continue;
             }
+
             let Some(tenant_queue) = self.tenants.get_mut(&tenant) else { continue };
             while let Some(waiter) = tenant_queue.waiting.pop_front() {
                 self.waiting -= 1;
                 if waiter.sender.is_closed() {
                     continue;
                 }
+
                 tenant_queue.running += 1;
                 self.running += 1;
                 if !tenant_queue.waiting.is_empty() {
@@ -106,6 +108,7 @@ impl AdmissionQueue {
                 }
                 return Some((tenant, waiter));
             }
+
             if tenant_queue.running == 0 {
                 self.tenants.remove(&tenant);
             }
@@ -191,6 +194,7 @@ impl AdmissionLimit {
         let AdmissionState { max_running, max_waiting, queue, metrics } = &*self.0;
         let mut queue = queue.lock();
         queue.tenants.entry(tenant.to_owned()).or_default().max_concurrent = max_concurrent.max(1);
+
         let has_no_waiters =
             queue.tenants.get(tenant).is_none_or(|tenant_queue| tenant_queue.waiting.is_empty());
         if has_no_waiters && queue.can_start(tenant, *max_running) {
@@ -198,8 +202,10 @@ impl AdmissionLimit {
             queue.tenants.entry(tenant.to_owned()).or_default().running += 1;
             return Ok(None);
         }
+
         queue.remove_canceled();
         queue.tenants.entry(tenant.to_owned()).or_default().max_concurrent = max_concurrent.max(1);
+
         // If one tenant fills the queue, other tenants can still use their fair share of it.
         let fair_share = queue.fair_share(*max_waiting);
         let tenant_waiting = queue.tenants.get(tenant).map_or(0, |tenant_queue| tenant_queue.waiting.len());
@@ -217,6 +223,7 @@ impl AdmissionLimit {
             );
             return Err(Error::Overloaded { message, retry_after: Duration::from_secs(1) });
         }
+
         let (sender, receiver) = oneshot::channel();
         queue.waiting += 1;
         let tenant_queue = queue.tenants.entry(tenant.to_owned()).or_default();

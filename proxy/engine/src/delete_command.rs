@@ -30,8 +30,10 @@ pub(crate) async fn delete_in_shards(
     if tenant.is_archive() && !engine.supports_archives() {
         return Ok(());
     }
+
     let cluster = engine.scatter().cluster();
     let deadline = Instant::now() + engine.settings().query_timeout.min(MAX_DELETE_TIMEOUT);
+
     let mut bytes = Vec::new();
     deletion.encode(&mut Writer::new(&mut bytes));
     if bytes.len() > DeletionSpec::MAX_BYTES {
@@ -41,9 +43,11 @@ pub(crate) async fn delete_in_shards(
         );
         return Err(Error::BadData(message));
     }
+
     let map = cluster.map_with_shards(deadline).await?;
     let mut parts: Vec<_> = map.shards.iter().map(|config| (config.shard, Bytes::new())).collect();
     parts.retain(|(shard, _)| is_selected(*shard, map.shard_count()));
+
     let delete = DeleteCommand { tenant, deletion: bytes.into() };
     let responses = cluster.call_primaries(&delete, parts, deadline).await;
     let failed: BTreeMap<ShardId, WireError> =
@@ -59,6 +63,7 @@ pub(crate) fn combine_shard_errors(failed: &BTreeMap<ShardId, WireError>) -> Err
         let reason = error.message.strip_prefix(&format!("shard {shard}: ")).unwrap_or(&error.message);
         reasons.entry(reason).or_default().push(*shard);
     }
+
     let noun = |shards: &[ShardId]| if shards.len() == 1 { "shard" } else { "shards" };
     let reasons = reasons
         .iter()
@@ -68,6 +73,7 @@ pub(crate) fn combine_shard_errors(failed: &BTreeMap<ShardId, WireError>) -> Err
         "the request failed on some shards; retry it, which has no effect on the other shards: {}",
         reasons.join("; ")
     );
+
     match failed.values().find(|error| !error.retryable()).map(|error| error.kind) {
         Some(WireKind::Limit) => Error::Execution(message),
         Some(WireKind::Invalid) => Error::BadData(message),

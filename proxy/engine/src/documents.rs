@@ -90,6 +90,7 @@ pub async fn put(
             body.len()
         )));
     }
+
     let collection = DocumentCollection::new(engine, context, kind)?;
     wait_until_writable(engine, &collection.archive).await?;
     let documents = collection.list_versions().await?;
@@ -99,9 +100,11 @@ pub async fn put(
             "the tenant has reached the limit of {MAX_DOCUMENTS} documents of kind {kind:?}; delete some"
         )));
     }
+
     if versions.len() >= MAX_VERSIONS {
         collection.delete_versions(name, &versions[..versions.len() - 1].join("|")).await?;
     }
+
     // The new version must be the highest even if another proxy's clock is ahead.
     let previous_ms = versions.last().map_or(0, |version| updated_ms(version));
     let version = format_version(tricord_runtime::now_ms().max(previous_ms + 1), &body);
@@ -159,6 +162,7 @@ pub(crate) async fn list_parsed<T: Any + Send + Sync>(
         for (name, mut versions) in collection.list_versions().await? {
             current.push((name, versions.pop().unwrap_or_default()));
         }
+
         let mut loaded = Vec::with_capacity(current.len());
         for group in current.chunks(FETCH_CONCURRENCY) {
             let mut loads = Vec::new();
@@ -167,6 +171,7 @@ pub(crate) async fn list_parsed<T: Any + Send + Sync>(
             }
             loaded.extend(try_join_all(loads).await?);
         }
+
         if let Some(documents) = loaded.into_iter().collect::<Option<Vec<_>>>() {
             return Ok(documents);
         }
@@ -247,6 +252,7 @@ impl<'a> DocumentCollection<'a> {
         if let Some(cached) = cache.get::<T>(&key, version) {
             return Ok(Some(cached));
         }
+
         let query = LogLinesQuery {
             query: self.format_selector(name, version),
             start_ns: RECORD_TIME_NS,
@@ -257,6 +263,7 @@ impl<'a> DocumentCollection<'a> {
         };
         let result = self.run_fragment(FragmentBody::LogLines(query)).await?;
         let Some(line) = merge_lines(result.partials, 1, true)?.lines.pop() else { return Ok(None) };
+
         let name = name.to_owned();
         let updated_ms = updated_ms(version);
         let is_heavy = line.text.len() as u64 > MAX_INLINE_MERGE_BYTES;
@@ -267,6 +274,7 @@ impl<'a> DocumentCollection<'a> {
             parse(Document { name, updated_ms, body: body.into() })
         };
         let (parsed, bytes) = tricord_runtime::blocking_when(is_heavy, decode).await?;
+
         let parsed = Arc::new(parsed);
         cache.insert(key, version.to_owned(), Arc::<T>::clone(&parsed), bytes)?;
         Ok(Some(parsed))

@@ -48,11 +48,13 @@ impl Engine {
             rotates_replicas: settings.rotates_replicas,
         };
         let scatter = ScatterExecutor::new(cluster, scatter_config, metrics.clone(), memory.clone());
+
         let admission = AdmissionLimit::new(
             settings.max_concurrent_queries,
             settings.max_queued_queries,
             metrics.clone(),
         );
+
         let documents = DocumentCache::new(memory.clone());
         Self { scatter, settings, admission, memory, metrics, documents, federation: RwLock::default() }
     }

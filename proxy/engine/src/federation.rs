@@ -191,6 +191,7 @@ impl FederatedQuery {
         if clusters == LOCAL_ONLY || tenants.all().iter().any(Tenant::is_archive) {
             return None;
         }
+
         let names = clusters.split(',').map(str::trim).filter(|name| !name.is_empty());
         // With more names than members, one of those that are kept is unknown and fails the query.
         let mut selection = BTreeSet::new();
@@ -199,6 +200,7 @@ impl FederatedQuery {
                 selection.insert(name.to_owned());
             }
         }
+
         let is_federated = !selection.is_empty() || federation.members_for_any(tenants).next().is_some();
         is_federated.then(|| Self {
             federation,

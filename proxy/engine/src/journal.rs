@@ -148,6 +148,7 @@ impl<'a> Journal<'a> {
         if start_ms >= end_ms {
             return Ok(Vec::new());
         }
+
         let body = FragmentBody::LogLines(LogLinesQuery {
             query: format!("{{instance={:?}, stream={stream:?}}}", self.name),
             start_ns: start_ms * NANOS_PER_MS,
@@ -158,10 +159,12 @@ impl<'a> Journal<'a> {
         });
         let shards =
             ShardSelection::Target(ScrapeTarget { job: ARCHIVE.to_owned(), instance: self.name.to_owned() });
+
         let mut result = fetch(self.engine, &self.context, shards, ReplicaSelection::Few, body).await?;
         self.context.check_missing(std::mem::take(&mut result.missing))?;
         let mut lines = merge_lines(result.partials, limit as usize, forward)?.lines;
         lines.dedup_by_key(|line| line.time_ns);
+
         let is_heavy = lines.iter().map(|line| line.text.len() as u64).sum::<u64>() > MAX_INLINE_MERGE_BYTES;
         let decode = move || -> Result<Vec<JournalEntry>, Error> {
             let mut entries = Vec::with_capacity(lines.len());

@@ -39,6 +39,7 @@ pub async fn execute(
 ) -> Result<MemberResponse, Error> {
     let mut context = context.without_federation();
     context.single_tenant()?;
+
     let own = context.limits;
     let requested = fragment.limits;
     context.limits = QueryLimits {
@@ -46,6 +47,7 @@ pub async fn execute(
         max_series: own.max_series.min(requested.max_series.max(1)),
         max_bytes: own.max_bytes.min(requested.max_bytes.max(1)),
     };
+
     let body = fragment.body;
     validate(&body, context.limits)?;
     let shards = match &body {
@@ -57,10 +59,12 @@ pub async fn execute(
         }
         _ => shard_stride.map_or(ShardSelection::All, ShardSelection::EveryNth),
     };
+
     let mut resources = engine.admit(&context).await?;
     let result = fetch(engine, &context, shards, select_replicas(&body), body).await?;
     resources.join(result.resources);
     engine.metrics().samples.inc_by(result.calls.iter().map(|call| call.stats.samples).sum());
+
     Ok(MemberResponse {
         partials: result.partials,
         calls: result.calls,
@@ -83,6 +87,7 @@ fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
         Some(_) if step > 0 || end <= start => check("steps", step_count(start, end, step) as u64, max),
         _ => Err(Error::BadData("the fragment has an invalid time range or step".to_owned())),
     };
+
     match body {
         _ if !is_federated(body) => {
             Err(Error::BadData("only fragments that read metrics, logs or traces are federated".to_owned()))

@@ -155,6 +155,7 @@ pub async fn merge_profiles(
         selector.start_ms = selector.start_ms.saturating_sub(SPAN_MARGIN_MS);
         selector.end_ms = selector.end_ms.saturating_add(SPAN_MARGIN_MS);
     }
+
     let is_level = selector.is_level();
     let query = ProfileQuery { selector, operation: ProfileOperation::Merge { detail } };
     run_query(engine, context, query, move |result| {
@@ -195,26 +196,31 @@ async fn run_query<T: Send + 'static>(
 ) -> Result<LookupResult<T>, Error> {
     context.single_tenant()?;
     validate(&query)?;
+
     let operation = query.operation.clone();
     let replicas = match operation {
         ProfileOperation::Series { .. } | ProfileOperation::LabelNames => ReplicaSelection::Few,
         _ => ReplicaSelection::Even,
     };
+
     let mut resources = engine.admit(context).await?;
     let scattered = fetch(engine, context, ShardSelection::All, replicas, FragmentBody::Profiles(query))
         .await
         .map_err(explain_rejection)?;
     resources.join(scattered.resources);
     let missing = context.check_missing(scattered.missing)?;
+
     let mut results = Vec::with_capacity(scattered.partials.len());
     for partial in scattered.partials {
         let PartialBody::Profiles(result) = partial.body else { return Err(unexpected_result()) };
         results.push(result);
     }
+
     let bytes: usize = results.iter().map(ProfileResult::memory_bytes).sum();
     if matches!(operation, ProfileOperation::Merge { .. }) {
         resources.resize((bytes * TREE_MERGE_FACTOR) as u64, engine.memory())?;
     }
+
     let merge = move || {
         let merged = ProfileResult::merge(&operation, results)?;
         Some((merged.memory_bytes(), finish(merged)?))

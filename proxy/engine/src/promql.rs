@@ -140,19 +140,23 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
     let arrived = Instant::now();
     let mut resources = engine.admit(&request.context).await?;
     let admitted = Instant::now();
+
     let canceled = CancelOnDrop(Arc::new(AtomicBool::new(false)));
     let mut options = eval_options(engine.settings(), request, &canceled.0);
     let mut plan = plan_query(request, &options)?;
     let mut tags = resolve_tags(engine, request, &plan, &mut options).await?;
     resources.join(std::mem::take(&mut tags.resources));
+
     // Tags change the order and the number of series, so the data nodes cannot apply a limit.
     let limit = if options.tags.is_some() { 0 } else { request.limit };
     plan.push_down_limit(limit, &options);
+
     let runs = plan.subplans.iter().map(|subplan| {
         let shards = subplan.target.clone().map_or(ShardSelection::All, ShardSelection::Target);
         run_subplan(engine, request, shards, subplan, &tags)
     });
     let mut scattered = try_join_all(runs).await?;
+
     let mut output = QueryResult {
         value: QueryValue::Vector(vec![]),
         annotations: Annotations::default(),
@@ -169,15 +173,18 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
         plan,
         resources,
     };
+
     for response in &mut scattered {
         output.absorb_costs(response);
         let report = SubplanReport { calls: std::mem::take(&mut response.calls), series_count: 0 };
         output.subplans.push(report);
     }
     output.check_absent(&request.expr)?;
+
     let started = Instant::now();
     let subplan_results = merge_subplans(&mut output, scattered, request.context.limits.max_samples).await?;
     output.timings.merge = started.elapsed();
+
     let started = Instant::now();
     match output.plan.root_subplan().filter(|id| subplan_results.is_plain(*id)) {
         Some(id) => {
@@ -188,6 +195,7 @@ pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryRes
         }
     }
     output.timings.evaluation = started.elapsed();
+
     output.resources.resize(estimate_value_bytes(&output.value), engine.memory())?;
     engine.metrics().samples.inc_by(output.stats.samples);
     output.annotations.warnings.extend(request.context.federation_warnings());
@@ -268,12 +276,14 @@ async fn merge_subplans(
     if output.stats.samples > max_samples {
         return Err(too_many_samples(max_samples));
     }
+
     let subplans = output.plan.subplans.clone();
     let step_samples: Vec<Option<StepSamples>> =
         subplans.iter().zip(&output.subplans).map(|(subplan, report)| report.step_samples(subplan)).collect();
     let is_heavy =
         output.subplans.iter().flat_map(|subplan| &subplan.calls).map(|call| call.bytes).sum::<u64>()
             > MAX_INLINE_MERGE_BYTES;
+
     let merged = tricord_runtime::blocking_when(is_heavy, move || {
         let mut subplan_results = SubplanResults::default();
         for ((subplan, step_samples), scattered) in subplans.iter().zip(step_samples).zip(scattered) {
@@ -283,6 +293,7 @@ async fn merge_subplans(
         Ok::<_, Error>(subplan_results)
     });
     let subplan_results = merged.await?;
+
     for (report, series_count) in output.subplans.iter_mut().zip(subplan_results.series_counts()) {
         report.series_count = series_count;
     }
@@ -323,6 +334,7 @@ async fn evaluate_rest(
     let options = Arc::new(options);
     let is_ordered = has_explicit_order(&request.expr);
     let mut fetched = Arc::new(RawSampleCache::default());
+
     for _ in 0..MAX_EVALUATION_ROUNDS {
         let work = (rest.clone(), options.clone(), subplan_results.clone(), fetched.clone());
         let is_heavy =
@@ -334,6 +346,7 @@ async fn evaluate_rest(
             });
             (result, fetched.take_misses())
         });
+
         let remaining = request.context.deadline.saturating_duration_since(Instant::now());
         let (result, pending) = tokio::time::timeout(remaining, evaluating).await.map_err(|_| timed_out())?;
         if pending.is_empty() {
@@ -346,6 +359,7 @@ async fn evaluate_rest(
             }
             return Ok(());
         }
+
         let mut extended = RawSampleCache::clone(&fetched);
         let pending = generate_info_samples(engine, tags, &options, pending, &mut extended, output).await?;
         let limit = if options.tags.is_some() { 0 } else { request.limit };
@@ -369,6 +383,7 @@ async fn fetch_raw(
     let is_bare = matches!(&output.plan.rest.without_parens().kind, ExprKind::MatrixSelector(matrix)
         if matrix.selector.mode == RangeMode::Default);
     let limit = if is_bare && limit > 0 { limit.saturating_add(1) } else { 0 };
+
     let runs = pending.iter().map(|pending| {
         let query = LabelQuery {
             matchers: vec![pending.matchers.clone()],
@@ -379,12 +394,14 @@ async fn fetch_raw(
         run_fragment(engine, request, FragmentBody::Raw(query))
     });
     let scattered = try_join_all(runs).await?;
+
     for (pending, mut response) in pending.into_iter().zip(scattered) {
         output.absorb_costs(&mut response);
         output.check_absent(&request.expr)?;
         output.raw_calls.append(&mut response.calls);
         fetched.insert(pending, merge::lists::merge_raw_samples(response.partials)?);
     }
+
     if output.stats.samples > request.context.limits.max_samples {
         return Err(too_many_samples(request.context.limits.max_samples));
     }

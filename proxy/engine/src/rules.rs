@@ -91,6 +91,7 @@ pub async fn evaluate_logql(
         to_nanos(grid.end_ms),
         to_nanos(grid.step_ms),
     );
+
     let context = create_context(engine, tenants)?;
     let LogqlExpr::Metric(expr) = tricord_logql::parse(text)? else {
         return Err(Error::BadData("expected a metric query, but got a log query".to_owned()));
@@ -100,6 +101,7 @@ pub async fn evaluate_logql(
         log_metric::MetricValue::Scalar(number) => return Ok(QueryValue::Scalar(vec![number; grid.steps()])),
         log_metric::MetricValue::Series(series) => series,
     };
+
     let to_column = |series: log_metric::MetricSeries| {
         let mut floats = vec![ABSENT; grid.steps()];
         for (time_ns, value) in series.points {
@@ -133,12 +135,14 @@ pub async fn evaluate_traceql(
             "expected a metric query, but got a span search; append a function such as `| rate()`".to_owned(),
         ));
     };
+
     let steps = tricord_series::StepGrid::with_points(
         grid.start_ms.saturating_mul(NANOS_PER_MS),
         grid.step_ms.max(1).saturating_mul(NANOS_PER_MS),
         grid.steps(),
     );
     let executor = TraceQueryExecutor::start(engine, create_context(engine, tenants)?).await?;
+
     let to_column = |time_series: trace_metric::TimeSeries| {
         let values: Vec<String> =
             time_series.labels.iter().map(|(_, value)| value.to_unquoted_string()).collect();
@@ -148,6 +152,7 @@ pub async fn evaluate_traceql(
         let floats = floats.collect();
         SeriesColumn { labels: Labels::from_pairs(pairs), drop_name: false, floats, histograms: Vec::new() }
     };
+
     let result = executor.evaluate_metrics(&series, steps, Some(0), is_weighted).await?;
     Ok(QueryValue::Vector(result.items.into_iter().map(to_column).collect()))
 }

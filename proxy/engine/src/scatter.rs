@@ -214,6 +214,7 @@ impl ScatterExecutor {
             false => waiting.first().map_or(0, |shard| shard.0.into()),
         };
         let encoded: bytes::Bytes = job.fragment.encode()?.into();
+
         let mut state = RetryState::new(waiting, Instant::now());
         let mut result = ScatterResult::default();
         let mut in_flight = FuturesUnordered::new();
@@ -229,12 +230,14 @@ impl ScatterExecutor {
                 job.replica_selection,
                 rotation,
             );
+
             for (node, shards) in assigned.by_node {
                 for shards in split_into_requests(shards, state.isolate_shards) {
                     in_flight.push(self.call_with_hedging(job, map.clone(), node, shards, encoded.clone()));
                 }
             }
             state.waiting = assigned.unassigned;
+
             match in_flight.next().await {
                 Some(Ok(responses)) => {
                     for NodeResponse { partial, report, resources } in responses {
@@ -254,6 +257,7 @@ impl ScatterExecutor {
                 }
             }
         }
+
         self.run_stale_reads(job, &encoded, &mut state, &mut result).await?;
         result.missing.extend(collect_missing(state)?);
         result.missing.extend(MissingShard::from_cold_gaps(&result.calls));
@@ -308,6 +312,7 @@ impl ScatterExecutor {
         if failure.error.kind == WireKind::NotServing {
             state.not_serving.extend(failure.shards.iter().map(|shard| (*shard, failure.node)));
         }
+
         let should_retry = match failure.error.kind {
             WireKind::StaleEpoch | WireKind::NotServing => {
                 state.isolate_shards |= failure.shards.len() > 1 && !state.tried.is_empty();
@@ -337,6 +342,7 @@ impl ScatterExecutor {
         if !should_retry {
             return Err(failure.error.into());
         }
+
         self.metrics.retries.inc();
         tracing::debug!(node = failure.node.0, error = %failure.error, "fragment failed on a data node; retrying");
         state.retry(failure.node, failure.shards, failure.error);

@@ -231,10 +231,12 @@ async fn expire_job(
     let now_ms = tricord_runtime::now_ms();
     let cutoff_ms = now_ms.saturating_sub(job.retention_ms).saturating_sub(job.max_interval_ms);
     let progress_ms = journal.last_time_ms(PROGRESS_STREAM, i64::MAX).await?.unwrap_or(0);
+
     if !is_active && progress_ms < cutoff_ms {
         journal.delete_before(now_ms).await?;
         return documents::remove(engine, context, DOCUMENT_KIND, &job.id).await.map(drop);
     }
+
     // Keep the progress, and the results of the periods that end and start there.
     let cutoff_ms = cutoff_ms.min(progress_ms.saturating_sub(job.max_interval_ms));
     if journal.read(PROGRESS_STREAM, 0..cutoff_ms.saturating_sub(DELETE_INTERVAL_MS), 1).await?.is_empty() {

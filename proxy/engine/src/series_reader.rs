@@ -73,18 +73,22 @@ impl SeriesReader {
             let permit = engine.admit(&self.context()).await?;
             self.resources.join(permit);
         }
+
         let context = self.context();
         reject_tags(engine, &context, &TagMentions::from_selectors(&query.matchers), "remote read").await?;
+
         let start_ms = query.start_ms;
         let end_ms = query.end_ms;
         let body = if labels_only { FragmentBody::Series(query) } else { FragmentBody::Raw(query) };
         let scattered = fetch(engine, &context, ShardSelection::All, ReplicaSelection::Even, body).await?;
         context.check_missing(scattered.missing)?;
+
         let samples: u64 = scattered.calls.iter().map(|call| call.stats.samples).sum();
         engine.metrics().samples.inc_by(samples);
         let max_samples = self.limits.limits.max_samples;
         self.remaining_samples =
             self.remaining_samples.checked_sub(samples).ok_or_else(|| too_many_samples(max_samples))?;
+
         let partials = scattered.partials;
         let merged = tricord_runtime::blocking(move || match labels_only {
             true => {

@@ -84,6 +84,7 @@ impl QueryTags {
             reject_tags(engine, context, mentions, "a query of several tenants").await?;
             return Ok(Self::default());
         }
+
         let mut tables = load_tables(engine, context).await?;
         let mut columns: Vec<TagColumn> = tables.iter().flat_map(TagColumn::list).collect();
         columns.retain(|column| mentions.contains(&column.label));
@@ -91,15 +92,18 @@ impl QueryTags {
         if columns.is_empty() && tables.is_empty() {
             return Ok(Self::default());
         }
+
         if let Some(query) = &context.federation {
             query.skip_remote_members();
         }
+
         let start_ms = range.start_ms.clamp(0, MAX_TIME_MS);
         let range = CatalogQuery { start_ms, end_ms: range.end_ms.clamp(start_ms, MAX_TIME_MS) };
         let catalog = fetch_resources(engine, context, range).await?;
         let mut entries = catalog.value;
         let missing = catalog.missing;
         let mut resources = catalog.resources;
+
         let budget = engine.memory().clone();
         let join = move || -> Result<Self, Error> {
             entries.retain(|entry| entry.signal == signal);
@@ -108,6 +112,7 @@ impl QueryTags {
             let mut memory = QueryResources::default();
             memory.resize(estimate(&columns) + info_bytes, &budget)?;
             resources.join(memory);
+
             let mapping = (!columns.is_empty()).then(|| Arc::new(build_mapping(&entries, &columns, range)));
             let info_metrics = tables.iter().map(|table| InfoMetric::new(table, &entries, range)).collect();
             Ok(Self { mapping, info_metrics, missing, resources })
@@ -140,6 +145,7 @@ pub(crate) async fn reject_tags(
     if mentions.is_empty() {
         return Ok(());
     }
+
     for table in Box::pin(load_all_tables(engine, context)).await? {
         let mut names = tag_labels(&table).chain([tag_info_metric(&table.name)]);
         if let Some(name) = names.find(|name| mentions.contains(name)) {

@@ -132,15 +132,18 @@ impl TenantFanout<'_> {
             limits: context.limits,
             body,
         };
+
         let shards = match (&self.shards, ScrapeTarget::from_fragment(&fragment.body)) {
             (ShardSelection::All, Some(target)) => ShardSelection::Target(target),
             (shards, _) => shards.clone(),
         };
+
         let cutoffs = settings.retention.downsampling().cutoffs(tenant, context.now_ms);
         if !cutoffs.is_empty() && reads_samples(&fragment.body) {
             fragment.body =
                 FragmentBody::Downsampled { cutoffs: Arc::new(cutoffs), body: Box::new(fragment.body) };
         }
+
         ScatterJob {
             tenant: tenant.clone(),
             shards,
@@ -200,6 +203,7 @@ fn check_node_limits(calls: &[CallReport], limits: QueryLimits) -> Result<(), Er
         *series += call.stats.series;
         *bytes += call.bytes;
     }
+
     let QueryLimits { max_series, max_bytes, .. } = limits;
     if sums.values().any(|(series, _)| *series > max_series) {
         return Err(Error::Execution(format!(

@@ -186,6 +186,7 @@ fn build_rounds<T>(
             _ => batches.push((bytes, vec![item])),
         }
     }
+
     let mut rounds: BatchRounds = vec![Vec::new(); by_shard.values().map(Vec::len).max().unwrap_or(0)];
     for (shard, batches) in by_shard {
         for (round, (_, batch)) in batches.iter().enumerate() {
@@ -222,6 +223,7 @@ fn build_series_rounds(tenant: &Tenant, shards: u32, series: &[SeriesBatch]) -> 
             exemplars.chunks(MAX_PART_SAMPLES).map(|exemplars| (labels, SeriesData { exemplars, ..empty })),
         );
     }
+
     build_rounds(
         &parts,
         |(labels, data)| {
@@ -249,6 +251,7 @@ fn split_profile_chunk(
     for profile in &chunk.profiles {
         by_shard.entry(profile_shard(tenant, &profile.header.labels, shards)).or_default().push(profile);
     }
+
     let mut pending: Vec<(ShardId, &[&Profile])> =
         by_shard.iter().map(|(shard, profiles)| (*shard, profiles.as_slice())).collect();
     let mut parts = Vec::new();
@@ -257,6 +260,7 @@ fn split_profile_chunk(
         let mut builder = ChunkBuilder::default();
         builder.add(&chunk.symbols, profiles.iter().copied().cloned());
         let encoded = builder.finish().encode();
+
         if encoded.len() > TARGET_BATCH_BYTES && profiles.len() > 1 {
             let part_len = (profiles.len() / encoded.len().div_ceil(TARGET_BATCH_BYTES)).max(1);
             pending.extend(profiles.chunks(part_len).map(|part| (shard, part)));

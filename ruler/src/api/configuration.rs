@@ -117,6 +117,7 @@ fn groups_by_namespace(
         let parameter = if rule.rollup().is_some() { "rollups=true" } else { "sql=true" };
         query.is_some_and(|query| query.split('&').any(|pair| pair == parameter))
     };
+
     let listed = set.groups.iter().filter(|(_, group)| {
         group.scheduled_rules.is_empty() || group.scheduled_rules.iter().any(is_requested)
     });
@@ -197,12 +198,14 @@ async fn post_group(
         ),
         status => (status, format!("{}\n", rejection.body_text())),
     })?;
+
     let text =
         tricord_yaml::decode(&body).map_err(|error| (StatusCode::BAD_REQUEST, format!("{error}\n")))?;
     let parse = move || parse_group(&text, api.flavor);
     let mut group = tricord_runtime::blocking(parse)
         .await
         .map_err(|message| (StatusCode::BAD_REQUEST, format!("{message}\n")))?;
+
     // Permission to change one tenant's rules must not grant read access to other tenants.
     if group.source_tenants.iter().any(|name| name != tenant.as_str()) {
         let text = "source_tenants: rules that read other tenants are only allowed in files loaded with \
@@ -214,6 +217,7 @@ async fn post_group(
              --rule-files\n";
         return Err((StatusCode::FORBIDDEN, text.to_owned()));
     }
+
     let key = GroupKey { tenant, namespace, name: group.name.clone() };
     if let Some(previous) = api.all_groups().await?.groups.get(&key) {
         group.inherit_languages(previous);
@@ -223,6 +227,7 @@ async fn post_group(
     if api.flavor == ApiFlavor::Loki {
         group.prefer_logql();
     }
+
     api.set_group(key, Some(group)).await
 }
 

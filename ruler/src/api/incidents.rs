@@ -43,6 +43,7 @@ fn add_scope(alert: &mut Map<String, Value>, scope: AlertScope) {
     if let Some(service) = service {
         alert.insert("service".to_owned(), render_service(&service.selector));
     }
+
     let mut rendered = json!({ "id": incident.id });
     if is_analyzing {
         rendered["analyzing"] = json!(true);

@@ -26,6 +26,7 @@ pub(super) async fn fetch_groups(
     let mut peer_groups = PeerGroups::default();
     let requests =
         owners.iter().map(|owner| fetch_from_peer::<Value>(owner, "/api/v1/rules", parameters, headers));
+
     for (owner, response) in owners.iter().zip(join_all(requests).await) {
         let groups = match response {
             Ok(mut response) => response["data"]["groups"].take(),
@@ -36,6 +37,7 @@ pub(super) async fn fetch_groups(
                 continue;
             }
         };
+
         let Value::Array(groups) = groups else { continue };
         let as_string = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         peer_groups.groups.extend(

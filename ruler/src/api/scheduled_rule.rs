@@ -21,6 +21,7 @@ pub(super) fn render_scheduled_rule(
         "lastEvaluation": last_evaluation,
         "type": "recording",
     });
+
     match &rule.task {
         ScheduledTask::Sql(sink) => {
             rendered["language"] = json!("sql");
@@ -31,6 +32,7 @@ pub(super) fn render_scheduled_rule(
             rendered["rollup"] = json!(rollup.kind.type_name());
         }
     }
+
     if !status.warnings.is_empty() {
         rendered["warnings"] = json!(status.warnings);
     }
@@ -42,6 +44,7 @@ pub(super) fn render_scheduled_rule(
             rendered["lastError"] = json!(reason);
         }
     }
+
     if let Some(progress_ms) = status.progress_ms {
         rendered["completedUntil"] = json!(format_timestamp(progress_ms));
     }

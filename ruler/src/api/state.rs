@@ -48,6 +48,7 @@ pub(super) async fn collect_groups(
     let group_set = context.groups.all().await;
     let group_set =
         group_set.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+
     let settings = context.settings();
     let mut groups = Vec::new();
     let mut owners = BTreeSet::new();
@@ -62,6 +63,7 @@ pub(super) async fn collect_groups(
         }
         groups.push(GroupView { key, group, interval_ms, query_offset_ms, status, peer_json: None });
     }
+
     let mut warnings = Vec::new();
     if !owners.is_empty() && !tricord_http_server::is_peer_request(headers) {
         let is_filter = |(name, _): &&(String, String)| !name.starts_with("group_");
@@ -72,6 +74,7 @@ pub(super) async fn collect_groups(
         }
         warnings = peer_groups.warnings;
     }
+
     groups.sort_by(|a, b| (&a.key.namespace, &a.key.name).cmp(&(&b.key.namespace, &b.key.name)));
     Ok(GroupListing { groups, warnings })
 }
@@ -149,6 +152,7 @@ impl RulesFilter {
                 set.insert(value.clone());
             }
         }
+
         match !filter.next_token.is_empty() && filter.limit == 0 {
             true => Err("group_next_token requires group_limit".to_owned()),
             false => Ok(filter),
@@ -161,6 +165,7 @@ impl RulesFilter {
         let mut matching = groups
             .iter()
             .filter(|view| allows(&self.groups, &view.key.name) && allows(&self.files, &view.key.namespace));
+
         let mut rendered = Vec::new();
         if !self.next_token.is_empty() {
             let first = matching.find(|view| page_token(&view.key) == self.next_token);
@@ -170,6 +175,7 @@ impl RulesFilter {
             )?;
             rendered.extend(self.render_group(first));
         }
+
         for view in matching {
             let Some(group) = self.render_group(view) else { continue };
             if self.limit > 0 && rendered.len() == self.limit {
@@ -185,6 +191,7 @@ impl RulesFilter {
         if view.peer_json.is_some() {
             return view.peer_json.clone();
         }
+
         let rules: Vec<Value> = (0..view.group.rules.len())
             .filter_map(|index| self.render_rule_if_matching(view, index))
             .chain(
@@ -196,6 +203,7 @@ impl RulesFilter {
         if rules.is_empty() {
             return None;
         }
+
         let not_evaluated = EvaluationStats::default();
         let stats = view.status.as_ref().map_or(&not_evaluated, |status| &status.group_stats);
         let mut rendered = json!({
@@ -207,6 +215,7 @@ impl RulesFilter {
             "lastEvaluation": last_evaluation_time(stats),
             "rules": rules,
         });
+
         if self.includes_schedule {
             let key = &view.key;
             let schedule =
@@ -249,6 +258,7 @@ impl RulesFilter {
             Some(RuleHealth::Good) => (if write_rejection.is_some() { "err" } else { "ok" }, write_rejection),
             Some(RuleHealth::Failing(reason)) => ("err", Some(reason.as_str())),
         };
+
         let mut rendered = json!({
             "name": rule.name,
             "query": rule.expression.to_string(),
@@ -264,6 +274,7 @@ impl RulesFilter {
         if let Some(error) = error {
             rendered["lastError"] = json!(error);
         }
+
         if let Some(alerting) = rule.alerting() {
             let alerts: Vec<(&Labels, &Alert)> =
                 state.into_iter().flat_map(RuleState::active_alerts).collect();

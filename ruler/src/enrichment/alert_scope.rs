@@ -70,6 +70,7 @@ impl AlertEnricher {
                 (identity, service, traced)
             })
             .collect();
+
         // The newest alert of a service determines the time of its analysis.
         let mut analysis_times = BTreeMap::new();
         for (alert, (.., traced)) in alerts.iter().zip(&services) {
@@ -80,6 +81,7 @@ impl AlertEnricher {
             }
         }
         self.rankings.refresh_at(tenants, analysis_times.clone());
+
         let mut scopes = Vec::new();
         for (alert, (identity, service, traced)) in alerts.iter().zip(services) {
             let name = alert.labels.get(ALERT_NAME_LABEL).unwrap_or_default();
@@ -94,6 +96,7 @@ impl AlertEnricher {
                 });
                 continue;
             };
+
             let ranked = traced.clone().and_then(|traced| {
                 let since_ms = analysis_times.get(&traced)? - MAX_ANALYSIS_AGE_MS;
                 self.rankings.latest(tenants, traced, since_ms)
@@ -104,6 +107,7 @@ impl AlertEnricher {
                 // The failing calls are good enough for grouping, but they can lead to a service that always fails.
                 (incident.role, suspect) = (None, incident.cause.take().map(|cause| cause.service));
             }
+
             let is_analyzing =
                 ranked.is_none() && traced.is_some_and(|traced| self.rankings.is_analyzing(tenants, traced));
             let annotations = self

@@ -93,10 +93,12 @@ impl AlertEnricher {
             let edges = run_lookup("service graph", backend.list_calls(&tenants, now_ms)).await?;
             Some(ServiceGraph::new(&edges))
         };
+
         let backend = Arc::clone(&self.backend);
         let tenants = key.clone();
         let load_catalog =
             move || async move { run_lookup("catalog", backend.load_catalog(&tenants, now_ms)).await };
+
         let (graph, catalog) = tokio::join!(
             self.graph_cache.get(&key, deadline, load_graph),
             self.catalog_cache.get(&key, deadline, load_catalog)
@@ -153,6 +155,7 @@ impl AlertEnricher {
         let backend = Arc::clone(&self.backend);
         let lookup_permits = Arc::clone(&self.lookup_permits);
         let log_lines = self.log_lines;
+
         let lookup = move || async move {
             let _permit = lookup_permits.acquire().await.ok()?;
             // Fetch at least one line, to find out whether there are any errors.

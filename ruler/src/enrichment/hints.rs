@@ -26,9 +26,11 @@ pub(super) fn to_annotations(
         append_tenants(&mut url, tenants);
         url
     };
+
     if let Some(id) = hints.trace_id {
         annotations.insert("trace_url", link(&format!("api/v1/traces/{id}/analysis"), &[]));
     }
+
     if let Some(logs) = hints.error_logs {
         let [start, end] = [logs.range_ms.start, logs.range_ms.end].map(|ms| format!("{ms}000000"));
         let params = [("query", logs.query.as_str()), ("start", start.as_str()), ("end", end.as_str())];

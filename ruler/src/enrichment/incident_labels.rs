@@ -97,6 +97,7 @@ impl IncidentAssignments {
                 assignment.role = role.map(IncidentRole::as_str).map(str::to_owned);
             }
         }
+
         assignment.last_used_ms = now_ms;
         assignment
     }
@@ -150,6 +151,7 @@ impl IncidentAssignments {
             let alert =
                 labels.filtered(|name| ![METRIC_NAME, INCIDENT_LABEL, INCIDENT_ROLE_LABEL].contains(&name));
             let assignment = self.by_alert.entry(alert).or_default();
+
             // Keep the newest assignment, because the same alert may have fired earlier in a different
             // incident.
             if assignment.starts_ms < starts_ms {
@@ -186,6 +188,7 @@ impl AlertEnricher {
     ) -> Result<IncidentAssignments, BackendError> {
         let mut assignments =
             IncidentAssignments { taken_over_ms: stored_until_ms, ..IncidentAssignments::default() };
+
         let alerting = state.rules().filter(|(rule, _)| rule.alerting().is_some());
         let names: Vec<String> = alerting.map(|(rule, _)| escape_regexp(&rule.name)).collect();
         let firing = state.rules().flat_map(|(_, rule)| rule.active_alerts());
@@ -196,6 +199,7 @@ impl AlertEnricher {
         let Some(oldest_ms) = oldest_ms.filter(|_| self.incidents_enabled && !names.is_empty()) else {
             return Ok(assignments);
         };
+
         // Assignments are rewritten every `REWRITE_INTERVAL_MS`, so it is enough to look back two intervals.
         // After a longer outage, Alertmanager has expired the alerts anyway.
         let range_ms = now_ms
@@ -203,6 +207,7 @@ impl AlertEnricher {
             .min(2 * REWRITE_INTERVAL_MS)
             .saturating_add(2000);
         let query = format!("{INCIDENT_METRIC}{{alertname=~{}}}[{range_ms}ms]", quote(&names.join("|")));
+
         match evaluator.query_own_tenant(&query, now_ms.saturating_add(1000)).await {
             Ok(value) => assignments.load(&value, now_ms),
             Err(failure @ BackendError::Transient(_)) => return Err(failure),

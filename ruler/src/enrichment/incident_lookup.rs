@@ -77,6 +77,7 @@ impl IncidentLookup {
         let now_ms = now_ms();
         let started = Instant::now();
         let deadline = started + ENRICHMENT_TIMEOUT;
+
         let mut topology = ServiceTopology::default();
         let mut scopes = Vec::new();
         if self.enricher.hints_enabled {
@@ -84,6 +85,7 @@ impl IncidentLookup {
             topology = self.enricher.topology(tenants, now_ms, started + TOPOLOGY_TIMEOUT).await;
             scopes = self.enricher.find_scopes_in(&topology, tenants, &active, now_ms, deadline).await;
         }
+
         // The context describes the alert that is closest to the cause.
         let distance = |scope: &AlertScope| {
             let incident = &scope.incident;
@@ -93,16 +95,19 @@ impl IncidentLookup {
         let (Some(alert), scope) = (alerts.get(index), scopes.get(index)) else {
             return IncidentContext::default();
         };
+
         let mut context = match scope {
             Some(scope) => self.describe_scope(tenants, &topology, scope, alert.starts_at_ms, deadline).await,
             None => IncidentContext::default(),
         };
+
         let services = scopes.iter().filter_map(|scope| scope.service.as_ref());
         let names: BTreeSet<String> = services.map(|service| service.selector.to_string()).collect();
         context.service = names.iter().take(MAX_NAMED_SERVICES).cloned().collect::<Vec<_>>().join(", ");
         if names.len() > MAX_NAMED_SERVICES {
             context.service.push_str(", …");
         }
+
         // The screen has no rule or history for an alert that was posted over HTTP, so prefer its service.
         let link =
             InvestigateLink { external_url: &self.external_url, tenant, starts_at_ms: alert.starts_at_ms };
@@ -123,6 +128,7 @@ impl IncidentLookup {
         deadline: Instant,
     ) -> IncidentContext {
         let Some(service) = &scope.service else { return IncidentContext::default() };
+
         let now_ms = now_ms();
         let since_ms = now_ms.saturating_sub(MAX_CHANGE_AGE_MS);
         let (hints, changes) = tokio::join!(
@@ -135,16 +141,19 @@ impl IncidentLookup {
             ),
             self.enricher.recent_changes(tenants, since_ms, now_ms, deadline)
         );
+
         let hints = hints.unwrap_or_default();
         let changes = changes.unwrap_or_default();
         let changes: Vec<&ServiceChange> =
             changes.iter().filter(|change| change.time_ms >= since_ms).collect();
+
         let annotation = |name: &str| {
             let configured = scope.annotations.iter().find(|(other, _)| *other == name).map(|(_, text)| text);
             configured.or_else(|| hints.get(name)).cloned().unwrap_or_default()
         };
         let cause = scope.incident.cause.as_ref();
         let cause_id = cause.map(|cause| &cause.service.id);
+
         IncidentContext {
             cause: cause.map(|cause| cause.service.selector.to_string()).unwrap_or_default(),
             evidence: cause.map(|cause| cause.evidence.clone()).unwrap_or_default(),

@@ -67,6 +67,7 @@ impl AlertEnricher {
                 alert.annotations.entry("investigate_url".to_owned()).or_insert(url);
             }
         }
+
         let to_incoming = |alert: Notification| IncomingAlert {
             labels: alert.labels,
             annotations: alert.annotations,

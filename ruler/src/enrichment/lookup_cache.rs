@@ -105,6 +105,7 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
         if let Some(entry) = entries.get(key).filter(|entry| entry.is_fresh(self.ttl)) {
             return (entry.result.clone(), entry.previous.clone());
         }
+
         entries.retain(|_, entry| entry.started.elapsed() < MAX_ENTRY_AGE);
         let previous = entries.remove(key).and_then(|entry| entry.latest());
         if entries.len() >= self.max_entries {
@@ -113,10 +114,12 @@ impl<K: Ord + Clone, V: Send + Sync + 'static> LookupCache<K, V> {
                 entries.remove(&oldest);
             }
         }
+
         let (result_tx, result) = watch::channel(None);
         let entry =
             CacheEntry { started: Instant::now(), result: result.clone(), previous: previous.clone() };
         entries.insert(key.clone(), entry);
+
         let future = lookup();
         let shutdown = self.shutdown.clone();
         tokio::spawn(async move {

@@ -75,6 +75,7 @@ impl CauseRankings {
         let due = keys.filter(|(key, time_ms)| {
             !self.cache.is_fresh(key) && self.cache.latest(key).is_none_or(|done| done.time_ms != *time_ms)
         });
+
         for (key, time_ms) in due.take(MAX_STARTED_ANALYSES) {
             let backend = Arc::clone(&self.backend);
             let permits = Arc::clone(&self.permits);

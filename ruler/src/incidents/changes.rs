@@ -36,10 +36,12 @@ impl ServiceTopology {
         if changes.is_empty() {
             return Vec::new();
         }
+
         let mut path = self.graph.call_path(service);
         if let Some(cause) = cause {
             path.entry(cause.clone()).or_insert(usize::MAX);
         }
+
         let mut found = Vec::new();
         for change in changes {
             let changed = path.iter().filter(|(service, _)| self.is_change_of(&change.service, service));
@@ -52,6 +54,7 @@ impl ServiceTopology {
                 found.push((*distance, Reverse(change.time_ms), line));
             }
         }
+
         found.sort();
         let mut seen = BTreeSet::new();
         let lines = found.into_iter().map(|(_, _, line)| line).filter(|line| seen.insert(line.clone()));

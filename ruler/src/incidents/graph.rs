@@ -76,6 +76,7 @@ impl ServiceGraph {
                 }
             }
         }
+
         // A service that is down sends no spans, so the calls to it lack its namespace.
         let complete = |edge: &CallEdge, end: &ServiceId, other_end: &ServiceId| {
             let namesakes = instrumented.get(end.name.as_str()).into_iter().flatten();
@@ -87,6 +88,7 @@ impl ServiceGraph {
             let namespace = only.or(namespaces.get(&other_end.namespace)).copied().unwrap_or(&end.namespace);
             ServiceId { namespace: namespace.clone(), ..end.clone() }
         };
+
         let mut merged: BTreeMap<(ServiceId, ServiceId), CallEdge> = BTreeMap::new();
         for edge in edges {
             let client = complete(edge, &edge.client, &edge.server);
@@ -97,6 +99,7 @@ impl ServiceGraph {
             total.calls += edge.calls;
             total.failed += edge.failed;
         }
+
         let mut graph = Self::default();
         for edge in merged.into_values().filter(|edge| edge.client != edge.server) {
             let edge = Arc::new(edge);

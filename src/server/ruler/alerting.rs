@@ -87,6 +87,7 @@ impl AlertingSources {
                 }
             }
         };
+
         match (file, prometheus) {
             (Some(file), _) => file.watch(process, "tricord_alerting_config_last_reload_successful", apply),
             (None, Some(file)) => {

@@ -84,6 +84,7 @@ impl SampleWriter for IngesterResultWriter {
         for (labels, sample) in samples {
             series.entry(labels).or_default().push(sample);
         }
+
         let series = series.into_iter().map(|(labels, samples)| SeriesBatch {
             labels,
             samples,
@@ -91,6 +92,7 @@ impl SampleWriter for IngesterResultWriter {
             delta: temporality == Temporality::Delta,
         });
         let batch = Batch { series: series.collect(), ..Batch::default() };
+
         let result =
             self.0.write(tenant, DecodedRequest { batch, ..DecodedRequest::default() }, "rules").await;
         let rejected = result
@@ -99,6 +101,7 @@ impl SampleWriter for IngesterResultWriter {
                 false => BackendError::Permanent(error.to_string()),
             })?
             .rejected;
+
         Ok(rejected.is_failure().then(|| match rejected.reasons.is_empty() {
             true => format!("{} samples were rejected", rejected.samples),
             false => rejected.reasons.join("; "),

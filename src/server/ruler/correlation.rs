@@ -112,12 +112,14 @@ impl CorrelationBackend for ProxyCorrelationBackend {
     ) -> ServiceHints {
         let (service, selector) = (to_correlation_id(&service.id), to_correlation_id(&service.selector));
         let request = HintRequest { service, selector, time_ms, max_lines };
+
         let mut hints = ServiceHints::default();
         for tenant in tenants {
             let found = alerts::find_hints(&self.session(tenant), &request).await;
             for error in found.errors {
                 tracing::debug!(%error, "hint lookup failed; sending the alert without this hint");
             }
+
             let logs = found.error_lines.map(|ErrorLines { query, range_ms, lines }| ErrorLogs {
                 query,
                 range_ms,

@@ -90,8 +90,10 @@ impl NotificationBackend for ProxyNotificationBackend {
         let Some(name) = names.into_iter().next() else {
             return Err(Error::Unavailable(format!("earlier copies of snapshot {name:?} have not finished")));
         };
+
         let services = self.incidents.find_services(tenant, alerts).await;
         let request = snapshot_request(name, &services, range_ms)?;
+
         let proxy = self.proxy.clone();
         let tenant = tenant.clone();
         let quota = self.snapshot_quota;
@@ -115,6 +117,7 @@ fn snapshot_request(
             "the alerts name no service; add a label such as service_name or job to them".to_owned(),
         ));
     };
+
     let shared = |field: fn(&ServiceId) -> &String| {
         let is_shared = services.iter().all(|service| field(service) == field(first));
         if is_shared { field(first).clone() } else { String::new() }

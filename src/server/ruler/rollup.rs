@@ -113,10 +113,12 @@ impl RollupJob<'_> {
             count_steps: false,
             limit: 0,
         };
+
         let result = execute(self.store.engine, &request).await?;
         let value = result.value;
         let warnings = result.annotations.warnings;
         let _resources = result.resources;
+
         let added = blocking(move || -> Result<RollupAggregator, String> {
             aggregator.add_result(&query, samples_at_step(&value, 0)?, warnings)?;
             Ok(aggregator)
@@ -134,6 +136,7 @@ impl RollupJob<'_> {
         let engine = self.store.engine;
         let mut after_ms = period.start;
         let mut slice_ms = MAX_SLICE_MS.min(period.end - period.start);
+
         while after_ms < period.end {
             let end_ms = period.end.min(after_ms + slice_ms);
             let query =
@@ -146,6 +149,7 @@ impl RollupJob<'_> {
                 }
                 result => result?,
             };
+
             let added = blocking(move || -> Result<RollupAggregator, String> {
                 series.iter().try_for_each(|(labels, points)| aggregator.add_samples(labels, points))?;
                 Ok(aggregator)
@@ -166,6 +170,7 @@ fn encode_increments(samples: Vec<(Labels, Sample)>) -> Result<Vec<u8>, Error> {
             _ => batch.series.push(SeriesBatch { labels, samples: vec![sample], ..SeriesBatch::default() }),
         }
     }
+
     let payload = snap::raw::Encoder::new()
         .compress_vec(&batch.encode())
         .map_err(|error| Error::Internal(format!("cannot compress the result of a roll-up: {error}")))?;

@@ -59,6 +59,7 @@ impl SqlRuleRunner {
                 Ok((period.end, Vec::new()))
             }
         };
+
         result
             .map(|(end_ms, samples)| PeriodOutput { end_ms, samples, warnings: Vec::new() })
             .map_err(|error| error.to_string())

@@ -206,6 +206,7 @@ impl<'a> ParsedLabels<'a> {
     fn read_service(&mut self, labels: &'a Labels) {
         let [job, instance] = ["job", "instance"].map(|name| labels.get(name).unwrap_or_default());
         self.target = (!job.is_empty() || !instance.is_empty()).then_some((job, instance));
+
         let service_name = labels.get("service_name").filter(|name| *name != UNKNOWN_SERVICE);
         if let Some(name) = service_name.filter(|name| self.is_target_info || self.is_declared(labels, name))
         {
@@ -216,12 +217,14 @@ impl<'a> ParsedLabels<'a> {
             }
             return;
         }
+
         let whole = |name: &'a str| NameCandidate { prefix: "", name };
         let split_job = job.split_once('/').filter(|(prefix, name)| !prefix.is_empty() && !name.is_empty());
         let split_job = split_job.map(|(prefix, name)| NameCandidate { prefix, name });
         // Jobs such as `kubernetes-pods` scrape the pods of many services.
         let is_shared_job = job.starts_with("kubernetes-") && !self.resource.pod.is_empty();
         let whole_job = (!job.is_empty() && !is_shared_job).then(|| whole(job));
+
         if let Some(candidate) = split_job.or(whole_job).filter(|_| self.is_target_info) {
             candidate.name.clone_into(&mut self.resource.service);
             if self.resource.namespace.is_empty() {
@@ -229,6 +232,7 @@ impl<'a> ParsedLabels<'a> {
             }
             return;
         }
+
         let others = NAME_LABELS.iter().filter_map(|name| labels.get(name));
         self.names = service_name.filter(|name| *name != job).into_iter().chain(others).map(whole).collect();
         if !labels.name().starts_with(SPAN_METRICS_PREFIX) {
@@ -273,6 +277,7 @@ fn read_details(signal: Signal, labels: &Labels) -> ResourceIdentity {
         Some(name) => format_image(name, first_label(labels, &["container_image_tag"])),
         None => first(&["image"]),
     };
+
     ResourceIdentity {
         environment: first(&["deployment_environment_name", "deployment_environment", "environment", "env"]),
         namespace: first(&["service_namespace"]),

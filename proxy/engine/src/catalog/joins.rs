@@ -12,6 +12,7 @@ use super::scopes::{MAX_CANDIDATES, complete_scopes};
 pub(super) fn resolve_records(records: &[CatalogRecord]) -> Vec<CatalogEntry> {
     let mut parsed: Vec<ParsedLabels<'_>> =
         records.iter().map(|record| ParsedLabels::new(record.signal, &record.labels)).collect();
+
     // The first pass joins with declared services. The second pass also sees the services that the first
     // one named, so it finds the owner of a pod that has only scrape labels or Loki labels.
     let index = JoinIndex::with_declared_services(&parsed);
@@ -20,6 +21,7 @@ pub(super) fn resolve_records(records: &[CatalogRecord]) -> Vec<CatalogEntry> {
     for (labels, resource) in parsed.iter_mut().zip(joined) {
         labels.resource = resource;
     }
+
     let mut index = JoinIndex::default();
     parsed.iter().for_each(|labels| index.add_pod(labels));
     let entries = records.iter().zip(&parsed).map(|(record, labels)| CatalogEntry {
@@ -30,6 +32,7 @@ pub(super) fn resolve_records(records: &[CatalogRecord]) -> Vec<CatalogEntry> {
         last_seen_ms: record.last_seen_ms,
     });
     let mut entries: Vec<CatalogEntry> = entries.collect();
+
     complete_scopes(&mut entries);
     entries
 }
@@ -70,6 +73,7 @@ impl<'a> JoinIndex<'a> {
             let resource = &labels.resource;
             let service = resource.service.as_str();
             let location = resource.pod_namespace.as_str();
+
             if let Some((job, instance)) = labels.target.filter(|_| labels.is_target_info) {
                 index.add(JoinKey::Target(job, instance), labels);
             }
@@ -79,6 +83,7 @@ impl<'a> JoinIndex<'a> {
                     *only = only.filter(|only| *only == location);
                 }
             }
+
             if service.is_empty() {
                 continue;
             }
@@ -134,6 +139,7 @@ impl<'a> JoinIndex<'a> {
         if labels.signal == Signal::Traces {
             return resource;
         }
+
         if let Some((job, instance)) = labels.target.filter(|_| !labels.is_target_info) {
             let mut targets = self.find(JoinKey::Target(job, instance), &resource);
             if !resource.pod.is_empty() {
@@ -141,10 +147,12 @@ impl<'a> JoinIndex<'a> {
             }
             resource.fill_all(&resources(&targets));
         }
+
         self.join_pod(labels, &mut resource);
         if resource.service.is_empty() {
             self.join_name(labels, &mut resource);
         }
+
         let mut peers = self.find(JoinKey::Instance(&resource.service, &resource.instance), &resource);
         peers.retain(|peer| is_compatible(&peer.resource.pod_namespace, &resource.pod_namespace));
         resource.fill_all(&resources(&peers));
@@ -170,6 +178,7 @@ impl<'a> JoinIndex<'a> {
         if resource.pod.is_empty() {
             return;
         }
+
         let mut peers = self.find_in_pod(resource);
         peers.retain(|peer| !peer.resource.service.is_empty());
         if resource.service.is_empty() && !prefer(&mut peers, |peer| labels.has_name(&peer.resource.service))
@@ -190,6 +199,7 @@ impl<'a> JoinIndex<'a> {
         if agreed_value(peers.iter().map(|peer| peer.resource.service.as_str())).is_none() {
             return;
         }
+
         // A scrape address or a pod name gives way to the instance ID that the process declares.
         let instances = peers.iter().map(|peer| peer.resource.instance.as_str());
         if (resource.service.is_empty() || resource.instance == resource.pod)
@@ -208,6 +218,7 @@ impl<'a> JoinIndex<'a> {
         let Some(&candidate) = declared.or(labels.names.first()) else { return };
         let name = candidate.name;
         name.clone_into(&mut resource.service);
+
         let is_declared_in =
             |namespace: &str| !namespace.is_empty() && self.declared_namespaces.contains(&(name, namespace));
         let mut location = resource.pod_namespace.clone();
@@ -219,11 +230,13 @@ impl<'a> JoinIndex<'a> {
         if location.is_empty() {
             return;
         }
+
         let neighbors = self.find(JoinKey::Location(name, &location), resource);
         if !neighbors.is_empty() {
             resource.fill_scope(&resources(&neighbors));
             return;
         }
+
         // A service that does not report its Kubernetes namespace runs in the only one that has its name.
         let is_unlocated_service = self.only_locations.get(name) == Some(&Some(location.as_str()))
             && !is_declared_in(&location)

@@ -65,6 +65,7 @@ pub(super) fn complete_scopes(entries: &mut [CatalogEntry]) {
             scopes_by_name.entry(name).or_default().push(scope);
         }
     }
+
     let mut inferred = HashMap::new();
     for (name, scopes) in scopes_by_name.iter().filter(|(_, scopes)| scopes.len() <= MAX_CANDIDATES) {
         for scope in scopes {
@@ -72,6 +73,7 @@ pub(super) fn complete_scopes(entries: &mut [CatalogEntry]) {
             inferred.insert((*name, *scope), values);
         }
     }
+
     let additions = entries.iter().map(|entry| {
         let values = inferred.get(&(entry.resource.service.as_str(), ServiceScope::new(entry)));
         values.copied().unwrap_or_default().map(str::to_owned)

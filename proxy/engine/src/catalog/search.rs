@@ -44,12 +44,14 @@ pub fn find_resources(entries: &[CatalogEntry], labels: &Labels) -> Vec<Resource
         let workload = WORKLOAD_LABELS.iter().find_map(|label| labels.get(label));
         parsed.names.extend(workload.map(|name| NameCandidate { prefix: "", name }));
     }
+
     let own = &parsed.resource;
     let is_possible = |entry: &&CatalogEntry| {
         let mut pairs = entry.resource.service_key().into_iter().zip(own.service_key());
         !entry.resource.service.is_empty() && pairs.all(|(left, right)| is_compatible(left, right))
     };
     let possible: Vec<&CatalogEntry> = entries.iter().filter(is_possible).collect();
+
     let mut matches = find_process(&possible, &parsed);
     let mut is_process = !matches.is_empty();
     if !is_process {
@@ -57,12 +59,14 @@ pub fn find_resources(entries: &[CatalogEntry], labels: &Labels) -> Vec<Resource
         is_process =
             !own.instance.is_empty() && prefer(&mut matches, |entry| entry.resource.instance == own.instance);
     }
+
     if matches.is_empty() {
         let resource = parsed.into_resource();
         let is_known =
             [&resource.service, &resource.instance, &resource.node].iter().any(|id| !id.is_empty());
         return if is_known { vec![resource] } else { Vec::new() };
     }
+
     let to_resource = |group: Vec<&ResourceIdentity>| {
         let mut resource = own.clone();
         if is_process {
@@ -75,6 +79,7 @@ pub fn find_resources(entries: &[CatalogEntry], labels: &Labels) -> Vec<Resource
         }
         resource
     };
+
     let mut resources: Vec<ResourceIdentity> = group_by_service(&matches).map(to_resource).collect();
     resources.sort();
     resources.dedup();
@@ -102,11 +107,13 @@ fn find_process<'a>(entries: &[&'a CatalogEntry], parsed: &ParsedLabels<'_>) -> 
                 && ParsedLabels::new(entry.signal, &entry.labels).target.is_some()
         });
     }
+
     if matches.is_empty() && !own.pod.is_empty() {
         matches = select(entries, |entry| {
             entry.resource.pod == own.pod && is_compatible(&entry.resource.pod_namespace, &own.pod_namespace)
         });
     }
+
     // A pod can run several services. The name selects one, or else the container.
     let is_named = parsed
         .names
@@ -130,6 +137,7 @@ fn find_service<'a>(entries: &[&'a CatalogEntry], parsed: &ParsedLabels<'_>) -> 
         });
         return matches;
     }
+
     for candidate in &parsed.names {
         let mut matches = select(entries, |entry| entry.resource.service == candidate.name);
         restrict_to_location(&mut matches, *candidate, &own.pod_namespace);
@@ -137,6 +145,7 @@ fn find_service<'a>(entries: &[&'a CatalogEntry], parsed: &ParsedLabels<'_>) -> 
             return matches;
         }
     }
+
     // The job's series may belong to a service with another name, which a join has found.
     let job = parsed.target.map(|(job, _)| job).filter(|job| parsed.has_name(job) && !job.is_empty());
     select(entries, |entry| match job {

@@ -56,11 +56,13 @@ pub fn build_selectors(
         let side = if is_selected(entry) { &mut root.selected } else { &mut root.excluded };
         side.push(&entry.labels);
     }
+
     // Records have `version` only for `target_info`, so it is valid only after the metric name is fixed.
     let last_resorts: &[&str] = if signal == Signal::Metrics { &[METRIC_NAME, VERSION_LABEL] } else { &[] };
     let mut names = identity_names(signal).to_vec();
     names.retain(|name| !last_resorts.contains(name));
     names.sort_by_key(|name| PREFERRED_LABELS.iter().position(|other| other == name).unwrap_or(usize::MAX));
+
     let mut builder = SelectorBuilder { names, last_resorts, alternatives: Vec::new() };
     if !root.selected.is_empty() {
         builder.visit(root);
@@ -158,15 +160,18 @@ impl SelectorBuilder {
                 child.excluded.push(labels);
             }
         }
+
         let has_required_label = node.has_required_label();
         let (finished, unfinished): (Vec<_>, Vec<_>) = children.into_iter().partition(|(value, child)| {
             child.excluded.is_empty() && (has_required_label || !value.is_empty())
         });
+
         let extend = |matcher: Matcher| [node.matchers.as_slice(), &[matcher]].concat();
         let values: Vec<&str> = finished.into_iter().map(|(value, _)| value).collect();
         for chunk in values.chunks(MAX_VALUES_PER_MATCHER) {
             self.alternatives.extend(match_any(name, chunk).into_iter().map(extend));
         }
+
         for (value, child) in unfinished {
             for matcher in match_any(name, &[value]) {
                 let selected = child.selected.clone();
@@ -184,6 +189,7 @@ fn match_any(name: &str, values: &[&str]) -> Vec<Matcher> {
         SPAN_METRICS_PREFIX if is_metric_name => format!("{SPAN_METRICS_PREFIX}.*"),
         _ => escape_regexp(value),
     };
+
     let (op, patterns): (MatchOp, Vec<String>) = match values {
         _ if is_metric_name && values.contains(&"") => {
             let others = RECORDED_METRICS.iter().filter(|metric| !values.contains(metric));
@@ -194,6 +200,7 @@ fn match_any(name: &str, values: &[&str]) -> Vec<Matcher> {
         }
         _ => (MatchOp::Regex, values.iter().map(to_pattern).collect()),
     };
+
     match Matcher::new(name, op, &patterns.join("|")) {
         Ok(matcher) => vec![matcher],
         // The values are too long for one regular expression.

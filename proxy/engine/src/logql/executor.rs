@@ -140,12 +140,14 @@ impl<'a> LogQueryExecutor<'a> {
         if interval_ns == 0 {
             return self.query_lines(query).await;
         }
+
         let limit = query.limit as usize;
         let mut sampler = merge::IntervalSampler::new(interval_ns);
         while query.start_ns < query.end_ns && sampler.len() < limit {
             let page = self.query_lines(query.clone()).await?;
             let is_last = page.lines.len() < query.limit as usize;
             let added = sampler.add(page);
+
             let Some(last_ns) = sampler.last_ns().filter(|_| !is_last) else { break };
             match query.forward {
                 true => query.start_ns = last_ns.saturating_add(interval_ns),
@@ -155,6 +157,7 @@ impl<'a> LogQueryExecutor<'a> {
             // lines kept from this page.
             query.limit = (added * 2).min(limit - sampler.len().min(limit)).max(1) as u32;
         }
+
         let lines = sampler.into_lines(limit);
         self.session.resize(estimate_lines_bytes(&lines))?;
         Ok(lines)
@@ -177,17 +180,20 @@ impl<'a> LogQueryExecutor<'a> {
         let mut mentions = TagMentions::default();
         mentions.add_log_metric(&expr);
         let tags = self.resolve_tags(&mentions, plan::read_range(&aggregations, steps)).await?;
+
         let fragments = aggregations
             .into_iter()
             .map(|aggregation| FragmentBody::LogSeries(plan::build_series_query(aggregation, steps)));
         let requests = fragments.map(|fragment| self.gather(ReplicaSelection::Even, fragment, tags.clone()));
         let mut gathered = try_join_all(requests).await?;
         self.record_calls(&mut gathered);
+
         let missing = self.missing_shards();
         if !missing.is_empty() && plan::uses_absent(&expr) {
             let message = format!("cannot evaluate absent_over_time() on a {}", describe_missing(&missing));
             return Err(Error::Unavailable(message));
         }
+
         let is_heavy = gathered.iter().any(|subplan| subplan.is_heavy);
         let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
             let states = gathered.into_iter().map(|subplan| merge::merge_series(subplan.partials));

@@ -54,12 +54,14 @@ async fn mine_counts(
         Err(Error::Execution(_)) => return Ok(None),
         Err(error) => return Err(error),
     };
+
     let label_value = |series: &MetricSeries, name: &str| {
         series.labels.iter().find(|(label, _)| label == name).map(|(_, value)| value.clone())
     };
     if !series.is_empty() && series.iter().all(|series| label_value(series, PATTERN_LABEL).is_none()) {
         return Ok(None);
     }
+
     let is_heavy = series.len() > 100;
     let mining = move || {
         let mut miner = PatternMiner::new(step_ns);

@@ -63,12 +63,14 @@ impl VolumeRequest {
     ) -> Result<(MetricValue, StepGrid), Error> {
         let steps = plan::volume_steps(self.range, step_ns);
         let request = self.with_default_labels(executor).await?;
+
         let series = if request.by_name {
             let aggregation = plan::build_volume_by_names(request.matchers.clone(), step_ns);
             let expr = MetricExpr::Range(aggregation.range.clone());
             let series_by_name_set =
                 into_series(executor.evaluate_subplans(expr, vec![aggregation], steps).await?);
             let mut series = merge::sum_by_label_name(series_by_name_set, |name| request.includes(name));
+
             // Data nodes do not store the virtual labels.
             for label in executor.virtual_labels().into_iter().filter(|label| request.includes(label.name)) {
                 let mut matchers = request.matchers.clone();
@@ -86,6 +88,7 @@ impl VolumeRequest {
             let expr = plan::build_volume_expr(request.matchers.clone(), request.labels.clone(), step_ns);
             into_series(executor.evaluate(expr, steps).await?)
         };
+
         let value = MetricValue::Series(top_by_bytes(series, request.limit));
         executor.reserve_for_result(&value)?;
         Ok((value, steps))

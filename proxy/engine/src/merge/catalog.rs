@@ -22,6 +22,7 @@ pub fn merge_records(partials: Vec<Partial>, query: CatalogQuery) -> Result<Vec<
         };
         merged.extend(records);
     }
+
     // The stable sort merges the sorted lists of the data nodes.
     merged.sort_by(|a, b| (a.signal, &a.labels).cmp(&(b.signal, &b.labels)));
     merged.dedup_by(|record, previous| {
@@ -31,10 +32,12 @@ pub fn merge_records(partials: Vec<Partial>, query: CatalogQuery) -> Result<Vec<
         }
         is_duplicate
     });
+
     // Count the same records as a data node does, so that the limit does not depend on the number of nodes.
     if merged.len() > MAX_RECORDS {
         return Err(Error::Execution(too_many_records_message()));
     }
+
     let finish = |PartialRecord { signal, labels, times }| {
         let TimeBounds { first_ms, last_ms } = times.finish(query)?;
         Some(CatalogRecord { signal, labels, first_seen_ms: first_ms, last_seen_ms: last_ms })

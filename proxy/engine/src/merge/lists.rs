@@ -174,17 +174,20 @@ pub fn merge_cardinality(partials: Vec<Partial>, top: usize) -> Result<Cardinali
         let PartialBody::Cardinality(counts) = partial.body else {
             return Err(unexpected_partial("cardinality"));
         };
+
         sum.series += counts.series;
         sum.label_pairs += counts.label_pairs;
         if counts.series > 0 {
             sum.min_ms = sum.min_ms.min(counts.min_ms);
             sum.max_ms = sum.max_ms.max(counts.max_ms);
         }
+
         sum.by_metric.extend(counts.by_metric);
         sum.values_by_label.extend(counts.values_by_label);
         sum.bytes_by_label.extend(counts.bytes_by_label);
         sum.by_pair.extend(counts.by_pair);
     }
+
     for list in [&mut sum.by_metric, &mut sum.values_by_label, &mut sum.bytes_by_label, &mut sum.by_pair] {
         *list = top_by_count(std::mem::take(list), top);
     }

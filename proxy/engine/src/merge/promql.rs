@@ -82,6 +82,7 @@ pub fn merge_subplan(
         annotations.merge(partial.annotations);
         bodies.push(partial.body);
     }
+
     let columns = match &subplan.merge_strategy {
         MergeStrategy::Concatenate { .. } => concatenate(bodies)?,
         MergeStrategy::States => {

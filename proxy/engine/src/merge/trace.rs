@@ -27,6 +27,7 @@ pub fn merge_spans(partials: Vec<Partial>) -> Result<Vec<SpanRecord>, Error> {
             merged.extend(spans);
         }
     }
+
     let order = |a: &SpanRecord, b: &SpanRecord| {
         let key = |span: &SpanRecord| (span.start_ns, span.span_id);
         key(a).cmp(&key(b)).then_with(|| (&a.span, &a.resource).cmp(&(&b.span, &b.resource)))

@@ -28,6 +28,7 @@ pub fn add_label(partial: &mut Partial, source: &LabeledSource, labeling: &Label
             *labels = relabeled;
         }
     };
+
     match &mut partial.body {
         _ if *labeling == Labeling::Unchanged => {}
         // No series, stream or span matched, so the source does not contribute the label.
@@ -178,6 +179,7 @@ pub fn join_traces(partials: &mut [Partial], max_spans: usize) {
         let Some(PartialBody::Traces(traces)) = rest.first_mut().map(|partial| &mut partial.body) else {
             continue;
         };
+
         let mut new_traces = Vec::with_capacity(traces.len());
         for trace in traces.drain(..) {
             match positions.get(&trace.trace_id) {
@@ -204,18 +206,21 @@ fn merge_summary(target: &mut TraceSummary, other: TraceSummary, max_spans: usiz
     }
     target.start_ns = target.start_ns.min(other.start_ns);
     target.duration_ns = last_ns.saturating_sub(target.start_ns);
+
     target.spans += other.spans;
     target.errors += other.errors;
     target.orphans += other.orphans;
     target.matched.extend(other.matched);
     target.matched.truncate(max_spans);
     target.matched_total += other.matched_total;
+
     for (name, spans, errors) in other.services {
         match target.services.iter_mut().find(|(service_name, ..)| *service_name == name) {
             Some(service) => (service.1, service.2) = (service.1 + spans, service.2 + errors),
             None => target.services.push((name, spans, errors)),
         }
     }
+
     for set in other.sets {
         match target.sets.iter_mut().find(|existing| existing.attributes == set.attributes) {
             Some(SpanSet { spans: matched_spans, total, .. }) => {

@@ -29,6 +29,7 @@ pub fn describe_subplan(subplan: &Subplan) -> String {
         }
         (_, None) => fragment.expr.clone(),
     };
+
     if fragment.grid != fragment.query_grid {
         let grid = fragment.grid;
         let step = fragment.grid.step_ms as f64 / 1000.0;

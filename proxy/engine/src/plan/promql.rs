@@ -141,6 +141,7 @@ impl<'a> PromqlPlanner<'a> {
             }
             _ => {}
         }
+
         let kind = match &expr.kind {
             ExprKind::Paren(inner) => ExprKind::Paren(Box::new(self.split(inner, grid)?)),
             ExprKind::Unary(op, inner) => ExprKind::Unary(*op, Box::new(self.split(inner, grid)?)),
@@ -191,6 +192,7 @@ impl<'a> PromqlPlanner<'a> {
             positions.extend([expr.pos, param_pos.unwrap_or_default()]);
             return Ok(self.add_subplan(expr, pushed, positions, grid, Some(spec), MergeStrategy::States));
         }
+
         let param = aggregate.param.as_ref().map(|param| self.split(param, grid)).transpose()?;
         let inner = self.split(&aggregate.expr, grid)?;
         let rest = Aggregate { param, expr: inner, ..aggregate.clone() };
@@ -205,9 +207,11 @@ impl<'a> PromqlPlanner<'a> {
             let merge_strategy = MergeStrategy::Absent(selector.map_or_else(Labels::empty, absent_labels));
             return Ok(self.add_subplan(expr, &present, present.places(), grid, Some(spec), merge_strategy));
         }
+
         if let Some(args) = self.split_seasonal(call, grid)? {
             return Ok(Expr { pos: expr.pos, kind: ExprKind::Call(Call { func: call.func, args }) });
         }
+
         let mut args = Vec::with_capacity(call.args.len());
         for (index, arg) in call.args.iter().enumerate() {
             // The second argument of `info()` has the syntax of a selector, but only chooses which labels to
@@ -261,6 +265,7 @@ impl<'a> PromqlPlanner<'a> {
             series_limit: 0,
             aggregate,
         };
+
         let node_count = pushed.places().len() as u32;
         let subplan =
             Subplan { fragment, node_count, merge_strategy, target: ScrapeTarget::from_expr(pushed) };
@@ -268,6 +273,7 @@ impl<'a> PromqlPlanner<'a> {
             self.subplans.push(subplan);
             self.subplans.len() - 1
         });
+
         let value_type = ValueType::Vector;
         let fixed = is_step_invariant(original);
         let selector = first_selector(original).cloned().map(Box::new);

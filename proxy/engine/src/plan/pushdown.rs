@@ -254,11 +254,13 @@ pub fn rewrite_absent(call: &Call) -> Option<(Expr, Option<&VectorSelector>)> {
     if locality(arg) != Locality::Shard {
         return None;
     }
+
     let selector = match &arg.kind {
         ExprKind::VectorSelector(selector) => Some(selector),
         ExprKind::MatrixSelector(matrix) => Some(&matrix.selector),
         _ => None,
     };
+
     match call.func {
         Function::Absent => Some((arg.clone(), selector)),
         // Do not rewrite the call, so that the error for an unsupported range mode names the original

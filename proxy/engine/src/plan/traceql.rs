@@ -54,6 +54,7 @@ pub fn explain_search(stages: &[Stage], query: &TraceqlSearch) -> PlanStep<SpanR
         },
         because_of,
     };
+
     let newest = format!("newest {}", query.limit);
     let pushed = new_step(
         ExecutionSite::DataNodes,
@@ -94,6 +95,7 @@ fn explain_series(series: &Series, grid: StepGrid, next_id: &mut usize) -> Optio
             (format!("{} {op} {}", side(left), side(right)), vec![&**left, &**right])
         }
     };
+
     let steps = inputs.into_iter().filter_map(|input| explain_series(input, grid, next_id)).collect();
     Some(new_step(ExecutionSite::Proxy, description, None, steps))
 }
@@ -117,6 +119,7 @@ fn explain_subplan(id: usize, metric: &Metric, grid: StepGrid) -> PlanStep<SpanR
     for attribute in metric.by.iter().chain(measured).filter(|attribute| attribute.is_of_trace()) {
         reasons.add(attribute);
     }
+
     let clamp_ns = |ns: i64| u64::try_from(ns).unwrap_or(0);
     let read = SpanRead {
         start_ns: clamp_ns(grid.after_ns()),
@@ -125,6 +128,7 @@ fn explain_subplan(id: usize, metric: &Metric, grid: StepGrid) -> PlanStep<SpanR
         whole_traces: if is_local { FullTraceReads::None } else { FullTraceReads::Candidates },
         because_of: reasons.0,
     };
+
     let pushed = new_step(ExecutionSite::DataNodes, metric.to_string(), None, vec![read_step(read)]);
     new_step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed])
 }

@@ -125,6 +125,7 @@ impl TreeBuilder<'_> {
                 return Some(new_step(ExecutionSite::Proxy, format!("select {expr}"), None, vec![]));
             }
         };
+
         let steps = inputs.into_iter().filter_map(|input| self.expr_step(input)).collect();
         Some(new_step(ExecutionSite::Proxy, description, None, steps))
     }

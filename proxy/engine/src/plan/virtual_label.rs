@@ -205,8 +205,10 @@ fn rewrite_promql(
         let Some(expr) = rewrite_promql_text(&fragment.expr, &rewrite)? else { return Ok(None) };
         fragment.expr = expr;
     }
+
     // Adding the label can change the order of the series, so the limit is not pushed down.
     fragment.series_limit = 0;
+
     let labeling = match &mut fragment.aggregate {
         None => Labeling::LabelSets,
         Some(spec) => {

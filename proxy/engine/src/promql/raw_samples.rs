@@ -65,6 +65,7 @@ impl Storage for RawSampleCache {
             }
             return Ok(vec![]);
         };
+
         let samples: usize = series.iter().map(|(_, points)| points.len()).sum();
         if samples as u64 > selection.max_samples {
             let message = format!("{TOO_MANY_SAMPLES}: {TOO_MANY_SAMPLES_HINT}");

@@ -53,6 +53,7 @@ pub(super) async fn generate_info_samples(
             stored.push(pending);
             continue;
         };
+
         let selection =
             metric.select(&pending.matchers, pending.after_ms, pending.until_ms, options.lookback_ms);
         let samples = selection.max_samples();
@@ -60,9 +61,11 @@ pub(super) async fn generate_info_samples(
         if output.stats.samples > options.max_samples {
             return Err(too_many_samples(options.max_samples));
         }
+
         let mut memory = QueryResources::default();
         memory.resize(samples.saturating_mul(SAMPLE_BYTES), engine.memory())?;
         output.resources.join(memory);
+
         let series = tricord_runtime::blocking(move || selection.into_series()).await;
         fetched.insert(pending, series);
     }

@@ -38,12 +38,14 @@ pub(crate) fn assign_replicas(
     if selection == ReplicaSelection::Few {
         load = count_coverage(map, shards, tried);
     }
+
     let mut assignment = ReplicaAssignment::default();
     for shard in shards {
         let Some(config) = map.shard(*shard) else {
             assignment.unassigned.push(*shard);
             continue;
         };
+
         let mut candidates = config.in_sync.iter().filter(|node| !tried.contains(&(*shard, **node)));
         let rank = |node: &&NodeId| {
             let count = load.get(node).copied().unwrap_or(0);
@@ -54,12 +56,14 @@ pub(crate) fn assign_replicas(
             let rotated = node.0.wrapping_sub(1).wrapping_add(rotation) % map.nodes.len().max(1) as u64;
             (!alive.contains(node), rank, !is_local(**node), rotated, node.0)
         };
+
         // Skip ranking if there is only one replica, because `is_local` takes a lock.
         let best = if config.in_sync.len() > 1 { candidates.min_by_key(rank) } else { candidates.next() };
         let Some(node) = best else {
             assignment.unassigned.push(*shard);
             continue;
         };
+
         if selection == ReplicaSelection::Even {
             *load.entry(*node).or_default() += 1;
         }

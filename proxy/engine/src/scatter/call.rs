@@ -65,11 +65,13 @@ impl ScatterExecutor {
             in_parts: true,
             allows_cold_gaps: true,
         };
+
         let mut assembler = ResponseAssembler::new(&self.memory);
         let response = async {
             let _permit = self.permits.acquire().await.map_err(WireError::internal)?;
             self.receive_response(node, request, job.fragment.limits.max_bytes, &mut assembler).await
         };
+
         match response.await {
             Ok(mut partial) => {
                 let resources = assembler.memory.into_resources();
@@ -182,6 +184,7 @@ impl<'a> ResponseAssembler<'a> {
         let next = decode_partial(bytes).await?;
         self.decoded_bytes += estimate_partial_bytes(&next, decompressed_len);
         self.memory.shrink_to(self.decoded_bytes);
+
         match (&mut self.partial, next) {
             (slot @ None, mut first) => {
                 // Preallocate for the known span count, because reallocation briefly needs both the old and

@@ -106,6 +106,7 @@ impl ScatterExecutor {
         let mut original_call =
             pin!(self.call(job, cluster_id, node, shards.clone(), fragment.clone(), false));
         let mut replica_lost = pin!(self.wait_for_replica_loss(node, &shards, job.deadline));
+
         let hedge_timer = async {
             match self.config.hedge_after {
                 Some(max_delay) => tokio::time::sleep(self.latencies.hedge_delay(max_delay)).await,
@@ -118,6 +119,7 @@ impl ScatterExecutor {
             () = &mut replica_lost => return Err(replica_lost_failure(node, &shards)),
             () = hedge_timer => {}
         }
+
         let mut hedged_calls = pin!(self.send_hedged(job, &map, node, &shards, fragment));
         tokio::select! {
             biased;
@@ -127,6 +129,7 @@ impl ScatterExecutor {
                 return Ok(responses);
             }
         }
+
         tokio::select! {
             biased;
             response = original_call => response.map(|response| vec![response]),
@@ -151,6 +154,7 @@ impl ScatterExecutor {
         if !assigned.unassigned.is_empty() || !self.hedge_budget.try_spend() {
             return None;
         }
+
         self.metrics.hedges.inc();
         let calls = assigned.by_node.into_iter().map(|(node, shards)| {
             self.call(job, map.cluster_id.clone(), node, shards, fragment.clone(), false)

@@ -132,6 +132,7 @@ fn describe_shards(missing: &[MissingShard]) -> String {
             _ => Some(format!("shards {} {plural}", format_shards(&shards))),
         }
     };
+
     let no_replica = describe(MissingReason::NoReplica, "has no live replica", "have no live replica");
     let corrupt = describe(
         MissingReason::Corrupt,
@@ -140,6 +141,7 @@ fn describe_shards(missing: &[MissingShard]) -> String {
     );
     let stale_text = "may be missing the newest writes because too few replicas are live";
     let stale = describe(MissingReason::PossiblyStale, stale_text, stale_text);
+
     let clauses: Vec<String> =
         no_replica.into_iter().chain(corrupt).chain(describe_cold(missing)).chain(stale).collect();
     clauses.join(", ")

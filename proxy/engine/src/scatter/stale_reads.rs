@@ -55,12 +55,14 @@ impl ScatterExecutor {
             if requests.is_empty() {
                 return Ok(());
             }
+
             let requests = requests.into_iter().flat_map(|(node, shards)| {
                 split_into_requests(shards, isolate_shards).into_iter().map(move |shards| (node, shards))
             });
             let calls = requests.map(|(node, shards)| {
                 self.call(job, map.cluster_id.clone(), node, shards, fragment.clone(), true)
             });
+
             for response in join_all(calls).await {
                 match response {
                     Ok(NodeResponse { partial, report, resources }) => {

@@ -76,6 +76,7 @@ pub async fn list_label_values(
         let info_metrics = tables.iter().map(|table| tag_info_metric(&table.name)).collect();
         return Ok(add_to_nonempty(stored?, info_metrics, limit));
     }
+
     let Some(tags) = resolve(engine, context, &query, &name).await? else {
         return lookup::list_label_values(engine, context, name, query).await;
     };
@@ -87,6 +88,7 @@ pub async fn list_label_values(
             values
         }));
     }
+
     let series = list_tagged_series(engine, context, &query, tags).await?;
     Ok(derive_list(series, limit, |series| {
         series.iter().filter_map(|labels| labels.get(&name)).map(str::to_owned).collect()

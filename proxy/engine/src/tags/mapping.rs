@@ -117,6 +117,7 @@ fn build_timeline(
         let rows = find_rows(columns, &entry.resource, range).flatten();
         times.extend(rows.flat_map(|row| [row.valid_from_ms, row.valid_to_ms]));
     }
+
     let mut timeline: Vec<TagInterval> = Vec::new();
     for time_ms in times.into_iter().filter(|time_ms| (range.start_ms..=range.end_ms).contains(time_ms)) {
         let current = entries.partition_point(|entry| entry.first_seen_ms <= time_ms).saturating_sub(1);
@@ -132,6 +133,7 @@ fn build_timeline(
         };
         timeline.push(TagInterval { from_ms, to_ms: i64::MAX, values });
     }
+
     let has_tag = timeline.iter().flat_map(|interval| &interval.values).any(|value| !value.is_empty());
     if has_tag { timeline } else { Vec::new() }
 }
@@ -146,6 +148,7 @@ fn reduce_keys(timelines: &Timelines) -> (Vec<String>, Timelines) {
     }
     let mut names: Vec<(&str, usize)> = values.iter().map(|(name, values)| (*name, values.len())).collect();
     names.sort_by_key(|(name, count)| (PREFERRED_KEY_LABELS.contains(name), Reverse(*count)));
+
     let mut reduced: TimelineRefs<'_> =
         timelines.iter().map(|(labels, timeline)| (labels.clone(), timeline.as_slice())).collect();
     let mut required = Vec::new();
@@ -155,6 +158,7 @@ fn reduce_keys(timelines: &Timelines) -> (Vec<String>, Timelines) {
             None => required.push((Reverse(count), name)),
         }
     }
+
     required.sort_unstable();
     let tagged = reduced.into_iter().filter(|(_, timeline)| !timeline.is_empty());
     (

@@ -152,14 +152,17 @@ impl TagTable {
         if input.u8()? != ENCODING_VERSION {
             return Err(CodecError::Invalid("unsupported version; a newer release may have written it"));
         }
+
         let mut key_fields = Vec::new();
         for _ in 0..input.count(1)? {
             let field_name = input.str()?;
             let field = KeyField::ALL.into_iter().find(|field| field.name() == field_name);
             key_fields.push(field.ok_or(CodecError::Invalid("unknown key field"))?);
         }
+
         let tag_count = input.count(1)?;
         let tags = decode_strings(input, tag_count)?;
+
         let mut rows = Vec::new();
         for _ in 0..input.count(2)? {
             rows.push(TagRow {

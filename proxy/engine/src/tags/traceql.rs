@@ -41,6 +41,7 @@ impl MetricScan {
             let position = self.metric.by.iter().position(|scanned| scanned == attribute);
             position.and_then(|position| key.get(position)).cloned().unwrap_or(Value::Nil)
         };
+
         states.regroup(self.metric.by.len(), |key| {
             let mut resource = Labels::empty().to_builder();
             for name in &tags.key_labels {
@@ -50,6 +51,7 @@ impl MetricScan {
                     resource.set(name, &text);
                 }
             }
+
             let values = tags.timeline(&resource.finish()).get(*interval).map(|interval| &interval.values);
             let group_value = |attribute: &Attribute| match tag_index(tags, attribute) {
                 Some(index) => Value::Text(
@@ -70,6 +72,7 @@ impl MetricScan {
 pub(crate) fn plan_scans(metric: &Metric, tags: Option<&Arc<TagMapping>>) -> Result<Vec<MetricScan>, Error> {
     let mut metric = metric.clone();
     let Some(tags) = tags else { return Ok(vec![MetricScan { metric, interval: None }]) };
+
     let group_count = metric.by.len();
     metric.by.retain(|attribute| tag_index(tags, attribute).is_none());
     let is_grouped_by_tag = metric.by.len() < group_count;
@@ -78,6 +81,7 @@ pub(crate) fn plan_scans(metric: &Metric, tags: Option<&Arc<TagMapping>>) -> Res
         check_size(&metric.to_string())?;
         return Ok(vec![MetricScan { metric, interval: None }]);
     }
+
     for attribute in tags.key_labels.iter().map(|name| resource_attribute(name)) {
         if !metric.by.contains(&attribute) {
             metric.by.push(attribute);
@@ -90,6 +94,7 @@ pub(crate) fn plan_scans(metric: &Metric, tags: Option<&Arc<TagMapping>>) -> Res
             tags.key_labels.join(", ")
         )));
     }
+
     let scan_count = tags.timelines.values().map(Vec::len).max().unwrap_or(1);
     if scan_count > MAX_GROUPED_INTERVALS {
         return Err(Error::BadData(format!(
@@ -97,6 +102,7 @@ pub(crate) fn plan_scans(metric: &Metric, tags: Option<&Arc<TagMapping>>) -> Res
              at most {MAX_GROUPED_INTERVALS}; query a shorter range"
         )));
     }
+
     let build_scan = |interval: usize| -> Result<MetricScan, Error> {
         let mut metric = metric.clone();
         if scan_count > 1 {
@@ -208,6 +214,7 @@ fn rewrite_expr(expr: &mut Expr, tags: &TagMapping) -> Result<(), Error> {
         *expr = if is_negated { negate(listed) } else { listed };
         return Ok(());
     }
+
     match expr {
         Expr::Value(_) => Ok(()),
         Expr::Attribute(attribute) => reject_tag(attribute, tags),
@@ -232,6 +239,7 @@ fn parse_comparison(expr: &Expr, tags: &TagMapping) -> Option<(usize, Matcher)> 
         _ => return None,
     };
     let Expr::Attribute(attribute) = operand else { return None };
+
     let op = match op {
         Op::Equal => MatchOp::Equal,
         Op::NotEqual => MatchOp::NotEqual,
@@ -239,6 +247,7 @@ fn parse_comparison(expr: &Expr, tags: &TagMapping) -> Option<(usize, Matcher)> 
         Op::NotRegex => MatchOp::NotRegex,
         _ => return None,
     };
+
     let index = tag_index(tags, attribute)?;
     Some((index, Matcher::new(&tags.names[index], op, text).ok()?))
 }

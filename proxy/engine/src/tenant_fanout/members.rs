@@ -25,6 +25,7 @@ pub(super) async fn fetch_members(
 ) -> Result<ScatterResult, Error> {
     query.check_selection(&fanout.context.tenants)?;
     let members = || query.federation().members_for(tenant);
+
     // The local cluster is read even if it is not a member, because rules store their results there.
     let local_name =
         members().find(|member| member.client.is_none()).map_or("", |member| member.name.as_str());
@@ -37,6 +38,7 @@ pub(super) async fn fetch_members(
             Ok::<_, Error>(label_result(result, source, fragment.labeling).await)
         });
     }
+
     let mut remote_runs = Vec::new();
     let mut clusters_with_traces = usize::from(!local_name.is_empty() && query.is_selected(local_name));
     for (position, member) in members().enumerate() {
@@ -45,6 +47,7 @@ pub(super) async fn fetch_members(
             continue;
         }
         clusters_with_traces += usize::from(matches!(member.kind, MemberKind::Tricord | MemberKind::Tempo));
+
         let is_foreign = member.kind != MemberKind::Tricord;
         let source = LabeledSource {
             label: CLUSTER_LABEL,
@@ -52,6 +55,7 @@ pub(super) async fn fetch_members(
             index: position + 1,
             is_foreign,
         };
+
         // A sample of the shards only provides optional exemplars, and other products cannot read one.
         if is_foreign && matches!(fanout.shards, ShardSelection::EveryNth(_)) {
             continue;
@@ -63,9 +67,11 @@ pub(super) async fn fetch_members(
             });
         }
     }
+
     if clusters_with_traces > 1 && needs_whole_traces(&body) {
         query.warn(SPLIT_TRACES_WARNING.to_owned());
     }
+
     // The remote requests start first, because a local fragment may run on this thread.
     let (remote, mut results) = try_join(try_join_all(remote_runs), try_join_all(local_runs)).await?;
     results.extend(remote);
@@ -90,6 +96,7 @@ async fn fetch_remote(
     if query.skips_remote_members() {
         return Ok(without_data(MemberGap::Skipped));
     }
+
     let Some(remote_tenant) = member.tenants.get(tenant) else { return Ok(ScatterResult::default()) };
     let request = MemberRequest {
         tenant: remote_tenant.clone(),
@@ -108,6 +115,7 @@ async fn fetch_remote(
         deadline: context.deadline,
         memory: fanout.engine.memory().clone(),
     };
+
     let mut response = match client.execute(request).await {
         Ok(response) => response,
         Err(MemberError::Unavailable(_)) => return Ok(without_data(MemberGap::Unavailable)),
@@ -119,12 +127,14 @@ async fn fetch_remote(
         }
         Err(MemberError::Query(error)) => return Err(error),
     };
+
     response.calls.iter_mut().for_each(|call| call.cluster = Some(name));
     response.missing.iter_mut().for_each(|missing| missing.cluster = Some(name));
     if response.is_incomplete {
         response.missing.push(MissingShard::from_member(name, MemberGap::Incomplete));
     }
     response.warnings.iter().for_each(|warning| query.warn(format!("cluster {name}: {warning}")));
+
     Ok(ScatterResult {
         partials: response.partials,
         missing: response.missing,

@@ -155,6 +155,7 @@ impl<'a> TraceQueryExecutor<'a> {
         let mut context = self.session.context.clone();
         context.limits.max_bytes =
             context.limits.max_bytes.min(engine.memory().limit() / TRACE_MEMORY_DIVISOR);
+
         let scattered =
             fetch(engine, &context, ShardSelection::Trace(id), ReplicaSelection::Few, body).await?;
         let is_truncated = scattered.partials.iter().any(|partial| partial.truncated);
@@ -163,6 +164,7 @@ impl<'a> TraceQueryExecutor<'a> {
         if spans.is_empty() && scattered.calls.iter().any(|call| call.stats.is_sampled_out) {
             self.is_sampled_out.store(true, Ordering::Relaxed);
         }
+
         // Other members of a federation may have returned their part of the trace.
         let is_fatal = |missing: &&MissingShard| {
             spans.is_empty() || (missing.reason != MissingReason::PossiblyStale && missing.cluster.is_none())
@@ -184,6 +186,7 @@ impl<'a> TraceQueryExecutor<'a> {
             )));
         }
         self.stale_shards.lock().extend(self.session.context.check_missing(scattered.missing)?);
+
         let omitted_spans = if is_truncated { total.saturating_sub(spans.len() as u64) } else { 0 };
         let trace = LoadedTrace { spans, omitted_spans };
         match trace.warning() {
@@ -246,12 +249,14 @@ impl<'a> TraceQueryExecutor<'a> {
         }
         reject_tags(self.session.engine, &self.session.context, &mentions, "a search without TraceQL")
             .await?;
+
         let limit = query.limit as usize;
         let scattered = self
             .session
             .run(ShardSelection::All, ReplicaSelection::Even, FragmentBody::TraceSearch(query))
             .await?;
         self.session.hold(scattered.resources);
+
         let items = merge::trace::merge_traces(scattered.partials, limit)?;
         Ok(PartialList { items, missing: self.session.context.check_missing(scattered.missing)? })
     }
@@ -324,9 +329,11 @@ impl<'a> TraceQueryExecutor<'a> {
                 missing,
             });
         }
+
         let catalog_missing = self.rewrite_tags(&mut query.query, range).await?;
         let body = FragmentBody::TraceqlValues(query);
         let scattered = self.session.run(ShardSelection::All, ReplicaSelection::Even, body).await?;
+
         let names = merge::lists::merge_names(scattered.partials, limit)?;
         self.is_truncated.fetch_or(names.truncated, Ordering::Relaxed);
         let pairs = names.items.iter().filter_map(|name| name.split_once('\0'));

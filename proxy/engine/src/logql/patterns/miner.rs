@@ -81,6 +81,7 @@ impl LineCluster {
         let line_differences = self.tokens.iter().zip(line).map(compare);
         let merged: Vec<TokenDifference> =
             line_differences.zip(&self.differences).map(|(new, old)| new.max(*old)).collect();
+
         let mut equal = 0;
         let mut changed = 0;
         let mut follows_change = false;
@@ -93,6 +94,7 @@ impl LineCluster {
                 (TokenKind::Variable, _) => follows_change = false,
             }
         }
+
         if changed < equal {
             self.differences = merged;
         }
@@ -155,6 +157,7 @@ impl PatternMiner {
                 }
             }
         }
+
         let count = |pattern: &LogPattern| pattern.samples.iter().map(|(_, lines)| *lines).sum::<u64>();
         let mut patterns: Vec<LogPattern> = by_text
             .into_iter()
@@ -167,6 +170,7 @@ impl PatternMiner {
                 count(pattern) > 1 && pattern.text.split_whitespace().any(|word| word != WILDCARD)
             })
             .collect();
+
         // The sort is stable, so equal counts stay ordered by text and level.
         patterns.sort_by_cached_key(|pattern| Reverse(count(pattern)));
         patterns.truncate(limit);
@@ -187,6 +191,7 @@ fn tokenize(line: &str) -> Vec<LineToken> {
             tokens.push(LineToken { text: WILDCARD.to_owned(), kind: TokenKind::Variable });
             break;
         }
+
         let kind = if in_separator {
             TokenKind::Separator
         } else if has_plain_word(text) && !line[..line.len() - rest.len()].ends_with('=') {

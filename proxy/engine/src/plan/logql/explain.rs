@@ -134,6 +134,7 @@ fn explain_expr(expr: &MetricExpr, next_subplan: &mut dyn FnMut() -> StepResult)
             (description, vec![&binary.left, &binary.right])
         }
     };
+
     let mut steps = Vec::new();
     for input in inputs {
         steps.extend(explain_expr(input, next_subplan)?);
@@ -156,9 +157,11 @@ fn explain_subplan(
     let aggregator = RangeAggregator::new(aggregation, steps);
     let pipeline =
         Pipeline::for_range_aggregation(&aggregation.range, &aggregator.required_labels(), now_ns)?;
+
     let (after_ns, until_ns) = aggregator.time_range();
     let range = LogRange { start_ns: after_ns.saturating_add(1), end_ns: until_ns.saturating_add(1) };
     let read = LogRead::new(&aggregation.range.log, range, &pipeline).into_step();
+
     let range = &aggregation.range;
     let description = match (&aggregation.outer_grouping, range.op) {
         (None, _) => range.to_string(),
@@ -166,6 +169,7 @@ fn explain_subplan(
         (Some(groups), RangeOp::Min) => format!("min {groups} of {range}"),
         (Some(groups), _) => format!("sum {groups} of {range}"),
     };
+
     let pushed = new_step(ExecutionSite::DataNodes, description, None, vec![read]);
     Ok(new_step(ExecutionSite::Proxy, format!("part {id}: merge states"), Some(id), vec![pushed]))
 }

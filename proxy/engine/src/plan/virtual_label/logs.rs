@@ -19,17 +19,20 @@ pub(super) fn rewrite_lines(
     if source.value.is_empty() {
         return Ok(labeled(FragmentBody::LogLines(query), Labeling::Pipeline));
     }
+
     let Expr::Log(mut log) = parse_checked(&query.query).map_err(invalid_fragment)? else {
         return Err(invalid_fragment("expected a log query"));
     };
     let Some(matchers) = rewrite_matchers(source, &log.matchers) else { return Ok(None) };
     log.matchers = matchers;
+
     let labeling = if is_labeled_afterward(source, &log) {
         Labeling::LabelSets
     } else {
         insert_label_stage(source, &mut log);
         Labeling::Pipeline
     };
+
     query.query = Expr::Log(log).to_string();
     Ok(labeled(FragmentBody::LogLines(query), labeling))
 }
@@ -80,11 +83,13 @@ pub(super) fn rewrite_series(
     };
     let Some(matchers) = rewrite_matchers(source, &range.log.matchers) else { return Ok(None) };
     range.log.matchers = matchers;
+
     let name = source.label.name;
     let outer = query.groups.iter_mut().map(|(without, labels)| (*without, labels));
     let inner = range.grouping.iter_mut().map(|groups| (groups.without, &mut groups.labels));
     let groupings: Vec<(bool, &mut Vec<String>)> = inner.chain(outer).collect();
     let has_labels = range.op != RangeOp::Absent && !query.label_names_only;
+
     let mut labeling = Labeling::Unchanged;
     if is_labeled_afterward(source, &range.log) {
         let mut is_in_result = has_labels;
@@ -100,6 +105,7 @@ pub(super) fn rewrite_series(
             && groupings
                 .iter()
                 .all(|(without, labels)| *without || labels.iter().any(|label| label.contains(name)));
+
         // Templates may read any label.
         let may_read_label = |stage: &Stage| {
             matches!(stage, Stage::LineFormat(_) | Stage::LabelFormat(_)) || stage.to_string().contains(name)
@@ -110,6 +116,7 @@ pub(super) fn rewrite_series(
             insert_label_stage(source, &mut range.log);
         }
     }
+
     query.query = range.to_string();
     Ok(labeled(FragmentBody::LogSeries(query), labeling))
 }
@@ -117,6 +124,7 @@ pub(super) fn rewrite_series(
 pub(super) fn rewrite_streams(source: &LabeledSource, mut query: LogStreamsQuery) -> Option<SourceFragment> {
     let label = source.label;
     query.matchers = rewrite_selectors(source, &query.matchers)?;
+
     let labeling = match &mut query.detail {
         StreamDetail::Counts | StreamDetail::Totals | StreamDetail::Labels => Labeling::LabelSets,
         StreamDetail::Names => Labeling::LabelNames,
@@ -140,5 +148,6 @@ pub(super) fn rewrite_streams(source: &LabeledSource, mut query: LogStreamsQuery
             Labeling::Unchanged
         }
     };
+
     labeled(FragmentBody::LogStreams(query), labeling)
 }

@@ -75,6 +75,7 @@ pub(super) fn rewrite_legacy_search(
         }
         _ => false,
     };
+
     if query.conditions.iter().any(|condition| is_on_label(condition) && !is_match(condition)) {
         return None;
     }
@@ -129,6 +130,7 @@ fn rewrite_text(source: &LabeledSource, text: &mut String) -> Result<Option<Labe
     if !text.contains(source.label.name) {
         return Ok(Some(labeling));
     }
+
     let mut query = parse(text).map_err(invalid_fragment)?;
     let stages = match &mut query.body {
         Body::Spans(stages) => stages,
@@ -146,6 +148,7 @@ fn rewrite_text(source: &LabeledSource, text: &mut String) -> Result<Option<Labe
         }
         Body::Series(_) => return Err(invalid_fragment("expected a single metrics function")),
     };
+
     let may_match = rewrite_stages(source, stages);
     *text = query.to_string();
     Ok(may_match.then_some(labeling))
@@ -169,6 +172,7 @@ fn rewrite_stages(source: &LabeledSource, stages: &mut Vec<Stage>) -> bool {
         }
         true
     });
+
     if stages.is_empty() {
         stages.push(Stage::Spans(Spans::Filter(Expr::Value(Value::Bool(true)))));
     }
@@ -226,6 +230,7 @@ fn substitute(source: &LabeledSource, expr: &mut Expr) {
             }
         }
     };
+
     if let Some(replacement) = replacement {
         *expr = replacement;
     }

@@ -30,6 +30,7 @@ pub fn split_by_stored_label(
         let fragment = if is_selected { rewrite_fragment(&source, body)? } else { None };
         return Ok(fragment.map(|fragment| (source, fragment)).into_iter().collect());
     }
+
     // Lists of all names are deduplicated when they are merged, and are much cheaper without a selector.
     let lists_all_names = selection.is_empty()
         && matches!(&body, FragmentBody::LabelNames(query) | FragmentBody::LabelValues { query, .. }
@@ -38,11 +39,13 @@ pub fn split_by_stored_label(
         |body, matcher: Matcher| if lists_all_names { Ok(body) } else { add_matcher(body, &matcher) };
     let name = source.label.name;
     let source = LabeledSource { label: VirtualLabel { stored_name: name, ..source.label }, ..source };
+
     let mut fragments = Vec::new();
     if is_selected && let Some(SourceFragment { body, labeling }) = rewrite_fragment(&source, body.clone())? {
         let body = restrict(body, Matcher::equal(name, ""))?;
         fragments.push((source.clone(), SourceFragment { body, labeling }));
     }
+
     let has_label = if selection.is_empty() {
         Matcher::new(name, MatchOp::NotEqual, "")
     } else {
@@ -72,6 +75,7 @@ fn selects_series(body: &FragmentBody) -> bool {
 fn add_matcher(mut body: FragmentBody, matcher: &Matcher) -> Result<FragmentBody, Error> {
     use FragmentBody as B;
     let extend = |matchers: &[Matcher]| [matchers, std::slice::from_ref(matcher)].concat();
+
     match &mut body {
         B::Promql(fragment) => {
             let rewrite = |matchers: &[Matcher]| Some(extend(matchers));

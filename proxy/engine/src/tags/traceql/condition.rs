@@ -26,6 +26,7 @@ pub(super) fn build_condition(
     select_ranges: impl Fn(&[TagInterval]) -> Vec<Range<i64>>,
 ) -> Expr {
     let Some((first_name, other_names)) = tags.key_labels.split_first() else { return constant(false) };
+
     let mut alternatives: BTreeMap<Alternative<'_>, BTreeSet<&str>> = BTreeMap::new();
     for (key, timeline) in &tags.timelines {
         let first_value = key.get(first_name).unwrap_or_default();
@@ -36,6 +37,7 @@ pub(super) fn build_condition(
             alternatives.entry(alternative).or_default().insert(first_value);
         }
     }
+
     let conditions = alternatives.into_iter().map(|(alternative, first_values)| {
         let mut condition = has_any_value(first_name, &first_values);
         for (name, value) in other_names.iter().zip(alternative.other_values) {

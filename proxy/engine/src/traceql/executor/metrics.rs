@@ -48,6 +48,7 @@ impl TraceQueryExecutor<'_> {
         let exemplars = exemplars.unwrap_or(DEFAULT_EXEMPLARS);
         let settings = MetricSettings { grid, exemplars, may_sample, is_weighted };
         let (tags, mut missing) = self.resolve_tags(&series.to_string(), grid_range(grid)).await?;
+
         let mut results = Vec::new();
         for (subplan, metric) in series.metrics().into_iter().enumerate() {
             let mut states = PartialSeries::default();
@@ -58,6 +59,7 @@ impl TraceQueryExecutor<'_> {
             }
             results.push(finish(metric, &grid, states, exemplars as usize));
         }
+
         let mut results = results.into_iter();
         let items = evaluate(series, &mut |_| Ok::<_, Error>(results.next().unwrap_or_default()))?;
         missing.sort_unstable();
