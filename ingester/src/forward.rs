@@ -32,11 +32,19 @@ const RATE_LIMIT_RPC_TIMEOUT: Duration = Duration::from_millis(500);
 /// Bytes that one permit of a node's semaphore represents.
 const PERMIT_BYTES: usize = 1024;
 
+/// A shard's response to a batch that it acknowledged.
+#[derive(Debug)]
+struct BatchAck {
+    shard: ShardId,
+    counts: pb::WriteCounts,
+    /// Number of log records sent.
+    records: u64,
+}
+
 /// The progress of a forwarded request, and finally its result.
 #[derive(Debug, Default)]
 pub(crate) struct ForwardResult {
-    /// For each acknowledged batch: the shard, its response and the number of log records sent.
-    counts: Vec<(ShardId, pb::WriteCounts, u64)>,
+    acks: Vec<BatchAck>,
     /// Shards that did not recognize a series fingerprint. The request must be resent to them with full label
     /// sets.
     pub(crate) needs_labels: BTreeSet<ShardId>,
@@ -47,14 +55,14 @@ pub(crate) struct ForwardResult {
 impl ForwardResult {
     /// Returns the number of samples and profiles rejected because of the tenant's series limit.
     pub(crate) fn over_series_limit(&self) -> u64 {
-        self.counts.iter().map(|(_, counts, _)| counts.over_series).sum()
+        self.acks.iter().map(|ack| ack.counts.over_series).sum()
     }
 
     /// Returns the totals of written and permanently rejected data.
     pub(crate) fn into_totals(self) -> (WrittenCounts, Rejections) {
         let mut written = WrittenCounts::default();
         let mut rejected = Rejections::default();
-        for (_, counts, records) in self.counts {
+        for BatchAck { counts, records, .. } in self.acks {
             written.samples += counts.samples;
             written.histograms += counts.histograms;
             written.exemplars += counts.exemplars;
@@ -160,7 +168,7 @@ impl Forwarder {
         result: &mut ForwardResult,
     ) {
         let needs_labels = std::mem::take(&mut result.needs_labels);
-        result.counts.retain(|(shard, ..)| !needs_labels.contains(shard));
+        result.acks.retain(|ack| !needs_labels.contains(&ack.shard));
         for round in &mut rounds {
             round.retain(|shard_batch| needs_labels.contains(&shard_batch.shard));
         }
@@ -237,7 +245,11 @@ impl Forwarder {
                     let rejected_auxiliary =
                         shard_batch.count_auxiliary(&std::mem::take(&mut counts.refused_series));
                     counts.rejected_samples = counts.rejected_samples.saturating_sub(rejected_auxiliary);
-                    result.counts.push((shard_batch.shard, counts, shard_batch.records));
+                    result.acks.push(BatchAck {
+                        shard: shard_batch.shard,
+                        counts,
+                        records: shard_batch.records,
+                    });
                 }
                 Err(error) if error.kind == ErrorKind::UnknownSeries => {
                     result.needs_labels.insert(shard_batch.shard);

@@ -80,7 +80,8 @@ impl HaTracker {
     /// Returns the cached election of an HA cluster, which is empty for a new cluster. The error names the
     /// limit that a new cluster exceeds.
     fn admit_cluster(&self, tenant: &Tenant, cluster: &str) -> Result<pb::HaElection, String> {
-        let (mut cache, now) = (self.cache.lock(), Instant::now());
+        let mut cache = self.cache.lock();
+        let now = Instant::now();
         if now.duration_since(cache.last_sweep) >= SWEEP_INTERVAL {
             cache.last_sweep = now;
             cache.tenants.retain(|_, clusters| {

@@ -155,7 +155,8 @@ impl LabelCache {
 
         let CachingRouter { table, pending, .. } = sink;
         let now = Instant::now();
-        if table.is_sweep_due(now) || !pending.is_empty() && table.entries.len() < self.max_entries {
+        let should_insert = !pending.is_empty() && table.entries.len() < self.max_entries;
+        if table.is_sweep_due(now) || should_insert {
             drop(table);
             let mut table = self.table.write();
             if table.is_sweep_due(now) {

@@ -130,51 +130,31 @@ impl TenantLimiter {
 pub fn rate_charges(tenant: &Tenant, limits: &TenantLimits, counts: &RequestCounts) -> Vec<RateCharge> {
     let TenantLimits { rate, burst, span_rate, log_rate, profile_rate, .. } = *limits;
     let name = tenant.as_str();
-    let candidates = [
-        (
-            format!("{name}#spans"),
-            TokenRate::with_burst_seconds(span_rate, 10.0),
-            counts.spans,
-            "spans",
-            "span_rate",
-        ),
-        (
-            format!("{name}#logs"),
-            TokenRate::with_burst_seconds(log_rate, 10.0),
-            counts.records,
-            "log records",
-            "log_rate",
-        ),
-        (
-            format!("{name}#profiles"),
-            TokenRate::with_burst_seconds(profile_rate, 10.0),
-            counts.profiles,
-            "profiles",
-            "profile_rate",
-        ),
-        (
-            name.to_owned(),
-            TokenRate { rate, burst },
-            counts.items,
-            if counts.profiles > 0 {
-                "samples, spans, log records and profiles"
-            } else {
-                "samples, spans and log records"
-            },
-            TOTAL_RATE_SETTING,
-        ),
-    ];
-
-    let is_limited =
-        |(_, limit, items, ..): &(String, TokenRate, u64, &str, &str)| limit.rate > 0.0 && *items > 0;
-    let to_charge = |(bucket, limit, items, item_description, setting)| RateCharge {
-        bucket,
-        limit,
+    let signal_charge = |signal: &str, rate, items, item_description, setting| RateCharge {
+        bucket: format!("{name}#{signal}"),
+        limit: TokenRate::with_burst_seconds(rate, 10.0),
         items,
         item_description,
         setting,
     };
-    candidates.into_iter().filter(is_limited).map(to_charge).collect()
+
+    let candidates = [
+        signal_charge("spans", span_rate, counts.spans, "spans", "span_rate"),
+        signal_charge("logs", log_rate, counts.records, "log records", "log_rate"),
+        signal_charge("profiles", profile_rate, counts.profiles, "profiles", "profile_rate"),
+        RateCharge {
+            bucket: name.to_owned(),
+            limit: TokenRate { rate, burst },
+            items: counts.items,
+            item_description: if counts.profiles > 0 {
+                "samples, spans, log records and profiles"
+            } else {
+                "samples, spans and log records"
+            },
+            setting: TOTAL_RATE_SETTING,
+        },
+    ];
+    candidates.into_iter().filter(|charge| charge.limit.rate > 0.0 && charge.items > 0).collect()
 }
 
 /// Name of the setting that limits the combined rate of all signals.

@@ -96,7 +96,8 @@ impl Scraper {
         let cluster = self.writer.ingester.forwarder.cluster.clone();
         let membership = ScraperMembership::join(cluster, self.writer.tenant.clone(), self.address.clone());
         let mut ownership = membership.ownership();
-        let (mut owned, mut is_forced) = (ownership.borrow_and_update().clone(), true);
+        let mut owned = ownership.borrow_and_update().clone();
+        let mut is_forced = true;
 
         loop {
             self.sync(&mut pools, &owned, is_forced).await;

@@ -159,7 +159,8 @@ fn merge_buckets(spans: &mut Vec<BucketSpan>, buckets: &mut Vec<f64>, halvings: 
         return;
     }
 
-    let (mut merged, mut counts): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
+    let mut merged: Vec<BucketSpan> = Vec::new();
+    let mut counts: Vec<f64> = Vec::new();
     let mut source_buckets = buckets.iter();
     // The next bucket index in the input and in the output.
     let mut index = 0i64;

@@ -48,9 +48,9 @@ impl<'a, S: SeriesSink> HaFilter<'a, S> {
         let RequestState { replicas, discarded, .. } = &mut *self.state;
         let replica = &mut replicas[index];
         replica.observe(data, self.request.horizon_ms);
-        if data.samples.iter().all(|sample| replica.owns(sample.t_ms))
-            && data.exemplars.iter().all(|exemplar| replica.owns(exemplar.t_ms))
-        {
+        let owns_all = data.samples.iter().all(|sample| replica.owns(sample.t_ms))
+            && data.exemplars.iter().all(|exemplar| replica.owns(exemplar.t_ms));
+        if owns_all {
             return push(&mut *self.inner, self.wire_labels.as_slice(), data);
         }
 

@@ -185,7 +185,9 @@ impl ScrapeWriter {
         &self,
         scrape: &Arc<Scrape>,
     ) -> Result<(RoutedRequest, InFlightReservation), Error> {
-        let (ingester, scrape, bytes) = (&self.ingester, scrape.clone(), scrape.input_bytes());
+        let ingester = &self.ingester;
+        let scrape = scrape.clone();
+        let bytes = scrape.input_bytes();
         let mut router = ingester.new_router(&self.tenant, bytes * 16, ingester.deadline()).await?;
         let mut reservation = ingester.in_flight.begin();
         let route = move || {

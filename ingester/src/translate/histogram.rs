@@ -88,7 +88,8 @@ fn convert_buckets(
 fn build_spans<'a>(
     buckets: impl Iterator<Item = (i64, &'a u64)>,
 ) -> Result<(Vec<BucketSpan>, Vec<f64>), String> {
-    let (mut spans, mut counts): (Vec<BucketSpan>, Vec<f64>) = (Vec::new(), Vec::new());
+    let mut spans: Vec<BucketSpan> = Vec::new();
+    let mut counts: Vec<f64> = Vec::new();
     // The index after the last bucket written.
     let mut end: i64 = 0;
     for (index, count) in buckets.filter(|(_, count)| **count > 0) {

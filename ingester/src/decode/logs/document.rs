@@ -40,12 +40,10 @@ pub(crate) fn edit_fields<'a>(
     };
 
     let mut json = JsonReader::new(source);
+    let copied =
+        editor.copy_value(&mut json, u32::from(outer.is_some()), edit).and_then(|()| json.expect_end());
     let mut unparsed = "";
-    if editor
-        .copy_value(&mut json, u32::from(outer.is_some()), edit)
-        .and_then(|()| json.expect_end())
-        .is_err()
-    {
+    if copied.is_err() {
         let (source_offset, out_offset) = editor.checkpoint;
         editor.out.truncate(out_offset);
         unparsed = &source[source_offset..];

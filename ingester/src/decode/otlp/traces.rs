@@ -144,7 +144,9 @@ fn decode_scope_spans(
 
 /// Decodes a span. The inner error is a rejection reason.
 fn decode_span(span: Bytes, context: &ScopeContext) -> Result<Result<SpanRecord, String>, WireError> {
-    let (mut trace_id, mut span_id, mut name): (&[u8], &[u8], &str) = (&[], &[], "");
+    let mut trace_id: &[u8] = &[];
+    let mut span_id: &[u8] = &[];
+    let mut name = "";
     let mut start_ns = 0;
     let mut end_ns = 0;
     let mut message = ProtoFields(&span);
