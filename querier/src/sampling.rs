@@ -157,11 +157,11 @@ async fn sample_shard(
             }
         };
 
-        for (range_and_seq, decision, rule_stats) in outcomes {
+        for SamplingOutcome { range, change_seq, decision, rule_stats } in outcomes {
             if !rules.dry_run {
                 let appended = service
                     .writer
-                    .append_sampling(Arc::clone(handle), tenant.clone(), range_and_seq, decision)
+                    .append_sampling(Arc::clone(handle), tenant.clone(), (range, change_seq), decision)
                     .await;
                 if let Err(error) = appended {
                     // The next pass retries this range.
@@ -177,9 +177,14 @@ async fn sample_shard(
     }
 }
 
-/// A time range with its sampling decision and statistics by rule. The `Seq` is the result of
-/// [`storage::Store::last_change_seq`] before the evaluation.
-type SamplingOutcome = ((SamplingRange, Seq), SamplingDecision, BTreeMap<String, RuleStats>);
+/// A time range with its sampling decision and statistics by rule.
+struct SamplingOutcome {
+    range: SamplingRange,
+    /// The result of [`storage::Store::last_change_seq`] before the evaluation.
+    change_seq: Seq,
+    decision: SamplingDecision,
+    rule_stats: BTreeMap<String, RuleStats>,
+}
 
 /// Evaluates the rules for a time range. Splits the range if a decision would list too many trace IDs.
 fn evaluate_range(
@@ -197,22 +202,24 @@ fn evaluate_range(
         (nanos(first_ms), nanos(last_ms.saturating_add(1)).saturating_sub(1))
     };
 
-    while let Some((first_ms, last_ms)) = pending.pop() {
-        let range_and_seq = ((first_ms, last_ms), store.last_change_seq(shard, (first_ms, last_ms))?);
+    while let Some(range) = pending.pop() {
+        let change_seq = store.last_change_seq(shard, range)?;
         let reader = store.reader(&[shard], tenant, i64::MIN);
-        let pins = store.pins(shard, tenant, range_and_seq.0)?;
+        let pins = store.pins(shard, tenant, range)?;
         let rules = rules
             .clone()
             .with_pins(pins.iter().map(|(pin_range, query)| (to_ns_range(*pin_range), &**query)));
 
         let SamplingResult { decision, rule_stats } =
-            evaluate_rules(&reader, &rules, to_ns_range(range_and_seq.0), sources, &AtomicBool::new(false))?;
+            evaluate_rules(&reader, &rules, to_ns_range(range), sources, &AtomicBool::new(false))?;
+        let (first_ms, last_ms) = range;
         match (decision, store.middle_window_start(first_ms, last_ms)) {
-            (Some(decision), _) => outcomes.push((range_and_seq, decision, rule_stats)),
+            (Some(decision), _) => outcomes.push(SamplingOutcome { range, change_seq, decision, rule_stats }),
             (None, Some(middle_ms)) => pending.extend([(middle_ms, last_ms), (first_ms, middle_ms - 1)]),
             (None, None) => {
                 tracing::warn!(shard = shard.0, %tenant, "a window has too many traces to sample; keeping all of them");
-                outcomes.push((range_and_seq, SamplingDecision::default(), BTreeMap::new()));
+                let decision = SamplingDecision::default();
+                outcomes.push(SamplingOutcome { range, change_seq, decision, rule_stats: BTreeMap::new() });
             }
         }
     }

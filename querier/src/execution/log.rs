@@ -47,7 +47,7 @@ pub(super) fn evaluate_lines(
     let mut scan = build_scan(&log, &mut pipeline);
 
     let mut collector =
-        LineCollector::new(pipeline, query, (fragment.limits.max_bytes, cutoff.time_ns(query.forward)));
+        LineCollector::new(pipeline, query, fragment.limits.max_bytes, cutoff.time_ns(query.forward));
     (scan.start_ns, scan.end_ns) = (query.start_ns, query.end_ns);
     scan.forward = query.forward;
 
@@ -118,7 +118,7 @@ pub(super) fn evaluate_series(
     };
 
     let mut aggregator =
-        SeriesAggregator::new(pipeline, accumulator, (fragment.limits.max_bytes, series_key_labels));
+        SeriesAggregator::new(pipeline, accumulator, fragment.limits.max_bytes, series_key_labels);
     let scan_result = reader.scan_logs(&scan, &mut aggregator).map_err(Error::from);
     let (partial_series, lines_read) = aggregator.finish(scan_result)?;
     Ok(build_partial(reader.store, lines_read, PartialBody::LogSeries(partial_series)))

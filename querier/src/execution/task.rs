@@ -268,11 +268,8 @@ impl FragmentTask {
                 let (wall_time, cpu_time) = clock.elapsed();
                 // Low CPU time indicates disk waits only if the batch read stored blocks. Otherwise the
                 // worker was waiting for a CPU, and I/O threads would only add contention.
-                request_workers(if has_read_blocks && cpu_time < wall_time / 2 {
-                    WorkerKind::Io
-                } else {
-                    WorkerKind::Compute
-                });
+                let is_io_bound = has_read_blocks && cpu_time < wall_time / 2;
+                request_workers(if is_io_bound { WorkerKind::Io } else { WorkerKind::Compute });
             }
         }
 

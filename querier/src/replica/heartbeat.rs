@@ -53,10 +53,9 @@ impl ReplicaManager {
 
             let now_ms = self.now_ms();
             let interval_ms = self.timing.heartbeat_interval_ms;
-            if now_ms >= next_heartbeat_ms
-                || (awaits_lease
-                    && now_ms + interval_ms >= next_heartbeat_ms + interval_ms / STARTUP_HEARTBEAT_FACTOR)
-            {
+            let is_startup_heartbeat_due = awaits_lease
+                && now_ms + interval_ms >= next_heartbeat_ms + interval_ms / STARTUP_HEARTBEAT_FACTOR;
+            if now_ms >= next_heartbeat_ms || is_startup_heartbeat_due {
                 next_heartbeat_ms = now_ms + interval_ms;
                 self.send_heartbeats();
             }

@@ -433,13 +433,9 @@ impl ShardStateMachine {
         let has_min_insync = self.view.in_sync.len() >= self.min_insync;
         let leased = now_ms < primary.lease_until_ms(&self.view, node, lease_ms);
         let may_acknowledge = primary.is_serving(now_ms) && !primary.is_delaying_acks(now_ms);
+        let is_current = self.view.epoch == self.stored_epoch;
         let committed = committed.max(replicated);
-        if has_min_insync
-            && leased
-            && may_acknowledge
-            && self.view.epoch == self.stored_epoch
-            && committed > primary.acknowledged
-        {
+        if has_min_insync && leased && may_acknowledge && is_current && committed > primary.acknowledged {
             primary.acknowledged = committed;
             self.actions.push(ReplicaAction::Acknowledge(committed));
         }

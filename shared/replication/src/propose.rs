@@ -162,12 +162,8 @@ impl ShardStateMachine {
             let slow = has_enough_healthy && peer.is_slow(now_ms, timing.follower_timeout_ms);
             let is_ineligible = failing || slow || peer.requests_new_epoch;
 
-            if peer.required_after.is_none()
-                && leased
-                && settled
-                && !is_ineligible
-                && (serving || has_waited_out_old_primary)
-            {
+            let may_join = leased && settled && !is_ineligible && (serving || has_waited_out_old_primary);
+            if peer.required_after.is_none() && may_join {
                 peer.required_after = Some(if serving { committed } else { last });
             } else if is_ineligible && !primary.proposals.maybe_added.contains(id) {
                 peer.required_after = None;

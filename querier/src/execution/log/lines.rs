@@ -96,7 +96,8 @@ impl LineCollector {
     pub(super) fn new(
         pipeline: Pipeline,
         query: &LogLinesQuery,
-        (max_bytes, cutoff_ns): (u64, Option<i64>),
+        max_bytes: u64,
+        cutoff_ns: Option<i64>,
     ) -> Self {
         Self {
             pipeline,

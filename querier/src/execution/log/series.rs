@@ -47,22 +47,21 @@ impl SeriesAggregator {
     pub(super) fn new(
         pipeline: Pipeline,
         accumulator: RangeAggregator,
-        (max_bytes, series_key_labels): (u64, Option<Vec<String>>),
+        max_bytes: u64,
+        series_key_labels: Option<Vec<String>>,
     ) -> Self {
         let reads_length = pipeline.required_columns().text == TextUsage::Length;
-        let classes = HashMap::default();
-        let error = None;
         Self {
             pipeline,
             accumulator,
             max_bytes,
             lines_read: 0,
             next_size_check: SIZE_CHECK_INTERVAL_LINES,
-            error,
+            error: None,
             reads_length,
             series_key_labels,
             series_key_values: Vec::new(),
-            classes,
+            classes: HashMap::default(),
         }
     }
 

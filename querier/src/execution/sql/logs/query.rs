@@ -22,9 +22,8 @@ pub(super) fn build(scan: &TableScan) -> LogsQuery {
     let mut line_filters = Vec::new();
     let mut filter_labels = Vec::new();
     for condition in &scan.conditions {
-        let (Some(field), test) = (LogField::from_column(&condition.column), &condition.test) else {
-            continue;
-        };
+        let Some(field) = LogField::from_column(&condition.column) else { continue };
+        let test = &condition.test;
         match field {
             LogField::Label(name) => label_tests.push((name.to_owned(), test.clone())),
             LogField::Metadata(name) | LogField::MetadataOrLabel(name) => {
