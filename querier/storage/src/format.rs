@@ -88,6 +88,7 @@ fn is_new(dir: &Path) -> Result<bool, Error> {
     if safe_open::directory(dir).join("CURRENT").exists() {
         return Ok(false);
     }
+
     let wal_dir = wal::directory(dir);
     match std::fs::read_dir(&wal_dir) {
         Ok(mut files) => {
@@ -98,6 +99,7 @@ fn is_new(dir: &Path) -> Result<bool, Error> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
         Err(error) => return Err(Error::io("list", &wal_dir, &error)),
     }
+
     match Ledger::read(dir) {
         Ok(ledger) => Ok(ledger.is_none_or(|ledger| ledger.shards.is_empty())),
         // An interrupted first start leaves an intact ledger, so a corrupt ledger implies an earlier store.

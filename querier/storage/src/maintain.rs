@@ -81,6 +81,7 @@ fn find_idle_series(core: &StoreCore, now_ms: i64) {
         || core.memory() >= core.config.memory_limit_bytes / 100 * HIGH_WATERMARK_PERCENT;
     let last_write_before_ms =
         now_ms.saturating_sub(if is_memory_low { LOW_MEMORY_IDLE_TIMEOUT_MS } else { idle_ms });
+
     for handle in core.handles() {
         let mut shard = handle.state.write();
         if shard
@@ -90,11 +91,13 @@ fn find_idle_series(core: &StoreCore, now_ms: i64) {
             continue;
         }
         shard.last_idle_scan_ms = Some(now_ms);
+
         let newest_ms = shard.newest_window().map_or(i64::MIN, |window_ms| window_ms.min(now_ms));
         let last_window_before_ms = newest_ms.saturating_sub(idle_ms).saturating_add(1);
         let quiet_before_ms = now_ms.saturating_sub(BACKFILL_QUIET_PERIOD_MS);
         shard.idle_thresholds =
             IdleThresholds { last_write_before_ms, last_window_before_ms, quiet_before_ms };
+
         let thresholds = shard.idle_thresholds;
         shard.registry.compact();
         shard.evictable = shard.registry.find_idle(thresholds, now_ms);

@@ -66,12 +66,14 @@ impl Store {
         std::fs::create_dir_all(&config.dir)
             .map_err(|error| Error::io("create directory", &config.dir, &error))?;
         let format = format::check_or_initialize(&config)?;
+
         let (ledger, is_ledger_intact) = read_ledger(&config, format)?;
         let (rocks, lost) = safe_open::open(&config, &ledger)?;
         let classes =
             RetentionClasses::open(&config.dir, &config.retention, || uses_classes(&rocks, &ledger))?;
         let core = Arc::new(StoreCore::new(config, rocks, classes));
         clear_staging(&core)?;
+
         let wal_config = WalConfig {
             dir: wal::directory(&core.config.dir),
             fsync: core.config.fsync,
@@ -82,16 +84,19 @@ impl Store {
         if !is_ledger_intact {
             core.corruptions.count_corruption();
         }
+
         let void_shards = restore(&core, &mut recovered_wal, &ledger, &lost)?;
         let wal = Arc::new(recovered_wal.start(Box::new(ShardApplier(Arc::clone(&core))))?);
         // No other thread can have set the WAL, because the store is not shared yet.
         let _ = core.wal.set(wal);
+
         // From here on, a failure drops the store, which closes the WAL and unlocks the directory.
         let store = Arc::new(Self::new(core));
         let core = &store.core;
         replay(&store)?;
         store.ledger.write()?;
         lost_files::finish_unlisting(core, &lost)?;
+
         // Erase only after writing the ledger: a shard that the ledger still lists must keep its void marker.
         void_shards.into_iter().try_for_each(|shard| store.recovery.erase(shard))?;
         format::upgrade(&core.config, format)?;

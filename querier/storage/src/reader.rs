@@ -224,6 +224,7 @@ impl StoreReader {
         generations: &mut Vec<(i64, ManifestEntry)>,
     ) -> Result<(), Error> {
         self.core.corruptions.check_not_lost(shard.id, range.from_ms, range.until_ms)?;
+
         let first = range.from_ms.saturating_sub(self.max_generation_span_ms());
         for (window_ms, manifest) in shard.manifest.range(first..=range.until_ms) {
             for entry in manifest {

@@ -49,11 +49,13 @@ impl Store {
             let _ = progress_tx.send(handle.pending_replay.bytes);
             result
         };
+
         let (progress_tx, progress_rx) = channel();
         let replayed = std::thread::scope(|scope| {
             let workers = scope.spawn(move || {
                 parallel_map(&handles, usize::MAX, |handle| replay_shard(handle, &progress_tx))
             });
+
             let mut done_bytes = 0;
             for bytes in progress_rx {
                 done_bytes += bytes;
@@ -102,13 +104,16 @@ fn load_shard(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
         }
         (ShardMeta::from_shard(&state), state.manifest.clone())
     };
+
     let last = handle.pending_replay.through;
     let Some((mut shard, records)) = restore_checkpoint(core, handle.id, meta, manifest, last) else {
         return load_state_rows(core, handle);
     };
+
     for (counter, count) in core.applied_records.iter().zip(records.iter()) {
         counter.fetch_add(count, Ordering::Relaxed);
     }
+
     let state = &mut *handle.state.write();
     shard.inherit_from(state);
     *state = shard;
@@ -145,10 +150,12 @@ fn try_restore_checkpoint(
     let Some(bytes) = checkpoint::read(&dir)? else {
         return checkpoint::remove_unused_files(&dir, Vec::new()).map(|()| None);
     };
+
     let mut shard = core.state_rows.load(id, meta)?;
     shard.manifest = manifest;
     let mut checkpoint = shard.decode_checkpoint(&bytes, &dir)?;
     drop(bytes);
+
     // Two WALs that have the same sequence number in the same epoch also have the same earlier entries.
     let position = checkpoint.position;
     if position.seq > last || core.wal_epoch_at(id, position.seq) != Some(position.epoch) {
@@ -157,6 +164,7 @@ fn try_restore_checkpoint(
         return Err(Error::Invalid(format!("the WAL no longer has entry {seq} of epoch {epoch}")));
     }
     checkpoint::remove_unused_files(&dir, std::mem::take(&mut checkpoint.scratch_paths))?;
+
     let mut records = RecordCounts::default();
     records[Signal::Metrics] = checkpoint.sample_count();
     for &(after, through) in &checkpoint.required {
@@ -166,6 +174,7 @@ fn try_restore_checkpoint(
             Ok(true)
         })?;
     }
+
     shard.install_checkpoint(checkpoint)?;
     Ok(Some((shard, records)))
 }
@@ -252,6 +261,7 @@ fn visit_entries(
         let range_bytes = (through.0 - after.0).saturating_mul(BATCH_BYTES_PER_ENTRY);
         let max_bytes = range_bytes.min(REPLAY_BATCH_BYTES as u64) as usize;
         let entries = core.wal()?.entries(shard, after, max_bytes)?.filter(|entries| !entries.is_empty());
+
         let gap_error = || Error::corrupt(format!("the WAL has a gap in the entries of shard {shard}"));
         for entry in entries.ok_or_else(gap_error)? {
             if entry.seq > through || !visit(&entry)? {

@@ -85,6 +85,7 @@ impl Store {
         if self.core.shards.find(shard).is_some() {
             return Ok(());
         }
+
         if self.core.state_rows.has_rows(shard)? {
             // The shard's removal was interrupted, or a snapshot is being installed.
             let _flush_guard = self.core.locks.flush();
@@ -93,6 +94,7 @@ impl Store {
             }
             self.recovery.remove_shard(shard)?;
         }
+
         checkpoint::remove(&self.core, shard)?;
         self.core.wal()?.write_control(RecordKind::Reset, shard, WalPosition::default())?;
         let handle =
@@ -147,6 +149,7 @@ impl Store {
             }
             (std::mem::replace(&mut state.epoch, epoch), state.corruption.is_some())
         };
+
         // A new row would make a fenced shard appear intact at the next start.
         let row_result = if is_fenced { Ok(()) } else { self.core.state_rows.write_meta(&handle) };
         // Record the epoch in the ledger too. State rows can be lost, and a replica that lost its epoch could
@@ -303,6 +306,7 @@ impl Store {
         let handles = self.core.shards.all();
         let sum =
             |measure: fn(&Shard) -> u64| handles.iter().map(|handle| measure(&handle.state.read())).sum();
+
         let mut stats = StoreStats {
             memory_bytes: self.memory(),
             scratch_bytes: sum(Shard::scratch_bytes),
@@ -322,6 +326,7 @@ impl Store {
             deleted_samples: deleted_samples.load(Ordering::Relaxed),
             ..StoreStats::default()
         };
+
         self.flusher.add_stats(&mut stats);
         self.compactor.add_stats(&mut stats);
         stats

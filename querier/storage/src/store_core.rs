@@ -180,6 +180,7 @@ impl StoreCore {
             };
             (applied, shard.bytes() as u64)
         };
+
         handle.set_memory_bytes(bytes);
         for (counter, count) in self.applied_records.iter().zip(applied.records.iter()) {
             counter.fetch_add(count, Ordering::Relaxed);

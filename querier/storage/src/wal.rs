@@ -109,6 +109,7 @@ impl RecoveredWal {
         let last_records = scanned.last().map_or(&[][..], |last| &last.records);
         let synced_len =
             last_records.iter().rfind(|record| record.after_sync).map_or(0, |record| record.offset);
+
         for (segment, scanned) in segments.iter_mut().zip(scanned) {
             segment.len = scanned.len;
             for record in &scanned.records {
@@ -323,12 +324,14 @@ impl Wal {
             .into_iter()
             .take_while(|segment| index.is_segment_obsolete(*segment, &|shard| points_for(shard).0))
             .collect();
+
         let excess = removable.len().saturating_sub(max_retained_segments);
         let replicated_count = removable
             .iter()
             .take_while(|segment| index.is_segment_obsolete(**segment, &|shard| points_for(shard).1))
             .count();
         let retained = removable.split_off(replicated_count.max(excess));
+
         let stats =
             TrimStats { removed: removable.len(), retained_bytes: self.shared.segment_bytes(&retained) };
         (removable, stats)

@@ -145,18 +145,21 @@ fn encode_integers(scale: u8, integers: &[i64], flags: u8, out: &mut Vec<u8>) {
     let start = out.len();
     out.extend_from_slice(&[0, scale]);
     encode_column(integers, start, flags, out);
+
     // Byte sizes are usually multiples of a page or block size, so try dividing by a common factor.
     let first = integers.first().copied().unwrap_or(0);
     let factor = common_factor(integers);
     if factor < 2 {
         return;
     }
+
     let multiples: Vec<i64> = integers.iter().map(|integer| (integer - first) / factor).collect();
     let mut bytes = vec![0, scale];
     let writer = &mut Writer::new(&mut bytes);
     writer.i64(factor);
     writer.i64(first);
     encode_column(&multiples, 0, flags | FACTOR_FLAG, &mut bytes);
+
     // A factor costs one multiplication per decoded value, so use it only if it saves more than a byte per 16
     // values.
     if bytes.len() + integers.len() / 16 < out.len() - start {
@@ -212,6 +215,7 @@ pub fn decode(input: &mut Reader<'_>, count: usize, limit: usize, out: &mut Vec<
     let codec = input.u8()?;
     let out_start = out.len();
     let limit = limit.min(count);
+
     match codec & !STALE_FLAG {
         CONSTANT if count == 0 => {}
         CONSTANT => {
@@ -232,6 +236,7 @@ pub fn decode(input: &mut Reader<'_>, count: usize, limit: usize, out: &mut Vec<
             }
         }
     }
+
     if codec & STALE_FLAG != 0 {
         for index in read_stale_indexes(input, count)? {
             if let Some(value) = out.get_mut(out_start + index) {
@@ -254,6 +259,7 @@ fn decode_integers(
     if scale > MAX_SCALE {
         return Err(Error::corrupt("decimal column has an invalid scale"));
     }
+
     let out_start = out.len();
     out.reserve(limit);
     if has_factor {
@@ -267,6 +273,7 @@ fn decode_integers(
         let to_float = |integer: &i64| *integer as f64;
         integers::decode(input, layout, count, limit, |integers| out.extend(integers.iter().map(to_float)))?;
     }
+
     if scale > 0 {
         let power = POWERS_OF_TEN[scale];
         out[out_start..].iter_mut().for_each(|value| *value /= power);

@@ -163,6 +163,7 @@ fn decode_varints<const DELTA_OF_DELTA: bool>(
     if count > input.rest().len() {
         return Err(CodecError::Truncated.into());
     }
+
     let limit = limit.min(count);
     let mut differences = [0i64; BATCH_LEN];
     let mut decoded_count = 0;
@@ -174,6 +175,7 @@ fn decode_varints<const DELTA_OF_DELTA: bool>(
         decoder.decode_batch::<DELTA_OF_DELTA>(batch);
         decoded_count += batch.len();
     }
+
     for _ in limit..count {
         input.u64()?;
     }
@@ -190,18 +192,21 @@ fn decode_planes<const DELTA_OF_DELTA: bool>(
     if width > MAX_PLANE_WIDTH as usize {
         return Err(Error::corrupt("integer column has an invalid width"));
     }
+
     let leading_len = leading_count(DELTA_OF_DELTA).min(count);
     let mut leading_deltas = [0i64; 2];
     for difference in &mut leading_deltas[..leading_len] {
         *difference = zigzag_decode(input.u64()?);
     }
     decoder.decode_batch::<DELTA_OF_DELTA>(&leading_deltas[..leading_len.min(limit)]);
+
     let rest_count = count - leading_len;
     let planes = input.raw(rest_count * width)?;
     let mut zigzag = [0u32; BATCH_LEN];
     let mut differences = [0i64; BATCH_LEN];
     let mut decoded_count = 0;
     let limit = limit.saturating_sub(leading_len).min(rest_count);
+
     while decoded_count < limit {
         let len = BATCH_LEN.min(limit - decoded_count);
         let zigzag = &mut zigzag[..len];
@@ -214,6 +219,7 @@ fn decode_planes<const DELTA_OF_DELTA: bool>(
                 .zip(bytes)
                 .for_each(|(zigzag, byte)| *zigzag |= u32::from(*byte) << (8 * plane));
         }
+
         differences
             .iter_mut()
             .zip(&*zigzag)

@@ -101,10 +101,12 @@ pub(crate) fn encode(integers: &[i64]) -> Option<EncodedColumn> {
     if factor > 1 {
         deltas.iter_mut().for_each(|delta| *delta /= factor);
     }
+
     let (min_delta, max_delta) = inlier_range(&deltas)?;
     let radix = Some(max_delta.abs_diff(min_delta) + 1).filter(|radix| *radix <= MAX_RADIX)?;
     let candidates = (1..=PEEK_BITS).rev().filter_map(|digits| GroupLayout::new(radix, digits));
     let layout = candidates.min_by_key(|layout| layout.encoded_len(deltas.len()))?;
+
     let mut header = Vec::new();
     let out = &mut Writer::new(&mut header);
     out.i64(factor);
@@ -115,6 +117,7 @@ pub(crate) fn encode(integers: &[i64]) -> Option<EncodedColumn> {
     for stride in deltas.chunks_exact(STRIDE_LEN) {
         out.i64(stride.iter().sum::<i64>().wrapping_sub(expected_stride_sum(min_delta, radix)));
     }
+
     let mut digits = vec![0; deltas.len()];
     let mut previous_outlier = 0;
     for (index, delta) in deltas.into_iter().enumerate() {
@@ -126,6 +129,7 @@ pub(crate) fn encode(integers: &[i64]) -> Option<EncodedColumn> {
             previous_outlier = index;
         }
     }
+
     let fractions = digits.chunks(layout.digits_per_group).map(|digits| layout.to_fraction(digits));
     Some(EncodedColumn { header, digits: bits::pack(fractions, layout.bits) })
 }
@@ -148,11 +152,13 @@ pub(crate) fn decode<'r>(
     let digits_per_group = header.u8()?;
     let min_delta = header.i64()?;
     let radix = header.u64()?;
+
     let is_consistent = |layout: &GroupLayout| {
         !range.is_empty() && range.end <= count && layout.encoded_len(count - 1) == digits.len()
     };
     let layout = GroupLayout::new(radix, digits_per_group.into()).filter(is_consistent);
     let layout = layout.ok_or_else(|| Error::corrupt("dense column is malformed"))?;
+
     let mut integer = header.i64()?;
     let skipped_strides = range.start / STRIDE_LEN;
     for stride in 0..(count - 1) / STRIDE_LEN {
@@ -161,6 +167,7 @@ pub(crate) fn decode<'r>(
             integer = integer.wrapping_add(stride_sum.wrapping_mul(factor));
         }
     }
+
     let stride_start = skipped_strides * STRIDE_LEN;
     let decoded = read_digits(digits, layout, stride_start..range.end, buffer);
     let mut index = 0usize;
@@ -171,6 +178,7 @@ pub(crate) fn decode<'r>(
             *digit = outlier;
         }
     }
+
     let (leading, decoded) = decoded.split_at(range.start - stride_start);
     let skipped = leading.iter().fold(0i64, |sum, digit| sum.wrapping_add(digit.wrapping_add(min_delta)));
     integer = integer.wrapping_add(skipped.wrapping_mul(factor));
@@ -191,6 +199,7 @@ fn read_digits<'r>(
     let skipped = range.start % layout.digits_per_group;
     let count = (skipped + range.len()).next_multiple_of(layout.digits_per_group);
     buffer.resize(buffer.len().max(count), 0);
+
     let input = BitReader::new(bytes, first_group * layout.bits as usize);
     let out = &mut buffer[..count];
     // Constant arguments let the compiler unroll the inner loop, whose overhead would dominate for small

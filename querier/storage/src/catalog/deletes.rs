@@ -60,6 +60,7 @@ impl HiddenTimes {
         if pending.peek().is_none() {
             return Ok(Self { horizon_ms, deleted: DeletedRanges::default() });
         }
+
         let (signal, labels) = decode_key(key)?;
         let mut ranges = Vec::new();
         for delete in pending.filter(|delete| delete.signal == signal && delete.deletion.matches(&labels)) {

@@ -42,6 +42,7 @@ pub(super) fn visit_records(bytes: &[u8], visit: RecordVisitor<'_>) -> Result<()
             "catalog has an unknown version; it may have been written by a newer release",
         ));
     }
+
     while !input.is_empty() {
         let key = input.bytes()?;
         let mut previous_ms = 0i64;
@@ -55,6 +56,7 @@ pub(super) fn visit_records(bytes: &[u8], visit: RecordVisitor<'_>) -> Result<()
             buckets.push(TimeBounds { first_ms, last_ms });
             previous_ms = last_ms;
         }
+
         visit(key, &buckets)?;
     }
     Ok(())

@@ -63,6 +63,7 @@ impl CompactionWriter<'_, '_> {
                 reader.derive_span_records(&mut catalog, &|| Ok(()))?;
                 continue;
             };
+
             reader.attribute_corruption(visit_records(&stored, &mut |key, buckets| {
                 if matches!(decode_key(key)?.0, Signal::Traces | Signal::Profiles) {
                     catalog.add_record(key, buckets);
@@ -70,6 +71,7 @@ impl CompactionWriter<'_, '_> {
                 Ok(())
             }))?;
         }
+
         let Some(value) = encode(&catalog) else { return Ok(()) };
         let prefix = keys::tenant(self.generation, input.handle.id, tenant);
         self.index.put(keys::section(&prefix, KeySection::Catalog), value);
@@ -171,6 +173,7 @@ impl GenerationReader<'_> {
                 }
                 return Ok(true);
             }
+
             let block = SpanBlock::read(block)?;
             let contexts = block.contexts().iter();
             let ids: Vec<_> =

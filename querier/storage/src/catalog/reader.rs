@@ -38,6 +38,7 @@ impl RecordCollector {
         if matches!(key, [_, 0]) || self.is_over_limit() {
             return Ok(());
         }
+
         let hidden = HiddenTimes::new(key, self.horizon_ms, deletes, applied_through)?;
         let mut times = RecordTimes::default();
         for bounds in buckets.iter().filter_map(|bounds| hidden.apply(*bounds)) {
@@ -46,6 +47,7 @@ impl RecordCollector {
         if times.is_empty() {
             return Ok(());
         }
+
         if let Some(existing) = self.records.get_mut(key) {
             existing.merge(&times);
         } else {
@@ -83,6 +85,7 @@ impl StoreReader {
         else {
             return Ok(Some(Vec::new()));
         };
+
         let mut collector =
             RecordCollector { query, horizon_ms: self.horizon_ms, max_records, records: HashMap::default() };
         for handle in self.handles.iter() {
@@ -107,6 +110,7 @@ impl StoreReader {
         });
         let deletes: Vec<_> =
             tombstones.filter_map(|tombstone| RecordDelete::from_tombstone(tombstone)).collect();
+
         if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
             let windows = self.overlapping_windows(&shard.windows, range);
             for memtable in windows.flat_map(|(_, window)| window.memtables()) {
@@ -117,8 +121,10 @@ impl StoreReader {
                 }
             }
         }
+
         let generations = self.generations(&shard, range, |_| true)?;
         drop(shard);
+
         for generation in generations {
             self.check_cancel()?;
             let reader = self.generation_reader(generation, handle.id);

@@ -86,9 +86,11 @@ impl ChunkCache {
             .hot_allocation(HOT_SHARE)
             .build()
             .map_err(|error| Error::Invalid(format!("invalid size of the cold storage cache: {error}")))?;
+
         let directory = ChunkDirectory(dir.into());
         let index =
             Cache::with_options(options, directory.clone(), DefaultHashBuilder::default(), directory.clone());
+
         let files = std::fs::create_dir_all(dir).and_then(|()| std::fs::read_dir(dir));
         for file in files.map_err(|error| Error::io("list", dir, &error))?.flatten() {
             if let (Some(key), Ok(metadata)) =

@@ -171,9 +171,11 @@ pub(crate) fn retire_tiering_entries(core: &StoreCore) -> Result<(), Error> {
         if retired.is_empty() {
             continue;
         }
+
         let mut batch = core.rocks.batch();
         retired.iter().for_each(|seq| batch.delete(keys::STATE, &keys::tiering_row(handle.id, *seq)));
         core.rocks.write(batch, true)?;
+
         let mut shard = handle.state.write();
         retired.into_iter().for_each(|seq| shard.tiering.remove(seq));
     }

@@ -81,10 +81,12 @@ impl ObjectFetcher {
         if range.end > path.object.bytes {
             return Err(Error::corrupt("page descriptor points outside its object"));
         }
+
         if let Some(page) = self.pages.get(&(id, range.start)) {
             reader.inspect(|reader| reader.record_cache_hit(range.end - range.start));
             return Ok(page);
         }
+
         // The cache may be corrupt, so read a corrupt page once more from the bucket.
         for _ in 0..2 {
             let bytes = self.read(path, range.clone(), reader)?;
@@ -107,6 +109,7 @@ impl ObjectFetcher {
         let id = path.object.id.get();
         let mut out = vec![0; (range.end - range.start) as usize];
         let mut offset = range.start;
+
         while offset < range.end {
             let chunk = offset / CHUNK_BYTES;
             let rest = &mut out[(offset - range.start) as usize..];
@@ -116,11 +119,13 @@ impl ObjectFetcher {
                 offset += len;
                 continue;
             }
+
             let read_ahead = reader.map_or(u64::MAX, |reader| reader.predictor.lock().read_ahead_chunks(id));
             let run = self.uncached_run(path, offset..range.end, read_ahead.min(self.max_request_chunks));
             reader.map_or(Ok(()), |reader| reader.begin_request(run.end - run.start))?;
             let bytes = read_range(&*self.bucket, path.locate(run.clone()))?;
             self.store(id, run.start, &bytes);
+
             let needed = &bytes[(offset - run.start) as usize..(range.end.min(run.end) - run.start) as usize];
             rest[..needed.len()].copy_from_slice(needed);
             offset += needed.len() as u64;
@@ -165,11 +170,13 @@ impl ObjectFetcher {
             let Some(chunk) = chunks_of(range).find(|chunk| !self.chunks.contains((id, *chunk))) else {
                 continue;
             };
+
             let run = self.uncached_run(path, chunk * CHUNK_BYTES..range.end, 1);
             reader.begin_request(run.end - run.start)?;
             requests.push(path.locate(run.clone()));
             targets.push((id, run));
         }
+
         let mut outage = None;
         self.bucket.read_ranges(&requests, &mut |index, result| match (targets.get(index), result) {
             (Some((id, run)), Ok(bytes)) if bytes.len() as u64 == run.end - run.start => {

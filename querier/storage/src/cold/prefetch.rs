@@ -48,6 +48,7 @@ impl ReadPredictor {
         if round >= MAX_ROUNDS || section == KeySection::Traces as u8 {
             return Vec::new();
         }
+
         self.rounds.insert((section, object_id), round + 1);
         let missed_objects = self.missed_objects.entry(section).or_default();
         *missed_objects += u32::from(round == 0);
@@ -57,12 +58,14 @@ impl ReadPredictor {
                 2_usize.saturating_pow(*missed_objects - 1).saturating_sub(1).min(MAX_PREFETCHED_GENERATIONS)
             }
         };
+
         let is_behind = |id: &u64| self.rounds.get(&(section, *id)).is_none_or(|rounds| *rounds <= round);
         let mut chosen: Vec<_> = self.listed.iter().filter(|(id, _)| is_behind(id)).collect();
         chosen.sort_unstable_by_key(|(id, (shard, other_day_ms, _))| {
             (other_day_ms.abs_diff(day_ms), *shard, **id)
         });
         chosen.truncate(count);
+
         self.rounds.extend(chosen.iter().map(|(id, _)| ((section, **id), round + 1)));
         chosen.into_iter().map(|(_, generation)| *generation).collect()
     }

@@ -67,6 +67,7 @@ impl Store {
         let (core, Some(handle)) = (&self.core, self.core.find(shard)) else { return Vec::new() };
         let (window_len_ms, state) = (core.config.window_ms, handle.state.read());
         let day_len_ms = day_len_ms(window_len_ms);
+
         let mut days: BTreeMap<i64, DaySize> = BTreeMap::new();
         for (window_ms, manifest) in state.manifest.range(..day_start(before_ms, window_len_ms)) {
             let day_ms = day_start(*window_ms, window_len_ms);
@@ -75,6 +76,7 @@ impl Store {
                 let retention_ms = core.classes.retention_ms(class);
                 retention_ms.is_none_or(|retention_ms| day_ms >= now_ms.saturating_sub(retention_ms))
             };
+
             for entry in manifest.iter().filter(|entry| entry.is_tierable() && is_retained(entry.class)) {
                 let size = days.entry(day_ms).or_default();
                 let records =
@@ -82,6 +84,7 @@ impl Store {
                 *records.get_or_insert(0) += entry.records.total();
             }
         }
+
         days.retain(|day_ms, DaySize { cold_records, local_records }| {
             let Some(local_records) = *local_records else { return false };
             let is_settled = state.windows.range(state.day_range(*day_ms)).next().is_none();
@@ -102,12 +105,14 @@ impl Store {
     pub fn cold_days_to_rewrite(&self, shard: ShardId, now_ms: i64) -> Result<Vec<i64>, Error> {
         let (core, Some(handle)) = (&self.core, self.core.find(shard)) else { return Ok(Vec::new()) };
         let _read_guard = self.compactor.read_guard();
+
         let mut days = Vec::new();
         for ((class, day_ms, _), mut input) in purge::purge_candidates(core, &handle, StorageTier::Cold) {
             let mut check = || {
                 if purge::check_candidate(core, &input, now_ms)? {
                     return Ok(true);
                 }
+
                 // Downsampling needs all samples of an interval, and a rewrite includes the late data.
                 let state = handle.state.read();
                 input.sources =
@@ -115,6 +120,7 @@ impl Store {
                 drop(state);
                 Ok(input.sources.len() > 1 && has_pending_downsampling(core, &input, now_ms)?)
             };
+
             match check() {
                 Ok(needs_rewrite) => days.extend(needs_rewrite.then_some(day_ms)),
                 Err(Error::Cold(error @ BucketError::Corrupt(_))) => {

@@ -103,10 +103,12 @@ impl<'a> ColdSource<'a> {
             PageLocation::Inline(page) => return Ok(Arc::new(Page::decode(Bytes::copy_from_slice(page))?)),
             PageLocation::Remote(range, checksum) => (range.clone(), *checksum),
         };
+
         let context = self.context.ok_or_else(not_configured)?;
         let (shard, day_ms, entry) = self.generation;
         let (fetcher, path) =
             context.connection.get().zip(context.path(shard, day_ms, &entry)).ok_or_else(not_configured)?;
+
         let load = || {
             if let (Some(reader), Some(section)) = (self.reader, found.prefix.last())
                 && !fetcher.is_cached(&path, &range)
@@ -121,6 +123,7 @@ impl<'a> ColdSource<'a> {
             }
             fetcher.page(&path, (range.clone(), checksum), self.reader)
         };
+
         load().inspect_err(|error| {
             if let (Error::Cold(error), Some(reader)) = (error, self.reader) {
                 reader.record_failure(path.object.id.get(), error);
@@ -140,6 +143,7 @@ impl<'a> ColdSource<'a> {
         let descriptors =
             self.descriptors_from(&[&other_prefix, key.get(SHARD_PREFIX_BYTES..)?].concat()).ok()?;
         let found = found_page(&descriptors).ok()??;
+
         match found.descriptor.location {
             PageLocation::Remote(range, _)
                 if found.prefix[SHARD_PREFIX_BYTES..] == prefix[SHARD_PREFIX_BYTES..] =>

@@ -38,6 +38,7 @@ impl Store {
     ) -> Result<SweepReport, Error> {
         let core = &self.core;
         let handle = self.core.handle(shard)?;
+
         // Read the references before the listing, which then includes all of their files.
         let (mut live, mut days) = (HashMap::new(), HashMap::<i64, DayContents>::new());
         {
@@ -54,9 +55,11 @@ impl Store {
                 }
             }
         }
+
         let cold = core.cold()?;
         let directory = shard_directory(shard);
         let files = cold.bucket.list(&directory)?;
+
         let mut unreferenced = Vec::new();
         for file in &files {
             let Some(path) = ObjectPath::parse(shard, &file.name) else { continue };
@@ -67,6 +70,7 @@ impl Store {
                 None => unreferenced.push((path, &file.name)),
             }
         }
+
         let mut report = SweepReport::default();
         for (path, _) in live.values().filter(|(path, bytes)| *bytes != path.object.stored_bytes()) {
             tracing::error!(shard = shard.0, error = %path.corruption_at(0), "cold storage has lost data");
@@ -74,12 +78,14 @@ impl Store {
             // An older object of the day may help to recover the data.
             days.remove(&path.day_ms);
         }
+
         let is_garbage = |ObjectPath { day_ms, class, object, .. }: &ObjectPath<'_>| {
             let retention_ms = core.classes.number(class).and_then(|class| core.classes.retention_ms(class));
             let age_ms = now_ms.saturating_sub(day_ms.saturating_add(day_len_ms(core.config.window_ms)));
             retention_ms.is_some_and(|retention_ms| age_ms >= retention_ms)
                 || days.get(day_ms).is_some_and(|day| day.supersedes(object.freeze))
         };
+
         let garbage = unreferenced.into_iter().filter(|(path, _)| is_garbage(path)).map(|(_, name)| name);
         for name in cold.garbage.update(shard, &garbage.collect(), now_ms, delay_ms) {
             cold.bucket.remove(&format!("{directory}/{name}"))?;

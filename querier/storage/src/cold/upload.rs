@@ -51,6 +51,7 @@ impl Store {
             return Err(Error::Cancelled);
         };
         self.flush_frozen(&handle, day_ms, freeze)?;
+
         let _read_guard = self.compactor.read_guard();
         let mut objects = Vec::new();
         for (class, sources) in self.frozen_sources(&handle, day_ms, freeze)? {
@@ -62,6 +63,7 @@ impl Store {
                 objects.push(RecordedObject { class: class_name.to_owned(), object, records: entry.records });
                 continue;
             }
+
             let id = NonZeroU64::new(random.wrapping_add(class.into())).unwrap_or(NonZeroU64::MAX);
             let path =
                 ObjectPath { shard, day_ms, class: class_name, object: ColdObject { freeze, id, bytes: 0 } };
@@ -73,11 +75,13 @@ impl Store {
                 shards: vec![sources],
                 now_ms,
             };
+
             let write = |family: &str, pairs: &[KeyValue]| writer.borrow_mut().write(family, pairs);
             let records = self.compactor.export(&plan, &write, throttle)?;
             let object = writer.into_inner().finish()?;
             objects.push(RecordedObject { class: class_name.to_owned(), object, records });
         }
+
         // The reads of a shard that was removed or replaced in the meantime may have found nothing.
         if objects.is_empty() || !self.core.is_registered(&handle) {
             return Err(Error::Cancelled);
@@ -108,6 +112,7 @@ impl Store {
         state.check_not_fenced()?;
         // An object without a lost generation would replace the intact copies of the other replicas.
         self.core.corruptions.check_not_lost(handle.id, day_ms, state.day_range(day_ms).end - 1)?;
+
         for source in state.day_generations(day_ms).filter(|(_, entry)| entry.precedes_freeze(freeze)) {
             let new_sources = || ShardSources {
                 handle: Arc::clone(handle),

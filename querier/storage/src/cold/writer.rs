@@ -57,6 +57,7 @@ impl<'a> ObjectWriter<'a> {
         let (Some((first_key, _)), Some((last_key, _))) = (pairs.first(), pairs.last()) else {
             return Ok(());
         };
+
         let is_section = |kind: KeySection| section.last() == Some(&(kind as u8));
         // The blocks in the data family are compressed already.
         let page = encode_page(pairs, family == keys::INDEX)?;
@@ -70,6 +71,7 @@ impl<'a> ObjectWriter<'a> {
             let filter = if is_section(KeySection::Traces) { build_filter(pairs) } else { Vec::new() };
             (filter, PageLocation::Remote(start..self.path.object.bytes, xxh3_64(&page)))
         };
+
         let descriptor = PageDescriptor { first_key, filter: &filter, location }.encode();
         self.descriptors.push(([section, last_key].concat(), descriptor));
         Ok(())
@@ -104,6 +106,7 @@ impl<'a> ObjectWriter<'a> {
         let mut descriptors = std::mem::take(&mut self.descriptors);
         let mut footer = Vec::new();
         descriptors.sort_unstable();
+
         let mut previous_key: &[u8] = &[];
         for (last_key, descriptor) in &descriptors {
             let section = &last_key[..section_len(last_key)?];
@@ -114,6 +117,7 @@ impl<'a> ObjectWriter<'a> {
             Writer::new(&mut footer).bytes(last_key);
             Writer::new(&mut footer).bytes(descriptor);
         }
+
         let trailer = [self.path.object.bytes.to_le_bytes(), xxh3_64(&footer).to_le_bytes(), *MAGIC];
         self.append(&footer)?;
         self.append(trailer.as_flattened())?;
@@ -138,10 +142,12 @@ pub(super) fn read_footer(
     if magic != MAGIC || offset > footer_end {
         return Err(corrupt());
     }
+
     let footer = path.read(bucket, offset..footer_end)?;
     if xxh3_64(&footer) != u64::from_le_bytes(*checksum) {
         return Err(corrupt());
     }
+
     let input = &mut Reader::new(&footer);
     while !input.is_empty() {
         visit(input.bytes()?, input.bytes()?);

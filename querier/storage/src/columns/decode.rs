@@ -272,6 +272,7 @@ impl ColumnSections<'_> {
             (prefix, suffix) =
                 (read_string_range(input, &self.kinds)?, read_string_range(input, &self.kinds)?);
         }
+
         let encoding = match kind & !AFFIX_FLAG {
             CONSTANT => ColumnEncoding::Constant(read_string_range(input, &self.kinds)?),
             STRINGS => {

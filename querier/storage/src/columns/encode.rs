@@ -80,6 +80,7 @@ impl ColumnEncoder {
             self.kinds.writer().str(first);
             return Some(vec![first]);
         }
+
         let integers = IntegerColumn::parse(values, 0, 0);
         if integers.as_ref().is_none_or(|integers| integers.bytes_per_value > 1)
             && let Some((entries, indexes)) = build_dictionary(values)
@@ -93,6 +94,7 @@ impl ColumnEncoder {
             self.indexes.push_planes(&indexes, bytes_per_index);
             return Some(entries);
         }
+
         self.push_plain(values, integers);
         None
     }
@@ -141,6 +143,7 @@ impl ColumnEncoder {
         if let Some(kind) = hex_kind(values, 0, 0) {
             return self.push_hex(values, kind, None);
         }
+
         if values.iter().all(|value| value.len() == UUID_LEN && is_uuid(value.as_bytes())) {
             self.kinds.bytes.push(UUIDS);
             for value in values {
@@ -151,6 +154,7 @@ impl ColumnEncoder {
             }
             return;
         }
+
         let (prefix_len, suffix_len) = affix_lengths(values);
         if prefix_len + suffix_len > 0 {
             let first = values[0];
@@ -163,12 +167,14 @@ impl ColumnEncoder {
                 return self.push_hex(values, kind, affixes);
             }
         }
+
         let text_start = self.text.bytes.len();
         let lens_start = self.lens.bytes.len();
         for value in values {
             self.lens.writer().u64(value.len() as u64);
             self.text.bytes.extend_from_slice(value.as_bytes());
         }
+
         self.kinds.bytes.push(STRINGS);
         let writer = &mut self.kinds.writer();
         writer.u64((self.text.bytes.len() - text_start) as u64);
@@ -216,12 +222,14 @@ fn build_dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> 
     );
     let mut entries = Vec::new();
     let mut indexes = Vec::with_capacity(values.len());
+
     for (index, value) in values.iter().enumerate() {
         let entry_count = entries.len();
         let entry_id = *entry_ids.entry(value).or_insert_with(|| {
             entries.push(*value);
             entries.len() as u64 - 1
         });
+
         // Store the distance back from the next unused entry, or 0 for a new entry. Values tend to repeat
         // soon after their first use, so most distances are small.
         indexes.push(if entries.len() > entry_count { 0 } else { entry_count as u64 - entry_id });
@@ -229,6 +237,7 @@ fn build_dictionary<'a>(values: &[&'a str]) -> Option<(Vec<&'a str>, Vec<u64>)> 
             return None;
         }
     }
+
     (entries.len() * 2 <= values.len() && entries.len() <= SMALL_DICTIONARY_LEN * SMALL_DICTIONARY_LEN)
         .then_some((entries, indexes))
 }
@@ -257,6 +266,7 @@ impl IntegerColumn {
         let mut numbers = Vec::new();
         let mut is_padded = false;
         let mut has_equal_lengths = true;
+
         for value in values {
             let digits = &value.as_bytes()[prefix_len..value.len() - suffix_len];
             if digits.is_empty() || digits.len() > MAX_DIGITS || !digits.iter().all(u8::is_ascii_digit) {
@@ -265,16 +275,19 @@ impl IntegerColumn {
             if numbers.is_empty() {
                 numbers.reserve(values.len());
             }
+
             is_padded |= digits[0] == b'0' && digits.len() > 1;
             has_equal_lengths &= digits.len() == first_len;
             if is_padded && !has_equal_lengths {
                 return None;
             }
+
             let number = digits
                 .iter()
                 .try_fold(0u64, |number, digit| number.checked_mul(10)?.checked_add(u64::from(digit - b'0')));
             numbers.push(number?);
         }
+
         let padded_width = if is_padded { first_len as u8 } else { 0 };
         Some(Self::with_smallest_encoding(padded_width, numbers))
     }
@@ -290,12 +303,14 @@ impl IntegerColumn {
                 difference
             })
             .collect();
+
         let base = numbers.iter().copied().min().unwrap_or(0);
         let bits = |numbers: &mut dyn Iterator<Item = u64>| -> u32 {
             numbers.map(|number| 64 - number.leading_zeros()).sum()
         };
         let is_delta =
             bits(&mut differences.iter().copied()) < bits(&mut numbers.iter().map(|number| number - base));
+
         let (base, numbers) = if is_delta {
             (numbers[0], differences)
         } else {
@@ -343,11 +358,13 @@ fn affix_lengths(values: &[&str]) -> (usize, usize) {
             return (0, 0);
         }
     }
+
     let is_boundary = |byte: &u8| byte.is_ascii() && !byte.is_ascii_digit();
     // End an affix where a number can start, and never inside a UTF-8 character.
     let prefix_len = first[..prefix_len].iter().rposition(is_boundary).map_or(0, |index| index + 1);
     let suffix = &first[first.len() - suffix_len..];
     let suffix_len = suffix.iter().position(is_boundary).map_or(0, |index| suffix.len() - index);
+
     let min_len = values.iter().map(|value| value.len()).min().unwrap_or(0);
     if prefix_len + suffix_len < min_len { (prefix_len, suffix_len) } else { (0, 0) }
 }

@@ -84,14 +84,17 @@ impl<'a> MetadataReader<'a> {
         let header = &mut Reader::new(&header);
         let count = header.count(1)?;
         let names = (0..count).map(|_| header.str().map(str::to_owned)).collect::<Result<Vec<_>, _>>()?;
+
         let shape_columns = read_shapes(header, names.len())?;
         let shape_width = header.u8()?;
         let row_index = RowIndex::new(shape_columns, header.rest(), row_count, shape_width)?;
+
         let mut columns = Vec::with_capacity(names.len());
         for _ in &names {
             columns.push(LazyColumn::Compressed(input.clone()));
             EncodedFrame::skip(input)?;
         }
+
         if input.is_empty() {
             Ok(Self { names, columns, row_index })
         } else {
@@ -113,10 +116,12 @@ impl<'a> MetadataReader<'a> {
         let Some(name_index) = self.names.iter().position(|candidate| candidate == name) else {
             return Ok(None);
         };
+
         let counts = self.value_counts(name_index);
         let reader = self.columns[name_index].open()?;
         let value_codes = reader.value_codes(0)?;
         let is_in_every_row = counts.iter().all(|count| *count == 1);
+
         let (mut codes_by_value_code, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
         let mut column = DictionaryColumn { codes: vec![0; row_count], values: Vec::new() };
         let mut recent = [0u32; RECENT_VALUE_SLOTS];
@@ -125,6 +130,7 @@ impl<'a> MetadataReader<'a> {
             if count == 0 {
                 continue;
             }
+
             let value_code = value_codes.get(position as usize).map(|value_code| usize::from(*value_code));
             *code =
                 value_code.and_then(|value_code| codes_by_value_code.get(value_code)).copied().unwrap_or(0);
@@ -133,6 +139,7 @@ impl<'a> MetadataReader<'a> {
                 reader.append_value(0, position, 0, &mut text)?;
                 let value = std::str::from_utf8(&text)
                     .map_err(|_| Error::corrupt("metadata column is not valid UTF-8"))?;
+
                 // Integer columns may have no codes but usually have few distinct values, so deduplicate by
                 // hash.
                 let slot = &mut recent[xxh3_64(&text) as usize % RECENT_VALUE_SLOTS];
@@ -141,6 +148,7 @@ impl<'a> MetadataReader<'a> {
                     *slot = column.values.len() as u32;
                 }
                 *code = *slot;
+
                 if let Some(value_code) = value_code {
                     codes_by_value_code.resize(codes_by_value_code.len().max(value_code + 1), 0);
                     codes_by_value_code[value_code] = *code;
@@ -257,12 +265,14 @@ impl<'a> MetadataReader<'a> {
         if names.is_empty() {
             return Ok(Some(0));
         }
+
         // The value codes are shifted in below this prefix. It must be nonzero, so that rows with different
         // numbers of values get different codes.
         let mut code = self.row_index.shape(row) as u64 + 1;
         if code > u64::from(u16::MAX) {
             return Ok(None);
         }
+
         for (name_index, position) in
             self.row_index.row_positions(row).filter(|(name_index, _)| names.0[*name_index as usize])
         {
@@ -352,6 +362,7 @@ pub(crate) fn write<'v>(
     let mut shape_ids: HashMap<Vec<u32>, u64, RandomState> = HashMap::default();
     let mut row_shapes = Vec::with_capacity(rows.len());
     let mut shape: Vec<u32> = Vec::new();
+
     for row in rows {
         // Adjacent rows usually have the same names.
         let is_same = !row_shapes.is_empty() && row.iter().map(|(name_index, _)| name_index).eq(&shape);
@@ -367,6 +378,7 @@ pub(crate) fn write<'v>(
         }));
         row.iter().for_each(|(name_index, value)| columns[*name_index as usize].push(value));
     }
+
     let mut header = FrameBuilder::default();
     let writer = &mut header.writer();
     writer.u64(names.len() as u64);
@@ -376,11 +388,13 @@ pub(crate) fn write<'v>(
         writer.u64(shape.len() as u64);
         shape.iter().for_each(|name_index| writer.u64(u64::from(*name_index)));
     }
+
     let shape_width = byte_width(&row_shapes);
     writer.u8(shape_width);
     header.push_planes(&row_shapes, shape_width);
     out.push(VERSION);
     header.write(out);
+
     for (name_index, column) in columns.iter().enumerate() {
         let mut encoder = ColumnEncoder::default();
         let distinct = encoder.push(column);

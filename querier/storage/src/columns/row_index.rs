@@ -54,6 +54,7 @@ impl RowIndex {
         if end != row_shapes.len() || has_unknown_shape {
             return Err(corrupt());
         }
+
         let rows_per_shape = vec![0; ends.len()];
         Ok(Self {
             is_uniform: ends.len() == 1
@@ -117,6 +118,7 @@ impl RowIndex {
             }
             None
         };
+
         let positions: &[u32] = match known_position {
             Some(_) => &[],
             None => &self.positions[self.row_offsets[row - self.range.start] as usize..],
@@ -142,6 +144,7 @@ impl RowIndex {
             let shape = self.shape(row);
             self.rows_per_shape[shape] += 1;
         }
+
         let mut counts =
             vec![0u32; self.columns.iter().max().map_or(0, |max_column| *max_column as usize + 1)];
         for (shape, row_count) in
@@ -149,6 +152,7 @@ impl RowIndex {
         {
             self.columns(shape).iter().for_each(|column| counts[*column as usize] += row_count);
         }
+
         self.row_offsets.clear();
         self.positions.clear();
         for row in self.range.clone() {
@@ -162,6 +166,7 @@ impl RowIndex {
                 *count += 1;
             }
         }
+
         (self.next_row, self.has_positions) = (self.range.end, true);
     }
 }

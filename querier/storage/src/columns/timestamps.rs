@@ -39,11 +39,13 @@ pub(crate) fn match_len(bytes: &[u8]) -> Option<usize> {
     if !start.iter().zip(PATTERN).all(matches_pattern) {
         return None;
     }
+
     let mut len = BASE_LEN;
     if let Some(b'.' | b',') = bytes.get(len) {
         let digits = bytes[len + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         len += if (1..=9).contains(&digits) { digits + 1 } else { 0 };
     }
+
     len += match bytes[len..] {
         [b'Z', ..] => 1,
         [b'+' | b'-', a, b, b':', c, d, ..] if [a, b, c, d].iter().all(u8::is_ascii_digit) => 6,
@@ -115,6 +117,7 @@ impl TimestampFormat {
         {
             return None;
         }
+
         let number = |from: usize, to: usize| {
             text[from..to].bytes().fold(0, |n, digit| n * 10 + i64::from(digit - b'0'))
         };
@@ -127,11 +130,13 @@ impl TimestampFormat {
         if !(1..=12).contains(&month) || hour > 23 || minute > 59 || second > 59 {
             return None;
         }
+
         let days = days_from_date(year, month, day);
         // A day that does not exist in its month converts back to a different date.
         if date_from_days(days) != (year, month, day) {
             return None;
         }
+
         let fraction = if digits == 0 {
             0
         } else {
@@ -150,12 +155,14 @@ impl TimestampFormat {
         if !VALID_SECONDS.contains(&seconds) {
             return None;
         }
+
         let mut text = *b"0000-00-00T00:00:00";
         text[10] = self.separator;
         let mut write_two_digits = |offset: usize, number: i64| {
             text[offset] = b'0' + (number / 10) as u8;
             text[offset + 1] = b'0' + (number % 10) as u8;
         };
+
         let second_of_day = seconds.rem_euclid(SECONDS_PER_DAY);
         let (year, month, day) = date_from_days(seconds.div_euclid(SECONDS_PER_DAY));
         write_two_digits(0, year / 100);
@@ -165,6 +172,7 @@ impl TimestampFormat {
         write_two_digits(11, second_of_day / 3600);
         write_two_digits(14, second_of_day / 60 % 60);
         write_two_digits(17, second_of_day % 60);
+
         out.extend_from_slice(&text);
         if self.decimal_mark > 0 {
             self.write_fraction(fraction as u32, out);

@@ -181,9 +181,11 @@ impl<'a> FilterBuilder<'a> {
         if !placeholders.iter().flatten().any(|(_, extends_run)| *extends_run) {
             return;
         }
+
         let mut columns: Vec<_> = templates.columns.iter().map(|column| column.tokens.iter()).collect();
         for (row, template) in rows.iter().zip(&templates.row_templates) {
             let Some(template) = (*template as usize).checked_sub(1) else { continue };
+
             // The end of the previous token in the template and in the line, and of the last hashed range.
             let mut template_end = 0usize;
             let mut token_end = 0usize;
@@ -194,6 +196,7 @@ impl<'a> FilterBuilder<'a> {
                 let token_start = token_end + (*offset - template_end);
                 template_end = *offset + PLACEHOLDER.len_utf8();
                 token_end = token_start + columns[*column as usize].next().map_or(0, |token| token.len());
+
                 if *extends_run && token_end > hashed_end {
                     let bytes = row.line.as_bytes();
                     let is_in_run = |byte: u8| !is_run_separator(byte);

@@ -59,6 +59,7 @@ impl BlockHeader {
         let earliest = input.i64()?;
         let count = input.count(1)?;
         let levels = (0..count).map(|_| input.str().map(str::to_owned)).collect::<Result<Vec<_>, _>>()?;
+
         let count = input.count(6)?;
         let mut streams = Vec::with_capacity(count);
         let mut row = 0usize;
@@ -71,6 +72,7 @@ impl BlockHeader {
             let bytes = input.u64()?;
             let min_ns = earliest.wrapping_add(input.i64()?);
             let max_ns = min_ns.wrapping_add(input.u64()? as i64);
+
             let mut counts = Vec::new();
             for _ in 0..input.count(2)? {
                 let level = input.u32()?;
@@ -79,6 +81,7 @@ impl BlockHeader {
                 }
                 counts.push((level, input.u64()?));
             }
+
             streams.push(StreamSummary {
                 labels,
                 rows: first..row,
@@ -88,6 +91,7 @@ impl BlockHeader {
                 level_counts: counts,
             });
         }
+
         if input.is_empty() {
             Ok(Self { streams, levels, row_count: row })
         } else {
@@ -142,6 +146,7 @@ pub(super) fn write(streams: &[Labels], levels: &[&str], rows: &[BlockRow<'_>], 
     writer.i64(earliest);
     writer.u64(levels.len() as u64);
     levels.iter().for_each(|level| writer.str(level));
+
     writer.u64(streams.len() as u64);
     for stream_rows in rows.chunk_by(|a, b| a.stream == b.stream) {
         let first = &stream_rows[0];
@@ -151,6 +156,7 @@ pub(super) fn write(streams: &[Labels], levels: &[&str], rows: &[BlockRow<'_>], 
         writer.u64(stream_rows.iter().map(|row| row.bytes).sum());
         writer.i64(first.time_ns.wrapping_sub(earliest));
         writer.u64(last.time_ns.wrapping_sub(first.time_ns) as u64);
+
         let mut counts: BTreeMap<u32, u64> = BTreeMap::new();
         stream_rows.iter().for_each(|row| *counts.entry(row.level).or_default() += 1);
         writer.u64(counts.len() as u64);
@@ -159,6 +165,7 @@ pub(super) fn write(streams: &[Labels], levels: &[&str], rows: &[BlockRow<'_>], 
             writer.u64(count);
         }
     }
+
     out.push(VERSION);
     frame::write(ZSTD_LEVEL, &content, out);
 }

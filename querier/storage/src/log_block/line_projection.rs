@@ -91,6 +91,7 @@ impl BlockProjection {
     ) -> Result<Option<NumericMatch>, Error> {
         let mut text = std::mem::take(&mut self.buffer);
         text.clear();
+
         let number_text = self
             .projection_for_row(cache, lines, row)?
             .and_then(|ProjectedTemplate(projection, _)| projection.numeric_label_template.as_ref());
@@ -106,6 +107,7 @@ impl BlockProjection {
             }
             None => None,
         };
+
         self.buffer = text;
         Ok(outcome)
     }
@@ -123,6 +125,7 @@ impl BlockProjection {
         let Some(ProjectedTemplate(projection, text_id)) = self.projection_for_row(cache, lines, row)? else {
             return Ok(None);
         };
+
         let mut codes: SmallVec<[u64; 6]> = SmallVec::from_slice(&[metadata_code, u64::from(*text_id)]);
         let excluded = projection
             .numeric_label_template
@@ -132,6 +135,7 @@ impl BlockProjection {
         if !lines.append_token_codes(row, (projection, excluded), &mut codes)? {
             return Ok(None);
         }
+
         let next_id = self.run_keys.len() as u64;
         Ok(Some(*self.run_keys.entry(codes).or_insert(next_id)))
     }
@@ -145,6 +149,7 @@ impl BlockProjection {
         if cache.projector.is_none() {
             return Ok(None);
         }
+
         let template = lines.row_index.shape(row);
         if self.by_template.get(template).is_none_or(Option::is_none) {
             self.by_template.resize(lines.template_count(), None);
@@ -166,10 +171,12 @@ impl LineReader<'_> {
         self.open_columns()?;
         let Some(values) = &self.columns else { return Ok(false) };
         let columns = self.row_index.columns(template);
+
         let all_columns = |tokens: &[usize], predicate: fn(&ColumnContent<'_>) -> bool| {
             let content = |token: &usize| values.content(*columns.get(*token)?).ok();
             tokens.iter().all(|token| content(token).is_some_and(|content| predicate(&content)))
         };
+
         let has_only_digits = |content: &ColumnContent<'_>| {
             let [text, prefix, suffix] = content.strings;
             let is_digits = |text: &[u8]| text.iter().all(u8::is_ascii_digit);
@@ -179,6 +186,7 @@ impl LineReader<'_> {
             memchr(b' ', content.alphabet).is_none()
                 && content.strings.iter().all(|text| memchr(b' ', text).is_none())
         };
+
         Ok(all_columns(&projection.numeric_words, has_only_digits)
             && all_columns(&projection.unspaced_words, has_no_spaces))
     }
@@ -194,6 +202,7 @@ impl LineReader<'_> {
         let Some(columns) = &mut self.columns else { return Ok(()) };
         let mut text = text.as_bytes();
         let mut tokens = tokens.iter().peekable();
+
         for (index, (column, position)) in self.row_index.row_positions(row).enumerate() {
             if tokens.next_if(|token| **token == index).is_some() {
                 let placeholder = memchr(1, text).unwrap_or(text.len());

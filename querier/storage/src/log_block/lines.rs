@@ -68,6 +68,7 @@ impl<'a> LineReader<'a> {
         let content = frame::read(frames)?;
         let input = &mut Reader::new(&content);
         let verbatim_column = input.u32()?;
+
         // The text of template 0 is implicit and not stored.
         let mut templates: Vec<Range<usize>> = std::iter::once(0..0).collect();
         let mut columns = vec![verbatim_column];
@@ -81,15 +82,18 @@ impl<'a> LineReader<'a> {
             }
             ends.push(columns.len() as u32);
         }
+
         let mut shared_columns: Vec<u32> =
             columns.iter().copied().filter(|column| *column > verbatim_column).collect();
         shared_columns.sort_unstable();
         shared_columns.dedup();
+
         // The metadata has fewer names than bytes. The exact number is checked when it is opened.
         let max_names = if version == 1 { 0 } else { metadata.rest().len() };
         if shared_columns.last().is_some_and(|column| (*column - verbatim_column) as usize > max_names) {
             return Err(corrupt());
         }
+
         let row_count = header.row_count();
         let width = input.u8()?;
         let row_index = RowIndex::new((columns, ends), input.rest(), row_count, width)?;
@@ -184,6 +188,7 @@ pub(super) fn write<'a>(
     out: &mut Vec<u8>,
 ) {
     filter.add_templates(rows, templates);
+
     let is_v2 = version == LogBlockVersion::V2;
     let equal_names: Vec<Option<u32>> = templates
         .columns
@@ -191,6 +196,7 @@ pub(super) fn write<'a>(
         .map(|column| if is_v2 { find_equal_metadata(column, rows) } else { None })
         .collect();
     let verbatim_column = equal_names.iter().filter(|name| name.is_none()).count() as u64;
+
     let mut content = FrameBuilder::default();
     let mut encoder = ColumnEncoder::default();
     let mut stored_indexes = Vec::with_capacity(equal_names.len());
@@ -200,12 +206,14 @@ pub(super) fn write<'a>(
             stored_indexes.push(verbatim_column + 1 + u64::from(name));
             continue;
         }
+
         stored_indexes.push(next_index);
         next_index += 1;
         let is_encoded = push_relative_to_time(version, column, rows, &mut encoder);
         let distinct = if is_encoded { None } else { encoder.push(&column.tokens) };
         filter.add_values(distinct.as_deref().unwrap_or(&column.tokens));
     }
+
     let writer = &mut content.writer();
     writer.u64(verbatim_column);
     writer.u64(templates.templates.len() as u64);
@@ -213,14 +221,17 @@ pub(super) fn write<'a>(
         writer.str(text);
         columns.iter().for_each(|column| writer.u64(stored_indexes[*column as usize]));
     }
+
     let width = byte_width(&templates.row_templates);
     writer.u8(width);
     content.push_planes(&templates.row_templates, width);
+
     let verbatim_rows =
         rows.iter().zip(&templates.row_templates).filter(|(_, template_id)| **template_id == 0);
     let verbatim_lines: Vec<&str> = verbatim_rows.map(|(row, _)| row.line).collect();
     let distinct = encoder.push(&verbatim_lines);
     filter.add_values(distinct.as_deref().unwrap_or(&verbatim_lines));
+
     out.push(if is_v2 { 2 } else { 1 });
     [&content].into_iter().chain(encoder.sections()).for_each(|section| section.write(out));
 }

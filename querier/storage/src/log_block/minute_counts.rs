@@ -67,6 +67,7 @@ impl MinuteCounts {
     pub fn read(header: &BlockHeader, bytes: &[u8]) -> Result<Self, Error> {
         let content = read_single_frame(bytes, VERSION)?;
         let input = &mut Reader::new(&content);
+
         let mut decoded = Self::default();
         for _ in 0..input.count(1)? {
             let pair =
@@ -74,6 +75,7 @@ impl MinuteCounts {
             let count = input.count(2)?;
             decoded.levels.push((0..count).map(|_| pair(input)).collect::<Result<_, _>>()?);
         }
+
         for _ in &header.streams {
             let count = input.count(3)?;
             let mut minute = 0i64;
@@ -89,8 +91,10 @@ impl MinuteCounts {
             }
             decoded.ends.push(decoded.counts.len());
         }
+
         let names = (0..input.count(1)?).map(|_| input.str().map(str::to_owned));
         decoded.other_names = names.collect::<Result<_, _>>()?;
+
         if input.is_empty() {
             Ok(decoded)
         } else {
@@ -148,6 +152,7 @@ fn encode_counts(names: &[String], rows: &[BlockRow<'_>]) -> Option<FrameBuilder
     let (mut levels, mut level_ids): (Vec<LevelPairs<'_>>, HashMap<LevelPairs<'_>, u64>) = Default::default();
     let mut streams = FrameBuilder::default();
     let mut entry_count = 0;
+
     for stream_rows in rows.chunk_by(|a, b| a.stream == b.stream) {
         let mut minutes: BTreeMap<(i64, u64), u64> = BTreeMap::new();
         let mut last: Option<(LevelPairs<'_>, u64)> = None;
@@ -167,10 +172,12 @@ fn encode_counts(names: &[String], rows: &[BlockRow<'_>]) -> Option<FrameBuilder
             };
             *minutes.entry((minute_index(row.time_ns), level_id)).or_default() += 1;
         }
+
         entry_count += minutes.len();
         if levels.len() > MAX_LEVELS || entry_count * MIN_ROWS_PER_COUNT > rows.len() {
             return None;
         }
+
         let writer = &mut streams.writer();
         writer.u64(minutes.len() as u64);
         let mut previous = 0;
@@ -181,6 +188,7 @@ fn encode_counts(names: &[String], rows: &[BlockRow<'_>]) -> Option<FrameBuilder
             previous = minute;
         }
     }
+
     let mut content = FrameBuilder::default();
     let writer = &mut content.writer();
     writer.u64(levels.len() as u64);
@@ -192,6 +200,7 @@ fn encode_counts(names: &[String], rows: &[BlockRow<'_>]) -> Option<FrameBuilder
         }
     }
     writer.raw(&streams.bytes);
+
     let other_names: Vec<_> = names.iter().filter(|name| !is_level_name(name)).collect();
     let writer = &mut content.writer();
     writer.u64(other_names.len() as u64);

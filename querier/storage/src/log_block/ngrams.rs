@@ -83,6 +83,7 @@ impl<'a> NgramHasher<'a> {
                 offset += 1;
             }
             self.hash_run(&bytes[start..offset], &mut emit);
+
             match bytes.get(offset) {
                 Some(0x1b) => emit(COLOR_HASHES[0], false),
                 Some(b'\\') if matches!(bytes.get(offset + 1), Some(b'u' | b'U')) => emit(ESCAPE_HASH, false),
@@ -97,6 +98,7 @@ impl<'a> NgramHasher<'a> {
         if bytes.len() < NGRAM_LEN && is_ascii {
             return;
         }
+
         if bytes.len() <= MAX_CACHED_RUN_LEN {
             let index = self.hasher.hash_one(bytes) as usize & (self.recent_runs.len() - 1);
             let slot = &mut self.recent_runs[index];
@@ -105,9 +107,11 @@ impl<'a> NgramHasher<'a> {
             }
             *slot = bytes;
         }
+
         if !is_ascii && bytes.windows(2).any(|pair| pair == [0xc2, 0x9b]) {
             emit(COLOR_HASHES[1], false);
         }
+
         self.run.clear();
         // A period between digits maps to 0 in the table, and `max` restores it.
         self.run.extend(bytes.iter().map(|byte| CASE_FOLD_TABLE[usize::from(*byte)].max(b'.')));
@@ -136,6 +140,7 @@ fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64, b
     let mut letter_count = 0usize;
     let mut ascii_count = 0usize;
     let mut last_minimizer = 0;
+
     for (offset, byte) in run.iter().enumerate() {
         ngram = (ngram << 8 | u64::from(*byte)) & 0xff_ffff_ffff;
         ascii_count = if byte.is_ascii() { ascii_count + 1 } else { 0 };
@@ -143,11 +148,13 @@ fn hash_folded_run(run: &[u8], case_mode: CaseMode, emit: &mut impl FnMut(u64, b
         if offset + 1 < NGRAM_LEN {
             continue;
         }
+
         let hash = mix(ngram);
         hashes[offset % MINIMIZER_WINDOW] = hash;
         if letter_count >= NGRAM_LEN {
             emit(hash, false);
         }
+
         let is_window_full = offset + 1 >= NGRAM_LEN + MINIMIZER_WINDOW - 1;
         if is_window_full
             && letter_count < NGRAM_LEN + MINIMIZER_WINDOW - 1

@@ -45,6 +45,7 @@ impl PatternCache {
         if template == 0 {
             return Ok(None);
         }
+
         self.0.resize(lines.template_count(), None);
         if self.0[template].is_none() {
             let mut line = Vec::new();

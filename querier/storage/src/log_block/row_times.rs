@@ -73,17 +73,20 @@ impl RowTimes {
         check_version(frames, VERSION)?;
         let content = frame::read(frames)?;
         let rows = header.row_count();
+
         let input = &mut Reader::new(&content);
         let unit = 1000i64.checked_pow(u32::from(input.u8()?));
         let unit = unit.ok_or_else(|| Error::corrupt("log block timestamps have an invalid unit"))?;
         let mut time = input.i64()?;
         let width = input.u8()?;
+
         let mut end = 0;
         let deltas = BytePlanes::locate(&mut end, input.rest(), rows, width)?.to_vec(input.rest());
         let times = deltas.into_iter().map(|delta| {
             time = time.wrapping_add(zigzag_decode(delta));
             time.wrapping_mul(unit)
         });
+
         if end == input.rest().len() {
             Ok(Self { times: times.collect() })
         } else {
@@ -105,16 +108,19 @@ pub(super) fn write(rows: &[BlockRow<'_>], out: &mut Vec<u8>) {
         delta
     });
     let deltas: Vec<u64> = deltas.collect();
+
     let writer = &mut content.writer();
     writer.u8(power as u8);
     writer.i64(first);
     writer.u8(byte_width(&deltas));
     content.push_planes(&deltas, byte_width(&deltas));
+
     let lengths: Vec<u64> = rows.iter().map(|row| row.line.len() as u64).collect();
     let mut lengths_frame = FrameBuilder::default();
     let width = byte_width(&lengths);
     lengths_frame.writer().u8(width);
     lengths_frame.push_planes(&lengths, width);
+
     out.push(VERSION);
     content.write(out);
     lengths_frame.write(out);

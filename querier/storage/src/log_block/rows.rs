@@ -34,6 +34,7 @@ pub fn for_each_row(
     let mut line = Vec::new();
     let mut values = MetadataBuffer::default();
     let names = metadata.select_names(|_| true);
+
     for (stream_index, stream) in header.streams.iter().enumerate() {
         lines.seek(stream.rows.clone());
         metadata.seek(stream.rows.clone());

@@ -135,6 +135,7 @@ impl SearchLiteral {
         let mask_for =
             |bytes: &[u8]| bytes.iter().fold(0, |mask, byte| mask | self.byte_masks[usize::from(*byte)]);
         let [text, ..] = content.strings;
+
         let mut mask = mask_for(content.alphabet);
         if is_verbatim {
             mask = u128::MAX;
@@ -147,6 +148,7 @@ impl SearchLiteral {
             mask |= mask_for(text);
         }
         mask |= content.strings[1..].iter().fold(0, |mask, text| mask | mask_for(text));
+
         // Encoded numbers, IDs and timestamps are not inspected individually, so they may always contain the
         // literal.
         let may_contain =
@@ -197,11 +199,13 @@ impl<'s> BlockMatcher<'s> {
         if self.line_filters.is_empty() {
             return Ok(MatchResult::Yes);
         }
+
         let template = lines.row_index.shape(row);
         if self.template_matches.get(template).is_none_or(Option::is_none) {
             self.template_matches.resize(lines.template_count(), None);
             self.template_matches[template] = Some(self.match_template(lines, template)?);
         }
+
         match &self.template_matches[template] {
             Some(TemplateMatch::Uniform(result)) => Ok(*result),
             Some(TemplateMatch::DependsOnTokens(columns)) => {
@@ -227,6 +231,7 @@ impl<'s> BlockMatcher<'s> {
         let is_single_literal = matches!(&self.line_filters.filters[..], [PreparedFilter { literals, .. }] if literals.len() == 1);
         let mut combined = MatchResult::Yes;
         let mut literal_index = 0;
+
         for filter in &self.line_filters.filters {
             let mut found = if filter.literals.is_empty() { MatchResult::Maybe } else { MatchResult::No };
             for literal in &filter.literals {
@@ -239,6 +244,7 @@ impl<'s> BlockMatcher<'s> {
                 {
                     return Ok(TemplateMatch::DependsOnTokens(columns));
                 }
+
                 match contains {
                     MatchResult::Yes => found = MatchResult::Yes,
                     MatchResult::Maybe if found == MatchResult::No => found = MatchResult::Maybe,
@@ -246,6 +252,7 @@ impl<'s> BlockMatcher<'s> {
                 }
                 literal_index += 1;
             }
+
             let result = match (found, filter.filter.is_positive()) {
                 (MatchResult::Maybe, _) => MatchResult::Maybe,
                 (found, true) => found,
@@ -278,6 +285,7 @@ impl<'s> BlockMatcher<'s> {
         if is_plain && is_in_template(lines.template(template)) {
             return Ok(MatchResult::Yes);
         }
+
         lines.open_columns()?;
         let Some(values) = &lines.columns else { return Ok(MatchResult::Maybe) };
         let line = lines.template(template);
@@ -285,11 +293,13 @@ impl<'s> BlockMatcher<'s> {
         if literal.ignore_case && (template == 0 || ASCII_FOLDING_CHARS.iter().any(contains)) {
             return Ok(MatchResult::Maybe);
         }
+
         if self.column_matches.len() <= literal_index {
             self.column_matches.resize(literal_index + 1, Vec::new());
         }
         let column_matches = &mut self.column_matches[literal_index];
         let mut columns = lines.row_index.columns(template).iter();
+
         // Both states have a bit for each prefix of the literal that ends at the current position.
         // `constant_state` matches only constant text, and `state` also matches tokens.
         let mut constant_state = 0u128;
@@ -311,6 +321,7 @@ impl<'s> BlockMatcher<'s> {
                     None => *column_matches[column_index]
                         .insert(literal.column_match(&values.content(*column)?, template == 0)),
                 };
+
                 let carried = advance_through_token(state << 1, column_match.mask);
                 let started = advance_through_token(1, column_match.mask);
                 crosses_token_boundary |= carried & literal.accept_bit() != 0;
@@ -324,6 +335,7 @@ impl<'s> BlockMatcher<'s> {
             }
             crosses_token_boundary |= state & literal.accept_bit() != 0 && byte != PLACEHOLDER as u8;
         }
+
         let may_contain = crosses_token_boundary || !token_columns.is_empty();
         if crosses_token_boundary {
             token_columns.clear();
@@ -351,6 +363,7 @@ fn any_token_contains(
             }
             continue;
         }
+
         token.clear();
         values.append_token((column, position), (row, time_ns), token)?;
         let contains = literals.iter().any(|literal| literal.occurs_in(token));

@@ -70,11 +70,13 @@ pub(super) fn extract_templates<'a>(rows: &[BlockRow<'a>]) -> BlockTemplates<'a>
     let mut variable_tokens = Vec::new();
     let mut tokens = Vec::new();
     let mut template = String::new();
+
     for row in rows {
         if !tokenize(row.line, &mut tokens, &mut template) {
             row_groups.push(None);
             continue;
         }
+
         let index = match group_ids.get(&template) {
             Some(index) => *index,
             None => {
@@ -84,11 +86,13 @@ pub(super) fn extract_templates<'a>(rows: &[BlockRow<'a>]) -> BlockTemplates<'a>
                 groups.len() - 1
             }
         };
+
         groups[index].line_count += 1;
         clusters[groups[index].cluster].line_count += 1;
         variable_tokens.extend(tokens.iter().filter(|token| token.is_variable).map(|token| token.text));
         row_groups.push(Some(index));
     }
+
     let mut result = BlockTemplates::default();
     let mut columns = FastHashMap::default();
     for cluster in clusters.iter_mut().filter(|cluster| cluster.line_count >= MIN_LINES_PER_TEMPLATE) {
@@ -116,6 +120,7 @@ fn assign_cluster<'a>(
         .iter()
         .map(|cluster| (shared_tokens(cluster), *cluster))
         .max_by_key(|(shared_tokens, _)| *shared_tokens);
+
     if let Some((shared_tokens, cluster)) = best
         && (shared_tokens * 2 > constant_count
             || constant_count == 0
@@ -128,6 +133,7 @@ fn assign_cluster<'a>(
         }
         return cluster;
     }
+
     let tokens = tokens.iter().map(|token| (!token.is_variable).then_some(token.text)).collect();
     clusters.push(GroupCluster { line, tokens, line_count: 0, template: 0 });
     candidates.push(clusters.len() - 1);
@@ -166,6 +172,7 @@ impl<'a> BlockTemplates<'a> {
             cluster.line,
             tokens.iter().map(|token| token.text.len()).zip(cluster.tokens.iter().copied()),
         );
+
         let hasher = foldhash::fast::FixedState::default();
         let mut placeholder_columns = Vec::new();
         let mut column_key = hasher.hash_one("start");
@@ -185,6 +192,7 @@ impl<'a> BlockTemplates<'a> {
                 self.columns.len() as u32 - 1
             }));
         }
+
         self.templates.push((text, placeholder_columns));
         cluster.template = self.templates.len() as u64;
     }
@@ -199,12 +207,14 @@ impl<'a> BlockTemplates<'a> {
     ) {
         let mappings: Vec<ColumnMapping<'a>> =
             groups.iter().map(|group| self.column_mapping(group, clusters)).collect();
+
         for (group, row) in row_groups.iter().zip(0u32..) {
             let Some(mapping) = group.map(|group| &mappings[group]) else {
                 self.row_templates.push(0);
                 continue;
             };
             self.row_templates.push(mapping.template);
+
             let (row_tokens, rest) = variable_tokens.split_at(mapping.variable_count);
             let mut row_tokens = row_tokens.iter();
             for (column, token) in &mapping.tokens {

@@ -24,6 +24,7 @@ pub(super) struct LineToken<'a> {
 pub(super) fn tokenize<'a>(line: &'a str, tokens: &mut Vec<LineToken<'a>>, template: &mut String) -> bool {
     tokens.clear();
     template.clear();
+
     let bytes = line.as_bytes();
     let mut offset = 0;
     let mut copied = 0;
@@ -36,6 +37,7 @@ pub(super) fn tokenize<'a>(line: &'a str, tokens: &mut Vec<LineToken<'a>>, templ
             classes |= class;
             offset += 1;
         }
+
         if classes != 0 {
             if offset - start == UUID_DASHES[0] && is_uuid(&bytes[start..]) {
                 (offset, classes) = (start + UUID_LEN, DIGIT);
@@ -43,6 +45,7 @@ pub(super) fn tokenize<'a>(line: &'a str, tokens: &mut Vec<LineToken<'a>>, templ
             if offset - start == 4 && classes == DIGIT && bytes.get(offset) == Some(&b'-') {
                 offset = start + timestamps::match_len(&bytes[start..]).unwrap_or(4);
             }
+
             let is_variable = classes & DIGIT != 0
                 || (ends_with_key_separator(&bytes[..start])
                     && !starts_quoted_sentence(bytes, start, offset));
@@ -53,11 +56,13 @@ pub(super) fn tokenize<'a>(line: &'a str, tokens: &mut Vec<LineToken<'a>>, templ
                 copied = offset;
             }
         }
+
         if bytes.get(offset).is_some_and(|byte| *byte == PLACEHOLDER as u8) || tokens.len() > MAX_TOKENS {
             return false;
         }
         offset += 1;
     }
+
     template.push_str(line.get(copied..).unwrap_or_default());
     true
 }

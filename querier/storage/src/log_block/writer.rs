@@ -158,6 +158,7 @@ impl LogBlockWriter {
                 "log block is too large; finish a block as soon as it is full".to_owned(),
             ));
         }
+
         rows.sort_by_key(|row| (row.stream, row.time_ns));
         let pairs: Vec<_> = pairs.into_iter().map(|(name, value)| (name, &text[value])).collect();
         let row = |offsets: &RowOffsets| BlockRow {
@@ -170,15 +171,18 @@ impl LogBlockWriter {
         };
         let mut rows: Vec<BlockRow<'_>> = rows.iter().map(row).collect();
         let levels = assign_level_ids(&streams, &names, &mut rows);
+
         let mut block = EncodedLogBlock::default();
         header::write(&streams, &levels, &rows, &mut block.header);
         row_times::write(&rows, &mut block.row_times);
         minute_counts::write(&names, &rows, &mut block.minute_counts);
+
         let extracted = templates::extract_templates(&rows);
         let mut encoded_lines = Vec::new();
         let mut filter = FilterBuilder::new();
         lines::write(version, &rows, &extracted, &mut filter, &mut encoded_lines);
         Writer::new(&mut block.texts).bytes(&encoded_lines);
+
         let pairs: Vec<&[(u32, &str)]> = rows.iter().map(|row| row.pairs).collect();
         metadata::write(&names, &pairs, &mut block.texts, &mut |_, values| filter.add_values(values));
         filter.finish(version, &mut block.filter);

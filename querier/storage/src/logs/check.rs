@@ -19,9 +19,11 @@ pub(super) fn check_blocks(stored: &StoredTenant<'_>) -> Result<u64, Error> {
             if row_times.times.iter().any(|time_ns| !range.contains(&ns_to_ms(*time_ns))) {
                 return Err(Error::corrupt("log record has a timestamp outside its window"));
             }
+
             let texts = reader.required_block(keys::DATA, KeySection::LogTexts, number)?;
             for_each_row(&header, &row_times, &texts, &mut |_, _| Ok(()))?;
             BloomFilter::read(&reader.required_block(keys::INDEX, KeySection::LogFilters, number)?)?;
+
             let minute_counts = reader.raw_log_minute_counts(number)?;
             if !minute_counts.is_empty()
                 && MinuteCounts::read(&header, &minute_counts)?.total_records() != header.row_count() as u64

@@ -26,11 +26,13 @@ impl CompactionWriter<'_, '_> {
         let core = self.core;
         let window_ms = core.config.window_ms;
         let version = core.log_block_version();
+
         let mut deletes: Vec<Arc<Tombstone>> =
             shard.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
         let expired =
             retention::expired_rule_tombstones(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
         deletes.extend(expired.iter().cloned());
+
         let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
         let mut records = 0;
         let mut sources = Vec::new();
@@ -46,6 +48,7 @@ impl CompactionWriter<'_, '_> {
             let deletes = reader.pending_tombstones(&deletes)?;
             sources.push((*source, reader, deletes));
         }
+
         for (window, source_index, window_index) in
             self.plan.source_windows(sources.iter().map(|source| source.0), window_ms)
         {
@@ -58,6 +61,7 @@ impl CompactionWriter<'_, '_> {
                 start_ms.saturating_add(window_ms),
             );
             let mut deletes = LogDeleteFilter::new(&tombstones)?;
+
             let Some(block_count) = block_counts.get_mut(window) else { continue };
             for (number, header) in reader.log_headers(source.1.is_compacted.then_some(window_index))? {
                 let Some((block, rows)) = surviving_block(reader, number, &header, &mut deletes, version)?
@@ -67,6 +71,7 @@ impl CompactionWriter<'_, '_> {
                 if *block_count >= BLOCKS_PER_WINDOW {
                     return Err(Error::Invalid("window has too many log blocks to be compacted".to_owned()));
                 }
+
                 reader.attribute_corruption(add_to_catalog(&block, &mut self.catalog))?;
                 let number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
                 self.index.put_block(&prefix, KeySection::LogHeaders, number, block.header)?;
@@ -76,10 +81,12 @@ impl CompactionWriter<'_, '_> {
                 }
                 self.data.put_block(&prefix, KeySection::LogHeads, number, block.row_times)?;
                 self.data.put_block(&prefix, KeySection::LogTexts, number, block.texts)?;
+
                 CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
                 (*block_count, records) = (*block_count + 1, records + rows);
             }
         }
+
         if records > 0 && !expired.is_empty() {
             self.index.put(keys::section(&prefix, KeySection::LogRules), retention::encode(&expired));
         }
@@ -114,11 +121,13 @@ fn surviving_block(
         };
         return Ok(Some((block, header.row_count() as u64)));
     }
+
     let row_times = reader.log_row_times(header, number)?;
     let texts = get(keys::DATA, KeySection::LogTexts)?;
     let mut block = LogBlockWriter::with_version(version);
     let mut rows = 0;
     let mut last_stream = None;
+
     reader.attribute_corruption(for_each_row(header, &row_times, &texts, &mut |stream, row| {
         let labels = &header.streams[stream].labels;
         if last_stream.replace(stream) != Some(stream) {
@@ -130,5 +139,6 @@ fn surviving_block(
         }
         Ok(())
     }))?;
+
     if block.is_empty() { Ok(None) } else { Ok(Some((block.finish()?, rows))) }
 }

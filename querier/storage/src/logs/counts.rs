@@ -62,6 +62,7 @@ impl StreamTotals {
         let is_decided_by_range =
             |stream: &ChunkStream| self.is_decided_by_range((stream.min_ns, stream.max_ns), covers);
         let streams = || chunk.streams().iter().zip(selected).filter(|(_, is_selected)| **is_selected);
+
         // For each stream, the number of records before the range and the number in it.
         let mut records: Vec<(u64, u64)> = chunk.streams().iter().map(|stream| (0, stream.rows)).collect();
         if !streams().all(|(stream, _)| is_decided_by_range(stream)) {
@@ -72,6 +73,7 @@ impl StreamTotals {
                 *preceding += u64::from(time_ns < query.start_ns || ns_to_ms(time_ns) < window.0);
             }
         }
+
         for ((stream, is_selected), (preceding, records)) in chunk.streams().iter().zip(selected).zip(records)
         {
             if *is_selected {
@@ -98,6 +100,7 @@ impl StreamTotals {
                 self.add(&stream.labels, 0, rows, (rows, stream.bytes));
                 continue;
             }
+
             let times = match &mut times {
                 Some(times) => times,
                 none => none.insert(read_times()?),

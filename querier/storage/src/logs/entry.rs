@@ -29,6 +29,7 @@ impl EventSignal for LogSignal {
         if encoded_chunks.is_empty() {
             return Ok(SectionChunks::default());
         }
+
         counts.accepted_log_range_ms = Some(rules.accepted_range());
         let malformed = |error| Error::Invalid(format!("cannot decode log records: {error}"));
         let chunks: Vec<LogsChunk> = encoded_chunks
@@ -36,6 +37,7 @@ impl EventSignal for LogSignal {
             .map(|chunk| LogsChunk::read(Bytes::copy_from_slice(chunk)))
             .collect::<Result<_, _>>()
             .map_err(malformed)?;
+
         let mut section = Vec::new();
         let mut accepted_chunks = Vec::new();
         for chunk in chunks {
@@ -44,6 +46,7 @@ impl EventSignal for LogSignal {
                 accepted_chunks.push(accepted);
             }
         }
+
         // Record only the hashes of accepted streams. A retry of rejected records may succeed after a clock
         // is corrected or retention is extended.
         let streams = accepted_chunks.iter().flat_map(LogsChunk::streams);
@@ -87,10 +90,12 @@ fn filter_chunk(
             is_fully_accepted = false;
         }
     }
+
     if is_fully_accepted {
         counts.logs += chunk.rows() as u64;
         return Ok(Some(chunk));
     }
+
     for (stream, time_ns) in chunk.row_keys()? {
         if dedup.contains(chunk.streams()[stream as usize].hash) {
             continue;
@@ -100,6 +105,7 @@ fn filter_chunk(
             Some(_) => counts.rejected_logs += 1,
         }
     }
+
     let should_keep = |stream: u32, time_ns: i64| {
         !dedup.contains(chunk.streams()[stream as usize].hash)
             && rules.rejection_reason(ns_to_ms(time_ns)).is_none()

@@ -93,6 +93,7 @@ fn write_blocks(
     for ((_, labels), stream_id) in streams.iter().zip(0..) {
         stream_ids.insert(labels, stream_id);
     }
+
     let decoded: Vec<LogRows> = chunks.iter().map(|chunk| chunk.decompress()).collect::<Result<_, _>>()?;
     let boundaries = slice_boundaries(&decoded, window);
     let mut sort_keys: Vec<SortKey> = Vec::new();
@@ -107,6 +108,7 @@ fn write_blocks(
     }
     // The chunk and row indexes keep records with equal timestamps in arrival order.
     sort_keys.sort_unstable();
+
     let mut block = LogBlockWriter::with_version(version);
     let mut number = *next_block;
     let mut pairs = Vec::new();
@@ -121,6 +123,7 @@ fn write_blocks(
         }
         block.push(labels, &decoded[*chunk as usize].row(*row as usize, |_| true, &mut pairs).1);
     }
+
     if !block.is_empty() {
         put_block(prefix, number, block.finish()?, writer);
         number += 1;

@@ -50,6 +50,7 @@ impl MinuteTotals {
     ) -> Result<(), Error> {
         let level_offsets: Vec<usize> =
             minutes.levels.iter().map(|level| self.intern_level(query, level) * self.minute_count).collect();
+
         for stream in &block.selected {
             let labels = &block.header.streams[*stream as usize].labels;
             if !self.has_stream || !visitor.is_equivalent_stream(labels) {
@@ -57,6 +58,7 @@ impl MinuteTotals {
                 visitor.start_stream(labels);
                 self.has_stream = true;
             }
+
             for count in minutes.for_stream(*stream as usize) {
                 if query.covers(count.end_ns, count.end_ns) {
                     let minute = usize::try_from((count.end_ns - self.first_ns) / MINUTE_NS);
@@ -89,6 +91,7 @@ impl MinuteTotals {
         if !std::mem::take(&mut self.has_stream) {
             return Ok(());
         }
+
         for ((metadata, minutes), run_key) in
             self.levels.iter().zip(self.records.chunks_mut(self.minute_count)).zip(0..)
         {
@@ -103,6 +106,7 @@ impl MinuteTotals {
                     let info =
                         RecordInfo { line_bytes: 0, order: 0, run_key: Some(run_key), has_value: false };
                     visitor.visit_row(&row, info)?;
+
                     // Pass the remaining records as a run. If the visitor ignored the first record, it
                     // ignores these too.
                     run.records -= 1;

@@ -36,6 +36,7 @@ impl StoreReader {
                 blocks.insert(block.number, (list, index));
             }
         }
+
         let mut is_pruned: Vec<Vec<bool>> = lists.iter().map(|sources| vec![false; sources.len()]).collect();
         for ((shard, _), (generation, blocks)) in generations {
             self.check_cancel()?;
@@ -44,6 +45,7 @@ impl StoreReader {
             else {
                 continue;
             };
+
             let mut pending = blocks.iter().peekable();
             // Returns whether more filters are needed.
             let mut test_filter = |number: u32, filter: &[u8]| -> Result<bool, Error> {
@@ -55,6 +57,7 @@ impl StoreReader {
                 }
                 Ok(pending.peek().is_some())
             };
+
             if is_small_generation(&generation.1)
                 && let Some(filters) = reader.cached_log_filters()?
             {
@@ -70,10 +73,12 @@ impl StoreReader {
                     test_filter(keys::block_number(key)?, filter)
                 })?;
             }
+
             if pending.next().is_some() {
                 return Err(reader.report_corruption("log block filter is missing".to_owned()));
             }
         }
+
         for (sources, is_pruned) in lists.iter_mut().zip(is_pruned) {
             let mut is_pruned = is_pruned.into_iter();
             sources.retain(|source| {

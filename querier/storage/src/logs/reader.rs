@@ -257,6 +257,7 @@ impl StoreReader {
         let query = &LogsQuery { start_ns, by_minute, ..query.clone() };
         let mut windows = self.log_windows(query)?;
         let mut projections = ProjectionCache::new(query.projector.as_ref());
+
         // Start with few windows, because the first ones often satisfy the query, and increase the number
         // with each pass.
         let mut windows_per_pass = 3;
@@ -274,9 +275,11 @@ impl StoreReader {
                 }
             }
             windows_per_pass = (4 * windows_per_pass).min(MAX_WINDOWS_PER_PASS);
+
             if !query.required_strings.is_empty() {
                 self.prune_blocks(query, batch.iter_mut().map(|(_, sources)| sources))?;
             }
+
             for (window, mut sources) in batch.into_iter().filter(|(_, sources)| !sources.is_empty()) {
                 let mut minute_totals = MinuteTotals::new(window);
                 match query.forward {
@@ -285,6 +288,7 @@ impl StoreReader {
                     true => sources.sort_by_key(|source| source.min_ns.max(query.start_ns)),
                     false => sources.sort_by_key(|source| std::cmp::Reverse(source.max_ns)),
                 }
+
                 for source in sources {
                     self.check_cancel()?;
                     let times = (source.min_ns.max(query.start_ns), source.max_ns.min(query.end_ns - 1));
@@ -331,6 +335,7 @@ impl StoreReader {
             required_strings: Vec::new(),
             ..query.clone()
         };
+
         for (window_ms, window_data) in self.log_windows(query)? {
             let window = (window_ms, window_ms.saturating_add(self.core.config.window_ms));
             for source in self.sources(query, window, window_data)? {
@@ -395,6 +400,7 @@ impl StoreReader {
             range.until_ms.saturating_add(window_ms),
         );
         deletes.extend(self.log_retention_tombstones.iter().cloned());
+
         for generation in self.generations(&shard, range, |entry| entry.records[Signal::Logs] > 0)? {
             let all_headers = is_small_generation(&generation.1).then(|| Rc::new(OnceCell::new()));
             for window_index in 0..generation.1.window_count {
@@ -418,6 +424,7 @@ impl StoreReader {
                 }
             }
         }
+
         let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(()) };
         for (start_ms, window) in self.overlapping_windows(&shard.windows, range) {
             for memtable in window.memtables() {
@@ -450,6 +457,7 @@ impl StoreReader {
                     let times =
                         chunk.streams().iter().zip(&selected).filter(|(_, is_selected)| **is_selected);
                     let times = times.map(|(stream, _)| (stream.min_ns, stream.max_ns));
+
                     if let Some((min_ns, max_ns)) = enclosing_range(times) {
                         let first = window.0.saturating_mul(1_000_000);
                         let end = window.1.saturating_mul(1_000_000);
@@ -487,11 +495,13 @@ impl StoreReader {
                     if headers.is_empty() {
                         continue;
                     }
+
                     let window_tombstones = reader.pending_tombstones(&window_tombstones)?;
                     let minute_counts = match query.uses_minute_counts() || query.uses_metadata_names() {
                         true => Some(reader.cached_log_minute_counts(window_index, headers)?),
                         false => None,
                     };
+
                     for (index, (number, header)) in headers.iter().enumerate() {
                         let is_selected = |stream: &StreamSummary| {
                             query.overlaps(stream.min_ns, stream.max_ns) && query.selects(&stream.labels)
@@ -500,6 +510,7 @@ impl StoreReader {
                         let selected =
                             streams.filter(|(stream, _)| is_selected(stream)).map(|(_, index)| index);
                         let selected = selected.collect();
+
                         let tombstones = Vec::new();
                         let number = *number;
                         let header = Arc::clone(header);
@@ -512,10 +523,12 @@ impl StoreReader {
                             tombstones,
                             minute_counts: None,
                         };
+
                         let times = block.streams().map(|stream| (stream.min_ns, stream.max_ns));
                         if let Some((min_ns, max_ns)) = enclosing_range(times) {
                             let order = first_order(handle.id, source_index);
                             source_index += 1;
+
                             let is_applicable = |tombstone: &&Arc<Tombstone>| {
                                 applies_to_any_stream(block.streams(), &tombstone.deletion)
                             };
@@ -526,6 +539,7 @@ impl StoreReader {
                                 block.minute_counts =
                                     minute_counts.as_ref().and_then(|counts| counts.get(index)?.clone());
                             }
+
                             sources.push(RecordSource {
                                 order,
                                 min_ns,

@@ -134,6 +134,7 @@ pub(crate) fn has_expired_logs(
     if core.config.retention.log_rules().is_empty() {
         return Ok(false);
     }
+
     let cache = ReadCache::new(0, 0);
     let bytes_read = AtomicU64::new(0);
     for tenant in shard.tenants(core)? {

@@ -61,6 +61,7 @@ impl LogTable {
         for chunk in self.chunks.remove(&tenant).unwrap_or_default() {
             self.bytes = self.bytes.saturating_sub(memory_size(&chunk));
             self.uncompressed_bytes = self.uncompressed_bytes.saturating_sub(uncompressed_size(&chunk));
+
             let remaining = if may_have_deleted_records(&chunk, deletes) {
                 remove_deleted(&chunk, deletes)?
             } else {
@@ -100,6 +101,7 @@ pub(super) fn remove_deleted(
     let mut last_stream = None;
     let labels: Vec<Vec<(&str, &str)>> =
         chunk.streams().iter().map(|stream| stream.labels.iter().collect()).collect();
+
     let rows = chunk.decompress()?;
     rows.for_each(|stream, row| {
         let index = stream as usize;
@@ -111,6 +113,7 @@ pub(super) fn remove_deleted(
             remaining.push(&labels[index], row);
         }
     });
+
     if remaining.rows() == rows.len() {
         return Ok(Some(Arc::clone(chunk)));
     }

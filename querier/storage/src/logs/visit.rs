@@ -61,6 +61,7 @@ impl StoreReader {
         let SelectedBlock { handle, generation, number, header, tombstones, .. } = block;
         let reader = self.generation_reader(*generation, handle.id);
         let reads = &query.reads;
+
         let row_times = reader.required_block(keys::DATA, KeySection::LogHeads, *number)?;
         let texts = reader.required_block(keys::DATA, KeySection::LogTexts, *number)?;
         let metadata = reader.attribute_corruption(MetadataReader::read(header, &texts))?;
@@ -70,6 +71,7 @@ impl StoreReader {
         };
         let read_names = metadata.select_names(|name| reads.needs_metadata(name));
         let row_times = reader.attribute_corruption(RowTimes::read(header, &row_times))?;
+
         let mut scanner = BlockScanner {
             query,
             all_names: metadata.select_names(|_| true),
@@ -88,6 +90,7 @@ impl StoreReader {
             line: Vec::new(),
             values: MetadataBuffer::default(),
         };
+
         for stream in block.streams() {
             let times = &row_times.times[stream.rows.clone()];
             let visitor_range = visitor.time_range();
@@ -98,6 +101,7 @@ impl StoreReader {
             if first >= end {
                 continue;
             }
+
             visitor.start_stream(&stream.labels);
             scanner.deletes.set_stream(&stream.labels);
             // A stream label or metadata with the same name takes precedence over the parsed label, which
@@ -107,6 +111,7 @@ impl StoreReader {
                     stream.labels.get(numeric_label.label()).is_none()
                         && !scanner.metadata.has_name(numeric_label.label())
                 });
+
             scanner.metadata.seek(first..end);
             scanner.lines.seek(first..end);
             for row in in_scan_order(first..end, query.forward) {
@@ -181,12 +186,14 @@ impl BlockScanner<'_> {
         if !visitor.accepts(time_ns, order) || (!self.deletes.is_empty() && self.is_deleted(row, time_ns)?) {
             return Ok(());
         }
+
         let reads = &self.query.reads;
         let line_bytes = self.lengths.as_ref().map_or(0, |lengths| lengths.get(row));
         let line_match = self.matcher.match_row(&mut self.lines, row, time_ns)?;
         if line_match == MatchResult::No {
             return Ok(());
         }
+
         let number_match = match self.numeric_label {
             Some(numeric_label) => self.block_projection.evaluate_number(
                 projections,
@@ -196,6 +203,7 @@ impl BlockScanner<'_> {
             )?,
             None => None,
         };
+
         let run_key = match line_match {
             _ if number_match == Some(NumericMatch::Dropped) => return Ok(()),
             MatchResult::Yes if self.supports_runs => self.metadata.value_code(row, &self.read_names)?,
@@ -215,6 +223,7 @@ impl BlockScanner<'_> {
             )?,
             run_key => run_key,
         };
+
         if let Some(run_key) = run_key {
             let value = if let Some(NumericMatch::Passed(value)) = number_match { value } else { 0.0 };
             let run = RecordRun { time_ns, records: 1, line_bytes: line_bytes as u64, order, value };
@@ -222,12 +231,14 @@ impl BlockScanner<'_> {
                 return Ok(());
             }
         }
+
         if !reads.filter_labels.is_empty() {
             self.metadata.load(row, &self.filtered_names, &mut self.values)?;
             if !visitor.matches_metadata(&self.metadata.pairs(&self.values)?) {
                 return Ok(());
             }
         }
+
         let pattern = self.row_pattern(row, time_ns)?;
         self.line.clear();
         let is_projected = line_match == MatchResult::Yes
@@ -241,6 +252,7 @@ impl BlockScanner<'_> {
         if !is_projected && (line_match == MatchResult::Maybe || reads.text == TextUsage::Full) {
             self.lines.append_line(row, time_ns, &mut self.line)?;
         }
+
         let mut line = line_as_str(&self.line)?;
         if line_match == MatchResult::Maybe && !self.query.line_filters.matches(line) {
             return Ok(());
@@ -248,6 +260,7 @@ impl BlockScanner<'_> {
         if reads.text != TextUsage::Full {
             line = "";
         }
+
         self.metadata.load(row, &self.read_names, &mut self.values)?;
         let mut metadata = self.metadata.pairs(&self.values)?;
         metadata.extend(pattern.as_deref().map(|pattern| (PATTERN_LABEL, pattern)));
@@ -309,6 +322,7 @@ fn visit_chunk(
     {
         return Ok(());
     }
+
     let rows = chunk.decompress()?;
     let mut pairs = Vec::new();
     // Group the rows by stream, because visitors do setup work for each stream.
@@ -320,6 +334,7 @@ fn visit_chunk(
         }
     }
     row_refs.sort_unstable();
+
     for stream_rows in row_refs.chunk_by(|a, b| a.0 == b.0) {
         visitor.start_stream(&chunk.streams()[stream_rows[0].0 as usize].labels);
         for row in in_scan_order(stream_rows.iter().map(|(_, row)| *row), query.forward) {
@@ -335,6 +350,7 @@ fn visit_chunk(
                 }
                 None => metadata,
             };
+
             let order = order | u64::from(row);
             if visitor.accepts(time_ns, order)
                 && (reads.filter_labels.is_empty() || visitor.matches_metadata(metadata))

@@ -34,6 +34,7 @@ pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Err
     let range = stored.range();
     let mut counts = CheckCounts::default();
     let header_count = reader.series_count()?;
+
     let mut postings_checksum = 0u64;
     reader.scan_label_pairs(&mut |name, value, ids| {
         for id in postings::decode(ids)? {
@@ -41,6 +42,7 @@ pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Err
         }
         Ok(true)
     })?;
+
     let (mut id, mut labels_checksum, mut previous): (u32, u64, Option<Labels>) = (0, 0, None);
     let mut merged = SeriesMerger::new(vec![reader], TombstoneFilter::default())?;
     while let Some((labels, points)) = merged.next()? {
@@ -50,6 +52,7 @@ pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Err
         for (name, value) in labels.iter() {
             labels_checksum = labels_checksum.wrapping_add(posting_hash(name, value, id));
         }
+
         let is_ascending = points.t_ms.windows(2).all(|pair| pair[0] < pair[1]);
         let endpoints = points.t_ms.first().into_iter().chain(points.t_ms.last());
         if !is_ascending || endpoints.into_iter().any(|t_ms| !range.contains(t_ms)) {
@@ -57,11 +60,13 @@ pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Err
                 "series {labels} has timestamps that are out of order or outside the window"
             )));
         }
+
         counts.samples += points.len() as u64;
         counts.series += 1;
         id += 1;
         previous = Some(labels);
     }
+
     if id != header_count {
         return Err(Error::corrupt(format!(
             "index header specifies {header_count} series, but the index contains {id}"

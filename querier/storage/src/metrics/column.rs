@@ -83,6 +83,7 @@ impl<'a> SeriesColumn<'a> {
             index += 1;
             true
         })?;
+
         let exemplars: Vec<_> =
             self.exemplars().iter().filter(|exemplar| !is_deleted(exemplar.t_ms)).cloned().collect();
         let is_unchanged = samples.len() == self.len() && exemplars.len() == self.exemplars().len();
@@ -125,6 +126,7 @@ impl<'a> SeriesColumn<'a> {
         if self.floats.is_unsorted() {
             return self.unsorted_points(file_reader, window_ms, from_ms, until_ms);
         }
+
         let mut points = SeriesPoints::default();
         points.t_ms.reserve_exact(self.floats.len());
         points.floats.reserve_exact(self.floats.len());
@@ -142,6 +144,7 @@ impl<'a> SeriesColumn<'a> {
             }
             true
         })?;
+
         if let Some(non_float) = self.non_float {
             let to = from + points.t_ms.len();
             let in_range =
@@ -167,9 +170,11 @@ impl<'a> SeriesColumn<'a> {
             samples.push((offset, samples.len(), value));
             true
         })?;
+
         // Break ties by arrival order, so that deduplication keeps the first sample.
         samples.sort_unstable_by_key(|(offset, index, _)| (*offset, *index));
         samples.dedup_by_key(|(offset, ..)| *offset);
+
         let sample = |(offset, index, value): (u32, usize, f64)| {
             self.sample(window_ms + i64::from(offset), index, value)
         };

@@ -313,12 +313,14 @@ impl MemtableColumns {
         let Some((samples, exemplars)) = column.without_range(window_ms, from_ms, until_ms)? else {
             return Ok(0);
         };
+
         let (slot, _) = self.entry(id, &mut 0)?;
         let Some((_, encoder)) = self.entries.get_mut(slot) else { return Ok(0) };
         let deleted = encoder.len() - samples.len();
         encoder.clear(&mut self.chunks);
         self.non_float_bytes -=
             self.non_floats.get_mut(slot).and_then(Option::take).map_or(0, |non_float| non_float.bytes());
+
         samples.iter().for_each(|sample| self.push(slot, window_ms, sample));
         exemplars.into_iter().for_each(|exemplar| self.push_exemplar(slot, exemplar));
         Ok(deleted)

@@ -33,6 +33,7 @@ impl CompactionWriter<'_, '_> {
         let core = self.core;
         let rules = due_rules(core, input, tenant, self.plan.now_ms);
         let bucket_resets = self.find_bucket_resets(input, tenant, &rules)?;
+
         let shard = input.handle.id;
         let cache = &self.cache;
         let bytes_read = &self.bytes_read;
@@ -41,12 +42,14 @@ impl CompactionWriter<'_, '_> {
         };
         let (filter, deleted_exemplars) = self.tombstone_filter(input, tenant)?;
         let mut merged = SeriesMerger::new(input.sources.iter().map(open_reader).collect(), filter)?;
+
         let (mut labels, mut locations): (Vec<Labels>, Vec<(u32, u32)>) = (Vec::new(), Vec::new());
         let mut times = TimestampColumnInterner::new(core.config.hash_seed);
         let is_dense = self.writes_dense.load(Ordering::Relaxed);
         let mut block = if is_dense { ValueBlockBuilder::dense() } else { ValueBlockBuilder::sliced() };
         let mut block_number = 0;
         let mut samples = 0;
+
         while let Some((series_labels, mut points)) = merged.next()? {
             downsample(&series_labels, &mut points, &rules, &bucket_resets);
             samples += points.len() as u64;
@@ -55,6 +58,7 @@ impl CompactionWriter<'_, '_> {
             block.push(times_number, &points);
             self.catalog.add_series(&series_labels, times_number, &points.t_ms);
             labels.push(series_labels);
+
             if block.is_full() {
                 self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?);
                 self.data.roll_if_full()?;
@@ -65,14 +69,17 @@ impl CompactionWriter<'_, '_> {
         if !block.is_empty() {
             self.data.put(keys::block(&prefix, KeySection::Values, block_number), block.finish()?);
         }
+
         self.duplicate_samples += merged.duplicates;
         self.deleted_samples += merged.deleted;
         let new_positions = std::mem::take(&mut merged.new_positions);
         drop(merged);
         self.compact_exemplars(input, tenant, new_positions.into_iter().zip(deleted_exemplars))?;
+
         for (number, block) in times.finish()?.into_iter().enumerate() {
             self.data.put(keys::block(&prefix, KeySection::LongTimes, number as u32), block);
         }
+
         if !labels.is_empty() {
             let labels: Vec<&Labels> = labels.iter().collect();
             build_index(&prefix, &labels, &locations, &mut |key, value| self.index.put(key, value))?;
@@ -80,6 +87,7 @@ impl CompactionWriter<'_, '_> {
                 self.index.put(keys::section(&prefix, KeySection::DownsamplingRules), encode_rules(&rules));
             }
         }
+
         CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)?;
         Ok(samples)
     }
@@ -96,6 +104,7 @@ impl CompactionWriter<'_, '_> {
         if rules.is_empty() {
             return Ok(resets);
         }
+
         let core = self.core;
         let shard = input.handle.id;
         let open_reader = |generation: &(i64, ManifestEntry)| {
@@ -108,6 +117,7 @@ impl CompactionWriter<'_, '_> {
                 &self.bytes_read,
             )
         };
+
         let (filter, _) = self.tombstone_filter(input, tenant)?;
         let mut merged = SeriesMerger::new(input.sources.iter().map(open_reader).collect(), filter)?;
         while let Some((labels, points)) = merged.next()? {
@@ -129,6 +139,7 @@ impl CompactionWriter<'_, '_> {
             let no_deletes = input.sources.iter().map(|_| DeletedExemplars::default());
             return Ok((TombstoneFilter::default(), no_deletes.collect()));
         }
+
         let open_reader = |generation: &(i64, ManifestEntry)| {
             let reader = GenerationReader::new(
                 self.core.read_context(),
@@ -168,6 +179,7 @@ impl CompactionWriter<'_, '_> {
             );
             sources.push(ExemplarCursor::new(&reader, positions, deleted)?);
         }
+
         let mut block_number = 0;
         let mut body = Vec::new();
         loop {
@@ -175,6 +187,7 @@ impl CompactionWriter<'_, '_> {
             for source in &mut sources {
                 next = source.peek_position()?.into_iter().chain(next).min();
             }
+
             if body.len() >= EXEMPLAR_BLOCK_BYTES || (next.is_none() && !body.is_empty()) {
                 self.data.put(
                     keys::block(&prefix, KeySection::Exemplars, block_number),
@@ -183,6 +196,7 @@ impl CompactionWriter<'_, '_> {
                 block_number += 1;
                 body.clear();
             }
+
             let Some(position) = next else { return Ok(()) };
             let mut exemplars = Vec::new();
             for source in &mut sources {
@@ -190,6 +204,7 @@ impl CompactionWriter<'_, '_> {
                     exemplars.extend(source.take_exemplars());
                 }
             }
+
             sort_exemplars(&mut exemplars);
             Writer::new(&mut body).u64(u64::from(position));
             encode_exemplars(&exemplars, &mut Writer::new(&mut body));

@@ -35,6 +35,7 @@ impl StoreReader {
                 }
             }
         }
+
         let mut list = Vec::new();
         for (name, mut variants) in by_family.into_iter().take(limit_to_usize(limit)) {
             variants.sort_by(|a, b| (a.kind as u8, &a.unit, &a.help).cmp(&(b.kind as u8, &b.unit, &b.help)));
@@ -73,6 +74,7 @@ impl CardinalityCounter {
         let Some(tenant) = shard.registry.find_tenant(&reader.tenant) else { return Ok(()) };
         let series_ids = shard.registry.select(tenant, &[]);
         self.series += series_ids.len();
+
         for (window_ms, window) in &shard.windows {
             // Look up the tenant's series instead of scanning the memtable, which may mostly belong to other
             // tenants.
@@ -86,6 +88,7 @@ impl CardinalityCounter {
                 self.max_ms = self.max_ms.max(window_ms + i64::from(max));
             }
         }
+
         let Some(postings) = shard.registry.postings(tenant) else { return Ok(()) };
         for name in postings.names() {
             let sums = self.values.entry(name.to_owned()).or_default();
@@ -109,10 +112,12 @@ impl CardinalityCounter {
                 .iter()
                 .flat_map(|(name, values)| values.iter().map(move |(value, n)| (name, value, *n)))
         };
+
         // Most label pairs have few series. Filter them out before formatting their names.
         let threshold = top_k_threshold(pairs().map(|(_, _, series)| series).collect(), top);
         let top_pairs = pairs().filter(|(_, _, series)| *series >= threshold);
         let top_pairs = top_pairs.map(|(name, value, series)| (format!("{name}={value}"), series));
+
         let bytes = |values: &HashMap<String, u64>| values.keys().map(|value| value.len() as u64).sum();
         CardinalityStats {
             series: self.series,

@@ -96,6 +96,7 @@ pub(crate) fn add_increment(state: &mut Option<DeltaState>, increment: &Sample) 
         }
         return DeltaOutcome::Total(increment.clone());
     };
+
     let is_late = *t_ms <= previous.end_ms;
     if is_stale_marker(value) {
         // A stale marker adds nothing to the total, and a late one is ignored.
@@ -109,11 +110,13 @@ pub(crate) fn add_increment(state: &mut Option<DeltaState>, increment: &Sample) 
             value: value.clone(),
         });
     }
+
     match previous.counted.status(increment) {
         IntervalStatus::New => {}
         IntervalStatus::Counted => return DeltaOutcome::Duplicate,
         IntervalStatus::Ambiguous(reason) => return DeltaOutcome::Rejected(reason),
     }
+
     match sum_values(&previous.total, value) {
         Some(total) => previous.total = total,
         None if is_late => {
@@ -124,6 +127,7 @@ pub(crate) fn add_increment(state: &mut Option<DeltaState>, increment: &Sample) 
         // A change of value type starts a new total.
         None => (previous.start_ms, previous.total) = (*start_ms, value.clone()),
     }
+
     Arc::make_mut(&mut previous.counted).insert(increment);
     if is_late {
         return DeltaOutcome::Late;
@@ -156,6 +160,7 @@ pub(crate) fn add_period_count(
         samples.push(state.sample());
         return (state, samples);
     }
+
     let start_ms = now_ms.saturating_sub_unsigned(period_ms).max(earliest_ms);
     let counted = Arc::new(CountedIntervals::default());
     let state = DeltaState { start_ms, end_ms, total: increment.clone(), counted };

@@ -114,10 +114,12 @@ impl<'a> GenerationReader<'a> {
         if let Some(rows) = self.cache.cached_series(key) {
             return Ok(SelectedSeries::Rows(rows));
         }
+
         let positions = self.select_cached(matchers)?;
         if positions.len() > self.cache.max_cached_series() {
             return Ok(SelectedSeries::Positions(positions));
         }
+
         let rows = self.cache.series(key, || {
             let mut rows = Vec::with_capacity(positions.len() as usize);
             self.scan_series(&positions, &mut |_, series| {
@@ -175,6 +177,7 @@ impl<'a> GenerationReader<'a> {
             }
             narrowed = Some(ids);
         }
+
         let mut selected = match narrowed {
             Some(ids) => ids,
             None => {
@@ -183,11 +186,13 @@ impl<'a> GenerationReader<'a> {
                 selected
             }
         };
+
         let others = matchers.iter().filter(|matcher| !is_equal(matcher));
         for matcher in others {
             if selected.is_empty() {
                 return Ok(selected);
             }
+
             // A missing label has the empty value. If the matcher accepts that, subtract the series that do
             // not match instead of intersecting with the series that do.
             let matches_empty = matcher.matches_empty();
@@ -198,6 +203,7 @@ impl<'a> GenerationReader<'a> {
                 }
                 Ok(true)
             })?;
+
             if matches_empty {
                 selected -= differing;
             } else {

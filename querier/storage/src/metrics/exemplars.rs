@@ -32,6 +32,7 @@ impl StoreReader {
                 self.collect_shard_exemplars(handle, matchers, range, &mut by_labels)?;
             }
         }
+
         for exemplars in by_labels.values_mut() {
             exemplars.retain(|exemplar| (range.from_ms..=range.until_ms).contains(&exemplar.t_ms));
             sort_exemplars(exemplars);
@@ -67,12 +68,14 @@ impl StoreReader {
             }
             (self.generations(&shard, range, |_| true)?, self.tombstone_matcher(&shard, range))
         };
+
         for generation in generations {
             let has_tombstones = self.has_tombstones(&deletes, &generation);
             let reader = self.generation_reader(generation, handle.id);
             let ids = reader.select(matchers)?;
             let mut by_id = BTreeMap::new();
             reader.scan_exemplars(&ids, &mut |id, exemplars| drop(by_id.insert(id, exemplars)))?;
+
             let ids = by_id.keys().copied().collect();
             reader.scan_series(&ids, &mut |id, series| {
                 let labels = series.labels()?;

@@ -56,11 +56,13 @@ impl FlushWriter {
         let mut locations = Vec::new();
         let mut with_exemplars = Vec::new();
         let mut samples = 0;
+
         for (_, entries) in series.label_sets() {
             let (points, exemplars) = collect_series(job, entries, &mut file_reader)?;
             if !exemplars.is_empty() {
                 with_exemplars.push((locations.len(), exemplars));
             }
+
             samples += points.len() as u64;
             locations.push((block_number, block.len() as u32));
             block.push(times.intern(&points.t_ms), &points);
@@ -72,6 +74,7 @@ impl FlushWriter {
         if !block.is_empty() {
             self.put_data(keys::block(prefix, KeySection::Values, block_number), block.finish()?);
         }
+
         for (number, block) in times.finish()?.into_iter().enumerate() {
             self.put_data(keys::block(prefix, KeySection::Times, number as u32), block);
         }
@@ -115,6 +118,7 @@ impl FlushWriter {
                 body.clear();
             }
         }
+
         if !body.is_empty() {
             self.put_data(
                 keys::block(prefix, KeySection::Exemplars, number),
@@ -178,6 +182,7 @@ fn encode_index_block<L>(
         out.u64(u64::from(*slot));
         encode(labels, out);
     }
+
     let mut bytes = vec![INDEX_VERSION];
     bytes.extend_from_slice(&(labels.len() as u16).to_le_bytes());
     bytes.extend(offsets);

@@ -98,12 +98,14 @@ impl CountedIntervals {
         if interval.end_ms > self.recent_after_ms {
             return IntervalStatus::New;
         }
+
         // An interval adjacent to a run is new, because it would otherwise have been merged into that run.
         let is_adjacent =
             |run: &DeltaInterval| run.end_ms == interval.start_ms || run.start_ms == interval.end_ms;
         if self.runs.iter().any(is_adjacent) {
             return IntervalStatus::New;
         }
+
         let overlapping = || self.runs.iter().filter(|run| run.overlaps(&interval));
         match overlapping().any(|run| run.contains(&interval)) {
             true if overlapping().count() == 1 => IntervalStatus::Counted,

@@ -109,11 +109,13 @@ impl LabelSnapshot {
         let mut pairs: Vec<_> =
             pair_ids.filter_map(|pair_id| Some((self.sets.pair(pair_id)?, pair_id))).collect();
         pairs.sort_unstable();
+
         let mut rank_of = vec![0; self.sets.pairs.len()];
         (0..).zip(&pairs).for_each(|(rank, (_, pair_id))| rank_of[*pair_id as usize] = rank);
         let pairs: Vec<(&str, &str)> = pairs.into_iter().map(|(pair, _)| pair).collect();
         let name_ranks = pairs.partition_point(|(name, _)| *name < METRIC_NAME) as u32
             ..pairs.partition_point(|(name, _)| *name <= METRIC_NAME) as u32;
+
         let mut ranks = Vec::new();
         let mut series = Vec::with_capacity(self.series.len());
         for (id, set) in &self.series {
@@ -122,6 +124,7 @@ impl LabelSnapshot {
             let name_rank = ranks[start..].iter().copied().find(|rank| name_ranks.contains(rank));
             series.push(SortedSeriesEntry { id: *id, name_rank, rank_range: start..ranks.len() });
         }
+
         let key =
             |series: &SortedSeriesEntry| (series.name_rank, &ranks[series.rank_range.clone()], series.id);
         series.sort_unstable_by(|a, b| key(a).cmp(&key(b)));

@@ -88,6 +88,7 @@ impl StoreReader {
         limit: u64,
     ) -> Result<Vec<String>, Error> {
         let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
+
         // The results of generations without deleted series are cached.
         let mut cacheable = Vec::with_capacity(self.handles.len());
         let mut uncached = Vec::new();
@@ -107,6 +108,7 @@ impl StoreReader {
                 )?;
                 self.tombstone_matcher(&shard, range)
             };
+
             for generation in generations.drain(..) {
                 if !self.has_tombstones(&deletes, &generation) {
                     cacheable.push((handle.id, generation));
@@ -120,6 +122,7 @@ impl StoreReader {
                 }
             }
         }
+
         for (reader, positions) in &uncached {
             self.check_cancel()?;
             collect_from_generation(&mut collector, reader, positions)?;
@@ -127,6 +130,7 @@ impl StoreReader {
         if cacheable.is_empty() {
             return Ok(collector.collected.into_iter().take(limit_to_usize(limit)).collect());
         }
+
         let on_disk = self.cached_strings(collector.label, matchers, &cacheable)?;
         let on_disk = &on_disk
             [..on_disk.partition_point(|string| !collector.is_past_end(string)).min(limit_to_usize(limit))];
@@ -169,6 +173,7 @@ impl StoreReader {
             selector.iter().for_each(|matcher| _ = key.matcher(matcher));
         }
         generations.iter().for_each(|(shard, generation)| _ = key.generation(*shard, generation));
+
         self.core.cache.strings(key.finish(), || match generations {
             [(shard, generation)] => {
                 read_strings(label, matchers, &self.generation_reader(*generation, *shard))
@@ -192,6 +197,7 @@ impl StoreReader {
                     strings.push(string.clone());
                 }
             }
+
             // Generations mostly have the same strings. Deduplicate whenever the list has doubled, to limit
             // its size.
             if strings.len() >= 2 * sorted_len {
@@ -200,6 +206,7 @@ impl StoreReader {
                 sorted_len = strings.len();
             }
         }
+
         strings.sort();
         strings.dedup();
         strings.shrink_to_fit();
@@ -216,11 +223,13 @@ impl StoreReader {
         let Some((postings, ids, is_in_range)) = self.match_head_series(shard, matchers, range) else {
             return;
         };
+
         // The first series of a postings list usually qualifies, so stop at the first match.
         let has_match = |series_ids: &RoaringBitmap| match matchers {
             [] => series_ids.iter().any(&is_in_range),
             _ => !series_ids.is_disjoint(&ids) && (series_ids & &ids).iter().any(&is_in_range),
         };
+
         let Some(label) = collector.label else {
             for name in postings.names() {
                 if !collector.collected.contains(name)
@@ -231,6 +240,7 @@ impl StoreReader {
             }
             return;
         };
+
         for (value, series_ids) in postings.values(label) {
             if collector.is_past_end(value) {
                 break;
@@ -299,6 +309,7 @@ fn collect_from_generation(
     if positions.len() <= DIRECT_SCAN_MAX_SERIES {
         return collect_from_series(collector, reader, positions);
     }
+
     let Some(label) = collector.label else {
         return reader.scan_label_names(&mut |name| {
             let mut has_match = collector.collected.contains(name);
@@ -314,12 +325,14 @@ fn collect_from_generation(
             Ok(true)
         });
     };
+
     let mut scanned = 0;
     let mut is_over_budget = false;
     reader.scan_label_values(label, &mut |value, encoded| {
         if collector.is_past_end(value) {
             return Ok(false);
         }
+
         scanned += 1;
         is_over_budget = scanned > positions.len().saturating_mul(MAX_SCANNED_VALUES_PER_SERIES);
         if !is_over_budget
@@ -330,6 +343,7 @@ fn collect_from_generation(
         }
         Ok(!is_over_budget)
     })?;
+
     if is_over_budget { collect_from_series(collector, reader, positions) } else { Ok(()) }
 }
 

@@ -69,11 +69,13 @@ pub(crate) fn merge(mut columns: Vec<SeriesPoints>) -> (SeriesPoints, u64) {
     if columns.len() <= 1 {
         return (columns.pop().unwrap_or_default(), 0);
     }
+
     sort_if_disjoint(&mut columns);
     let is_ascending = columns.windows(2).all(|pair| pair[0].t_ms.last() < pair[1].t_ms.first());
     if is_ascending {
         return (concatenate(columns), 0);
     }
+
     let total: usize = columns.iter().map(SeriesPoints::len).sum();
     let mut order: Vec<(i64, u32, u32)> = Vec::with_capacity(total);
     for (source, column) in columns.iter().enumerate() {
@@ -82,6 +84,7 @@ pub(crate) fn merge(mut columns: Vec<SeriesPoints>) -> (SeriesPoints, u64) {
     }
     order.sort_unstable();
     order.dedup_by_key(|(t_ms, ..)| *t_ms);
+
     let duplicates = (total - order.len()) as u64;
     let samples =
         order.into_iter().filter_map(|(_, source, index)| columns[source as usize].get(index as usize));

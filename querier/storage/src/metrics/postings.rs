@@ -173,6 +173,7 @@ impl HeadPostings {
             };
             exact.push(&self.series_by_pair[pair_id as usize]);
         }
+
         exact.sort_by_key(|ids| ids.len());
         let mut selected = match exact.as_slice() {
             [] => None,
@@ -181,6 +182,7 @@ impl HeadPostings {
                 Some(others.iter().fold(*first & *second, |selected, ids| selected & *ids))
             }
         };
+
         for matcher in matchers.iter().filter(|matcher| !is_exact(matcher)) {
             let value_count = self.by_name.get(&*matcher.name).map_or(0, BTreeMap::len);
             selected = Some(match selected {

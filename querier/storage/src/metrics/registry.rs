@@ -245,10 +245,12 @@ impl SeriesRegistry {
             self.remove(slot);
             return None;
         }
+
         if existing.has_flag(SeriesFlag::Evicted) && epoch <= existing.announced_epoch {
             // This entry precedes the entry that evicts the series, so writes must not find the series again.
             return Some(slot);
         }
+
         existing.announced_epoch = existing.announced_epoch.max(epoch);
         existing.set_flag(SeriesFlag::Evicted, false);
         self.link_fingerprint(tenant, fingerprint, slot);
@@ -321,6 +323,7 @@ impl SeriesRegistry {
         if self.removed <= self.len() {
             return;
         }
+
         let emptied = |tenant_series: &TenantSeries| TenantSeries {
             name: tenant_series.name.clone(),
             ..TenantSeries::default()
@@ -334,6 +337,7 @@ impl SeriesRegistry {
             ..Self::default()
         };
         let old = std::mem::replace(self, new);
+
         let mut live: Vec<(&HeadSeries, u32)> =
             old.slots.iter().zip(0..).filter_map(|(series, slot)| Some((series.as_ref()?, slot))).collect();
         live.sort_unstable_by_key(|(series, _)| series.id);
@@ -343,6 +347,7 @@ impl SeriesRegistry {
             let Some(labels) = self.update_postings(tenant, |postings| postings.add(id, pairs)) else {
                 continue;
             };
+
             let mut moved = series.clone();
             moved.labels = labels;
             let slot = self.fill_slot(moved);
@@ -397,12 +402,14 @@ impl SeriesRegistry {
             self.encode(id, &mut Writer::new(&mut row));
             self.pending_rows.insert(id, row);
         }
+
         // Update the hash tables before clearing the slot, because their hashes are derived from its
         // contents.
         self.unlink_fingerprint(tenant, fingerprint, slot);
         if let Ok(entry) = self.by_id.find_entry(hash_id(id), |existing| *existing == slot) {
             entry.remove();
         }
+
         let Some(series) = self.slots.get_mut(slot as usize).and_then(Option::take) else { return };
         self.free_slots.push(slot);
         self.removed += 1;

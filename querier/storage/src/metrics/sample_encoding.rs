@@ -227,6 +227,7 @@ impl SampleEncoder {
         let mut new = decimals
             .find(|layout| layout.to_exact_number(value).is_some())
             .unwrap_or(ValueLayout { scale: XOR_SCALE, ..old });
+
         let last = new.to_nearest_number(old.to_value(self.last));
         let number = new.to_nearest_number(value);
         new.shift = match new.scale {
@@ -237,6 +238,7 @@ impl SampleEncoder {
         };
         let difference = new.difference(last, number);
         new.width = bit_width(difference) as u8;
+
         // The first value does not predict the size of later differences, so let its layout be replaced
         // early.
         (self.layout, self.last, self.wasted_bits) =
@@ -252,6 +254,7 @@ impl SampleEncoder {
             Err(_) if step <= u32::from(u16::MAX) => (SHORT_STEP, step),
             Err(_) => (LONG_STEP, step),
         };
+
         let difference = fitted.unwrap_or_else(|| self.choose_layout(value));
         let ValueLayout { scale, width, shift } = self.layout;
         let row = &mut self.row;
@@ -261,6 +264,7 @@ impl SampleEncoder {
             chunks.put(row, 1 | kind << 1 | u32::from(fitted.is_none()) << 3, 4);
             chunks.put(row, time, TIME_BITS[kind as usize]);
         }
+
         if fitted.is_none() {
             let layout = u32::from(scale) | (u32::from(width) | u32::from(shift) << WIDTH_BITS) << SCALE_BITS;
             chunks.put(row, layout, SCALE_BITS + WIDTH_BITS + ValueLayout::shift_bits(scale));
@@ -357,11 +361,13 @@ impl<'a> EncodedSamples<'a> {
                 buffer
             }
         };
+
         let input = &mut BitReader::new(bytes, 0);
         let mut offset = 0u32;
         let mut step = 0u32;
         let mut last = 0u64;
         let mut layout = ValueLayout::default();
+
         for _ in 0..self.len {
             let next = input.peek();
             let width = u32::from(layout.width);
@@ -383,6 +389,7 @@ impl<'a> EncodedSamples<'a> {
                 }
                 input.read(layout.width.into())
             };
+
             (offset, last) = (offset.wrapping_add(step), layout.apply_difference(last, difference));
             if !visit(offset, layout.to_value(last)) {
                 return;

@@ -106,10 +106,12 @@ impl LoadedBlocks {
         let number = values.times_number(slot)?;
         let is_downsampled = values.is_downsampled(slot)?;
         self.has_downsampled |= is_downsampled;
+
         let per_block = reader.columns_per_block() as u32;
         let times = self.load_time_block(reader, number / per_block)?;
         let column = number % per_block;
         let t_ms = self.times(times, column)?;
+
         let from = t_ms.partition_point(|t| *t < from_ms) as u32;
         let to = t_ms.partition_point(|t| *t <= until_ms) as u32;
         Ok((from < to).then_some(SampleRun { block, slot: location.slot, times, column, from, to }))

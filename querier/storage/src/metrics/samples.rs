@@ -100,6 +100,7 @@ impl SampleCollector {
         if self.samples > self.max_samples {
             return Err(Error::QueryLimit { resource: "samples", limit: self.max_samples });
         }
+
         let index = match self.by_fingerprint.entry(fingerprint) {
             Entry::Occupied(existing) => *existing.get(),
             Entry::Vacant(vacant) => {
@@ -114,6 +115,7 @@ impl SampleCollector {
                 *vacant.insert(index)
             }
         };
+
         self.series
             .get_mut(index as usize)
             .ok_or_else(|| Error::corrupt("collected series index is out of range"))
@@ -333,6 +335,7 @@ impl StoreReader {
             self.check_cancel_at(index)?;
             blocks.read(&pending_runs, &mut decoded)?;
             head.into_iter().for_each(|batch| decoded.push(batch));
+
             let mut points = decoded.finish();
             finish(&labels, &mut points);
             if !points.is_empty() {
@@ -355,11 +358,13 @@ impl StoreReader {
         let shard = self.lock_shard(handle)?;
         self.add_generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0, generations)?;
         let deletes = self.tombstone_matcher(&shard, range);
+
         let windows: SmallVec<[_; 4]> = self.overlapping_windows(&shard.windows, range).collect();
         if windows.is_empty() {
             return Ok(deletes);
         }
         let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
+
         let mut file_reader = ScratchFileReader::default();
         // Series IDs and the memtables of a window are both in WAL order.
         for id in shard.registry.select(tenant, matchers) {
@@ -369,6 +374,7 @@ impl StoreReader {
             if collector.max_labels.is_some() && !collector.should_collect(&labels) {
                 continue;
             }
+
             for (window_ms, window) in &windows {
                 for column in
                     window.memtables().filter_map(|memtable| memtable.tables.metrics.columns.get(&id))
@@ -412,12 +418,14 @@ impl StoreReader {
                     if collector.max_labels.is_some() && !collector.should_collect(&series.labels()?) {
                         return Ok(());
                     }
+
                     let Some(run) =
                         collector.blocks.find_run(&reader, series.location, range.from_ms, range.until_ms)?
                     else {
                         // Blocks without samples in the range still count toward the memory limit.
                         return collector.enforce_memory_limit();
                     };
+
                     let row = series.to_row_cached(&mut |fingerprint| collector.labels(fingerprint))?;
                     collector.add_surviving_runs(
                         &row,
@@ -431,12 +439,14 @@ impl StoreReader {
                 return Ok(true);
             }
         };
+
         collector.blocks.start_generation();
         for (index, row) in rows.iter().enumerate() {
             self.check_cancel_at(index)?;
             if !collector.should_collect(&row.labels) {
                 continue;
             }
+
             if let Some(run) =
                 collector.blocks.find_run(&reader, row.location, range.from_ms, range.until_ms)?
             {

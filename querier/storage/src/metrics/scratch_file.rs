@@ -63,18 +63,21 @@ impl SpillIndex {
         let io_error = |error: io::Error| Error::io("write a scratch file in", dir, &error);
         std::fs::create_dir_all(dir).map_err(io_error)?;
         let file = tempfile::Builder::new().prefix("scratch-").tempfile_in(dir).map_err(io_error)?;
+
         let mut out = BufWriter::with_capacity(BUFFER_BYTES, file.as_file());
         let mut series = Vec::with_capacity(rows.len());
         let mut end = 0;
         let mut hasher = Xxh3::new();
         let mut previous_file = ScratchFileReader::default();
         let mut bytes = RowBytes::new();
+
         for (id, spilled_row, append) in rows {
             bytes.clear();
             if let Some(spilled_row) = spilled_row {
                 bytes.extend_from_slice(previous_file.read(spilled_row)?);
             }
             append(&mut bytes);
+
             if !bytes.is_empty() {
                 bytes.extend_from_slice(&checksum(id, &bytes));
                 hasher.update(&bytes);
@@ -83,8 +86,10 @@ impl SpillIndex {
             end += bytes.len();
             series.push((id, u32::try_from(end).map_err(|_| io_error(io::ErrorKind::FileTooLarge.into()))?));
         }
+
         out.flush().map_err(io_error)?;
         drop(out);
+
         let (file, path) = file.keep().map_err(|failure| io_error(failure.error))?;
         let hash = hasher.digest();
         let is_checkpointed = AtomicBool::new(false);
@@ -108,6 +113,7 @@ impl SpillIndex {
         let hash = input.u64()?;
         let series = decode_offsets(input)?;
         let len = series.last().map_or(0, |(_, end)| *end as usize);
+
         let io_error = |error: io::Error| Error::io("read", &path, &error);
         let file = File::open(&path).map_err(io_error)?;
         let mut hasher = Xxh3::new();
@@ -120,6 +126,7 @@ impl SpillIndex {
         if hasher.digest() != hash {
             return Err(Error::corrupt(format!("{} has a checksum mismatch", path.display())));
         }
+
         let is_checkpointed = AtomicBool::new(true);
         let scratch = ScratchFile { file, path, len, hash, is_checkpointed, corruption: OnceLock::new() };
         Ok(Self { scratch: Arc::new(scratch), series })
@@ -196,6 +203,7 @@ impl<'a> ScratchFileReader<'a> {
             self.buffers.len() - 1
         });
         let (_, buffer_start, buffer) = &mut self.buffers[index];
+
         let is_sequential = (*buffer_start..=*buffer_start + buffer.len()).contains(&start);
         if !is_sequential || end > *buffer_start + buffer.len() {
             let read_ahead_bytes =
@@ -205,6 +213,7 @@ impl<'a> ScratchFileReader<'a> {
             let read = scratch.file.read_exact_at(buffer, start as u64);
             read.map_err(|error| scratch.record_corruption(&format!("cannot be read ({error})")))?;
         }
+
         let (bytes, stored_checksum) =
             buffer[start - *buffer_start..end - *buffer_start].split_at(end - start - CHECKSUM_BYTES);
         if stored_checksum == checksum(spilled_row.id, bytes) {

@@ -30,6 +30,7 @@ impl StoreReader {
         until: Option<&Labels>,
     ) -> Result<Vec<Labels>, Error> {
         let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(Vec::new()) };
+
         let mut in_memory = Vec::new();
         let mut on_disk = Vec::new();
         for handle in self.handles.iter() {
@@ -45,6 +46,7 @@ impl StoreReader {
                 )
             };
             sort_and_truncate(&mut in_memory, limit_to_usize(limit).saturating_mul(2), limit_to_usize(limit));
+
             let mut seen = HashSet::default();
             for generation in generations {
                 self.check_cancel()?;
@@ -54,6 +56,7 @@ impl StoreReader {
                 {
                     continue;
                 }
+
                 let positions = self.selected_positions(&reader, &generation, matchers, &mut deletes)?;
                 on_disk.extend(GenerationCursor::new(reader, positions, &mut |labels| {
                     in_memory.push(labels);
@@ -65,11 +68,13 @@ impl StoreReader {
                 })?);
             }
         }
+
         sort_and_truncate(&mut in_memory, 0, limit_to_usize(limit));
         if on_disk.is_empty() {
             in_memory.truncate(in_memory.partition_point(|labels| until.is_none_or(|until| labels <= until)));
             return Ok(in_memory);
         }
+
         let mut merge = SortedSeriesMerge::new(in_memory, on_disk)?;
         let mut result = Vec::new();
         while result.len() < limit_to_usize(limit) {
@@ -98,6 +103,7 @@ impl StoreReader {
             (first_ms, last_ms) =
                 (first_ms.min(window_ms), last_ms.max(window_ms.saturating_add(span_ms - 1)));
         };
+
         for handle in self.handles.iter() {
             let shard = self.lock_shard(handle)?;
             for (window_ms, entry) in
@@ -109,6 +115,7 @@ impl StoreReader {
                 add(window_ms, self.core.config.window_ms);
             }
         }
+
         let first_ms = first_ms.max(range.from_ms);
         let last_ms = last_ms.min(range.until_ms);
         Ok((first_ms <= last_ms).then_some((first_ms, last_ms)))
@@ -132,6 +139,7 @@ impl StoreReader {
             let until = range.until_ms.saturating_add(1).min(start_ms.saturating_add(span_ms));
             until.saturating_sub(from).max(0) as f64 / span_ms as f64
         };
+
         let mut series = 0;
         let mut samples = 0.0;
         for handle in self.handles.iter() {
@@ -153,12 +161,14 @@ impl StoreReader {
                 }
                 (ids.len(), self.generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0)?)
             };
+
             for generation in generations {
                 let reader = self.generation_reader(generation, handle.id);
                 let mut ids = RoaringBitmap::new();
                 for matchers in selectors_or_all(matchers) {
                     ids |= reader.select(matchers)?;
                 }
+
                 let series_count = f64::from(reader.series_count()?.max(1));
                 samples += generation.1.records[Signal::Metrics] as f64 / series_count
                     * ids.len() as f64

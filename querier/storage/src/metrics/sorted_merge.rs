@@ -96,6 +96,7 @@ impl<'a> GenerationCursor<'a> {
         if named.is_empty() {
             return Ok(None);
         }
+
         let mut unordered = RoaringBitmap::new();
         reader.scan_label_names(&mut |name| {
             if name < METRIC_NAME {
@@ -108,11 +109,13 @@ impl<'a> GenerationCursor<'a> {
         })?;
         unordered &= &named;
         named -= &unordered;
+
         let mut first_named = None;
         reader.scan_label_values(METRIC_NAME, &mut |_, encoded| {
             first_named = postings::decode(encoded)?.min();
             Ok(false)
         })?;
+
         // Series without a metric name precede the first named series.
         let mut nameless = RoaringBitmap::new();
         if first_named != Some(0) {
@@ -122,6 +125,7 @@ impl<'a> GenerationCursor<'a> {
             }
             named -= &nameless;
         }
+
         reader.scan_series(&unordered, &mut |_, series| on_unordered(series.labels()?))?;
         let named = named.into_iter();
         let nameless = nameless.into_iter();

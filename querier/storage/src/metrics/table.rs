@@ -48,6 +48,7 @@ impl MetricsTable {
             self.columns.set_catalog_record(slot, record);
             record
         });
+
         for sample in samples {
             self.columns.push(slot, window_ms, sample);
             self.catalog.add_time(record, sample.t_ms);
@@ -111,6 +112,7 @@ impl MetricsTable {
         let Self { columns, catalog, .. } = self;
         let mut file_reader = ScratchFileReader::default();
         catalog.clear_times(tenant);
+
         let is_in_tenant = |id: &&u32| registry.get(**id).is_some_and(|series| series.tenant == tenant);
         for id in columns.keys().filter(is_in_tenant) {
             let Some(column) = columns.get(id) else { continue };

@@ -50,6 +50,7 @@ impl StoreReader {
         if !self.has_tombstones(deletes, generation) {
             return Ok(RoaringBitmap::new());
         }
+
         let (from_ms, until_ms) = self.generation_range(generation);
         let mut ids = RoaringBitmap::new();
         for tombstone in deletes.applicable(generation.1.deletes_applied_through, from_ms, until_ms) {
@@ -57,6 +58,7 @@ impl StoreReader {
                 ids |= reader.select(selector)?;
             }
         }
+
         let mut deleted = RoaringBitmap::new();
         let mut blocks = LoadedBlocks::default();
         reader.scan_series(&ids, &mut |id, series| {
@@ -71,6 +73,7 @@ impl StoreReader {
             if is_deleted {
                 deleted.insert(id);
             }
+
             if blocks.is_over_limit() {
                 self.check_cancel()?;
                 blocks.clear();
@@ -89,6 +92,7 @@ impl StoreReader {
         if deletion.log_query.is_some() {
             return Ok(!self.log_streams(&LogsQuery::from_deletion(deletion))?.is_empty());
         }
+
         let Some(range) = self.retained_range(deletion.start_ms, deletion.end_ms) else { return Ok(false) };
         for handle in self.handles.iter() {
             let generations = {
@@ -101,6 +105,7 @@ impl StoreReader {
                 }
                 self.generations(&shard, range, |_| true)?
             };
+
             for generation in generations {
                 self.check_cancel()?;
                 let reader = self.generation_reader(generation, handle.id);

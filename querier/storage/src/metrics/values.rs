@@ -111,11 +111,13 @@ impl ValueBlockBuilder {
         }
         out.raw(&self.data);
         self.data.clear();
+
         let compressed = if self.sliced {
             compress_block_with_level(SLICED_ZSTD_LEVEL, SLICED_VERSION, &body)
         } else {
             compress_block(PLAIN_VERSION, &body)
         }?;
+
         let Some(dense) = &mut self.dense else { return Ok(compressed) };
         let mut block = vec![DENSE_VERSION];
         Writer::new(&mut block).bytes(&compressed);
@@ -155,12 +157,14 @@ impl ValueBlock {
         };
         let sliced = block.first() == Some(&SLICED_VERSION);
         let body = decompress_block(if sliced { SLICED_VERSION } else { PLAIN_VERSION }, block, "value")?;
+
         let mut input = Reader::new(&body);
         let count = input.count(2)?;
         let mut lens = Vec::with_capacity(count);
         for _ in 0..count {
             lens.push((input.u32()?, input.u64()? as usize));
         }
+
         let mut offset = body.len() - input.rest().len();
         let mut directory = Vec::with_capacity(count);
         for (times_number, len) in lens {
@@ -175,6 +179,7 @@ impl ValueBlock {
             directory.push(DirectoryEntry { times_number, bytes: offset..end, dense });
             offset = end;
         }
+
         let bytes = body.len() + dense.memory_bytes();
         let dense = dense.finish()?;
         Ok(Self { sliced, body, directory, dense, bytes })
@@ -260,6 +265,7 @@ fn encode_histograms_and_starts(points: &SeriesPoints, out: &mut Vec<u8>) {
             histogram.encode(writer);
         }
     }
+
     if !points.start_ms.is_empty() {
         // Store differences, because a start timestamp repeats until the counter resets.
         let writer = &mut Writer::new(out);
@@ -309,6 +315,7 @@ impl EncodedSeries<'_> {
         let flags = input.u8()?;
         let count = times.len();
         let base = out.len();
+
         // If the series has only floats, decoding can stop at the end of the range.
         let decode_count = if flags == HAS_FLOATS { to } else { count };
         if flags & IS_DENSE != 0 {
@@ -322,9 +329,11 @@ impl EncodedSeries<'_> {
             append_floats(input, count, from..to, decode_count, scratch, &mut out.floats)?;
         }
         out.t_ms.extend_from_slice(&times[from..to]);
+
         if flags & HAS_HISTOGRAMS != 0 {
             append_histograms(input, count, from, to, base, out)?;
         }
+
         if flags & HAS_STARTS != 0 {
             out.start_ms.resize(base, 0);
             let mut previous = 0i64;
@@ -339,6 +348,7 @@ impl EncodedSeries<'_> {
         } else if !out.start_ms.is_empty() {
             out.start_ms.resize(base + to - from, 0);
         }
+
         if flags & IS_DOWNSAMPLED != 0 {
             downsampling::append(input, times, from..to, out)?;
         }
@@ -378,6 +388,7 @@ fn append_slices(
     for _ in 0..count.div_ceil(SAMPLES_PER_SLICE) {
         lens.push(input.u64()? as usize);
     }
+
     for (number, len) in lens.into_iter().enumerate() {
         let slice = &mut Reader::new(input.raw(len)?);
         let first = number * SAMPLES_PER_SLICE;
@@ -408,6 +419,7 @@ fn append_histograms(
         if index as usize >= count {
             return Err(Error::corrupt("histogram index is outside its value column"));
         }
+
         let histogram = FloatHistogram::decode(input)?;
         if (from..to).contains(&(index as usize)) {
             out.histograms.push(((base + index as usize - from) as u32, Arc::new(histogram)));

@@ -83,6 +83,7 @@ pub(super) fn decode_headers(bytes: &[u8], index: &PartitionIndex) -> Result<Vec
         let header = ProfileHeader { time_ms: 0, labels, id: ProfileId(*id), duration_ns: 0, total: 0 };
         headers.push((position, header));
     }
+
     let mut time_ms = 0i64;
     for (_, header) in &mut headers {
         time_ms = time_ms.wrapping_add(input.i64()?);
@@ -94,5 +95,6 @@ pub(super) fn decode_headers(bytes: &[u8], index: &PartitionIndex) -> Result<Vec
     for (_, header) in &mut headers {
         header.total = input.u64()?;
     }
+
     if input.is_empty() { Ok(headers) } else { Err(Error::corrupt("trailing bytes after profile headers")) }
 }

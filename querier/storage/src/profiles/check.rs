@@ -20,6 +20,7 @@ pub(super) fn check_partitions(stored: &StoredTenant<'_>) -> Result<u64, Error> 
                 if !range.contains(&time_ms) {
                     return Err(Error::corrupt("profile has a timestamp outside its window"));
                 }
+
                 let has_time = |bounds: TimeBounds| (bounds.first_ms..=bounds.last_ms).contains(&time_ms);
                 let all_bounds = [summary.bounds, block.bounds, partition.index.series[series].bounds];
                 if !all_bounds.into_iter().all(has_time)

@@ -28,6 +28,7 @@ pub(super) fn compact(
     let bytes_read = &output.bytes_read;
     let index = &mut output.index;
     let data = &mut output.data;
+
     let mut readers = Vec::new();
     // The reader position and the number of each service's partitions.
     let mut services: BTreeMap<String, Vec<(usize, u32)>> = BTreeMap::new();
@@ -38,6 +39,7 @@ pub(super) fn compact(
         }
         readers.push(reader);
     }
+
     let mut sink = |section: KeySection, number: u32, value: Vec<u8>| -> Result<(), Error> {
         match section {
             KeySection::ProfileSeries => index.put_block(&prefix, section, number, value)?,
@@ -46,6 +48,7 @@ pub(super) fn compact(
         CompactionWriter::throttle(index, data, throttle_fn)
     };
     let mut writer = PartitionWriter::new(core.config.work_buffer_bytes(), &mut sink);
+
     for partitions in services.into_values() {
         for (position, number) in partitions {
             let partition = StoredPartition::open(&readers[position], number)?;

@@ -81,6 +81,7 @@ impl<'r> StoredPartition<'r> {
         let mut columns = RowColumns::default();
         self.read_rows(block, &mut columns)?;
         self.read_spans(block, &mut columns)?;
+
         let mut rows = columns.reader();
         let mut profiles = Vec::new();
         for (series, header) in self.headers(block)? {
@@ -88,6 +89,7 @@ impl<'r> StoredPartition<'r> {
             self.reader.attribute_corruption(rows.read(symbols.stack_count(), &mut profile))?;
             profiles.push((series, profile));
         }
+
         if !rows.is_finished() {
             return Err(self.reader.report_corruption("profile block has rows without a header".to_owned()));
         }

@@ -28,11 +28,13 @@ impl EventSignal for ProfileSignal {
         if batch.profiles.is_empty() {
             return Ok(section);
         }
+
         let mut limiter = rules.series_quota.map(|quota| SeriesLimiter::new(context, quota.allowed));
         let mut accepted_hashes: HashSet<u64> = HashSet::new();
         for encoded in std::mem::take(&mut batch.profiles) {
             let mut chunk = ProfileChunk::decode(encoded)
                 .map_err(|error| Error::Invalid(format!("cannot decode profiles: {error}")))?;
+
             let original_count = chunk.profiles.len();
             chunk.profiles.retain(|profile| {
                 let header = &profile.header;
@@ -42,6 +44,7 @@ impl EventSignal for ProfileSignal {
                     counts.duplicates += 1;
                     return false;
                 }
+
                 let reason = rules.rejection_reason(header.time_ms);
                 let has_valid_time = reason.is_none();
                 if let Some(reason) = reason.or_else(|| limiter.as_mut()?.admit(&header.labels)) {
@@ -50,11 +53,13 @@ impl EventSignal for ProfileSignal {
                     add_rejection_reason(counts, &header.labels, &reason);
                     return false;
                 }
+
                 counts.profiles += 1;
                 accepted_hashes.insert(hash);
                 context.accepted_hashes.push(hash);
                 true
             });
+
             // Unused symbols stay in the chunk. Renumbering could make it exceed its size limit.
             let accepted: Cow<'a, [u8]> = match chunk.profiles.len() {
                 0 => continue,
@@ -74,6 +79,7 @@ impl EventSignal for ProfileSignal {
         while !input.is_empty() {
             let ProfileChunk { symbols, mut profiles } = ProfileChunk::decode(input.bytes()?)?;
             context.record_part_hashes(profiles.iter().map(|profile| profile.header.retry_hash()));
+
             let compare = |a: &Profile, b: &Profile| {
                 partition_key(a, window_len_ms).cmp(&partition_key(b, window_len_ms))
             };

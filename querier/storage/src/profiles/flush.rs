@@ -20,6 +20,7 @@ pub(super) fn flush(job: &FlushJob, output: &mut FlushWriter) -> Result<u64, Err
         if job.classes.get(tenant) != Some(&generation.class) {
             continue;
         }
+
         let prefix = keys::tenant(generation, job.shard, tenant);
         let mut sink = |section: KeySection, number: u32, value: Vec<u8>| -> Result<(), Error> {
             let key = keys::block(&prefix, section, number);
@@ -30,6 +31,7 @@ pub(super) fn flush(job: &FlushJob, output: &mut FlushWriter) -> Result<u64, Err
             Ok(())
         };
         let mut writer = PartitionWriter::new(buffer_bytes, &mut sink);
+
         for partitions in partitions_by_service(job, *tenant_id).into_values() {
             for partition in partitions {
                 let symbols = partition.interner.symbols();

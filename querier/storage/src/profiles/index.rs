@@ -61,6 +61,7 @@ impl PartitionIndex {
             series.labels.encode(out);
             write_bounds(series.bounds, base_ms, out);
         }
+
         out.u64(self.blocks.len() as u64);
         for block in &self.blocks {
             out.u64(u64::from(block.number));
@@ -73,6 +74,7 @@ impl PartitionIndex {
                 previous = *position;
             }
         }
+
         let mut bytes = vec![VERSION];
         let out = &mut Writer::new(&mut bytes);
         out.str(&summary.service);
@@ -87,15 +89,18 @@ impl PartitionIndex {
         let content = frame::read(&mut rest)?;
         let base_ms = summary.bounds.first_ms;
         let input = &mut Reader::new(&content);
+
         let mut index = Self::default();
         for _ in 0..input.count(3)? {
             let labels = Labels::decode(input)?;
             index.series.push(SeriesEntry { labels, bounds: read_bounds(input, base_ms)? });
         }
+
         for _ in 0..input.count(5)? {
             let number = input.u32()?;
             let bounds = read_bounds(input, base_ms)?;
             let has_spans = input.u8()? != 0;
+
             let mut series = Vec::new();
             let mut position = 0usize;
             for _ in 0..input.count(1)? {

@@ -131,17 +131,20 @@ impl StoreReader {
     fn visit_partitions(&self, selector: &ProfileSelector, visit: PartitionVisitor<'_>) -> Result<(), Error> {
         let Some(range) = self.retained_range(selector.start_ms, selector.end_ms) else { return Ok(()) };
         let selector = &ProfileSelector { start_ms: range.from_ms, ..selector.clone() };
+
         for handle in self.handles.iter() {
             let shard = self.lock_shard(handle)?;
             let generations = self.generations(&shard, range, |entry| entry.records[Signal::Profiles] > 0)?;
             let selections = self.select_head_profiles(&shard, range, selector);
             drop(shard);
+
             for head in selections {
                 self.check_cancel()?;
                 if visit(SelectedPartition::Head(head), selector)?.is_break() {
                     return Ok(());
                 }
             }
+
             for generation in generations {
                 self.check_cancel()?;
                 let reader = self.generation_reader(generation, handle.id);
@@ -149,6 +152,7 @@ impl StoreReader {
                     if !overlaps(selector, summary.bounds) || !may_match_service(selector, &summary.service) {
                         continue;
                     }
+
                     self.check_cancel()?;
                     let disk = DiskSelection::new(StoredPartition::open(&reader, number)?, selector);
                     if visit(SelectedPartition::Disk(disk), selector)?.is_break() {
@@ -172,6 +176,7 @@ impl StoreReader {
             .overlapping_windows(&shard.windows, range)
             .flat_map(|(_, window)| window.memtables())
             .filter_map(|memtable| memtable.tables.profiles.tenants.get(&tenant));
+
         for (service, partitions) in tables.flat_map(|table| &table.services) {
             if !may_match_service(selector, service) {
                 continue;
@@ -208,10 +213,12 @@ impl StoreReader {
                 }
             }
         }
+
         for block in &disk.partition.index.blocks {
             if !disk.may_select(block, selector) {
                 continue;
             }
+
             self.check_cancel()?;
             for (series, header) in disk.partition.headers(block)? {
                 if disk.is_selected(series, &header, selector) {
@@ -252,6 +259,7 @@ impl StoreReader {
         let symbols = head.interner.symbols();
         let mut profile = Profile::default();
         let mut has_visited = false;
+
         for group in head.profiles.chunks(CANCEL_CHECK_INTERVAL) {
             (self.pause_hook)();
             self.check_cancel()?;
@@ -265,6 +273,7 @@ impl StoreReader {
                 }
             }
         }
+
         Ok(if has_visited { visitor.end_symbols(symbols) } else { ControlFlow::Continue(()) })
     }
 
@@ -278,6 +287,7 @@ impl StoreReader {
         let mut profile = Profile::default();
         let mut has_visited = false;
         let mut loaded_symbols: Option<Symbols> = None;
+
         for block in partition.index.blocks.iter().filter(|block| disk.may_select(block, selector)) {
             (self.pause_hook)();
             self.check_cancel()?;
@@ -287,6 +297,7 @@ impl StoreReader {
             else {
                 continue;
             };
+
             let mut columns = RowColumns::default();
             if selector.has_span_filter() || visitor.needs_spans() {
                 partition.read_spans(block, &mut columns)?;
@@ -294,6 +305,7 @@ impl StoreReader {
             if selector.has_span_filter() && !columns.span_refs().any(|span| selector.matches_span(&span)) {
                 continue;
             }
+
             partition.read_rows(block, &mut columns)?;
             let symbols = loaded_symbols.take().map_or_else(|| partition.symbols(), Ok)?;
             let mut rows = columns.reader();
@@ -309,6 +321,7 @@ impl StoreReader {
             }
             loaded_symbols = Some(symbols);
         }
+
         Ok(match loaded_symbols {
             Some(symbols) if has_visited => visitor.end_symbols(&symbols),
             _ => ControlFlow::Continue(()),

@@ -26,12 +26,14 @@ impl RowColumns {
         let divisor = profile.rows.iter().map(|row| row.value).fold(0, greatest_common_divisor).max(1);
         stacks.u64(profile.rows.len() as u64);
         values.u64(divisor);
+
         let mut previous = 0;
         for row in &profile.rows {
             stacks.u64(u64::from(row.stack - previous));
             values.u64(row.value / divisor);
             previous = row.stack;
         }
+
         let [mut references, mut span_ids, mut trace_ids] = self.spans.each_mut().map(Writer::new);
         references.u64(profile.spans.len() as u64);
         if !profile.spans.is_empty() {
@@ -105,6 +107,7 @@ impl<'a> RowReader<'a> {
         let divisor = values.u64()?;
         let mut stack = 0u64;
         let mut total = 0u64;
+
         profile.spans.clear();
         profile.rows.clear();
         profile.rows.reserve(count);
@@ -114,6 +117,7 @@ impl<'a> RowReader<'a> {
             total = total.saturating_add(value);
             profile.rows.push(ProfileRow { stack: stack as StackId, span: 0, value });
         }
+
         // The last stack is the highest.
         if stack >= stack_count as u64 {
             return Err(Error::corrupt("profile refers to a stack that is not in its symbol table"));
@@ -121,11 +125,13 @@ impl<'a> RowReader<'a> {
         if total != profile.header.total {
             return Err(Error::corrupt("profile total does not match its rows"));
         }
+
         let Some([references, span_ids, trace_ids]) = &mut self.spans else { return Ok(()) };
         let span_count = references.u32()? as usize;
         if span_count == 0 {
             return Ok(());
         }
+
         let span_ids = span_ids.raw(span_count.saturating_mul(SPAN_ID_BYTES))?;
         let trace_ids = trace_ids.raw(span_count.saturating_mul(TRACE_ID_BYTES))?;
         profile.spans.extend(zip_spans(span_ids, trace_ids));

@@ -93,6 +93,7 @@ impl ProfileTable {
             *bytes += PARTITION_OVERHEAD_BYTES;
         }
         let Some(partition) = partitions.last_mut() else { return };
+
         let interner = Arc::make_mut(&mut partition.interner);
         let interner_bytes = interner.memory_bytes();
         let mut remap = SymbolRemap::new(symbols);
@@ -106,6 +107,7 @@ impl ProfileTable {
                 catalog.profile_record(tenant, &labels)
             });
             catalog.add_time(record, profile.header.time_ms);
+
             let mut columns = RowColumns::default();
             columns.push(profile);
             let header = ProfileHeader { labels: labels.clone(), ..profile.header };
@@ -113,6 +115,7 @@ impl ProfileTable {
             *bytes += PROFILE_OVERHEAD_BYTES + stored.columns.len();
             partition.series.entry(labels).or_default().push(Arc::new(stored));
         }
+
         *bytes += interner.memory_bytes().saturating_sub(interner_bytes);
     }
 }

@@ -76,6 +76,7 @@ impl<'s> PartitionWriter<'s> {
             self.finish_partition()?;
             *remap = SymbolRemap::new(symbols);
         }
+
         profile.renumber(remap, &mut self.partition.interner);
         let series = self.partition.add_to_series(&profile.header.labels, profile.header.time_ms);
         let profile_type = profile.header.labels.get(PROFILE_TYPE_LABEL).unwrap_or_default();
@@ -83,6 +84,7 @@ impl<'s> PartitionWriter<'s> {
         {
             self.write_open_blocks()?;
         }
+
         let block = self.partition.blocks.entry(profile_type.to_owned()).or_default();
         block.push(series, profile);
         self.profile_count += 1;
@@ -119,15 +121,18 @@ impl<'s> PartitionWriter<'s> {
         let Some(bounds) = time_bounds(headers.iter().map(|(_, header)| header.time_ms)) else {
             return Ok(());
         };
+
         let mut series: Vec<usize> = headers.iter().map(|(series, _)| *series).collect();
         series.sort_unstable();
         series.dedup();
         series.shrink_to_fit();
+
         let number = self.next_block;
         let has_spans = columns.span_refs().next().is_some();
         self.next_block += 1;
         self.partition.index_bytes += size_of::<BlockEntry>() + size_of_val(series.as_slice());
         self.partition.index.blocks.push(BlockEntry { number, bounds, has_spans, series });
+
         (self.sink)(KeySection::ProfileHeaders, number, encode_headers(headers))?;
         (self.sink)(KeySection::ProfileRows, number, compress_columns(&columns.rows))?;
         if has_spans {

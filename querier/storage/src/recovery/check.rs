@@ -115,10 +115,12 @@ pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport
     let window_ms = StoreConfig::new(dir).window_ms;
     let report = CheckReport::default();
     let mut checker = StoreChecker { dir, window_ms, ledger: Ledger::default(), report, progress };
+
     let rocks_dir = safe_open::directory(dir);
     if !dir.join("FORMAT").exists() && !rocks_dir.exists() {
         return Err(Error::Invalid(format!("no store found in {}", dir.display())));
     }
+
     let has_ledger = checker.check_format()?;
     checker.check_ledger(has_ledger)?;
     match checker.open_rocks() {
@@ -150,6 +152,7 @@ impl StoreChecker<'_> {
             format::CURRENT_FORMAT,
             self.window_ms
         );
+
         match format::read(self.dir) {
             Ok(Some((version, window_ms))) if window_ms == self.window_ms => {
                 return Ok(version >= format::LEDGER_SINCE);

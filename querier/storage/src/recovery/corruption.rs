@@ -98,6 +98,7 @@ impl CorruptionRegistry {
             None if corruption.lost.is_some() || generations.len() < MAX_TRACKED_CORRUPTIONS => {}
             _ => return,
         }
+
         let from = format_timestamp(window_ms);
         let until = format_timestamp(window_ms.saturating_add(corruption.span_ms));
         let reason = &corruption.reason;
@@ -108,6 +109,7 @@ impl CorruptionRegistry {
                  directory, then restore it or resync the shard from another replica"
             );
         }
+
         self.lost_count.fetch_add(usize::from(corruption.lost.is_some()), Ordering::Relaxed);
         generations.insert(key, corruption);
     }

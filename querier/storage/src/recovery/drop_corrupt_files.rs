@@ -34,6 +34,7 @@ pub(super) fn drop_corrupt_files(
     if core.corruptions.counts().detections == 0 {
         return Ok(());
     }
+
     let handles: Vec<_> = core.handles().into_iter().filter(|handle| handle.id != removed).collect();
     let mut lost = core.rocks.corrupt_files(keys::INDEX)?;
     let mut blocking_files = Vec::new();
@@ -46,6 +47,7 @@ pub(super) fn drop_corrupt_files(
     if blocking_files.is_empty() {
         return fence_and_drop(core, ledger, &handles, lost, &BTreeSet::new());
     }
+
     // With compactions paused, the rewritten data stays in level 0, where dropping files by key range cannot
     // reach it.
     core.rocks.without_compactions(keys::INDEX, &mut || {
@@ -136,6 +138,7 @@ fn fence_and_drop(
     if files.is_empty() && unreadable.is_empty() {
         return Ok(());
     }
+
     for handle in handles {
         let is_lost = |shard: ShardId, generation: GenerationId, _: &ManifestEntry| {
             let was_in_file = |file: &CorruptSst| match &*file.family {
@@ -146,9 +149,11 @@ fn fence_and_drop(
         };
         fence_lost(core, handle.id, &mut handle.state.write().manifest, is_lost);
     }
+
     ledger.write()?;
     remove_lost_manifest_entries(core)?;
     drop_files(core, &files)?;
+
     // RocksDB keeps level 0 files until the next startup unlists them. Record these files only after deleting
     // the older data that they shadowed, because startup does not check whether that data reappears.
     let l0_files: BTreeSet<String> =

@@ -72,16 +72,19 @@ impl Ledger {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(Error::io("read", &path, &error)),
         };
+
         let corrupt = |reason: &str| Error::corrupt(format!("{} {reason}", path.display()));
         let (magic, rest) =
             bytes.split_first_chunk::<8>().ok_or_else(|| corrupt("has an invalid ledger header"))?;
         if magic[..7] == MAGIC[..7] && magic[7] > MAGIC[7] {
             return Err(Error::NewerFormat { found: magic[7].into(), supported: MAGIC[7].into() });
         }
+
         let (crc, body) = rest.split_first_chunk::<4>().ok_or_else(|| corrupt("is truncated"))?;
         if magic != MAGIC || crc32c::crc32c(body) != u32::from_le_bytes(*crc) {
             return Err(corrupt("has a checksum mismatch"));
         }
+
         // `decompress_block` rejects a version outside this range.
         let version = body.first().map_or(1, |version| (*version).clamp(1, SIGNALS.len() as u8 - 1));
         Self::decode(&decompress_block(version, body, "ledger")?, usize::from(version) + 1).map(Some)
@@ -109,6 +112,7 @@ impl Ledger {
         let out = &mut Writer::new(&mut bytes);
         out.u64(self.wal_end.segment);
         out.u64(self.wal_end.len);
+
         out.u64(self.shards.len() as u64);
         for (shard, shard_ledger) in &self.shards {
             out.u64(u64::from(shard.0));
@@ -116,6 +120,7 @@ impl Ledger {
             out.u64(shard_ledger.base.seq.0);
             out.u64(shard_ledger.base.epoch.0);
             out.u64(shard_ledger.last.0);
+
             out.u64(shard_ledger.manifest.len() as u64);
             for (window_ms, entry) in &shard_ledger.manifest {
                 out.bytes(&keys::generation(entry.generation(*window_ms)));
@@ -133,12 +138,14 @@ impl Ledger {
     fn decode(bytes: &[u8], signal_count: usize) -> Result<Self, Error> {
         let input = &mut Reader::new(bytes);
         let wal_end = WalEnd { segment: input.u64()?, len: input.u64()? };
+
         let mut shards = BTreeMap::new();
         for _ in 0..input.count(6)? {
             let shard = ShardId(input.u32()?);
             let epoch = Epoch(input.u64()?);
             let base = WalPosition { seq: Seq(input.u64()?), epoch: Epoch(input.u64()?) };
             let mut shard_ledger = ShardLedger { epoch, base, last: Seq(input.u64()?), manifest: Vec::new() };
+
             for _ in 0..input.count(7)? {
                 let generation = keys::parse_generation(input.bytes()?)
                     .ok_or_else(|| Error::corrupt("ledger contains an invalid generation key"))?;
@@ -149,6 +156,7 @@ impl Ledger {
                 let deletes_applied_through = Seq(input.u64()?);
                 let layout = input.u64()?;
                 let cold = (layout == COLD_LAYOUT).then(|| ColdObject::decode(input)).transpose()?;
+
                 let GenerationId { class, number, .. } = generation;
                 let entry = ManifestEntry {
                     class,

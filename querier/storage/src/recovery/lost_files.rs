@@ -69,11 +69,13 @@ impl LostFiles {
         if corrupt_files.is_empty() {
             return Ok(lost);
         }
+
         for CorruptSst { name, family, first_key: first, last_key: last, .. } in &corrupt_files {
             safe_open::quarantine_file(&database.join(name), &config.dir.join(LOST_DIR));
             if lost.already_fenced.contains(name) {
                 continue;
             }
+
             tracing::error!(
                 file = name,
                 family,
@@ -82,6 +84,7 @@ impl LostFiles {
             let ranges = if *family == keys::INDEX { &mut lost.index } else { &mut lost.data };
             ranges.push((first.clone(), last.clone()));
         }
+
         lost.write(&config.dir)?;
         tricord_rocks::remove_from_manifest(database, &corrupt_files)?;
         Ok(lost)

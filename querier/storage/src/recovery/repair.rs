@@ -36,10 +36,12 @@ pub(super) fn rewrite_rows(core: &StoreCore) -> Result<(), Error> {
             RowRecovery::Omitted => omitted += 1,
         }
     }
+
     let void_ids = void_shards(core)?;
     if omitted > 0 {
         quarantine_state_files(core, &core.config.dir.join(LOST_DIR));
     }
+
     core.rocks.rewrite_family::<Error>(keys::STATE, &mut |rewrite| {
         copied.iter().try_for_each(|shard| copy_rows(core, *shard, rewrite))?;
         void_ids
@@ -47,6 +49,7 @@ pub(super) fn rewrite_rows(core: &StoreCore) -> Result<(), Error> {
             .try_for_each(|shard| Ok(rewrite.put(&keys::row(*shard, StateRowKind::Installing), &[1])?))
     })?;
     core.state_rows.health.mark_repaired();
+
     tracing::warn!(
         shards = copied.len(),
         omitted,
@@ -96,6 +99,7 @@ fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
         generation_prefixes
             .extend(manifest.iter().map(|(window_ms, entry)| keys::generation(entry.generation(*window_ms))));
     }
+
     let mut shards: BTreeSet<ShardId> = match core.read_manifest(&generation_prefixes) {
         Ok(manifest) => manifest.live.into_keys().collect(),
         // The node knows of no generations, so the unreadable manifest entries cannot belong to a live
@@ -103,6 +107,7 @@ fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
         Err(error) if error.is_corruption() && generation_prefixes.is_empty() => BTreeSet::new(),
         Err(error) => return Err(error),
     };
+
     let mut cursor = core.rocks.cursor(keys::STATE, &[], &[0xff; 8])?;
     // The scan stops at unreadable data. The manifest entries cover the remaining shards.
     while let Some(id) = cursor.item().and_then(|(key, _)| key.first_chunk::<4>()).copied() {
@@ -110,6 +115,7 @@ fn void_shards(core: &StoreCore) -> Result<BTreeSet<ShardId>, Error> {
         shards.insert(shard);
         cursor.seek(&keys::prefix_end(&keys::state(shard)));
     }
+
     shards.retain(|shard| core.find(*shard).is_none());
     Ok(shards)
 }

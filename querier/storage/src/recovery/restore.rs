@@ -34,12 +34,14 @@ pub(crate) fn restore(
     let stored = list_stored_shards(&core.rocks, ledger.shards.keys().copied(), &core.state_rows.health)?;
     let void_ids: HashSet<ShardId> =
         stored.iter().filter(|shard| shard.is_void).map(|shard| shard.id).collect();
+
     let mut used: HashSet<GenerationId> = manifest.live.values().flat_map(generations_of).collect();
     let (suspect, orphaned): (Vec<_>, Vec<_>) = std::mem::take(&mut manifest.suspect)
         .into_iter()
         .partition(|(shard, ..)| stored.iter().any(|stored| stored.id == *shard));
     // Removed shards whose manifest entries have reappeared.
     let mut shards_to_erase: BTreeSet<ShardId> = orphaned.into_iter().map(|(shard, ..)| shard).collect();
+
     for (shard, window_ms, entry) in ledger.missing_generations(&manifest).into_iter().chain(suspect) {
         if !void_ids.contains(&shard) {
             let span_ms = core.config.window_ms.saturating_mul(i64::from(entry.window_count));
@@ -49,10 +51,12 @@ pub(crate) fn restore(
             core.generations.mark_used(window_ms, entry.number);
         }
     }
+
     let StoredManifest { live: mut manifest, replaced, .. } = manifest;
     let classes: BTreeSet<u8> =
         manifest.values().flat_map(BTreeMap::values).flatten().map(|entry| entry.class).collect();
     classes.into_iter().try_for_each(|class| core.classes.check_configured(class))?;
+
     delete_shard_generations(core, &replaced, &used)?;
     let without_index = remove_orphans(core, &used, &ledger_prefixes)?;
     let mut scan_budget = lost_files::MAX_SCANNED_RECORDS;
@@ -63,6 +67,7 @@ pub(crate) fn restore(
                 || is_generation_lost(core, lost, shard, (generation.window_ms, *entry), &mut scan_budget)
         });
     }
+
     let mut handles = BTreeMap::new();
     for stored in stored {
         let id = stored.id;
@@ -73,11 +78,13 @@ pub(crate) fn restore(
             shards_to_erase.insert(id);
             continue;
         }
+
         let (mut shard, has_deferred_rows) = load_shard(core, stored, shard_ledger, wal)?;
         let through = shard_manifest.values().flatten().map(|entry| entry.through).max().unwrap_or(Seq(0));
         shard.manifest = shard_manifest;
         // Only committed entries are flushed.
         shard.committed = shard.committed.max(through);
+
         wal.set_base(id, shard.base)?;
         let shard_ledger = shard_ledger.filter(|shard_ledger| shard_ledger.last > wal.last_seq(id));
         if let Some(ShardLedger { last, .. }) = shard_ledger {
@@ -87,6 +94,7 @@ pub(crate) fn restore(
                 wal.last_seq(id)
             )));
         }
+
         let (through, bytes) = wal.replay_extent(id, shard.base.seq);
         handles.insert(
             id,
@@ -96,11 +104,13 @@ pub(crate) fn restore(
             ),
         );
     }
+
     for shard in wal.shards() {
         if !handles.contains_key(&shard) {
             wal.remove_shard(shard);
         }
     }
+
     shards_to_erase.extend(manifest.into_keys());
     core.shards.restore(handles);
     Ok(shards_to_erase.into_iter().collect())
@@ -125,6 +135,7 @@ fn load_shard(
     let expected = shard_ledger.cloned().unwrap_or_default();
     let epoch = row.epoch.max(expected.epoch).max(wal.last_epoch(id));
     let base = if row.base.seq < expected.base.seq { expected.base } else { row.base };
+
     let loaded = stored_meta.and_then(|meta| {
         let meta = ShardMeta { epoch, ..meta };
         if meta.base.seq < expected.base.seq && !wal.has_entries_after(id, meta.base.seq) {
@@ -135,11 +146,13 @@ fn load_shard(
             );
             return Err(Error::corrupt(reason));
         }
+
         match shard_ledger.is_some() && meta.base == base {
             true => Ok((core.state_rows.shard_from_meta(id, meta), true)),
             false => Ok((core.state_rows.load(id, meta)?, false)),
         }
     });
+
     match loaded {
         Err(error) if error.is_corruption() && shard_ledger.is_none() => {
             Err(unlisted_shard_error(id, &error))
@@ -168,10 +181,12 @@ fn remove_orphans(
         }
         Ok(ScanStep::NextGeneration)
     })?;
+
     for generation in orphans {
         let prefix = keys::generation(generation);
         core.rocks.delete_range(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
     }
+
     // An unreadable index counts as present: reading it reports the corruption.
     let has_index = |generation: &GenerationId| -> Result<bool, Error> {
         let prefix = keys::generation(*generation);

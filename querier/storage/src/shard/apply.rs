@@ -146,6 +146,7 @@ impl Shard {
         if entry.seq <= self.base.seq {
             return Ok(ApplyStats::default());
         }
+
         let applied = if is_delete(&entry.payload) {
             self.checkpoint.require(entry.seq);
             self.apply_delete(entry)
@@ -163,6 +164,7 @@ impl Shard {
             Error::Corrupt(reason) => self.corrupt_entry_error(entry, &reason),
             other => other,
         })?;
+
         self.applied = WalPosition { seq: entry.seq, epoch: entry.epoch };
         self.checkpoint.add_samples(applied.records[Signal::Metrics]);
         Ok(applied)
@@ -182,6 +184,7 @@ impl Shard {
         let mut applied = ApplyStats::default();
         let tenant_name = payload.tenant.clone();
         let tenant = self.registry.intern_tenant(&tenant_name);
+
         let mut cursor = ApplyCursor::default();
         if checkpoint.is_some() {
             while let Some(series) = payload.next_skipping_single_samples(samples)? {
@@ -196,16 +199,19 @@ impl Shard {
                     self.apply_series(tenant, series, samples, &mut cursor, entry)?;
             }
         }
+
         let sections = payload.finish()?;
         if !sections.is_empty() {
             self.checkpoint.require(entry.seq);
         }
         self.has_client_data = self.has_client_data || is_client_data(entry, &tenant_name, &sections);
+
         for (family, metadata) in sections.metadata {
             self.pending_rows
                 .push(entry.seq, PendingRow::Metadata(tenant_name.clone(), family.clone(), metadata.clone()));
             self.metadata.insert((tenant_name.clone(), family), metadata);
         }
+
         for ((signal, events), section) in EVENT_SIGNALS.into_iter().zip(&sections.events) {
             let shard = &mut *self;
             let cursor = &mut cursor;
@@ -217,6 +223,7 @@ impl Shard {
             events.apply(section.as_slice(), &mut context)?;
             applied.records[signal] += context.record_count;
         }
+
         for id in &sections.evicted {
             // The memtables of a checkpoint hold no references to their series until they are installed.
             if checkpoint.is_some_and(|checkpoint| checkpoint.has_series(*id)) {
@@ -226,6 +233,7 @@ impl Shard {
             }
         }
         self.pending_rows.evict(entry.seq, &sections.evicted);
+
         self.pack_previous_window();
         Ok(applied)
     }
@@ -258,12 +266,14 @@ impl Shard {
                 next = payload.next_single_sample()?;
                 continue;
             }
+
             let column_hint = &mut cursor.column;
             let run = self.update_open_memtable(window, entry.seq, |tables, _| {
                 push_run(&mut tables.metrics, window, sample, payload, column_hint)
             })?;
             count += run.pushed;
             next = run.remaining;
+
             if let Some(new_sample) = run.remaining.filter(|sample| window.contains(sample.t_ms)) {
                 let series = DecodedSeries { id: new_sample.id, ..DecodedSeries::default() };
                 count += self.apply_series(
@@ -292,6 +302,7 @@ impl Shard {
         if series.labels.is_some() || series.increments.is_some() {
             self.checkpoint.require(entry.seq);
         }
+
         let id = series.id;
         let slot = match series.labels {
             Some(labels) => {
@@ -308,6 +319,7 @@ impl Shard {
             None => self.registry.slot_of(id, cursor.slot),
         };
         cursor.slot = slot.map_or(cursor.slot, |slot| slot + 1);
+
         if let (Some(increments), Some(slot)) = (&series.increments, slot) {
             self.apply_totals(slot, samples, increments, entry.seq);
         }
@@ -325,6 +337,7 @@ impl Shard {
     ) -> Result<u64, Error> {
         let id = series.id;
         let slot = self.apply_series_state(tenant, &series, samples, cursor, entry)?;
+
         let mut rest = samples;
         let mut count = 0;
         while let Some(first) = rest.first() {
@@ -335,6 +348,7 @@ impl Shard {
             if window.is_flushed {
                 continue;
             }
+
             let slot = slot.ok_or_else(|| unknown_series_error(id))?;
             let column_hint = &mut cursor.column;
             let is_new = self.update_open_memtable(window, entry.seq, |tables, registry| {
@@ -343,6 +357,7 @@ impl Shard {
             self.track_new_column(slot, is_new);
             count += run.len() as u64;
         }
+
         for exemplar in series.exemplars {
             self.apply_exemplar(id, slot, exemplar, cursor, entry.seq)?;
         }
@@ -361,6 +376,7 @@ impl Shard {
         if window.is_flushed {
             return Ok(());
         }
+
         let slot = slot.ok_or_else(|| unknown_series_error(id))?;
         let column_hint = &mut cursor.column;
         let is_new = self.update_open_memtable(window, seq, |tables, _| {

@@ -129,6 +129,7 @@ impl Shard {
         out.u64(self.applied.seq.0);
         out.u64(self.applied.epoch.0);
         out.u8(u8::from(self.has_client_data));
+
         // The checkpoint omits flushed data, so record which flushes it relies on.
         out.u64(self.base.seq.0);
         let flushed = self.manifest.keys().map(|window_ms| (*window_ms, self.flushed_through(*window_ms)));
@@ -138,11 +139,13 @@ impl Shard {
             out.i64(window_ms);
             out.u64(through.0);
         }
+
         out.u64(self.checkpoint.required.len() as u64);
         for (after, through) in &self.checkpoint.required {
             out.u64(after.0);
             out.u64(through.0 - after.0);
         }
+
         for (window_ms, window) in &self.windows {
             let Some(memtable) = window.open.as_ref().filter(|memtable| has_metrics(memtable)) else {
                 continue;
@@ -151,6 +154,7 @@ impl Shard {
             out.u64(memtable.first_seq.0);
             memtable.tables.metrics.encode(&self.registry, out);
         }
+
         self.checkpoint.through = Some(self.applied.seq);
         self.checkpoint.new_samples = 0;
     }
@@ -169,6 +173,7 @@ impl Shard {
         if !(Seq(input.u64()?)..position.seq).contains(&base_seq) {
             return Err(stale_error("replay starts outside the range of entries that it covers"));
         }
+
         for _ in 0..input.count(2)? {
             let window_ms = input.i64()?;
             let through = Seq(input.u64()?);
@@ -176,6 +181,7 @@ impl Shard {
                 return Err(stale_error("it omits a window that is no longer on disk"));
             }
         }
+
         let mut required = Vec::new();
         for _ in 0..input.count(2)? {
             let after = Seq(input.u64()?);
@@ -184,6 +190,7 @@ impl Shard {
                 required.push((after.max(base_seq), through));
             }
         }
+
         let mut tables = Vec::new();
         let mut scratch_paths = Vec::new();
         while !input.is_empty() {
@@ -198,6 +205,7 @@ impl Shard {
                 return Err(stale_error("only a part of one of its memtables is flushed"));
             }
         }
+
         Ok(Checkpoint { position, required, scratch_paths, has_client_data, tables })
     }
 
@@ -217,6 +225,7 @@ impl Shard {
                 }
                 slot_hint = slot + 1;
             }
+
             let window = self.windows.entry(window_ms).or_default();
             // Flushing a sealed memtable asserts that all of the window's earlier data is on disk.
             if window.sealed.iter().any(|memtable| memtable.through >= first_seq) {
@@ -226,6 +235,7 @@ impl Shard {
             memtable.first_seq = memtable.first_seq.min(first_seq);
             memtable.update(&mut self.memtable_bytes, |tables| tables.metrics = metrics);
         }
+
         self.has_client_data |= checkpoint.has_client_data;
         self.applied = checkpoint.position;
         self.checkpoint.through = Some(checkpoint.position.seq);

@@ -40,6 +40,7 @@ impl Shard {
                 applied.deleted_samples = self.delete_samples(entry.seq, tenant, &ids, deletion)?;
             }
         }
+
         self.pending_rows.push(entry.seq, PendingRow::Tombstone(entry.seq));
         self.tombstones.insert(tombstone);
         Ok(applied)
@@ -69,6 +70,7 @@ impl Shard {
         if start_ms > end_ms {
             return Ok(());
         }
+
         let mut deletes = LogDeleteFilter::new(std::slice::from_ref(tombstone))?;
         let first_ms = start_ms.saturating_sub(self.window_len_ms - 1);
         for (window_ms, window) in self.windows.range_mut(first_ms..=end_ms) {
@@ -98,6 +100,7 @@ impl Shard {
         if start_ms > end_ms {
             return Ok(0);
         }
+
         let mut deleted = 0;
         let mut released = Vec::new();
         let mut to_release = Vec::new();
@@ -118,6 +121,7 @@ impl Shard {
                 to_release.extend(released.drain(..).map(|id| (id, *window_ms)));
             }
         }
+
         to_release.into_iter().for_each(|(id, window_ms)| self.registry.release(id, window_ms));
         Ok(deleted)
     }

@@ -38,6 +38,7 @@ impl Shard {
         if !is_new.contains(&true) {
             return Ok(ValidatedBatch { is_empty: true, counts, ..ValidatedBatch::default() });
         }
+
         let tenant_number = self.registry.intern_tenant(tenant);
         let increments = self.sum_new_increments(tenant_number, &batch.series, &is_new)?;
         let mut payload = PayloadWriter::with_capacity(increments.len());
@@ -49,6 +50,7 @@ impl Shard {
             let (state, samples) =
                 delta::add_period_count(totals.latest(), &value, rules.now_ms, idempotency_keys.interval_ms);
             totals.set_validated(state);
+
             match value {
                 SampleValue::Float(_) => counts.samples += 1,
                 SampleValue::Histogram(_) => counts.histograms += 1,
@@ -57,6 +59,7 @@ impl Shard {
                 series.exemplars().iter().filter(|exemplar| rules.rejection_reason(exemplar.t_ms).is_none());
             let exemplars: Vec<Exemplar> = accepted.cloned().collect();
             counts.exemplars += exemplars.len() as u64;
+
             let labels = needs_labels.then_some(&labels);
             payload.write_series(&PayloadSeries {
                 id,
@@ -66,6 +69,7 @@ impl Shard {
                 exemplars: &exemplars,
             });
         }
+
         let new_hashes: Vec<u64> = idempotency_keys
             .hashes
             .iter()
@@ -75,6 +79,7 @@ impl Shard {
             .collect();
         let mut dedup = self.dedup.for_tenant(tenant);
         new_hashes.iter().for_each(|hash| dedup.insert(*hash));
+
         let metadata = batch
             .metadata
             .iter()
@@ -108,6 +113,7 @@ impl Shard {
             let value = value.ok_or_else(|| {
                 Error::Invalid("increments of one series have incompatible value types".to_owned())
             })?;
+
             let slot = self.registry.find(tenant, series.fingerprint, slot_hint);
             let labels = match slot.and_then(|slot| self.registry.labels_at(slot)) {
                 Some(labels) => labels,

@@ -176,6 +176,7 @@ impl PayloadWriter {
         let out = &mut Writer::new(&mut bytes);
         out.u8(VERSION);
         out.str(tenant.as_str());
+
         out.u64(evicted.len() as u64);
         evicted.iter().for_each(|id| out.u64(u64::from(*id)));
         out.u64(self.count);
@@ -184,6 +185,7 @@ impl PayloadWriter {
         for (family, metadata) in metadata {
             encode_metadata(family, metadata, out);
         }
+
         // Omit trailing empty sections, so that older versions with fewer signals can still decode the entry.
         let section_count = events.iter().rposition(|section| !section.is_empty()).map_or(1, |last| last + 1);
         for section in events.iter().take(section_count) {
@@ -240,6 +242,7 @@ impl<'a> PayloadReader<'a> {
                 ));
             }
         };
+
         let tenant =
             Tenant::from_internal_name(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
         let mut evicted = Vec::new();

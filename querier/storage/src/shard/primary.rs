@@ -51,12 +51,14 @@ impl Store {
         if let Some(error) = self.core.wal()?.failure() {
             return Err(error);
         }
+
         let StoreConfig { retention, max_future_ms: future_ms, count_spans, .. } = &self.core.config;
         let retention_ms = retention.class_for(tenant).period_ms;
         let future_ms = *future_ms;
         // Self-monitoring spans produce no span metrics, because deriving them would cause more work to
         // monitor. The spans in an archive are copies, which have already been counted.
         let counts_spans = *count_spans && *tenant != Tenant::self_monitoring() && !tenant.is_archive();
+
         let handle = self.core.handle(shard)?;
         let mut state = handle.state.write();
         state.check_not_fenced()?;

@@ -39,12 +39,14 @@ impl Shard {
         if self.corruption.is_some() {
             return Ok(());
         }
+
         let corruption = self.columns().find_map(MemtableColumns::corruption).cloned();
         if let Some(error) = corruption {
             tracing::error!(shard = self.id.0, %error, "cannot read scratch file; fencing the shard");
             self.corruption = Some(error);
             return Ok(());
         }
+
         let mut file_count = self.columns().filter(|columns| columns.has_file()).count();
         for memtable in self.windows.values_mut().rev().filter_map(|window| window.open.as_mut()) {
             let columns = &memtable.tables.metrics.columns;

@@ -146,6 +146,7 @@ pub(crate) fn list_stored_shards(
         ids.insert(shard);
         cursor.seek(&keys::prefix_end(&keys::state(shard)));
     }
+
     match cursor.status() {
         // The known shards can still be read individually.
         Err(error) if error.is_corruption() && !known.is_empty() => {
@@ -154,6 +155,7 @@ pub(crate) fn list_stored_shards(
         }
         status => status?,
     }
+
     let shards = ids.into_iter().map(|id| read_stored_shard(rocks, id, known.contains(&id)));
     Ok(shards.collect())
 }
@@ -236,6 +238,7 @@ impl StateRows {
     fn read_rows(&self, id: ShardId, meta: ShardMeta) -> Result<Shard, Error> {
         let mut shard = self.shard_from_meta(id, meta);
         let range = |row| (keys::row(id, row), keys::prefix_end(&keys::row(id, row)));
+
         let (from, to) = range(StateRowKind::Series);
         // The tenant of the previous row.
         let mut tenant = 0;
@@ -247,6 +250,7 @@ impl StateRows {
                     Tenant::from_internal_name(name).map_err(|error| Error::corrupt(error.to_string()))?;
                 tenant = shard.registry.intern_tenant(&name);
             }
+
             let slot = shard.registry.insert_encoded(
                 parse_series_id(key)?,
                 tenant,
@@ -259,22 +263,26 @@ impl StateRows {
             }
             Ok(true)
         })?;
+
         let (from, to) = range(StateRowKind::Delta);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             shard.restore_delta(parse_series_id(key)?, decode_delta_row(row)?);
             Ok(true)
         })?;
+
         let (from, to) = range(StateRowKind::Tombstone);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             shard.tombstones.insert(Arc::new(deletes::decode(row_reader(row)?.rest(), parse_seq(key)?)?));
             Ok(true)
         })?;
+
         let (from, to) = range(StateRowKind::Tiering);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             let seq = parse_seq(key)?;
             shard.tiering.insert(seq, cold::entry::decode(row_reader(row)?.rest(), seq)?);
             Ok(true)
         })?;
+
         let (from, to) = range(StateRowKind::Metadata);
         self.rocks.scan::<Error>(keys::STATE, &from, &to, &mut |key, row| {
             let tenant =
@@ -286,6 +294,7 @@ impl StateRows {
             shard.metadata.insert((tenant, family), metadata);
             Ok(true)
         })?;
+
         if let Some(row) = self.rocks.get(keys::STATE, &keys::row(id, StateRowKind::RetryHashes))? {
             shard.dedup.restore(row_reader(&row)?.rest());
         }
@@ -357,9 +366,11 @@ impl StateRows {
         if written.is_empty() {
             return Ok(0);
         }
+
         let bytes = batch.size_bytes();
         wal.sync()?;
         self.rocks.write(batch, true)?;
+
         for (handle, through, base) in written {
             let mut shard = handle.state.write();
             let Shard { registry, pending_rows: rows, .. } = &mut *shard;
@@ -384,6 +395,7 @@ impl StateRows {
         shard.check_not_fenced().ok()?;
         let through = shard.committed.min(shard.applied.seq);
         let size_before = batch.size_bytes();
+
         // Find the last entry that the shard no longer needs once these rows are on disk.
         let memtables = shard.windows.values().flat_map(HeadWindow::memtables);
         let candidate_base =
@@ -396,12 +408,14 @@ impl StateRows {
             Some(epoch) if candidate_base > shard.base.seq => WalPosition { seq: candidate_base, epoch },
             _ => shard.base,
         };
+
         let dedup_row = shard.dedup.updated_row(base.seq, || self.read_dedup_row(shard.id));
         let has_other_changes =
             dedup_row.is_some() || shard.pending_rows.evicted_through(base.seq).next().is_some();
         if base == shard.base && !has_other_changes && shard.can_defer_rows(through) {
             return None;
         }
+
         shard.pending_rows.rows_through(through).for_each(|row| put_row(batch, shard, row));
         for id in shard.pending_rows.evicted_through(base.seq) {
             if shard.registry.get(id).is_none_or(|series| series.has_flag(SeriesFlag::Evicted)) {
@@ -416,6 +430,7 @@ impl StateRows {
         if batch.size_bytes() == size_before && base == shard.base {
             return None;
         }
+
         let (key, value) = encode_meta_row(shard.id, ShardMeta { base, ..ShardMeta::from_shard(shard) });
         batch.put(keys::STATE, &key, &value);
         Some((through, base))

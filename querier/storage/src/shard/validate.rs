@@ -91,6 +91,7 @@ impl ValidationRules {
                 "timestamp {time_ms} ms is out of range; check that its unit is milliseconds"
             ));
         }
+
         if time_ms > now_ms.saturating_add(max_future_ms) {
             let time = format_timestamp(time_ms);
             let max_future_s = max_future_ms / 1000;
@@ -99,6 +100,7 @@ impl ValidationRules {
                  client and the server"
             ));
         }
+
         let horizon = retention_ms.map(|retention| now_ms.saturating_sub(retention));
         horizon.filter(|horizon| time_ms < *horizon).map(|horizon| {
             format!(
@@ -133,12 +135,14 @@ impl Shard {
         if let Some(parts) = batch.idempotency_keys.take() {
             return self.validate_idempotent_batch(tenant, &batch, &parts, rules);
         }
+
         let series = std::mem::take(&mut batch.series);
         let metadata = std::mem::take(&mut batch.metadata);
         let tenant_number = self.registry.intern_tenant(tenant);
         let series_limit = rules.series_quota.map(|quota| {
             (self.registry.active_series_count(tenant_number).saturating_add(quota.remaining), quota)
         });
+
         let accepted_range = rules.accepted_range();
         let lookups = self.look_up_series(tenant_number, &series, &accepted_range)?;
         // Whether a sample before a downsampling cutoff is accepted depends on its labels, so it takes the slow
@@ -146,6 +150,7 @@ impl Shard {
         let raw_from_ms =
             cutoffs.iter().map(|cutoff| cutoff.before_ms).fold(*accepted_range.start(), i64::max);
         let accepted_range = raw_from_ms..=*accepted_range.end();
+
         let mut counts = WriteCounts::default();
         let mut sections = NonSeriesSections::default();
         // Validate the other signals before changing any series, because this can fail.
@@ -162,6 +167,7 @@ impl Shard {
         for hash in context.accepted_hashes {
             context.dedup.insert(hash);
         }
+
         let mut payload = PayloadWriter::with_capacity(series.len());
         let mut samples = Vec::new();
         for ((index, view), lookup) in (0u32..).zip(&series).zip(lookups) {
@@ -205,14 +211,17 @@ impl Shard {
                 }
             }
         }
+
         for (family, metadata) in metadata {
             if self.should_store_metadata(tenant, &family, &metadata) {
                 sections.metadata.push((family, metadata));
             }
         }
+
         counts.add_events(event_counts);
         counts.reasons.truncate(MAX_REASONS);
         counts.series = self.registry.active_series_count(tenant_number);
+
         let is_empty = payload.is_empty()
             && sections.metadata.is_empty()
             && sections.events.iter().all(|section| section.is_empty());

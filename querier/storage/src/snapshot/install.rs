@@ -86,6 +86,7 @@ impl Store {
         self.recovery.remove_shard(shard)?;
         // Another replica can have a generation with the same manifest entry but different blocks.
         core.cache.invalidate();
+
         let mut installer = SnapshotInstaller::begin(core, shard, origin)?;
         let result = installer.read_chunks(chunks).and_then(|()| installer.finish(position, previous_epoch));
         if result.is_err() {
@@ -93,6 +94,7 @@ impl Store {
             self.recovery.remove_shard(shard)?;
             return result;
         }
+
         // The cluster may rely on this replica as soon as the install returns. State rows can be lost, so
         // record the shard in the ledger too.
         self.ledger.write_change()
@@ -185,6 +187,7 @@ impl<'a> SnapshotInstaller<'a> {
             ItemKind::ColdFile => return self.add_cold_file(key, value),
             ItemKind::State | ItemKind::Index | ItemKind::Data => {}
         }
+
         let mut pair = (key.to_vec(), value.to_vec());
         if matches!(item, ItemKind::Index | ItemKind::Data) {
             let (class, _) = key.split_first().ok_or_else(|| Error::corrupt("snapshot has an empty key"))?;
@@ -192,6 +195,7 @@ impl<'a> SnapshotInstaller<'a> {
             pair.0[0] =
                 *local_id.ok_or_else(|| Error::corrupt("snapshot uses an undeclared retention class"))?;
         }
+
         let prefix = keys::state(self.shard);
         match item {
             ItemKind::State if !key.starts_with(&prefix) => {
@@ -236,6 +240,7 @@ impl<'a> SnapshotInstaller<'a> {
             }
             ItemKind::Entry | ItemKind::Class | ItemKind::ColdFile => {}
         }
+
         self.buffered_bytes += key.len() + value.len();
         if self.buffered_bytes >= MAX_BUFFERED_BYTES { self.ingest() } else { Ok(()) }
     }
@@ -299,6 +304,7 @@ impl<'a> SnapshotInstaller<'a> {
             if pairs.is_empty() {
                 continue;
             }
+
             self.file_count += 1;
             let path: PathBuf = dir.join(format!("install-{}-{}.sst", self.shard, self.file_count));
             let mut file = self.core.rocks.sst_writer(family, &path)?;
@@ -306,6 +312,7 @@ impl<'a> SnapshotInstaller<'a> {
             file.finish()?;
             self.core.rocks.ingest(family, &[path])?;
         }
+
         let mut batch = self.core.rocks.batch();
         self.rows.drain(..).for_each(|(key, value)| batch.put(keys::STATE, &key, &value));
         self.core.rocks.write(batch, true)?;
@@ -318,9 +325,11 @@ impl<'a> SnapshotInstaller<'a> {
         if let Some(handle) = &self.handle {
             return Ok(Arc::clone(handle));
         }
+
         self.ingest()?;
         let meta = self.meta.ok_or_else(|| Error::corrupt("snapshot is missing the shard's meta row"))?;
         let mut shard = self.core.state_rows.load(self.shard, meta)?;
+
         let mut manifest = self.core.read_manifest(&self.generations)?;
         if !self
             .generations
@@ -333,6 +342,7 @@ impl<'a> SnapshotInstaller<'a> {
             ));
         }
         shard.manifest = manifest.live.remove(&self.shard).unwrap_or_default();
+
         self.core.wal()?.write_control(RecordKind::Reset, self.shard, meta.base)?;
         let handle = ShardHandle::new(shard);
         self.core.shards.insert(Arc::clone(&handle));
@@ -357,12 +367,14 @@ impl<'a> SnapshotInstaller<'a> {
                 reached.seq, reached.epoch, position.seq, position.epoch
             )));
         }
+
         let meta = {
             let mut state = handle.state.write();
             state.epoch = state.epoch.max(previous_epoch.unwrap_or_default());
             state.committed = state.committed.max(position.seq);
             ShardMeta::from_shard(&state)
         };
+
         let mut batch = self.core.rocks.batch();
         let (key, value) = encode_meta_row(self.shard, meta);
         batch.put(keys::STATE, &key, &value);

@@ -123,6 +123,7 @@ impl Store {
         // Shard removal takes the same locks, so this handle matches the rows that are read below.
         let handle = core.handle(shard)?;
         let pin = core.locks.pin();
+
         let mut ranges = VecDeque::new();
         let mut cold_files = VecDeque::new();
         let mut buffer = Vec::new();
@@ -131,11 +132,13 @@ impl Store {
             state.check_not_fenced()?;
             // Do not propagate lost or unreadable data to another replica.
             core.corruptions.shard_error(shard).map_or(Ok(()), Err)?;
+
             let seq = state.committed.min(state.applied.seq).max(state.base.seq);
             for class in non_default_classes(&state) {
                 let name = core.classes.name(class).unwrap_or_default();
                 encode_item(&mut buffer, ItemKind::Class, &[class], name.as_bytes());
             }
+
             for (window_ms, manifest) in &state.manifest {
                 for entry in manifest {
                     let generation = entry.generation(*window_ms);
@@ -150,9 +153,11 @@ impl Store {
                     }
                 }
             }
+
             let epoch = core.wal_epoch_at(shard, seq).unwrap_or(state.base.epoch);
             (WalPosition { seq, epoch }, state.base)
         };
+
         let prefix = keys::state(shard);
         let rows =
             core.rocks.scan::<Error>(keys::STATE, &prefix, &keys::prefix_end(&prefix), &mut |key, value| {
@@ -160,6 +165,7 @@ impl Store {
                 Ok(true)
             });
         core.state_rows.health.observe(rows)?;
+
         let sender = SnapshotSender {
             core: Arc::clone(core),
             pin: Some(pin),
@@ -190,6 +196,7 @@ impl Store {
         let pin = Some(core.locks.pin());
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
         let Some(epoch) = core.wal_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
+
         let (buffer, ranges, cold_files, known_cold_files) = Default::default();
         let sender = SnapshotSender {
             core,
@@ -218,6 +225,7 @@ impl Store {
             LogBlockVersion::V2 => LOG_BLOCKS_V2_SINCE,
         };
         let has_downsampling = self.core.writes_downsampled();
+
         let state = handle.state.read();
         let formats = state.manifest.values().flatten().flat_map(|entry| {
             [
@@ -230,6 +238,7 @@ impl Store {
                 entry.cold.map(|_| COLD_TIER_SINCE),
             ]
         });
+
         // Unflushed profiles are in the snapshot's WAL entries.
         let mut memtables = state.windows.values().flat_map(|window| window.memtables());
         let head_format =
@@ -239,6 +248,7 @@ impl Store {
             .any(|decision| decision.source == RandomnessSource::IdHash)
             .then_some(HASHED_SAMPLING_SINCE);
         let tiering_format = state.tiering.iter().next().map(|_| COLD_TIER_SINCE);
+
         Ok(formats
             .flatten()
             .chain(head_format)
@@ -335,6 +345,7 @@ impl SnapshotSender {
                 }
                 Ok(true)
             });
+
             self.check_shard_intact()?;
             result?;
             if let Some(key) = resume_key {
@@ -342,12 +353,14 @@ impl SnapshotSender {
             }
             return Ok(true);
         }
+
         if self.after >= self.last {
             self.check_shard_intact()?;
             // Downloads can take hours, and a pin stops WAL trimming and retention for all shards.
             self.pin = None;
             return self.add_cold_file();
         }
+
         let result = core.wal()?.entries(self.handle.id, self.after, CHUNK_BYTES);
         self.check_shard_intact()?;
         let entries = result?.ok_or_else(|| Error::corrupt("WAL was trimmed during a snapshot"))?;
@@ -358,6 +371,7 @@ impl SnapshotSender {
             out.u64(entry.epoch.0);
             encode_item(&mut self.buffer, ItemKind::Entry, &key, &entry.payload);
         }
+
         match entries.last() {
             Some(last) => self.after = last.seq,
             None => return Err(Error::corrupt("committed entries are missing from the WAL")),

@@ -21,6 +21,7 @@ pub(super) fn check_spans(stored: &StoredTenant<'_>) -> Result<u64, Error> {
         let start_ms =
             stored.window_ms.saturating_add(stored.window_len_ms.saturating_mul(i64::from(window_index)));
         let range = start_ms..start_ms.saturating_add(stored.window_len_ms);
+
         reader.scan_span_blocks(compacted_index, 0, u64::MAX, &mut |spans| {
             count += spans.len() as u64;
             match spans.iter().find(|span| !range.contains(&span.start_ms())) {
@@ -46,6 +47,7 @@ pub(super) fn check_trace_index(stored: &StoredTenant<'_>) -> Result<(), Error> 
             .try_into()
             .map(TraceId)
             .map_err(|_| Error::corrupt("malformed trace ID in the trace index"))?;
+
         for number in traces.take_first_blocks()? {
             if manifest_entry.is_compacted
                 && number / BLOCKS_PER_WINDOW >= u32::from(manifest_entry.window_count)
@@ -54,6 +56,7 @@ pub(super) fn check_trace_index(stored: &StoredTenant<'_>) -> Result<(), Error> 
                     "index entry for trace {id} points outside the generation's windows"
                 )));
             }
+
             if !blocks.contains_key(&number) {
                 if blocks.len() >= MAX_CACHED_BLOCKS {
                     blocks.clear();

@@ -29,6 +29,7 @@ impl CompactionWriter<'_, '_> {
         let mut block_counts = vec![0u32; usize::from(self.plan.windows)];
         let mut readers = Vec::new();
         let mut long_spans = BTreeSet::new();
+
         for generation in &shard_sources.sources {
             let reader = GenerationReader::new(
                 core.read_context(),
@@ -47,6 +48,7 @@ impl CompactionWriter<'_, '_> {
             })?;
             readers.push((*generation, reader, Vec::<BlockRemap>::new()));
         }
+
         let windows = self.plan.source_windows(readers.iter().map(|source| source.0), core.config.window_ms);
         for (window, source_index, source_window) in windows {
             let (generation, reader, remaps) = &mut readers[source_index];
@@ -55,6 +57,7 @@ impl CompactionWriter<'_, '_> {
                     "source generation has spans outside the windows being compacted",
                 ));
             };
+
             let first_number = window as u32 * BLOCKS_PER_WINDOW + *block_count;
             let compacted_index = generation.1.is_compacted.then_some(source_window);
             let (from, to) = reader.block_range(KeySection::Spans, compacted_index);
@@ -68,11 +71,13 @@ impl CompactionWriter<'_, '_> {
                 start_ms,
                 until_ms,
             );
+
             let mut put = |number, encoded: block::EncodedBlock| {
                 self.index.put_block(&prefix, KeySection::SpanFilters, number, encoded.filter)?;
                 self.data.put_block(&prefix, KeySection::Spans, number, encoded.block)?;
                 CompactionWriter::throttle(&mut self.index, &mut self.data, self.throttle_fn)
             };
+
             let count = if sampling.is_empty() {
                 let mut count = 0;
                 reader.source()?.scan(keys::DATA, &from, &to, &mut |key, block| {
@@ -96,6 +101,7 @@ impl CompactionWriter<'_, '_> {
                 remaps.push(sampled.remap);
                 sampled.block_count
             };
+
             if *block_count + count >= BLOCKS_PER_WINDOW {
                 return Err(Error::Invalid(format!(
                     "cannot compact a window with {BLOCKS_PER_WINDOW} or more span blocks"
@@ -103,11 +109,13 @@ impl CompactionWriter<'_, '_> {
             }
             *block_count += count;
         }
+
         let mut sources = Vec::new();
         for (generation, reader, remaps) in readers {
             let source = core.read_context().source(shard_sources.handle.id, generation);
             sources.push((TraceIndexCursor::new(source, reader.prefix())?, remaps));
         }
+
         if !sources.is_empty() {
             self.compact_rollups(shard_sources, tenant, &prefix)?;
         }
@@ -117,6 +125,7 @@ impl CompactionWriter<'_, '_> {
         for long_span in long_spans {
             self.index.put(long_span.key(&prefix), Vec::new());
         }
+
         self.merge_trace_indexes(&prefix, sources)
     }
 
@@ -134,6 +143,7 @@ impl CompactionWriter<'_, '_> {
             for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
                 merger.add(&reader, window_index)?;
             }
+
             if merger.is_incomplete() {
                 // Without a roll-up, queries count and deduplicate the spans themselves. That is not possible
                 // after sampling has dropped spans, so build the missing roll-up in that case.
@@ -143,6 +153,7 @@ impl CompactionWriter<'_, '_> {
                 }
                 merger.add_missing_counts(self.build_missing_rollup(shard_sources, tenant, window)?);
             }
+
             for (level, encoded) in merger.encode().into_iter().enumerate() {
                 if let Some(encoded) = encoded {
                     self.data.put(rollup::rollup_key(prefix, window as u16, level), encoded);
@@ -177,12 +188,14 @@ impl CompactionWriter<'_, '_> {
                 next = source.peek_id().into_iter().chain(next).min();
             }
             let Some(id) = next else { return Ok(()) };
+
             // A trace that sampling dropped keeps its index entry, with an empty block list.
             let mut value = Vec::new();
             for (source, remaps) in &mut sources {
                 if source.peek_id().as_ref() != Some(&id) {
                     continue;
                 }
+
                 let mut rewritten_windows = BTreeSet::new();
                 let mut blocks = Vec::new();
                 for first_block in source.take_first_blocks()? {
@@ -198,15 +211,18 @@ impl CompactionWriter<'_, '_> {
                         }
                     }
                 }
+
                 let trace = <[u8; 16]>::try_from(&id[..]).map(TraceId).unwrap_or_default();
                 for source_window in rewritten_windows {
                     if let Some(BlockRemap::Rewritten(first_blocks)) = remaps.get(source_window as usize) {
                         blocks.extend(first_blocks.get(&trace).into_iter().flatten());
                     }
                 }
+
                 blocks.sort_unstable();
                 blocks.into_iter().for_each(|number| ByteWriter::new(&mut value).u64(u64::from(number)));
             }
+
             let mut key = keys::section(prefix, KeySection::Traces);
             key.extend_from_slice(&id);
             self.index.put(key, value);

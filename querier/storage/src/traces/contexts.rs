@@ -64,11 +64,13 @@ impl StoreReader {
     ) -> Result<(), Error> {
         let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
         let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
+
         let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
             self.collect_span_sources(handle, range, (start_ns, end_ns), None, None, &mut windows)?;
         }
+
         let mut visited = BTreeSet::new();
         for source in windows.values().flatten() {
             let (handle, generation, window_index) = match source {
@@ -80,6 +82,7 @@ impl StoreReader {
                 // Pending sampling is ignored, so the contexts of dropped traces are still listed.
                 SpanSource::Disk(handle, generation, window_index, _) => (handle, generation, window_index),
             };
+
             let reader = self.generation_reader(*generation, handle.id);
             let cached = reader.cached_span_contexts(*window_index)?;
             if cached.min_ns >= start_ns && cached.max_ns <= end_ns {
@@ -92,6 +95,7 @@ impl StoreReader {
                     .for_each(|[resource, scope]| visit(resource.as_message_ref(), scope.as_message_ref()));
                 continue;
             }
+
             let (from, to) = reader.block_range(keys::KeySection::Spans, *window_index);
             reader.scan(keys::DATA, &from, &to, &mut |_, block| {
                 self.check_cancel()?;
@@ -99,11 +103,13 @@ impl StoreReader {
                 if bounds.max_ns < start_ns || bounds.min_ns > end_ns {
                     return Ok(true);
                 }
+
                 if spans::is_legacy(block) || bounds.min_ns < start_ns || bounds.max_ns > end_ns {
                     self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
                     visit_record_contexts(&spans::decode(block)?, (start_ns, end_ns), visit);
                     return Ok(true);
                 }
+
                 for context in block::decode_contexts(block)? {
                     let bytes = context.resource.len() + context.scope.len();
                     self.bytes_read.fetch_add(bytes as u64, Ordering::Relaxed);
@@ -122,6 +128,7 @@ impl GenerationReader<'_> {
     fn cached_span_contexts(&self, window_index: Option<u16>) -> Result<Arc<CachedSpanContexts>, Error> {
         let mut key = self.cache_key(CacheKeyKind::SpanContexts);
         key.number(window_index.map_or(u64::MAX, u64::from));
+
         self.cache.span_contexts(key.finish(), || {
             let (from, to) = self.block_range(keys::KeySection::Spans, window_index);
             let mut found = BTreeSet::new();
@@ -130,6 +137,7 @@ impl GenerationReader<'_> {
             self.scan(keys::DATA, &from, &to, &mut |_, block| {
                 let bounds = spans::bounds(block)?;
                 (min_ns, max_ns) = (min_ns.min(bounds.min_ns), max_ns.max(bounds.max_ns));
+
                 let mut add = |resource: RawMessageRef<'_>, scope: RawMessageRef<'_>| {
                     found.insert([resource, scope].map(RawMessage::new));
                 };
@@ -143,6 +151,7 @@ impl GenerationReader<'_> {
                 }
                 Ok(true)
             })?;
+
             let mut hasher = Xxh3::new();
             let hashes = found.iter().flatten().map(|message: &RawMessage| message.hash.to_le_bytes());
             hashes.for_each(|hash| hasher.update(&hash));

@@ -28,6 +28,7 @@ impl GenerationReader<'_> {
         if first_blocks.is_empty() {
             return Ok(());
         }
+
         let mut is_found = false;
         let mut first_blocks = ByteReader::new(&first_blocks);
         while !first_blocks.is_empty() {
@@ -36,6 +37,7 @@ impl GenerationReader<'_> {
                 visit(spans)
             })?;
         }
+
         match is_found {
             true => Ok(()),
             false => Err(self.report_corruption(format!(
@@ -61,6 +63,7 @@ impl GenerationReader<'_> {
                 blocks.entry(first_blocks.u32()?).or_default().insert(*id);
             }
         }
+
         for (number, ids) in blocks {
             let stored = self.required_block(keys::DATA, KeySection::Spans, number)?;
             let (spans, continuing_trace) = self.attribute_corruption(spans::decode_traces(&stored, &ids))?;
@@ -119,6 +122,7 @@ impl GenerationReader<'_> {
                 }
             }
         }
+
         let mut numbers = Vec::new();
         let indexed = pending.clone();
         while let Some(number) = pending.pop_first() {
@@ -169,6 +173,7 @@ impl GenerationReader<'_> {
         if !predicate.has_attributes() {
             return Ok(None);
         }
+
         let mut key = self.cache_key(CacheKeyKind::SpanFilters);
         let key = key.number(window_index.map_or(u64::MAX, u64::from)).finish();
         let filters = self.cache.span_filters(key, || {
@@ -183,6 +188,7 @@ impl GenerationReader<'_> {
             filters.is_incomplete = filters.iter().next().is_none() && self.has_spans(window_index)?;
             Ok::<_, Error>(filters)
         })?;
+
         let found = filters.iter().filter(|(_, filter)| predicate.may_match(filter)).map(|(block, _)| block);
         Ok((!filters.is_incomplete).then(|| found.collect()))
     }

@@ -65,6 +65,7 @@ impl StoreReader {
         let (start_ns, end_ns) = scan.time_range();
         let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
         let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
+
         let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
@@ -77,6 +78,7 @@ impl StoreReader {
                 &mut windows,
             )?;
         }
+
         while let Some((window_ms, sources)) =
             if prefers_oldest { windows.pop_first() } else { windows.pop_last() }
         {
@@ -114,6 +116,7 @@ impl DistinctSpanScan<'_> {
         if start_ns.max(first_ns) > end_ns.min(last_ns) {
             return Ok(());
         }
+
         let is_sampled = match sources.first() {
             Some(SpanSource::Disk(handle, ..)) => {
                 let sampled_until_ms = reader.lock_shard(handle)?.tombstones.sampled_until(&reader.tenant);
@@ -121,6 +124,7 @@ impl DistinctSpanScan<'_> {
             }
             _ => false,
         };
+
         if let Some(resolution) = predicate.rollup_resolution()
             && !is_sampled
             && start_ns <= first_ns
@@ -132,12 +136,14 @@ impl DistinctSpanScan<'_> {
             }
             return self.visit_records(&counted.head_spans, &mut DuplicateFilter::default());
         }
+
         let mut duplicates = reader.duplicate_filter(sources, predicate.trace_ids())?;
         let mut sources: Vec<&SpanSource<'_>> = sources.iter().collect();
         // Later sources tend to have newer spans. After sampling, the oldest copy of a span has its weight.
         if !is_sampled && !self.visitor.prefers_oldest() {
             sources.reverse();
         }
+
         for source in sources {
             if self.is_finished {
                 break;
@@ -173,6 +179,7 @@ impl DistinctSpanScan<'_> {
         if spans::is_legacy(bytes) {
             return self.visit_records(&spans::decode(bytes)?, duplicates);
         }
+
         let mut block = LazySpanBlock::read(bytes)?;
         let trace_ids = self.predicate.trace_ids();
         let mut rows: Vec<u32> = Vec::with_capacity(block.rows());
@@ -190,17 +197,20 @@ impl DistinctSpanScan<'_> {
                 }
             }
         }
+
         let shared_spans = block.spans(&shared_rows)?;
         let copies = shared_rows.iter().zip(&shared_spans).filter(|(_, span)| !duplicates.insert(span));
         let copies: Vec<u32> = copies.map(|(row, _)| *row).collect();
         if !copies.is_empty() {
             rows.retain(|row| copies.binary_search(row).is_err());
         }
+
         let (min_ns, max_ns) = block.start_range();
         if !rows.is_empty() && (min_ns < start_ns || max_ns > end_ns) {
             let times = block.start_times()?;
             rows.retain(|row| (start_ns..=end_ns).contains(&times[*row as usize]));
         }
+
         if rows.is_empty() { Ok(()) } else { self.emit(DistinctSpans::Block(Box::new(block), rows)) }
     }
 

@@ -78,6 +78,7 @@ impl StoreReader {
                 generations.push((*generation, self.generation_reader(*generation, handle.id)));
             }
         }
+
         if sources.len() == 1 && !generations.iter().any(|(_, reader)| reader.is_compacted()) {
             return Ok(filter);
         }
@@ -85,6 +86,7 @@ impl StoreReader {
             filter.shared_traces.extend(ids.iter().copied());
             return Ok(filter);
         }
+
         for (_, reader) in generations.iter().filter(|(_, reader)| reader.is_compacted()) {
             filter.shared_traces.extend(reader.scattered_traces()?.iter().copied());
         }
@@ -92,6 +94,7 @@ impl StoreReader {
         if let Some(shared) = self.traces_in_several_generations(&generations, sources)? {
             filter.shared_traces.extend(shared.iter().copied());
         }
+
         for source in sources {
             let SpanSource::Head(_, snapshot) = source else { continue };
             for id in snapshot.trace_ids() {
@@ -120,10 +123,12 @@ impl StoreReader {
         if smaller.is_empty() {
             return Ok(None);
         }
+
         let mut key = largest.cache_key(CacheKeyKind::SharedTraces);
         for (generation, _) in smaller {
             key.generation(source.shard(), generation);
         }
+
         let load = || -> Result<Vec<TraceId>, Error> {
             let mut ids: HashSet<TraceId> = HashSet::default();
             let mut shared = Vec::new();
@@ -131,6 +136,7 @@ impl StoreReader {
                 self.check_cancel()?;
                 reader.visit_trace_ids(&mut |id| shared.extend(ids.replace(id)))?;
             }
+
             if ids.len() as u64 * SPANS_PER_INDEX_LOOKUP > entry.records[Signal::Traces] {
                 largest.visit_trace_ids(&mut |id| shared.extend(ids.take(&id)))?;
                 return Ok(shared);

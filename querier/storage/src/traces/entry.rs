@@ -40,6 +40,7 @@ impl EventSignal for TraceSignal {
         if !rules.counts_spans {
             return Ok(SectionChunks(vec![spans]));
         }
+
         let mut hasher = Xxh3::new();
         [&spans, receipts.bytes()].into_iter().for_each(|bytes| hasher.update(bytes));
         let hash = hasher.digest();
@@ -51,6 +52,7 @@ impl EventSignal for TraceSignal {
             return Ok(SectionChunks::default());
         }
         context.accepted_hashes.push(hash);
+
         let mut metadata = EntryMetadata::CountSpans(hash).encode();
         metadata.extend_from_slice(receipts.bytes());
         Ok(match spans {
@@ -72,6 +74,7 @@ impl EventSignal for TraceSignal {
                 Some(EntryMetadata::BatchHashes(hashes)) => context.record_part_hashes(hashes.into_iter()),
                 Some(EntryMetadata::Internal | EntryMetadata::Unknown) | None => {}
             }
+
             let span_contexts = read_span_contexts(section)?;
             let spans = SpansView::read(section)?.collect::<Result<Vec<_>, CodecError>>()?;
             let window_len_ms = context.window_len_ms();

@@ -35,6 +35,7 @@ impl FlushWriter {
         {
             return Ok(());
         }
+
         let mut number = 0;
         let mut put = |block| {
             self.put_data(keys::block(prefix, KeySection::FailedSpans, number), block);
@@ -43,6 +44,7 @@ impl FlushWriter {
         if error_spans.is_empty() {
             put(Vec::new());
         }
+
         let mut first = 0;
         let mut bytes = 0;
         for (end, span) in (1..).zip(error_spans) {
@@ -84,6 +86,7 @@ impl CompactionWriter<'_, '_> {
             if !reader.has_block(KeySection::FailedSpans, window_index)? {
                 return Ok(());
             }
+
             has_any = true;
             let (from, to) = reader.block_range(KeySection::FailedSpans, window_index);
             if sampling.is_empty() {
@@ -101,6 +104,7 @@ impl CompactionWriter<'_, '_> {
                 write_sampled_blocks(&reader, (&from, &to), &sampling, 0, &mut put)?;
             }
         }
+
         if has_any && blocks.is_empty() {
             blocks.push(Vec::new());
         }

@@ -37,6 +37,7 @@ impl StoreReader {
         let Some((_, rollups)) = self.window_rollups(sources, resolution)?.pop_first() else {
             return Ok(None);
         };
+
         for source in sources {
             let SpanSource::Disk(handle, generation, window_index, sampling) = source else { continue };
             let reader = self.generation_reader(*generation, handle.id);
@@ -54,6 +55,7 @@ impl StoreReader {
     ) -> Result<bool, Error> {
         let mut key = reader.cache_key(CacheKeyKind::RollupMismatch);
         let key = key.number(window_index.map_or(u64::MAX, u64::from)).finish();
+
         let mismatches = self.core.cache.positions(key, || {
             let (from, to) = reader.block_range(KeySection::Spans, window_index);
             let mut mismatches = RoaringBitmap::new();

@@ -41,12 +41,14 @@ impl FlushWriter {
         let mut bytes = 0;
         let mut number = 0;
         let mut boundary = BoundaryFlags::default();
+
         for trace in order_by_root(all) {
             traces.push((trace[0].trace_id, number));
             for (span, remaining) in trace.iter().copied().zip((0..trace.len()).rev()) {
                 bytes += span.estimated_size();
                 block.push(span);
                 long_spans.extend(span.long_span());
+
                 // End a block at a trace boundary, unless a large trace makes it twice the target size.
                 if bytes
                     >= if remaining == 0 { spans::TARGET_BLOCK_BYTES } else { 2 * spans::TARGET_BLOCK_BYTES }
@@ -65,10 +67,12 @@ impl FlushWriter {
         if !block.is_empty() {
             self.put_block(prefix, number, &block, boundary, &mut error_spans)?;
         }
+
         self.write_error_spans(prefix, &error_spans, all.len())?;
         for long_span in long_spans {
             self.put_index(long_span.key(prefix), Vec::new());
         }
+
         traces.sort_unstable();
         for (id, first_block) in traces {
             let mut value = Vec::new();
@@ -115,6 +119,7 @@ impl FlushWriter {
                 }
             }
         }
+
         let counts = maintained_rollup.unwrap_or(builder.rollup());
         let levels = rollup::encode_levels(counts, spans.len() as u64, existing.has_spans);
         for (level, encoded) in levels.into_iter().enumerate() {

@@ -102,6 +102,7 @@ impl StoreReader {
                 }
                 found.len() < MAX_LONG_TRACES
             };
+
             let generations = {
                 let shard = self.lock_shard(handle)?;
                 if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
@@ -115,11 +116,13 @@ impl StoreReader {
                 }
                 self.intact_span_generations(&shard)
             };
+
             for generation in self.generations_with_long_spans(handle.id, generations)?.into_iter().rev() {
                 if generation.0 <= (range.1 / 1_000_000) as i64 {
                     self.generation_reader(generation, handle.id).scan_long_spans(range.0, &mut add)?;
                 }
             }
+
             if found.len() >= MAX_LONG_TRACES {
                 return Err(Error::Invalid(format!(
                     "at least {MAX_LONG_TRACES} traces of one shard have a span longer than an hour \
@@ -162,6 +165,7 @@ impl StoreReader {
         for generation in &generations {
             key.generation(shard, generation);
         }
+
         let positions = self.core.cache.positions(key.finish(), || {
             let mut positions = RoaringBitmap::new();
             for (position, generation) in (0u32..).zip(&generations) {
@@ -172,6 +176,7 @@ impl StoreReader {
             }
             Ok::<_, Error>(positions)
         })?;
+
         Ok(positions.iter().filter_map(|position| generations.get(position as usize).copied()).collect())
     }
 }

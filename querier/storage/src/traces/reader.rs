@@ -72,6 +72,7 @@ impl StoreReader {
             spans.retain(|span| self.is_visible(span.start_ns, start_ns, end_ns));
             if spans.is_empty() { Ok(()) } else { visit(spans) }
         };
+
         for handle in self.handles.iter() {
             let (head, generations) = {
                 let shard = self.lock_shard(handle)?;
@@ -89,6 +90,7 @@ impl StoreReader {
                         }
                     }
                 }
+
                 let generations =
                     self.generations(&shard, range, |entry| entry.records[Signal::Traces] > 0)?;
                 let with_sampling = |generation: (i64, ManifestEntry)| {
@@ -96,6 +98,7 @@ impl StoreReader {
                 };
                 (head, generations.into_iter().map(with_sampling).collect::<Vec<_>>())
             };
+
             // The shard lock is released here, so the visitor does not block writes.
             visit(head)?;
             for (generation, sampling) in generations {
@@ -133,12 +136,14 @@ impl StoreReader {
     pub fn is_sampled_out(&self, id: &TraceId, start_ns: u64, end_ns: u64) -> Result<bool, Error> {
         let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
         let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(false) };
+
         for handle in self.handles.iter() {
             let generations: Vec<_> = {
                 let shard = self.lock_shard(handle)?;
                 let all = self.generations(&shard, range, |_| true)?.into_iter();
                 all.map(|generation| (generation, self.pending_sampling(&shard, generation))).collect()
             };
+
             for (generation, sampling) in generations {
                 let reader = self.generation_reader(generation, handle.id);
                 let first_blocks = reader.get(keys::INDEX, &keys::trace(reader.prefix(), id))?;
@@ -169,17 +174,20 @@ impl StoreReader {
     ) -> Result<(), Error> {
         let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
         let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
+
         let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
             self.collect_span_sources(handle, range, (start_ns, end_ns), None, None, &mut windows)?;
         }
+
         // Newest first.
         while let Some((_, sources)) = windows.pop_last() {
             let may_have_duplicates =
                 |source: &SpanSource<'_>| matches!(source, SpanSource::Disk(_, _, Some(_), _));
             let mut deduplicator =
                 SpanDeduplicator::new(sources.len() > 1 || sources.iter().any(may_have_duplicates));
+
             for source in sources {
                 let mut visit_spans = |spans: Vec<SpanRecord>| -> Result<bool, Error> {
                     self.check_cancel()?;
@@ -187,6 +195,7 @@ impl StoreReader {
                         spans.iter().filter(|span| self.is_visible(span.start_ns, start_ns, end_ns));
                     Ok(!visible.any(|span| deduplicator.insert(span) && visit(span).is_break()))
                 };
+
                 let mut should_continue = true;
                 match source {
                     SpanSource::Head(_, snapshot) => should_continue = visit_spans(snapshot.decode())?,
@@ -238,6 +247,7 @@ impl StoreReader {
                     .push(SpanSource::Disk(handle, generation, None, sampling));
                 continue;
             }
+
             // A compacted generation stores the spans of each window separately.
             let window_len_ms = self.core.config.window_ms;
             for window_index in 0..generation.1.window_count {
@@ -253,6 +263,7 @@ impl StoreReader {
                 }
             }
         }
+
         let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(()) };
         for (window_ms, window) in self.overlapping_windows(&shard.windows, range) {
             let is_on_disk = windows
@@ -266,6 +277,7 @@ impl StoreReader {
                 windows.entry(window_ms).or_default().push(SpanSource::HeadRollup(handle, Arc::new(rollup)));
                 continue;
             }
+
             let mut snapshot = HeadSnapshot::default();
             for memtable in window.memtables() {
                 let Some(table) = memtable.tables.traces.spans.get(&tenant) else { continue };

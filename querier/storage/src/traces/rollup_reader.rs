@@ -63,6 +63,7 @@ impl StoreReader {
         if rollups.is_empty() {
             return Ok(None);
         }
+
         let mut head_spans: Vec<SpanRecord> = snapshots.into_iter().flat_map(HeadSnapshot::decode).collect();
         if !head_spans.is_empty() {
             let ids = head_spans.iter().map(|span| span.trace_id).collect();

@@ -57,6 +57,7 @@ pub(super) fn write_sampled_blocks(
                 first_blocks.entry(id).or_insert_with(Vec::new).push(number);
             }
             continuing_trace = retained.continuing_trace();
+
             let (block, duplicates) = retained.encode()?;
             dropped_spans += duplicates;
             put(number, block)?;
@@ -65,6 +66,7 @@ pub(super) fn write_sampled_blocks(
         *retained = RetainedSpans::default();
         Ok(())
     };
+
     let mut retained = RetainedSpans::default();
     reader.scan(keys::DATA, from, to, &mut |_, block| {
         if !block.is_empty() {
@@ -77,6 +79,7 @@ pub(super) fn write_sampled_blocks(
         }
     })?;
     write(&mut retained)?;
+
     Ok(SampledBlocks { remap: BlockRemap::Rewritten(first_blocks), block_count, dropped_spans })
 }
 
@@ -98,6 +101,7 @@ impl CompactionWriter<'_, '_> {
                 builder.add(span);
             }
         };
+
         for (reader, window_index, _) in self.window_readers(shard_sources, tenant, window) {
             if reader.rollup(window_index, FINEST_LEVEL)?.is_none() {
                 reader.scan_span_blocks(window_index, 0, u64::MAX, &mut |spans| {
@@ -125,6 +129,7 @@ impl CompactionWriter<'_, '_> {
             let window_index = window
                 .checked_sub(first_window)
                 .filter(|index| *index < usize::from(generation.1.window_count))?;
+
             let reader = GenerationReader::new(
                 self.core.read_context(),
                 &self.cache,

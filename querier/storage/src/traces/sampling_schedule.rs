@@ -54,6 +54,7 @@ impl Store {
         let handle = core.handle(shard)?;
         // Prevents the removal of the generations that are read below.
         let _read_guard = self.compactor.read_guard();
+
         let mut ranges: BTreeMap<i64, Vec<_>> = BTreeMap::new();
         {
             let state = handle.state.read();
@@ -67,6 +68,7 @@ impl Store {
                 ranges.entry(start_ms).or_default().extend(with_spans.map(|entry| (*window_ms, *entry)));
             }
         }
+
         empty_ranges
             .retain(|(cached_shard, start_ms), _| *cached_shard != shard || ranges.contains_key(start_ms));
         let mut found = BTreeMap::new();
@@ -79,6 +81,7 @@ impl Store {
             if core.corruptions.has_corruption_in(shard, start_ms, last_ms.saturating_add(1)) {
                 continue;
             }
+
             let shard_sources = ShardSources { handle: Arc::clone(&handle), sources, tombstones: Vec::new() };
             let mut tenants = shard_sources.tenants(core)?;
             let state = handle.state.read();
@@ -89,6 +92,7 @@ impl Store {
             if tenants.is_empty() {
                 empty_ranges.insert((shard, start_ms), fingerprint);
             }
+
             for tenant in tenants {
                 // The start of the range may already be sampled.
                 let unsampled_from_ms = sampled_until(&tenant).map(|until_ms| until_ms.saturating_add(1));
@@ -185,6 +189,7 @@ impl Store {
                 decision.keep(unflushed_traces);
             }
         }
+
         let payload = deletes::sampling_payload(tenant, range, &decision);
         self.validate_tombstone(shard, payload, TombstoneSet::can_add_sampling)
     }

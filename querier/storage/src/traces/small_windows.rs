@@ -46,6 +46,7 @@ impl CachedSpanWindow {
             if block.is_empty() {
                 return Ok(true);
             }
+
             stored_bytes += block.len();
             is_cacheable = stored_bytes <= MAX_STORED_BYTES && !spans::is_legacy(block);
             if is_cacheable {
@@ -102,11 +103,13 @@ impl StoreReader {
         {
             return Ok(false);
         }
+
         let reader = self.generation_reader(*generation, handle.id);
         let candidates = reader.candidate_blocks(predicate, *window_index)?;
         if candidates.as_ref().is_some_and(Vec::is_empty) {
             return Ok(true);
         }
+
         let mut key = reader.cache_key(CacheKeyKind::SpanWindow);
         let key = key.number(window_index.map_or(u64::MAX, u64::from)).finish();
         let window = reader.cache.span_window(key, || CachedSpanWindow::read(&reader, *window_index))?;
@@ -115,6 +118,7 @@ impl StoreReader {
         if candidates.iter().flatten().any(|number| blocks.iter().all(|block| block.number != *number)) {
             return Ok(false);
         }
+
         for block in blocks {
             self.check_cancel()?;
             if candidates.as_ref().is_some_and(|numbers| !numbers.contains(&block.number))
@@ -123,6 +127,7 @@ impl StoreReader {
             {
                 continue;
             }
+
             self.bytes_read.fetch_add(block.bytes.len() as u64, Ordering::Relaxed);
             if !reader.attribute_corruption(visit(&block.bytes, Some(&block.headers)))? {
                 break;

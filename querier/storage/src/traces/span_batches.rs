@@ -75,6 +75,7 @@ impl StoreReader {
         let search_range = (start_ns.saturating_sub(reach_ns), end_ns.saturating_add(reach_ns));
         let (from_ms, until_ms) = range_to_ms(search_range.0, search_range.1);
         let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(()) };
+
         let mut windows: BTreeMap<i64, Vec<SpanSource<'_>>> = BTreeMap::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
@@ -87,6 +88,7 @@ impl StoreReader {
                 &mut windows,
             )?;
         }
+
         let (first_ms, last_ms) = range_to_ms(start_ns, end_ns);
         let window_len_ms = self.core.config.window_ms;
         for (window_ms, sources) in windows.iter().rev() {
@@ -97,6 +99,7 @@ impl StoreReader {
             if window_ms.saturating_add(window_len_ms) <= (predicate.min_start_ns() / 1_000_000) as i64 {
                 break;
             }
+
             let rolled_up = match predicate.rollup_resolution() {
                 Some(resolution) => self.window_rollups(sources, resolution)?,
                 None => BTreeMap::new(),
@@ -112,6 +115,7 @@ impl StoreReader {
                 scattered_traces: OnceCell::new(),
                 other_sources: Default::default(),
             };
+
             for WindowRollups { rollups, head_spans: spans } in rolled_up.values() {
                 let batches = rollups.iter().map(|rollup| SpanBatch::Rollup(rollup));
                 for batch in batches.chain((!spans.is_empty()).then_some(SpanBatch::Records(spans))) {
@@ -120,6 +124,7 @@ impl StoreReader {
                     }
                 }
             }
+
             for (source_index, source) in sources.iter().enumerate() {
                 if rolled_up.contains_key(&source.shard()) {
                     continue;
@@ -172,6 +177,7 @@ impl StoreReader {
         let disk_reader = self.generation_reader(*generation, handle.id);
         let reads_error_blocks =
             predicate.is_errors_only() && disk_reader.has_block(KeySection::FailedSpans, *window_index)?;
+
         let mut visit_block = |block: &[u8]| -> Result<bool, Error> {
             self.check_cancel()?;
             if block.is_empty() {
@@ -181,6 +187,7 @@ impl StoreReader {
             if bounds.max_ns < start_ns.max(predicate.min_start_ns()) || bounds.min_ns > end_ns {
                 return Ok(true);
             }
+
             self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
             if sampling.is_empty() {
                 return visit(block);
@@ -191,6 +198,7 @@ impl StoreReader {
                 None => Ok(true),
             }
         };
+
         let window_spans = generation.1.records[Signal::Traces] / u64::from(generation.1.window_count.max(1));
         let candidates = match predicate.trace_ids() {
             _ if reads_error_blocks => None,
@@ -199,6 +207,7 @@ impl StoreReader {
             }
             _ => disk_reader.candidate_blocks(predicate, *window_index)?,
         };
+
         let Some(numbers) = candidates else {
             let section = if reads_error_blocks { KeySection::FailedSpans } else { KeySection::Spans };
             let (from, to) = disk_reader.block_range(section, *window_index);
@@ -236,11 +245,13 @@ impl<'a> TraceLocator<'a> {
         if self.boundary_traces.contains(&Some(*id)) {
             return Ok(false);
         }
+
         let Some(batch_source) =
             self.windows.get(&self.window_ms).and_then(|sources| sources.get(self.source_index))
         else {
             return Ok(false);
         };
+
         if let SpanSource::Disk(handle, generation, Some(_), _) = batch_source {
             let scattered_traces = match self.scattered_traces.get() {
                 Some(scattered_traces) => scattered_traces,
@@ -253,6 +264,7 @@ impl<'a> TraceLocator<'a> {
                 return Ok(false);
             }
         }
+
         for source in self.other_sources[usize::from(all_windows)]
             .get_or_init(|| self.find_other_sources(batch_source, all_windows))
         {
@@ -288,6 +300,7 @@ impl<'a> TraceLocator<'a> {
         let Some(SpanSource::Head(handle, _) | SpanSource::Disk(handle, ..)) = batch_source else {
             return Ok(false);
         };
+
         let generations = {
             let shard = reader.lock_shard(handle)?;
             if let Some(tenant) = shard.registry.find_tenant(&reader.tenant) {
@@ -300,6 +313,7 @@ impl<'a> TraceLocator<'a> {
             }
             reader.intact_span_generations(&shard)
         };
+
         for generation in generations.into_iter().filter(|(window_ms, _)| *window_ms < self.from_ms) {
             let disk_reader = reader.generation_reader(generation, handle.id);
             if disk_reader

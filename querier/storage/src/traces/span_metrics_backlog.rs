@@ -186,6 +186,7 @@ impl Store {
                 state.span_metrics_backlog.recent.take(),
             )
         };
+
         let mut found = Vec::new();
         let mut bytes = 0;
         for (seq, size) in pending {
@@ -193,6 +194,7 @@ impl Store {
                 break;
             }
             bytes += size;
+
             while recent.front().is_some_and(|(first, _)| *first < seq) {
                 recent.pop_front();
             }
@@ -200,6 +202,7 @@ impl Store {
                 found.extend(decode_span_entry(payload, Epoch::default())?.map(|entry| (seq, entry)));
                 continue;
             }
+
             let entries = self.entries(shard, Seq(seq.0.saturating_sub(1)), 1)?;
             // The entry has since been truncated or trimmed from the WAL.
             let Some(entry) = entries.into_iter().flatten().next().filter(|entry| entry.seq == seq) else {

@@ -67,6 +67,7 @@ pub(crate) fn decode_trace(
         spans.retain(|span| span.trace_id == *id);
         return Ok((spans, is_last));
     }
+
     let mut span_block = SpanBlock::read(block)?;
     let continues = span_block.boundary_traces()[1] == Some(*id);
     let mut traces = span_block.traces().iter().take(if must_be_first { 1 } else { usize::MAX });

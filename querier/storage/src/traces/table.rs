@@ -104,6 +104,7 @@ impl TenantSpans {
         let name_id = self.names.intern(fields.name);
         let write_body = |out: &mut Vec<u8>| write_row_body(span, &fields, context_id, name_id, out);
         let row = self.rows.push(span.span_id, span.start_ns, write_body);
+
         let id = u64::from_le_bytes(span.span_id);
         let id_tag = (id ^ (id >> 32)) as u32;
         let trace = self.traces.entry(span.trace_id).or_default();
@@ -114,10 +115,12 @@ impl TenantSpans {
             rows.pop();
             return false;
         }
+
         let heap_capacity = |trace: &TraceEntries| if trace.spilled() { trace.capacity() } else { 0 };
         let capacity_before = heap_capacity(trace);
         trace.push(TraceEntry { id_tag, row });
         self.trace_entry_bytes += (heap_capacity(trace) - capacity_before) * size_of::<TraceEntry>();
+
         if let Some(builder) = &mut self.rollup_builder {
             builder.count(&self.contexts.get(context_id).service, &fields, span.start_ns, span.end_ns);
         } else if self.rows.count() == MIN_ROLLUP_SPANS && !self.may_have_duplicates {

@@ -61,6 +61,7 @@ impl EarliestSpans {
         let retained = self.spans.iter().map(fits).take_while(|fits| *fits).count();
         let cutoff = self.spans.get(retained).map(sort_key);
         self.cutoff = cutoff.into_iter().chain(self.cutoff).min();
+
         let retained =
             self.spans.partition_point(|span| self.cutoff.is_none_or(|cutoff| sort_key(span) < cutoff));
         for span in self.spans.drain(retained..) {

@@ -106,6 +106,7 @@ impl WalIndex {
                     shard.base = WalPosition { seq: Seq(record.seq.0.saturating_sub(1)), epoch: Epoch(0) };
                     shard.has_base = true;
                 }
+
                 let expected = shard.last().seq.next();
                 if record.seq != expected {
                     return Err(format!(
@@ -113,6 +114,7 @@ impl WalIndex {
                         record.seq, record.shard
                     ));
                 }
+
                 let location = EntryLocation { segment, offset: record.offset as u32, len: record.len };
                 shard.push(record.seq, record.epoch, location);
             }
@@ -134,12 +136,14 @@ impl WalIndex {
             }
             return Ok(());
         }
+
         if shard.last().seq < base.seq {
             // The entries were flushed, but the unsynced tail of the WAL was lost. Continue from the flushed
             // position.
             *shard = ShardIndex { base, has_base: true, ..ShardIndex::default() };
             return Ok(());
         }
+
         if shard.base.seq > base.seq {
             return Err(Error::corrupt(format!(
                 "the WAL is missing entries {} to {} of shard {id}; restore the WAL, or give this node \
@@ -148,6 +152,7 @@ impl WalIndex {
                 shard.base.seq
             )));
         }
+
         if shard.base.seq == base.seq {
             shard.base = base;
         }

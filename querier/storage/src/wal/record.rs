@@ -107,11 +107,13 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<(RecordHeader, &[u8]), &'static str>
     if checksum(len, body) != u32::from_le_bytes(*crc) {
         return Err("record checksum does not match");
     }
+
     let truncated = "record header is truncated";
     let (kind, body) = body.split_first().ok_or(truncated)?;
     let (shard, body) = body.split_first_chunk::<4>().ok_or(truncated)?;
     let (seq, body) = body.split_first_chunk::<8>().ok_or(truncated)?;
     let (epoch, payload) = body.split_first_chunk::<8>().ok_or(truncated)?;
+
     let after_sync = kind & AFTER_SYNC_FLAG != 0;
     let kind = match kind & !AFTER_SYNC_FLAG {
         1 => RecordKind::Entry,
@@ -119,6 +121,7 @@ pub(crate) fn parse(bytes: &[u8]) -> Result<(RecordHeader, &[u8]), &'static str>
         3 => RecordKind::Reset,
         _ => return Err("record kind is unknown; it may have been written by a newer release"),
     };
+
     let record = RecordHeader {
         kind,
         shard: ShardId(u32::from_le_bytes(*shard)),

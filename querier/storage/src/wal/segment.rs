@@ -48,6 +48,7 @@ pub(crate) fn list(files: &dyn WalFileSystem, dir: &Path) -> Result<Vec<SegmentF
         let Some(number) = name.strip_suffix(".log").and_then(|number| number.parse().ok()) else { continue };
         segments.push(SegmentFile { number, path, len: 0 });
     }
+
     segments.sort_by_key(|segment| segment.number);
     for pair in segments.windows(2) {
         if pair[1].number != pair[0].number + 1 {
@@ -82,6 +83,7 @@ pub(crate) fn records(
         if failed || offset >= bytes.len() {
             return None;
         }
+
         match record::parse(&bytes[offset..]) {
             Ok((mut record, payload)) => {
                 record.offset = offset as u64;
@@ -110,6 +112,7 @@ pub(super) fn read_entries(
         for location in segment_locations {
             let offset = u64::from(location.offset);
             let bytes = Bytes::from(read_at(offset, location.len as usize)?);
+
             let (record, payload) =
                 record::parse(&bytes).map_err(|reason| corruption_error(&path, offset, reason))?;
             if record.shard != shard || record.kind != RecordKind::Entry {
@@ -135,6 +138,7 @@ fn scan(bytes: &[u8], path: &Path, is_last: bool) -> Result<SegmentScan, Error> 
         }
         _ => return Err(corruption_error(path, 0, "file does not start with the WAL segment magic")),
     }
+
     let mut scanned = SegmentScan { records: Vec::new(), len: MAGIC.len() as u64 };
     for record in records(bytes) {
         match record {
@@ -163,6 +167,7 @@ fn scan_intact(mut input: impl Read) -> io::Result<Option<SegmentScan>> {
     if bytes != MAGIC {
         return Ok(None);
     }
+
     let mut scanned = SegmentScan { records: Vec::new(), len: MAGIC.len() as u64 };
     let mut filled = 0;
     loop {
@@ -172,6 +177,7 @@ fn scan_intact(mut input: impl Read) -> io::Result<Option<SegmentScan>> {
         if bytes_read == 0 {
             return Ok((filled == 0).then_some(scanned));
         }
+
         let end = filled + bytes_read;
         let mut offset = 0;
         while end - offset >= record::HEADER_BYTES {
@@ -184,6 +190,7 @@ fn scan_intact(mut input: impl Read) -> io::Result<Option<SegmentScan>> {
             scanned.len += len as u64;
             offset += len;
         }
+
         if offset > 0 {
             bytes.copy_within(offset..end, 0);
         }
@@ -211,6 +218,7 @@ pub(crate) fn scan_all(
             {
                 return Ok(summary);
             }
+
             // Skip the streaming scan for the last segment, which usually ends in zeros after a crash.
             let intact = if is_last { None } else { scan_intact(files.stream(path)?).ok().flatten() };
             intact.map_or_else(|| scan(&files.read(path)?, path, is_last), Ok)

@@ -54,6 +54,7 @@ pub(super) fn read(files: &dyn WalFileSystem, segment: &SegmentFile) -> Option<S
     let bytes = files.read(&segment.path.with_extension(EXTENSION)).ok()?;
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     let body = body.strip_prefix(&[VERSION]).filter(|_| crc32c::crc32c(body) == u32::from_le_bytes(*crc))?;
+
     let input = &mut Reader::new(body);
     let mut scanned = SegmentScan { records: Vec::new(), len: MAGIC.len() as u64 };
     while !input.is_empty() {
@@ -73,6 +74,7 @@ pub(super) fn read(files: &dyn WalFileSystem, segment: &SegmentFile) -> Option<S
         });
         scanned.len += u64::from(len);
     }
+
     let last = scanned.records.last()?;
     let read_at = files.reader(&segment.path).ok()?;
     let found = record::parse(&read_at(last.offset, last.len as usize).ok()?).ok()?.0;

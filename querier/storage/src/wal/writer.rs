@@ -114,6 +114,7 @@ impl SharedState {
         if queue.waiting.is_empty() {
             return None;
         }
+
         let mut bytes = 0;
         let mut batch = Vec::new();
         while let Some(request) = queue.waiting.pop_front() {
@@ -232,6 +233,7 @@ pub(super) fn start(
             (file, number, MAGIC.len() as u64)
         }
     };
+
     let shared = Arc::new(SharedState {
         config,
         files,
@@ -244,11 +246,13 @@ pub(super) fn start(
         syncs: AtomicU64::new(0),
         failure: Mutex::new(None),
     });
+
     let (sender, receiver) = sync_channel(APPLY_QUEUE_CAPACITY);
     let buffer = Vec::new();
     let summary = (len == MAGIC.len() as u64).then(SegmentSummary::new);
     let writer =
         SegmentWriter { shared: Arc::clone(&shared), file, number, len, dirty: false, buffer, summary };
+
     let spawn = |name: &str, body: Box<dyn FnOnce() + Send>| {
         let thread = std::thread::Builder::new().name(name.to_owned()).spawn(body);
         thread.map_err(|error| Error::Io(format!("cannot start a thread: {error}")))
@@ -295,6 +299,7 @@ impl SegmentWriter {
             FsyncMode::Always => None,
             FsyncMode::Interval(ms) => Some(Duration::from_millis(ms.max(1))),
         };
+
         let mut last_sync = std::time::Instant::now();
         while let Some(requests) = self.shared.take_batch(sync_interval) {
             let batch = self.write(requests);
@@ -307,10 +312,12 @@ impl SegmentWriter {
                 }
                 last_sync = std::time::Instant::now();
             }
+
             if !batch.requests.is_empty() && apply_queue.send(batch).is_err() {
                 self.shared.fail(&Error::Closed("the WAL applier thread has exited".to_owned()));
             }
         }
+
         if let Err(error) = self.sync().and_then(|()| self.file.finish()) {
             self.shared.fail(&error);
         }
@@ -325,6 +332,7 @@ impl SegmentWriter {
         bytes.clear();
         let mut records = Vec::new();
         let mut write_result = Ok(());
+
         for request in requests {
             match self.encode(&request.operation, &mut bytes, &mut records) {
                 Ok(()) => accepted.push(request),
@@ -339,6 +347,7 @@ impl SegmentWriter {
         if bytes.capacity() <= MAX_REUSED_BUFFER_BYTES {
             self.buffer = bytes;
         }
+
         let must_sync = self.shared.config.fsync == FsyncMode::Always
             || accepted.iter().any(|request| !matches!(request.operation, WalOperation::Entries(_)));
         let must_roll = accepted.iter().any(|request| matches!(request.operation, WalOperation::Roll));
@@ -348,6 +357,7 @@ impl SegmentWriter {
             reject(accepted, &error);
             return SyncedBatch { requests: Vec::new() };
         }
+
         // Index the records before closing the segment. Otherwise a trim could remove it, because it would
         // appear unused.
         self.index_records(records);
@@ -368,6 +378,7 @@ impl SegmentWriter {
         if let Some(error) = self.shared.failure() {
             return Err(error);
         }
+
         let first_record = records.len();
         let start_offset = bytes.len();
         let mut encode_record = |kind, entry: &WalEntry| {
@@ -378,6 +389,7 @@ impl SegmentWriter {
             let position = WalPosition { seq: entry.seq, epoch: entry.epoch };
             records.push(LocatedRecord { kind, shard: entry.shard, position, location });
         };
+
         match operation {
             WalOperation::Control(kind, shard, WalPosition { seq, epoch }) => {
                 encode_record(
@@ -390,6 +402,7 @@ impl SegmentWriter {
             }
             WalOperation::Sync | WalOperation::Roll => {}
         }
+
         let check_result = (first_record..records.len())
             .try_for_each(|index| self.check_sequence(&records[..index], &records[index]));
         if check_result.is_err() {
@@ -512,6 +525,7 @@ fn run_applier(batches: &Receiver<SyncedBatch>, mut applier: Box<dyn EntryApplie
             // The entry is durable even if applying it failed. The applier is responsible for recording that
             // failure.
             completed.push((callback, applied));
+
             bytes += operation.bytes();
             if bytes >= NOTIFY_BATCH_BYTES {
                 completed.drain(..).for_each(|(callback, applied)| callback(applied));

@@ -65,6 +65,7 @@ impl RetentionClasses {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(error) => return Err(Error::io("read", &path, &error)),
         };
+
         let stored_count = names.len();
         for class in retention.classes().iter().skip(1) {
             if names.values().any(|name| *name == class.name) {
@@ -79,9 +80,11 @@ impl RetentionClasses {
                 ARCHIVE_CLASS - 1
             )));
         }
+
         if names.len() > stored_count {
             durable::replace(dir, CLASSES_FILE, encode(&names).as_bytes())?;
         }
+
         names.insert(0, RetentionClass::DEFAULT.to_owned());
         names.insert(ARCHIVE_CLASS, RetentionClass::ARCHIVE.to_owned());
         let class = |(number, name): (u8, String)| {

@@ -121,6 +121,7 @@ impl Compactor {
         let mut first_corruption = None;
         let plans = plan::plan_compactions(&self.core, &self.corrupt_ranges, now_ms, forced);
         let mut remaining = plans.len() as u64;
+
         for plan in plans {
             self.pending_compactions.store(remaining, Ordering::Relaxed);
             remaining -= 1;
@@ -143,6 +144,7 @@ impl Compactor {
             self.remove_obsolete()?;
         }
         self.pending_compactions.store(0, Ordering::Relaxed);
+
         retire_tombstones(&self.core, now_ms)?;
         if forced {
             // RocksDB deletes its own WAL after every column family is flushed.
@@ -163,6 +165,7 @@ impl Compactor {
             .into_iter()
             .map(|handle| (Arc::clone(&handle), last_tombstone_seq(&handle)))
             .collect();
+
         let mut report = CleanupReport::default();
         for plan in purge::plan_purges(&self.core, now_ms)? {
             if let Some(bytes) = self.run_plan(&plan, throttle)? {
@@ -172,6 +175,7 @@ impl Compactor {
             self.remove_obsolete()?;
         }
         retire_tombstones(&self.core, now_ms)?;
+
         let remaining_tombstones =
             |handle: &ShardHandle, last: Seq| handle.state.read().tombstones.count_active(last);
         report.pending_deletes = last_tombstones
@@ -191,11 +195,13 @@ impl Compactor {
             }
             self.core.next_generation(plan.start_ms)
         };
+
         let generation = GenerationId { class: plan.class, window_ms: plan.start_ms, number };
         // Prevents the removal of the sources.
         let _read_guard = self.obsolete.guard();
         let output =
             CompactionWriter::new(&self.core, &self.writes_dense, plan, generation, throttle)?.build()?;
+
         let _flush_guard = self.core.locks.flush();
         if !self.is_current(plan) {
             return Ok(None);
@@ -290,10 +296,12 @@ impl Compactor {
                 }
                 replaced.push((old.generation(*window_ms), Arc::clone(handle)));
             }
+
             let manifest = shard.manifest.entry(start_ms).or_default();
             manifest.extend(entries);
             manifest.sort_unstable_by_key(ManifestEntry::write_order);
         }
+
         self.obsolete.push(replaced);
         self.ledger.write()
     }
@@ -305,6 +313,7 @@ impl Compactor {
         if self.core.locks.is_pinned() {
             return Ok(());
         }
+
         // Finish each batch before the next. A generation's manifest entry is the only record of the
         // generations that it replaced.
         while let Some(replaced) = self.obsolete.pop() {
@@ -315,6 +324,7 @@ impl Compactor {
                     shards_by_generation.entry(generation).or_default().push(handle.id);
                 }
             }
+
             let used = self.obsolete.used_generations(&self.core);
             obsolete::delete_shard_generations(&self.core, &shards_by_generation, &used)?;
         }

@@ -107,6 +107,7 @@ impl Shard {
             self.tombstones.generation_boundaries(window_ms, until_ms).find(|seq| *seq > first_sealed_seq);
         let boundary_seq =
             boundary_seq.into_iter().chain(self.next_freeze(window_ms, first_sealed_seq)).min();
+
         let is_flushable = |memtable: &&Arc<MemTable>| {
             memtable.last_modified_seq() <= committed && boundary_seq.is_none_or(|seq| memtable.through < seq)
         };
@@ -115,6 +116,7 @@ impl Shard {
         let next_memtable = window.sealed.get(memtables.len());
         let has_more = next_memtable.is_some_and(|memtable| memtable.last_modified_seq() <= committed);
         let names = MemtableNames::from_memtables(&memtables, &self.registry);
+
         let longest_ms = self.window_len_ms().saturating_mul(MAX_GENERATION_WINDOWS as i64);
         let covers = |start_ms: i64, entry: &ManifestEntry| {
             start_ms.saturating_add(self.window_len_ms().saturating_mul(i64::from(entry.window_count)))
@@ -125,6 +127,7 @@ impl Shard {
             manifest.flat_map(|(start_ms, manifest)| manifest.iter().map(|entry| (*start_ms, *entry)));
         let existing_generations =
             existing_generations.filter(|(start_ms, entry)| covers(*start_ms, entry)).collect();
+
         let classes = BTreeMap::new();
         let existing_spans = BTreeMap::new();
         let window_len_ms = self.window_len_ms();
@@ -194,6 +197,7 @@ impl Flusher {
             if shard.corruption.is_some() {
                 continue;
             }
+
             shard.seal(should_seal);
             for (window_ms, window) in &shard.windows {
                 if !window.sealed.is_empty() {
@@ -206,6 +210,7 @@ impl Flusher {
                 }
             }
         }
+
         let mut report = FlushReport::default();
         for (window_ms, uncommitted) in windows {
             if !should_continue() {
@@ -214,6 +219,7 @@ impl Flusher {
             report.uncommitted += uncommitted;
             while self.flush_window(window_ms, &mut report)? {}
         }
+
         // The ledger, which records the data that must exist on disk, must list the new generations before a
         // shard's base (the start of WAL replay) advances past the flushed entries.
         self.ledger.write_if_stale()?;
@@ -229,11 +235,13 @@ impl Flusher {
         if jobs.is_empty() {
             return Ok(false);
         }
+
         jobs.iter_mut().try_for_each(|job| self.choose_classes(job))?;
         jobs.iter_mut().for_each(|job| job.log_block_version = self.core.log_block_version());
         jobs.iter_mut().for_each(|job| job.existing_spans = ExistingSpans::for_flush(&self.core, job));
         // After a power loss, the SST files must not contain entries that the WAL has lost.
         self.core.sync_wal()?;
+
         let number = self.core.next_generation(window_ms);
         let mut files = Vec::new();
         let mut manifest = Vec::with_capacity(jobs.len());
@@ -249,10 +257,12 @@ impl Flusher {
             }
             files.push(writer.finish()?);
         }
+
         self.ledger.mark_stale();
         // Ingest all classes atomically, because a manifest entry asserts that its window is flushed up to a
         // WAL entry in every class.
         report.bytes += writer::ingest(&self.core.rocks, files)?;
+
         let memtable_samples: u64 =
             jobs.iter().flat_map(|job| &job.memtables).map(|memtable| memtable.tables.metrics.samples).sum();
         let written_samples: u64 = manifest.iter().map(|(_, entry)| entry.records[Signal::Metrics]).sum();
@@ -263,6 +273,7 @@ impl Flusher {
                 handle.update_memory_usage();
             }
         }
+
         // Mark the ledger stale again, because it may have been written in the meantime without the new
         // manifest entries.
         self.ledger.mark_stale();
@@ -318,6 +329,7 @@ impl Flusher {
         if self.core.locks.is_pinned() {
             return Ok(());
         }
+
         let wal = self.core.wal()?;
         let max_retained_segments = self.core.config.max_retained_segments;
         let replicated = |shard| self.core.find(shard).and_then(|handle| handle.retain_wal_after());
@@ -329,6 +341,7 @@ impl Flusher {
             trim_stats =
                 wal.trim(max_retained_segments, &|shard| self.ledger.recorded_base(shard), &replicated)?;
         }
+
         self.wal_retained_bytes.store(trim_stats.retained_bytes, Ordering::Relaxed);
         if trim_stats.removed > 0 {
             tracing::debug!(removed = trim_stats.removed, "removed flushed WAL segments");
@@ -362,6 +375,7 @@ pub(crate) fn encode_manifest_entry(entry: &ManifestEntry, replaced: &[u32]) -> 
     };
     let signal_count = entry.records.used_signal_count().max(MIN_MANIFEST_SIGNALS);
     let cold_flag = entry.cold.map_or(0, |_| COLD_MANIFEST_FLAG);
+
     let mut bytes =
         vec![cold_flag + version + VERSIONS_PER_SIGNAL * (signal_count - MIN_MANIFEST_SIGNALS) as u8];
     let out = &mut tricord_model::codec::Writer::new(&mut bytes);
@@ -393,10 +407,12 @@ pub(crate) fn decode_manifest_entry(
             "manifest entry has an unknown version; it may have been written by a newer release",
         ));
     }
+
     let through = Seq(input.u64()?);
     let records = RecordCounts::read(input, signal_count)?;
     let deletes_applied_through =
         if version == PURGED_MANIFEST_VERSION { Seq(input.u64()?) } else { through };
+
     let mut replaced = Vec::new();
     if version != FLUSHED_MANIFEST_VERSION {
         let windows = input.u64()?;
@@ -408,6 +424,7 @@ pub(crate) fn decode_manifest_entry(
             replaced.push(input.u32()?);
         }
     }
+
     let windows = replaced.len().max(1) as u16;
     let is_compacted = !replaced.is_empty();
     let cold = (first_byte & COLD_MANIFEST_FLAG != 0).then(|| ColdObject::decode(input)).transpose()?;

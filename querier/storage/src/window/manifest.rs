@@ -71,10 +71,12 @@ pub(crate) fn scan_generations(
             }
             continue;
         }
+
         let Err(error) = cursor.status() else { return Ok(()) };
         if known_prefixes.is_empty() || !error.is_corruption() {
             return Err(error.into());
         }
+
         tracing::error!(%error, family, "cannot read windows; skipping to the next known generation");
         match known_prefixes.iter().find(|prefix| **prefix > position) {
             Some(next) => position.clone_from(next),
@@ -115,6 +117,7 @@ impl StoredManifest {
             let Some(shard) = keys::parse_manifest_entry(key) else { return Ok(ScanStep::NextGeneration) };
             let (entry, replaced_numbers) = decode_manifest_entry(generation, value)?;
             manifest.record_number(generation.window_ms, generation.number);
+
             let is_suspect = is_suspect(shard, generation.window_ms, &entry);
             for (window_index, number) in
                 replaced_numbers.into_iter().enumerate().filter(|(_, number)| *number > 0)
@@ -130,6 +133,7 @@ impl StoredManifest {
                     manifest.replaced_through.entry((shard, generation.class, replaced_ms)).or_default();
                 *highest = number.max(*highest);
             }
+
             if is_suspect {
                 manifest.suspect.push((shard, generation.window_ms, entry));
             } else {
@@ -141,6 +145,7 @@ impl StoredManifest {
             }
             Ok(ScanStep::NextPair)
         })?;
+
         let replaced_through = std::mem::take(&mut manifest.replaced_through);
         for ((shard, class, window_ms), highest) in &replaced_through {
             manifest.mark_replaced(
@@ -151,6 +156,7 @@ impl StoredManifest {
         manifest.replaced_through = replaced_through;
         manifest.mark_replaced_by_cold();
         manifest.resolve_suspects(window_len_ms);
+
         // Keys sort by class first, but the entries of a window must be in write order.
         let window_entries = manifest.live.values_mut().flat_map(BTreeMap::values_mut);
         window_entries.for_each(|manifest| manifest.sort_unstable_by_key(ManifestEntry::write_order));

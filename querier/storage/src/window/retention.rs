@@ -38,6 +38,7 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i6
             }
         }
     }
+
     let mut dropped = 0;
     for handle in &handles {
         let mut shard = handle.state.write();
@@ -49,6 +50,7 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i6
             dropped += shard_dropped as u64;
         }
     }
+
     if core.corruptions.remove_expired(class, cutoff_ms) || dropped > 0 {
         // Continue on failure, so that a full disk does not prevent freeing space. The stale ledger then
         // lists dropped generations, which is harmless because they have expired.
@@ -56,6 +58,7 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i6
             tracing::warn!(%error, "cannot write the ledger before dropping expired windows");
         }
     }
+
     if dropped > 0 {
         core.classes.record_dropped(class, dropped);
         let from = keys::window(class, i64::MIN);

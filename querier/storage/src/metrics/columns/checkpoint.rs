@@ -29,17 +29,21 @@ impl MemtableColumns {
             was_packed,
             spilled,
         } = self;
+
         out.u64(entries.len() as u64);
         for (id, encoder) in entries.iter() {
             out.u64(u64::from(*id));
             encoder.encode(out);
         }
         chunks.encode(out);
+
         out.u64(non_floats.len() as u64);
         non_floats.iter().for_each(|non_float| NonFloatData::encode(non_float.as_deref(), out));
         out.u64(*non_float_bytes as u64);
+
         out.u64(catalog_records.len() as u64);
         catalog_records.iter().for_each(|record| record.encode(out));
+
         packed.encode(out);
         out.u8(u8::from(*was_packed));
         out.u8(u8::from(spilled.is_some()));
@@ -56,15 +60,18 @@ impl MemtableColumns {
             columns.add(input.u32()?, SampleEncoder::decode(input)?);
         }
         columns.chunks = ChunkPool::decode(input)?;
+
         for _ in 0..input.count(1)? {
             columns.non_floats.push(NonFloatData::decode(input)?);
         }
         columns.non_float_bytes = input.u64()? as usize;
+
         let record_count = input.count(1)?;
         columns.catalog_records.reserve_exact(record_count);
         for _ in 0..record_count {
             columns.catalog_records.push(RecordId::decode(input)?);
         }
+
         columns.packed = PackedColumns::decode(input)?;
         columns.was_packed = input.u8()? != 0;
         if input.u8()? != 0 {

@@ -87,11 +87,13 @@ impl<'a> SourceCursor<'a> {
         let run = self.blocks.find_run(&self.reader, row.location, i64::MIN, i64::MAX)?;
         let ranges = deleted_ranges(row.fingerprint);
         self.next_position += 1;
+
         let total = run.map_or(0, SampleRun::len);
         if ranges.is_empty() {
             self.blocks.read(run.as_slice(), merger)?;
             return Ok(SampleCounts { samples: total, deleted: 0, has_tombstone: false });
         }
+
         let remaining =
             run.map(|run| self.blocks.without_ranges(run, &ranges)).transpose()?.unwrap_or_default();
         self.blocks.read(&remaining, merger)?;
@@ -157,6 +159,7 @@ impl<'a> SeriesMerger<'a> {
                 let Some(Reverse((_, source))) = self.heads.pop() else { break };
                 series_sources.push(source);
             }
+
             for source in &series_sources {
                 let position = self.new_positions[*source].len() as u32;
                 has_exemplars |= self.filter.has_exemplars(*source, position);
@@ -164,6 +167,7 @@ impl<'a> SeriesMerger<'a> {
             }
             let points = merger.finish();
             self.deleted += counts.deleted as u64;
+
             let is_dropped = points.is_empty() && counts.has_tombstone && !has_exemplars;
             let position = if is_dropped { DROPPED_POSITION } else { self.count };
             series_sources.into_iter().for_each(|source| self.new_positions[source].push(position));

@@ -33,6 +33,7 @@ impl DeletedExemplars {
         reader.scan_exemplars(&ids, &mut |id, exemplars| {
             times.insert(id, exemplars.iter().map(|exemplar| exemplar.t_ms).collect::<Vec<_>>());
         })?;
+
         let mut deleted = Self::default();
         reader.scan_series(&times.keys().copied().collect(), &mut |id, series| {
             let labels = series.labels()?;

@@ -28,6 +28,7 @@ impl Shard {
                 window_ms.saturating_add(span_ms - 1),
             )
         };
+
         tombstone.seq > self.base.seq
             || self
                 .manifest
@@ -47,6 +48,7 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
         retention_ms
             .is_none_or(|retention_ms| tombstone.deletion.end_ms >= now_ms.saturating_sub(retention_ms))
     };
+
     for handle in core.handles() {
         let mut retired = Vec::new();
         let mut sampling_markers = Vec::new();
@@ -57,6 +59,7 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
                 shard.needs_tombstone(tombstone, core.config.window_ms, &lost)
                     || shard.is_pin_needed(tombstone) && is_within_retention(tombstone)
             };
+
             let first_ms = shard.oldest_window();
             for tombstone in shard.tombstones.iter().filter(|tombstone| !is_needed(tombstone)) {
                 // Keep the last sampling tombstone while older traces may exist: it records where sampling
@@ -72,12 +75,14 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
         if retired.is_empty() && sampling_markers.is_empty() {
             continue;
         }
+
         let mut batch = core.rocks.batch();
         for seq in &retired {
             batch.delete(keys::STATE, &keys::tombstone_row(handle.id, *seq));
         }
         sampling_markers.iter().for_each(|tombstone| put_tombstone(&mut batch, handle.id, tombstone));
         core.rocks.write(batch, true)?;
+
         let mut shard = handle.state.write();
         retired.into_iter().for_each(|seq| shard.tombstones.remove(seq));
         sampling_markers.into_iter().for_each(|tombstone| shard.tombstones.insert(Arc::new(tombstone)));

@@ -40,10 +40,12 @@ pub(crate) fn due_rules(
     if !core.writes_downsampled() {
         return Vec::new();
     }
+
     let start_ms = input.sources.iter().map(|(start_ms, _)| *start_ms).min().unwrap_or(0);
     let end_ms =
         input.sources.iter().map(|(start_ms, entry)| generation_end_ms(core, *start_ms, entry)).max();
     let end_ms = end_ms.unwrap_or(0);
+
     // Allow a margin for queries that started earlier and for nodes with a slower clock.
     let mut rules = core.config.retention.downsampling().cutoffs(tenant, now_ms.saturating_sub(window_ms));
     rules.retain(|rule| rule.before_ms >= end_ms);
@@ -65,6 +67,7 @@ fn has_all_samples(
     let shard = input.handle.state.read();
     let mut memtables = shard.windows.range(start_ms..end_ms).flat_map(|(_, window)| window.memtables());
     let has_samples_in_memory = memtables.any(|memtable| !memtable.tables.metrics.columns.is_empty());
+
     let is_other_generation = |window_ms: i64, entry: &ManifestEntry| {
         let is_source = |(source_ms, source): &(i64, ManifestEntry)| {
             source.generation(*source_ms) == entry.generation(window_ms)
@@ -78,9 +81,11 @@ fn has_all_samples(
         .manifest
         .range(..end_ms)
         .any(|(window_ms, manifest)| manifest.iter().any(|entry| is_other_generation(*window_ms, entry)));
+
     let applied_through = input.tombstones.last().map(|tombstone| tombstone.seq).unwrap_or_default();
     let deletes = shard.tombstones.for_samples(tenant, start_ms, end_ms - 1);
     let has_later_deletes = deletes.applicable(applied_through, start_ms, end_ms - 1).next().is_some();
+
     !has_samples_in_memory && !has_other_generations && !has_later_deletes
 }
 
@@ -93,6 +98,7 @@ pub(crate) fn has_pending_downsampling(
     if !core.writes_downsampled() {
         return Ok(false);
     }
+
     let cache = ReadCache::new(0, 0);
     let bytes_read = AtomicU64::new(0);
     for tenant in input.tenants(core)? {
@@ -100,6 +106,7 @@ pub(crate) fn has_pending_downsampling(
         if rules.is_empty() {
             continue;
         }
+
         for source in input.sources.iter().filter(|(_, entry)| entry.records[Signal::Metrics] > 0) {
             let reader = GenerationReader::new(
                 core.read_context(),

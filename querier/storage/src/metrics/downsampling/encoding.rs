@@ -41,6 +41,7 @@ pub(crate) fn append(
     let time_at = |index: usize| {
         t_ms.get(index).copied().ok_or_else(|| Error::corrupt("downsampled interval is outside its series"))
     };
+
     info.dropped.reserve_exact(count);
     let mut first = 0usize;
     for _ in 0..count {
@@ -50,11 +51,13 @@ pub(crate) fn append(
         let last_ms = time_at(last)?;
         info.dropped.push(DroppedSamples { first_ms, last_ms, count: input.u32()?, sum: 0.0 });
     }
+
     if count > 0 {
         let mut sums = Vec::with_capacity(count);
         floats::decode(input, count, count, &mut sums)?;
         info.dropped.iter_mut().zip(sums).for_each(|(dropped, sum)| dropped.sum = sum);
     }
+
     info.restrict_to(&t_ms[run]);
     if !info.ranges.is_empty() {
         let combined = out.downsampling.get_or_insert_default();

@@ -46,6 +46,7 @@ impl StoreReader {
                 return Ok(series);
             }
         }
+
         let from_ms = range.from_ms.saturating_sub(margin_ms).max(self.horizon_ms);
         let read_range = whole_intervals(from_ms, range.until_ms.saturating_add(margin_ms));
         // A margin extends to whole intervals, because removing the first samples would move all others.
@@ -53,6 +54,7 @@ impl StoreReader {
             0 => range,
             _ => TimeRange { from_ms: read_range.from_ms.max(self.horizon_ms), ..read_range },
         };
+
         let cutoffs = self.cutoffs();
         let no_resets = BucketResets::default();
         let finish = |labels: &Labels, points: &mut SeriesPoints| {
@@ -63,6 +65,7 @@ impl StoreReader {
         };
         let (mut series, _) = self.read_series(selection, read_range, &finish)?;
         self.downsample_buckets(selection, &mut series)?;
+
         series.retain_mut(|(_, points)| {
             points.retain_range(with_margin.from_ms, with_margin.until_ms);
             if points.downsampling.is_none() {
@@ -86,6 +89,7 @@ impl StoreReader {
         let Some((first_ms, last_ms)) = pending.reduce(|a, b| (a.0.min(b.0), a.1.max(b.1))) else {
             return Ok(());
         };
+
         let mut resets = BucketResets::default();
         if selection.max_labels.is_none() && selection.matchers.iter().all(|matcher| matcher.name != "le") {
             series.iter().for_each(|(labels, points)| resets.add(labels, points));
@@ -99,6 +103,7 @@ impl StoreReader {
                 self.read_series(all_buckets, whole_intervals(first_ms, last_ms), &|_, _| ())?;
             siblings.iter().for_each(|(labels, points)| resets.add(labels, points));
         }
+
         for (labels, points) in series.iter_mut().filter(|(labels, _)| is_classic_bucket(labels)) {
             self.check_cancel()?;
             downsample(labels, points, cutoffs, &resets);

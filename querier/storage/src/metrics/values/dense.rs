@@ -51,6 +51,7 @@ impl DenseBuilder {
         if values.len() < MIN_SAMPLES || plain.len() < values.len() / 8 + ZSTD_FRAME_OVERHEAD_BYTES {
             return None;
         }
+
         let (values, stale_indexes) = floats::extract_stale_markers(values);
         let (scale, integers) = floats::to_scaled_integers(&values)?;
         let standalone = radix::encode(&integers)?;
@@ -59,17 +60,20 @@ impl DenseBuilder {
             .encode_against_base(times_number, &integers)
             .filter(|(_, relative)| relative.len() + values.len() / 16 < standalone.len());
         let (base_distance, encoded) = with_base.unwrap_or((0, standalone));
+
         let mut header = vec![scale, base_distance];
         let out = &mut Writer::new(&mut header);
         out.u64(values.len() as u64);
         out.u64(encoded.digits.len() as u64);
         floats::write_stale_indexes(&stale_indexes, out);
         out.raw(&encoded.header);
+
         if header.len() + encoded.digits.len() + ZSTD_FRAME_OVERHEAD_BYTES
             > self.trial_compressor.get_or_insert_default().compress(plain).ok()?.len()
         {
             return None;
         }
+
         self.samples_with_base += if base_distance > 0 { values.len() } else { 0 };
         self.digits.extend(encoded.digits);
         self.candidates.push(BaseSeries { times_number, integers });
@@ -86,6 +90,7 @@ impl DenseBuilder {
                     integers[index] - base_at(index) - (integers[index - 1] - base_at(index - 1))
                 }))
             };
+
         let candidates = (1..).zip(self.candidates.iter().rev().take(MAX_BASE_CANDIDATES));
         let candidates = candidates
             .filter(|(_, base)| base.times_number == times_number && base.integers.len() == integers.len());
@@ -95,6 +100,7 @@ impl DenseBuilder {
         if min_spread >= spread(&|_| 0) || value_range(integers.iter().copied()) > i32::MAX as u64 {
             return None;
         }
+
         let differences: Vec<i64> =
             integers.iter().zip(&base.integers).map(|(integer, base)| integer - base).collect();
         Some((base_distance, radix::encode(&differences)?))
@@ -161,6 +167,7 @@ impl DenseColumns {
         let from = self.digits_end();
         let digits = from..from + input.u32()? as usize;
         let stale_indexes = floats::read_stale_indexes(input, count)?;
+
         let header = self.bytes.len()..self.bytes.len() + input.rest().len();
         self.bytes.extend_from_slice(input.rest());
         let base = (base < number).then_some(base);
@@ -210,6 +217,7 @@ impl DenseColumns {
         if range.is_empty() {
             return Ok(());
         }
+
         let start = out.len();
         match self.resolve(column, scratch)? {
             // The sum is exact, because it is an integer that an `f64` can represent.
@@ -222,11 +230,13 @@ impl DenseColumns {
                 out.extend(self.decode_stored(column, range.clone(), scratch)?.map(|integer| integer as f64))
             }
         }
+
         let appended = &mut out[start..];
         let power = column.power;
         if power > 1.0 {
             appended.iter_mut().for_each(|value| *value /= power);
         }
+
         column
             .stale_indexes
             .iter()
@@ -255,6 +265,7 @@ impl DenseColumns {
         let (Some(base), None) = (column.base, column.resolved.get()) else {
             return Ok(column.resolved.get());
         };
+
         let base = &self.columns[base];
         let mut sum = match self.resolve(base, scratch)? {
             Some(ResolvedIntegers { first, offsets }) => {
@@ -266,6 +277,7 @@ impl DenseColumns {
                 sum
             }
         };
+
         sum.add(self.decode_stored(column, 0..column.count, scratch)?);
         Ok(Some(column.resolved.get_or_init(|| sum)))
     }

@@ -35,12 +35,14 @@ impl StoreChecker<'_> {
             }
             shards => shards?,
         };
+
         let total = shards.len() as u64;
         for (index, StoredShard { id, meta, is_void }) in shards.into_iter().enumerate() {
             self.report_progress("shard states", index as u64, total);
             if is_void {
                 continue;
             }
+
             self.report.looked.shards += 1;
             let expected = self.ledger.shards.get(&id).cloned().unwrap_or_default();
             match meta {
@@ -59,6 +61,7 @@ impl StoreChecker<'_> {
                     continue;
                 }
             }
+
             if let Err(error) = self.decode_rows(rocks, id) {
                 if !error.is_corruption() {
                     return Err(error);
@@ -89,6 +92,7 @@ impl StoreChecker<'_> {
                 Ok(true)
             })
         };
+
         scan_rows(StateRowKind::Series, &|key, row| {
             let input = &mut row_reader(row)?;
             Tenant::from_internal_name(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;

@@ -40,6 +40,7 @@ impl StoreChecker<'_> {
             }
             Err(error) => return Err(error),
         };
+
         let mut shards: BTreeMap<ShardId, SeenEntries> = BTreeMap::new();
         for (index, segment) in segments.iter().enumerate() {
             self.report_progress("WAL segments", index as u64, segments.len() as u64);
@@ -57,6 +58,7 @@ impl StoreChecker<'_> {
             }
             self.report.looked.log_segments += 1;
         }
+
         let last = segments.last().map_or(0, |segment| segment.number);
         if last < self.ledger.wal_end.segment {
             let path = segment::path(&dir, self.ledger.wal_end.segment);
@@ -68,6 +70,7 @@ impl StoreChecker<'_> {
                 RESTORE_DIRECTORY_ADVICE,
             );
         }
+
         self.check_continuity(&dir.display().to_string(), &shards, bases);
         Ok(())
     }
@@ -117,6 +120,7 @@ impl StoreChecker<'_> {
                 return Ok(0);
             }
         }
+
         let mut offset = MAGIC.len();
         while let Some(rest) = bytes.get(offset..).filter(|rest| !rest.is_empty()) {
             let (record, payload) = match record::parse(rest) {
@@ -150,6 +154,7 @@ impl StoreChecker<'_> {
                     }
                 },
             };
+
             self.check_record(&path, offset, &record, payload, shards);
             offset += record.len as usize;
         }
@@ -179,11 +184,13 @@ impl StoreChecker<'_> {
                 if !seen.has_records {
                     *seen = SeenEntries { base: previous, last: previous, has_records: true };
                 }
+
                 let expected = seen.last.next();
                 seen.last = record.seq;
                 if expected < record.seq {
                     self.report_missing_entries(path, record.shard, expected, previous);
                 }
+
                 if let Err(error) = read_entry(payload) {
                     let problem = format!("at byte {offset}: cannot decode entry {}: {error}", record.seq);
                     self.report_problem(path, problem, "the write in this entry", RESTORE_DIRECTORY_ADVICE);

@@ -42,6 +42,7 @@ impl StoreChecker<'_> {
         if !self.check_files(rocks)? {
             return Ok(());
         }
+
         let manifest = match StoredManifest::read(rocks, self.window_ms, &self.ledger.generations()) {
             Ok(manifest) => manifest,
             Err(error) if error.is_corruption() => {
@@ -56,10 +57,12 @@ impl StoreChecker<'_> {
             }
             Err(error) => return Err(error),
         };
+
         for (shard, window_ms, entry) in self.ledger.missing_generations(&manifest) {
             let problem = "generation was flushed but is missing from RocksDB".to_owned();
             self.report_corrupt_generation(rocks, ShardGeneration { shard, window_ms, entry }, problem);
         }
+
         let mut generations = Vec::new();
         for (shard, shard_manifest) in manifest.live.iter().filter(|(shard, _)| shards.contains_key(shard)) {
             for (window_ms, manifest) in shard_manifest {
@@ -73,6 +76,7 @@ impl StoreChecker<'_> {
         generations.sort_unstable_by_key(|generation| {
             (generation.window_ms, generation.entry.number, generation.shard)
         });
+
         for (index, generation) in generations.iter().enumerate() {
             self.report_progress("windows", index as u64, generations.len() as u64);
             self.report.looked.windows += 1;
@@ -104,9 +108,11 @@ impl StoreChecker<'_> {
                     Err(error) => return Err(error.into()),
                 }
             }
+
             let mut broken_l0_files = rocks.corrupt_files(family.name)?;
             broken_l0_files.retain(|file| file.level == 0 && family.name != keys::STATE);
             can_read &= broken_l0_files.is_empty();
+
             for (path, error) in corrupt_files {
                 let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
                 let (lost, advice) = if broken_l0_files.iter().any(|file| file.name == name) {
@@ -176,6 +182,7 @@ fn list_tenants(rocks: &RocksDb, generation: ShardGeneration) -> Result<BTreeSet
                 keys::parse_tenant(&prefix, key).and_then(|name| Tenant::from_internal_name(name).ok());
             let tenant =
                 name.ok_or_else(|| Error::corrupt(format!("malformed key in column family {family}")))?;
+
             cursor.seek(&keys::prefix_end(&keys::tenant(
                 generation.entry.generation(generation.window_ms),
                 generation.shard,
@@ -246,6 +253,7 @@ fn read_generation(
         let prefix = keys::shard(entry.generation(window_ms), shard);
         return check_descriptors(rocks, &prefix, &entry).map(|()| entry.records);
     }
+
     let corruptions = CorruptionRegistry::quiet();
     let context = DiskReadContext {
         rocks,
@@ -255,6 +263,7 @@ fn read_generation(
         window_len_ms,
         io_policy: None,
     };
+
     let mut records = RecordCounts::default();
     for tenant in &list_tenants(rocks, generation)? {
         let cache = &ReadCache::new(0, 0);

@@ -121,6 +121,7 @@ impl Shard {
                 None => return,
             },
         };
+
         let fingerprint = view.fingerprint;
         let samples = view.samples();
         let mut exemplars = view.exemplars().to_vec();
@@ -130,6 +131,7 @@ impl Shard {
             add_rejection_reason(counts, &labels, "series has no labels");
             return;
         }
+
         let mut samples: Vec<Sample> = samples.iter().collect();
         let cutoff =
             cutoffs.iter().filter(|cutoff| cutoff.matches(&labels)).max_by_key(|cutoff| cutoff.before_ms);
@@ -137,6 +139,7 @@ impl Shard {
             let passed = cutoff.filter(|cutoff| t_ms < cutoff.before_ms);
             rules.rejection_reason(t_ms).or_else(|| passed.map(|cutoff| downsampled_reason(t_ms, cutoff)))
         };
+
         samples.retain(|sample| match rejection_reason(sample.t_ms) {
             None => true,
             Some(reason) => {
@@ -156,6 +159,7 @@ impl Shard {
         if samples.is_empty() && exemplars.is_empty() {
             return;
         }
+
         let increments = view
             .is_delta()
             .then(|| self.convert_to_totals(tenant, fingerprint, &labels, &mut samples, counts));
@@ -163,6 +167,7 @@ impl Shard {
         if samples.is_empty() && exemplars.is_empty() {
             return;
         }
+
         let (id, needs_labels) = self.get_or_create_series_id(tenant, fingerprint, &labels, rules.now_ms);
         payload.write_series(&PayloadSeries {
             id,
@@ -208,6 +213,7 @@ impl Shard {
         samples.sort_by_key(|sample| sample.t_ms);
         let slot = self.registry.find(tenant, fingerprint, u32::MAX);
         let mut state = slot.and_then(|slot| self.registry.existing_totals(slot)?.latest());
+
         let mut increments = Vec::with_capacity(samples.len());
         let mut totals = Vec::with_capacity(samples.len());
         let mut has_unwritten_total = false;
@@ -218,6 +224,7 @@ impl Shard {
                 totals.push(state.reemit_total());
                 has_unwritten_total = false;
             }
+
             match delta::add_increment(&mut state, &increment) {
                 DeltaOutcome::Total(total) => totals.push(total),
                 DeltaOutcome::Late => has_unwritten_total = true,
@@ -237,10 +244,12 @@ impl Shard {
             }
             increments.push(increment);
         }
+
         if let Some(state) = state.as_mut().filter(|_| has_unwritten_total) {
             totals.push(state.reemit_total());
         }
         *samples = totals;
+
         if let Some(state) = state.filter(|_| !samples.is_empty()) {
             let slot = slot.or_else(|| {
                 let id = self.registry.next_id();
@@ -310,6 +319,7 @@ pub(super) fn reject_over_quota(
     counts.rejected_samples += samples;
     counts.over_series_limit += samples;
     counts.rejected_exemplars += view.exemplars().len() as u64;
+
     if let SeriesLookup::New(labels) = lookup {
         let allowed = quota.allowed;
         let reason = format!(

@@ -59,6 +59,7 @@ impl HeaderLayout {
             rows = rows.checked_add(input.u32()? as usize).ok_or_else(malformed_block)?;
             trace_ends.push(rows);
         }
+
         let unit = 1000u64.checked_pow(u32::from(input.u8()?)).ok_or_else(malformed_block)?;
         let min_start = input.u64()? / unit;
         let mut offset = content.len() - input.rest().len();
@@ -74,6 +75,7 @@ impl HeaderLayout {
         if offset != content.len() {
             return Err(malformed_block());
         }
+
         Ok(Self { trace_ends, rows, unit, min_start, parents, starts, durations, contexts })
     }
 }
@@ -89,6 +91,7 @@ impl<'a> LazySpanBlock<'a> {
         EncodedFrame::skip(&mut input)?;
         // Skip the remainders.
         EncodedFrame::skip(&mut input)?;
+
         let StartTimeBounds { min_ns, max_ns } = bounds(bytes)?;
         let layout = HeaderLayout::read(&headers)?;
         Ok(Self {

@@ -102,6 +102,7 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
         push_number(number, scratch);
         FieldText::Formatted(start..scratch.len())
     };
+
     // `last_rank` checks the field order, `seen_fields` is a bit set of ranks, and `len` is the re-encoded
     // length.
     let mut last_rank = 0;
@@ -111,6 +112,7 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
     let mut fields = ProtoFields(&record.span);
     let encoded = &record.span[..];
     let mut remainder: Option<Range<usize>> = None;
+
     loop {
         let start = encoded.len() - fields.0.len();
         let Some((field, wire)) = fields.next() else { break };
@@ -120,6 +122,7 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
             round_trips &= text.is_ok() && matches!(wire, WireValue::Bytes(_));
             FieldText::Borrowed(text.unwrap_or_default())
         };
+
         len += match field {
             1 | 2 => {
                 let id = wire.bytes();
@@ -165,6 +168,7 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
                 // A fixed-width status code would be re-encoded as a varint.
                 let is_code_varint = |(field, wire)| field != 3 || matches!(wire, WireValue::Varint(_));
                 round_trips &= matches!(wire, WireValue::Bytes(_)) && ProtoFields(status).all(is_code_varint);
+
                 let mut status_len = 0;
                 if !message.is_empty() {
                     parts.pairs.push(((MESSAGE.as_bytes()[0], ""), FieldText::Borrowed(message)));
@@ -183,11 +187,13 @@ pub(super) fn decompose<'a>(record: &'a SpanRecord, parts: &mut DecomposedSpan<'
             }
             _ => 0,
         };
+
         // Attributes may repeat. So may the fields of the remainder, which share rank 10.
         let rank = if (10..=14).contains(&field) { 10 } else { field };
         round_trips &= rank > last_rank || (rank == last_rank && matches!(rank, 9 | 10));
         (last_rank, seen_fields) = (rank, seen_fields | 1 << rank.min(31));
     }
+
     let required = [(1, true), (2, true), (7, record.start_ns > 0), (8, record.end_ns > 0)];
     round_trips &=
         required.iter().all(|(field, is_required)| (seen_fields >> field & 1 == 1) == *is_required);
@@ -204,6 +210,7 @@ fn decompose_attribute<'a>(
         Some((key, value)) => (std::str::from_utf8(key).unwrap_or_default(), value),
         None => (text(key_value, 1), bytes(key_value, 2)),
     };
+
     let start = scratch.len();
     let (kind, value_len) = match ProtoFields(value).next() {
         Some((1, WireValue::Bytes(text))) => match std::str::from_utf8(text) {
@@ -228,6 +235,7 @@ fn decompose_attribute<'a>(
         }
         _ => (OTHER, 0),
     };
+
     let mut len = attribute_len(key_value, key, value_len);
     if kind == OTHER {
         len = key_value.len();
@@ -277,11 +285,13 @@ pub(super) fn reassemble<'a>(
     let out = &mut Writer::new(buffer);
     write_length_delimited(1, fixed.trace_id, out);
     write_length_delimited(2, fixed.span_id, out);
+
     let field = |name: &str| {
         let name = name.as_bytes()[0];
         pairs.clone().find(|((letter, _), _)| *letter == name).map(|(_, text)| text)
     };
     let number = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok());
+
     if let Some(state) = field(STATE) {
         write_length_delimited(3, state.as_bytes(), out);
     }
@@ -301,11 +311,13 @@ pub(super) fn reassemble<'a>(
             out.raw(&time.to_le_bytes());
         }
     }
+
     for ((kind, name), text) in pairs.clone().filter(|((letter, _), _)| letter.is_ascii_lowercase()) {
         write_tag(9, 2, out);
         write_attribute(kind, name, text, out);
     }
     out.raw(fixed.remainder);
+
     if let Some(code) = number(CODE) {
         let mut status = Vec::new();
         let inner = &mut Writer::new(&mut status);
@@ -329,6 +341,7 @@ fn write_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
     if kind == OTHER {
         return out.bytes(&decode_hex(text));
     }
+
     // One tag byte and a varint of at most ten bytes.
     let mut value = [0; 11];
     let value: &[u8] = match kind {
@@ -352,10 +365,12 @@ fn write_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
         }
         _ => &[],
     };
+
     let text_len = 1 + Writer::bytes_len(text.len());
     let value_len = if kind == TEXT { text_len } else { value.len() };
     let key_len = if name.is_empty() { 0 } else { 1 + Writer::bytes_len(name.len()) };
     out.u64((key_len + 1 + Writer::bytes_len(value_len)) as u64);
+
     if !name.is_empty() {
         write_length_delimited(1, name.as_bytes(), out);
     }

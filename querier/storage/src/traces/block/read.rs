@@ -186,6 +186,7 @@ impl<'a> SpanBlock<'a> {
             }
             None => DecodedHeaders::read(input)?,
         };
+
         let mut weight_input = Reader::new(weights);
         let mut weights = Vec::new();
         while !weight_input.is_empty() {
@@ -194,6 +195,7 @@ impl<'a> SpanBlock<'a> {
         if !weights.is_empty() && weights.len() != traces.len() {
             return Err(malformed_block());
         }
+
         let remainders = LazyRemainders {
             frame: EncodedFrame::read_verified(input)?,
             rows: headers.len(),
@@ -229,15 +231,18 @@ impl<'a> SpanBlock<'a> {
         let mut values = MetadataBuffer::default();
         let first = self.traces.partition_point(|(_, trace_rows)| trace_rows.end <= rows.start);
         let mut traces = self.traces[first..].iter().peekable();
+
         for row in rows {
             while traces.peek().is_some_and(|(_, trace_rows)| trace_rows.end <= row) {
                 traces.next();
             }
             let Some((trace_id, _)) = traces.peek() else { return Err(malformed_block()) };
+
             let remainder = self.remainders.get(row)?;
             let header = self.headers[row];
             self.columns.load(row, &names, &mut values)?;
             let pairs = self.columns.pairs(&values)?;
+
             let mut span = Vec::new();
             if pairs.is_empty() && !remainder.is_empty() {
                 span.extend_from_slice(remainder);
@@ -254,6 +259,7 @@ impl<'a> SpanBlock<'a> {
                 let named = pairs.iter().map(|(name, text)| ((name.as_bytes()[0], &name[1..]), *text));
                 message::reassemble(&fixed, named, &mut span);
             }
+
             let context = &self.contexts[header.context as usize];
             out.push(SpanRecord {
                 trace_id: *trace_id,
@@ -399,6 +405,7 @@ fn read_headers(content: &[u8], ids: &[u8], context_count: usize) -> Result<Trac
         let id = ids.raw(16)?.try_into().map_err(|_| malformed_block())?;
         traces.push((TraceId(id), first..rows));
     }
+
     let unit = 1000u64.checked_pow(u32::from(input.u8()?)).ok_or_else(malformed_block)?;
     let min_start = input.u64()? / unit;
     let mut column = || -> Result<Vec<u64>, Error> {
@@ -414,6 +421,7 @@ fn read_headers(content: &[u8], ids: &[u8], context_count: usize) -> Result<Trac
     if !input.is_empty() || context_indexes.iter().any(|index| *index >= context_count as u64) {
         return Err(malformed_block());
     }
+
     let mut headers: Vec<SpanHeader> = Vec::with_capacity(rows);
     // Times stay in multiples of `unit` until all rows are decoded, because a start is relative to its
     // parent's start.
@@ -427,17 +435,20 @@ fn read_headers(content: &[u8], ids: &[u8], context_count: usize) -> Result<Trac
                     .ok_or_else(malformed_block)?,
             ),
         };
+
         let base = parent_row.map_or(min_start, |parent_row| headers[parent_row].start_ns);
         let start_ns = base.wrapping_add(zigzag_decode(starts[row]) as u64);
         let end_ns = start_ns.wrapping_add(zigzag_decode(durations[row]) as u64);
         let parent = parent_row.map(|parent_row| headers[parent_row].id);
         headers.push(SpanHeader { id, parent, start_ns, end_ns, context: context_indexes[row] as u32 });
     }
+
     for (header, _) in
         headers.iter_mut().zip(&parents).filter(|(_, parent_code)| **parent_code == PARENT_NOT_IN_BLOCK)
     {
         header.parent = Some(ids.raw(8)?.try_into().map_err(|_| malformed_block())?);
     }
+
     for header in &mut headers {
         (header.start_ns, header.end_ns) =
             (header.start_ns.wrapping_mul(unit), header.end_ns.wrapping_mul(unit));

@@ -39,6 +39,7 @@ impl RetainedSpans {
                 (spans, span_block.boundary(), trace_ids.zip(weights).collect::<HashMap<_, _, RandomState>>())
             }
         };
+
         let boundary_ids = [spans.first(), spans.last()].map(|span| span.map(|span| span.trace_id));
         let is_first = self.traces.is_empty();
         for span in spans {
@@ -47,6 +48,7 @@ impl RetainedSpans {
                 self.dropped_spans += 1;
                 continue;
             }
+
             self.bytes += spans::estimated_size(&span);
             let weight = weight.saturating_mul(previous_weights.get(&span.trace_id).copied().unwrap_or(1));
             self.weights.entry(span.trace_id).or_insert(weight);
@@ -56,6 +58,7 @@ impl RetainedSpans {
             });
             self.traces[index as usize].1.push(span);
         }
+
         // A boundary flag stays set only if the trace at that boundary was retained.
         let id = |end: Option<&(TraceId, Vec<SpanRecord>)>| end.map(|(id, _)| *id);
         if is_first {

@@ -57,6 +57,7 @@ impl<'a> SpanColumns<'a> {
         let is_verbatim = !parts.round_trips
             || !has_valid_parent
             || (parts.pairs.is_empty() && !parts.remainder.is_empty());
+
         let start = self.values.len();
         let mut is_error = false;
         if is_verbatim {
@@ -71,6 +72,7 @@ impl<'a> SpanColumns<'a> {
                 self.values.push((self.names.intern(name), text));
             }
         }
+
         self.rows.push(SpanRow {
             values: start..self.values.len(),
             parent: parts.parent,
@@ -97,12 +99,14 @@ impl<'a> SpanColumns<'a> {
         if rows().any(|row| row.is_verbatim) {
             filter.disable();
         }
+
         let mut content = FrameBuilder::default();
         let mut lens = Vec::with_capacity(order.len());
         rows().for_each(|row| Writer::new(&mut lens).u64(row.remainder.len() as u64));
         content.writer().bytes(&lens);
         rows().for_each(|row| content.bytes.extend_from_slice(row.remainder));
         content.write(out);
+
         let values: Vec<(u32, &str)> =
             self.values.iter().map(|(name, text)| (*name, text.as_str(&self.scratch))).collect();
         let rows: Vec<&[(u32, &str)]> = rows().map(|row| &values[row.values.clone()]).collect();

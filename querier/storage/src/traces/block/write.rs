@@ -76,12 +76,14 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     let columns = SpanColumns::from_spans(spans);
     let (order, parents) = tree_order(spans, &columns);
     let parent_ids: Vec<&[u8]> = order.iter().map(|index| columns.parent(*index)).collect();
+
     let starts = spans.iter().map(|span| span.start_ns);
     let min_start_ns = starts.clone().min().unwrap_or(0);
     let max_start_ns = starts.max().unwrap_or(0);
     let mut block = Vec::new();
     block.extend_from_slice(&min_start_ns.to_le_bytes());
     block.extend_from_slice(&max_start_ns.to_le_bytes());
+
     let traces = spans.chunk_by(|a, b| a.trace_id == b.trace_id);
     let weights: Vec<u32> = traces.map(|trace| weight_of(&trace[0].trace_id)).collect();
     let is_sampled = weights.iter().any(|weight| *weight != 1);
@@ -89,11 +91,13 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
     let max_end_ns = spans.iter().map(|span| span.end_ns).max().unwrap_or(0);
     block.extend_from_slice(&max_end_ns.to_le_bytes());
     block.push(u8::from(boundary.continues_previous) | u8::from(boundary.continues_in_next) << 1);
+
     let rows: Vec<&SpanRecord> = order.iter().map(|index| spans[*index as usize]).collect();
     let mut encoded_columns = Vec::new();
     let mut filter = BloomFilterBuilder::default();
     columns.write(&order, &mut filter, &mut encoded_columns);
     let (contexts, context_indexes) = encode_contexts(&rows, &mut filter);
+
     // Older versions stored the Bloom filter here.
     Writer::new(&mut block).bytes(&[]);
     if is_sampled {
@@ -101,6 +105,7 @@ pub(crate) fn encode_sampled<S: Borrow<SpanRecord>>(
         weights.iter().for_each(|weight| Writer::new(&mut bytes).u64(u64::from(*weight)));
         Writer::new(&mut block).bytes(&bytes);
     }
+
     encode_headers(&rows, (&parents, &parent_ids), &context_indexes, min_start_ns).write(&mut block);
     write_ids(&rows, (&parents, &parent_ids), &mut block);
     frame::write(ZSTD_LEVEL, &contexts, &mut block);
@@ -122,6 +127,7 @@ fn tree_order(spans: &[&SpanRecord], columns: &SpanColumns<'_>) -> (Vec<u32>, Ve
             by_id.get(&id).copied().filter(|_| id != span.span_id)
         };
         let parent_indexes: Vec<Option<u32>> = (first..).zip(trace).map(parent).collect();
+
         let mut children: Vec<SmallVec<[u32; 4]>> = vec![SmallVec::new(); trace.len()];
         let mut roots: SmallVec<[u32; 4]> = SmallVec::new();
         for (parent, index) in parent_indexes.iter().zip(0..) {
@@ -130,6 +136,7 @@ fn tree_order(spans: &[&SpanRecord], columns: &SpanColumns<'_>) -> (Vec<u32>, Ve
                 None => roots.push(index),
             }
         }
+
         // Sort in descending order, because the traversal pops from a stack.
         let latest_first = |list: &mut SmallVec<[u32; 4]>| {
             list.sort_unstable_by_key(|index| {
@@ -139,6 +146,7 @@ fn tree_order(spans: &[&SpanRecord], columns: &SpanColumns<'_>) -> (Vec<u32>, Ve
         };
         latest_first(&mut roots);
         children.iter_mut().for_each(latest_first);
+
         let mut output_rows = vec![None; trace.len()];
         let mut visit = |root: u32, order: &mut Vec<u32>, parents: &mut Vec<Option<u32>>| {
             let mut stack: SmallVec<[u32; 16]> = SmallVec::from_slice(&[root]);
@@ -152,6 +160,7 @@ fn tree_order(spans: &[&SpanRecord], columns: &SpanColumns<'_>) -> (Vec<u32>, Ve
                 stack.extend_from_slice(&children[index as usize]);
             }
         };
+
         roots.iter().rev().for_each(|root| visit(*root, &mut order, &mut parents));
         // Any remaining spans have cyclic parent references.
         (0..trace.len() as u32).for_each(|index| visit(index, &mut order, &mut parents));
@@ -189,10 +198,12 @@ fn encode_headers(
     let traces: Vec<_> = rows.chunk_by(|a, b| a.trace_id == b.trace_id).map(<[_]>::len).collect();
     writer.u64(traces.len() as u64);
     traces.iter().for_each(|rows| writer.u64(*rows as u64));
+
     let power = time_unit_power(rows);
     let unit = 1000u64.pow(power);
     writer.u8(power as u8);
     writer.u64(min_start_ns);
+
     let parent_code = |(index, parent): (usize, &Option<u32>)| match parent {
         Some(parent) => index as u64 - u64::from(*parent) + 1,
         None if parent_ids[index].is_empty() => PARENT_NONE,
@@ -204,6 +215,7 @@ fn encode_headers(
     };
     let duration =
         |row: &&SpanRecord| zigzag_encode((row.end_ns / unit).wrapping_sub(row.start_ns / unit) as i64);
+
     let columns: [Vec<u64>; 4] = [
         parents.iter().enumerate().map(parent_code).collect(),
         rows.iter().zip(parents).map(start).collect(),

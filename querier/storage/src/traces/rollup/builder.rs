@@ -42,6 +42,7 @@ impl<'a> RollupFields<'a> {
                 _ => {}
             }
         }
+
         let weight = match trace_state {
             [] => 1,
             trace_state => {
@@ -115,6 +116,7 @@ impl RollupBuilder {
             is_root,
             duration_log2,
         };
+
         let cell_s = self.rollup.cell_s;
         let groups = &mut self.rollup.groups;
         let heap_bytes = &mut self.heap_bytes;
@@ -124,6 +126,7 @@ impl RollupBuilder {
             *heap_bytes += service.len() + name.len();
             groups.len() as u32 - 1
         });
+
         let cells = &mut groups[group_index as usize].cells;
         let end_s = start_ns.div_ceil(cell_s * NANOS_PER_SECOND) * cell_s;
         let capacity = cells.capacity();

@@ -57,6 +57,7 @@ impl ExistingSpans {
     ) -> Result<Option<Self>, Error> {
         let mut existing = Self { has_spans: !readers.is_empty(), ..Self::default() };
         let mut bytes = 0;
+
         for reader in readers {
             let is_complete = reader.visit_traces(ids, &mut |spans| {
                 for span in spans {
@@ -95,6 +96,7 @@ impl ExistingSpans {
             if generation.1.cold.is_some() && core.cold().ok()?.bucket.has_outage() {
                 return None;
             }
+
             let reader =
                 GenerationReader::new(core.read_context(), &cache, *generation, job.shard, tenant, &bytes);
             let window_index =
@@ -105,6 +107,7 @@ impl ExistingSpans {
             if rollup.groups.is_empty() {
                 continue;
             }
+
             // Write no roll-up if an earlier generation has a different retention class. That generation
             // could expire first, and a span that only its roll-up counts would then no longer be counted.
             if job.classes.get(tenant) != Some(&generation.1.class) {
@@ -115,6 +118,7 @@ impl ExistingSpans {
         if readers.is_empty() {
             return Some(Self::default());
         }
+
         let traces = job.memtables.iter().flat_map(|memtable| &memtable.tables.traces.spans);
         let tenant_traces = traces.filter(|(tenant_id, _)| job.names.tenants.get(*tenant_id) == Some(tenant));
         Self::read(&readers, &tenant_traces.flat_map(|(_, traces)| traces.trace_ids()).collect()).ok()?

@@ -38,10 +38,12 @@ const MIN_SPLIT_BYTES: usize = 4 << 10;
 pub(super) fn encode(rollup: &SpanRollup) -> Vec<u8> {
     let mut groups: Vec<&RollupGroup> = rollup.groups.iter().collect();
     groups.sort_unstable_by(|a, b| sort_key(a).cmp(&sort_key(b)));
+
     let mut encoded = vec![VERSION];
     let out = &mut Writer::new(&mut encoded);
     out.u64(rollup.cell_s);
     out.u8(u8::from(rollup.has_names));
+
     let mut services = Vec::new();
     let mut cells = 0;
     let mut first = 0;
@@ -69,12 +71,14 @@ fn sort_key(group: &RollupGroup) -> (&str, &str, u64, u64, bool, u8) {
 fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8>) {
     let first_s = groups.iter().filter_map(|group| group.cells.first()).map(|(end_s, _)| *end_s).min();
     let first_s = first_s.unwrap_or(0);
+
     let mut strings: BTreeMap<&str, u64> = BTreeMap::new();
     groups.iter().for_each(|group| {
         strings.insert(non_dangling(&group.key.service), 0);
         strings.insert(non_dangling(&group.key.name), 0);
     });
     strings.values_mut().zip(0..).for_each(|(index, position)| *index = position);
+
     let mut content = Vec::new();
     let mut cell_deltas = Vec::new();
     let mut span_counts = Vec::new();
@@ -84,6 +88,7 @@ fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8
     out.u64(first_s);
     out.u64(strings.len() as u64);
     strings.keys().for_each(|string| out.str(string));
+
     out.u64(groups.len() as u64);
     for group in groups {
         let RollupKey { service, name, kind, status, is_root } = &group.key;
@@ -94,6 +99,7 @@ fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8
         out.u64(*status);
         out.u8(u8::from(*is_root));
         out.u8(group.duration_log2);
+
         out.u64(group.cells.len() as u64);
         let mut previous_s = first_s;
         for (end_s, count) in &group.cells {
@@ -102,6 +108,7 @@ fn write_frame(rollup: &SpanRollup, groups: &[&RollupGroup], output: &mut Vec<u8
             previous_s = *end_s;
         }
     }
+
     let mut split_offsets = vec![content.len(), content.len() + cell_deltas.len()];
     content.extend_from_slice(&cell_deltas);
     content.extend_from_slice(&span_counts);
@@ -156,6 +163,7 @@ pub(super) fn decode(stored: &[u8], service: Option<&str>) -> Result<SpanRollup,
         let rollup = decode_frame(&frame::read(&mut input)?)?;
         return if input.is_empty() { Ok(rollup) } else { Err(malformed_rollup()) };
     }
+
     let (cell_s, has_names) = read_resolution(&mut input)?;
     let mut groups = Vec::new();
     while !input.is_empty() {
@@ -164,12 +172,14 @@ pub(super) fn decode(stored: &[u8], service: Option<&str>) -> Result<SpanRollup,
             EncodedFrame::skip(&mut input)?;
             continue;
         }
+
         let frame_rollup = decode_frame(&frame::read(&mut input)?)?;
         let mut found: Vec<&str> = frame_rollup.groups.iter().map(|group| &*group.key.service).collect();
         found.dedup();
         if (frame_rollup.cell_s, frame_rollup.has_names) != (cell_s, has_names) || found != services {
             return Err(malformed_rollup());
         }
+
         let is_selected = |group: &RollupGroup| service.is_none_or(|service| service == group.key.service);
         groups.extend(frame_rollup.groups.into_iter().filter(is_selected));
     }
@@ -186,6 +196,7 @@ fn decode_frame(content: &[u8]) -> Result<SpanRollup, Error> {
             usize::try_from(index).ok().and_then(|index| strings.get(index)).ok_or_else(malformed_rollup)?;
         Ok(Cow::Owned((*string).to_owned()))
     };
+
     let mut groups = Vec::new();
     let mut cell_budget = content.len() / 2;
     for _ in 0..input.count(7)? {
@@ -201,6 +212,7 @@ fn decode_frame(content: &[u8]) -> Result<SpanRollup, Error> {
         let key = RollupKey { service, name, kind, status, is_root };
         groups.push(RollupGroup { key, duration_log2, cells: vec![(0, 0); cells] });
     }
+
     for group in &mut groups {
         let mut previous_s = first_s;
         for (end_s, _) in &mut group.cells {
@@ -212,5 +224,6 @@ fn decode_frame(content: &[u8]) -> Result<SpanRollup, Error> {
     for (_, spans) in groups.iter_mut().flat_map(|group| &mut group.cells) {
         *spans = input.u64()?.checked_add(1).ok_or_else(malformed_rollup)?;
     }
+
     if input.is_empty() { Ok(SpanRollup { cell_s, has_names, groups }) } else { Err(malformed_rollup()) }
 }

@@ -42,11 +42,13 @@ pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -
         true => encode(&SpanRollup::merge([rollup], COARSEST_RESOLUTION, None)).len() as u64,
         false => 0,
     };
+
     LEVELS.map(|level| {
         let max_bytes = span_count * level.max_bytes_per_8_spans / 8;
         if min_bytes > max_bytes {
             return None;
         }
+
         level.resolutions.iter().filter(|resolution| rollup.can_reduce_to(**resolution)).find_map(
             |resolution| {
                 let is_unchanged = *resolution == (rollup.cell_s, rollup.has_names);
@@ -163,6 +165,7 @@ impl GenerationReader<'_> {
         if let Some(is_empty) = self.cache.cached_flag(key) {
             return Ok(is_empty.then(empty_rollup));
         }
+
         let mut has_any_level = false;
         // Try the levels with the smallest encoding first.
         for level in if resolution.needs_names { &[1, 0][..] } else { &[2, 0, 1] } {
@@ -175,6 +178,7 @@ impl GenerationReader<'_> {
             }
             has_any_level = true;
         }
+
         let is_empty = !has_any_level && !self.has_spans(window_index)?;
         self.cache.put_flag(key, is_empty);
         Ok(is_empty.then(empty_rollup))

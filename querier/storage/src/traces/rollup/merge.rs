@@ -39,6 +39,7 @@ impl SpanRollup {
                     groups.len() - 1
                 },
             );
+
             let cells = &mut groups[index].cells;
             for (end_s, spans) in &group.cells {
                 let end_s = end_s.div_ceil(cell_s).saturating_mul(cell_s);
@@ -48,6 +49,7 @@ impl SpanRollup {
                 }
             }
         }
+
         for RollupGroup { cells, .. } in &mut groups {
             if !cells.is_sorted_by(|a, b| a.0 < b.0) {
                 cells.sort_unstable_by_key(|(end_s, _)| *end_s);

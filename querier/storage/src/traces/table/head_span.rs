@@ -85,6 +85,7 @@ pub(super) fn write_row_body(
     out.u64(fields.kind);
     out.u64(fields.status);
     out.u64(fields.weight);
+
     let flags = if fields.is_root { FLAG_ROOT } else { 0 };
     match split_message(span, fields.name) {
         Some([before_name, before_times, after_times]) => {
@@ -124,6 +125,7 @@ impl<'a> DecodedRow<'a> {
         let status = number();
         let weight = number();
         let flags = input.u8().unwrap_or_default();
+
         let name = table.names.get(name_id as u32);
         Self {
             span_id: row.span_id,
@@ -234,12 +236,14 @@ impl<'a> HeadSpan<'a> {
         for chunk in spans.chunks(MESSAGES_PER_BUFFER) {
             rows.clear();
             rows.extend(chunk.iter().map(Self::decode_row));
+
             let mut buffer = Vec::with_capacity(rows.iter().map(DecodedRow::max_message_len).sum());
             for (span, row) in chunk.iter().zip(&rows) {
                 let start = buffer.len();
                 row.write_message(&span.trace_id, &mut buffer);
                 ranges.push(start..buffer.len());
             }
+
             let buffer = Bytes::from(buffer);
             for ((span, row), range) in chunk.iter().zip(&rows).zip(ranges.drain(..)) {
                 records.push(row.to_record(span.trace_id, buffer.slice(range)));

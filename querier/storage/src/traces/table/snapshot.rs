@@ -38,6 +38,7 @@ impl HeadSnapshot {
             Some(ids) => ids.iter().copied().collect(),
             None => table.sorted_trace_ids(),
         };
+
         let mut spans: Vec<(TraceId, u32)> = Vec::new();
         for id in ids {
             let Some(entries) = table.traces.get(&id) else { continue };
@@ -47,6 +48,7 @@ impl HeadSnapshot {
                 }
             }
         }
+
         if !spans.is_empty() {
             let table = TenantSpans {
                 rows: table.rows.clone(),

@@ -60,6 +60,7 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
         let dir = core.staging_dir();
         std::fs::create_dir_all(&dir).map_err(|error| Error::io("create directory", &dir, &error))?;
         let stem = dir.join(format!("merge-{}-{}", generation.window_ms, generation.number));
+
         Ok(Self {
             core,
             writes_dense,
@@ -98,11 +99,13 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
             };
             let source_records: RecordCounts =
                 shard_sources.sources.iter().map(|(_, source)| source.records).sum();
+
             for tenant in shard_sources.tenants(self.core)? {
                 if shard_sources.is_deleted_archive(&tenant) {
                     self.dropped_spans += self.count_spans(shard_sources, &tenant)?;
                     continue;
                 }
+
                 self.index.roll_if_full()?;
                 self.data.roll_if_full()?;
                 for (signal, signal_storage) in SIGNALS {
@@ -113,10 +116,12 @@ impl<'a, 'p> CompactionWriter<'a, 'p> {
                 }
                 self.compact_catalog(shard_sources, &tenant)?;
             }
+
             let dropped_spans = std::mem::take(&mut self.dropped_spans);
             entry.records[Signal::Traces] = entry.records[Signal::Traces].saturating_sub(dropped_spans);
             manifest.push(entry);
         }
+
         self.index.finish_file()?;
         self.data.finish_file()?;
         Ok(manifest)

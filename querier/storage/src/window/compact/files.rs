@@ -90,6 +90,7 @@ impl<'a> RollingSstWriter<'a> {
         if buffer.bytes < self.target_bytes {
             return Ok(());
         }
+
         let SectionBuffer { blocks, bytes } = std::mem::take(buffer);
         self.buffered_bytes -= bytes;
         self.boundaries.extend(blocks.first().map(|(key, _)| key.clone()));

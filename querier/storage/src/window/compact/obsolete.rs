@@ -75,6 +75,7 @@ pub(crate) fn delete_shard_generations(
             core.rocks.delete_range(keys::INDEX, &prefix, &keys::prefix_end(&prefix))?;
             continue;
         }
+
         for shard in shards {
             let prefix = keys::shard(*generation, *shard);
             batch.delete(keys::DATA, &keys::manifest_entry(*generation, *shard));
@@ -82,5 +83,6 @@ pub(crate) fn delete_shard_generations(
             batch.delete_range(keys::INDEX, &prefix, &keys::prefix_end(&prefix));
         }
     }
+
     if batch.is_empty() { Ok(()) } else { Ok(core.rocks.write(batch, true)?) }
 }

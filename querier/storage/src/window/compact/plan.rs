@@ -128,6 +128,7 @@ pub(super) fn plan_compactions(
     let mut planned_ranges: Vec<(u8, i64, i64)> = Vec::new();
     let mut lengths = core.config.compaction_windows.clone();
     lengths.sort_unstable_by(|a, b| b.cmp(a));
+
     for (length_index, windows) in lengths.iter().copied().enumerate() {
         let range_len_ms = core.config.window_ms.saturating_mul(i64::from(windows));
         let is_shortest = length_index + 1 == lengths.len();
@@ -137,6 +138,7 @@ pub(super) fn plan_compactions(
             if core.classes.retention_ms(class).is_some_and(|retention_ms| range_len_ms > retention_ms / 4) {
                 continue;
             }
+
             let end_ms = start_ms.saturating_add(range_len_ms);
             let has_ended = end_ms.saturating_add(2 * core.config.window_ms) <= now_ms;
             let is_eligible = has_ended || (forced && is_shortest);
@@ -144,6 +146,7 @@ pub(super) fn plan_compactions(
             let is_disjoint =
                 |planned: &(u8, i64, i64)| planned.0 != class || end_ms <= planned.1 || start_ms >= planned.2;
             let is_available = !is_corrupt && planned_ranges.iter().all(is_disjoint);
+
             if is_eligible
                 && is_available
                 && (is_worthwhile(&shards, windows) || (forced && !shards.is_empty()))
@@ -171,6 +174,7 @@ fn group_by_range(
             if shard.corruption.is_some() {
                 continue;
             }
+
             for (window_ms, manifest) in &shard.manifest {
                 let start_ms = window_ms.div_euclid(range_len_ms) * range_len_ms;
                 for entry in manifest.iter().filter(|entry| entry.cold.is_none()) {
@@ -185,6 +189,7 @@ fn group_by_range(
             }
             shard.tombstones.up_to(shard.base.seq)
         };
+
         for (group_key, (mut sources, is_compactable)) in shard_groups {
             // A compaction would fail on corrupt data, and its output would appear to include lost data.
             let (_, start_ms) = group_key;

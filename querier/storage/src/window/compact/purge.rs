@@ -86,6 +86,7 @@ pub(crate) fn purge_candidates(
     if tombstones.is_empty() && !has_rules && !has_downsampling || shard.corruption.is_some() {
         return Vec::new();
     }
+
     // Late generations overlap a compacted one. Overlapping generations are rewritten together.
     let mut ranges: BTreeMap<u8, Vec<(i64, i64, SourceGenerations)>> = BTreeMap::new();
     for (window_ms, manifest) in &shard.manifest {
@@ -101,6 +102,7 @@ pub(crate) fn purge_candidates(
             }
         }
     }
+
     let window_len_ms = core.config.window_ms.max(1);
     let to_candidate = |class: u8, (start_ms, end_ms, sources): (i64, i64, SourceGenerations)| {
         let windows = u16::try_from((end_ms - start_ms) / window_len_ms).ok()?;
@@ -119,10 +121,12 @@ pub(crate) fn purge_candidates(
             && !sources.iter().any(|(window_ms, entry)| shard.is_frozen(*window_ms, entry))
             && u64::from(windows) <= MAX_GENERATION_WINDOWS
             && sources.iter().any(is_affected);
+
         let shard_sources =
             ShardSources { handle: Arc::clone(handle), sources, tombstones: tombstones.clone() };
         is_eligible.then_some(((class, start_ms, windows), shard_sources))
     };
+
     let all =
         ranges.into_iter().flat_map(|(class, ranges)| ranges.into_iter().map(move |range| (class, range)));
     all.filter_map(|(class, range)| to_candidate(class, range)).collect()
@@ -158,24 +162,28 @@ fn has_deleted_data(core: &StoreCore, shard_sources: &ShardSources) -> Result<bo
                 &tombstone.tenant,
                 &bytes_read,
             );
+
             if tombstone.deletes_archive() {
                 if shard_sources.tenants(core)?.contains(&tombstone.tenant) {
                     return Ok(true);
                 }
                 continue;
             }
+
             if tombstone.sampling.is_some() {
                 if tombstone.hides_traces() && reader.has_traces()? {
                     return Ok(true);
                 }
                 continue;
             }
+
             if tombstone.deletion.log_query.is_some() {
                 if reader.has_logs_matching(&tombstone.deletion)? {
                     return Ok(true);
                 }
                 continue;
             }
+
             for selector in &tombstone.deletion.selectors {
                 if !reader.select(selector)?.is_empty() {
                     return Ok(true);
@@ -194,6 +202,7 @@ fn mark_tombstones_applied(core: &StoreCore, shard_sources: &ShardSources) -> Re
     if !core.is_registered(&shard_sources.handle) {
         return Ok(());
     }
+
     let mut batch = core.rocks.batch();
     let mut changed = Vec::new();
     for (window_ms, old) in &shard_sources.sources {
@@ -201,6 +210,7 @@ fn mark_tombstones_applied(core: &StoreCore, shard_sources: &ShardSources) -> Re
         if !shard_sources.handle.state.read().manifest.get(window_ms).is_some_and(contains_entry) {
             continue;
         }
+
         let generation = old.generation(*window_ms);
         let key = keys::manifest_entry(generation, shard_sources.handle.id);
         let Some(value) = core.rocks.get(keys::DATA, &key)? else { continue };
@@ -210,6 +220,7 @@ fn mark_tombstones_applied(core: &StoreCore, shard_sources: &ShardSources) -> Re
         changed.push((*window_ms, entry));
     }
     core.rocks.write(batch, true)?;
+
     let mut shard = shard_sources.handle.state.write();
     for (window_ms, entry) in changed {
         let manifest = shard.manifest.entry(window_ms).or_default();

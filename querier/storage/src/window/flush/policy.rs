@@ -33,6 +33,7 @@ pub(super) fn windows_to_seal(core: &StoreCore, now_ms: i64) -> HashSet<(ShardId
             }
         }
     }
+
     relieve_memory_pressure(core, &open, &mut chosen);
     unpin_wal(core, &mut chosen);
     chosen
@@ -50,6 +51,7 @@ fn relieve_memory_pressure(
     if used < limit / 100 * HIGH_WATERMARK_PERCENT {
         return;
     }
+
     for (window_ms, shard_sizes) in open {
         for (shard, bytes) in shard_sizes {
             chosen.insert((*shard, *window_ms));
@@ -76,6 +78,7 @@ pub(crate) fn oldest_windows_above(core: &StoreCore, max_bytes: u64) -> HashSet<
             }
         }
     }
+
     let mut remaining = open_bytes.values().sum::<u64>();
     let mut chosen = HashSet::new();
     for (window_ms, bytes) in open_bytes {
