@@ -39,20 +39,18 @@ impl ProcessRegistry {
             [role, rpc, http, zone, version].iter().all(|text| text.len() <= MAX_STRING_BYTES);
 
         for pb::CredentialUse { name, secret, last_used_s } in std::mem::take(&mut heartbeat.credentials) {
+            let can_add_secret = self.last_used.len() < MAX_TRACKED_SECRETS
+                && name.len().max(secret.len()) <= MAX_STRING_BYTES;
             let key = (name, secret);
-            let is_known = self.last_used.contains_key(&key);
-            if is_known
-                || (self.last_used.len() < MAX_TRACKED_SECRETS
-                    && key.0.len().max(key.1.len()) <= MAX_STRING_BYTES)
-            {
+            if can_add_secret || self.last_used.contains_key(&key) {
                 let last = self.last_used.entry(key).or_default();
                 *last = last_used_s.max(*last);
             }
         }
 
-        if is_within_length_limit
-            && (self.sessions.len() < MAX_PROCESSES || self.sessions.contains_key(&heartbeat.session))
-        {
+        let has_capacity =
+            self.sessions.len() < MAX_PROCESSES || self.sessions.contains_key(&heartbeat.session);
+        if is_within_length_limit && has_capacity {
             self.sessions.insert(heartbeat.session, (now, heartbeat));
         }
     }

@@ -183,8 +183,10 @@ impl AlertEnricher {
             alerts.iter().map(|alert| self.backend.identify_alert(&alert.rule_labels)).collect();
         let is_topology_needed = alerts.iter().zip(&identities).any(|(alert, identity)| {
             let is_unassigned = !assignments.is_assigned(&alert.rule_labels, alert.notification.starts_at_ms);
-            (identity.has_pod || !identity.candidates.is_empty())
-                && (self.hints_enabled && alert.is_firing || self.incidents_enabled && is_unassigned)
+            let may_have_service = identity.has_pod || !identity.candidates.is_empty();
+            let needs_hints = self.hints_enabled && alert.is_firing;
+            let needs_incident = self.incidents_enabled && is_unassigned;
+            may_have_service && (needs_hints || needs_incident)
         });
 
         if is_topology_needed {

@@ -60,7 +60,10 @@ struct RuleResult {
 impl EvaluationProgress {
     /// Resets the progress for the next evaluation. The rule statistics are kept.
     pub(crate) fn clear(&mut self) {
-        (self.attempts, self.samples, self.started, self.has_waited) = (0, 0, None, false);
+        self.attempts = 0;
+        self.samples = 0;
+        self.started = None;
+        self.has_waited = false;
         self.completed_rules.clear();
     }
 

@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tricord_model::{Labels, STALE_NAN, Sample};
 use tricord_notifications::Notifier;
 use tricord_rules::{
@@ -233,39 +233,25 @@ impl GroupRunner {
 
         let is_catching_up = due > 1;
         let context = Arc::clone(&self.evaluator.context);
-        let mut permit = pin!(context.catch_up_permits.acquire());
-        let _catch_up_permit = loop {
-            if !is_catching_up {
-                break None;
-            }
-            tokio::select! {
-                permit = &mut permit => break permit.ok(),
-                // Keep resending firing alerts while waiting for the permit.
-                () = tokio::time::sleep(MAX_SLEEP) => if group.is_replay_complete() {
-                    self.send_alerts(group, tricord_runtime::now_ms()).await;
-                },
-            }
-        };
+        let _catch_up_permit =
+            if is_catching_up { self.wait_for_permit(&context.catch_up_permits, group).await } else { None };
 
         let is_stored = next_ms <= group.stored_until_ms;
         let started = Instant::now();
         let started_ms = now_ms;
         let batch = group.next_batch(next_ms, due, is_stored);
         let result = if batch.len() > 1 {
-            match self
-                .evaluator
-                .evaluate_range(&mut group.state, &group.dependencies, &batch, is_stored)
-                .await
-            {
+            let ActiveGroup { state, dependencies, .. } = group;
+            match self.evaluator.evaluate_range(state, dependencies, &batch, is_stored).await {
                 Ok(()) => {
-                    (group.batch_size, group.range_timed_out) =
-                        ((group.batch_size * 2).min(MAX_CATCH_UP_BATCH), false);
+                    group.batch_size = (group.batch_size * 2).min(MAX_CATCH_UP_BATCH);
+                    group.range_timed_out = false;
                     Ok(batch.last().copied().unwrap_or(next_ms))
                 }
                 Err(BackendError::Transient(reason)) => Err(reason),
                 Err(failure) => {
-                    (group.batch_size, group.range_timed_out) =
-                        (batch.len() / 2, matches!(failure, BackendError::Timeout(_)));
+                    group.batch_size = batch.len() / 2;
+                    group.range_timed_out = matches!(failure, BackendError::Timeout(_));
                     return Duration::ZERO;
                 }
             }
@@ -287,8 +273,10 @@ impl GroupRunner {
                 }
                 metrics.duration.set(started.elapsed().as_secs_f64());
                 metrics.last_evaluation_time.set(started_ms as f64 / 1000.0);
+
                 self.reset_backoff();
-                if std::mem::take(&mut group.is_overloaded) && !is_stored {
+                let was_overloaded = std::mem::take(&mut group.is_overloaded);
+                if was_overloaded && !is_stored {
                     group.skip_to_latest(&self.evaluator);
                 }
                 Duration::ZERO
@@ -298,18 +286,34 @@ impl GroupRunner {
 
         // While catching up, send alerts only after the latest evaluation. Also send them while evaluations
         // fail, because Alertmanager would otherwise expire them.
-        if !wait.is_zero() && group.is_replay_complete() {
+        let is_backing_off = !wait.is_zero();
+        if is_backing_off && group.is_replay_complete() {
             // Read the clock again, because the attempt may have been slow.
             self.send_alerts(group, tricord_runtime::now_ms()).await;
         } else if group.last_eval_ms == latest_ms {
             self.send_alerts(group, latest_ms).await;
         }
 
-        self.publish_status(
-            group,
-            EvaluationStats { started_ms, duration: started.elapsed(), write_rejection: None },
-        );
+        let stats = EvaluationStats { started_ms, duration: started.elapsed(), write_rejection: None };
+        self.publish_status(group, stats);
         wait
+    }
+
+    /// Waits for a permit, and keeps resending the group's firing alerts in the meantime.
+    async fn wait_for_permit<'a>(
+        &self,
+        permits: &'a Semaphore,
+        group: &mut ActiveGroup,
+    ) -> Option<SemaphorePermit<'a>> {
+        let mut permit = pin!(permits.acquire());
+        loop {
+            tokio::select! {
+                permit = &mut permit => return permit.ok(),
+                () = tokio::time::sleep(MAX_SLEEP) => if group.is_replay_complete() {
+                    self.send_alerts(group, now_ms()).await;
+                },
+            }
+        }
     }
 
     /// Publishes the group's status for the HTTP API.
@@ -401,8 +405,8 @@ impl ActiveGroup {
             return false;
         }
         self.schedule = schedule(&evaluator.key, &group, &settings);
-        (self.dependencies, self.supports_range) =
-            (RuleDependencies::from_group(&group), supports_range_evaluation(&group));
+        self.dependencies = RuleDependencies::from_group(&group);
+        self.supports_range = supports_range_evaluation(&group);
         Arc::make_mut(&mut self.state).replace_group(group, Arc::clone(&settings));
         self.settings = settings;
         self.progress = EvaluationProgress::default();

@@ -8,7 +8,7 @@ use tricord_model::{Labels, Tenant};
 
 use super::enricher::AlertEnricher;
 use super::{ALERT_NAME_LABEL, ENRICHMENT_TIMEOUT, MAX_ANALYSIS_AGE_MS, MINUTE_MS, TOPOLOGY_TIMEOUT};
-use crate::incidents::{Incident, ResolvedService, ServiceTopology};
+use crate::incidents::{AlertIdentity, Incident, ResolvedService, ServiceId, ServiceTopology};
 
 /// An alert is analyzed at most this long after its onset. Later, the baseline would include the incident.
 const MAX_ANALYSIS_DELAY_MS: i64 = 25 * MINUTE_MS;
@@ -32,6 +32,14 @@ pub(crate) struct AlertScope {
     pub(crate) is_analyzing: bool,
     /// The annotations that `rules.services` configures for the service.
     pub(crate) annotations: Vec<(&'static str, String)>,
+}
+
+/// An alert's identity and its service in the topology.
+struct LocatedAlert {
+    identity: AlertIdentity,
+    service: Option<ResolvedService>,
+    /// The service as its spans identify it.
+    traced: Option<ServiceId>,
 }
 
 impl AlertEnricher {
@@ -61,19 +69,19 @@ impl AlertEnricher {
     ) -> Vec<AlertScope> {
         let labels = alerts.iter().map(|alert| alert.labels.clone()).collect();
         let mut identities = Self::identify_with_catalog(topology, labels, deadline).await.into_iter();
-        let services: Vec<_> = alerts
+        let located: Vec<_> = alerts
             .iter()
             .map(|alert| identities.next().unwrap_or_else(|| self.backend.identify_alert(&alert.labels)))
             .map(|identity| {
                 let service = topology.resolve(&identity);
                 let traced = service.as_ref().and_then(|service| topology.traced_service(service));
-                (identity, service, traced)
+                LocatedAlert { identity, service, traced }
             })
             .collect();
 
         // The newest alert of a service determines the time of its analysis.
         let mut analysis_times = BTreeMap::new();
-        for (alert, (.., traced)) in alerts.iter().zip(&services) {
+        for (alert, LocatedAlert { traced, .. }) in alerts.iter().zip(&located) {
             if let Some(traced) = traced.clone().filter(|_| now_ms - alert.active_at_ms <= MAX_ALERT_AGE_MS) {
                 let time_ms = now_ms.min(alert.active_at_ms.saturating_add(MAX_ANALYSIS_DELAY_MS));
                 let latest_ms = analysis_times.entry(traced).or_insert(time_ms);
@@ -83,7 +91,7 @@ impl AlertEnricher {
         self.rankings.refresh_at(tenants, analysis_times.clone());
 
         let mut scopes = Vec::new();
-        for (alert, (identity, service, traced)) in alerts.iter().zip(services) {
+        for (alert, LocatedAlert { identity, service, traced }) in alerts.iter().zip(located) {
             let name = alert.labels.get(ALERT_NAME_LABEL).unwrap_or_default();
             let Some(service) = service else {
                 let incident = Incident::named(&identity.environment, name);
@@ -105,7 +113,8 @@ impl AlertEnricher {
             let mut suspect = None;
             if ranked.is_none() {
                 // The failing calls are good enough for grouping, but they can lead to a service that always fails.
-                (incident.role, suspect) = (None, incident.cause.take().map(|cause| cause.service));
+                incident.role = None;
+                suspect = incident.cause.take().map(|cause| cause.service);
             }
 
             let is_analyzing =

@@ -110,7 +110,8 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         time_ms: i64,
         max_lines: u32,
     ) -> ServiceHints {
-        let (service, selector) = (to_correlation_id(&service.id), to_correlation_id(&service.selector));
+        let selector = to_correlation_id(&service.selector);
+        let service = to_correlation_id(&service.id);
         let request = HintRequest { service, selector, time_ms, max_lines };
 
         let mut hints = ServiceHints::default();

@@ -202,7 +202,8 @@ fn merge_summary(target: &mut TraceSummary, other: TraceSummary, max_spans: usiz
     let end_ns = |trace: &TraceSummary| trace.start_ns.saturating_add(trace.duration_ns);
     let last_ns = end_ns(target).max(end_ns(&other));
     if target.root_name.is_empty() && target.root_service.is_empty() {
-        (target.root_name, target.root_service) = (other.root_name, other.root_service);
+        target.root_name = other.root_name;
+        target.root_service = other.root_service;
     }
     target.start_ns = target.start_ns.min(other.start_ns);
     target.duration_ns = last_ns.saturating_sub(target.start_ns);
@@ -216,7 +217,10 @@ fn merge_summary(target: &mut TraceSummary, other: TraceSummary, max_spans: usiz
 
     for (name, spans, errors) in other.services {
         match target.services.iter_mut().find(|(service_name, ..)| *service_name == name) {
-            Some(service) => (service.1, service.2) = (service.1 + spans, service.2 + errors),
+            Some((_, total_spans, total_errors)) => {
+                *total_spans += spans;
+                *total_errors += errors;
+            }
             None => target.services.push((name, spans, errors)),
         }
     }
