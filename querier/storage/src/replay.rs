@@ -210,7 +210,8 @@ pub(crate) fn fence_for_corrupt_rows(core: &StoreCore, shard: &mut Shard, error:
 
 /// Applies the entries that were in the WAL at startup. The WAL's apply thread handles later entries.
 fn apply_pending_entries(core: &StoreCore, handle: &ShardHandle) -> Result<(), Error> {
-    let (after, through) = (handle.state.read().applied.seq, handle.pending_replay.through);
+    let after = handle.state.read().applied.seq;
+    let through = handle.pending_replay.through;
     // An entry that fails to apply has already fenced the shard.
     visit_entries(core, handle.id, after, through, |entry| Ok(core.apply_to(handle, entry).is_ok()))
 }

@@ -64,8 +64,10 @@ impl Store {
     /// a new object.
     #[must_use]
     pub fn days_to_freeze(&self, shard: ShardId, before_ms: i64, now_ms: i64, forced: bool) -> Vec<i64> {
-        let (core, Some(handle)) = (&self.core, self.core.find(shard)) else { return Vec::new() };
-        let (window_len_ms, state) = (core.config.window_ms, handle.state.read());
+        let core = &self.core;
+        let Some(handle) = core.find(shard) else { return Vec::new() };
+        let window_len_ms = core.config.window_ms;
+        let state = handle.state.read();
         let day_len_ms = day_len_ms(window_len_ms);
 
         let mut days: BTreeMap<i64, DaySize> = BTreeMap::new();
@@ -103,7 +105,8 @@ impl Store {
     /// # Errors
     /// [`Error::Cold`] if the bucket is unavailable; [`Error`] if the disk fails.
     pub fn cold_days_to_rewrite(&self, shard: ShardId, now_ms: i64) -> Result<Vec<i64>, Error> {
-        let (core, Some(handle)) = (&self.core, self.core.find(shard)) else { return Ok(Vec::new()) };
+        let core = &self.core;
+        let Some(handle) = core.find(shard) else { return Ok(Vec::new()) };
         let _read_guard = self.compactor.read_guard();
 
         let mut days = Vec::new();

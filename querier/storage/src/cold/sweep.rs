@@ -40,7 +40,8 @@ impl Store {
         let handle = self.core.handle(shard)?;
 
         // Read the references before the listing, which then includes all of their files.
-        let (mut live, mut days) = (HashMap::new(), HashMap::<i64, DayContents>::new());
+        let mut live = HashMap::new();
+        let mut days = HashMap::<i64, DayContents>::new();
         {
             let state = handle.state.read();
             state.check_not_fenced()?;

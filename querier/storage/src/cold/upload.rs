@@ -108,11 +108,12 @@ impl Store {
     ) -> Result<BTreeMap<u8, ShardSources>, Error> {
         // A flush adds the generations of a memtable one class at a time.
         let _flush_guard = self.core.locks.flush();
-        let (state, mut classes) = (handle.state.read(), BTreeMap::new());
+        let state = handle.state.read();
         state.check_not_fenced()?;
         // An object without a lost generation would replace the intact copies of the other replicas.
         self.core.corruptions.check_not_lost(handle.id, day_ms, state.day_range(day_ms).end - 1)?;
 
+        let mut classes = BTreeMap::new();
         for source in state.day_generations(day_ms).filter(|(_, entry)| entry.precedes_freeze(freeze)) {
             let new_sources = || ShardSources {
                 handle: Arc::clone(handle),

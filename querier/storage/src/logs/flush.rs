@@ -68,8 +68,15 @@ const SAMPLES_PER_SLICE: usize = 64;
 /// Approximate memory per decompressed record in addition to its text: its row key, offsets and sort key.
 const DECODED_ROW_BYTES: u64 = 64;
 
-/// The sort order of a record: time slice and stream, timestamp, chunk index, row index.
-type SortKey = ((u32, u32), i64, u32, u32);
+/// The sort key of a record. The fields are compared in declaration order.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SortKey {
+    slice: u32,
+    stream: u32,
+    time_ns: i64,
+    chunk_index: u32,
+    row: u32,
+}
 
 /// Writes the records of `chunks` that are in `window` as blocks, and returns their number. Numbers the
 /// blocks from `next_block`, and advances it.
@@ -102,7 +109,8 @@ fn write_blocks(
         for ((stream, time_ns), row) in rows.row_keys().iter().zip(0..) {
             if window.contains(&ns_to_ms(*time_ns)) {
                 let slice = boundaries.partition_point(|end_ns| end_ns <= time_ns) as u32;
-                sort_keys.push(((slice, stream_ids[*stream as usize]), *time_ns, chunk_index, row));
+                let stream = stream_ids[*stream as usize];
+                sort_keys.push(SortKey { slice, stream, time_ns: *time_ns, chunk_index, row });
             }
         }
     }
@@ -112,16 +120,20 @@ fn write_blocks(
     let mut block = LogBlockWriter::with_version(version);
     let mut number = *next_block;
     let mut pairs = Vec::new();
-    let mut last = (0, 0);
-    for ((slice, stream), _, chunk, row) in &sort_keys {
-        let (service, labels) = &streams[*stream as usize];
-        let is_boundary = *slice != last.0 || (*stream != last.1 && *service != streams[last.1 as usize].0);
-        last = (*slice, *stream);
+    let mut last_slice = 0u32;
+    let mut last_stream = 0u32;
+    for &SortKey { slice, stream, chunk_index, row, .. } in &sort_keys {
+        let (service, labels) = &streams[stream as usize];
+        let is_new_service = stream != last_stream && *service != streams[last_stream as usize].0;
+        let is_boundary = slice != last_slice || is_new_service;
+        last_slice = slice;
+        last_stream = stream;
+
         if block.is_full() || (is_boundary && block.has_min_size()) {
             put_block(prefix, number, block.finish()?, writer);
             number += 1;
         }
-        block.push(labels, &decoded[*chunk as usize].row(*row as usize, |_| true, &mut pairs).1);
+        block.push(labels, &decoded[chunk_index as usize].row(row as usize, |_| true, &mut pairs).1);
     }
 
     if !block.is_empty() {

@@ -13,9 +13,18 @@ use crate::shard::ManifestEntry;
 use crate::window::keys::{self, GenerationId, KeySection};
 use crate::{Error, StoreReader};
 
-/// For one generation of a shard, maps each block number to the block's position in the lists of sources:
-/// `(list index, index within that list)`.
-type BlockPositions = BTreeMap<u32, (usize, usize)>;
+/// The selected blocks of one generation of a shard.
+struct GenerationBlocks {
+    generation: (i64, ManifestEntry),
+    /// The position of each block, by block number.
+    blocks: BTreeMap<u32, BlockPosition>,
+}
+
+/// The position of a block in the lists of sources: `lists[list][index]`.
+struct BlockPosition {
+    list: usize,
+    index: usize,
+}
 
 impl StoreReader {
     /// Removes from each list of sources the blocks that cannot contain the query's required strings.
@@ -25,35 +34,35 @@ impl StoreReader {
         lists: impl Iterator<Item = &'s mut Vec<RecordSource<'r>>>,
     ) -> Result<(), Error> {
         let mut lists: Vec<_> = lists.collect();
-        let mut generations: BTreeMap<(ShardId, GenerationId), ((i64, ManifestEntry), BlockPositions)> =
-            BTreeMap::new();
+        let mut generations: BTreeMap<(ShardId, GenerationId), GenerationBlocks> = BTreeMap::new();
         for (list, sources) in lists.iter().enumerate() {
             for (index, source) in sources.iter().enumerate() {
                 let RecordLocation::Block(block) = &source.location else { continue };
-                let key = (block.handle.id, block.generation.1.generation(block.generation.0));
-                let (_, blocks) =
-                    generations.entry(key).or_insert_with(|| (block.generation, BlockPositions::new()));
-                blocks.insert(block.number, (list, index));
+                let (window_ms, entry) = block.generation;
+                let key = (block.handle.id, entry.generation(window_ms));
+                let group = generations.entry(key).or_insert_with(|| GenerationBlocks {
+                    generation: block.generation,
+                    blocks: BTreeMap::new(),
+                });
+                group.blocks.insert(block.number, BlockPosition { list, index });
             }
         }
 
         let mut is_pruned: Vec<Vec<bool>> = lists.iter().map(|sources| vec![false; sources.len()]).collect();
-        for ((shard, _), (generation, blocks)) in generations {
+        for ((shard, _), GenerationBlocks { generation, blocks }) in generations {
             self.check_cancel()?;
             let reader = self.generation_reader(generation, shard);
-            let (Some((first, _)), Some((last, _))) = (blocks.first_key_value(), blocks.last_key_value())
-            else {
-                continue;
-            };
+            let Some((first, _)) = blocks.first_key_value() else { continue };
+            let Some((last, _)) = blocks.last_key_value() else { continue };
 
             let mut pending = blocks.iter().peekable();
             // Returns whether more filters are needed.
             let mut test_filter = |number: u32, filter: &[u8]| -> Result<bool, Error> {
-                if let Some((_, (list, index))) = pending.next_if(|(candidate, _)| **candidate == number)
-                    && let RecordLocation::Block(block) = &lists[*list][*index].location
+                if let Some((_, position)) = pending.next_if(|(candidate, _)| **candidate == number)
+                    && let RecordLocation::Block(block) = &lists[position.list][position.index].location
                 {
                     reader.bytes_read.fetch_add(filter.len() as u64, Ordering::Relaxed);
-                    is_pruned[*list][*index] = !may_match(query, filter, block)?;
+                    is_pruned[position.list][position.index] = !may_match(query, filter, block)?;
                 }
                 Ok(pending.peek().is_some())
             };

@@ -43,7 +43,9 @@ pub(super) fn check_series(stored: &StoredTenant<'_>) -> Result<CheckCounts, Err
         Ok(true)
     })?;
 
-    let (mut id, mut labels_checksum, mut previous): (u32, u64, Option<Labels>) = (0, 0, None);
+    let mut id = 0u32;
+    let mut labels_checksum = 0u64;
+    let mut previous: Option<Labels> = None;
     let mut merged = SeriesMerger::new(vec![reader], TombstoneFilter::default())?;
     while let Some((labels, points)) = merged.next()? {
         if previous.as_ref().is_some_and(|previous| cmp_by_name(previous, &labels).is_ge()) {

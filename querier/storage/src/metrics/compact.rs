@@ -43,7 +43,8 @@ impl CompactionWriter<'_, '_> {
         let (filter, deleted_exemplars) = self.tombstone_filter(input, tenant)?;
         let mut merged = SeriesMerger::new(input.sources.iter().map(open_reader).collect(), filter)?;
 
-        let (mut labels, mut locations): (Vec<Labels>, Vec<(u32, u32)>) = (Vec::new(), Vec::new());
+        let mut labels: Vec<Labels> = Vec::new();
+        let mut locations: Vec<(u32, u32)> = Vec::new();
         let mut times = TimestampColumnInterner::new(core.config.hash_seed);
         let is_dense = self.writes_dense.load(Ordering::Relaxed);
         let mut block = if is_dense { ValueBlockBuilder::dense() } else { ValueBlockBuilder::sliced() };

@@ -50,17 +50,16 @@ impl FlushWriter {
                 long_spans.extend(span.long_span());
 
                 // End a block at a trace boundary, unless a large trace makes it twice the target size.
-                if bytes
-                    >= if remaining == 0 { spans::TARGET_BLOCK_BYTES } else { 2 * spans::TARGET_BLOCK_BYTES }
-                {
-                    boundary.continues_in_next = remaining > 0;
+                let is_mid_trace = remaining > 0;
+                let max_bytes =
+                    if is_mid_trace { 2 * spans::TARGET_BLOCK_BYTES } else { spans::TARGET_BLOCK_BYTES };
+                if bytes >= max_bytes {
+                    boundary.continues_in_next = is_mid_trace;
                     self.put_block(prefix, number, &block, boundary, &mut error_spans)?;
                     block.clear();
-                    (bytes, number, boundary) = (
-                        0,
-                        number + 1,
-                        BoundaryFlags { continues_previous: remaining > 0, continues_in_next: false },
-                    );
+                    bytes = 0;
+                    number += 1;
+                    boundary = BoundaryFlags { continues_previous: is_mid_trace, continues_in_next: false };
                 }
             }
         }

@@ -92,7 +92,8 @@ impl CompactionWriter<'_, '_> {
         tenant: &Tenant,
         window: usize,
     ) -> Result<SpanRollup, Error> {
-        let (mut builder, mut seen) = (RollupBuilder::default(), HashSet::<u64, RandomState>::default());
+        let mut builder = RollupBuilder::default();
+        let mut seen = HashSet::<u64, RandomState>::default();
         let mut add = |span: &SpanRecord| {
             let identity =
                 (span.trace_id, span.span_id, span.start_ns, &span.span, &span.resource, &span.scope);

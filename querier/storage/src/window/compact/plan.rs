@@ -113,6 +113,13 @@ impl CompactionPlan {
     }
 }
 
+/// The retention class and time range of a planned compaction.
+struct PlannedRange {
+    class: u8,
+    start_ms: i64,
+    end_ms: i64,
+}
+
 /// Returns the compactions that are due, longest first, then oldest first.
 ///
 /// If `forced` is set, compactions that cost more than they save are included, and compactions of the
@@ -125,7 +132,7 @@ pub(super) fn plan_compactions(
 ) -> Vec<CompactionPlan> {
     let mut plans = Vec::new();
     // Skip shorter compactions within the range of a longer one.
-    let mut planned_ranges: Vec<(u8, i64, i64)> = Vec::new();
+    let mut planned_ranges: Vec<PlannedRange> = Vec::new();
     let mut lengths = core.config.compaction_windows.clone();
     lengths.sort_unstable_by(|a, b| b.cmp(a));
 
@@ -143,15 +150,16 @@ pub(super) fn plan_compactions(
             let has_ended = end_ms.saturating_add(2 * core.config.window_ms) <= now_ms;
             let is_eligible = has_ended || (forced && is_shortest);
             let is_corrupt = corrupt.lock().contains(&(class, start_ms, windows));
-            let is_disjoint =
-                |planned: &(u8, i64, i64)| planned.0 != class || end_ms <= planned.1 || start_ms >= planned.2;
+            let is_disjoint = |planned: &PlannedRange| {
+                planned.class != class || end_ms <= planned.start_ms || start_ms >= planned.end_ms
+            };
             let is_available = !is_corrupt && planned_ranges.iter().all(is_disjoint);
 
             if is_eligible
                 && is_available
                 && (is_worthwhile(&shards, windows) || (forced && !shards.is_empty()))
             {
-                planned_ranges.push((class, start_ms, end_ms));
+                planned_ranges.push(PlannedRange { class, start_ms, end_ms });
                 plans.push(CompactionPlan { class, start_ms, windows, shards, now_ms });
             }
         }

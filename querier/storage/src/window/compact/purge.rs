@@ -71,6 +71,13 @@ pub(crate) fn check_candidate(
     Ok(false)
 }
 
+/// Overlapping generations of one retention class, and the time range that they cover.
+struct OverlappingGenerations {
+    start_ms: i64,
+    end_ms: i64,
+    sources: SourceGenerations,
+}
+
 /// Returns the generations of a shard that tombstones or log retention rules may affect, grouped by retention
 /// class, start time and window count.
 pub(crate) fn purge_candidates(
@@ -83,28 +90,34 @@ pub(crate) fn purge_candidates(
     let tombstones = shard.tombstones.up_to(base);
     let has_rules = !core.config.retention.log_rules().is_empty();
     let has_downsampling = core.writes_downsampled();
-    if tombstones.is_empty() && !has_rules && !has_downsampling || shard.corruption.is_some() {
+    let may_remove_data = !tombstones.is_empty() || has_rules || has_downsampling;
+    if !may_remove_data || shard.corruption.is_some() {
         return Vec::new();
     }
 
     // Late generations overlap a compacted one. Overlapping generations are rewritten together.
-    let mut ranges: BTreeMap<u8, Vec<(i64, i64, SourceGenerations)>> = BTreeMap::new();
+    let mut ranges: BTreeMap<u8, Vec<OverlappingGenerations>> = BTreeMap::new();
     for (window_ms, manifest) in &shard.manifest {
         for entry in manifest.iter().filter(|entry| entry.cold.is_some() == (tier == StorageTier::Cold)) {
             let end_ms = generation_end_ms(core, *window_ms, entry);
             let ranges = ranges.entry(entry.class).or_default();
             match ranges.last_mut() {
-                Some((_, range_end_ms, sources)) if *window_ms < *range_end_ms => {
-                    *range_end_ms = end_ms.max(*range_end_ms);
-                    sources.push((*window_ms, *entry));
+                Some(range) if *window_ms < range.end_ms => {
+                    range.end_ms = end_ms.max(range.end_ms);
+                    range.sources.push((*window_ms, *entry));
                 }
-                _ => ranges.push((*window_ms, end_ms, vec![(*window_ms, *entry)])),
+                _ => ranges.push(OverlappingGenerations {
+                    start_ms: *window_ms,
+                    end_ms,
+                    sources: vec![(*window_ms, *entry)],
+                }),
             }
         }
     }
 
     let window_len_ms = core.config.window_ms.max(1);
-    let to_candidate = |class: u8, (start_ms, end_ms, sources): (i64, i64, SourceGenerations)| {
+    let to_candidate = |class: u8, range: OverlappingGenerations| {
+        let OverlappingGenerations { start_ms, end_ms, sources } = range;
         let windows = u16::try_from((end_ms - start_ms) / window_len_ms).ok()?;
         // WAL replay starts at the shard's base. If a generation has data from later entries, replay needs
         // its per-window manifest entry, so it cannot be rewritten yet.
