@@ -32,7 +32,7 @@ ARGS ?=
 SEEDS ?= 1..30
 QUERIES ?= 400
 
-.PHONY: help run demo build test test-all test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-choices bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui screenshots lint fmt package deps runner-deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
+.PHONY: help run demo build test test-all test-build test-unit test-ui simulate soak fuzz fuzz-promql bench bench-parts bench-tool bench-blocks bench-promql bench-sql bench-migration bench-workloads bench-retention bench-notifications bench-ui screenshots lint fmt package deps runner-deps test-deps ui-deps ruff-deps browser-deps rocksdb env clean-data
 
 help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -84,32 +84,35 @@ simulate: rocksdb ## simulates the shard protocol and placement with random faul
 soak: rocksdb test-deps ## repeats the randomized tests, and runs long tests of kills, partitions, shard moves and upgrades (SOAK_SEED=1 SOAK_OLD_BINARY=…)
 	@scripts/test-suite.sh soak
 
-bench: build ## compares ingestion, queries, memory and restart time with VictoriaMetrics and Prometheus (ARGS="--parts query --asks 25")
+bench-tool: build
+	cargo build --release --locked --workspace --bin tricord-bench
+
+bench: bench-tool ## compares ingestion, queries, memory and restart time with VictoriaMetrics and Prometheus (ARGS="--parts query --asks 25")
 	@scripts/install-deps.sh bench
 	cargo test --release --locked --workspace --bin tricord-bench
-	cargo build --release --locked --workspace --bin tricord-bench
 	$(CARGO_TARGET_DIR)/release/tricord-bench --tricord $(TRICORD) --dir $(TRICORD_CACHE)/bench $(ARGS)
 
 bench-parts: rocksdb ## runs microbenchmarks of decoding, codecs, the head and series selection (ARGS=head filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench decode --bench storage -- $(ARGS)
 
-bench-choices: rocksdb ## benchmarks design choices for the WAL and the series order in blocks: entries per second, size and reads
-	cargo bench --profile release --locked --package tricord-bench --bench design_alternatives
+bench-blocks: rocksdb ## measures the size of log blocks, and their encoding and decoding throughput
+	cargo bench --profile release --locked --package tricord-bench --bench events
 
 bench-promql: rocksdb ## benchmarks the PromQL engine on in-memory data (ARGS=range/1000/ filters, ARGS=--quick runs each once)
 	cargo bench --profile release --locked --package tricord-bench --bench promql -- $(ARGS)
 
 bench-sql: build ## compares SQL with LogQL, TraceQL and DuckDB (ARGS="--spans 1000000 --dir DIRECTORY --only count")
 	@scripts/install-deps.sh test
-	$(TRICORD_CACHE)/venv/bin/python bench/sql/run.py --tricord $(TRICORD) $(ARGS)
+	$(TRICORD_CACHE)/venv/bin/python -m bench.sql.run --tricord $(TRICORD) $(ARGS)
 
 bench-migration: build ## compares scraping with Prometheus, and importing with vmctl (ARGS="--parts scrape --targets 100")
 	@scripts/install-deps.sh test
 	python3 -m bench.migration.run --tricord $(TRICORD) $(ARGS)
 
-bench-workloads: build ## measures recorded logs and spans, resource attributes, the memory limit, a light load, profiles and agents (ARGS="--recording DIRECTORY")
+bench-workloads: bench-tool ## measures recorded and generated logs and spans, resource attributes, the memory limit, a light load, profiles and agents (ARGS="--recording DIRECTORY")
 	@scripts/install-deps.sh test bench
-	$(TRICORD_CACHE)/venv/bin/python -m bench.workloads.run --tricord $(TRICORD) $(ARGS)
+	$(TRICORD_CACHE)/venv/bin/python -m doctest bench/workloads/synthetic_queries.py
+	$(TRICORD_CACHE)/venv/bin/python -m bench.workloads.run --tricord $(TRICORD) --generator $(TRICORD)-bench $(ARGS)
 
 bench-retention: build ## measures the cold tier, downsampling, roll-ups and federation (ARGS="--parts cold,federation")
 	@scripts/install-deps.sh test bench s3

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import os
 import socket
 import subprocess
 import time
@@ -11,7 +12,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-START_TIMEOUT_S = 60
+START_TIMEOUT_S = 300
 
 
 @dataclass
@@ -65,15 +66,28 @@ def free_address() -> str:
         return f"127.0.0.1:{listener.getsockname()[1]}"
 
 
-@contextlib.contextmanager
 def start(
     command: list[str], listen_flag: str, ready_path: str, log: Path
-) -> Iterator[Server]:
-    """Runs a server until the context ends."""
+) -> contextlib.AbstractContextManager[Server]:
+    """Runs a server on a free port until the context ends."""
     address = free_address()
+    return start_at([*command, f"{listen_flag}={address}"], address, ready_path, log)
+
+
+@contextlib.contextmanager
+def start_at(
+    command: list[str], address: str, ready_path: str, log: Path
+) -> Iterator[Server]:
+    """Runs a server that is configured to listen on `address` until the context ends."""
+    # Settings in the caller's environment would change the measurements.
+    environment = {
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("TRICORD_")
+    }
     with log.open("wb") as output:
         process = subprocess.Popen(
-            [*command, f"{listen_flag}={address}"], stdout=output, stderr=output
+            command, stdout=output, stderr=output, env=environment
         )
     server = Server(process, f"http://{address}", log)
     try:
@@ -96,7 +110,9 @@ def start_tricord(
     binary: str, directory: Path, flags: list[str]
 ) -> contextlib.AbstractContextManager[Server]:
     listeners = ["--rpc-listen", "--otlp-grpc-listen", "--otlp-http-listen"]
-    command = [binary, f"--data-dir={directory}/tricord", *flags]
+    command = [binary, *flags]
     given = {flag.split("=")[0] for flag in flags}
+    if "--data-dir" not in given:
+        command.append(f"--data-dir={directory}/tricord")
     command += [f"{flag}={free_address()}" for flag in listeners if flag not in given]
     return start(command, "--http-listen", "/health/ready", directory / "tricord.log")

@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 
 from bench.migration import importing, scraping
+from bench.workloads.report import format_number, format_table
 
 
 def main() -> None:
@@ -34,9 +35,11 @@ def main() -> None:
             results |= importing.run(
                 vars(args), directory, args.series, args.hours, args.rounds
             )
-    print("| Measurement | Tricord | Peer | Ratio |\n|---|---|---|---|")
-    for measurement, (ours, theirs) in results.items():
-        print(f"| {measurement} | {ours:.1f} | {theirs:.1f} | {ours / theirs:.2f} |")
+    rows = [
+        [name, format_number(ours), format_number(theirs), f"{ours / theirs:.2f}"]
+        for name, (ours, theirs) in results.items()
+    ]
+    print(format_table(["Measurement", "Tricord", "Peer", "Ratio"], rows), end="")
 
 
 if __name__ == "__main__":

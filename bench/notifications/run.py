@@ -9,7 +9,6 @@ import argparse
 import contextlib
 import json
 import os
-import statistics
 import tempfile
 import time
 from dataclasses import dataclass
@@ -17,7 +16,8 @@ from pathlib import Path
 
 from bench.notifications.webhook import Webhook, serve_webhook
 from bench.servers import Server, start, start_tricord
-from bench.workloads.report import format_number, format_table, progress
+from bench.workloads.backends import Backend
+from bench.workloads.report import Table, progress
 
 GROUP_WAIT_S = 5
 # Time for background work, such as Tricord's history, to finish. The CPU times include it.
@@ -147,15 +147,10 @@ def main() -> None:
         for product, rounds in zip(products, results):
             progress(f"round {number} of {args.rounds}: {product.name}")
             rounds.append(run_round(product, args))
-    rows = []
-    for name in results[0][0]:
-        ours, theirs = (
-            statistics.median(result[name] for result in rounds) for rounds in results
-        )
-        ratio = f"{ours / theirs:.2f}" if theirs > 0 else ""
-        rows.append([name, format_number(ours), format_number(theirs), ratio])
     title = f"{args.alerts:,} alerts in {args.groups:,} groups"
-    print(format_table([title, "Tricord", "Alertmanager", "Ratio"], rows), end="")
+    table = Table(title, [Backend(**vars(product)) for product in products])
+    table.add_medians(results)
+    print(table.render(), end="")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,6 @@
 """Benchmarks Tricord's SQL against its own LogQL and TraceQL, and against DuckDB reading Parquet.
 
-    run.py --tricord BINARY [--spans 1000000] [--dir DIRECTORY] [--only REGEX]
+    python -m bench.sql.run --tricord BINARY [--spans 1000000] [--dir DIRECTORY] [--only REGEX]
 
 The script starts its own server. With --dir, it keeps the data, and later runs with the same --spans skip loading.
 The exit status is 1 if a query fails or two results differ.
@@ -12,9 +12,7 @@ import hashlib
 import json
 import os
 import re
-import socket
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
@@ -30,7 +28,6 @@ sys.path.append(
 )
 
 import duckdb
-from dataset import DURATION_S, LOGS, SPANS_PER_TRACE, write_parquet, write_requests
 from sql_client import (
     SECOND_NS,
     HttpError,
@@ -42,7 +39,16 @@ from sql_client import (
     format_time,
 )
 
-START_TIMEOUT_S = 300
+from bench.servers import start_tricord
+from bench.sql.dataset import (
+    DURATION_S,
+    LOGS,
+    SPANS_PER_TRACE,
+    write_parquet,
+    write_requests,
+)
+
+FLAGS = ["--own-telemetry=false", "--querier-span-metrics-enabled=false"]
 CONCURRENT_WRITES = 3
 TRACE_JOIN_TARGET_MS = 200
 
@@ -125,55 +131,12 @@ class Comparison:
 
 @contextlib.contextmanager
 def start_server(binary: str, directory: Path, flags: list[str]) -> Iterator[Server]:
-    """Runs a single process on free loopback ports."""
-    with contextlib.ExitStack() as stack:
-        sockets = [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0)))
-            for _ in range(4)
-        ]
-        addresses = [f"127.0.0.1:{listener.getsockname()[1]}" for listener in sockets]
-    listeners = zip(["http", "rpc", "otlp-grpc", "otlp-http"], addresses, strict=True)
-    command = [
-        binary,
-        "all",
-        f"--data-dir={directory / 'data'}",
-        f"--parent-pid={os.getpid()}",
-    ]
-    command += ["--own-telemetry=false", "--querier-span-metrics-enabled=false", *flags]
-    command += [f"--{name}-listen={address}" for name, address in listeners]
-    environment = {
-        name: value
-        for name, value in os.environ.items()
-        if not name.startswith("TRICORD_")
-    }
-    log = directory / "tricord.log"
-    with (
-        log.open("w") as output,
-        subprocess.Popen(
-            command, stdout=output, stderr=output, env=environment
-        ) as process,
-    ):
-        try:
-            server = Server(
-                f"http://{addresses[0]}", f"http://{addresses[0]}", "benchmark"
-            )
-            deadline = time.monotonic() + START_TIMEOUT_S
-            while not is_ready(server):
-                if process.poll() is not None or time.monotonic() > deadline:
-                    raise SystemExit(f"the server did not start:\n{log.read_text()}")
-                time.sleep(0.1)
-            yield server
-        finally:
-            process.terminate()
-
-
-def is_ready(server: Server) -> bool:
-    """Returns whether the server accepts requests."""
-    try:
-        server.get("/health/ready")
-    except (HttpError, OSError):
-        return False
-    return True
+    """Runs a single process, and shuts it down gracefully so that a later run has no WAL to replay."""
+    role = ["all", f"--data-dir={directory}/data", f"--parent-pid={os.getpid()}"]
+    with start_tricord(binary, directory, [*role, *FLAGS, *flags]) as server:
+        yield Server(server.url, server.url, "benchmark")
+        server.process.terminate()
+        server.process.wait()
 
 
 def load(server: Server, database: duckdb.DuckDBPyConnection) -> None:

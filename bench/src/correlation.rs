@@ -3,13 +3,14 @@
 
 mod telemetry;
 
-use anyhow::{Result, ensure};
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt, stream};
 use serde_json::{Value, json};
 use tricord_testkit::TestClient;
 
 use self::telemetry::{FleetTelemetry, RequestIds};
-use crate::comparison::timed_get;
 use crate::load::WriteProtocol;
 use crate::print_progress;
 use crate::report::{format_number, median};
@@ -75,6 +76,18 @@ pub(crate) async fn run(bench: &mut BenchRunner, size: LoadSize) -> Result<Strin
     }
     server.stop().await?;
     Ok(table)
+}
+
+/// Sends a GET request, and returns its latency in milliseconds and the response body.
+async fn timed_get(client: &TestClient, path: &str, parameters: &[(&str, String)]) -> Result<(f64, Vec<u8>)> {
+    let parameters: Vec<(&str, &str)> =
+        parameters.iter().map(|(name, value)| (*name, value.as_str())).collect();
+
+    let started = Instant::now();
+    let response = client.get(path, &parameters).await?;
+    let latency_ms = started.elapsed().as_secs_f64() * 1e3;
+
+    Ok((latency_ms, response.success().with_context(|| path.to_owned())?.body))
 }
 
 /// Generates each request just before it is sent, because the whole load does not fit in memory.

@@ -31,13 +31,14 @@ pub(crate) fn command() -> Command {
                 .hide(true)
                 .args([Arg::new("server").required(true), Arg::new("tenant").required(true)]),
         )
+        .subcommand(crate::generate::command())
         .arg(path("tricord", "path of the Tricord binary to benchmark"))
         .arg(path("dir", "directory for data and results; existing server data in it is replaced"))
         .arg(list("servers", "tricord,victoria-metrics,prometheus", "metrics servers to benchmark"))
         .arg(list(
             "parts",
             "ingest,query,cold,month,million,window,copies,cluster,growth,lists,churn",
-            "benchmarks to run; logs, traces, correlation, tenants and rules run only if listed",
+            "benchmarks to run; correlation, tenants and rules run only if listed",
         ))
         .arg(list("scenarios", "A,B", "load scenarios for the ingest part"))
         .arg(list(
@@ -59,21 +60,6 @@ pub(crate) fn command() -> Command {
         ))
         .arg(binary("victoria-metrics", "VictoriaMetrics binary: a path, or a name on PATH"))
         .arg(binary("prometheus", "Prometheus binary: a path, or a name on PATH"))
-        .arg(binary("victoria-logs", "VictoriaLogs binary for the logs part; skipped if not found"))
-        .arg(binary("loki", "Loki binary for the logs part; skipped if not found"))
-        .arg(binary("victoria-traces", "VictoriaTraces binary for the traces part; skipped if not found"))
-        .arg(binary("tempo", "Tempo binary for the traces part; skipped if not found"))
-        .arg(count("spans", "10000000", "number of spans in the traces part"))
-        .arg(
-            list("services", "8,80", "service counts for the traces part, one load each")
-                .value_parser(value_parser!(usize)),
-        )
-        .arg(count("megabytes", "1000", "total size of the log lines in the logs part, in MB"))
-        .arg(count("hours", "6", "time range of the log lines in the logs part, in hours"))
-        .arg(
-            list("streams", "10,1000,50000", "stream counts for the logs part, one load each")
-                .value_parser(value_parser!(usize)),
-        )
         .arg(count(
             "percent",
             "100",

@@ -1,4 +1,4 @@
-//! Benchmarks Tricord against VictoriaMetrics, Prometheus and other backends on one machine, and prints
+//! Benchmarks Tricord against VictoriaMetrics and Prometheus on one machine, and prints
 //! Markdown tables of medians and ratios. docs/reference/benchmarks.md has the method and the results.
 //!
 //! A run consists of parts, which `--parts` selects. Each part starts real server processes, writes the same
@@ -6,18 +6,17 @@
 //! Every measurement is also appended to `raw.jsonl`.
 //!
 //! `suites` drives the parts. `fleet`, `pods` and `load` generate metrics, and `server` controls the metrics
-//! servers. The `logs` and `traces` parts have their own generators, and share the driver in `comparison`.
+//! servers. `generate` writes logs and traces to files for the benchmarks in `bench/workloads`.
 
 mod binaries;
 mod churn;
-mod comparison;
 mod correlation;
 mod flags;
 mod fleet;
+mod generate;
 mod ingest;
 mod label_queries;
 mod load;
-mod logs;
 mod noisy_tenant;
 mod pods;
 mod proc;
@@ -31,9 +30,7 @@ mod rules;
 mod scaling;
 mod server;
 mod suites;
-mod summary;
 mod tenants;
-mod traces;
 mod wait_for_idle;
 
 use std::fs::OpenOptions;
@@ -47,9 +44,9 @@ use clap::ArgMatches;
 use crate::flags::{command, parse_protocol, parse_scenario};
 use crate::load::LoadScenario;
 use crate::server::{ServerBinaries, ServerKind};
-use crate::suites::{BenchRunner, Measurements, cluster};
+use crate::suites::{BenchRunner, cluster};
 
-const PART_NAMES: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, correlation, logs, tenants, rules";
+const PART_NAMES: &str = "ingest, query, cold, month, million, window, copies, cluster, growth, lists, churn, correlation, tenants or rules";
 
 fn main() -> Result<()> {
     let matches = command().get_matches();
@@ -62,6 +59,10 @@ async fn run(matches: &ArgMatches) -> Result<()> {
         let text = |name: &str| flood_args.get_one::<String>(name).map_or("", String::as_str);
         return noisy_tenant::run_query_process(text("server"), text("tenant")).await;
     }
+    if let Some(("generate", generate_args)) = matches.subcommand() {
+        return generate::run(generate_args);
+    }
+
     let strings =
         |name: &str| matches.get_many::<String>(name).into_iter().flatten().cloned().collect::<Vec<_>>();
     let path =
@@ -86,7 +87,6 @@ async fn run(matches: &ArgMatches) -> Result<()> {
         query_runs: number("asks"),
         keep_data: matches.get_flag("keep"),
         raw_file,
-        measurements: Measurements::default(),
     };
     let scenarios =
         strings("scenarios").iter().map(|name| parse_scenario(name)).collect::<Result<Vec<_>>>()?;
@@ -95,7 +95,7 @@ async fn run(matches: &ArgMatches) -> Result<()> {
     if matches.get_flag("no-wait") {
         wait_for_idle::disable();
     }
-    print_result(&version_table(&mut bench, &parts, matches)?);
+    print_result(&version_table(&mut bench, &parts)?);
     for part in &parts {
         let text = match part.as_str() {
             "ingest" => bench.run_ingest(&scenarios, &protocols).await?,
@@ -109,46 +109,28 @@ async fn run(matches: &ArgMatches) -> Result<()> {
             "growth" => scaling::run(&mut bench, number("series")).await?,
             "lists" => bench.run_label_queries(number("series")).await?,
             "churn" => bench.run_churn().await?,
-            "logs" => {
-                let streams = matches.get_many::<usize>("streams").into_iter().flatten().copied().collect();
-                let size = (number("megabytes"), number("hours"));
-                bench.run_logs([path("victoria-logs")?, path("loki")?], size, streams).await?
-            }
-            "traces" => {
-                let services = matches.get_many::<usize>("services").into_iter().flatten().copied().collect();
-                bench
-                    .run_traces([path("victoria-traces")?, path("tempo")?], number("spans"), services)
-                    .await?
-            }
             "correlation" => {
                 let size = correlation::LoadSize::scaled(number("percent"));
                 correlation::run(&mut bench, size).await?
             }
             "tenants" => bench.run_tenants().await?,
             "rules" => bench.run_rules().await?,
-            unknown => bail!("unknown part {unknown}; expected {PART_NAMES} or traces"),
+            unknown => bail!("unknown part {unknown}; expected {PART_NAMES}"),
         };
         print_result(&format!("\n{text}\n"));
     }
-    print_result(&format!("\n{}", summary::render_table(&bench.measurements)));
     Ok(())
 }
 
 /// Returns a table with the version of each server that the selected parts use.
-fn version_table(bench: &mut BenchRunner, parts: &[String], matches: &ArgMatches) -> Result<String> {
+fn version_table(bench: &mut BenchRunner, parts: &[String]) -> Result<String> {
     let mut versions = Vec::new();
     for kind in ServerKind::ALL {
         if parts.iter().any(|part| bench.servers_for(part).contains(&kind)) {
             versions.push((kind.name(), binaries::version(kind.name(), bench.binaries.path_for(kind))?));
         }
     }
-    for (part, peers) in [("logs", ["victoria-logs", "loki"]), ("traces", ["victoria-traces", "tempo"])] {
-        if parts.iter().any(|selected| selected == part) {
-            // Log and trace servers are optional, so skip a missing binary.
-            let version = |name| binaries::version(name, matches.get_one::<PathBuf>(name)?).ok();
-            versions.extend(peers.into_iter().filter_map(|name| Some((name, version(name)?))));
-        }
-    }
+
     let mut table = String::from("| server | version |\n|---|---|\n");
     for (server, version) in versions {
         table.push_str(&format!("| {server} | {version} |\n"));

@@ -124,6 +124,14 @@ pub(crate) fn query_table(timings: &[MetricsQueryTiming], kind: &str) -> String 
             format_ratio(tricord, prometheus)
         );
     }
+
+    let worst = |ratios: &[f64]| format_number(ratios.iter().copied().reduce(f64::max));
+    let _ = writeln!(
+        out,
+        "| worst ratio | | | | {} | {} | |",
+        worst(wall_ratios.as_slice()),
+        worst(cpu_ratios.as_slice())
+    );
     let _ = writeln!(
         out,
         "| median of the ratios | | | | {} | {} | |",
@@ -341,6 +349,7 @@ mod tests {
         let text =
             query_table(&[timing(ServerKind::Tricord, 1.0), timing(ServerKind::Victoria, 3.0)], "warm");
         assert!(text.contains("| q | 2.00 | 4.00 | – | 0.50 | 0.33 | – |"), "{text}");
+        assert!(text.contains("| worst ratio | | | | 0.50 | 0.33 | |"), "{text}");
         assert!(text.ends_with("| median of the ratios | | | | 0.50 | 0.33 | |\n"), "{text}");
     }
 }

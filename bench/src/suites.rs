@@ -10,8 +10,6 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use serde::Serialize;
 
-use self::cluster::QueryTraffic;
-use crate::comparison::ComparisonResults;
 use crate::ingest::IngestRound;
 use crate::load::{LoadScenario, WriteProtocol};
 use crate::queries::MetricsQueryTiming;
@@ -19,11 +17,10 @@ use crate::restart::RestartStats;
 use crate::server::{MetricsServer, ServerBinaries, ServerKind};
 use crate::wait_for_idle::wait_for_idle_machine;
 use crate::{
-    churn, ingest, label_queries, logs, print_progress, queries, replication, report, restart, rules,
-    tenants, traces,
+    churn, ingest, label_queries, print_progress, queries, replication, report, restart, rules, tenants,
 };
 
-/// The settings, output file and accumulated results of a benchmark run.
+/// The settings and output file of a benchmark run.
 pub(crate) struct BenchRunner {
     pub(crate) binaries: ServerBinaries,
     pub(crate) dir: PathBuf,
@@ -34,16 +31,6 @@ pub(crate) struct BenchRunner {
     pub(crate) query_runs: usize,
     pub(crate) keep_data: bool,
     pub(crate) raw_file: File,
-    pub(crate) measurements: Measurements,
-}
-
-/// The measurements that the final summary table is built from.
-#[derive(Default)]
-pub(crate) struct Measurements {
-    pub(crate) rounds: Vec<IngestRound>,
-    pub(crate) timings: Vec<MetricsQueryTiming>,
-    pub(crate) restarts: Vec<RestartStats>,
-    pub(crate) traffic: Vec<QueryTraffic>,
 }
 
 impl BenchRunner {
@@ -116,7 +103,6 @@ impl BenchRunner {
             round.disk_bytes_per_sample.unwrap_or(f64::NAN)
         ));
         self.record(&round)?;
-        self.measurements.rounds.push(round.clone());
         Ok((server, round))
     }
 
@@ -160,7 +146,6 @@ impl BenchRunner {
         for server in servers {
             server.stop().await?;
         }
-        self.measurements.timings.extend(timings.iter().cloned());
         Ok(report::query_table(&timings, if is_cold { "cold" } else { "warm" }))
     }
 
@@ -223,7 +208,6 @@ impl BenchRunner {
         let restart =
             restart::measure(server, &self.binaries, scenario, self.start_ms, self.keep_data).await?;
         self.record(&restart)?;
-        self.measurements.restarts.push(restart.clone());
         if !self.keep_data {
             std::fs::remove_dir_all(self.data_dir(kind, scenario))?;
         }
@@ -295,42 +279,6 @@ impl BenchRunner {
         }
         costs.iter().try_for_each(|cost| self.record(cost))?;
         Ok(rules::render_table(&costs))
-    }
-
-    /// Part `logs`: compares Tricord with VictoriaLogs and Loki.
-    pub(crate) async fn run_logs(
-        &mut self,
-        [victoria_logs, loki]: [PathBuf; 2],
-        (megabytes, hours): (usize, usize),
-        streams: Vec<usize>,
-    ) -> Result<String> {
-        let binaries = [self.binaries.tricord.clone(), victoria_logs, loki];
-        let (dir, rounds, query_runs, start_ms) = (&self.dir, self.rounds, self.query_runs, self.start_ms);
-        let config =
-            logs::LogsConfig { binaries, dir, megabytes, hours, streams, rounds, query_runs, start_ms };
-        let results = logs::run(&config).await?;
-        self.record_all(&results)?;
-        Ok(logs::TABLE.render(&results))
-    }
-
-    /// Part `traces`: compares Tricord with VictoriaTraces and Tempo.
-    pub(crate) async fn run_traces(
-        &mut self,
-        [victoria_traces, tempo]: [PathBuf; 2],
-        spans: usize,
-        services: Vec<usize>,
-    ) -> Result<String> {
-        let binaries = [self.binaries.tricord.clone(), victoria_traces, tempo];
-        let (dir, rounds, query_runs, start_ms) = (&self.dir, self.rounds, self.query_runs, self.start_ms);
-        let config = traces::TracesConfig { binaries, dir, spans, services, rounds, query_runs, start_ms };
-        let results = traces::run(&config).await?;
-        self.record_all(&results)?;
-        Ok(traces::TABLE.render(&results))
-    }
-
-    fn record_all(&mut self, results: &ComparisonResults) -> Result<()> {
-        results.ingest_results.iter().try_for_each(|result| self.record(result))?;
-        results.query_timings.iter().try_for_each(|timing| self.record(timing))
     }
 
     /// Appends a measurement to `raw.jsonl`.

@@ -6,9 +6,10 @@ import shutil
 import statistics
 import time
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import astuple, dataclass, field
+from functools import partial
 from pathlib import Path
 
 from bench.servers import Server, start, start_tricord
@@ -29,6 +30,8 @@ class Backend:
     binary: str
     is_tricord: bool
     flags: list[str] = field(default_factory=list)
+    # Overrides the subdirectory that counts as disk usage.
+    storage_dir: str = ""
 
     def clear(self, directory: Path) -> None:
         """Deletes the backend's data."""
@@ -43,6 +46,7 @@ class Backend:
         if self.is_tricord:
             return start_tricord(self.binary, home, [*tricord_flags, *self.flags])
         command = [self.binary, f"-storageDataPath={home}/data", "-retentionPeriod=10y"]
+        command += self.flags
         return start(command, "-httpListenAddr", "/health", home / "server.log")
 
     def send(self, server: Server, signal: str, writes: list[tuple[str, bytes]]) -> int:
@@ -74,8 +78,9 @@ class Backend:
             time.sleep(0.05)
 
     def disk_bytes(self, directory: Path) -> int:
-        """Returns the size of the stored data. Tricord's WAL and cluster metadata do not count."""
-        root = directory / self.name / ("tricord/store" if self.is_tricord else "data")
+        """Returns the size of the stored data. Tricord's WAL and cluster metadata do not count by default."""
+        default = "tricord/store" if self.is_tricord else "data"
+        root = directory / self.name / (self.storage_dir or default)
         files = [path for path in root.rglob("*") if path.is_file()]
         return sum(
             path.stat().st_size
@@ -97,7 +102,9 @@ def write(
     content_type: str = "application/x-protobuf",
 ) -> int:
     """Sends one request until the server accepts all of it, and returns the number of retries."""
-    headers = {"Content-Type": content_type, "X-Scope-OrgID": tenant}
+    headers = {"Content-Type": content_type}
+    if tenant:
+        headers["X-Scope-OrgID"] = tenant
     deadline, retries = time.monotonic() + TIMEOUT_S, 0
     while time.monotonic() < deadline:
         try:
@@ -109,7 +116,7 @@ def write(
             connection.close()
         else:
             # Any other content is a partial success with rejected records or a warning.
-            if response.status == 200 and content in (b"", b"\n\0"):
+            if response.status in (200, 204) and content in (b"", b"\n\0"):
                 return retries
             if response.status not in (429, 503):
                 raise RuntimeError(f"{path}: {response.status} {content[:500]!r}")
@@ -120,8 +127,9 @@ def write(
 
 @dataclass
 class Ingestion:
-    """The cost of ingesting a recording. All but `acknowledged_cpu_s` include the flush and compaction."""
+    """The cost of ingesting a load. All but `wall_s` and `acknowledged_cpu_s` include the flush and compaction."""
 
+    wall_s: float
     acknowledged_cpu_s: float
     cpu_s: float
     peak_mib: float
@@ -129,18 +137,22 @@ class Ingestion:
 
 
 def ingest(
-    backend: Backend, directory: Path, signal: str, bodies: list[bytes]
+    backend: Backend, directory: Path, send: Callable[[Server], object]
 ) -> Ingestion:
     backend.clear(directory)
     with backend.start(directory, REPLAY_FLAGS) as server:
         before_s = server.cpu_s()
-        backend.send(server, signal, [("default", body) for body in bodies])
+        started = time.perf_counter()
+        send(server)
+        wall_s = time.perf_counter() - started
         acknowledged_s = server.cpu_s() - before_s
         backend.flush_and_compact(server)
         cpu_s, peak_mib = server.cpu_s() - before_s, server.peak_mib()
         server.process.terminate()
         server.process.wait(TIMEOUT_S)
-    return Ingestion(acknowledged_s, cpu_s, peak_mib, backend.disk_bytes(directory))
+    return Ingestion(
+        wall_s, acknowledged_s, cpu_s, peak_mib, backend.disk_bytes(directory)
+    )
 
 
 def measure_ingestion(
@@ -151,8 +163,11 @@ def measure_ingestion(
     rounds: int,
 ) -> list[Ingestion]:
     """Returns each backend's medians. The data of the last round stays on disk."""
-    results = [
-        [astuple(ingest(backend, directory, signal, bodies)) for backend in backends]
-        for _ in range(rounds)
-    ]
+    writes = [("default", body) for body in bodies]
+
+    def run_round(backend: Backend) -> tuple[float, ...]:
+        send = partial(backend.send, signal=signal, writes=writes)
+        return astuple(ingest(backend, directory, send))
+
+    results = [[run_round(backend) for backend in backends] for _ in range(rounds)]
     return [Ingestion(*map(statistics.median, zip(*runs))) for runs in zip(*results)]

@@ -37,21 +37,19 @@ class Call:
 
 @dataclass
 class Query:
-    """The same query for Tricord and for the peer, with the result computed from the recording."""
+    """The same query for Tricord and for the peer, with the expected result if it is known."""
 
     name: str
     tricord: Call
     peer: Call
-    expected: object
+    expected: object = None
     target: str = ""
 
 
-def measure_query(table: Table, servers: list[Server], query: Query, runs: int) -> None:
-    """Adds the median wall time to `table`. The servers take turns, so that they see the same noise."""
-    calls = [
-        query.tricord if backend.is_tricord else query.peer
-        for backend in table.backends
-    ]
+def time_calls(
+    servers: list[Server], calls: list[Call], runs: int
+) -> tuple[list[float], list[object]]:
+    """Returns the median wall times and the results. The servers take turns, so that they see the same noise."""
     times_ms: list[list[float]] = [[] for _ in servers]
     bodies = [b""] * len(servers)
     with contextlib.ExitStack() as stack:
@@ -64,12 +62,21 @@ def measure_query(table: Table, servers: list[Server], query: Query, runs: int) 
                 started = time.perf_counter()
                 bodies[index] = call.fetch(connections[index])
                 times_ms[index].append((time.perf_counter() - started) * 1000)
-    results = [call.parse(body) for call, body in zip(calls, bodies)]
+    medians = [statistics.median(times[WARMUP_RUNS:]) for times in times_ms]
+    return medians, [call.parse(body) for call, body in zip(calls, bodies)]
+
+
+def measure_query(table: Table, servers: list[Server], query: Query, runs: int) -> None:
+    """Adds the median wall time to `table`."""
+    calls = [
+        query.tricord if backend.is_tricord else query.peer
+        for backend in table.backends
+    ]
+    medians, results = time_calls(servers, calls, runs)
     for backend, result in zip(table.backends, results):
         if result != query.expected:
             progress(
                 f"{query.name}: {backend.name} returned {result!s:.500} instead of {query.expected!s:.500}"
             )
-    medians = [statistics.median(times[WARMUP_RUNS:]) for times in times_ms]
     correct = [result == query.expected for result in results]
     table.add(f"{query.name}, ms", medians, query.target, correct)

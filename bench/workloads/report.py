@@ -1,5 +1,6 @@
 """Formats measurements as Markdown tables."""
 
+import statistics
 import sys
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -47,8 +48,16 @@ class Table:
         ratios = [f"{values[0] / value:.2f}" if value else "" for value in values[1:]]
         self.rows.append([name, *cells, *ratios, target])
 
+    def add_medians(self, results: list[list[dict[str, float]]]) -> None:
+        """Adds a row per figure, given each backend's figures in each round."""
+        for name in results[0][0]:
+            values = [[figures[name] for figures in rounds] for rounds in results]
+            self.add(name, list(map(statistics.median, values)))
+
     def render(self) -> str:
         names = [backend.name for backend in self.backends]
         ratios = [f"Ratio to {name}" for name in names[1:]]
         header = [self.title, *names, *ratios, "Target"]
+        if not any(row[-1] for row in self.rows):
+            return format_table(header[:-1], [row[:-1] for row in self.rows])
         return format_table(header, self.rows)

@@ -8,6 +8,8 @@ Parts:
   profiles    sends one hour of generated CPU profiles, then measures their size and the time to merge them
   completion  sends generated DeepFlow captures, then times and checks trace completion
   protocols   sends the same generated traces as OTLP, SkyWalking segments and Jaeger batches over gRPC
+  logs        sends generated lines to Tricord, VictoriaLogs and Loki, then times and compares queries
+  traces      does the same with generated spans, VictoriaTraces and Tempo
 
 A recording is a directory with the subdirectories logs/ and traces/. Each file in them is the body of one OTLP
 export request, as uncompressed protobuf. Files are sent in the order of their names. Results are checked
@@ -32,18 +34,25 @@ from bench.workloads import (
     protocols,
     recorded,
     steady,
+    synthetic,
 )
 from bench.workloads.backends import Backend
+from bench.workloads.grafana import GrafanaBackend
 from bench.workloads.recording import Recording
 from bench.workloads.report import Table, progress
 
 REPLAY_PARTS = ["recorded", "attributes", "memory"]
-GENERATED_PARTS = ["steady", "profiles", "completion", "protocols"]
+GENERATED_PARTS = ["steady", "profiles", "completion", "protocols", "logs", "traces"]
+GRAFANA_PEERS = {"logs": "Loki", "traces": "Tempo"}
 PEERS = {
     "logs": "VictoriaLogs",
     "traces": "VictoriaTraces",
     "metrics": "VictoriaMetrics",
 }
+
+
+def parse_counts(text: str) -> list[int]:
+    return [int(count) for count in text.split(",")]
 
 
 def parse_arguments() -> argparse.Namespace:
@@ -56,13 +65,16 @@ def parse_arguments() -> argparse.Namespace:
     add("--tricord-flags", type=shlex.split, default=[], help="for both builds")
     for peer in ["victoria-logs", "victoria-traces", "victoria-metrics", "prometheus"]:
         add(f"--{peer}", default=peer, metavar="BINARY")
-    add("--parts", help="comma-separated; by default, all that can run")
+    add(
+        "--parts",
+        help="comma-separated; by default, all that can run except logs and traces",
+    )
     add("--recording", type=Path, metavar="DIRECTORY")
     add("--signals", help="logs, traces or both; by default, those in the recording")
     add("--dir", help="parent of the temporary data directories")
     add("--rounds", type=int, default=3, help="ingestions per server")
-    add = parser.add_argument_group("recorded").add_argument
     add("--query-runs", type=int, default=15, help="timed runs per query")
+    add = parser.add_argument_group("recorded").add_argument
     add("--step", type=int, default=60, help="step of span metrics, in seconds")
     add("--regexp", default="ERROR|Exception", help="log lines to count")
     add = parser.add_argument_group("memory").add_argument
@@ -81,10 +93,20 @@ def parse_arguments() -> argparse.Namespace:
     add("--captures", type=int, default=1_000_000)
     add = parser.add_argument_group("protocols").add_argument
     add("--protocol-spans", type=int, default=1_000_000)
+    add = parser.add_argument_group("logs and traces").add_argument
+    add("--generator", default="tricord-bench", metavar="BINARY")
+    for peer in ["loki", "tempo"]:
+        add(f"--{peer}", default=peer, metavar="BINARY")
+    add("--megabytes", type=int, default=1000, help="total size of the log lines")
+    add("--hours", type=int, default=6, help="time range of the log lines")
+    add("--streams", type=parse_counts, default="10,1000,50000", help="one load each")
+    add("--trace-spans", type=int, default=10_000_000)
+    add("--services", type=parse_counts, default="8,80", help="one load each")
     args = parser.parse_args()
 
     available = REPLAY_PARTS + GENERATED_PARTS if args.recording else GENERATED_PARTS
-    args.parts = args.parts.split(",") if args.parts else available
+    defaults = [part for part in available if part not in ["logs", "traces"]]
+    args.parts = args.parts.split(",") if args.parts else defaults
     if not set(args.parts) <= set(available):
         parser.error(
             f"--parts accepts {', '.join(GENERATED_PARTS)} and, with --recording, {', '.join(REPLAY_PARTS)}"
@@ -106,9 +128,19 @@ def parse_arguments() -> argparse.Namespace:
 def find_peer(args: argparse.Namespace, signal: str) -> list[Backend]:
     """Returns the peer for a signal, or an empty list if it is not installed."""
     binary = vars(args)[f"victoria_{signal}"]
-    if shutil.which(binary):
-        return [Backend(PEERS[signal], binary, is_tricord=False)]
-    progress(f"skipping {PEERS[signal]}: {binary} was not found")
+    return skip_if_missing(Backend(PEERS[signal], binary, is_tricord=False))
+
+
+def find_grafana_peer(args: argparse.Namespace, signal: str) -> list[Backend]:
+    name = GRAFANA_PEERS[signal]
+    binary = vars(args)[name.lower()]
+    return skip_if_missing(GrafanaBackend(name, binary, is_tricord=False))
+
+
+def skip_if_missing(peer: Backend) -> list[Backend]:
+    if shutil.which(peer.binary):
+        return [peer]
+    progress(f"skipping {peer.name}: {peer.binary} was not found")
     return []
 
 
@@ -146,6 +178,11 @@ def main() -> None:
             show(completion.run(builds[0], directory, args))
         if "protocols" in args.parts:
             show(protocols.run(builds[0], directory, args))
+        for signal, counts in [("logs", args.streams), ("traces", args.services)]:
+            if signal in args.parts:
+                peers = find_peer(args, signal) + find_grafana_peer(args, signal)
+                for count in counts:
+                    show(synthetic.run(builds + peers, signal, count, directory, args))
     if wrong_results:
         sys.exit(f"wrong results: {'; '.join(wrong_results)}")
 

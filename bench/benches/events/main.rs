@@ -1,7 +1,6 @@
 //! Measures the size of log blocks and chunks, and their encoding and decoding throughput.
 //!
-//! `cargo bench --profile release -p tricord-bench --bench events` prints the figures that
-//! docs/internals/decisions.md quotes.
+//! `make bench-blocks` prints the figures that docs/internals/decisions.md quotes.
 
 #![expect(clippy::print_stdout, reason = "the benchmark prints its results as tables")]
 #![expect(clippy::expect_used, reason = "a block that does not decode should abort the benchmark")]

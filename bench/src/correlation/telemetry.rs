@@ -16,8 +16,8 @@ use tricord_testkit::{RemoteSeries, remote_write_body};
 
 use super::LoadSize;
 use crate::fleet::mix_bits;
+use crate::generate::spans::string_attribute;
 use crate::random::SeededRng;
-use crate::traces::spans::string_attribute;
 
 const CHAINS: usize = 10;
 const CHAIN_LENGTH: usize = 10;

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use tricord_testkit::LocalCluster;
 
 use self::compare_results::ResultMatch;
-pub(crate) use self::traffic::QueryTraffic;
+use self::traffic::QueryTraffic;
 use super::BenchRunner;
 use crate::ingest::{self, AckStats, SCRAPES_PER_BATCH, ScenarioLoad};
 use crate::load::{LoadScenario, WriteProtocol};
@@ -65,7 +65,6 @@ pub(crate) async fn run(bench: &mut BenchRunner) -> Result<String> {
         let result_match = compare_results::compare_query(single_client, proxy, &query).await?;
         let traffic = traffic::measure(&cluster, proxy, &query).await?;
         bench.record(&traffic)?;
-        bench.measurements.traffic.push(traffic.clone());
         traffic_rows.push((traffic, result_match));
     }
     single.stop().await?;
