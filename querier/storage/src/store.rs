@@ -227,7 +227,10 @@ impl Store {
     pub fn truncate(&self, shard: ShardId, after: Seq) -> Result<(), Error> {
         let _flush_guard = self.core.locks.flush();
         let handle = self.core.handle(shard)?;
-        let (committed, epoch) = (handle.state.read().committed, handle.state.read().epoch);
+        let (committed, epoch) = {
+            let state = handle.state.read();
+            (state.committed, state.epoch)
+        };
         if after < committed {
             return Err(Error::Invalid(format!(
                 "cannot truncate committed entry {committed} of shard {shard}"
