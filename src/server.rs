@@ -313,12 +313,11 @@ async fn start_roles(
 
         let query_routes = match files.ruler {
             Some(rules) => ruler::start(rules, process, &cluster, address, proxy)?,
-            None => proxy.router(),
+            None => proxy.router(tricord_proxy::RuleRoutes::default()),
         };
         routes = routes.merge(mcp::routes(process, query_routes.clone()));
         routes = routes.merge(query_routes);
-        let ui_routes = tricord_ui::routes(tricord_proxy::not_found);
-        routes = routes.merge(ui_routes.method_not_allowed_fallback(tricord_proxy::method_not_allowed));
+        routes = routes.merge(tricord_ui::routes(tricord_proxy::not_found));
     }
 
     heartbeat::start(process, cluster.clone(), address.clone(), ingester.clone());

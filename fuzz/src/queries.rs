@@ -4,6 +4,7 @@
 use axum::body::Body;
 use axum::http::Request;
 use futures::executor::block_on;
+use tricord_api::time::parse_duration;
 use tricord_correlation::source_links::fuzz_stack_trace;
 use tricord_correlation::tags::fuzz_tag_table;
 use tricord_logql::ast::Expr;
@@ -11,7 +12,7 @@ use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
 use tricord_promql::parser::{ParserOptions, parse, parse_selector};
-use tricord_proxy::api::params::{RequestParams, parse_duration};
+use tricord_proxy::api::params::RequestParams;
 use tricord_proxy::api::{GrafanaOrigin, RequestContext, fuzz_connect_request, fuzz_parameters};
 use tricord_proxy::is_read_request;
 use tricord_testkit::remote_read::{ReadQuery, remote_read_body};
@@ -165,6 +166,7 @@ fn fuzz_query_string(input: &[u8]) {
         tenants: Default::default(),
         params,
         origin: GrafanaOrigin::default(),
+        precondition: Default::default(),
         now_ms,
     });
 }

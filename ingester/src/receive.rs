@@ -31,13 +31,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
-use axum::extract::{DefaultBodyLimit, OriginalUri};
+use axum::extract::{DefaultBodyLimit, State};
 use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{any, get, post};
 use http::HeaderMap;
 use http::header::RETRY_AFTER;
 use parking_lot::Mutex;
+use tricord_api::{BindEndpoint, routes};
 use tricord_model::Tenant;
 
 use crate::decode::otlp::OtlpSignal;
@@ -54,71 +54,41 @@ pub use syslog::split_messages;
 /// Returns the HTTP routes for remote write, OTLP, the Prometheus text format, Zipkin, the log protocols and
 /// profiles. Every listener that uses this router serves all of the paths.
 pub fn router(ingester: Arc<Ingester>) -> Router {
-    let otlp = |signal: OtlpSignal| {
-        let ingester = Arc::clone(&ingester);
-        post(move |request| otlp::export(ingester, signal, request))
-    };
+    let otlp = |signal: OtlpSignal| move |State(ingester), request| otlp::export(ingester, signal, request);
 
-    let for_remote_write = Arc::clone(&ingester);
-    let for_text = Arc::clone(&ingester);
-    let for_loki = Arc::clone(&ingester);
-    let for_journald = Arc::clone(&ingester);
-    let for_zipkin = Arc::clone(&ingester);
-    let for_import = Arc::clone(&ingester);
-
-    let elasticsearch = || {
-        let ingester = Arc::clone(&ingester);
-        any(move |request| elasticsearch::serve(ingester, request))
-    };
-    let for_push = Arc::clone(&ingester);
-    let ingest_profile = || {
-        let ingester = Arc::clone(&ingester);
-        post(move |request| pyroscope::ingest_profile(ingester, request))
-    };
-    let export_profiles = || {
-        let ingester = Arc::clone(&ingester);
-        post(move |request| otlp_profiles::export(ingester, request))
-    };
-
-    let cors = ingester.config().cors();
     let routes = Router::new()
-        .route("/api/v1/write", post(move |request| remote_write::write(for_remote_write, request)))
-        .route("/api/v1/import", post(move |request| json_lines::import(for_import, request)))
-        .route("/api/v1/import/prometheus", post(move |request| text::import(for_text, request)))
-        // Vector checks this before its first push. It always succeeds: if the process is not ready, writes
-        // fail and /health/ready reports the reason.
-        .route("/ready", get(async || "ready\n"))
-        // vmctl checks this before an import.
-        .route("/health", get(async || "OK\n"))
-        .route("/loki/api/v1/push", post(move |request| loki::push(for_loki, request)))
-        .route("/journald/upload", post(move |request| journald::upload(for_journald, request)))
-        .route(elasticsearch::PREFIX, elasticsearch())
-        .route(&format!("{}/", elasticsearch::PREFIX), elasticsearch())
-        .route(&format!("{}/{{*path}}", elasticsearch::PREFIX), elasticsearch())
-        .route("/api/v2/spans", post(move |request| zipkin::post_spans(for_zipkin, request)))
-        .route(
-            "/push.v1.PusherService/Push",
-            post(move |request| pyroscope::push_profiles(for_push, request)),
-        )
-        .route("/ingest", ingest_profile())
-        .route("/pyroscope/ingest", ingest_profile())
-        .route("/v1/metrics", otlp(OtlpSignal::Metrics))
-        .route("/v1/traces", otlp(OtlpSignal::Traces))
-        .route("/v1/logs", otlp(OtlpSignal::Logs))
-        .route("/v1development/profiles", export_profiles())
-        .route("/api/v1/otlp/v1development/profiles", export_profiles())
-        .route("/otlp/v1development/profiles", export_profiles())
-        .route("/api/v1/otlp/v1/metrics", otlp(OtlpSignal::Metrics))
-        .route("/api/v1/otlp/v1/traces", otlp(OtlpSignal::Traces))
-        .route("/api/v1/otlp/v1/logs", otlp(OtlpSignal::Logs))
-        .route("/otlp/v1/metrics", otlp(OtlpSignal::Metrics))
-        .route("/otlp/v1/traces", otlp(OtlpSignal::Traces))
-        .route("/otlp/v1/logs", otlp(OtlpSignal::Logs))
-        .method_not_allowed_fallback(method_not_allowed)
+        .bind(&routes::ingestion::REMOTE_WRITE, |State(ingester), request| {
+            remote_write::write(ingester, request)
+        })
+        .bind(&routes::ingestion::IMPORT_JSON, |State(ingester), request| {
+            json_lines::import(ingester, request)
+        })
+        .bind(&routes::ingestion::IMPORT_TEXT, |State(ingester), request| text::import(ingester, request))
+        .bind(&routes::ingestion::ZIPKIN, |State(ingester), request| zipkin::post_spans(ingester, request))
+        .bind(&routes::ingestion::PYROSCOPE_PUSH, |State(ingester), request| {
+            pyroscope::push_profiles(ingester, request)
+        })
+        .bind(&routes::ingestion::PYROSCOPE_INGEST, |State(ingester), request| {
+            pyroscope::ingest_profile(ingester, request)
+        })
+        .bind(&routes::ingestion::LOKI_PUSH, |State(ingester), request| loki::push(ingester, request))
+        .bind(&routes::ingestion::JOURNALD, |State(ingester), request| journald::upload(ingester, request))
+        .bind(&routes::ingestion::ELASTICSEARCH, |State(ingester), request| {
+            elasticsearch::serve(ingester, request)
+        })
+        .bind(&routes::ingestion::HEALTH, async || "OK\n")
+        .bind(&routes::ingestion::READY, async || "ready\n")
+        .bind(&routes::ingestion::OTLP_METRICS, otlp(OtlpSignal::Metrics))
+        .bind(&routes::ingestion::OTLP_TRACES, otlp(OtlpSignal::Traces))
+        .bind(&routes::ingestion::OTLP_LOGS, otlp(OtlpSignal::Logs))
+        .bind(&routes::ingestion::OTLP_PROFILES, |State(ingester), request| {
+            otlp_profiles::export(ingester, request)
+        })
+        .with_state(Arc::clone(&ingester))
         // Each receiver enforces its own body size limit.
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn(throttle_delay::apply_delay));
-    cors.apply(routes)
+    ingester.config().cors().apply(routes)
 }
 
 /// Returns the tenant in the `X-Scope-OrgID` header, or the default tenant if the header is absent.
@@ -145,12 +115,6 @@ fn writable_tenant(name: &str, source: &str) -> Result<Tenant, Error> {
         return Err(Error::Invalid(message));
     }
     Ok(tenant)
-}
-
-/// Responds to a request for a known path with an unsupported method.
-async fn method_not_allowed(method: http::Method, OriginalUri(uri): OriginalUri) -> Response {
-    let message = format!("{} requires POST, not {method}\n", uri.path());
-    (http::StatusCode::METHOD_NOT_ALLOWED, message).into_response()
 }
 
 /// Counts a request as in flight until dropped, and records its duration, body size and response code.

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use tokio::net::TcpListener;
+use tricord_api::{declared_only, routes};
+use tricord_http_server::serve_with_dynamic_routes;
 use tricord_runtime::Shutdown;
 
 use crate::ingester::Ingester;
@@ -31,16 +33,21 @@ pub async fn run(
     metrics: &tricord_runtime::Metrics,
     shutdown: Shutdown,
 ) -> Result<(), tricord_http_server::Error> {
-    let routes = router(Arc::clone(&ingester)).fallback(not_found);
+    let routes = router(Arc::clone(&ingester));
     let routes = tricord_http_server::instrument_router(routes, metrics);
-    let http =
-        tricord_http_server::serve_http(listeners.otlp_http, routes, shutdown.clone(), listeners.web.clone());
+    let routes = declared_only(routes, not_found);
+    let http = serve_with_dynamic_routes(
+        listeners.otlp_http,
+        routes,
+        shutdown.clone(),
+        listeners.web.with_routes(routes::find),
+    );
 
     let grpc = tricord_http_server::serve_grpc(
         listeners.otlp_grpc,
         grpc_routes(Arc::clone(&ingester)),
         shutdown.clone(),
-        listeners.web.clone(),
+        listeners.web.for_writes(),
     );
 
     let serve = |listener: ProtocolListener| {

@@ -29,6 +29,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("object-storage", &["runtime"]),
     ("telemetry", &["model", "runtime"]),
     ("auth", &["model", "runtime", "yaml"]),
+    ("api", &["model", "auth"]),
     ("http-server", &["model", "platform", "runtime", "auth", "telemetry"]),
     ("http-client", &["auth", "file-io", "runtime"]),
     ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
@@ -82,7 +83,18 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     (
         "correlation",
         "proxy",
-        &["model", "profile", "series", "promql", "logql", "traceql", "fragment", "runtime", "proxy-engine"],
+        &[
+            "api",
+            "model",
+            "profile",
+            "series",
+            "promql",
+            "logql",
+            "traceql",
+            "fragment",
+            "runtime",
+            "proxy-engine",
+        ],
     ),
     (
         "proxy-sql",
@@ -112,7 +124,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         "proxy",
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read"],
     ),
-    ("mcp", "proxy", &["model", "runtime", "traceql"]),
+    ("mcp", "proxy", &["api", "model", "runtime", "traceql"]),
     ("postgres", "proxy", &["model", "runtime", "auth", "proxy-engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("rules", "ruler", &["model", "promql", "logql", "traceql", "template", "yaml"]),
@@ -122,7 +134,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     (
         "notifications",
         "ruler",
-        &["alert-routing", "auth", "http-client", "model", "receivers", "runtime", "template", "yaml"],
+        &["alert-routing", "api", "auth", "http-client", "model", "receivers", "runtime", "template", "yaml"],
     ),
 ];
 

@@ -31,15 +31,16 @@ mod sql;
 mod targets;
 mod tempo;
 mod traces;
+mod typed_handler;
 
 use axum::Router;
-use axum::routing::{get, post};
+use tricord_api::{BindEndpoint, routes};
 
-use self::boxed_handler::{boxed, boxed_with_path, get_or_post};
+use self::boxed_handler::{boxed, boxed_with_path};
 use crate::state::Proxy;
 
 pub use context::{GrafanaOrigin, RequestContext};
-pub use fallback::{method_not_allowed, not_found, not_found_response};
+pub use fallback::{not_found, not_found_response};
 #[doc(hidden)]
 pub use pyroscope::fuzz_connect_request;
 pub use rules::RuleRoutes;
@@ -56,43 +57,35 @@ pub fn fuzz_parameters(context: &RequestContext) {
 }
 
 impl Proxy {
-    /// Returns all routes, with compression and panic handling. Unknown paths outside the proxy's prefixes
-    /// are left to the caller's fallback handler, which can respond with [`not_found`].
-    pub fn router(&self) -> Router {
-        build_router(self, None)
-    }
+    /// Returns the proxy's and the ruler's routes, with compression and panic handling. Unknown paths are left
+    /// to the caller's fallback handler, which can respond with [`not_found`].
+    pub fn router(&self, rules: RuleRoutes) -> Router {
+        let local_routes = Router::new()
+            .bind(&routes::sql::QUERY, sql::query)
+            .merge(correlation::routes())
+            .merge(pyroscope::routes());
 
-    /// Like [`Proxy::router`], but with the rules API, for a process that evaluates rules.
-    pub fn router_with_rules(&self, rules: RuleRoutes) -> Router {
-        build_router(self, Some(rules))
-    }
-}
+        let router = Router::new()
+            .bind(&routes::signals::EXPORT_LOGS, loki::export)
+            .bind(&routes::signals::TAIL_LOGS, loki::tail_over_http)
+            .bind(&routes::signals::ANALYZE_TRACE, boxed_with_path(analysis::analyze_trace))
+            .bind(&routes::signals::PIN_TRACES, boxed(pin::pin_traces))
+            .merge(prometheus::routes(rules.is_editable))
+            .merge(agents::routes())
+            .merge(federation::routes())
+            .merge(federation::local_only(self, local_routes))
+            .merge(tempo::routes())
+            .merge(jaeger::routes())
+            .merge(loki::routes())
+            .with_state(self.clone())
+            .merge(rules.router);
 
-fn build_router(proxy: &Proxy, rules: Option<RuleRoutes>) -> Router {
-    let local_routes = Router::new()
-        .route("/api/v1/sql", get_or_post(sql::query))
-        .merge(correlation::routes())
-        .merge(pyroscope::routes());
-    let routes = Router::new()
-        .merge(prometheus::routes("/api/v1", rules.as_ref()))
-        .route("/api/v1/logs/export", get_or_post(loki::export))
-        .route("/api/v1/logs/tail", get_or_post(loki::tail_over_http))
-        .route("/api/v1/traces/{id}/analysis", get(boxed_with_path(analysis::analyze_trace)))
-        .route("/api/v1/traces/pin", post(boxed(pin::pin_traces)).put(boxed(pin::pin_traces)))
-        .merge(agents::routes())
-        .merge(federation::routes())
-        .merge(federation::local_only(proxy, local_routes))
-        .merge(prometheus::routes("/prometheus/api/v1", rules.as_ref()))
-        .nest("/tempo", tempo::routes())
-        .nest("/jaeger", jaeger::routes())
-        .nest("/loki", loki::routes(rules.as_ref()))
-        .with_state(proxy.clone())
-        .method_not_allowed_fallback(fallback::method_not_allowed);
-    let routes = middleware::with_middleware(
-        routes,
-        proxy.scheduler().clone(),
-        proxy.config().cors().layer(),
-        proxy.metrics().panics.clone(),
-    );
-    routes.merge(tempo::streaming::route(proxy)).merge(jaeger::storage::routes(proxy))
+        let router = middleware::with_middleware(
+            router,
+            self.scheduler().clone(),
+            self.config().cors().layer(),
+            self.metrics().panics.clone(),
+        );
+        router.merge(tempo::streaming::route(self)).merge(jaeger::storage::routes(self))
+    }
 }

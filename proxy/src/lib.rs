@@ -23,7 +23,7 @@ mod status;
 mod stored_spans;
 mod target_collector;
 
-pub use api::{RuleRoutes, method_not_allowed, not_found, not_found_response, target_routes};
+pub use api::{RuleRoutes, not_found, not_found_response, target_routes};
 pub use config::Config;
 #[doc(hidden)]
 pub use remote_read::is_read_request;

@@ -11,65 +11,27 @@ mod state;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use axum::Router;
 use axum::extract::rejection::QueryRejection;
 use axum::extract::{Query, State};
-use axum::http::{HeaderMap, StatusCode, header};
-use axum::response::{IntoResponse, Response};
-use axum::routing::get;
-use axum::{Json, Router};
+use axum::http::HeaderMap;
 use serde_json::{Value, json};
+use tricord_api::{ApiError, BindEndpoint, Envelope, routes};
 use tricord_model::Tenant;
 
 use crate::context::RulerContext;
 use crate::enrichment::AlertEnricher;
-pub use configuration::ApiFlavor;
-pub(crate) use configuration::configuration_routes;
 pub(crate) use incidents::add_incidents;
 
-/// Returns the routes of the Prometheus rules, alerts and Alertmanagers API.
-pub(crate) fn state_routes(context: Arc<RulerContext>, enricher: Arc<AlertEnricher>) -> Router {
+pub(crate) fn routes(context: Arc<RulerContext>, enricher: Arc<AlertEnricher>) -> Router {
     let alerts: Router =
-        Router::new().route("/alerts", get(list_alerts)).with_state((Arc::clone(&context), enricher));
-    Router::new()
-        .route("/rules", get(list_rules))
-        .route("/alertmanagers", get(list_alertmanagers))
+        Router::new().bind(&routes::rules::ALERTS, list_alerts).with_state((Arc::clone(&context), enricher));
+    configuration::routes()
+        .bind(&routes::rules::RULES, list_rules)
+        .bind(&routes::rules::ALERTMANAGERS, list_alertmanagers)
+        .bind(&routes::rules::GRAPH, graph::redirect)
         .with_state(context)
         .merge(alerts)
-}
-
-/// Adds `/graph` and the configuration API at the paths of Mimir and of older Loki versions.
-pub(crate) fn add_root_routes(router: Router, context: &Arc<RulerContext>) -> Router {
-    let configuration = |flavor| configuration_routes(Arc::clone(context), flavor);
-    router
-        .route("/graph", get(graph::redirect))
-        .nest("/config/v1/rules", configuration(ApiFlavor::Mimir))
-        .nest("/prometheus/config/v1/rules", configuration(ApiFlavor::Mimir))
-        .nest("/api/prom/rules", configuration(ApiFlavor::Loki))
-}
-
-/// An error response in the Prometheus JSON envelope.
-struct ApiError(StatusCode, String);
-
-impl ApiError {
-    fn bad_request(message: impl Into<String>) -> Self {
-        Self(StatusCode::BAD_REQUEST, message.into())
-    }
-}
-
-impl IntoResponse for ApiError {
-    fn into_response(self) -> Response {
-        let kind = if self.0 == StatusCode::BAD_REQUEST { "bad_data" } else { "unavailable" };
-        (self.0, Json(json!({ "status": "error", "errorType": kind, "error": self.1 }))).into_response()
-    }
-}
-
-/// Wraps `data` in the Prometheus JSON envelope.
-fn success_response(data: &Value, warnings: &[String]) -> Response {
-    let mut body = json!({ "status": "success", "data": data });
-    if !warnings.is_empty() {
-        body["warnings"] = json!(warnings);
-    }
-    ([(header::CACHE_CONTROL, "no-store")], Json(body)).into_response()
 }
 
 /// Parses the tenant header, which contains one tenant or several separated by `|`.
@@ -85,19 +47,19 @@ async fn list_rules(
     State(context): State<Arc<RulerContext>>,
     headers: HeaderMap,
     parameters: QueryParams,
-) -> Result<Response, ApiError> {
+) -> Result<Envelope<Value>, ApiError> {
     let Query(parameters) = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
     let filter = state::RulesFilter::from_params(&parameters).map_err(ApiError::bad_request)?;
     let listing = state::collect_groups(&context, &request_tenants(&headers)?, &parameters, &headers).await?;
     let data = filter.render(&listing.groups).map_err(ApiError::bad_request)?;
-    Ok(success_response(&data, &listing.warnings))
+    Ok(Envelope::new(data, listing.warnings))
 }
 
 async fn list_alerts(
     State((context, enricher)): State<(Arc<RulerContext>, Arc<AlertEnricher>)>,
     headers: HeaderMap,
     parameters: QueryParams,
-) -> Result<Response, ApiError> {
+) -> Result<Envelope<Value>, ApiError> {
     let Query(parameters) = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
     let includes_incidents = match parameters.iter().find(|(name, _)| name == "incidents") {
         Some((name, value)) => state::parse_bool(name, value).map_err(ApiError::bad_request)?,
@@ -114,9 +76,9 @@ async fn list_alerts(
         let tenants: Vec<Tenant> = tenants.into_iter().collect();
         add_incidents(&enricher, &tenants, &mut alerts, tricord_runtime::now_ms()).await;
     }
-    Ok(success_response(&json!({ "alerts": alerts }), &listing.warnings))
+    Ok(Envelope::new(json!({ "alerts": alerts }), listing.warnings))
 }
 
-async fn list_alertmanagers(State(context): State<Arc<RulerContext>>) -> Response {
-    success_response(&json!(context.sender.alertmanagers()), &[])
+async fn list_alertmanagers(State(context): State<Arc<RulerContext>>) -> Envelope<Value> {
+    Envelope::new(json!(context.sender.alertmanagers()), Vec::new())
 }

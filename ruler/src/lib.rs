@@ -44,7 +44,6 @@ use tricord_notifications::Notifier;
 use tricord_rules::{EvaluationSettings, RuleGroup};
 use tricord_runtime::Shutdown;
 
-pub use api::ApiFlavor;
 pub use backend::{
     BackendError, CorrelationBackend, ErrorLogs, PeriodOutput, QueryBackend, SampleWriter, ScheduledBackend,
     ServiceHints, Temporality,
@@ -114,20 +113,9 @@ impl Ruler {
         }
     }
 
-    /// Returns the routes `/rules`, `/alerts` and `/alertmanagers`, relative to `/api/v1` of the Prometheus
-    /// API.
-    pub fn state_routes(&self) -> Router {
-        api::state_routes(self.context.clone(), self.enricher.clone())
-    }
-
-    /// Returns the routes that list and change rule groups, relative to the `…/rules` prefix.
-    pub fn configuration_routes(&self, flavor: ApiFlavor) -> Router {
-        api::configuration_routes(self.context.clone(), flavor)
-    }
-
-    /// Adds the routes outside the Prometheus and Loki API prefixes to the root router.
-    pub fn add_root_routes(&self, router: Router) -> Router {
-        api::add_root_routes(router, &self.context)
+    /// Returns the handlers of `tricord_api::routes::rules`.
+    pub fn routes(&self) -> Router {
+        api::routes(self.context.clone(), self.enricher.clone())
     }
 
     /// Runs the ruler until shutdown: keeps `store` up to date, evaluates the groups leased to this process

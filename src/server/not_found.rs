@@ -16,7 +16,10 @@ const UNPREFIXED_ALERTMANAGER_PATHS: [&str; 4] =
 pub(crate) async fn not_found(role: ProcessRole, request: Request) -> Response {
     let path = request.uri().path();
     let has_prefix = |prefix: &&str| path.starts_with(prefix.trim_end_matches('/'));
-    let is_write = tricord_ingester::is_write_path(path) && !["/tempo/", "/jaeger/"].iter().any(has_prefix);
+    let has_proxy = matches!(role, ProcessRole::All | ProcessRole::Proxy);
+    let is_proxy_api = has_proxy && ["/api/v1/", "/prometheus/api/v1/", "/loki/"].iter().any(has_prefix);
+    let is_trace_query = ["/tempo/", "/jaeger/"].iter().any(has_prefix);
+    let is_write = tricord_ingester::is_write_path(path) && !is_proxy_api && !is_trace_query;
     if tricord_http_server::is_grpc(request.headers()) || is_write && role.has_ingester() {
         return tricord_ingester::not_found(request).await;
     }

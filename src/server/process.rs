@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use axum::Router;
+use axum::extract::Request;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use tokio::net::TcpListener;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
+use tricord_api::{ApiError, BindEndpoint, RouterSelector, declared_only, openapi, routes};
 use tricord_auth::Authenticator;
 use tricord_http_server::HealthChecks;
 use tricord_runtime::{FairScheduler, MemoryBudget, Metrics, Shutdown};
@@ -57,17 +59,15 @@ pub(crate) struct ProcessContext {
     frontend_tasks: JoinSet<Result<()>>,
     backend_tasks: JoinSet<Result<()>>,
     /// All routes of the HTTP port. Set after the roles have started.
-    routes: Arc<OnceLock<Router>>,
+    routes: Arc<OnceLock<RouterSelector>>,
 }
 
 type CloseFuture = std::pin::Pin<Box<dyn Future<Output = Result<()>> + Send>>;
 
 /// Returns the 503 response that the HTTP port serves until the roles have started.
 async fn starting_response() -> Response {
-    let body =
-        r#"{"status":"error","errorType":"unavailable","error":"tricord is starting: see /health/ready"}"#;
-    let headers = [("content-type", "application/json"), ("retry-after", "1")];
-    (StatusCode::SERVICE_UNAVAILABLE, headers, body).into_response()
+    let error = ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "tricord is starting: see /health/ready");
+    ([("retry-after", "1")], error).into_response()
 }
 
 impl ProcessContext {
@@ -87,8 +87,10 @@ impl ProcessContext {
             query_memory: OnceLock::new(),
             telemetry_buffers: TelemetryBuffers::new(TELEMETRY_BUFFER_CAPACITY, &metrics),
             client_auth: Authenticator::with_path_normalizer(normalize_path::normalize_uri)
-                .with_metrics(&metrics),
-            peer_auth: Authenticator::for_peers(rpc_authorization::is_authorized),
+                .with_metrics(&metrics)
+                .with_routes(routes::find),
+            peer_auth: Authenticator::for_peers(rpc_authorization::is_authorized)
+                .with_routes(rpc_authorization::find_audited_route),
             scheduler: FairScheduler::new(),
             health: HealthChecks::new(),
             frontend_shutdown: Shutdown::new(),
@@ -113,7 +115,9 @@ impl ProcessContext {
         });
         let role_routes = self.routes.clone();
         let startup_routes = self.health.router(&self.metrics).fallback(starting_response);
-        let routes = move || role_routes.get().unwrap_or(&startup_routes).clone();
+        let routes = move |request: &Request| {
+            role_routes.get().map_or_else(|| startup_routes.clone(), |select| select(request))
+        };
         let shutdown = self.frontend_shutdown.clone();
         let client_auth = self.client_auth.clone();
         self.spawn_frontend(async move {
@@ -124,11 +128,10 @@ impl ProcessContext {
 
     /// Sets the routes of the process's roles. Only the first call has an effect.
     pub(crate) fn set_routes(&self, role: ProcessRole, router: Router) {
+        let router = router.bind(&routes::server::OPENAPI, openapi::serve);
         let router = tricord_http_server::instrument_router(router, &self.metrics);
         let router = router.merge(self.health.router(&self.metrics));
-        let router = router.fallback(move |request| not_found::not_found(role, request));
-        // `with_state` applies the layers to the handlers once instead of for each request.
-        let _ = self.routes.set(router.with_state(()));
+        let _ = self.routes.set(declared_only(router, move |request| not_found::not_found(role, request)));
     }
 
     /// Spawns a task that must exit when `frontend_shutdown` is triggered.

@@ -1,5 +1,8 @@
 //! Authorization of internal RPCs by the role in the caller's certificate.
 
+use axum::http::Method;
+use tricord_auth::{Route, RouteAccess, RouteOption};
+
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
 const ALLOWED_ROLES: [(&str, &[&str]); 34] = [
@@ -44,6 +47,18 @@ const ALLOWED_ROLES: [(&str, &[&str]); 34] = [
 pub(crate) fn is_authorized(roles: &[String], method: &str) -> bool {
     let allowed = ALLOWED_ROLES.iter().find(|(name, _)| *name == method);
     allowed.is_none_or(|(_, allowed)| roles.iter().any(|role| allowed.contains(&role.as_str())))
+}
+
+/// Selects the changes that operators make through RPCs for the audit log. Proxies audit their own requests.
+pub(crate) fn find_audited_route(_: &Method, path: &str) -> Option<&'static Route> {
+    static AUDITED: Route = Route::without_path(RouteAccess::Any, &[RouteOption::Audited]);
+
+    let method = path.strip_prefix("/tricord.metadata.v1.Metadata/")?;
+    matches!(
+        method,
+        "Init" | "ChangeMember" | "Drain" | "Gone" | "SetLimits" | "SetCredential" | "SetRestoring"
+    )
+    .then_some(&AUDITED)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use tricord_correlation::snapshots::SnapshotQuota;
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_notifications::{Notifier, NotifierDeps};
 use tricord_proxy::{Proxy, RuleRoutes};
-use tricord_ruler::{ApiFlavor, ClusterGroupStore, GroupStore, Ruler, RulerDeps};
+use tricord_ruler::{ClusterGroupStore, GroupStore, Ruler, RulerDeps};
 
 use crate::config::Settings;
 use crate::config::notifications::{self, NotificationFiles};
@@ -100,12 +100,8 @@ pub(crate) fn start(
     let has_alertmanagers = alerting.is_configured();
     alerting.watch(process, ruler.clone(), sender, external_url);
 
-    let routes = proxy.router_with_rules(RuleRoutes {
-        state: ruler.state_routes(),
-        loki: ruler.configuration_routes(ApiFlavor::Loki),
-        is_editable: groups.is_writable(),
-    });
-    let routes = ruler.add_root_routes(routes).merge(tricord_notifications::routes(notifier));
+    let routes = proxy.router(RuleRoutes { router: ruler.routes(), is_editable: groups.is_writable() });
+    let routes = routes.merge(tricord_notifications::routes(notifier));
 
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {

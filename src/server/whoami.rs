@@ -7,12 +7,12 @@ use anyhow::Result;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use axum::{Extension, Json, Router};
 use serde::Serialize;
 use serde_json::json;
 use tokio::time::timeout;
-use tricord_auth::{ClientIdentity, WHOAMI_PATH};
+use tricord_api::{BindEndpoint, routes};
+use tricord_auth::ClientIdentity;
 use tricord_ingester::IngesterListeners;
 use tricord_model::Tenant;
 use tricord_proxy::Proxy;
@@ -51,8 +51,7 @@ struct WhoamiState {
 /// Returns the route for a process with a proxy.
 pub(super) fn routes(settings: &Settings, proxy: Proxy, otlp: Option<OtlpPorts>) -> Router {
     let state = WhoamiState { proxy, has_admin_api: settings.proxy.enable_admin_api, otlp };
-    let routes: Router = Router::new().route(WHOAMI_PATH, get(whoami)).with_state(state);
-    routes.method_not_allowed_fallback(tricord_proxy::method_not_allowed)
+    Router::new().bind(&routes::server::WHOAMI, whoami).with_state(state)
 }
 
 async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<ClientIdentity>) -> Response {

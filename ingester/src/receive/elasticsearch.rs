@@ -23,7 +23,7 @@ use crate::ingester::Ingester;
 use crate::route::RecordIdentity;
 
 /// Path prefix of all Elasticsearch routes.
-pub(super) const PREFIX: &str = "/elasticsearch";
+const PREFIX: &str = "/elasticsearch";
 /// The Elasticsearch version that Tricord reports by default.
 const VERSION: &str = "8.17.0";
 

@@ -86,9 +86,8 @@ mod tests {
                 assert!(text.contains("/v1/metrics, /v1/traces and /v1/logs"), "{text}");
             }
         }
-        let (status, headers, text) = send(routes, Request::get("/v1/traces")).await;
+        let (status, headers, _) = send(routes, Request::get("/v1/traces")).await;
         assert_eq!((status, &headers["allow"]), (StatusCode::METHOD_NOT_ALLOWED, &"POST".parse().unwrap()));
-        assert!(text.contains("requires POST"), "{text}");
     }
 
     #[tokio::test]

@@ -13,11 +13,11 @@ use axum::extract::{Request, State};
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
 use futures::StreamExt;
 use rmcp::transport::streamable_http_server::session::never::NeverSessionManager;
 use rmcp::transport::{StreamableHttpServerConfig, StreamableHttpService};
 use tower::ServiceExt;
+use tricord_api::{BindEndpoint, routes};
 use tricord_model::Tenant;
 
 use crate::backend::{ApiBackend, ApiResponse};
@@ -68,7 +68,7 @@ struct EndpointState {
 
 /// Returns the `/mcp` route. Its tools send their requests to `api`, which has the routes of the query proxy.
 pub fn routes(api: Router, config: EndpointConfig) -> Router {
-    Router::new().route("/mcp", post(handle)).with_state(Arc::new(EndpointState { api, config }))
+    Router::new().bind(&routes::server::MCP, handle).with_state(Arc::new(EndpointState { api, config }))
 }
 
 async fn handle(State(state): State<Arc<EndpointState>>, request: Request) -> Response {

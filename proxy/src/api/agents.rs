@@ -4,22 +4,20 @@ mod management;
 mod opamp;
 
 use axum::Router;
-use axum::routing::{get, post};
+use tricord_api::{BindEndpoint, routes};
 
 use super::boxed_handler::{boxed, boxed_with_path};
 use crate::state::Proxy;
 
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/v1/opamp", get(opamp::connect).post(opamp::poll))
-        .route("/api/v1/agents", get(boxed(management::list_agents)))
-        .route("/api/v1/agents/policies", get(boxed(management::list_policies)))
-        .route(
-            "/api/v1/agents/policies/{name}",
-            get(boxed_with_path(management::get_policy))
-                .put(management::put_policy)
-                .delete(boxed_with_path(management::delete_policy)),
-        )
-        .route("/api/v1/agents/policies/{name}/rollout", post(boxed_with_path(management::set_percent)))
-        .route("/api/v1/agents/policies/{name}/rollback", post(boxed_with_path(management::roll_back)))
+        .bind(&routes::agents::OPAMP_CONNECT, opamp::connect)
+        .bind(&routes::agents::OPAMP_POLL, opamp::poll)
+        .bind(&routes::agents::LIST_AGENTS, boxed(management::list_agents))
+        .bind(&routes::agents::LIST_POLICIES, boxed(management::list_policies))
+        .bind(&routes::agents::GET_POLICY, boxed_with_path(management::get_policy))
+        .bind(&routes::agents::PUT_POLICY, management::put_policy)
+        .bind(&routes::agents::DELETE_POLICY, boxed_with_path(management::delete_policy))
+        .bind(&routes::agents::ROLL_OUT, boxed_with_path(management::set_percent))
+        .bind(&routes::agents::ROLL_BACK, boxed_with_path(management::roll_back))
 }

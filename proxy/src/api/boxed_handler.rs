@@ -8,7 +8,6 @@ use std::sync::Arc;
 use axum::extract::{FromRequestParts, Request, State};
 use axum::handler::Handler;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{MethodRouter, get};
 use futures::future::BoxFuture;
 
 use super::context::RequestContext;
@@ -55,9 +54,4 @@ where
     BoxedHandler(Arc::new(move |state, path, context| {
         Box::pin(async move { handler(state, path, context).await.into_response() })
     }))
-}
-
-/// Routes `GET` and `POST` requests to one handler.
-pub(super) fn get_or_post<T: 'static>(handler: impl Handler<T, Proxy>) -> MethodRouter<Proxy> {
-    get(handler.clone()).post(handler)
 }

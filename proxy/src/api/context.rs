@@ -5,7 +5,9 @@ use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
+use tricord_auth::audit_detail;
 use tricord_federation::CLUSTERS_HEADER;
+use tricord_metadata_client::Precondition;
 use tricord_model::Tenant;
 use tricord_proxy_engine::{Error, TenantSet};
 use tricord_runtime::now_ms;
@@ -28,6 +30,8 @@ pub struct RequestContext {
     pub params: RequestParams,
     /// The Grafana panel that sent the request, if any.
     pub origin: GrafanaOrigin,
+    /// The condition in the `If-Match` header.
+    pub precondition: Precondition,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
 }
@@ -87,6 +91,18 @@ pub(super) fn read_clusters(params: &RequestParams) -> String {
     params.all(CLUSTERS_PARAMETER).filter(|names| !names.is_empty()).collect::<Vec<_>>().join(",")
 }
 
+/// Adds the parameters that identify a change to the request's audit record, if it has one.
+fn audit_parameters(params: &RequestParams) {
+    for (name, value) in params.pairs() {
+        match name {
+            "match[]" | "q" | "start" | "end" | "name" | "service" | "percent" => audit_detail(name, value),
+            // The filters after a stream selector may contain the leaked secret that is being deleted.
+            "query" => audit_detail(name, value.split_inclusive('}').next().unwrap_or_default()),
+            _ => {}
+        }
+    }
+}
+
 /// Values of `partial_response` that allow a partial result with warnings. The numbers and booleans are for
 /// Thanos compatibility.
 const ALLOW_PARTIAL: [&str; 4] = ["", "allow", "true", "1"];
@@ -122,7 +138,13 @@ impl RequestContext {
         if !ALLOW_PARTIAL.contains(&partial) && !DENY_PARTIAL.contains(&partial) {
             return Err(Error::BadData(format!("invalid partial_response {partial:?}: use allow or deny")));
         }
-        Ok(Self { tenants, params, origin: GrafanaOrigin::from_headers(&parts.headers), now_ms: now_ms() })
+        Ok(Self {
+            tenants,
+            params,
+            origin: GrafanaOrigin::from_headers(&parts.headers),
+            precondition: Precondition::from_if_match(parts.headers.get_all("if-match")),
+            now_ms: now_ms(),
+        })
     }
 
     /// Parses a request and resolves its tenants. The future is boxed, because every handler awaits it.
@@ -130,6 +152,8 @@ impl RequestContext {
     async fn extract(request: Request, proxy: &Proxy) -> Result<Self, Error> {
         let (parts, body) = request.into_parts();
         let context = Self::parse(&parts, body).await?;
+        audit_parameters(&context.params);
+
         let tenants = resolve_tenants(proxy, &parts, &context.params, context.tenants).await?;
         let context = Self { tenants, ..context };
 
@@ -151,7 +175,13 @@ impl RequestContext {
     ) -> Result<Self, Error> {
         let (tenants, params) = (read_tenants(headers)?, RequestParams::with_form(params, b""));
         let params = with_clusters_header(params, headers);
-        Ok(Self { tenants, params, origin: GrafanaOrigin::from_headers(headers), now_ms: now_ms() })
+        Ok(Self {
+            tenants,
+            params,
+            origin: GrafanaOrigin::from_headers(headers),
+            precondition: Precondition::from_if_match(headers.get_all("if-match")),
+            now_ms: now_ms(),
+        })
     }
 
     /// Fails if a delete or pin names members of a federation, because it would apply to the local cluster.

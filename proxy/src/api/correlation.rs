@@ -12,33 +12,30 @@ mod source_links;
 mod tags;
 
 use axum::Router;
-use axum::routing::get;
+use tricord_api::{BindEndpoint, routes};
 
-use super::boxed_handler::{boxed, boxed_with_path, get_or_post};
+use super::boxed_handler::{boxed, boxed_with_path};
 use crate::state::Proxy;
 
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/api/v1/resources", get_or_post(boxed(catalog::list_resources)))
-        .route("/api/v1/services", get_or_post(boxed(catalog::list_services)))
-        .route("/api/v1/service_map", get_or_post(boxed(catalog::build_service_map)))
-        .route("/api/v1/causes", get_or_post(boxed(causes::find_causes)))
-        .route("/api/v1/tags", get(boxed(tags::list_tables)))
-        .route(
-            "/api/v1/tags/{name}",
-            get(boxed_with_path(tags::get_table))
-                .put(tags::put_table)
-                .delete(boxed_with_path(tags::delete_table)),
-        )
-        .route("/api/v1/changes", get(boxed(changes::list_changes)).post(changes::record_change))
-        .route("/api/v1/changes/verdict", get_or_post(boxed(changes::rate_deployment)))
-        .route("/api/v1/impact", get_or_post(boxed(impact::find_impact)))
-        .route("/api/v1/compare", get_or_post(boxed(compare::compare)))
-        .route("/api/v1/snapshots", get(boxed(snapshots::list)).post(boxed(snapshots::create)))
-        .route(
-            "/api/v1/snapshots/{name}",
-            get(boxed_with_path(snapshots::find)).delete(boxed_with_path(snapshots::delete)),
-        )
-        .route("/api/v1/source_links", get_or_post(boxed(source_links::link_frames)))
-        .route("/api/v1/correlate", get_or_post(boxed(correlate::correlate)))
+        .bind(&routes::correlation::RESOURCES, boxed(catalog::list_resources))
+        .bind(&routes::correlation::SERVICES, boxed(catalog::list_services))
+        .bind(&routes::correlation::SERVICE_MAP, boxed(catalog::build_service_map))
+        .bind(&routes::correlation::CAUSES, boxed(causes::find_causes))
+        .bind(&routes::correlation::COMPARE, boxed(compare::compare))
+        .bind(&routes::correlation::IMPACT, boxed(impact::find_impact))
+        .bind(&routes::correlation::LIST_CHANGES, boxed(changes::list_changes))
+        .bind(&routes::correlation::RECORD_CHANGE, changes::record_change)
+        .bind(&routes::correlation::VERDICT, boxed(changes::rate_deployment))
+        .bind(&routes::correlation::CORRELATE, boxed(correlate::correlate))
+        .bind(&routes::correlation::SOURCE_LINKS, boxed(source_links::link_frames))
+        .bind(&routes::correlation::LIST_SNAPSHOTS, boxed(snapshots::list))
+        .bind(&routes::correlation::CREATE_SNAPSHOT, boxed(snapshots::create))
+        .bind(&routes::correlation::GET_SNAPSHOT, boxed_with_path(snapshots::find))
+        .bind(&routes::correlation::DELETE_SNAPSHOT, boxed_with_path(snapshots::delete))
+        .bind(&routes::correlation::LIST_TAG_TABLES, boxed(tags::list_tables))
+        .bind(&routes::correlation::GET_TAG_TABLE, boxed_with_path(tags::get_table))
+        .bind(&routes::correlation::PUT_TAG_TABLE, tags::put_table)
+        .bind(&routes::correlation::DELETE_TAG_TABLE, boxed_with_path(tags::delete_table))
 }

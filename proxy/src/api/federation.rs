@@ -8,9 +8,9 @@ use axum::extract::{Request, State};
 use axum::http::HeaderMap;
 use axum::middleware::map_response_with_state;
 use axum::response::Response;
-use axum::routing::{get, post};
 use serde_json::{Value, json};
-use tricord_federation::protocol::{CONTENT_TYPE, FRAGMENT_PATH, SHARD_STRIDE_PARAMETER, encode_response};
+use tricord_api::{BindEndpoint, routes};
+use tricord_federation::protocol::{CONTENT_TYPE, SHARD_STRIDE_PARAMETER, encode_response};
 use tricord_fragment::Fragment;
 use tricord_proxy_engine::federation::{LOCAL_ONLY_WARNING, Member};
 use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
@@ -31,9 +31,8 @@ const MAX_INLINE_ENCODE_BYTES: u64 = 32 << 10;
 
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route(FRAGMENT_PATH, post(run_fragment))
-        .route("/api/v1/status/federation", get(list_members))
-        .route("/prometheus/api/v1/status/federation", get(list_members))
+        .bind(&routes::federation::MEMBERS, list_members)
+        .bind(&routes::federation::FRAGMENT, run_fragment)
 }
 
 /// Marks `routes` as not federated. Their responses get a warning header if the tenant has remote members.

@@ -16,6 +16,7 @@ use axum::extract::{OriginalUri, Request, State};
 use axum::http::HeaderMap;
 use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
+use axum::routing::post_service;
 use futures::{Stream, stream};
 use tokio::sync::mpsc;
 use tonic::metadata::MetadataMap;
@@ -52,7 +53,7 @@ where
 {
     let path = format!("/{}/{{*call}}", S::NAME);
     Router::new()
-        .route_service(&path, service)
+        .route(&path, post_service(service))
         .route_layer(from_fn_with_state(proxy.clone(), prepare_request))
 }
 

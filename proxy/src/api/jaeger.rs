@@ -16,8 +16,8 @@ mod transform;
 mod v3;
 
 use axum::Router;
-use axum::http::Uri;
-use axum::routing::{get, post};
+use axum::response::{IntoResponse, Response};
+use tricord_api::{BindEndpoint, routes};
 use tricord_proxy_engine::Error;
 
 use super::boxed_handler::{boxed, boxed_with_path};
@@ -25,24 +25,23 @@ use super::context::RequestContext;
 use crate::state::Proxy;
 use envelope::JaegerError;
 
-/// The routes, relative to `/jaeger`.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/api/services", get(boxed(services::list_services)))
-        .route("/api/services/{service}/operations", get(boxed_with_path(services::list_operation_names)))
-        .route("/api/operations", get(boxed(services::list_operations)))
-        .route("/api/traces", get(boxed(search::find_traces)))
-        .route("/api/traces/{id}", get(boxed_with_path(search::get_trace)))
-        .route("/api/dependencies", get(boxed(search::get_dependencies)))
-        .route("/api/transform", post(transform::transform))
-        .nest("/api/v3", v3::routes())
-        .route("/{*rest}", get(unknown_path))
+        .bind(&routes::jaeger::SERVICES, boxed(services::list_services))
+        .bind(&routes::jaeger::OPERATION_NAMES, boxed_with_path(services::list_operation_names))
+        .bind(&routes::jaeger::OPERATIONS, boxed(services::list_operations))
+        .bind(&routes::jaeger::SEARCH, boxed(search::find_traces))
+        .bind(&routes::jaeger::TRACE, boxed_with_path(search::get_trace))
+        .bind(&routes::jaeger::DEPENDENCIES, boxed(search::get_dependencies))
+        .bind(&routes::jaeger::TRANSFORM, transform::transform)
+        .merge(v3::routes())
 }
 
 pub(super) fn fuzz_parameters(context: &RequestContext) {
     let _ = (search::parse_search(context), v3::parse_search(context));
 }
 
-async fn unknown_path(uri: Uri) -> JaegerError {
-    JaegerError(Error::NotFound(format!("unknown path {}", uri.path())))
+/// Renders an error in this API's format.
+pub(super) fn render_error(error: Error) -> Response {
+    JaegerError(error).into_response()
 }

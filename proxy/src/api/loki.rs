@@ -17,32 +17,43 @@ mod tail;
 mod volume;
 
 use axum::Router;
-use axum::extract::OriginalUri;
-use axum::routing::get;
+use axum::response::{IntoResponse, Response};
+use tricord_api::{BindEndpoint, routes};
 use tricord_proxy_engine::Error;
 
-use super::boxed_handler::{boxed, boxed_with_path, get_or_post};
+use super::boxed_handler::{boxed, boxed_with_path};
 use super::context::RequestContext;
-use super::fallback::otlp_hint;
-use super::rules::{RuleRoutes, rule_state_routes};
 use crate::state::Proxy;
 use response::LokiError;
 
 pub(super) use export::export;
+pub(super) use status::empty_rules;
 pub(super) use tail::http::tail_over_http;
 
-/// The routes, relative to `/loki`.
-pub(super) fn routes(rules: Option<&RuleRoutes>) -> Router<Proxy> {
-    let rule_groups = match rules {
-        Some(rules) => rules.loki.clone().with_state(()),
-        None => Router::new().route("/", get(status::empty_rules)),
-    };
+pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/ready", get(|| async { "ready" }))
-        .nest("/api/v1", api_v1_routes())
-        .nest("/api/v1/rules", rule_groups)
-        .nest("/prometheus/api/v1", rule_state_routes(rules))
-        .route("/{*rest}", get_or_post(unknown_path))
+        .bind(&routes::loki::QUERY_RANGE, query::range_query)
+        .bind(&routes::loki::QUERY, boxed(query::instant_query))
+        .bind(&routes::loki::TAIL, tail::websocket::tail_over_websocket)
+        .bind(&routes::loki::EXPLAIN, boxed(explain::explain))
+        .bind(&routes::loki::LABELS, boxed(labels::label_names))
+        .bind(&routes::loki::LABEL_VALUES, boxed_with_path(labels::label_values))
+        .bind(&routes::loki::SERIES, boxed(labels::series))
+        .bind(&routes::loki::DETECTED_LABELS, boxed(labels::detected_labels))
+        .bind(&routes::loki::DETECTED_FIELDS, boxed(fields::detected_fields))
+        .bind(&routes::loki::FIELD_VALUES, boxed_with_path(fields::detected_field_values))
+        .bind(&routes::loki::INDEX_STATS, boxed(volume::index_stats))
+        .bind(&routes::loki::VOLUME, boxed(volume::volume))
+        .bind(&routes::loki::VOLUME_RANGE, boxed(volume::volume_range))
+        .bind(&routes::loki::INDEX_SHARDS, status::index_shards)
+        .bind(&routes::loki::PATTERNS, boxed(patterns::patterns))
+        .bind(&routes::loki::FORMAT_QUERY, status::format_query)
+        .bind(&routes::loki::BUILD_INFO, status::buildinfo)
+        .bind(&routes::loki::DRILLDOWN_LIMITS, boxed(status::drilldown_limits))
+        .bind(&routes::loki::DELETE_LOGS, boxed(delete::create))
+        .bind(&routes::loki::LIST_DELETES, delete::list)
+        .bind(&routes::loki::CANCEL_DELETE, delete::cancel)
+        .bind(&routes::loki::READY, async || "ready")
 }
 
 pub(super) fn fuzz_parameters(context: &RequestContext) {
@@ -50,34 +61,7 @@ pub(super) fn fuzz_parameters(context: &RequestContext) {
     let _ = (params::parse_interval(&context.params), params::parse_line_limit(&context.params, "limit"));
 }
 
-fn api_v1_routes() -> Router<Proxy> {
-    Router::new()
-        .route("/query", get_or_post(boxed(query::instant_query)))
-        .route("/query_range", get_or_post(query::range_query))
-        .route("/explain", get_or_post(boxed(explain::explain)))
-        .route("/labels", get_or_post(boxed(labels::label_names)))
-        .route("/label", get_or_post(boxed(labels::label_names)))
-        .route("/label/{name}/values", get_or_post(boxed_with_path(labels::label_values)))
-        .route("/series", get_or_post(boxed(labels::series)))
-        .route("/detected_labels", get_or_post(boxed(labels::detected_labels)))
-        .route("/index/stats", get_or_post(boxed(volume::index_stats)))
-        .route("/index/volume", get_or_post(boxed(volume::volume)))
-        .route("/index/volume_range", get_or_post(boxed(volume::volume_range)))
-        .route("/index/shards", get_or_post(status::index_shards))
-        .route("/detected_fields", get_or_post(boxed(fields::detected_fields)))
-        .route("/detected_field/{name}/values", get_or_post(boxed_with_path(fields::detected_field_values)))
-        .route("/tail", get(tail::websocket::tail_over_websocket))
-        .route("/patterns", get_or_post(boxed(patterns::patterns)))
-        .route("/format_query", get_or_post(status::format_query))
-        .route("/status/buildinfo", get(status::buildinfo))
-        .route("/drilldown-limits", get(boxed(status::drilldown_limits)))
-        .route(
-            "/delete",
-            get(delete::list).post(boxed(delete::create)).put(boxed(delete::create)).delete(delete::cancel),
-        )
-}
-
-async fn unknown_path(OriginalUri(uri): OriginalUri) -> LokiError {
-    let path = uri.path();
-    Error::NotFound(format!("unknown path {path}{}", otlp_hint(path))).into()
+/// Renders an error in this API's format.
+pub(super) fn render_error(error: Error) -> Response {
+    LokiError::from(error).into_response()
 }

@@ -1,18 +1,12 @@
-//! Request parameters from the query string and form body, and the time and duration formats of the
-//! Prometheus API.
+//! Request parameters from the query string and form body.
 
 use percent_encoding::percent_decode;
-use tricord_model::parse_duration_ms;
+use tricord_api::time::{parse_duration, parse_time};
 use tricord_proxy_engine::Error;
 
 /// The name-value pairs of a request. Pairs from the form body precede pairs from the query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RequestParams(Vec<(String, String)>);
-
-/// The earliest time that a parameter can specify, in Unix milliseconds.
-pub const MIN_TIME_MS: i64 = i64::MIN / 4;
-/// The latest time that a parameter can specify, in Unix milliseconds.
-pub const MAX_TIME_MS: i64 = i64::MAX / 4;
 
 impl RequestParams {
     /// Parses and concatenates URL-encoded inputs such as `a=b&c=d`.
@@ -26,6 +20,11 @@ impl RequestParams {
     pub fn with_form(mut form: Vec<(String, String)>, query: &[u8]) -> Self {
         form.extend(decode_pairs(query));
         Self(form)
+    }
+
+    /// Returns all pairs.
+    pub(super) fn as_slice(&self) -> &[(String, String)] {
+        &self.0
     }
 
     /// Appends a pair.
@@ -126,49 +125,6 @@ fn decode_component(text: &[u8]) -> String {
     percent_decode(&spaced).decode_utf8_lossy().into_owned()
 }
 
-/// Parses fractional Unix seconds or RFC 3339, and returns Unix milliseconds.
-fn parse_time(text: &str) -> Result<i64, String> {
-    if let Ok(seconds) = text.parse::<f64>() {
-        // As in Prometheus, round the fraction to milliseconds separately from the seconds.
-        let millis = seconds.trunc() * 1000.0 + (seconds.fract() * 1000.0).round();
-        if millis.is_finite() && (MIN_TIME_MS as f64..=MAX_TIME_MS as f64).contains(&millis) {
-            return Ok(millis as i64);
-        }
-    }
-    match text {
-        // The minimum and maximum times as Prometheus clients format them.
-        "-292273086-05-16T16:47:06Z" => Ok(MIN_TIME_MS),
-        "292277025-08-18T07:12:54.999999999Z" => Ok(MAX_TIME_MS),
-        _ => parse_rfc3339_ms(text).ok_or_else(|| format!("cannot parse {text:?} to a valid timestamp")),
-    }
-}
-
-fn parse_rfc3339_ms(text: &str) -> Option<i64> {
-    parse_rfc3339(text).map(jiff::Timestamp::as_millisecond)
-}
-
-/// Parses a time such as `2026-11-22T01:02:03.5Z`. Also accepts a space instead of the `+` of an offset such
-/// as `+02:00`, because an unescaped `+` in a URL decodes to a space.
-pub(super) fn parse_rfc3339(text: &str) -> Option<jiff::Timestamp> {
-    text.parse().or_else(|_| text.replace(' ', "+").parse()).ok()
-}
-
-/// Parses fractional seconds or a duration such as `1h30m`, and returns milliseconds.
-///
-/// # Errors
-/// A message worded as in Prometheus, if the duration is invalid or too large.
-pub fn parse_duration(text: &str) -> Result<i64, String> {
-    if let Ok(seconds) = text.parse::<f64>() {
-        let millis = seconds * 1000.0;
-        if millis.is_nan() || millis.abs() > 9.2e12 * 1000.0 {
-            return Err(format!("cannot parse {text:?} to a valid duration. It overflows int64"));
-        }
-        return Ok(millis as i64);
-    }
-    let ms = parse_duration_ms(text).and_then(|ms| i64::try_from(ms).ok());
-    ms.ok_or_else(|| format!("cannot parse {text:?} to a valid duration"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -179,43 +135,5 @@ mod tests {
         assert_eq!(params.get("query"), "a+b c");
         assert_eq!(params.all("match[]").collect::<Vec<_>>(), ["x", "y"]);
         assert_eq!((params.get("bad"), params.get("empty"), params.get("none")), ("%zz", "", ""));
-    }
-
-    #[test]
-    fn parses_seconds_and_rfc3339_times() {
-        for (text, expected) in [
-            ("1435781451.781", Some(1_435_781_451_781)),
-            ("-1.5", Some(-1500)),
-            ("2015-07-01T20:10:51.781Z", Some(1_435_781_451_781)),
-            ("2015-07-01T22:10:51.781+02:00", Some(1_435_781_451_781)),
-            ("2015-07-01T22:10:51.781 02:00", Some(1_435_781_451_781)),
-            ("1970-01-01T00:00:00Z", Some(0)),
-            ("2024-02-29T00:00:00Z", Some(1_709_164_800_000)),
-            ("2023-02-29T00:00:00Z", None),
-            ("1763500000000", Some(1_763_500_000_000_000)),
-            ("NaN", None),
-            ("", None),
-            ("2015-07-01", None),
-        ] {
-            assert_eq!(parse_time(text).ok(), expected, "{text}");
-        }
-        assert_eq!(parse_time("x"), Err("cannot parse \"x\" to a valid timestamp".to_owned()));
-    }
-
-    #[test]
-    fn parses_seconds_and_unit_durations() {
-        for (text, expected) in [
-            ("15", Some(15_000)),
-            ("0.5", Some(500)),
-            ("1h30m", Some(5_400_000)),
-            ("1d5ms", Some(86_400_005)),
-            ("1m1h", None),
-            ("", None),
-            ("5", Some(5000)),
-            ("x", None),
-            ("1e300", None),
-        ] {
-            assert_eq!(parse_duration(text).ok(), expected, "{text}");
-        }
     }
 }

@@ -14,61 +14,45 @@ mod usage;
 mod write_relabel;
 
 use axum::Router;
-use axum::routing::{get, post};
+use tricord_api::{BindEndpoint, routes};
 
-use super::boxed_handler::{boxed, boxed_with_path, get_or_post};
-use super::fallback::not_found;
-use super::rules::{RuleRoutes, rule_state_routes};
+use super::boxed_handler::{boxed, boxed_with_path};
 use crate::state::Proxy;
 
-/// Returns the routes under `base`, such as `/api/v1`. The paths are prefixed instead of nested, because
-/// nesting builds a new URI for each request.
-pub(super) fn routes(base: &str, rules: Option<&RuleRoutes>) -> Router<Proxy> {
-    let can_change_rules = rules.is_some_and(|rules| rules.is_editable);
-    let full_path = |path: &str| format!("{base}{path}");
+/// `status/flags` has no route. If it responded, Grafana would mistake Tricord for another product.
+pub(super) fn routes(can_change_rules: bool) -> Router<Proxy> {
     Router::new()
-        .nest(base, rule_state_routes(rules))
-        .route(&full_path("/query"), get_or_post(boxed(query::instant_query)))
-        .route(&full_path("/query_range"), get_or_post(boxed(query::range_query)))
-        .route(&full_path("/query_exemplars"), get_or_post(boxed(metadata::exemplars)))
-        .route(&full_path("/format_query"), get_or_post(boxed(query::format_query)))
-        .route(&full_path("/parse_query"), get_or_post(boxed(query::parse_query)))
-        .route(&full_path("/explain"), get_or_post(boxed(explain::explain)))
-        .route(&full_path("/series"), get_or_post(boxed(series::series)))
-        .route(&full_path("/labels"), get_or_post(boxed(series::label_names)))
-        .route(&full_path("/label/{name}/values"), get(boxed_with_path(series::label_values)))
-        .route(&full_path("/metadata"), get(boxed(metadata::metadata)))
-        .route(&full_path("/cardinality/label_names"), get_or_post(boxed(cardinality::label_names)))
-        .route(&full_path("/cardinality/label_values"), get_or_post(boxed(cardinality::label_values)))
-        .route(&full_path("/cardinality/active_series"), get_or_post(boxed(cardinality::active_series)))
-        .route(&full_path("/targets/metadata"), get(status::targets_metadata))
-        .route(&full_path("/features"), get(status::features))
-        .route(&full_path("/status/cluster"), get(status::cluster_status))
-        .route(&full_path("/status/buildinfo"), get(move || status::buildinfo(can_change_rules)))
-        .route(&full_path("/status/config"), get(status::config))
-        .route(&full_path("/status/runtimeinfo"), get(boxed(status::runtimeinfo)))
-        .route(&full_path("/status/tsdb"), get(boxed(status::tsdb_status)))
-        .route(&full_path("/status/usage"), get(usage::tenant_usage))
-        .route(&full_path("/status/walreplay"), get(status::walreplay))
-        .route(&full_path("/read"), post(read::handle_remote_read))
-        .route(
-            &full_path("/write_relabel_configs"),
-            get(write_relabel::get_rules).put(write_relabel::put_rules).delete(write_relabel::delete_rules),
-        )
-        .route(&full_path("/write_relabel_configs/dry_run"), post(boxed(write_relabel::dry_run)))
-        .route(
-            &full_path("/admin/tsdb/delete_series"),
-            post(boxed(admin::delete_series)).put(boxed(admin::delete_series)),
-        )
-        .route(
-            &full_path("/admin/tsdb/clean_tombstones"),
-            post(admin::clean_tombstones).put(admin::clean_tombstones),
-        )
-        .route(&full_path("/admin/tsdb/snapshot"), post(admin::snapshot).put(admin::snapshot))
-        .route(&full_path("/admin/flush"), post(admin::flush))
-        .route(&full_path("/admin/merge"), post(admin::compact))
-        .route(&full_path("/admin/usage"), get(usage::all_tenants_usage))
-        // All other paths get a 404. This includes `status/flags`: if it responded, Grafana would mistake
-        // Tricord for another product.
-        .route(&full_path("/{*rest}"), get_or_post(not_found))
+        .bind(&routes::prometheus::QUERY, boxed(query::instant_query))
+        .bind(&routes::prometheus::QUERY_RANGE, boxed(query::range_query))
+        .bind(&routes::prometheus::EXEMPLARS, boxed(metadata::exemplars))
+        .bind(&routes::prometheus::FORMAT_QUERY, boxed(query::format_query))
+        .bind(&routes::prometheus::PARSE_QUERY, boxed(query::parse_query))
+        .bind(&routes::prometheus::EXPLAIN, boxed(explain::explain))
+        .bind(&routes::prometheus::SERIES, boxed(series::series))
+        .bind(&routes::prometheus::LABELS, boxed(series::label_names))
+        .bind(&routes::prometheus::LABEL_VALUES, boxed_with_path(series::label_values))
+        .bind(&routes::prometheus::METADATA, boxed(metadata::metadata))
+        .bind(&routes::prometheus::REMOTE_READ, read::handle_remote_read)
+        .bind(&routes::prometheus::NAME_CARDINALITY, boxed(cardinality::label_names))
+        .bind(&routes::prometheus::VALUE_CARDINALITY, boxed(cardinality::label_values))
+        .bind(&routes::prometheus::ACTIVE_SERIES, boxed(cardinality::active_series))
+        .bind(&routes::prometheus::TSDB_STATUS, boxed(status::tsdb_status))
+        .bind(&routes::prometheus::WAL_REPLAY, status::walreplay)
+        .bind(&routes::prometheus::BUILD_INFO, move || status::buildinfo(can_change_rules))
+        .bind(&routes::prometheus::RUNTIME_INFO, boxed(status::runtimeinfo))
+        .bind(&routes::prometheus::CONFIG, status::config)
+        .bind(&routes::prometheus::FEATURES, status::features)
+        .bind(&routes::prometheus::TARGETS_METADATA, status::targets_metadata)
+        .bind(&routes::admin::USAGE, usage::tenant_usage)
+        .bind(&routes::admin::DELETE_SERIES, boxed(admin::delete_series))
+        .bind(&routes::admin::GET_RELABELING, write_relabel::get_rules)
+        .bind(&routes::admin::PUT_RELABELING, write_relabel::put_rules)
+        .bind(&routes::admin::DELETE_RELABELING, write_relabel::delete_rules)
+        .bind(&routes::admin::TRY_RELABELING, boxed(write_relabel::dry_run))
+        .bind(&routes::admin::CLEAN_TOMBSTONES, admin::clean_tombstones)
+        .bind(&routes::admin::TSDB_SNAPSHOT, admin::snapshot)
+        .bind(&routes::admin::FLUSH, admin::flush)
+        .bind(&routes::admin::COMPACT, admin::compact)
+        .bind(&routes::admin::ALL_USAGE, usage::all_tenants_usage)
+        .bind(&routes::admin::CLUSTER_STATUS, status::cluster_status)
 }

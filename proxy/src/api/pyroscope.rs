@@ -23,30 +23,27 @@ mod sides;
 mod tests;
 
 use axum::Router;
-use axum::routing::{get, post};
+use tricord_api::{BindEndpoint, routes};
 
-use super::boxed_handler::{boxed, boxed_with_path, get_or_post};
+use super::boxed_handler::{boxed, boxed_with_path};
 use super::context::RequestContext;
 use crate::state::Proxy;
 use connect::MessageEncoding;
 
-/// Returns the routes, with their full paths.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/querier.v1.QuerierService/{method}", post(querier::call_method))
-        .route("/settings.v1.SettingsService/{method}", post(querier::call_settings_method))
-        .route("/settings.v1.RecordingRulesService/{method}", post(connect::reject_method))
-        .route("/vcs.v1.VCSService/{method}", post(connect::reject_method))
-        .route("/adhocprofiles.v1.AdHocProfileService/{method}", post(connect::reject_method))
-        .route("/pyroscope/render", get(boxed(flamebearer::render)))
-        .route("/pyroscope/render-diff", get(boxed(flamebearer::render_diff)))
-        .route("/api/v1/profiles/types", get_or_post(boxed(native::types)))
-        .route("/api/v1/profiles/labels", get_or_post(boxed(native::label_names)))
-        .route("/api/v1/profiles/label/{name}/values", get_or_post(boxed_with_path(native::label_values)))
-        .route("/api/v1/profiles/list", get_or_post(boxed(native::list)))
-        .route("/api/v1/profiles/totals", get_or_post(boxed(native::totals)))
-        .route("/api/v1/profiles/flamegraph", get_or_post(boxed(native::flame_graph)))
-        .route("/api/v1/profiles/pprof", get_or_post(boxed(native::download)))
+        .bind(&routes::profiles::TYPES, boxed(native::types))
+        .bind(&routes::profiles::LABELS, boxed(native::label_names))
+        .bind(&routes::profiles::LABEL_VALUES, boxed_with_path(native::label_values))
+        .bind(&routes::profiles::LIST, boxed(native::list))
+        .bind(&routes::profiles::TOTALS, boxed(native::totals))
+        .bind(&routes::profiles::FLAME_GRAPH, boxed(native::flame_graph))
+        .bind(&routes::profiles::PPROF, boxed(native::download))
+        .bind(&routes::profiles::QUERIER, querier::call_method)
+        .bind(&routes::profiles::SETTINGS, querier::call_settings_method)
+        .bind(&routes::profiles::UNSUPPORTED, connect::reject_method)
+        .bind(&routes::profiles::RENDER, boxed(flamebearer::render))
+        .bind(&routes::profiles::RENDER_DIFF, boxed(flamebearer::render_diff))
 }
 
 /// Runs the parameter parsers and discards their results, for fuzzing.

@@ -4,6 +4,7 @@
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use tricord_metadata_client::ETag;
 use tricord_promql::value::Annotations;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
@@ -132,6 +133,11 @@ pub(super) fn set_missing_shard_headers(headers: &mut HeaderMap, missing: &[Miss
     }
 }
 
+/// Returns `reply` with an `ETag` header, if there is a tag.
+pub(super) fn with_etag(reply: impl IntoResponse, etag: Option<ETag>) -> Response {
+    (etag.map(|etag| [(header::ETAG, etag.to_string())]), reply).into_response()
+}
+
 /// Sets the header with the number of omitted spans, unless it is zero.
 pub(super) fn set_omitted_spans_header(headers: &mut HeaderMap, spans: u64) {
     if spans > 0 {
@@ -177,7 +183,10 @@ impl IntoResponse for JsonReply {
 
 /// Renders an error in the Prometheus envelope.
 pub(crate) fn error_response(error: &Error) -> Response {
-    let status = StatusCode::from_u16(error.kind().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let status = match error {
+        Error::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
+        _ => StatusCode::from_u16(error.kind().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
+    };
     with_retry_after(error, json_response(status, Body::from(error_envelope(error))))
 }
 

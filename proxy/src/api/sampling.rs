@@ -5,10 +5,10 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use tricord_agent_control::{AgentIdentity, SamplingRates};
+use tricord_api::{BindEndpoint, routes};
 use tricord_model::Tenant;
 use tricord_proxy_engine::Error;
 
@@ -40,10 +40,8 @@ impl Proxy {
         default_rate: impl Fn(&Tenant, &str) -> f64 + Send + Sync + 'static,
     ) -> Router {
         let service = SamplingService { proxy: self.clone(), default_rate: Arc::new(default_rate) };
-        let http: Router = Router::new()
-            .route("/sampling", get(get_strategy))
-            .route("/api/sampling", get(get_strategy))
-            .with_state(service.clone());
+        let http: Router =
+            Router::new().bind(&routes::agents::SAMPLING, get_strategy).with_state(service.clone());
         http.merge(grpc::route(self, SamplingManagerServer::new(service)))
     }
 }

@@ -3,9 +3,10 @@
 //! Authorization has already checked the request against the owner of the snapshot, which is the tenant in its
 //! header. Handlers then see the archive as the request's tenant.
 
-use axum::extract::OriginalUri;
 use axum::http::HeaderMap;
 use axum::http::request::Parts;
+use tricord_api::routes;
+use tricord_auth::RouteAccess;
 use tricord_correlation::snapshots;
 use tricord_proxy_engine::{Error, TenantSet};
 
@@ -24,9 +25,8 @@ pub(super) async fn resolve_tenants(
     tenants: TenantSet,
 ) -> Result<TenantSet, Error> {
     let Some(name) = requested_snapshot(&request.headers, params)? else { return Ok(tenants) };
-    // A nested router removes its prefix from the URI.
-    let uri = request.extensions.get::<OriginalUri>().map_or(&request.uri, |original| &original.0);
-    if !tricord_auth::is_query(&request.method, uri.path()) {
+    let route = routes::find(&request.method, request.uri.path());
+    if route.is_none_or(|route| route.access != RouteAccess::Read) {
         return Err(read_only_error());
     }
     Ok(snapshots::open(proxy.engine(), tenants.single()?, name).await?.into())

@@ -6,15 +6,14 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::request::Parts;
-use axum::routing::get;
 use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
+use tricord_api::{BindEndpoint, routes};
 use tricord_cluster_status::targets::{TargetFilter, TargetReport};
 use tricord_proxy_engine::Error;
 use tricord_runtime::FairScheduler;
 
 use super::context::RequestContext;
-use super::fallback::method_not_allowed;
 use super::middleware::with_middleware;
 use super::reply::{ErrorReply, JsonReply, to_json};
 use crate::config::Config;
@@ -22,14 +21,10 @@ use crate::target_collector::TargetCollector;
 
 /// Returns the routes that list scrape targets and pools, under both prefixes of the Prometheus API.
 pub fn target_routes(collector: TargetCollector, config: &Config, scheduler: FairScheduler) -> Router {
-    let mut routes: Router<Arc<TargetCollector>> = Router::new();
-    for base in ["/api/v1", "/prometheus/api/v1"] {
-        routes = routes
-            .route(&format!("{base}/targets"), get(targets))
-            .route(&format!("{base}/scrape_pools"), get(scrape_pools));
-    }
-    let routes: Router =
-        routes.with_state(Arc::new(collector)).method_not_allowed_fallback(method_not_allowed);
+    let routes: Router = Router::new()
+        .bind(&routes::prometheus::TARGETS, targets)
+        .bind(&routes::prometheus::SCRAPE_POOLS, scrape_pools)
+        .with_state(Arc::new(collector));
     // An ingester has no proxy metrics, so panics are logged but not exported.
     with_middleware(routes, scheduler, config.cors().layer(), Counter::default())
 }

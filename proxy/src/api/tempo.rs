@@ -19,34 +19,32 @@ mod tags;
 mod trace;
 
 use axum::Router;
-use axum::http::Uri;
-use axum::routing::get;
+use axum::response::{IntoResponse, Response};
 use serde_json::json;
+use tricord_api::{BindEndpoint, routes};
 use tricord_proxy_engine::Error;
 
-use super::boxed_handler::{boxed, boxed_with_path, get_or_post};
+use super::boxed_handler::{boxed, boxed_with_path};
 use super::context::RequestContext;
 use super::response::ApiResponse;
 use crate::state::Proxy;
 use error::TempoError;
 
-/// Returns the routes, relative to `/tempo`.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/api/echo", get(|| async { "echo" }))
-        .route("/api/status/buildinfo", get(buildinfo))
-        .route("/api/traces/{id}", get(trace::trace_v1))
-        .route("/api/v2/traces/{id}", get(trace::trace_v2))
-        .route("/api/search", get(boxed(search::search)))
-        .route("/api/metrics/query_range", get(boxed(metrics::query_range)))
-        .route("/api/metrics/query", get(boxed(metrics::query)))
-        .route("/api/explain", get_or_post(boxed(explain::explain)))
-        .route("/api/format_query", get_or_post(format::format_query))
-        .route("/api/search/tags", get(boxed(tags::tags_v1)))
-        .route("/api/search/tag/{tag}/values", get(boxed_with_path(tags::values_v1)))
-        .route("/api/v2/search/tags", get(boxed(tags::tags_v2)))
-        .route("/api/v2/search/tag/{tag}/values", get(boxed_with_path(tags::values_v2)))
-        .route("/{*rest}", get(unknown_path))
+        .bind(&routes::tempo::TRACE, trace::trace_v1)
+        .bind(&routes::tempo::TRACE_V2, trace::trace_v2)
+        .bind(&routes::tempo::SEARCH, boxed(search::search))
+        .bind(&routes::tempo::TAGS, boxed(tags::tags_v1))
+        .bind(&routes::tempo::TAGS_V2, boxed(tags::tags_v2))
+        .bind(&routes::tempo::TAG_VALUES, boxed_with_path(tags::values_v1))
+        .bind(&routes::tempo::TAG_VALUES_V2, boxed_with_path(tags::values_v2))
+        .bind(&routes::tempo::QUERY, boxed(metrics::query))
+        .bind(&routes::tempo::QUERY_RANGE, boxed(metrics::query_range))
+        .bind(&routes::tempo::EXPLAIN, boxed(explain::explain))
+        .bind(&routes::tempo::FORMAT_QUERY, format::format_query)
+        .bind(&routes::tempo::ECHO, async || "echo")
+        .bind(&routes::tempo::BUILD_INFO, buildinfo)
 }
 
 /// Runs the request parsers and discards their results, for fuzzing.
@@ -54,8 +52,9 @@ pub(super) fn fuzz_parameters(context: &RequestContext) {
     let _ = (search::parse_search(context), metrics::range_grid(context), metrics::instant_grid(context));
 }
 
-async fn unknown_path(uri: Uri) -> TempoError {
-    TempoError(Error::NotFound(format!("unknown path {}", uri.path())))
+/// Renders an error in this API's format.
+pub(super) fn render_error(error: Error) -> Response {
+    TempoError(error).into_response()
 }
 
 async fn buildinfo() -> ApiResponse {

@@ -64,6 +64,7 @@ unused! {
     read_records(ReadRecordsRequest) -> RecordChanges;
     commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
     list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;
+    import_records(ImportRecordsRequest) -> ImportRecordsResponse;
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     raft(RaftRequest) -> RaftResponse;
 }

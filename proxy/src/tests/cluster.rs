@@ -398,7 +398,7 @@ impl FakeCluster {
         Self {
             nodes: fakes,
             handle: cluster,
-            router: proxy.router(),
+            router: proxy.router(crate::RuleRoutes::default()).fallback(crate::not_found),
             metrics: proxy.engine().metrics().clone(),
             memory,
             proxy,

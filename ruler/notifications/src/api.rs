@@ -20,9 +20,8 @@ use axum::extract::OriginalUri;
 use axum::http::{HeaderValue, header};
 use axum::middleware::map_response;
 use axum::response::{Redirect, Response};
-use axum::routing::get;
+use tricord_api::{BindEndpoint, routes};
 
-use crate::acknowledgement_link::ACKNOWLEDGEMENT_PATH;
 use crate::notifier::Notifier;
 use context::ApiState;
 use response::screen_url;
@@ -30,11 +29,11 @@ use response::screen_url;
 /// Returns the routes under `/alertmanager`, `/api/v1/on-call` and `/on-call`, with absolute paths.
 pub fn routes(notifier: Notifier) -> Router {
     Router::new()
-        .route("/alertmanager", get(redirect_to_screen))
-        .route("/alertmanager/", get(redirect_to_screen))
-        .route(ACKNOWLEDGEMENT_PATH, get(acknowledgement_page::show).post(acknowledgement_page::acknowledge))
+        .bind(&routes::alertmanager::UI_REDIRECT, redirect_to_screen)
+        .bind(&routes::on_call::SHOW_LINK, acknowledgement_page::show)
+        .bind(&routes::on_call::CONFIRM_LINK, acknowledgement_page::acknowledge)
         .merge(alertmanager::routes())
-        .nest("/api/v1/on-call", on_call::routes())
+        .merge(on_call::routes())
         .route_layer(map_response(add_common_headers))
         .with_state(Arc::new(ApiState::new(notifier)))
 }

@@ -2,17 +2,19 @@
 //! rule groups.
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
-use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
+use axum::extract::{DefaultBodyLimit, FromRequestParts, Path, RawQuery};
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use axum::{Json, Router};
 use serde::Serialize;
 use serde_json::json;
+use tricord_api::{BindEndpoint, routes};
 use tricord_model::Tenant;
 use tricord_rules::{QueryLanguage, ReadOptions, RuleFile, RuleGroup, ScheduledRule};
 
@@ -22,7 +24,7 @@ use crate::groups::{GroupKey, GroupSet, GroupStoreError};
 /// The ruler API to emulate. The flavors differ in their default query language and in their response to an
 /// empty listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ApiFlavor {
+enum ApiFlavor {
     /// Mimir's API, which returns an empty map if there are no groups.
     Mimir,
     /// Loki's API, which returns 404 if there are no groups and defaults to LogQL.
@@ -41,13 +43,25 @@ struct ConfigApi {
     flavor: ApiFlavor,
 }
 
-pub(crate) fn configuration_routes(context: Arc<RulerContext>, flavor: ApiFlavor) -> Router {
+impl FromRequestParts<Arc<RulerContext>> for ConfigApi {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, context: &Arc<RulerContext>) -> Result<Self, Infallible> {
+        let is_mimir = parts.uri.path().trim_start_matches("/prometheus").starts_with("/config/");
+        let flavor = if is_mimir { ApiFlavor::Mimir } else { ApiFlavor::Loki };
+        Ok(Self { context: Arc::clone(context), flavor })
+    }
+}
+
+pub(super) fn routes() -> Router<Arc<RulerContext>> {
     Router::new()
-        .route("/", get(list_groups))
-        .route("/{namespace}", get(get_namespace).post(post_group).delete(delete_namespace))
-        .route("/{namespace}/{group}", get(get_group).delete(delete_group))
+        .bind(&routes::rules::LIST_GROUPS, list_groups)
+        .bind(&routes::rules::GET_NAMESPACE, get_namespace)
+        .bind(&routes::rules::SET_GROUP, post_group)
+        .bind(&routes::rules::DELETE_NAMESPACE, delete_namespace)
+        .bind(&routes::rules::GET_GROUP, get_group)
+        .bind(&routes::rules::DELETE_GROUP, delete_group)
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
-        .with_state(ConfigApi { context, flavor })
 }
 
 /// A status and a plain-text error message. Clients display the start of the message.
@@ -128,7 +142,7 @@ fn groups_by_namespace(
 }
 
 async fn list_groups(
-    State(api): State<ConfigApi>,
+    api: ConfigApi,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
@@ -141,7 +155,7 @@ async fn list_groups(
 }
 
 async fn get_namespace(
-    State(api): State<ConfigApi>,
+    api: ConfigApi,
     Path(namespace): Path<String>,
     RawQuery(query): RawQuery,
     headers: HeaderMap,
@@ -152,7 +166,7 @@ async fn get_namespace(
 }
 
 async fn get_group(
-    State(api): State<ConfigApi>,
+    api: ConfigApi,
     Path((namespace, name)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
@@ -183,7 +197,7 @@ fn parse_group(text: &str, flavor: ApiFlavor) -> Result<RuleGroup, String> {
 }
 
 async fn post_group(
-    State(api): State<ConfigApi>,
+    api: ConfigApi,
     Path(namespace): Path<String>,
     headers: HeaderMap,
     body: Result<Bytes, BytesRejection>,
@@ -232,7 +246,7 @@ async fn post_group(
 }
 
 async fn delete_group(
-    State(api): State<ConfigApi>,
+    api: ConfigApi,
     Path((namespace, name)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
@@ -244,7 +258,7 @@ async fn delete_group(
 }
 
 async fn delete_namespace(
-    State(api): State<ConfigApi>,
+    api: ConfigApi,
     Path(namespace): Path<String>,
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {

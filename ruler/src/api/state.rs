@@ -47,7 +47,7 @@ pub(super) async fn collect_groups(
 ) -> Result<GroupListing, ApiError> {
     let group_set = context.groups.all().await;
     let group_set =
-        group_set.map_err(|error| ApiError(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+        group_set.map_err(|error| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
 
     let settings = context.settings();
     let mut groups = Vec::new();

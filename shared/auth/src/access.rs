@@ -149,10 +149,10 @@ impl AccessPolicy {
 #[cfg(test)]
 mod tests {
     use axum::body::Body;
-    use axum::extract::Request;
     use sha2::{Digest, Sha256};
 
     use super::*;
+    use crate::route::{RouteAccess, test_request};
 
     #[test]
     fn restricts_users_to_their_tenants() {
@@ -162,8 +162,8 @@ mod tests {
         )
         .unwrap();
         // Authorizes a user's request for `tenants` and returns the resulting tenant.
-        let authorize = |user: &str, path: &str, tenants: &[&str]| {
-            let mut request = Request::get(path);
+        let authorize = |user: &str, required: RouteAccess, tenants: &[&str]| {
+            let mut request = test_request(required);
             for tenant in tenants {
                 request = request.header("X-Scope-OrgID", *tenant);
             }
@@ -173,28 +173,28 @@ mod tests {
                 request.headers().get(Tenant::HEADER).map(|tenant| tenant.to_str().unwrap().to_owned());
             Ok::<_, String>(tenant.unwrap_or_default())
         };
-        let query = "/api/v1/query";
+        let query = RouteAccess::Read;
         assert_eq!(authorize("one", query, &[]), Ok("shop".to_owned()));
         assert_eq!(authorize("one", query, &["shop"]), Ok("shop".to_owned()));
         assert_eq!(authorize("two", query, &["pay"]), Ok("pay".to_owned()));
         assert_eq!(authorize("all", query, &["other"]), Ok("other".to_owned()));
         assert_eq!(authorize("two", query, &["pay|shop"]), Ok("pay|shop".to_owned()));
-        assert_eq!(authorize("all", "/metrics", &[]), Ok(String::new()));
-        for (user, path, tenants) in [
+        assert_eq!(authorize("all", RouteAccess::Cluster, &[]), Ok(String::new()));
+        for (user, required, tenants) in [
             ("one", query, &["pay"][..]),
             ("one", query, &["shop", "pay"]),
             ("one", query, &["shop|pay"]),
             ("one", query, &["*"]),
             ("one", query, &[""]),
-            ("one", "/v1/traces", &["shop"]),
-            ("one", "/metrics", &[]),
+            ("one", RouteAccess::Write, &["shop"]),
+            ("one", RouteAccess::Cluster, &[]),
             ("two", query, &[]),
-            ("two", "/api/v1/status/cluster", &["shop"]),
+            ("two", RouteAccess::Cluster, &["shop"]),
             ("two", query, &["pay|shop|other"]),
-            ("two", "/v1/traces", &["pay|shop"]),
-            ("all", "/v1/traces", &["shop"]),
+            ("two", RouteAccess::Write, &["pay|shop"]),
+            ("all", RouteAccess::Write, &["shop"]),
         ] {
-            assert!(authorize(user, path, tenants).is_err(), "{user} {path} {tenants:?}");
+            assert!(authorize(user, required, tenants).is_err(), "{user} {required:?} {tenants:?}");
         }
     }
 

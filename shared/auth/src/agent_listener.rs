@@ -9,10 +9,6 @@ use crate::rejection::AuthRejection;
 /// The gRPC metadata key in which SkyWalking agents send their token.
 const SKYWALKING_TOKEN_HEADER: &str = "authentication";
 
-/// Request extension that marks a request on an agent listener.
-#[derive(Clone, Copy, Debug)]
-struct AgentRequest;
-
 /// The settings of a listener that only receives data from agents.
 #[derive(Clone, Debug)]
 pub(crate) struct AgentListener {
@@ -21,9 +17,8 @@ pub(crate) struct AgentListener {
 }
 
 impl AgentListener {
-    /// Marks a request and sets its tenant and `Authorization` headers. Must run before authorization.
+    /// Sets a request's tenant and `Authorization` headers. Must run before authorization.
     pub(crate) fn prepare(&self, request: &mut Request) -> Result<(), AuthRejection> {
-        request.extensions_mut().insert(AgentRequest);
         let headers = request.headers_mut();
         if let Some(tenant) = &self.tenant {
             let tenant = HeaderValue::from_str(tenant.as_str())
@@ -37,9 +32,4 @@ impl AgentListener {
         }
         Ok(())
     }
-}
-
-/// Returns whether a request arrived on an agent listener.
-pub(crate) fn is_agent_request(request: &Request) -> bool {
-    request.extensions().get::<AgentRequest>().is_some()
 }

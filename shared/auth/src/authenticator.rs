@@ -13,22 +13,19 @@ use tricord_runtime::Metrics;
 
 use crate::access::AccessPolicy;
 use crate::agent_listener::AgentListener;
+use crate::audit::{self, AuditRecord};
 use crate::browser::{self, BrowserPolicy, UI_HEADER};
 use crate::browser_token;
 use crate::credentials::{CredentialLastUse, Principal, TokenTable};
-use crate::identity::{ClientIdentity, is_whoami};
+use crate::identity::{ClientIdentity, ClientName, needs_identity};
 use crate::login::{Login, LoginError, request_tenant};
-use crate::notifications::{ClientName, is_notification_link};
 use crate::oidc::{self, FetchKeysFn};
 use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
+use crate::route::{Route, RouteAccess, RouteLookup, required_access};
 use crate::rules::WebRules;
 use crate::tls::{PeerRoles, ServerTls};
 use crate::users::AuthResult;
-
-/// Paths that need no authentication. They reveal only liveness and readiness, and probes have no
-/// credentials.
-const UNAUTHENTICATED_PATHS: [&str; 2] = ["/health/live", "/health/ready"];
 
 /// The user name under which protocols other than HTTP send a token as the password.
 const TOKEN_USER: &str = "token";
@@ -57,6 +54,7 @@ pub struct Authenticator {
     sources: Arc<CredentialSources>,
     /// Normalizes the request path.
     normalize_path: Option<fn(&mut Uri)>,
+    find_route: Option<RouteLookup>,
     /// Set on a listener that serves the web UI.
     browser_policy: Option<Arc<dyn BrowserPolicy>>,
     agent_listener: Option<AgentListener>,
@@ -83,7 +81,7 @@ impl ActiveConfig {
     /// Returns the origin of an OTLP/HTTP request if any browser token lists it.
     fn browser_token_origin(&self, request: &Request) -> Option<HeaderValue> {
         let (access, origin) = (self.access.as_ref()?, request.headers().get(header::ORIGIN)?);
-        let is_allowed = browser_token::is_otlp_path(request.uri().path())
+        let is_allowed = browser_token::accepts_browser_token(request)
             && (access.browser_origins().allows(origin) || self.tokens.browser_origins().allows(origin));
         is_allowed.then(|| origin.clone())
     }
@@ -118,11 +116,25 @@ impl Authenticator {
         Self { rejections: RejectionMetrics::new(metrics), ..self }
     }
 
-    /// Returns a clone for a listener that serves the web UI. It makes the UI's files public, checks the
-    /// origin of administrative requests and sends the redirects of `policy`.
+    /// Returns a clone for a listener that serves the web UI. It checks the origin of administrative
+    /// requests and sends the redirects of `policy`.
     #[must_use]
     pub fn with_browser_policy(&self, policy: Arc<dyn BrowserPolicy>) -> Self {
         Self { browser_policy: Some(policy), ..self.clone() }
+    }
+
+    /// Returns a clone that authorizes each request by the route that `find_route` returns. The server must not
+    /// pass a request without a route to a handler (see [`Route::from_request`]).
+    #[must_use]
+    pub fn with_routes(&self, find_route: RouteLookup) -> Self {
+        Self { find_route: Some(find_route), ..self.clone() }
+    }
+
+    /// Returns a clone for a listener on which every request requires the write permission.
+    #[must_use]
+    pub fn for_writes(&self) -> Self {
+        static WRITE: Route = Route::without_path(RouteAccess::Write, &[]);
+        self.with_routes(|_, _| Some(&WRITE))
     }
 
     /// Returns a clone that does not normalize paths.
@@ -131,15 +143,15 @@ impl Authenticator {
         Self { normalize_path: None, ..self.clone() }
     }
 
-    /// Returns a clone for a Jaeger or SkyWalking listener. Its routes require the write permission, except
-    /// for sampling strategies and health checks, and the `authentication` header counts as a bearer token. If
-    /// `tenant` is set, it replaces the tenant header of every request, even if authentication is off.
+    /// Returns a clone for a Jaeger or SkyWalking listener. Every request requires the write permission, and
+    /// the `authentication` header counts as a bearer token. If `tenant` is set, it replaces the tenant header
+    /// of every request, even if authentication is off.
     #[must_use]
     pub fn for_agent_listener(&self, tenant: Option<Tenant>) -> Self {
         Self {
             agent_listener: Some(AgentListener { tenant }),
             browser_policy: None,
-            ..self.without_path_normalizer()
+            ..self.without_path_normalizer().for_writes()
         }
     }
 
@@ -223,6 +235,19 @@ impl Authenticator {
             request.extensions_mut().insert(original);
             normalize_path(request.uri_mut());
         }
+        if let Some(route) = self.find_route.and_then(|find| find(request.method(), request.uri().path())) {
+            request.extensions_mut().insert(route);
+        }
+
+        audit::with_record(AuditRecord::start(&request), self.respond(request, is_grpc, next)).await
+    }
+
+    async fn respond<F: Future<Output = Response>>(
+        &self,
+        request: Request,
+        is_grpc: bool,
+        next: impl FnOnce(Request) -> F,
+    ) -> Response {
         let config = self.snapshot();
         let is_head = request.method() == Method::HEAD;
         let is_from_ui = request.headers().contains_key(UI_HEADER);
@@ -236,6 +261,7 @@ impl Authenticator {
             }
             response.map(|body| if is_head { Body::empty() } else { body })
         };
+
         let redirect = self.browser_policy.as_ref().and_then(|policy| policy.redirect(&request));
         let cors_origin = config.browser_token_origin(&request);
         let mut response = match redirect {
@@ -245,10 +271,15 @@ impl Authenticator {
                 browser_token::preflight_response(&request)
             }
             None => match self.authorize(&config, request).await {
-                Ok(request) => next(request).await,
+                Ok(request) => {
+                    audit::record_tenant(request.headers());
+                    next(request).await
+                }
                 Err(rejection) => reject(rejection),
             },
         };
+        audit::record_response(&response);
+
         if let Some(origin) = cors_origin {
             browser_token::add_cors_headers(response.headers_mut(), origin);
         }
@@ -286,7 +317,8 @@ impl Authenticator {
 
     /// Authenticates and authorizes a request, and returns it if it may proceed.
     async fn authorize(&self, config: &ActiveConfig, mut request: Request) -> Result<Request, AuthRejection> {
-        if UNAUTHENTICATED_PATHS.contains(&request.uri().path()) {
+        let required = required_access(&request);
+        if required == RouteAccess::Probe {
             return Ok(request);
         }
         if let (Some(may_call), Some(PeerRoles(roles))) = (self.authorize_peer, request.extensions().get()) {
@@ -299,16 +331,18 @@ impl Authenticator {
                 ))),
             };
         }
+
         config.rules.check_rate_limit()?;
         if let Some(listener) = &self.agent_listener {
             listener.prepare(&mut request)?;
         }
+        if required == RouteAccess::Public {
+            return Ok(request);
+        }
         if let Some(policy) = self.browser_policy.as_deref() {
-            if browser::is_public_file(&request) || is_notification_link(&request) {
-                return Ok(request);
-            }
             browser::check_origin(&request, policy)?;
         }
+
         let authorization = request.headers().get(header::AUTHORIZATION).cloned();
         let access = config.access.as_deref();
         if let Some((access, token)) = access.zip(authorization.as_ref().and_then(bearer_token)) {
@@ -322,14 +356,16 @@ impl Authenticator {
             }
             return Box::pin(self.refresh_and_find_token(token)).await?.authorize(request);
         }
+
         let name = match config.rules.users.authenticate(authorization.as_ref()).await {
             AuthResult::Authenticated(name) => name,
             AuthResult::Unauthenticated => return Err(AuthRejection::Unauthenticated),
             AuthResult::Busy => return Err(AuthRejection::Busy),
         };
+        ClientName::attach(&mut request, name.as_deref());
+
         let Some(access) = access else {
-            ClientName::attach(&mut request, name.as_deref());
-            if is_whoami(&request) {
+            if needs_identity(&request) {
                 request.extensions_mut().insert(ClientIdentity::unrestricted(name));
             }
             return Ok(request);
@@ -337,7 +373,7 @@ impl Authenticator {
         let name = name.ok_or(AuthRejection::Unauthenticated)?;
         match access.user(&name) {
             Some(principal) => principal.authorize(request),
-            None if is_whoami(&request) => {
+            None if needs_identity(&request) => {
                 request.extensions_mut().insert(ClientIdentity::from_grants(Some(name.as_str()), []));
                 Ok(request)
             }
@@ -365,6 +401,3 @@ fn bearer_token(authorization: &HeaderValue) -> Option<&str> {
     let (scheme, token) = authorization.to_str().ok()?.split_once(' ')?;
     scheme.eq_ignore_ascii_case("bearer").then(|| token.trim())
 }
-
-#[cfg(test)]
-mod tests;

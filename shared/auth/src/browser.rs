@@ -1,4 +1,4 @@
-//! Rules for browsers on a listener that serves the web UI: public files and the origin check.
+//! Rules for browsers on a listener that serves the web UI: redirects and the origin check.
 //!
 //! A browser sends a request on behalf of any page, with its cached password and from inside the user's
 //! network. The origin check keeps the pages of other sites from using that access to change or delete data.
@@ -9,9 +9,8 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Method, header};
 use axum::response::Response;
 
-use crate::notifications::is_notification_change;
-use crate::permissions::is_origin_restricted;
 use crate::rejection::AuthRejection;
+use crate::route::Route;
 
 /// The header that marks the requests of the web UI.
 pub(crate) const UI_HEADER: &str = "x-tricord-ui";
@@ -28,14 +27,6 @@ pub trait BrowserPolicy: Debug + Send + Sync {
     fn redirect(&self, request: &Request) -> Option<Response>;
 }
 
-/// Returns whether a request reads a static file of the web UI. The router matches the same normalized path
-/// and neither decodes it nor resolves `..`, so a path below `/ui/` cannot reach another route.
-pub(crate) fn is_public_file(request: &Request) -> bool {
-    let path = request.uri().path();
-    matches!(*request.method(), Method::GET | Method::HEAD)
-        && (matches!(path, "/" | "/ui") || path.starts_with("/ui/"))
-}
-
 /// Rejects an administrative, MCP or on-call request that a page from an untrusted origin sent.
 pub(crate) fn check_origin(request: &Request, policy: &dyn BrowserPolicy) -> Result<(), AuthRejection> {
     if !is_cross_origin(request) {
@@ -50,11 +41,8 @@ pub(crate) fn check_origin(request: &Request, policy: &dyn BrowserPolicy) -> Res
         Method::OPTIONS if requests_forwarded_host(request.headers()) => "requests with X-Forwarded-Host",
         // Other preflight requests pass, because they also precede cross-origin reads of the same paths.
         Method::OPTIONS => return Ok(()),
-        _ if is_origin_restricted(request.method(), request.uri().path()) => {
-            "administrative and MCP requests"
-        }
-        _ if is_notification_change(request.method(), request.uri().path()) => {
-            "changes to alerts, silences and on-call state"
+        _ if Route::from_request(request).is_some_and(Route::is_same_origin_only) => {
+            "administrative, on-call and MCP requests"
         }
         _ => return Ok(()),
     };

@@ -9,7 +9,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 
-use crate::agent_listener::is_agent_request;
+use crate::route::{Route, RouteOption};
 
 /// How long a browser may cache a preflight response. This is Chromium's maximum.
 const PREFLIGHT_MAX_AGE_S: u32 = 7200;
@@ -30,10 +30,7 @@ impl OriginSet {
 
     /// Checks the route and the origin of a request with a browser token.
     pub(crate) fn authorize(&self, request: &Request) -> Result<(), String> {
-        if request.method() != Method::POST
-            || !is_otlp_path(request.uri().path())
-            || is_agent_request(request)
-        {
+        if request.method() != Method::POST || !accepts_browser_token(request) {
             return Err("a browser token can only POST to /v1/traces, /v1/logs and /v1/metrics".to_owned());
         }
         match request.headers().get(header::ORIGIN) {
@@ -44,10 +41,8 @@ impl OriginSet {
     }
 }
 
-/// Returns whether `path` is an OTLP/HTTP route for traces, logs or metrics.
-pub(crate) fn is_otlp_path(path: &str) -> bool {
-    let path = path.strip_prefix("/api/v1/otlp").or_else(|| path.strip_prefix("/otlp")).unwrap_or(path);
-    matches!(path, "/v1/traces" | "/v1/logs" | "/v1/metrics")
+pub(crate) fn accepts_browser_token(request: &Request) -> bool {
+    Route::from_request(request).is_some_and(|route| route.options.contains(&RouteOption::BrowserToken))
 }
 
 /// Returns the response to a preflight request from an allowed origin. It does not allow credentials, so the

@@ -11,8 +11,7 @@ use tricord_model::{Permission, TokenCredential, TokenCredentials};
 use tricord_runtime::now_ms;
 
 use crate::browser_token::OriginSet;
-use crate::identity::{ClientIdentity, is_whoami};
-use crate::notifications::ClientName;
+use crate::identity::{ClientIdentity, ClientName, needs_identity};
 use crate::permissions::Permissions;
 use crate::rejection::AuthRejection;
 
@@ -51,12 +50,12 @@ impl Principal {
         if let Some(origins) = &self.origins {
             origins.authorize(&request).map_err(AuthRejection::Forbidden)?;
         }
-        if is_whoami(&request) {
+        if needs_identity(&request) {
             let identity = ClientIdentity::from_grants(Some(self.name.as_str()), [&self.permissions]);
             request.extensions_mut().insert(identity);
         } else {
-            self.permissions.authorize(&mut request).map_err(AuthRejection::Forbidden)?;
             ClientName::attach(&mut request, Some(&self.name));
+            self.permissions.authorize(&mut request).map_err(AuthRejection::Forbidden)?;
         }
         Ok(request)
     }

@@ -1,16 +1,31 @@
-//! The identity of a client, which the authenticator passes to the `whoami` route.
+//! The identity of a client, which the authenticator passes to handlers.
 
 use std::collections::BTreeSet;
 
 use axum::extract::Request;
 use tricord_model::Permission;
 
+use crate::audit;
 use crate::permissions::{ALL_TENANTS, Permissions};
+use crate::route::{Route, RouteAccess, required_access};
 
-/// The route that describes the client. It requires valid credentials, but no tenant or permission.
-pub const WHOAMI_PATH: &str = "/api/v1/whoami";
+/// The name of the authenticated user or token. Only requests for audited routes have this extension.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientName(pub String);
 
-/// The name and permissions of a client. Only requests for [`WHOAMI_PATH`] have this extension.
+impl ClientName {
+    /// Passes the name to the audit log and the handler, if the route is audited.
+    pub(crate) fn attach(request: &mut Request, name: Option<&str>) {
+        if let Some(name) = name
+            && Route::from_request(request).is_some_and(Route::is_audited)
+        {
+            audit::record_client(name);
+            request.extensions_mut().insert(Self(name.to_owned()));
+        }
+    }
+}
+
+/// The name and permissions of a client. Only requests with [`RouteAccess::Identity`] have this extension.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientIdentity {
     /// The name of the user or token, if there is one.
@@ -58,8 +73,8 @@ impl ClientIdentity {
 }
 
 /// Returns whether a request needs a [`ClientIdentity`] instead of authorization.
-pub(crate) fn is_whoami(request: &Request) -> bool {
-    request.uri().path() == WHOAMI_PATH
+pub(crate) fn needs_identity(request: &Request) -> bool {
+    required_access(request) == RouteAccess::Identity
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 
 mod access;
 mod agent_listener;
+mod audit;
 mod authenticator;
 mod browser;
 mod browser_token;
@@ -15,25 +16,25 @@ mod credentials;
 mod error;
 mod identity;
 mod login;
-mod notifications;
 mod oidc;
 mod permissions;
 mod refresh;
 mod rejection;
+mod route;
 mod rules;
 mod tls;
 mod users;
 
 pub use access::AccessPolicy;
+pub use audit::audit_detail;
 pub use authenticator::{Authenticator, RefreshTokensFn};
 pub use browser::BrowserPolicy;
 pub use config::WebConfig;
 pub use credentials::CredentialLastUse;
 pub use error::WebConfigError;
-pub use identity::{ClientIdentity, WHOAMI_PATH};
+pub use identity::{ClientIdentity, ClientName};
 pub use login::{Login, LoginError};
-pub use notifications::ClientName;
 pub use oidc::{FetchKeysFn, KeySource};
-pub use permissions::is_query;
+pub use route::{Route, RouteAccess, RouteLookup, RouteOption};
 pub use rules::WebRules;
 pub use tls::{PeerRoles, PeerStream, PeerTls, ServerTls, crypto_provider};

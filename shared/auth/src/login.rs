@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use tricord_model::Tenant;
 
 use crate::rejection::AuthRejection;
+use crate::route::{Route, RouteAccess};
 
 /// The credentials of a connection. The default has none.
 #[derive(Clone, Debug, Default)]
@@ -37,7 +38,9 @@ impl Login {
 
     /// Returns the request with which an HTTP client with these credentials would query `tenant`.
     pub(crate) fn read_request(&self, tenant: Option<&Tenant>) -> Result<Request, LoginError> {
-        let mut request = Request::get("/api/v1/sql");
+        static QUERY: Route = Route::without_path(RouteAccess::Read, &[]);
+
+        let mut request = Request::builder().extension(&QUERY);
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization.clone());
         }

@@ -18,8 +18,7 @@ use tricord_model::Permission;
 use tricord_runtime::{LogLimiter, redact_url};
 
 use crate::error::{WebConfigError, invalid_config};
-use crate::identity::{ClientIdentity, is_whoami};
-use crate::notifications::ClientName;
+use crate::identity::{ClientIdentity, ClientName, needs_identity};
 use crate::permissions::Permissions;
 use crate::refresh::{RefreshCoalescer, RefreshFuture, spawn_background};
 use crate::rejection::AuthRejection;
@@ -164,19 +163,18 @@ impl OidcValidator {
             .zip(&self.permissions)
             .filter(|(grant, _)| grant.matches_claims(&claims));
         let name = NAME_CLAIMS.iter().find_map(|claim| claims.get(*claim)?.as_str());
-        if is_whoami(request) {
+        if needs_identity(request) {
             let identity = ClientIdentity::from_grants(name, grants.map(|(_, permissions)| permissions));
             request.extensions_mut().insert(identity);
             return Ok(());
         }
+
+        ClientName::attach(request, name);
         let mut denial = None;
         // Each grant is checked separately, so that the rights of one never apply to the tenants of another.
         for (_, permissions) in grants {
             match permissions.authorize(request) {
-                Ok(()) => {
-                    ClientName::attach(request, name);
-                    return Ok(());
-                }
+                Ok(()) => return Ok(()),
                 Err(reason) => denial = denial.or(Some(reason)),
             }
         }
@@ -343,6 +341,7 @@ mod tests {
     use tricord_runtime::now_ms;
 
     use super::*;
+    use crate::route::{RouteAccess, test_request};
 
     struct FakeIssuer {
         key: rcgen::KeyPair,
@@ -383,10 +382,10 @@ mod tests {
         oidc: &OidcValidator,
         token: &str,
         fetch: &FetchKeysFn,
-        path: &str,
+        required: RouteAccess,
         tenant: &str,
     ) -> Result<(), AuthRejection> {
-        let request = Request::post(path).header("X-Scope-OrgID", tenant).body(Body::empty()).unwrap();
+        let request = test_request(required).header("X-Scope-OrgID", tenant).body(Body::empty()).unwrap();
         oidc.authorize(token, Some(fetch), &mut { request }).await
     }
 
@@ -445,11 +444,12 @@ mod tests {
         let fetch: FetchKeysFn = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
         let token = issuer.token(|_| {});
         assert!(is_jwt(&token));
-        let authorize =
-            async |path: &str, tenant: &str| authorize(&oidc, &token, &fetch, path, tenant).await.is_ok();
-        assert!(authorize("/v1/traces", "shop").await && authorize("/api/v1/query", "other").await);
+        let authorize = async |required: RouteAccess, tenant: &str| {
+            authorize(&oidc, &token, &fetch, required, tenant).await.is_ok()
+        };
+        assert!(authorize(RouteAccess::Write, "shop").await && authorize(RouteAccess::Read, "other").await);
         assert!(
-            !authorize("/v1/traces", "other").await,
+            !authorize(RouteAccess::Write, "other").await,
             "read access to all tenants must not extend write access"
         );
     }
@@ -460,7 +460,7 @@ mod tests {
         let keys = issuer.keys();
         let fetch: FetchKeysFn = Arc::new(move |_| Box::pin(std::future::ready(Ok(keys.clone()))));
         let token = issuer.token(|claims| claims["email"] = "ann@id.example".into());
-        let mut request = Request::get(crate::WHOAMI_PATH).body(Body::empty()).unwrap();
+        let mut request = test_request(RouteAccess::Identity).body(Body::empty()).unwrap();
         oidc.authorize(&token, Some(&fetch), &mut request).await.unwrap();
         let expected = ClientIdentity {
             name: Some("ann@id.example".to_owned()),
@@ -488,11 +488,11 @@ mod tests {
             ("another audience", issuer.token(|claims| claims["aud"] = "other".into())),
             ("truncated", issuer.token(|_| {})[..80].to_owned()),
         ] {
-            let result = authorize(&oidc, &token, &fetch, "/api/v1/query", "shop").await;
+            let result = authorize(&oidc, &token, &fetch, RouteAccess::Read, "shop").await;
             assert!(matches!(result, Err(AuthRejection::Unauthenticated)), "{reason}: {result:?}");
         }
         let without_grant = issuer.token(|claims| claims["groups"] = json!([]));
-        let result = authorize(&oidc, &without_grant, &fetch, "/v1/traces", "shop").await;
+        let result = authorize(&oidc, &without_grant, &fetch, RouteAccess::Write, "shop").await;
         assert!(matches!(result, Err(AuthRejection::Forbidden(_))), "{result:?}");
     }
 
@@ -517,7 +517,7 @@ mod tests {
             };
             Box::pin(std::future::ready(response))
         });
-        let query = async |token: &str| authorize(&oidc, token, &fetch, "/api/v1/query", "shop").await;
+        let query = async |token: &str| authorize(&oidc, token, &fetch, RouteAccess::Read, "shop").await;
         let (first, second) = (old.token(|_| {}), new.token(|_| {}));
         assert!(matches!(query(&first).await, Err(AuthRejection::Unverifiable)));
         is_down.store(false, Ordering::SeqCst);

@@ -13,6 +13,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use axum::Router;
+use axum::extract::Request;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -112,7 +113,7 @@ pub async fn serve_http(
 /// If the listener fails.
 pub async fn serve_with_dynamic_routes(
     listener: TcpListener,
-    routes: impl Fn() -> Router + Send + Sync + 'static,
+    routes: impl Fn(&Request) -> Router + Send + Sync + 'static,
     shutdown: Shutdown,
     authenticator: Authenticator,
 ) -> Result<(), Error> {

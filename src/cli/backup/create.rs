@@ -114,7 +114,7 @@ pub(super) async fn create_from_arguments(
         keep: arguments.keep.map(|keep| keep as usize),
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
         part_bytes: arguments.part_bytes,
-        rule_groups_timeout: arguments.data_nodes.is_empty().then_some(arguments.timeout_arguments.timeout),
+        configuration_timeout: arguments.data_nodes.is_empty().then_some(arguments.timeout_arguments.timeout),
     };
     create_backup(cluster, map, &open_location(&arguments.into)?, options, reporter).await
 }

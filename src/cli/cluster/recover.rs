@@ -2,11 +2,15 @@
 //!
 //! [`NodeReports::check_recoverable`] decides whether recovery is safe.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
+use prost::Message;
 use tricord_metadata_client::{ClusterHandle, Dialer, NodeReports, TcpDialer, convert, discover_nodes};
+use tricord_routing::STORE_FORMAT_LEVEL;
+use tricord_wire::proto::datanode::{ReadMirrorRequest, ReadMirrorResponse};
 use tricord_wire::proto::metadata as pb;
 
 use super::members;
@@ -18,7 +22,8 @@ Use this command if so many metadata members have lost their disks that the grou
 must be running: fewer than min_insync may be down, and none may have had contact with the old group in the last 10 s. \
 Start `tricord metadata` with empty data directories, preferably at the old addresses, and list these members in \
 --metadata. Without --confirm, the command only prints what it would do. No acknowledged data is lost, and the cluster \
-keeps its ID. Rule groups that were created through the API existed only in the old group, so create them again. \
+keeps its ID. Rule groups and silences are recovered from the data nodes, except for changes in the last 2 s before the \
+loss. If the command is interrupted, run it again. \
 If members with --create-cluster have created a new cluster \
 in their empty directories, it is discarded, provided that it never had data.
 
@@ -42,6 +47,8 @@ pub(crate) struct RecoverArguments {
 
 /// Minimum time allowed for the new members to elect their first leader.
 const FIRST_ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+/// Timeout for reading a collection from a data node, or for importing a batch of its records.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command.
 pub(super) async fn run(
@@ -49,13 +56,28 @@ pub(super) async fn run(
     members: Vec<String>,
     arguments: &RecoverArguments,
 ) -> Result<()> {
-    let (nodes, timeout) = (&arguments.data_nodes, arguments.timeout_arguments.timeout);
-    let mut unused_cluster = None;
+    let nodes = &arguments.data_nodes;
+    let timeout = arguments.timeout_arguments.timeout;
+
+    let mut identities = Vec::new();
     for member in &members {
-        unused_cluster = check_member(member).await?.or(unused_cluster);
+        identities.push(check_member(member).await?);
     }
-    let node_reports = discover_nodes(&TcpDialer, nodes, "").await?;
-    node_reports.check_recoverable()?;
+    let unused_cluster = identities.iter().find(|member| member.unused).map(|member| &member.cluster_id);
+    let is_group_formed = identities.iter().any(|member| member.born && member.awaits_import);
+
+    let mut node_reports = discover_nodes(&TcpDialer, nodes, "").await?;
+    if is_group_formed {
+        node_reports.check_reachable()?;
+    } else {
+        node_reports.check_recoverable()?;
+    }
+    let has_mirrors = node_reports.map.format_level >= STORE_FORMAT_LEVEL;
+    ensure!(
+        !has_mirrors || identities.iter().all(|member| member.format_level >= STORE_FORMAT_LEVEL),
+        "a new metadata member runs an older version than the cluster; upgrade it"
+    );
+
     let cluster_id = &node_reports.map.cluster_id;
     let Some(confirmed) = &arguments.confirm else {
         table::print(&describe_plan(&node_reports, &members))?;
@@ -73,27 +95,24 @@ pub(super) async fn run(
         confirmed == cluster_id,
         "the data nodes belong to cluster {cluster_id}, not {confirmed}; nothing was changed"
     );
-    // Claim the data nodes, so that no second group can be recovered from them. Only the state that they
-    // report after the claim is authoritative.
-    let claim = format!("{:032x}", rand::random::<u128>());
-    let node_reports = discover_nodes(&TcpDialer, nodes, &claim).await?;
-    node_reports.check_recoverable()?;
-    let request = pb::InitRequest {
-        members,
-        shards: node_reports.map.shard_count(),
-        replicas: node_reports.map.replicas,
-        min_insync: node_reports.map.min_insync,
-        recover: Some(convert::map_to_proto(&node_reports.map)),
-    };
-    let response = cluster
-        .init(request, FIRST_ELECTION_TIMEOUT.max(timeout))
-        .await
-        .context("cannot form the new metadata group")?;
+
+    if !is_group_formed {
+        node_reports = form_group(cluster, members.clone(), nodes, timeout).await?;
+    }
+    if has_mirrors {
+        let imported = import_mirrors(&members, &node_reports).await;
+        imported.context("the recovery has not finished; run the command again to resume it")?;
+    } else {
+        table::print(
+            "rule groups and silences were not recovered, because the cluster was not fully upgraded\n",
+        )?;
+    }
+
     let status = cluster.status(timeout).await?;
     table::print(&format!(
         "recovered the metadata group of cluster {}\n{}\nif the member addresses have changed, update \
          --metadata on all processes\n",
-        response.cluster_id,
+        node_reports.map.cluster_id,
         members::render(&status.members)
     ))?;
     if let Some(unused) = unused_cluster {
@@ -105,16 +124,88 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Checks that the member at `address` supports recovery and has an empty data directory. A member of an
-/// unused cluster is also accepted, in which case the ID of that cluster is returned.
-async fn check_member(address: &str) -> Result<Option<String>> {
+/// Forms the new metadata group, and returns the reports from which it was formed.
+async fn form_group(
+    cluster: &ClusterHandle,
+    members: Vec<String>,
+    nodes: &[String],
+    timeout: Duration,
+) -> Result<NodeReports> {
+    // Claim the data nodes, so that no second group can be recovered from them. Only the state that they
+    // report after the claim is authoritative.
+    let claim = format!("{:032x}", rand::random::<u128>());
+    let node_reports = discover_nodes(&TcpDialer, nodes, &claim).await?;
+    node_reports.check_recoverable()?;
+
+    let request = pb::InitRequest {
+        members,
+        shards: node_reports.map.shard_count(),
+        replicas: node_reports.map.replicas,
+        min_insync: node_reports.map.min_insync,
+        recover: Some(convert::map_to_proto(&node_reports.map)),
+    };
+    cluster
+        .init(request, FIRST_ELECTION_TIMEOUT.max(timeout))
+        .await
+        .context("cannot form the new metadata group")?;
+    Ok(node_reports)
+}
+
+/// Imports the newest copy of each collection from the reachable data nodes, and then opens the store.
+async fn import_mirrors(members: &[String], node_reports: &NodeReports) -> Result<()> {
+    // A handle from before the recovery may be bound to a discarded cluster.
+    let cluster = ClusterHandle::connect(members)?;
+    let map = cluster.wait_ready(FIRST_ELECTION_TIMEOUT).await?;
+    ensure!(
+        map.cluster_id == node_reports.map.cluster_id,
+        "the members belong to cluster {}",
+        map.cluster_id
+    );
+
+    let nodes: Vec<_> = node_reports.map.nodes.iter().filter(|node| node.alive).collect();
+    let mut ids = BTreeSet::new();
+    for node in &nodes {
+        ids.extend(read_mirror(&node.rpc, None).await?.ids);
+    }
+
+    for id in ids {
+        let mut newest = pb::MirroredCollection::default();
+        for node in &nodes {
+            let copy = pb::MirroredCollection::decode(read_mirror(&node.rpc, Some(id)).await?.collection)?;
+            let is_newer =
+                (copy.group_generation, copy.revision) > (newest.group_generation, newest.revision);
+            if is_newer || newest.name.is_empty() {
+                newest = copy;
+            }
+        }
+
+        if newest.name.is_empty() {
+            table::print(&format!("skipping mirror file {id:016x}, which is corrupt on all data nodes\n"))?;
+        } else {
+            cluster.import_collection(&newest.name, newest.records, TRANSFER_TIMEOUT).await?;
+        }
+    }
+
+    Ok(cluster.finish_recovery(TRANSFER_TIMEOUT).await?)
+}
+
+async fn read_mirror(address: &str, id: Option<u64>) -> Result<ReadMirrorResponse> {
+    let node = TcpDialer.data_node(address)?;
+    let result = tokio::time::timeout(TRANSFER_TIMEOUT, node.read_mirror(ReadMirrorRequest { id })).await;
+    let describe = || format!("cannot read the configuration mirror of data node {address}");
+    result.with_context(describe)?.with_context(describe)
+}
+
+/// Returns the identity of the member at `address`. The member must have an empty data directory, or belong to
+/// an unused cluster or an unfinished recovery.
+async fn check_member(address: &str) -> Result<pb::RaftResponse> {
     let identity_request = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
     let result =
         tokio::time::timeout(super::CONNECT_TIMEOUT, TcpDialer.metadata(address)?.raft(identity_request))
             .await;
     let identity = result.with_context(|| format!("metadata member at {address} is unreachable"))?;
     let identity = identity.with_context(|| format!("{address} cannot be a member of the new group"))?;
-    if identity.born && !identity.unused {
+    if identity.born && !identity.unused && !identity.awaits_import {
         bail!(
             "{address} has the data directory of member {} of cluster {}, but recovery requires empty \
              directories; stop the member, move its directory away, and restart it",
@@ -122,7 +213,7 @@ async fn check_member(address: &str) -> Result<Option<String>> {
             identity.cluster_id
         );
     }
-    Ok(identity.unused.then_some(identity.cluster_id))
+    Ok(identity)
 }
 
 fn describe_plan(node_reports: &NodeReports, members: &[String]) -> String {

@@ -3,6 +3,7 @@
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::http::{HeaderMap, Uri};
+use axum::response::Response;
 use serde_json::json;
 use tricord_agent_control::{AgentFilter, MAX_POLICY_BYTES, PolicyChange, PolicySpec};
 use tricord_model::Tenant;
@@ -10,7 +11,7 @@ use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
 use crate::api::params::decode_pairs;
-use crate::api::reply::{ErrorReply, JsonReply, to_json};
+use crate::api::reply::{ErrorReply, JsonReply, to_json, with_etag};
 use crate::api::request_body::read_request_body;
 use crate::api::snapshot_reads::reject_snapshot;
 use crate::state::Proxy;
@@ -56,10 +57,11 @@ pub(super) async fn get_policy(
     State(proxy): State<Proxy>,
     Path(name): Path<String>,
     context: RequestContext,
-) -> ApiResult {
+) -> Result<Response, ErrorReply> {
     let (policies, warning) =
         proxy.control_plane().list_policies(live_tenant(&context)?, Some(&name)).await?;
-    Ok(JsonReply::new(to_json(&policies.first())?).with_warning(warning))
+    let reply = JsonReply::new(to_json(&policies.first())?).with_warning(warning);
+    Ok(with_etag(reply, policies.first().map(|policy| policy.etag)))
 }
 
 /// Reads the body as JSON regardless of its content type, because curl labels it as a form by default.
@@ -106,7 +108,8 @@ pub(super) async fn delete_policy(
 }
 
 async fn apply(proxy: &Proxy, context: &RequestContext, name: &str, change: PolicyChange) -> ApiResult {
-    Ok(match proxy.control_plane().change_policy(live_tenant(context)?, name, change).await? {
+    let tenant = live_tenant(context)?;
+    Ok(match proxy.control_plane().change_policy(tenant, name, change, &context.precondition).await? {
         Some(policy) => JsonReply::new(to_json(&policy)?),
         None => JsonReply::json(&json!({})),
     })

@@ -5,13 +5,14 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use tricord_correlation::tags::{self, DateOptions, ExportFormat, MAX_UPLOAD_BYTES};
+use tricord_metadata_client::ETag;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 
 use super::request::{reply, start_session};
 use crate::api::context::RequestContext;
 use crate::api::params::decode_pairs;
-use crate::api::reply::{ErrorReply, JsonReply};
+use crate::api::reply::{ErrorReply, JsonReply, with_etag};
 use crate::api::response::ApiResponse;
 use crate::api::snapshot_reads::reject_snapshot;
 use crate::api::sql::read_parquet;
@@ -35,17 +36,20 @@ pub(super) async fn get_table(
     Path(name): Path<String>,
     context: RequestContext,
 ) -> Result<Response, ErrorReply> {
+    let mut etag = None;
     let response = match context.params.get("format") {
         "" | "json" => {
             let query = async {
-                let (body, memory) = export_table(&proxy, &context, &name, ExportFormat::Json).await?;
+                let (body, memory) =
+                    export_table(&proxy, &context, &name, ExportFormat::Json, &mut etag).await?;
                 Ok::<_, Error>(JsonReply::streamed(bytes_writer(body), memory))
             };
             proxy.observe("correlation", query).await?.into_response()
         }
         "csv" => {
             let query = async {
-                let (body, memory) = export_table(&proxy, &context, &name, ExportFormat::Csv).await?;
+                let (body, memory) =
+                    export_table(&proxy, &context, &name, ExportFormat::Csv, &mut etag).await?;
                 let response = ApiResponse::streamed("text/csv; charset=utf-8", bytes_writer(body));
                 Ok::<_, Error>(response.with_resources(memory))
             };
@@ -53,18 +57,20 @@ pub(super) async fn get_table(
         }
         _ => return Err(Error::invalid_parameter("format", "expected json or csv").into()),
     };
-    Ok(response)
+    Ok(with_etag(response, etag))
 }
 
-/// Returns a rendered table and its memory reservation.
+/// Returns a rendered table and its memory reservation, and sets `etag`.
 async fn export_table(
     proxy: &Proxy,
     context: &RequestContext,
     name: &str,
     format: ExportFormat,
+    etag: &mut Option<ETag>,
 ) -> Result<(Vec<u8>, QueryResources), Error> {
     let session = start_session(proxy, context)?;
-    let body = tags::export_table(&session, name, format).await?;
+    let (body, table_etag) = tags::export_table(&session, name, format).await?;
+    *etag = Some(table_etag);
     drop(session);
     let mut memory = QueryResources::default();
     memory.resize(body.len() as u64, proxy.engine().memory())?;
@@ -100,9 +106,9 @@ pub(super) async fn put_table(
         let session = start_session(&proxy, &context)?;
         let summary = if tags::is_parquet(&file) {
             let (cells, _memory) = read_parquet(&proxy, file).await?;
-            tags::upload_cells(&session, &name, cells, dates).await?
+            tags::upload_cells(&session, &name, cells, dates, &context.precondition).await?
         } else {
-            tags::upload_table(&session, &name, file, dates).await?
+            tags::upload_table(&session, &name, file, dates, &context.precondition).await?
         };
         reply(&summary, session, &context)
     };
@@ -116,7 +122,7 @@ pub(super) async fn delete_table(
 ) -> Result<JsonReply, ErrorReply> {
     let deletion = async {
         let session = start_session(&proxy, &context)?;
-        tags::delete_table(&session, &name).await?;
+        tags::delete_table(&session, &name, &context.precondition).await?;
         reply(&serde_json::json!({ "name": name }), session, &context)
     };
     Ok(proxy.observe("correlation", deletion).await?)

@@ -270,6 +270,7 @@ mod tests {
             tenants: Default::default(),
             params,
             origin: GrafanaOrigin::default(),
+            precondition: Default::default(),
             now_ms: 0,
         })
     }

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Router;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
-use axum::routing::get;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
+use tricord_api::time::parse_rfc3339;
+use tricord_api::{BindEndpoint, routes};
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
@@ -22,21 +23,19 @@ use super::service_name::{from_jaeger_service, root_service, service_names, to_j
 use crate::api::boxed_handler::{boxed, boxed_with_path};
 use crate::api::context::RequestContext;
 use crate::api::otlp;
-use crate::api::params::parse_rfc3339;
 use crate::api::reply::error_response_with_body;
 use crate::api::response::ApiResponse;
 use crate::api::traces::{TraceLookup, load_trace, parse_trace_id};
 use crate::state::Proxy;
 use crate::stored_spans::{ResourceGroup, group_spans};
 
-/// The routes, relative to `/jaeger/api/v3`.
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .route("/services", get(boxed(list_services)))
-        .route("/operations", get(boxed(list_operations)))
-        .route("/trace-summaries", get(boxed(find_summaries)))
-        .route("/traces", get(boxed(find_traces)))
-        .route("/traces/{id}", get(boxed_with_path(get_trace)))
+        .bind(&routes::jaeger::SERVICES_V3, boxed(list_services))
+        .bind(&routes::jaeger::OPERATIONS_V3, boxed(list_operations))
+        .bind(&routes::jaeger::SUMMARIES_V3, boxed(find_summaries))
+        .bind(&routes::jaeger::SEARCH_V3, boxed(find_traces))
+        .bind(&routes::jaeger::TRACE_V3, boxed_with_path(get_trace))
 }
 
 /// An error that is rendered in the format of API v3.
@@ -284,6 +283,7 @@ mod tests {
             tenants: Default::default(),
             params,
             origin: GrafanaOrigin::default(),
+            precondition: Default::default(),
             now_ms: 0,
         };
         match parse_search(&context)? {

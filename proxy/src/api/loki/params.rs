@@ -1,10 +1,11 @@
 //! Parses the time, step and limit parameters of the Loki API.
 
+use tricord_api::time::parse_rfc3339;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::logql::LogRange;
 
 use crate::api::context::RequestContext;
-use crate::api::params::{RequestParams, parse_rfc3339};
+use crate::api::params::RequestParams;
 
 /// Maximum number of lines that one query may request.
 pub(super) const MAX_LINES: u64 = 50_000;
@@ -151,6 +152,7 @@ mod tests {
             tenants: Default::default(),
             params,
             origin: GrafanaOrigin::default(),
+            precondition: Default::default(),
             now_ms: NOW_MS,
         }
     }

@@ -83,6 +83,6 @@ pub(super) async fn index_shards() -> ApiResponse {
 }
 
 /// `GET /rules` in a process that does not evaluate rules: an empty YAML map of namespaces to rule groups.
-pub(super) async fn empty_rules() -> Response {
+pub(in crate::api) async fn empty_rules() -> Response {
     ([(header::CONTENT_TYPE, "application/yaml")], "{}\n").into_response()
 }

@@ -1,13 +1,13 @@
 //! The `metadata` and `query_exemplars` endpoints of the Prometheus API.
 
 use axum::extract::State;
+use tricord_api::time::{MAX_TIME_MS, MIN_TIME_MS};
 use tricord_fragment::LabelQuery;
 use tricord_model::{Exemplar, Labels};
 use tricord_promql::parser::parse;
 use tricord_proxy_engine::{Error, lookup, tags};
 
 use crate::api::context::RequestContext;
-use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
 use crate::api::reply::{ErrorReply, JsonReply};
 use crate::render::{metadata_json, write_exemplars};
 use crate::response_body::{array_writer, bytes_writer};

@@ -1,11 +1,11 @@
 //! Selectors and time ranges in requests to the Prometheus API.
 
+use tricord_api::time::{MAX_TIME_MS, MIN_TIME_MS};
 use tricord_model::{Matcher, with_regex_budget};
 use tricord_promql::parser::parse_selector;
 use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
-use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
 
 /// Parses all `match[]` selectors. Error messages are worded as in Prometheus.
 pub(super) fn parse_match_selectors(context: &RequestContext) -> Result<Vec<Vec<Matcher>>, String> {

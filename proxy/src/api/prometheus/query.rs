@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
+use tricord_api::time::parse_duration;
 use tricord_promql::ast::{Expr, ValueType};
 use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
@@ -13,7 +14,6 @@ use tricord_proxy_engine::promql::{self, QueryRequest, QueryResult};
 
 use super::stats;
 use crate::api::context::RequestContext;
-use crate::api::params::parse_duration;
 use crate::api::reply::{ErrorReply, JsonReply};
 use crate::api::session::context_with_timeout;
 use crate::render::{ResultShape, ResultWriter};

@@ -10,9 +10,10 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tricord_fragment::LabelQuery;
+use tricord_metadata_client::{ETag, Precondition};
 use tricord_model::METRIC_NAME;
 use tricord_promql::parser::parse_selector;
-use tricord_proxy_engine::{Error, lookup};
+use tricord_proxy_engine::{Error, edit_lock, lookup};
 use tricord_relabel::WriteRules;
 use tricord_wire::ErrorKind as WireKind;
 use tricord_wire::proto::metadata::SetWriteRulesRequest;
@@ -20,7 +21,7 @@ use tricord_wire::proto::metadata::SetWriteRulesRequest;
 use super::params::parse_match_selectors;
 use crate::api::context::RequestContext;
 use crate::api::params::decode_pairs;
-use crate::api::reply::{ErrorReply, JsonReply, error_response, to_json};
+use crate::api::reply::{ErrorReply, JsonReply, error_response, to_json, with_etag};
 use crate::api::snapshot_reads::reject_snapshot;
 use crate::state::Proxy;
 use report::DryRunReport;
@@ -40,7 +41,7 @@ pub(super) async fn get_rules(
     State(proxy): State<Proxy>,
     uri: Uri,
     headers: HeaderMap,
-) -> Result<JsonReply, ErrorReply> {
+) -> Result<Response, ErrorReply> {
     let context = parse_context(&uri, &headers)?;
     let map = proxy.scatter().cluster().map();
     if !map.is_placed() {
@@ -48,7 +49,8 @@ pub(super) async fn get_rules(
     }
     let stored = map.write_rules.get(context.tenants.single()?.as_str());
     let (text, revision) = stored.map_or(("", 0), |rules| (&*rules.text, rules.revision));
-    Ok(JsonReply::json(&json!({ "rules": text, "revision": revision })))
+    let reply = JsonReply::json(&json!({ "rules": text, "revision": revision }));
+    Ok(with_etag(reply, Some(ETag::from_content(text.as_bytes()))))
 }
 
 /// `PUT /write_relabel_configs`. The body is YAML regardless of `Content-Type`, because curl declares it as a
@@ -138,19 +140,31 @@ async fn compile(text: String) -> Result<WriteRules, Error> {
     tricord_runtime::blocking(move || WriteRules::parse(&text)).await.map_err(Error::BadData)
 }
 
-/// Replaces or deletes the tenant's rules, provided that they have the revision in the parameter `revision`.
+/// Replaces or deletes the tenant's rules, provided that they match `If-Match` and the parameter `revision`.
 async fn store(proxy: &Proxy, context: &RequestContext, text: Option<String>) -> Result<Response, Error> {
     let tenant = context.tenants.single()?;
-    let expected = match context.params.get("revision") {
+    let mut expected = match context.params.get("revision") {
         "" => None,
         revision => {
             Some(revision.parse::<u64>().map_err(|error| Error::invalid_parameter("revision", error))?)
         }
     };
     let cluster = proxy.scatter().cluster();
+    let has_if_match = context.precondition != Precondition::Unconditional;
+    if has_if_match {
+        let map = cluster.map();
+        let stored = map.write_rules.get(tenant.as_str());
+        let (current, revision) = stored.map_or(("", 0), |rules| (&*rules.text, rules.revision));
+        edit_lock::check_precondition(&context.precondition, Some(ETag::from_content(current.as_bytes())))?;
+        expected = expected.or(Some(revision));
+    }
+
     let request = SetWriteRulesRequest { tenant: tenant.as_str().to_owned(), text, expected };
     let stored = match cluster.set_write_rules(request, CHANGE_TIMEOUT).await {
         Ok(stored) => stored,
+        Err(error) if error.kind == WireKind::Conflict && has_if_match => {
+            return Err(Error::PreconditionFailed);
+        }
         Err(error) if error.kind == WireKind::Conflict => {
             return Ok((StatusCode::CONFLICT, error_response(&Error::from(error))).into_response());
         }

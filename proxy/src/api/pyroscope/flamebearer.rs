@@ -2,6 +2,7 @@
 
 use axum::extract::State;
 use serde_json::{Value, json};
+use tricord_api::time::parse_rfc3339;
 use tricord_model::parse_duration_ms;
 use tricord_profile::{FrameDetail, ProfileSelector};
 use tricord_proxy_engine::Error;
@@ -13,7 +14,6 @@ use super::rendering::QUERY_KIND;
 use super::selection::{StackSelection, time_range};
 use super::sides::{GraphQuery, MergedSides};
 use crate::api::context::RequestContext;
-use crate::api::params::parse_rfc3339;
 use crate::api::reply::to_json;
 use crate::api::response::ApiResponse;
 use crate::api::session::context_with_timeout;

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use tricord_api::time::{MAX_TIME_MS, MIN_TIME_MS};
 use tricord_model::{Matcher, with_regex_budget};
 use tricord_profile::{ProfileId, ProfileSelector, ProfileType};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::profiles::{parse_matchers, parse_span_id, parse_trace_id};
 
 use super::messages::{StackTraceSelector, StacktracesRequest};
-use crate::api::params::{MAX_TIME_MS, MIN_TIME_MS};
 
 const DEFAULT_RANGE_MS: i64 = 3_600_000;
 /// The number of steps in a time series whose request has no step.

@@ -2,6 +2,7 @@
 
 use axum::extract::State;
 use serde_json::Value as Json;
+use tricord_api::time::{parse_duration, parse_rfc3339};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
 use tricord_series::StepGrid;
@@ -12,7 +13,6 @@ use tricord_traceql::value::{Value, format_duration, parse_duration_literal};
 use super::error::{TempoError, invalid_query};
 use super::render;
 use crate::api::context::RequestContext;
-use crate::api::params::{parse_duration, parse_rfc3339};
 use crate::api::response::ApiResponse;
 use crate::response_body::{BodyWriter, bytes_writer, chain};
 use crate::state::Proxy;
@@ -230,6 +230,7 @@ mod tests {
             tenants: Default::default(),
             params,
             origin: GrafanaOrigin::default(),
+            precondition: Default::default(),
             now_ms: 3_600_000,
         }
     }

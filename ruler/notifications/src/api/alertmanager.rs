@@ -6,9 +6,9 @@ mod silences;
 
 use std::sync::Arc;
 
-use axum::routing::get;
 use axum::{Json, Router};
 use serde_json::{Value, json};
+use tricord_api::{BindEndpoint, routes};
 
 use super::context::{ApiState, RequestContext};
 use super::time::AlertmanagerTime;
@@ -18,17 +18,18 @@ use request::AlertmanagerError;
 const COMPATIBLE_VERSION: &str = "0.25.0";
 
 pub(super) fn routes() -> Router<Arc<ApiState>> {
-    let api = Router::new()
-        .route("/status", get(get_status))
-        .route("/receivers", get(list_receivers))
-        .route("/alerts", get(alerts::list).post(alerts::post))
-        .route("/alerts/groups", get(alerts::list_groups))
-        .route("/silences", get(silences::list).post(silences::post))
-        .route("/silence/{id}", get(silences::get).delete(silences::expire));
     Router::new()
-        .route("/alertmanager/-/healthy", get(async || "OK"))
-        .route("/alertmanager/-/ready", get(check_ready))
-        .nest("/alertmanager/api/v2", api)
+        .bind(&routes::alertmanager::STATUS, get_status)
+        .bind(&routes::alertmanager::RECEIVERS, list_receivers)
+        .bind(&routes::alertmanager::LIST_ALERTS, alerts::list)
+        .bind(&routes::alertmanager::POST_ALERTS, alerts::post)
+        .bind(&routes::alertmanager::ALERT_GROUPS, alerts::list_groups)
+        .bind(&routes::alertmanager::LIST_SILENCES, silences::list)
+        .bind(&routes::alertmanager::POST_SILENCE, silences::post)
+        .bind(&routes::alertmanager::GET_SILENCE, silences::get)
+        .bind(&routes::alertmanager::EXPIRE_SILENCE, silences::expire)
+        .bind(&routes::alertmanager::HEALTHY, async || "OK")
+        .bind(&routes::alertmanager::READY, check_ready)
 }
 
 /// Succeeds if this process can read the tenant's state.

@@ -11,25 +11,24 @@ mod webhook;
 use std::sync::Arc;
 
 use axum::Router;
-use axum::routing::{delete, get, post};
+use tricord_api::{BindEndpoint, routes};
 
 use super::context::ApiState;
 
-/// Returns the routes relative to `/api/v1/on-call`.
 pub(super) fn routes() -> Router<Arc<ApiState>> {
     Router::new()
-        .route("/status", get(status::get))
-        .route("/test", post(status::test_receivers))
-        .route("/pages", get(pages::list))
-        .route("/pages/{id}", get(pages::get))
-        .route("/pages/{id}/acknowledge", post(pages::acknowledge))
-        .route("/pages/{id}/unacknowledge", post(pages::unacknowledge))
-        .route("/pages/{id}/resolve", post(pages::resolve))
-        .route("/schedules", get(schedules::list))
-        .route("/overrides", post(schedules::post_override))
-        .route("/overrides/{id}", delete(schedules::remove_override))
-        .route("/history", get(history::list))
-        .route("/feedback", post(history::post_feedback))
-        .route("/noise", get(history::rank_noise))
-        .route("/webhook/{chain}", post(webhook::receive))
+        .bind(&routes::on_call::STATUS, status::get)
+        .bind(&routes::on_call::LIST_PAGES, pages::list)
+        .bind(&routes::on_call::GET_PAGE, pages::get)
+        .bind(&routes::on_call::ACKNOWLEDGE, pages::acknowledge)
+        .bind(&routes::on_call::UNACKNOWLEDGE, pages::unacknowledge)
+        .bind(&routes::on_call::RESOLVE, pages::resolve)
+        .bind(&routes::on_call::SCHEDULES, schedules::list)
+        .bind(&routes::on_call::ADD_OVERRIDE, schedules::post_override)
+        .bind(&routes::on_call::DELETE_OVERRIDE, schedules::remove_override)
+        .bind(&routes::on_call::TEST, status::test_receivers)
+        .bind(&routes::on_call::HISTORY, history::list)
+        .bind(&routes::on_call::FEEDBACK, history::post_feedback)
+        .bind(&routes::on_call::NOISE, history::rank_noise)
+        .bind(&routes::on_call::WEBHOOK, webhook::receive)
 }

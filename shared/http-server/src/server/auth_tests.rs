@@ -115,7 +115,11 @@ async fn plaintext_client_can_read_tls_required_error() {
 #[tokio::test]
 async fn basic_auth_rejects_invalid_credentials() {
     let metrics = Metrics::new();
-    let authenticator = Authenticator::default().with_metrics(&metrics);
+    static PROBE: tricord_auth::Route =
+        tricord_auth::Route::without_path(tricord_auth::RouteAccess::Probe, &[]);
+    let authenticator = Authenticator::default()
+        .with_metrics(&metrics)
+        .with_routes(|_, path| (path == "/health/ready").then_some(&PROBE));
     let address = serve(&authenticator).await;
     assert!(send_request(address, "GET / HTTP/1.1").await.ends_with("fine"));
     authenticator

@@ -16,14 +16,14 @@ use tricord_auth::{Authenticator, PeerRoles};
 
 use super::wrong_protocol::is_grpc;
 
-/// Returns the current router.
-pub(super) type RouterProvider = Arc<dyn Fn() -> Router + Send + Sync>;
+/// Returns the router for an authorized request.
+pub(super) type RouterProvider = Arc<dyn Fn(&Request) -> Router + Send + Sync>;
 
 /// Wraps a router that never changes.
 pub(super) fn fixed_routes(router: Router) -> RouterProvider {
     // Without `with_state`, axum rebuilds the layers around a handler for every request.
     let router: Router = router.with_state(());
-    Arc::new(move || router.clone())
+    Arc::new(move |_| router.clone())
 }
 
 /// Handles the requests of one connection.
@@ -42,11 +42,13 @@ impl ConnectionService {
         if let Some(roles) = &self.roles {
             request.extensions_mut().insert(roles.clone());
         }
-        let route = |request| {
-            AssertUnwindSafe((self.routes)().oneshot(request)).catch_unwind().map(|result| match result {
-                Ok(Ok(response)) => response,
-                Err(panic) if self.is_grpc => grpc_panic_response(&*panic),
-                Err(panic) => http_panic_response(&*panic),
+        let route = |request: Request| {
+            AssertUnwindSafe((self.routes)(&request).oneshot(request)).catch_unwind().map(|result| {
+                match result {
+                    Ok(Ok(response)) => response,
+                    Err(panic) if self.is_grpc => grpc_panic_response(&*panic),
+                    Err(panic) => http_panic_response(&*panic),
+                }
             })
         };
         let is_grpc = is_grpc(request.headers());

@@ -1,7 +1,7 @@
 //! Converts `tracing` events to OTLP log records and holds them in a bounded buffer.
 //!
 //! The filter is the same as for stderr. Events inside [`without_self_logging`] and events for the
-//! self-monitoring tenant are skipped.
+//! self-monitoring tenant are skipped. Audit records are always collected.
 
 use std::collections::VecDeque;
 use std::fmt::{self, Write as _};
@@ -114,7 +114,9 @@ impl LineLayer {
     where
         S: Subscriber + for<'a> LookupSpan<'a>,
     {
-        Self(buffer).with_filter(log_filter.or(filter_fn(is_request as fn(&Metadata<'_>) -> bool)))
+        let is_required: fn(&Metadata<'_>) -> bool =
+            |metadata| is_request(metadata) || is_audit_record(metadata);
+        Self(buffer).with_filter(log_filter.or(filter_fn(is_required)))
     }
 }
 
@@ -137,11 +139,15 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for LineLayer {
         }
         let mut fields = EventFields::default();
         event.record(&mut fields);
-        if !fields.is_self_monitoring_tenant {
+        if !fields.is_self_monitoring_tenant || is_audit_record(event.metadata()) {
             let bytes = fields.estimated_bytes();
             self.0.push(fields.into_record(event.metadata(), trace_context), bytes);
         }
     }
+}
+
+fn is_audit_record(metadata: &Metadata<'_>) -> bool {
+    metadata.target() == "audit"
 }
 
 /// The recorded fields of an event.

@@ -1,11 +1,11 @@
 //! The fields that Jaeger filters can refer to, and the parsing of constants in comparisons.
 
+use tricord_api::time::parse_rfc3339;
 use tricord_proxy_engine::Error;
 use tricord_traceql::ast::Intrinsic;
 use tricord_traceql::value::{Kind, Status, Value, parse_duration_literal};
 
 use super::error::invalid_filter;
-use crate::api::params::parse_rfc3339;
 
 /// The type of a field, which determines how a constant that is compared with it is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

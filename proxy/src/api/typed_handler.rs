@@ -1,0 +1,165 @@
+//! Handlers of Tricord's own APIs. The compiler checks their parameters and data against the route table.
+
+use std::marker::PhantomData;
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{FromRequest, Path, Request, State};
+use axum::http::HeaderMap;
+use axum::response::{IntoResponse, Response};
+use axum::{RequestPartsExt, Router};
+use futures::future::BoxFuture;
+use serde::Serialize;
+use tricord_api::parameters::{InvalidParameter, Parameters};
+use tricord_api::{BindEndpoint, Endpoint};
+use tricord_proxy_engine::Error;
+
+use super::context::RequestContext;
+use super::reply::{JsonReply, error_response, set_warning_headers, to_json};
+use super::session::MaybePartial;
+use crate::state::Proxy;
+
+/// Everything about a request except its typed parameters.
+pub(super) struct ApiCall {
+    pub(super) proxy: Proxy,
+    pub(super) context: RequestContext,
+    /// The route's path parameter, or an empty string if it has none.
+    pub(super) name: String,
+    pub(super) headers: HeaderMap,
+}
+
+/// A successful response whose `data` has the type `R`.
+pub(super) struct TypedReply<R> {
+    content: ReplyContent,
+    data_type: PhantomData<fn() -> R>,
+}
+
+enum ReplyContent {
+    Envelope(JsonReply),
+    Other(Response),
+}
+
+pub(super) type ApiResult<R> = Result<TypedReply<R>, Error>;
+
+impl<R> TypedReply<R> {
+    pub(super) fn new(data: &R) -> ApiResult<R>
+    where
+        R: Serialize,
+    {
+        Ok(Self::from_rendered(JsonReply::new(to_json(data)?)))
+    }
+
+    /// Wraps a reply whose data the caller has rendered in the format of `R`.
+    pub(super) fn from_rendered(reply: JsonReply) -> Self {
+        Self { content: ReplyContent::Envelope(reply), data_type: PhantomData }
+    }
+
+    /// Wraps a response without the envelope, such as a download or status 204.
+    pub(super) fn from_response(response: Response) -> Self {
+        Self { content: ReplyContent::Other(response), data_type: PhantomData }
+    }
+}
+
+impl<R> MaybePartial for TypedReply<R> {
+    fn is_partial(&self) -> bool {
+        matches!(&self.content, ReplyContent::Envelope(reply) if reply.is_partial())
+    }
+}
+
+impl ReplyContent {
+    fn render(self, warning: Option<String>) -> Response {
+        match self {
+            Self::Envelope(reply) => reply.with_warning(warning).into_response(),
+            Self::Other(mut response) => {
+                set_warning_headers(response.headers_mut(), &warning);
+                response
+            }
+        }
+    }
+}
+
+/// Registers typed handlers.
+pub(super) trait BindTyped {
+    /// Serves an endpoint whose parameters are in the query string or a form.
+    fn bind_typed<P, R, F>(self, endpoint: &Endpoint<P, R>, handler: fn(ApiCall, P) -> F) -> Self
+    where
+        P: Parameters + Send + 'static,
+        F: Future<Output = ApiResult<R>> + Send + 'static;
+
+    /// Serves an endpoint whose handler reads the body. It is never parsed as a form, because curl declares
+    /// every body as one by default.
+    fn bind_upload<P, R, B, F>(
+        self,
+        endpoint: &Endpoint<P, R, B>,
+        handler: fn(ApiCall, P, Body) -> F,
+    ) -> Self
+    where
+        P: Parameters + Send + 'static,
+        F: Future<Output = ApiResult<R>> + Send + 'static;
+}
+
+impl BindTyped for Router<Proxy> {
+    fn bind_typed<P, R, F>(self, endpoint: &Endpoint<P, R>, handler: fn(ApiCall, P) -> F) -> Self
+    where
+        P: Parameters + Send + 'static,
+        F: Future<Output = ApiResult<R>> + Send + 'static,
+    {
+        self.bind(endpoint, adapt(erase(move |call, params, _| handler(call, params)), false))
+    }
+
+    fn bind_upload<P, R, B, F>(self, endpoint: &Endpoint<P, R, B>, handler: fn(ApiCall, P, Body) -> F) -> Self
+    where
+        P: Parameters + Send + 'static,
+        F: Future<Output = ApiResult<R>> + Send + 'static,
+    {
+        self.bind(endpoint, adapt(erase(handler), true))
+    }
+}
+
+/// Converts the error of a typed parameter.
+pub(super) fn invalid_parameter(error: InvalidParameter) -> Error {
+    Error::BadData(error.to_string())
+}
+
+/// All handlers have this type, so that axum's services are compiled only once.
+type ErasedHandler = Arc<dyn Fn(ApiCall, Body) -> BoxFuture<'static, Result<Response, Error>> + Send + Sync>;
+
+fn erase<P, R, F>(handler: impl Fn(ApiCall, P, Body) -> F + Copy + Send + Sync + 'static) -> ErasedHandler
+where
+    P: Parameters + Send + 'static,
+    F: Future<Output = ApiResult<R>> + Send + 'static,
+{
+    Arc::new(move |call, body| {
+        Box::pin(async move {
+            let (params, warning) =
+                P::from_pairs(call.context.params.as_slice()).map_err(invalid_parameter)?;
+            Ok(handler(call, params, body).await?.content.render(warning))
+        })
+    })
+}
+
+fn adapt(
+    handler: ErasedHandler,
+    is_upload: bool,
+) -> impl FnOnce(State<Proxy>, Request) -> BoxFuture<'static, Result<Response, Response>> + Clone {
+    move |State(proxy), request| {
+        Box::pin(async move {
+            let (mut parts, mut body) = request.into_parts();
+            let segments = parts.extract::<Path<Vec<String>>>().await;
+            let segments = segments.map_err(|error| error_response(&Error::BadData(error.body_text())))?;
+            let name = segments.0.concat();
+            let headers = parts.headers.clone();
+
+            let mut form = Body::empty();
+            match is_upload {
+                true => _ = parts.headers.remove(axum::http::header::CONTENT_TYPE),
+                false => form = std::mem::take(&mut body),
+            }
+            let context = RequestContext::from_request(Request::from_parts(parts, form), &proxy).await?;
+
+            handler(ApiCall { proxy, context, name, headers }, body)
+                .await
+                .map_err(|error| error_response(&error))
+        })
+    }
+}
