@@ -1,5 +1,6 @@
 //! Tests of replication, failover and the metadata group, and of the status page that reports on them.
 
+mod configuration_store;
 mod data_nodes;
 mod failover;
 mod metadata_group;

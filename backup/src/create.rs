@@ -16,12 +16,13 @@ use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
-use crate::manifest::{self, BackupManifest, ShardBackup, StoredRuleGroup};
+use crate::configuration::ConfigurationBackup;
+use crate::consistent_point;
+use crate::manifest::{self, BackupManifest, ShardBackup};
 use crate::manifest_cache::ManifestCache;
 use crate::parts::{MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, PartWriter, RETRY_DELAY, ShardWriter};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
 use crate::repository::{self, InProgressMarker};
-use crate::{consistent_point, notification_state};
 
 /// Timeout for each chunk after a transfer has started. It is long because the node may be throttled.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
@@ -40,9 +41,9 @@ pub struct BackupOptions {
     pub max_bytes_per_s: u64,
     /// Maximum size of a file before compression. Values above 64 MiB are capped.
     pub part_bytes: ByteSize,
-    /// Timeout for fetching rule groups, silences and on-call overrides from the metadata group. `None` omits
-    /// them, for backups without a metadata group.
-    pub rule_groups_timeout: Option<Duration>,
+    /// Timeout for listing the configuration store. `None` omits the store, for backups without a metadata
+    /// group.
+    pub configuration_timeout: Option<Duration>,
 }
 
 /// State shared by the shard transfers of one backup.
@@ -99,6 +100,17 @@ pub async fn create_backup(
         let copying = job.copy_all(shards, options.allow_partial);
         let (copies, missing) =
             reporter.track(OperationPhase::Copy, &job.progress, shards as usize, None, copying).await?;
+
+        // A failure is only reported, because the data is more important.
+        let mut configuration = ConfigurationBackup::default();
+        if let Some(timeout) = options.configuration_timeout
+            && let Err(error) = configuration.fetch(cluster, timeout).await
+        {
+            reporter.report_message(format!(
+                "cannot read the configuration store; the backup may omit rule groups and silences: {error}"
+            ));
+        }
+
         let manifest = BackupManifest {
             name: name.clone(),
             created: started.to_string(),
@@ -116,9 +128,7 @@ pub async fn create_backup(
                 .map(|(tenant, rules)| (tenant.clone(), rules.text.to_string()))
                 .collect(),
             credentials: map.credentials.clone(),
-            rules: fetch_rule_groups(cluster, options.rule_groups_timeout, reporter).await,
-            notification_state: notification_state::fetch(cluster, options.rule_groups_timeout, reporter)
-                .await,
+            configuration,
         };
         marker.check_fresh()?;
         manifest.write(location).await?;
@@ -149,32 +159,6 @@ fn report_cleanup(removed: Result<usize>, reporter: ProgressReporter) {
         Ok(count) => format!("{count} {} removed because of --keep", pluralize(count == 1, "older backup")),
         Err(error) => format!("cannot delete unreferenced backup files: {error:#}"),
     });
-}
-
-/// Fetches the rule groups from the metadata group. A failure is only reported, because the data is more
-/// important.
-async fn fetch_rule_groups(
-    cluster: &ClusterHandle,
-    timeout: Option<Duration>,
-    reporter: ProgressReporter,
-) -> Vec<StoredRuleGroup> {
-    let Some(timeout) = timeout else { return Vec::new() };
-    let stored = match cluster.rule_groups(timeout).await {
-        Ok(stored) => stored,
-        Err(error) => {
-            reporter.report_message(format!(
-                "cannot fetch the rules that were set through the HTTP API; the backup omits them: {error}"
-            ));
-            return Vec::new();
-        }
-    };
-    let rules = stored.groups.iter().map(|(key, group)| StoredRuleGroup {
-        tenant: key.tenant.as_str().to_owned(),
-        namespace: key.namespace.to_string(),
-        group: key.group.to_string(),
-        text: group.text.to_string(),
-    });
-    rules.collect()
 }
 
 impl BackupJob<'_> {

@@ -12,12 +12,12 @@
 
 mod check;
 mod chunker;
+mod configuration;
 mod consistent_point;
 mod create;
 mod manifest;
 mod manifest_cache;
 mod node_status;
-mod notification_state;
 mod parts;
 mod progress;
 mod repository;

@@ -10,7 +10,7 @@ use tricord_model::{TenantOverrides, TokenCredentials};
 use tricord_object_storage::StorageLocation;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::notification_state::RecordsByTenant;
+use crate::configuration::ConfigurationBackup;
 
 /// The file name of a manifest.
 pub(crate) const FILE_NAME: &str = "backup.json";
@@ -57,22 +57,9 @@ pub struct BackupManifest {
     /// Tokens. Only the hashes of their secrets are stored.
     #[serde(default, skip_serializing_if = "TokenCredentials::is_empty")]
     pub(crate) credentials: TokenCredentials,
-    /// Rule groups that were set through the HTTP API.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) rules: Vec<StoredRuleGroup>,
-    /// Silences and on-call overrides.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) notification_state: RecordsByTenant,
-}
-
-/// A rule group in the form that the metadata group stores.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct StoredRuleGroup {
-    pub(crate) tenant: String,
-    pub(crate) namespace: String,
-    pub(crate) group: String,
-    /// The group's definition in YAML.
-    pub(crate) text: String,
+    /// The contents of the configuration store.
+    #[serde(flatten)]
+    pub(crate) configuration: ConfigurationBackup,
 }
 
 /// The copy of one shard. Concatenating the uncompressed content of its files gives the snapshot stream

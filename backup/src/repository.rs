@@ -398,8 +398,7 @@ mod tests {
             limits: Default::default(),
             write_rules: Default::default(),
             credentials: Default::default(),
-            rules: Vec::new(),
-            notification_state: Default::default(),
+            configuration: Default::default(),
         };
         manifest.write(location).await.unwrap();
     }

@@ -5,17 +5,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt};
-use tricord_metadata_client::{ClusterHandle, RuleKey, convert};
-use tricord_model::{ShardId, Tenant};
+use tricord_metadata_client::{ClusterHandle, convert};
+use tricord_model::ShardId;
 use tricord_object_storage::StorageLocation;
-use tricord_routing::{RestoreState, ShardMap};
+use tricord_routing::{RestoreState, STORE_FORMAT_LEVEL, ShardMap};
 use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::{datanode as pb, metadata};
 
-use crate::manifest::{BackupManifest, ShardBackup, StoredRuleGroup};
+use crate::configuration::ConfigurationBackup;
+use crate::manifest::{BackupManifest, ShardBackup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
-use crate::{node_status, notification_state, repository};
+use crate::{node_status, repository};
 
 /// Poll interval while data nodes enter or leave the restoring state.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -110,10 +111,7 @@ async fn restore_pinned(
         job.restore_shards().await?;
         job.restore_tenants(timeout)
             .await
-            .context("cannot restore the limits, tokens and rules of tenants")?;
-        notification_state::restore(cluster, &job.manifest.notification_state)
-            .await
-            .context("cannot restore the silences and on-call overrides")?;
+            .context("cannot restore the limits, tokens, rules and silences of tenants")?;
         anyhow::Ok(cluster.set_restoring(&job.manifest.name, false, timeout).await?)
     };
     restoring.await.context("the restore has not finished; run the command again to resume it")?;
@@ -134,6 +132,14 @@ impl RestoreJob<'_> {
 
     /// Enters the restoring state, then checks that no client write arrived since the first check.
     async fn enter_restoring_state(&self) -> Result<()> {
+        if self.manifest.configuration != ConfigurationBackup::default() {
+            let upgraded =
+                self.cluster.wait_for(self.timeout, |map| map.format_level >= STORE_FORMAT_LEVEL).await;
+            upgraded.context(
+                "restoring this backup requires all metadata members and data nodes to be upgraded",
+            )?;
+        }
+
         let is_supported = |map: &ShardMap| map.format_level >= RestoreState::FORMAT_LEVEL;
         // A new cluster raises its format level within seconds. If it does not, the next call fails with an
         // error that lists the outdated processes.
@@ -242,7 +248,7 @@ impl RestoreJob<'_> {
         self.reporter.track(OperationPhase::Verify, &progress, shards, Some(bytes), verify_shards).await
     }
 
-    /// Restores the limit overrides, write relabeling rules, tokens and rule groups.
+    /// Restores the limit overrides, write relabeling rules, tokens and the configuration store.
     async fn restore_tenants(&self, timeout: Duration) -> Result<()> {
         for (tenant, limits) in &self.manifest.limits {
             let limits = Some(convert::limits_to_proto(limits));
@@ -276,9 +282,8 @@ impl RestoreJob<'_> {
                 self.cluster.set_credential(request, timeout).await?;
             }
         }
-        for StoredRuleGroup { tenant, namespace, group, text } in &self.manifest.rules {
-            let key = RuleKey::new(Tenant::new(tenant)?, namespace, group);
-            self.cluster.set_rule_group(&key, None, Some(text), timeout).await?;
+        for (collection, records) in self.manifest.configuration.to_collections() {
+            self.cluster.import_collection(collection, records, timeout).await?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
+use tricord_metadata_client::namespaces::NOTIFICATIONS;
 use tricord_runtime::Metrics;
 
 use crate::raft::LeaderStatus;
@@ -111,7 +112,7 @@ impl MemberMetrics {
         self.format_level.set(i64::from(state.format_level.max(1)));
         self.rule_groups.set(state.rules.groups.len() as i64);
         self.rulers.set(state.rules.rulers.len() as i64);
-        self.record_bytes.set(state.records.bytes() as i64);
+        self.record_bytes.set(state.records.bytes(&NOTIFICATIONS) as i64);
     }
 
     /// Sets the number of members and of unresponsive members. Only the leader knows them.

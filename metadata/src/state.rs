@@ -97,9 +97,12 @@ pub struct ClusterState {
     /// The current or last restore from a backup.
     #[serde(default)]
     pub restore: RestoreState,
-    /// The notification state of each tenant.
+    /// The configuration store, except for the rule groups.
     #[serde(default, skip_serializing_if = "RecordStore::is_empty")]
     pub records: RecordStore,
+    /// Whether the configuration store is closed to clients until `tricord cluster recover` has imported it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_import: bool,
 }
 
 impl Default for ClusterState {
@@ -122,6 +125,7 @@ impl Default for ClusterState {
             rules: Arc::default(),
             restore: RestoreState::default(),
             records: RecordStore::default(),
+            awaits_import: false,
         }
     }
 }
@@ -244,8 +248,10 @@ pub enum MetadataCommand {
         /// The expected current revision, which is 0 without rules. `None` accepts any revision.
         expected: Option<u64>,
     },
-    /// Changes a tenant's records. Requires format level 5.
+    /// Changes a collection. Requires format level 5 for notification state, and otherwise level 6.
     CommitRecords(RecordCommit),
+    /// Opens the configuration store of a recovered group. Requires format level 6.
+    FinishRecovery,
 }
 
 /// The result of applying a command.
@@ -304,6 +310,12 @@ impl ClusterState {
             credentials: self.credentials.clone(),
             restore: self.restore.clone(),
         }
+    }
+
+    /// Returns a value that changes whenever the configuration store or the shard map does.
+    pub(crate) fn store_version(&self) -> u64 {
+        let revisions = self.records.revisions().map(|(_, revision)| revision);
+        revisions.fold(self.version + self.rules.revision, u64::wrapping_add)
     }
 
     /// Returns true if the cluster has been created.
@@ -368,6 +380,10 @@ impl ClusterState {
                 self.set_write_rules(tenant, text, expected)
             }
             MetadataCommand::CommitRecords(commit) => CommandReply::Committed(self.records.commit(commit)),
+            MetadataCommand::FinishRecovery => {
+                self.awaits_import = false;
+                CommandReply::Done
+            }
         }
     }
 

@@ -16,7 +16,7 @@
 //! the settings.
 //!
 //! `memory_guard` keeps resident memory near the memory limit, and `agent_states` holds the state of OpAMP
-//! agents for the control plane.
+//! agents for the control plane. `store_mirror` keeps a copy of the configuration store on disk.
 
 mod agent_states;
 mod check;
@@ -34,6 +34,7 @@ mod sampling;
 mod service;
 mod span_metrics;
 mod startup_gate;
+mod store_mirror;
 mod write;
 
 pub use check::check;

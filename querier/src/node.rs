@@ -34,6 +34,7 @@ use crate::sampling::{self, TraceRules};
 use crate::service::QuerierService;
 use crate::span_metrics;
 use crate::startup_gate::StartupGate;
+use crate::store_mirror::StoreMirror;
 use crate::write::ShardWriter;
 use tricord_storage::{FlushReport, Store};
 
@@ -142,12 +143,17 @@ pub async fn start_with_gate(
         cluster_id: identity.cluster_id.clone(),
         store: store.clone(),
         cluster: deps.cluster.clone(),
-        dir,
+        dir: dir.clone(),
         timing,
         snapshot_bytes_per_s: config.snapshot_bytes_per_s.as_u64(),
         metrics: metrics.clone(),
         shutdown: background_shutdown.clone(),
     });
+    if !deps.is_single_process {
+        let mirror = StoreMirror::new(deps.cluster.clone(), dir, replicas.followed_version());
+        tokio::spawn(mirror.run(background_shutdown.clone()));
+    }
+
     let cold = cold_bucket.map(|bucket| {
         Arc::new(ColdTier::new(bucket, replicas.clone(), config.cold_tier(), background_shutdown.clone()))
     });

@@ -1,8 +1,8 @@
 //! The data node's RPC service during startup.
 //!
-//! Until the node has registered with the metadata service, it serves only status requests, which report what
-//! it has on disk. This lets a cluster that has lost its metadata group rebuild it, even if the data nodes
-//! have restarted since.
+//! Until the node has registered with the metadata service, it serves only its status and its mirror of the
+//! configuration store. This lets a cluster that has lost its metadata group rebuild it, even if the data
+//! nodes have restarted since.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -15,6 +15,7 @@ use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
 use crate::replica::{RecoveryClaim, read_map};
 use crate::service::store_status;
+use crate::store_mirror;
 use tricord_storage::Store;
 
 /// A data node service that can accept connections before the node has started. Once opened, it forwards all
@@ -60,9 +61,12 @@ impl StartupGate {
 
 impl GateState {
     fn node(&self) -> Result<&Arc<dyn DataNode>, Error> {
-        let starting = || Error::new(ErrorKind::Unavailable, "this data node is starting");
-        self.node.get().ok_or_else(starting)
+        self.node.get().ok_or_else(starting_error)
     }
+}
+
+fn starting_error() -> Error {
+    Error::new(ErrorKind::Unavailable, "this data node is starting")
 }
 
 impl UnregisteredNode {
@@ -149,6 +153,11 @@ impl DataNode for GateState {
 
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
         self.node()?.flush(request).await
+    }
+
+    async fn read_mirror(&self, request: pb::ReadMirrorRequest) -> Result<pb::ReadMirrorResponse, Error> {
+        let dir = self.unregistered.get().ok_or_else(starting_error)?.dir.clone();
+        tricord_runtime::blocking(move || store_mirror::read(&dir, request.id)).await
     }
 
     async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {

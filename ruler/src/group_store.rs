@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
-use tricord_metadata_client::{ClusterHandle, ErrorKind, RuleGroups, RuleKey, RuleLeases};
+use tricord_metadata_client::{ClusterHandle, ErrorKind, Precondition, RuleGroups, RuleKey, RuleLeases};
 use tricord_model::Tenant;
 use tricord_rules::RuleGroup;
 use tricord_runtime::Shutdown;
 
-use crate::groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
+use crate::groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError, group_etag};
 
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -150,6 +150,25 @@ impl ClusterGroupStore {
         Ok(())
     }
 
+    /// Checks `precondition` against the latest version of a group, and returns the revision that the group must
+    /// still have when it is changed.
+    async fn expected_revision(
+        &self,
+        key: &GroupKey,
+        precondition: &Precondition,
+    ) -> Result<Option<u64>, GroupStoreError> {
+        if *precondition == Precondition::Unconditional {
+            return Ok(None);
+        }
+
+        self.refresh().await.map_err(|error| GroupStoreError::Unavailable(error.message))?;
+        let current = self.stored.lock().parsed.get(key).cloned();
+        if !precondition.is_satisfied(current.as_ref().map(|(_, group)| group_etag(group))) {
+            return Err(GroupStoreError::PreconditionFailed);
+        }
+        Ok(Some(current.map_or(0, |(revision, _)| revision)))
+    }
+
     /// Recomputes `all`.
     fn publish(&self) {
         // Read both sources under the channel's lock, so that the later of two concurrent changes wins.
@@ -213,7 +232,12 @@ impl GroupStore for ClusterGroupStore {
         Some(format!("{}://{address}", self.scheme))
     }
 
-    async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), GroupStoreError> {
+    async fn put(
+        &self,
+        key: GroupKey,
+        group: Option<RuleGroup>,
+        precondition: &Precondition,
+    ) -> Result<(), GroupStoreError> {
         let is_same_namespace =
             |other: &GroupKey| other.tenant == key.tenant && other.namespace == key.namespace;
         if self.files.read().keys().any(is_same_namespace) {
@@ -226,9 +250,11 @@ impl GroupStore for ClusterGroupStore {
 
         let text = group.map(|group| serde_yaml_ng::to_string(&group)).transpose();
         let text = text.map_err(|error| GroupStoreError::Rejected(error.to_string()))?;
+        let expected = self.expected_revision(&key, precondition).await?;
         let result =
-            self.cluster.set_rule_group(&rule_key(&key), None, text.as_deref(), METADATA_TIMEOUT).await;
+            self.cluster.set_rule_group(&rule_key(&key), expected, text.as_deref(), METADATA_TIMEOUT).await;
         result.map_err(|error| match error.kind {
+            ErrorKind::Conflict if expected.is_some() => GroupStoreError::PreconditionFailed,
             ErrorKind::Invalid | ErrorKind::Limit | ErrorKind::Conflict => {
                 GroupStoreError::Rejected(error.message)
             }

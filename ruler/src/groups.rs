@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Instant;
 
+use tricord_metadata_client::{ETag, Precondition};
 use tricord_model::Tenant;
 use tricord_rules::RuleGroup;
 
@@ -24,6 +25,12 @@ impl fmt::Display for GroupKey {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{};{}", self.namespace, self.name)
     }
+}
+
+/// Returns the entity tag of a group.
+pub(crate) fn group_etag(group: &RuleGroup) -> ETag {
+    // Serializing cannot fail, because the group was parsed from YAML.
+    ETag::from_content(serde_yaml_ng::to_string(group).unwrap_or_default().as_bytes())
 }
 
 /// Rule groups by key.
@@ -47,6 +54,9 @@ pub enum GroupStoreError {
     /// The change is invalid, and retrying will not help.
     #[error("{0}")]
     Rejected(String),
+    /// The group does not match the request's `If-Match` header.
+    #[error("{}", Precondition::FAILURE_MESSAGE)]
+    PreconditionFailed,
     /// The store is temporarily unavailable.
     #[error("{0}")]
     Unavailable(String),
@@ -75,7 +85,12 @@ pub trait GroupStore: Send + Sync + 'static {
     ///
     /// # Errors
     /// See [`GroupStoreError`].
-    async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), GroupStoreError>;
+    async fn put(
+        &self,
+        key: GroupKey,
+        group: Option<RuleGroup>,
+        precondition: &Precondition,
+    ) -> Result<(), GroupStoreError>;
 
     /// Returns whether `put` is supported. The API exposes this, so that clients know whether to offer
     /// editing.

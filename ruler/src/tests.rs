@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use serde_json::json;
 use tricord_alertmanager::{AlertSender, Notification, QueueOptions};
+use tricord_metadata_client::Precondition;
 use tricord_model::{Labels, Sample, SeriesPoints, Tenant};
 use tricord_notifications::NotifiedAlert;
 use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
@@ -206,7 +207,12 @@ impl GroupStore for StaticGroups {
         Instant::now().checked_add(TEST_TIMEOUT)
     }
 
-    async fn put(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<(), GroupStoreError> {
+    async fn put(
+        &self,
+        key: GroupKey,
+        group: Option<RuleGroup>,
+        _: &Precondition,
+    ) -> Result<(), GroupStoreError> {
         let mut groups = self.0.read().groups.clone();
         match group {
             Some(group) => drop(groups.insert(key, Arc::new(group))),
@@ -432,7 +438,8 @@ async fn ranking_for_a_pending_alert_decides_the_incident() {
     assert!(evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await.is_empty());
     // The runtime has one thread, so the result is cached before this task sees the flag.
     eventually("the analysis", || fixture.1.has_ranked.load(Ordering::Relaxed)).await;
-    fixture.2.put(fixture.3.clone(), Some(RuleGroup::parse(DOWN_ALERT_GROUP).unwrap())).await.unwrap();
+    let group = RuleGroup::parse(DOWN_ALERT_GROUP).unwrap();
+    fixture.2.put(fixture.3.clone(), Some(group), &Precondition::Unconditional).await.unwrap();
     let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
     let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("mail", "symptom"));

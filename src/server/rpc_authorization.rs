@@ -5,7 +5,7 @@ use tricord_auth::{Route, RouteAccess, RouteOption};
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 34] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 36] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -17,13 +17,15 @@ const ALLOWED_ROLES: [(&str, &[&str]); 34] = [
     ("/tricord.metadata.v1.Metadata/SetWriteRules", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetCredential", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetRestoring", &["admin"]),
-    ("/tricord.metadata.v1.Metadata/RuleGroups", &["proxy", "admin"]),
+    ("/tricord.metadata.v1.Metadata/RuleGroups", &["querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/SetRuleGroup", &["proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/LeaseRules", &["proxy"]),
     ("/tricord.metadata.v1.Metadata/LeaseScraper", &["ingester", "proxy"]),
-    ("/tricord.metadata.v1.Metadata/ReadRecords", &["proxy", "admin"]),
+    ("/tricord.metadata.v1.Metadata/ReadRecords", &["querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/CommitRecords", &["proxy", "admin"]),
-    ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "admin"]),
+    ("/tricord.metadata.v1.Metadata/ImportRecords", &["admin"]),
+    ("/tricord.datanode.v1.DataNode/ReadMirror", &["admin"]),
     // All roles write self-monitoring data.
     ("/tricord.datanode.v1.DataNode/Write", &["ingester", "querier", "proxy", "metadata"]),
     ("/tricord.datanode.v1.DataNode/TakeRate", &["ingester", "querier", "proxy", "metadata"]),

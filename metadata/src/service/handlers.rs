@@ -286,6 +286,7 @@ impl Metadata for MetadataMember {
         &self,
         request: pb::SetRuleGroupRequest,
     ) -> Result<pb::SetRuleGroupResponse, Error> {
+        self.require_open_store()?;
         Ok(pb::SetRuleGroupResponse { revision: self.update_rule_group(request).await? })
     }
 
@@ -325,7 +326,15 @@ impl Metadata for MetadataMember {
         &self,
         request: pb::ListRecordTenantsRequest,
     ) -> Result<pb::ListRecordTenantsResponse, Error> {
-        Ok(pb::ListRecordTenantsResponse { tenants: self.fetch_record_tenants(&request.cluster_id).await? })
+        self.list_collections(&request.cluster_id).await
+    }
+
+    async fn import_records(
+        &self,
+        request: pb::ImportRecordsRequest,
+    ) -> Result<pb::ImportRecordsResponse, Error> {
+        self.import_batch(request).await?;
+        Ok(pb::ImportRecordsResponse {})
     }
 
     async fn set_restoring(

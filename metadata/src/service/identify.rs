@@ -132,11 +132,18 @@ impl MetadataMember {
                 let cluster_id = identity.bootstrap.cluster_id.clone();
                 let format_level = FORMAT_LEVEL;
                 let unused = self.is_cluster_unused();
+                let state = self.state();
+                let awaits_import = if state.is_bootstrapped() {
+                    state.awaits_import
+                } else {
+                    identity.recovery.as_ref().is_some_and(|recovery| recovery.import_format_level.is_some())
+                };
                 RaftResponse {
                     member: identity.member,
                     cluster_id,
                     born: bootstrapped,
                     unused,
+                    awaits_import,
                     format_level,
                     ..Default::default()
                 }

@@ -18,6 +18,7 @@ impl MetadataMember {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
         group.ensure_linearizable().await?;
+        self.require_open_store()?;
         Ok(changes_since(&self.state().rules, request.revision))
     }
 

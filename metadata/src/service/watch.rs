@@ -1,5 +1,6 @@
 //! The shard map watch stream. It sends the current map immediately, then each newer version, and a keepalive
-//! every second that confirms the version. Every message also carries the current rules revision.
+//! every second that confirms the version. Every message also carries the current rules revision and the
+//! version of the configuration store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,6 +95,7 @@ impl MapWatcher {
             self.version = state.version;
             return Ok(pb::ShardMap {
                 rules_revision: self.rules_revision,
+                store_version: state.store_version(),
                 ..convert::map_to_proto(&state.map())
             });
         }
@@ -102,6 +104,7 @@ impl MapWatcher {
             version: state.version,
             cluster_id: state.cluster_id.clone(),
             rules_revision: self.rules_revision,
+            store_version: state.store_version(),
             ..Default::default()
         })
     }

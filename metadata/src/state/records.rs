@@ -1,4 +1,4 @@
-//! Per-tenant records: opaque strings by key, in which the proxies store the state of notifications.
+//! The configuration store: named collections of records, which are opaque strings by key.
 //!
 //! A client computes a commit from its copy of the records at a base revision. The commit is applied only if
 //! none of its keys was written after that revision (snapshot isolation). A bounded changelog of the keys that
@@ -13,35 +13,32 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
+use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
 /// Maximum size of a commit. Members must be able to replicate it between two Raft heartbeats.
 const MAX_COMMIT_BYTES: usize = 2 << 20;
-/// Maximum size of a tenant's records. A complete read must fit in one RPC message.
-const MAX_TENANT_BYTES: usize = 48 << 20;
-/// Maximum size of the records of all tenants. Every snapshot contains all of them.
-const MAX_TOTAL_BYTES: usize = 128 << 20;
 
 // The state machine uses the following constants, so changing one requires a new format level.
 
 /// Size that is charged per key in addition to the text.
 const KEY_OVERHEAD_BYTES: usize = 32;
-/// Maximum number of commits in a tenant's changelog.
+/// Maximum number of commits in a collection's changelog.
 const MAX_CHANGELOG_COMMITS: usize = 1_024;
-/// Maximum size of the keys in a tenant's changelog. The latest commit is retained regardless of its size.
+/// Maximum size of the keys in a collection's changelog. The latest commit is retained regardless of its size.
 const MAX_CHANGELOG_BYTES: usize = 4 << 20;
 
-/// The records of all tenants.
+/// The records of all collections.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct RecordStore {
-    tenants: RedBlackTreeMapSync<Arc<str>, TenantRecords>,
+    collections: RedBlackTreeMapSync<Arc<str>, RecordCollection>,
 }
 
-/// The records of one tenant. They stay in the store when they are empty, so that revisions are not reused.
+/// One collection. It stays in the store when it is empty, so that revisions are not reused.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct TenantRecords {
+struct RecordCollection {
     /// Incremented by every commit. It is the first field, so that a comparison stops at it after a commit.
     revision: u64,
     /// The changelog has every commit after this revision. It is 0 until a commit is dropped.
@@ -59,17 +56,18 @@ struct ChangelogEntry {
     keys: Vec<Arc<str>>,
 }
 
-/// An atomic change to the records of a tenant.
+/// An atomic change to the records of a collection.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecordCommit {
-    /// The tenant's name.
-    pub tenant: Arc<str>,
-    /// The revision from which the client computed the changes, or 0 if the tenant had no records.
+    /// The collection's name.
+    #[serde(rename = "tenant")]
+    pub collection: Arc<str>,
+    /// The revision from which the client computed the changes, or 0 if the collection had no records.
     pub base_revision: u64,
     /// Identifies the commit, so that a retry is not applied again.
     pub commit_id: u64,
-    /// The revision of this commit if it is the tenant's first. The leader derives it from its clock, so that
-    /// a recovered or restored cluster does not reuse the revisions that running clients still have.
+    /// The revision of this commit if it is the collection's first. The leader derives it from its clock,
+    /// so that a recovered or restored cluster does not reuse the revisions that running clients still have.
     pub first_revision: u64,
     /// The new value of each key, or `None` to delete the record.
     pub changes: BTreeMap<Arc<str>, Option<Arc<str>>>,
@@ -78,7 +76,7 @@ pub struct RecordCommit {
 /// Omits the records, which must not appear in logs.
 impl fmt::Debug for RecordStore {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.debug_struct("RecordStore").field("bytes", &self.bytes()).finish_non_exhaustive()
+        out.debug_struct("RecordStore").field("collections", &self.collections.size()).finish_non_exhaustive()
     }
 }
 
@@ -86,7 +84,7 @@ impl fmt::Debug for RecordStore {
 impl fmt::Debug for RecordCommit {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.debug_struct("RecordCommit")
-            .field("tenant", &self.tenant)
+            .field("collection", &self.collection)
             .field("base_revision", &self.base_revision)
             .field("changes", &self.changes.len())
             .finish_non_exhaustive()
@@ -105,33 +103,45 @@ fn record_bytes(key: &str, value: Option<&Arc<str>>) -> usize {
 impl RecordStore {
     /// Returns true if nothing has ever been committed.
     pub(super) fn is_empty(&self) -> bool {
-        self.tenants.is_empty()
+        self.collections.is_empty()
     }
 
-    /// Returns the size of the records of all tenants.
-    pub(crate) fn bytes(&self) -> usize {
-        self.tenants.values().map(|tenant| tenant.record_bytes).sum()
+    /// Returns the size of the records of all tenants in a namespace.
+    pub(crate) fn bytes(&self, namespace: &Namespace) -> usize {
+        let collections = self.collections.iter().filter(|(name, _)| namespace.contains(name));
+        collections.map(|(_, collection)| collection.record_bytes).sum()
     }
 
-    /// Returns the names of the tenants that have records.
+    /// Returns the names of the tenants that have notification state.
     pub(crate) fn tenant_names(&self) -> impl Iterator<Item = &str> {
-        self.tenants.iter().filter(|(_, tenant)| !tenant.records.is_empty()).map(|(name, _)| &**name)
+        let used = self.collections.iter().filter(|(_, collection)| !collection.records.is_empty());
+        used.map(|(name, _)| &**name).filter(|name| NOTIFICATIONS.contains(name))
     }
 
-    /// Returns a tenant's revision, which is 0 before its first commit.
-    pub(crate) fn revision(&self, tenant: &str) -> u64 {
-        self.tenants.get(tenant).map_or(0, |tenant| tenant.revision)
+    /// Returns the name and revision of every collection.
+    pub(crate) fn revisions(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.collections.iter().map(|(name, collection)| (&**name, collection.revision))
+    }
+
+    /// Returns whether a record exists.
+    pub(crate) fn has_record(&self, collection: &str, key: &str) -> bool {
+        self.collections.get(collection).is_some_and(|collection| collection.records.contains_key(key))
+    }
+
+    /// Returns a collection's revision, which is 0 before its first commit.
+    pub(crate) fn revision(&self, collection: &str) -> u64 {
+        self.collections.get(collection).map_or(0, |collection| collection.revision)
     }
 
     /// Returns the changes after revision `since`, without the keys that the commit `own_commit_id` wrote
     /// last. Returns all records if `since` is 0 or the changelog does not cover it.
     pub(crate) fn changes_since(
         &self,
-        tenant: &str,
+        collection: &str,
         since: u64,
         own_commit_id: Option<u64>,
     ) -> pb::RecordChanges {
-        let Some(tenant) = self.tenants.get(tenant) else {
+        let Some(collection) = self.collections.get(collection) else {
             return pb::RecordChanges { revision: 0, is_complete: true, records: Vec::new() };
         };
 
@@ -139,19 +149,19 @@ impl RecordStore {
             key: key.to_owned(),
             value: value.map(|value| value.to_string()),
         };
-        let is_complete = since == 0 || !tenant.has_changelog_since(since);
+        let is_complete = since == 0 || !collection.has_changelog_since(since);
         let records = if is_complete {
-            tenant.records.iter().map(|(key, value)| change(key, Some(value))).collect()
+            collection.records.iter().map(|(key, value)| change(key, Some(value))).collect()
         } else {
             let mut last_writers = BTreeMap::new();
-            for entry in tenant.commits_after(since) {
+            for entry in collection.commits_after(since) {
                 last_writers.extend(entry.keys.iter().map(|key| (key, entry.commit_id)));
             }
             last_writers.retain(|_, commit_id| Some(*commit_id) != own_commit_id);
-            last_writers.into_keys().map(|key| change(key, tenant.records.get(key))).collect()
+            last_writers.into_keys().map(|key| change(key, collection.records.get(key))).collect()
         };
 
-        pb::RecordChanges { revision: tenant.revision, is_complete, records }
+        pb::RecordChanges { revision: collection.revision, is_complete, records }
     }
 
     /// Checks the size limits. The leader calls this before it proposes a commit, so concurrent commits can
@@ -161,37 +171,37 @@ impl RecordStore {
     /// # Errors
     /// `Limit` if the commit is too large, or if it grows the records beyond a limit.
     pub(crate) fn check_limits(&self, commit: &RecordCommit) -> Result<(), Error> {
+        let (namespace, tenant) = Namespace::parse_collection(&commit.collection)?;
+        let Namespace { description, quota_advice, .. } = namespace;
         let limit_error = |message: String| Err(Error::new(ErrorKind::Limit, message));
         let changes = || commit.changes.iter();
         let commit_bytes: usize =
             changes().map(|(key, value)| key_bytes(key) + value.as_deref().map_or(0, str::len)).sum();
         if commit_bytes > MAX_COMMIT_BYTES {
             return limit_error(format!(
-                "the change to the notification state has {commit_bytes} bytes, which exceeds the limit of \
-                 {MAX_COMMIT_BYTES}; send fewer or smaller alerts per request"
+                "the change to the {description} has {commit_bytes} bytes, which exceeds the limit of \
+                 {MAX_COMMIT_BYTES}; send fewer or smaller items per request"
             ));
         }
 
-        let tenant = self.tenants.get(&commit.tenant).cloned().unwrap_or_default();
+        let collection = self.collections.get(&commit.collection).cloned().unwrap_or_default();
         let added: usize = changes().map(|(key, value)| record_bytes(key, value.as_ref())).sum();
-        let removed: usize = changes().map(|(key, _)| record_bytes(key, tenant.records.get(key))).sum();
+        let removed: usize = changes().map(|(key, _)| record_bytes(key, collection.records.get(key))).sum();
         let growth = added.saturating_sub(removed);
-        if growth == 0 || tenant.has_applied(commit) {
+        if growth == 0 || collection.has_applied(commit) {
             return Ok(());
         }
 
-        let advice = "reduce the number of alerts and silences, and repair receivers that fail";
-        if tenant.record_bytes + growth > MAX_TENANT_BYTES {
-            let name = &commit.tenant;
-            let limit_mib = MAX_TENANT_BYTES >> 20;
+        if collection.record_bytes + growth > namespace.max_tenant_bytes {
+            let limit_mib = namespace.max_tenant_bytes >> 20;
             return limit_error(format!(
-                "the notification state of tenant {name} would exceed the limit of {limit_mib} MiB; {advice}"
+                "the {description} of tenant {tenant} would exceed the limit of {limit_mib} MiB; {quota_advice}"
             ));
         }
-        if self.bytes() + growth > MAX_TOTAL_BYTES {
-            let limit_mib = MAX_TOTAL_BYTES >> 20;
+        if self.bytes(namespace) + growth > namespace.max_total_bytes {
+            let limit_mib = namespace.max_total_bytes >> 20;
             return limit_error(format!(
-                "the notification state of all tenants would exceed the limit of {limit_mib} MiB; {advice}"
+                "the {description} of all tenants would exceed the limit of {limit_mib} MiB; {quota_advice}"
             ));
         }
         Ok(())
@@ -199,22 +209,22 @@ impl RecordStore {
 
     /// Applies a commit unless it conflicts. Returns whether it was applied, by this call or an earlier one.
     pub(super) fn commit(&mut self, commit: RecordCommit) -> bool {
-        let mut tenant = self.tenants.get(&commit.tenant).cloned().unwrap_or_default();
-        if tenant.has_applied(&commit) {
+        let mut collection = self.collections.get(&commit.collection).cloned().unwrap_or_default();
+        if collection.has_applied(&commit) {
             return true;
         }
-        if tenant.has_conflict(&commit) {
+        if collection.has_conflict(&commit) {
             return false;
         }
-        let name = commit.tenant.clone();
-        tenant.apply(commit);
-        tenant.prune_changelog();
-        self.tenants.insert_mut(name, tenant);
+        let name = commit.collection.clone();
+        collection.apply(commit);
+        collection.prune_changelog();
+        self.collections.insert_mut(name, collection);
         true
     }
 }
 
-impl TenantRecords {
+impl RecordCollection {
     /// Returns whether `revision` is a revision of these records and the changelog has all later commits.
     fn has_changelog_since(&self, revision: u64) -> bool {
         revision == self.pruned_revision || self.changelog.contains_key(&revision)

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, NodeId, TenantOverrides, TokenCredentials};
 use tricord_routing::{
-    EPOCHS_PER_GROUP, NodeInfo, RestoreState, ShardConfig, ShardMap, TenantWriteRules, VERSIONS_PER_GROUP,
-    group_generation,
+    EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, RestoreState, STORE_FORMAT_LEVEL, ShardConfig, ShardMap,
+    TenantWriteRules, VERSIONS_PER_GROUP, group_generation,
 };
 use tricord_wire::{Error, ErrorKind};
 
@@ -46,6 +46,10 @@ pub struct RecoveryParams {
     pub restore: RestoreState,
     /// Number of initial members.
     pub members: u64,
+    /// The cluster's format level if the data nodes mirror the configuration store. The group then starts at
+    /// this level, and waits for the import of the mirrors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub import_format_level: Option<u32>,
 }
 
 impl RecoveryParams {
@@ -78,6 +82,8 @@ impl RecoveryParams {
             credentials: map.credentials,
             restore: map.restore,
             members: members as u64,
+            import_format_level: (map.format_level >= STORE_FORMAT_LEVEL)
+                .then_some(map.format_level.min(FORMAT_LEVEL)),
         })
     }
 
@@ -122,7 +128,8 @@ impl ClusterState {
         self.write_rules = recovery.write_rules;
         self.credentials = recovery.credentials;
         self.restore = recovery.restore;
-        // Rule groups and records cannot be recovered, because data nodes do not store them.
+        self.format_level = recovery.import_format_level.unwrap_or(0);
+        self.awaits_import = recovery.import_format_level.is_some();
         self.rules = Arc::new(RuleState::after_recovery(recovery.version));
         CommandReply::Done
     }

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use tricord_metadata_client::namespaces::RULE_GROUPS;
 use tricord_metadata_client::{RULE_BUCKETS, RuleGroup, RuleKey};
 use tricord_wire::{Error, ErrorKind};
 
@@ -18,7 +19,7 @@ const MAX_GROUPS_PER_TENANT: usize = 5_000;
 /// heartbeats.
 pub(crate) const MAX_GROUP_BYTES: usize = 256 << 10;
 /// Maximum total size of all rule groups. Every snapshot and every ruler holds all of them.
-const MAX_TOTAL_BYTES: usize = 16 << 20;
+const MAX_TOTAL_BYTES: usize = RULE_GROUPS.max_total_bytes;
 /// Size that is charged per rule group in addition to its text and names.
 const GROUP_OVERHEAD_BYTES: usize = 64;
 /// Maximum number of deletions that are retained for clients that fetch changes incrementally.
@@ -132,8 +133,8 @@ impl RuleState {
         if after > before && total - before + after > MAX_TOTAL_BYTES {
             let limit_mib = MAX_TOTAL_BYTES >> 20;
             return limit_error(format!(
-                "the rule groups of all tenants would exceed the limit of {limit_mib} MiB; delete some \
-                 groups first"
+                "the rule groups of all tenants would exceed the limit of {limit_mib} MiB; {}",
+                RULE_GROUPS.quota_advice
             ));
         }
         Ok(())

@@ -7,6 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tricord_model::Tenant;
+use tricord_proxy_engine::edit_lock::Precondition;
 use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::{Metrics, Shutdown};
 
@@ -162,9 +163,10 @@ impl ControlPlane {
         tenant: &Tenant,
         name: &str,
         change: PolicyChange,
+        precondition: &Precondition,
     ) -> Result<Option<PolicyReport>, Error> {
         let (watcher, store) = (self.watcher(tenant)?, self.store(tenant));
-        store.apply(name, change).await?;
+        store.apply(name, change, precondition).await?;
         let set = watcher.reload(&store).await?;
         Ok(set.find(name).ok().map(|policy| PolicyReport::new(&set, policy, None)))
     }

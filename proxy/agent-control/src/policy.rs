@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tricord_model::Labels;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::edit_lock::ETag;
 use tricord_proxy_engine::resources::QueryResources;
 
 use crate::spec::{AgentIdentity, PolicySpec};
@@ -84,6 +85,13 @@ impl PolicySet {
 
     pub(crate) fn is_halted(&self, revision: &PolicyRevision) -> bool {
         self.halts.contains_key(&revision.hash)
+    }
+
+    /// Returns a tag that changes with every edit and halt of `policy`.
+    pub(crate) fn etag(&self, policy: &AgentPolicy) -> ETag {
+        // Serializing cannot fail, because the policy was parsed from JSON.
+        let content = serde_json::to_vec(&(policy, self.is_halted(&policy.current))).unwrap_or_default();
+        ETag::from_content(&content)
     }
 
     /// Returns the revision for agents outside the rollout.

@@ -2,6 +2,7 @@
 
 use serde::Serialize;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::edit_lock::ETag;
 
 use crate::agent::AgentRecord;
 use crate::opamp::ConfigStatus;
@@ -125,6 +126,9 @@ pub struct PolicyReport {
     state: RolloutState,
     halt: Option<RolloutHalt>,
     agents: Option<RolloutProgress>,
+    /// The value of the `ETag` header.
+    #[serde(skip)]
+    pub etag: ETag,
 }
 
 impl PolicyReport {
@@ -138,6 +142,7 @@ impl PolicyReport {
             state: set.state(policy),
             halt: set.halts.get(&policy.current.hash).cloned(),
             agents: agents.map(|agents| RolloutProgress::new(policy, agents)),
+            etag: set.etag(policy),
         }
     }
 }

@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tricord_correlation::changes::{NewChange, record_change};
 use tricord_correlation::{CorrelationSession, ServiceId};
 use tricord_model::Tenant;
+use tricord_proxy_engine::edit_lock::{self, Precondition};
 use tricord_proxy_engine::{Engine, Error, QueryContext, documents};
 use tricord_runtime::now_ms;
 
@@ -76,9 +77,35 @@ impl PolicyStore<'_> {
         Ok(set)
     }
 
-    /// Applies a change, and returns after it is durable. If two changes are concurrent, the later one wins.
-    pub(crate) async fn apply(&self, name: &str, change: PolicyChange) -> Result<(), Error> {
-        let set = self.load().await?;
+    /// Applies a change to the latest state of a policy, and returns after it is durable.
+    pub(crate) async fn apply(
+        &self,
+        name: &str,
+        change: PolicyChange,
+        precondition: &Precondition,
+    ) -> Result<(), Error> {
+        let mut outcome = None;
+        let edit = async {
+            let set = self.load().await?;
+            edit_lock::check_precondition(precondition, set.find(name).ok().map(|policy| set.etag(policy)))?;
+            outcome = self.write_change(&set, name, change).await?;
+            Ok::<(), Error>(())
+        };
+        edit_lock::run(self.engine, &self.context(), DOCUMENT_KIND, precondition, Box::pin(edit)).await?;
+
+        if let Some((policy, action)) = outcome {
+            self.log_change(&policy, &action).await;
+        }
+        Ok(())
+    }
+
+    /// Writes a change. Returns the policy and the action to log, or `None` if nothing has changed.
+    async fn write_change(
+        &self,
+        set: &PolicySet,
+        name: &str,
+        change: PolicyChange,
+    ) -> Result<Option<(AgentPolicy, String)>, Error> {
         let revised = match change {
             PolicyChange::Set { spec, is_retry } => set.revise(name, *spec, is_retry)?,
             PolicyChange::SetPercent(percent) => {
@@ -89,30 +116,50 @@ impl PolicyStore<'_> {
             }
             PolicyChange::Rollback if set.is_halted(&set.find(name)?.current) => None,
             PolicyChange::Rollback => {
-                return self.halt(set.find(name)?, "rolled back by an administrator".to_owned()).await;
+                let policy = set.find(name)?;
+                self.put_halt(policy, "rolled back by an administrator".to_owned()).await?;
+                return Ok(Some((policy.clone(), "rolled back".to_owned())));
             }
             PolicyChange::Delete => {
                 let policy = set.find(name)?;
                 self.remove(format!("{POLICY_PREFIX}{name}")).await?;
-                self.log_change(policy, "deleted").await;
-                None
+                return Ok(Some((policy.clone(), "deleted".to_owned())));
             }
         };
-        if let Some(policy) = revised {
-            self.put(format!("{POLICY_PREFIX}{name}"), &policy).await?;
-            self.log_change(&policy, &format!("rolled out to {}%", policy.current.spec.rollout.percent))
-                .await;
-            self.remove_unused_halts(&set).await;
+        let Some(policy) = revised else { return Ok(None) };
+
+        self.put(format!("{POLICY_PREFIX}{name}"), &policy).await?;
+        self.remove_unused_halts(set).await;
+
+        let action = format!("rolled out to {}%", policy.current.spec.rollout.percent);
+        Ok(Some((policy, action)))
+    }
+
+    /// Withdraws the current revision of `policy`, unless it is already halted. A newer revision is not affected.
+    pub(crate) async fn halt(&self, policy: &AgentPolicy, reason: String) -> Result<(), Error> {
+        let mut was_halted = false;
+        let edit = async {
+            was_halted = self.load().await?.is_halted(&policy.current);
+            if was_halted { Ok(()) } else { self.put_halt(policy, reason).await }
+        };
+        edit_lock::run(
+            self.engine,
+            &self.context(),
+            DOCUMENT_KIND,
+            &Precondition::Unconditional,
+            Box::pin(edit),
+        )
+        .await?;
+
+        if !was_halted {
+            self.log_change(policy, "rolled back").await;
         }
         Ok(())
     }
 
-    /// Withdraws the current revision of `policy`. A newer revision is not affected.
-    pub(crate) async fn halt(&self, policy: &AgentPolicy, reason: String) -> Result<(), Error> {
+    async fn put_halt(&self, policy: &AgentPolicy, reason: String) -> Result<(), Error> {
         let halt = RolloutHalt { time_ms: now_ms(), reason };
-        self.put(format!("{HALT_PREFIX}{}", policy.current.hash), &halt).await?;
-        self.log_change(policy, "rolled back").await;
-        Ok(())
+        self.put(format!("{HALT_PREFIX}{}", policy.current.hash), &halt).await
     }
 
     async fn put(&self, name: String, value: &(impl Serialize + Sync)) -> Result<(), Error> {

@@ -22,6 +22,7 @@ use serde::Serialize;
 use tricord_model::TAG_PREFIX;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
+use tricord_proxy_engine::edit_lock::{ETag, Precondition};
 use tricord_proxy_engine::tags::table::TagTable;
 
 use crate::session::CorrelationSession;
@@ -107,6 +108,7 @@ pub async fn upload_cells(
     name: &str,
     cells: UploadCells,
     dates: DateOptions,
+    precondition: &Precondition,
 ) -> Result<TableSummary, Error> {
     check_name(name)?;
     let name = name.to_owned();
@@ -118,7 +120,7 @@ pub async fn upload_cells(
         table.map(|table| (table, warnings.into_messages("row")))
     };
     let (table, warnings) = tricord_runtime::blocking(build).await.map_err(Error::BadData)?;
-    store_table(session, table, warnings).await
+    store_table(session, table, warnings, precondition).await
 }
 
 /// Creates or replaces a table from a CSV, JSON or JSON lines file.
@@ -131,6 +133,7 @@ pub async fn upload_table(
     name: &str,
     body: Bytes,
     dates: DateOptions,
+    precondition: &Precondition,
 ) -> Result<TableSummary, Error> {
     check_name(name)?;
     let memory = session.reserve_temporarily(estimate_parse_bytes(&body))?;
@@ -139,16 +142,21 @@ pub async fn upload_table(
     let (parsed, _memory) =
         tricord_runtime::blocking(move || (parse_table(&name, &body, &dates), memory)).await;
     let (table, warnings) = parsed.map_err(Error::BadData)?;
-    store_table(session, table, warnings).await
+    store_table(session, table, warnings, precondition).await
 }
 
 async fn store_table(
     session: &CorrelationSession<'_>,
     table: TagTable,
     warnings: Vec<String>,
+    precondition: &Precondition,
 ) -> Result<TableSummary, Error> {
-    check_other_tables(&table, &session.load_tag_tables().await?).map_err(Error::BadData)?;
-    session.store_tag_table(&table).await?;
+    let edit = async {
+        check_other_tables(&table, &session.load_tag_tables().await?).map_err(Error::BadData)?;
+        session.store_tag_table(&table).await
+    };
+    session.edit_tag_tables(&table.name, precondition, Box::pin(edit)).await?;
+
     warnings.into_iter().for_each(|warning| session.warn(warning));
     let summary = TableSummary::from(&table);
     // The table is stored, so a failed catalog lookup must not fail the request.
@@ -192,7 +200,7 @@ pub async fn list_tables(session: &CorrelationSession<'_>) -> Result<Vec<TableSu
     Ok(session.load_tag_tables().await?.iter().map(|table| TableSummary::from(&**table)).collect())
 }
 
-/// Renders a table. Uploading the result reproduces the table.
+/// Renders a table, and returns it with its entity tag. Uploading the result reproduces the table.
 ///
 /// # Errors
 /// [`Error::NotFound`] if there is no such table.
@@ -201,14 +209,17 @@ pub async fn export_table(
     session: &CorrelationSession<'_>,
     name: &str,
     format: ExportFormat,
-) -> Result<Vec<u8>, Error> {
+) -> Result<(Vec<u8>, ETag), Error> {
     check_name(name)?;
     let tables = session.load_tag_tables().await?;
     let table = tables.into_iter().find(|table| table.name == name).ok_or_else(|| not_found(name))?;
     session.reserve(EXPORT_MEMORY_FACTOR * table.memory_bytes())?;
-    let render = move || match format {
-        ExportFormat::Json => json_format::write_json(&table),
-        ExportFormat::Csv => csv_format::write_csv(&table),
+    let render = move || {
+        let body = match format {
+            ExportFormat::Json => json_format::write_json(&table),
+            ExportFormat::Csv => csv_format::write_csv(&table),
+        };
+        body.map(|body| (body, table.etag()))
     };
     tricord_runtime::blocking(render).await.map_err(Error::Internal)
 }
@@ -218,9 +229,14 @@ pub async fn export_table(
 /// # Errors
 /// [`Error::NotFound`] if there is no such table.
 #[tricord_runtime::boxed_future]
-pub async fn delete_table(session: &CorrelationSession<'_>, name: &str) -> Result<(), Error> {
+pub async fn delete_table(
+    session: &CorrelationSession<'_>,
+    name: &str,
+    precondition: &Precondition,
+) -> Result<(), Error> {
     check_name(name)?;
-    if session.remove_tag_table(name).await? { Ok(()) } else { Err(not_found(name)) }
+    let edit = async { if session.remove_tag_table(name).await? { Ok(()) } else { Err(not_found(name)) } };
+    session.edit_tag_tables(name, precondition, Box::pin(edit)).await
 }
 
 /// Fuzzing entry point. Parses an upload, and checks that the table survives an export in both formats.

@@ -5,7 +5,8 @@
 //! takes one request to one data node, and fetches only the bodies that are not cached. It therefore sees
 //! every acknowledged write, from any proxy. `docs/internals/storage.md` describes the layout.
 //!
-//! No function takes an admission permit, and a missing shard is always an error.
+//! No function takes an admission permit, and a missing shard is always an error. Of two concurrent writes, the
+//! later one wins, so edits by users run under an [edit lock](crate::edit_lock).
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeMap;
@@ -129,11 +130,11 @@ pub async fn put(
 #[tricord_runtime::boxed_future]
 pub async fn remove(engine: &Engine, context: &QueryContext, kind: &str, name: &str) -> Result<bool, Error> {
     let collection = DocumentCollection::new(engine, context, kind)?;
-    let exists = collection.list_versions().await?.contains_key(name);
-    if exists {
-        collection.delete_versions(name, ".+").await?;
-    }
-    Ok(exists)
+    let Some(versions) = collection.list_versions().await?.remove(name) else { return Ok(false) };
+
+    // Name the versions, so that a delayed delete cannot remove the result of a later edit.
+    collection.delete_versions(name, &versions.join("|")).await?;
+    Ok(true)
 }
 
 /// Returns the documents of a kind, sorted by name.

@@ -45,6 +45,9 @@ pub enum Error {
     /// The requested resource does not exist.
     #[error("{0}")]
     NotFound(String),
+    /// The stored object does not match the request's `If-Match` header.
+    #[error("{}", tricord_metadata_client::Precondition::FAILURE_MESSAGE)]
+    PreconditionFailed,
     /// A bug or corrupt data.
     #[error("{0}")]
     Internal(String),
@@ -90,7 +93,7 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::BadData(_) => ErrorKind::BadData,
+            Self::BadData(_) | Self::PreconditionFailed => ErrorKind::BadData,
             Self::Execution(_) | Self::LogqlMatching(_) => ErrorKind::Execution,
             Self::Timeout(_) => ErrorKind::Timeout,
             Self::Canceled(_) => ErrorKind::Canceled,

@@ -38,6 +38,7 @@ pub mod delete;
 mod delete_command;
 mod document_cache;
 pub mod documents;
+pub mod edit_lock;
 mod engine;
 mod error;
 pub mod execution_stats;

@@ -72,7 +72,9 @@ impl From<SqlError> for Error {
             SqlError::Execution(_) => sqlstate::DATA_EXCEPTION,
             SqlError::Limit(_) => sqlstate::PROGRAM_LIMIT_EXCEEDED,
             SqlError::Engine(error) => match error {
-                EngineError::BadData(_) => sqlstate::INVALID_PARAMETER_VALUE,
+                EngineError::BadData(_) | EngineError::PreconditionFailed => {
+                    sqlstate::INVALID_PARAMETER_VALUE
+                }
                 EngineError::Execution(_) | EngineError::LogqlMatching(_) => sqlstate::DATA_EXCEPTION,
                 EngineError::Timeout(_) | EngineError::Canceled(_) => sqlstate::QUERY_CANCELED,
                 EngineError::Unavailable(_) => sqlstate::SYSTEM_ERROR,

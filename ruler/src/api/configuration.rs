@@ -15,11 +15,12 @@ use axum::{Json, Router};
 use serde::Serialize;
 use serde_json::json;
 use tricord_api::{BindEndpoint, routes};
+use tricord_metadata_client::Precondition;
 use tricord_model::Tenant;
 use tricord_rules::{QueryLanguage, ReadOptions, RuleFile, RuleGroup, ScheduledRule};
 
 use crate::context::RulerContext;
-use crate::groups::{GroupKey, GroupSet, GroupStoreError};
+use crate::groups::{GroupKey, GroupSet, GroupStoreError, group_etag};
 
 /// The ruler API to emulate. The flavors differ in their default query language and in their response to an
 /// empty listing.
@@ -83,8 +84,14 @@ impl ConfigApi {
         }
     }
 
-    async fn set_group(&self, key: GroupKey, group: Option<RuleGroup>) -> Result<Response, PlainTextError> {
-        self.context.groups.put(key, group).await.map_err(store_error_response)?;
+    async fn set_group(
+        &self,
+        key: GroupKey,
+        group: Option<RuleGroup>,
+        headers: &HeaderMap,
+    ) -> Result<Response, PlainTextError> {
+        let precondition = Precondition::from_if_match(headers.get_all(header::IF_MATCH));
+        self.context.groups.put(key, group, &precondition).await.map_err(store_error_response)?;
         let body = json!({ "status": "success", "data": null, "errorType": "", "error": "" });
         Ok((StatusCode::ACCEPTED, Json(body)).into_response())
     }
@@ -94,6 +101,7 @@ fn store_error_response(error: GroupStoreError) -> PlainTextError {
     let status = match &error {
         GroupStoreError::ReadOnly(_) => StatusCode::FORBIDDEN,
         GroupStoreError::Rejected(_) => StatusCode::BAD_REQUEST,
+        GroupStoreError::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
         GroupStoreError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
     };
     (status, format!("{error}\n"))
@@ -172,7 +180,10 @@ async fn get_group(
 ) -> Result<Response, PlainTextError> {
     let key = GroupKey { tenant: request_tenant(&headers)?, namespace, name };
     match api.all_groups().await?.groups.get(&key) {
-        Some(group) => yaml_response(&group.for_api_clients()),
+        Some(group) => {
+            let etag = [(header::ETAG, group_etag(group).to_string())];
+            Ok((etag, yaml_response(&group.for_api_clients())?).into_response())
+        }
         None => Err(api.not_found(GROUP_NOT_FOUND)),
     }
 }
@@ -242,7 +253,7 @@ async fn post_group(
         group.prefer_logql();
     }
 
-    api.set_group(key, Some(group)).await
+    api.set_group(key, Some(group), &headers).await
 }
 
 async fn delete_group(
@@ -252,7 +263,7 @@ async fn delete_group(
 ) -> Result<Response, PlainTextError> {
     let key = GroupKey { tenant: request_tenant(&headers)?, namespace, name };
     match api.all_groups().await?.groups.contains_key(&key) {
-        true => api.set_group(key, None).await,
+        true => api.set_group(key, None, &headers).await,
         false => Err(api.not_found(GROUP_NOT_FOUND)),
     }
 }
@@ -267,7 +278,7 @@ async fn delete_namespace(
     let is_wanted = |key: &&GroupKey| key.tenant == tenant && key.namespace == namespace;
     let mut response = Err(api.not_found(NO_GROUPS_FOUND));
     for key in set.groups.keys().filter(is_wanted) {
-        response = Ok(api.set_group(key.clone(), None).await?);
+        response = Ok(api.set_group(key.clone(), None, &headers).await?);
     }
     response
 }

@@ -51,6 +51,7 @@ struct ClusterState {
     registered_cluster: Arc<RegisteredCluster>,
     data_nodes: DataNodeClients,
     rules: rules::RuleCache,
+    store_version: Arc<watch::Sender<u64>>,
     metrics: ClientMetrics,
     _watch_guard: DropGuard,
 }
@@ -100,6 +101,7 @@ impl ClusterHandle {
             connectivity: cluster.0.connectivity.clone(),
             registered_cluster: cluster.0.registered_cluster.clone(),
             rules_revision: cluster.0.rules.revision.clone(),
+            store_version: cluster.0.store_version.clone(),
         };
         Ok(cluster.spawn_watcher(watcher))
     }
@@ -125,6 +127,7 @@ impl ClusterHandle {
             registered_cluster: Arc::default(),
             data_nodes: DataNodeClients::new(dialer),
             rules: rules::RuleCache::default(),
+            store_version: Arc::default(),
             metrics,
             _watch_guard: CancellationToken::new().drop_guard(),
         };

@@ -8,6 +8,8 @@
 //! The metadata service is not on the data path: while it is unavailable, the last shard map stays in use.
 //! This crate only distributes the map; the metadata service makes all placement decisions. [`view`] derives
 //! the cluster status that users see.
+//!
+//! [`namespaces`] lists the contents of the configuration store, and [`ObjectCollection`] is its typed client.
 
 mod cluster;
 mod commands;
@@ -19,7 +21,10 @@ mod heartbeat;
 mod identity;
 mod members;
 mod metrics;
+pub mod namespaces;
 mod node_discovery;
+mod object_collection;
+mod precondition;
 mod primaries;
 mod rules;
 mod stateless_heartbeat;
@@ -31,6 +36,8 @@ pub use dialer::{Dialer, TcpDialer, lazy_channel, set_peer_tls};
 pub use heartbeat::{HeartbeatHandle, HeartbeatReport};
 pub use identity::{IdentityError, NodeIdentity};
 pub use node_discovery::{NodeReports, discover_nodes};
+pub use object_collection::{ObjectCollection, StoredObject};
+pub use precondition::{ETag, Precondition};
 pub use primaries::{FailureAction, PrimaryMessage, PrimaryRequest, ShardPart, is_transient};
 pub use rules::{RULE_BUCKETS, RuleBuckets, RuleGroup, RuleGroups, RuleKey, RuleLease};
 pub use tricord_cluster_status::{self as view, disk};

@@ -56,16 +56,7 @@ impl NodeReports {
                 METADATA_LOSS_TIMEOUT.as_secs()
             ));
         }
-        let min_insync = self.map.min_insync.max(1) as usize;
-        if self.unreachable.len() >= min_insync {
-            let unreachable = self.unreachable.iter().map(|(node, reason)| format!("node {node}: {reason}"));
-            return conflict(format!(
-                "{} data nodes are unreachable and may have acknowledged writes that the other nodes do \
-                 not have (min_insync is {min_insync}); start them first ({})",
-                self.unreachable.len(),
-                unreachable.collect::<Vec<_>>().join("; ")
-            ));
-        }
+        self.check_reachable()?;
         if !self.unknown_shards.is_empty() {
             let shards = self.unknown_shards.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
             return conflict(format!(
@@ -79,6 +70,25 @@ impl NodeReports {
                 conflict("not every shard has a primary; the cluster was never fully initialized".to_owned())
             }
         }
+    }
+
+    /// Checks that fewer than `min_insync` data nodes are unreachable.
+    ///
+    /// # Errors
+    /// `Conflict` with a list of the unreachable nodes.
+    pub fn check_reachable(&self) -> Result<(), Error> {
+        let min_insync = self.map.min_insync.max(1) as usize;
+        if self.unreachable.len() >= min_insync {
+            let unreachable = self.unreachable.iter().map(|(node, reason)| format!("node {node}: {reason}"));
+            let message = format!(
+                "{} data nodes are unreachable and may have acknowledged writes that the other nodes do \
+                 not have (min_insync is {min_insync}); start them first ({})",
+                self.unreachable.len(),
+                unreachable.collect::<Vec<_>>().join("; ")
+            );
+            return Err(Error::new(ErrorKind::Conflict, message));
+        }
+        Ok(())
     }
 }
 

@@ -42,6 +42,24 @@ impl RuleKey {
         tricord_routing::series_shard(&self.tenant, &Labels::from_pairs(labels), RULE_BUCKETS).0
     }
 
+    /// Returns the key in the collection of rule groups. Names contain no control characters.
+    #[must_use]
+    pub fn to_record_key(&self) -> String {
+        format!("{}\n{}\n{}", self.tenant, self.namespace, self.group)
+    }
+
+    /// The inverse of [`RuleKey::to_record_key`].
+    ///
+    /// # Errors
+    /// `Invalid` if the key is malformed.
+    pub fn from_record_key(key: &str) -> Result<Self, Error> {
+        let parts: Vec<&str> = key.split('\n').collect();
+        match parts[..] {
+            [tenant, namespace, group] => Ok(Self::new(Tenant::new(tenant)?, namespace, group)),
+            _ => Err(Error::new(ErrorKind::Invalid, format!("invalid rule group key {key:?}"))),
+        }
+    }
+
     /// Converts the key to protobuf.
     #[must_use]
     pub fn to_proto(&self) -> pb::RuleKey {

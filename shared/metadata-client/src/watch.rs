@@ -33,6 +33,7 @@ pub(crate) struct ShardMapWatcher {
     pub(crate) connectivity: Arc<ConnectivityTracker>,
     pub(crate) registered_cluster: Arc<RegisteredCluster>,
     pub(crate) rules_revision: Arc<watch::Sender<u64>>,
+    pub(crate) store_version: Arc<watch::Sender<u64>>,
 }
 
 /// The ID of the cluster that this process is registered in, or empty before registration. Shard maps with
@@ -135,12 +136,16 @@ impl ShardMapWatcher {
             return Err(Error::new(ErrorKind::Unavailable, "the member's shard map is stale"));
         }
         let rules_revision = map.rules_revision;
+        let store_version = map.store_version;
         if map.version > current.version {
             let map = convert::map_from_proto(map)?;
             self.metrics.map_version.set(map.version as i64);
             self.map.send_replace(Arc::new(map));
         }
         *self.map_confirmed_at.lock() = Instant::now();
+        self.store_version
+            .send_if_modified(|version| std::mem::replace(version, store_version) != store_version);
+
         // A lagging member may report an older revision.
         self.rules_revision.send_if_modified(|revision| {
             let is_newer = rules_revision > *revision;

@@ -61,6 +61,10 @@ pub trait DataNode: Send + Sync + 'static {
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error>;
     /// Returns the state of the node and its replicas.
     async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error>;
+    /// Reads the node's mirror of the configuration store.
+    async fn read_mirror(&self, _request: pb::ReadMirrorRequest) -> Result<pb::ReadMirrorResponse, Error> {
+        Err(Error::new(ErrorKind::Invalid, "this node does not mirror the configuration store"))
+    }
 }
 
 /// The gRPC client for a data node in another process.
@@ -178,6 +182,10 @@ impl DataNode for RemoteDataNode {
 
     async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
         Ok(self.client.clone().status(request).await?.into_inner())
+    }
+
+    async fn read_mirror(&self, request: pb::ReadMirrorRequest) -> Result<pb::ReadMirrorResponse, Error> {
+        Ok(self.client.clone().read_mirror(request).await?.into_inner())
     }
 }
 
@@ -303,5 +311,12 @@ impl data_node_server::DataNode for DataNodeServer {
         request: Request<pb::NodeStatusRequest>,
     ) -> Result<Response<pb::NodeStatusResponse>, Status> {
         Ok(Response::new(self.0.status(request.into_inner()).await?))
+    }
+
+    async fn read_mirror(
+        &self,
+        request: Request<pb::ReadMirrorRequest>,
+    ) -> Result<Response<pb::ReadMirrorResponse>, Status> {
+        Ok(Response::new(self.0.read_mirror(request.into_inner()).await?))
     }
 }

@@ -86,12 +86,14 @@ metadata_service! {
     lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
     /// Renews or releases a scraper's lease, and returns the live scrapers.
     lease_scraper(LeaseScraperRequest) -> LeaseScraperResponse;
-    /// Returns the changes to a tenant's records since a revision.
+    /// Returns the changes to a collection's records since a revision.
     read_records(ReadRecordsRequest) -> RecordChanges;
-    /// Changes a tenant's records atomically, unless another commit has written one of the same keys.
+    /// Changes a collection's records atomically, unless another commit has written one of the same keys.
     commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
-    /// Returns the tenants that have records.
+    /// Lists the collections of the configuration store.
     list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;
+    /// Adds records from a backup or a mirror to the configuration store.
+    import_records(ImportRecordsRequest) -> ImportRecordsResponse;
     /// Enters or leaves the restoring state.
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     /// Carries Raft messages between members.

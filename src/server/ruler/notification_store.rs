@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tricord_metadata_client::namespaces::NOTIFICATIONS;
 use tricord_metadata_client::{ClusterHandle, ErrorKind, RecordChanges};
 use tricord_model::Tenant;
 use tricord_notifications::{CommitOutcome, Error, RecordChange, RecordUpdate, StateStore};
@@ -21,7 +22,12 @@ impl StateStore for ClusterStateStore {
         revision: u64,
         is_linearizable: bool,
     ) -> Result<RecordUpdate, Error> {
-        self.cluster.read_records(tenant, revision, is_linearizable).await.map(to_update).map_err(to_error)
+        let collection = NOTIFICATIONS.collection(tenant);
+        self.cluster
+            .read_records(&collection, revision, is_linearizable)
+            .await
+            .map(to_update)
+            .map_err(to_error)
     }
 
     async fn commit(
@@ -35,8 +41,12 @@ impl StateStore for ClusterStateStore {
             value: value.as_deref().map(str::to_owned),
         });
         let (changes, commit_id): (Vec<_>, u64) = (changes.collect(), rand::random());
-        let (is_committed, changes) =
-            self.cluster.commit_records(tenant, base_revision, commit_id, changes).await.map_err(to_error)?;
+        let collection = NOTIFICATIONS.collection(tenant);
+        let (is_committed, changes) = self
+            .cluster
+            .commit_records(&collection, base_revision, commit_id, changes)
+            .await
+            .map_err(to_error)?;
         Ok(CommitOutcome { is_committed, update: to_update(changes) })
     }
 

@@ -12,7 +12,7 @@ fn put(key: &str, value: &str) -> Vec<RecordChange> {
 #[tokio::test(flavor = "multi_thread")]
 async fn records_detect_conflicts_and_survive_the_leader() {
     let mut fixture = Fixture::bootstrapped().await;
-    let (cluster, tenant) = (fixture.client(), Tenant::default());
+    let (cluster, tenant) = (fixture.client(), Tenant::DEFAULT.to_owned());
     cluster.wait_for(TIMEOUT, |map| map.format_level >= RECORDS_FORMAT_LEVEL).await.unwrap();
     assert_eq!(cluster.read_records(&tenant, 0, true).await.unwrap().revision, 0);
     let base = cluster.commit_records(&tenant, 0, 1, put("a", "1")).await.unwrap().1.revision;
@@ -26,7 +26,7 @@ async fn records_detect_conflicts_and_survive_the_leader() {
 
     let leader = fixture.leader(&cluster).await;
     fixture.stop(&leader);
-    assert_eq!(cluster.record_tenants(TIMEOUT).await.unwrap(), std::slice::from_ref(&tenant));
+    assert_eq!(cluster.list_collections(TIMEOUT).await.unwrap().tenants, std::slice::from_ref(&tenant));
     assert!(cluster.commit_records(&tenant, base, 2, put("a", "2")).await.unwrap().0, "a retry must succeed");
     let changes = cluster.read_records(&tenant, base, false).await.unwrap();
     assert_eq!((changes.revision, changes.is_complete, changes.records), (base + 1, false, put("a", "2")));

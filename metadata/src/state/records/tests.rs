@@ -7,7 +7,13 @@ const FIRST_REVISION: u64 = 5_000;
 
 fn commit(base_revision: u64, commit_id: u64, changes: &[(&str, Option<&str>)]) -> RecordCommit {
     let changes = changes.iter().map(|(key, value)| (Arc::from(*key), value.map(Arc::from))).collect();
-    RecordCommit { tenant: "shop".into(), base_revision, commit_id, first_revision: FIRST_REVISION, changes }
+    RecordCommit {
+        collection: "shop".into(),
+        base_revision,
+        commit_id,
+        first_revision: FIRST_REVISION,
+        changes,
+    }
 }
 
 /// Formats the changes as `a=1 -b`, with the prefix `all:` if they are complete.
@@ -31,7 +37,7 @@ fn only_commits_that_write_the_same_key_conflict() {
     assert_eq!(read(&store, 0, None), "all: b=1 c=3");
     assert_eq!(read(&store, FIRST_REVISION, None), "-a c=3");
     assert_eq!(read(&store, FIRST_REVISION + 2, None), "");
-    assert_eq!(store.bytes(), 2 * (2 + KEY_OVERHEAD_BYTES));
+    assert_eq!(store.bytes(&NOTIFICATIONS), 2 * (2 + KEY_OVERHEAD_BYTES));
     assert!(store.changes_since("pay", 0, None).records.is_empty());
 }
 
@@ -84,7 +90,7 @@ fn limits_reject_growth_but_not_replacement() {
     let mut commit_ids = 0..;
     let mut put = |tenant: &str, keys: std::ops::Range<usize>| {
         let commit = RecordCommit {
-            tenant: tenant.into(),
+            collection: tenant.into(),
             changes: keys.map(|key| (format!("{key:02}").into(), Some(value.clone()))).collect(),
             ..commit(store.revision(tenant), commit_ids.next().unwrap(), &[])
         };
@@ -97,6 +103,10 @@ fn limits_reject_growth_but_not_replacement() {
     assert!(put("a", 48..49).unwrap_err().contains("of tenant a"));
     assert!(put("c", 32..33).unwrap_err().contains("of all tenants"));
     assert_eq!(put("a", 0..2), Ok(()));
+
+    assert_eq!(put("edit-locks/a", 0..1), Ok(()), "each namespace has its own quotas");
+    assert!(put("edit-locks/a", 1..2).unwrap_err().contains("edit locks of tenant a"));
+    assert!(put("other/a", 0..1).unwrap_err().contains("unknown namespace"));
 }
 
 #[test]
@@ -109,4 +119,22 @@ fn snapshot_has_records_only_after_a_commit_and_debug_output_never() {
     let restored: ClusterState = serde_json::from_str(&serde_json::to_string(&state).unwrap()).unwrap();
     assert_eq!(restored, state);
     assert_eq!(read(&restored.records, 0, None), "all: a=confidential");
+}
+
+#[test]
+fn released_snapshot_and_log_entry_load_as_notification_state() {
+    let snapshot = r#"{"shop": {"revision": 7, "pruned_revision": 0, "record_bytes": 34, "changelog_bytes": 33,
+        "records": {"a": "1"}, "changelog": {"7": {"commit_id": 1, "keys": ["a"]}}}}"#;
+    let entry = serde_json::json!({"CommitRecords": {
+        "tenant": "shop", "base_revision": 7, "commit_id": 2, "first_revision": 9, "changes": {"b": "2"},
+    }});
+
+    let command: MetadataCommand = serde_json::from_value(entry.clone()).unwrap();
+    assert_eq!(serde_json::to_value(&command).unwrap(), entry, "older members must be able to read it");
+
+    let mut state =
+        ClusterState { records: serde_json::from_str(snapshot).unwrap(), ..ClusterState::default() };
+    state.apply(command);
+    assert_eq!(read(&state.records, 0, None), "all: a=1 b=2");
+    assert_eq!(state.records.bytes(&NOTIFICATIONS), 68);
 }

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{self, CatalogEntry, CatalogQuery};
+use tricord_proxy_engine::edit_lock::{self, Precondition};
 use tricord_proxy_engine::lookup::LookupResult;
 use tricord_proxy_engine::tags::table::{self, TagTable};
 
@@ -13,6 +15,26 @@ impl CorrelationSession<'_> {
     /// Returns all tag tables, sorted by name.
     pub(crate) async fn load_tag_tables(&self) -> Result<Vec<Arc<TagTable>>, Error> {
         table::load_tables(self.engine, &self.context).await
+    }
+
+    /// Runs `edit` while no other request changes the tenant's tables, if the table `name` satisfies
+    /// `precondition`.
+    pub(crate) async fn edit_tag_tables(
+        &self,
+        name: &str,
+        precondition: &Precondition,
+        edit: BoxFuture<'_, Result<(), Error>>,
+    ) -> Result<(), Error> {
+        let checked_edit = async {
+            if *precondition != Precondition::Unconditional {
+                let current = self.load_tag_tables().await?.into_iter().find(|table| table.name == name);
+                let etag = tricord_runtime::blocking(move || current.map(|table| table.etag())).await;
+                edit_lock::check_precondition(precondition, etag)?;
+            }
+            edit.await
+        };
+        edit_lock::run(self.engine, &self.context, table::DOCUMENT_KIND, precondition, Box::pin(checked_edit))
+            .await
     }
 
     pub(crate) async fn store_tag_table(&self, tag_table: &TagTable) -> Result<(), Error> {

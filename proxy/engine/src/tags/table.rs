@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tricord_metadata_client::ETag;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::catalog::{CatalogQuery, ResourceIdentity};
@@ -10,7 +11,8 @@ use crate::documents::{self, Document};
 use crate::engine::Engine;
 use crate::error::Error;
 
-const DOCUMENT_KIND: &str = "tags";
+/// The kind of the documents that store tables.
+pub const DOCUMENT_KIND: &str = "tags";
 /// The first byte of an encoded table.
 const ENCODING_VERSION: u8 = 1;
 /// Estimated memory size of a cell without its text, and of a row without its cells.
@@ -128,6 +130,12 @@ impl TagTable {
     pub fn memory_bytes(&self) -> u64 {
         let cells = self.rows.iter().flat_map(|row| row.key.iter().chain(&row.values));
         (cells.map(|cell| CELL_BYTES + cell.len()).sum::<usize>() + self.rows.len() * ROW_BYTES) as u64
+    }
+
+    /// Returns the entity tag, which takes a pass over all rows.
+    #[must_use]
+    pub fn etag(&self) -> ETag {
+        ETag::from_content(&self.encode())
     }
 
     fn encode(&self) -> Vec<u8> {

@@ -1,4 +1,4 @@
-//! Calls that read and change a tenant's records: opaque strings that the metadata group stores by key.
+//! Calls that read and change the collections of the configuration store, which hold opaque strings by key.
 //!
 //! A caller keeps a copy of the records and its revision. It computes changes from the copy and commits them
 //! with snapshot isolation. Every response has the changes that bring the copy up to date.
@@ -6,11 +6,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tricord_model::Tenant;
+use tokio::sync::watch;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, Metadata};
 
 use super::ClusterHandle;
+use crate::namespaces::RULE_GROUPS;
 
 /// The format level from which all metadata members can store records.
 pub const RECORDS_FORMAT_LEVEL: u32 = 5;
@@ -19,9 +20,13 @@ pub const RECORDS_FORMAT_LEVEL: u32 = 5;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 /// Timeout for a call to one member. It leaves time to find the successor of a paused leader.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
+/// Size at which a batch of imported records ends. Members must replicate it between two Raft heartbeats.
+const IMPORT_BATCH_BYTES: usize = 256 << 10;
+/// Maximum number of records in a batch. Each rule group takes its own Raft log entry.
+const MAX_IMPORT_BATCH_RECORDS: usize = 128;
 
 impl ClusterHandle {
-    /// Returns the changes to a tenant's records after `since_revision`. Returns all records if that revision
+    /// Returns the changes to a collection after `since_revision`. Returns all records if that revision
     /// is 0, too old or unknown.
     ///
     /// A read that is not linearizable may miss recent commits, but never returns an earlier revision of the
@@ -29,15 +34,20 @@ impl ClusterHandle {
     ///
     /// # Errors
     /// The last error if no leader responds within a few seconds.
+    #[tricord_runtime::boxed_future]
     pub async fn read_records(
         &self,
-        tenant: &Tenant,
+        collection: &str,
         since_revision: u64,
         is_linearizable: bool,
     ) -> Result<pb::RecordChanges, Error> {
+        if RULE_GROUPS.contains(collection) {
+            return self.read_rule_records(since_revision, REQUEST_TIMEOUT).await;
+        }
+
         let request = pb::ReadRecordsRequest {
             cluster_id: self.wait_for_cluster_id(REQUEST_TIMEOUT).await?,
-            tenant: tenant.as_str().to_owned(),
+            collection: collection.to_owned(),
             since_revision,
             is_linearizable,
         };
@@ -59,16 +69,17 @@ impl ClusterHandle {
     /// `Limit` if the commit or the records would be too large, `Conflict` while the cluster runs mixed
     /// versions, or the last error if no leader responds within a few seconds. In the last case, the changes
     /// may still be applied.
+    #[tricord_runtime::boxed_future]
     pub async fn commit_records(
         &self,
-        tenant: &Tenant,
+        collection: &str,
         base_revision: u64,
         commit_id: u64,
         changes: Vec<pb::RecordChange>,
     ) -> Result<(bool, pb::RecordChanges), Error> {
         let request = pb::CommitRecordsRequest {
             cluster_id: self.wait_for_cluster_id(REQUEST_TIMEOUT).await?,
-            tenant: tenant.as_str().to_owned(),
+            collection: collection.to_owned(),
             base_revision,
             commit_id,
             changes,
@@ -83,17 +94,87 @@ impl ClusterHandle {
         Ok((response.is_committed, changes))
     }
 
-    /// Returns the tenants that have records.
+    /// Returns a receiver that is notified within about a second of any change to the store.
+    #[must_use]
+    pub fn subscribe_store(&self) -> watch::Receiver<u64> {
+        self.0.store_version.subscribe()
+    }
+
+    /// Lists all collections in `revisions`. If the leader runs an older release, their revisions are 0.
     ///
     /// # Errors
     /// The last error if no leader responds within `timeout`.
-    pub async fn record_tenants(&self, timeout: Duration) -> Result<Vec<Tenant>, Error> {
+    #[tricord_runtime::boxed_future]
+    pub async fn list_collections(&self, timeout: Duration) -> Result<pb::ListRecordTenantsResponse, Error> {
         let request = pb::ListRecordTenantsRequest { cluster_id: self.wait_for_cluster_id(timeout).await? };
         let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move { member.list_record_tenants(request).await }
         };
-        let response = self.call_leader(timeout, rpc).await?;
-        response.tenants.iter().map(|name| Ok(Tenant::new(name)?)).collect()
+        let has_records = self.map().format_level >= RECORDS_FORMAT_LEVEL;
+        let mut listing = if has_records {
+            self.call_leader(timeout, rpc).await?
+        } else {
+            pb::ListRecordTenantsResponse::default()
+        };
+
+        for name in listing.tenants.iter().map(String::as_str).chain([RULE_GROUPS.prefix]) {
+            listing.revisions.entry(name.to_owned()).or_default();
+        }
+        Ok(listing)
+    }
+
+    /// Adds records from a backup or a mirror to a collection. Repeating the call is safe. It replaces rule
+    /// groups, but keeps other existing records, which a user may have changed after an interrupted restore.
+    ///
+    /// # Errors
+    /// The last error if no leader stores a batch within `timeout`.
+    #[tricord_runtime::boxed_future]
+    pub async fn import_collection(
+        &self,
+        collection: &str,
+        records: Vec<pb::RecordChange>,
+        timeout: Duration,
+    ) -> Result<(), Error> {
+        let empty_batch =
+            pb::ImportRecordsRequest { collection: collection.to_owned(), ..Default::default() };
+        let mut batch = empty_batch.clone();
+        let mut batch_bytes = 0;
+
+        for record in records {
+            if batch_bytes >= IMPORT_BATCH_BYTES || batch.records.len() >= MAX_IMPORT_BATCH_RECORDS {
+                self.send_import(batch, timeout).await?;
+                batch = empty_batch.clone();
+                batch_bytes = 0;
+            }
+            batch_bytes += record.key.len() + record.value.as_ref().map_or(0, String::len);
+            batch.records.push(record);
+        }
+
+        // An empty collection is created too, so that it supersedes the outdated mirrors of offline nodes.
+        self.send_import(batch, timeout).await
+    }
+
+    /// Opens the store of a recovered metadata group to clients, after all collections have been imported.
+    ///
+    /// # Errors
+    /// The last error if no leader responds within `timeout`.
+    pub async fn finish_recovery(&self, timeout: Duration) -> Result<(), Error> {
+        self.send_import(pb::ImportRecordsRequest { ends_recovery: true, ..Default::default() }, timeout)
+            .await
+    }
+
+    async fn send_import(
+        &self,
+        mut request: pb::ImportRecordsRequest,
+        timeout: Duration,
+    ) -> Result<(), Error> {
+        request.cluster_id = self.wait_for_cluster_id(timeout).await?;
+        let rpc = |member: Arc<dyn Metadata>| {
+            let request = request.clone();
+            async move { member.import_records(request).await }
+        };
+        self.members()?.call_with_attempt_timeout(timeout, timeout, rpc).await?;
+        Ok(())
     }
 }

@@ -28,15 +28,7 @@ impl ClusterHandle {
     /// The last error if no leader responds within `timeout`.
     pub async fn rule_groups(&self, timeout: Duration) -> Result<Arc<RuleGroups>, Error> {
         let cached = self.0.rules.groups.lock().clone();
-        let request = pb::RuleGroupsRequest {
-            cluster_id: self.wait_for_cluster_id(timeout).await?,
-            revision: cached.revision,
-        };
-        let rpc = |member: Arc<dyn Metadata>| {
-            let request = request.clone();
-            async move { member.rule_groups(request).await }
-        };
-        let response = self.call_leader(timeout, rpc).await?;
+        let response = self.fetch_rule_changes(cached.revision, timeout).await?;
         if response.revision == cached.revision {
             return Ok(cached);
         }
@@ -47,6 +39,41 @@ impl ClusterHandle {
             latest.clone_from(&groups);
         }
         Ok(groups)
+    }
+
+    /// Returns the changes to the rule groups after revision `since` as records.
+    pub(super) async fn read_rule_records(
+        &self,
+        since: u64,
+        timeout: Duration,
+    ) -> Result<pb::RecordChanges, Error> {
+        let response = self.fetch_rule_changes(since, timeout).await?;
+        let removed = response.removed.into_iter().map(|key| (Some(key), None));
+        let changed = response.groups.into_iter().map(|group| (group.key, Some(group.text)));
+
+        let mut records = Vec::new();
+        for (key, value) in removed.chain(changed) {
+            records.push(pb::RecordChange { key: RuleKey::from_proto(key)?.to_record_key(), value });
+        }
+        Ok(pb::RecordChanges {
+            revision: response.revision,
+            is_complete: response.whole || since == 0,
+            records,
+        })
+    }
+
+    async fn fetch_rule_changes(
+        &self,
+        revision: u64,
+        timeout: Duration,
+    ) -> Result<pb::RuleGroupsResponse, Error> {
+        let request =
+            pb::RuleGroupsRequest { cluster_id: self.wait_for_cluster_id(timeout).await?, revision };
+        let rpc = |member: Arc<dyn Metadata>| {
+            let request = request.clone();
+            async move { member.rule_groups(request).await }
+        };
+        self.call_leader(timeout, rpc).await
     }
 
     /// Returns a receiver for the revision of [`ClusterHandle::rule_groups`]. It is notified shortly after a

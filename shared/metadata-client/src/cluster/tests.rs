@@ -152,6 +152,9 @@ impl Metadata for FakeMember {
     ) -> Result<pb::ListRecordTenantsResponse, Error> {
         unsupported()
     }
+    async fn import_records(&self, _: pb::ImportRecordsRequest) -> Result<pb::ImportRecordsResponse, Error> {
+        unsupported()
+    }
     async fn set_restoring(&self, _: pb::SetRestoringRequest) -> Result<pb::SetRestoringResponse, Error> {
         unsupported()
     }

@@ -1,0 +1,87 @@
+//! The namespaces of the configuration store.
+//!
+//! A tenant's records in one namespace form a collection, which has its own revision and quota. Backups,
+//! mirrors and recovery handle every collection by name, so a new namespace needs only an entry in [`ALL`].
+
+use tricord_model::Tenant;
+use tricord_wire::{Error, ErrorKind};
+
+/// A kind of record in the configuration store.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Namespace {
+    /// The start of the collection names, which is a stored format. It ends with a slash unless it is empty.
+    pub prefix: &'static str,
+    /// The name of the contents in error messages.
+    pub description: &'static str,
+    /// Maximum size of a tenant's records. A complete read must fit in one RPC message.
+    pub max_tenant_bytes: usize,
+    /// Maximum size of the records of all tenants. Every Raft snapshot contains all of them.
+    pub max_total_bytes: usize,
+    /// The advice in the error message for an exceeded quota.
+    pub quota_advice: &'static str,
+    /// If set, backups contain only the keys with these prefixes.
+    pub backup_prefixes: Option<&'static [&'static str]>,
+}
+
+/// All namespaces.
+pub const ALL: &[&Namespace] = &[&NOTIFICATIONS, &RULE_GROUPS, &EDIT_LOCKS];
+
+/// Alerts, silences, pages, on-call overrides and the outbox.
+pub const NOTIFICATIONS: Namespace = Namespace {
+    prefix: "",
+    description: "notification state",
+    max_tenant_bytes: 48 << 20,
+    max_total_bytes: 128 << 20,
+    quota_advice: "reduce the number of alerts and silences, and repair receivers that fail",
+    // Restoring old alerts and pending deliveries would send outdated notifications.
+    backup_prefixes: Some(&["silence/", "override/"]),
+};
+
+/// Rule groups. Every ruler needs all of them, so all tenants share one collection, whose name is the prefix.
+/// They are changed with `set_rule_group` instead of commits, because older releases do the same.
+pub const RULE_GROUPS: Namespace = Namespace {
+    prefix: "rule-groups/",
+    description: "rule groups",
+    max_tenant_bytes: 16 << 20,
+    max_total_bytes: 16 << 20,
+    quota_advice: "delete some groups first",
+    backup_prefixes: None,
+};
+
+/// The locks that serialize edits of documents in archives.
+pub const EDIT_LOCKS: Namespace = Namespace {
+    prefix: "edit-locks/",
+    description: "edit locks",
+    max_tenant_bytes: 1 << 20,
+    max_total_bytes: 4 << 20,
+    quota_advice: "retry later",
+    backup_prefixes: None,
+};
+
+impl Namespace {
+    /// Returns the name of the collection with a tenant's records.
+    #[must_use]
+    pub fn collection(&self, tenant: &Tenant) -> String {
+        let owner = if *self == RULE_GROUPS { "" } else { tenant.owner_name() };
+        format!("{}{owner}", self.prefix)
+    }
+
+    /// Returns whether a collection belongs to this namespace.
+    #[must_use]
+    pub fn contains(&self, collection: &str) -> bool {
+        collection.strip_prefix(self.prefix).is_some_and(|tenant| !tenant.contains('/'))
+    }
+
+    /// Splits a collection name into its namespace and its tenant name.
+    ///
+    /// # Errors
+    /// `Invalid` if this version does not have the namespace.
+    pub fn parse_collection(collection: &str) -> Result<(&'static Self, &str), Error> {
+        let Some(namespace) = ALL.iter().copied().find(|namespace| namespace.contains(collection)) else {
+            let message =
+                format!("collection {collection:?} has an unknown namespace; upgrade the metadata members");
+            return Err(Error::new(ErrorKind::Invalid, message));
+        };
+        Ok((namespace, &collection[namespace.prefix.len()..]))
+    }
+}
