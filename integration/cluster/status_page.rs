@@ -1,4 +1,4 @@
-//! The cluster status page and its JSON endpoint: HTTP headers, agreement with `tricord cluster status`, and
+//! The cluster status over HTTP: the redirect to the Status screen, agreement with `tricord cluster status`, and
 //! behavior while the metadata group is unavailable.
 
 use std::time::{Duration, Instant};
@@ -69,30 +69,17 @@ async fn get_as_browser(client: &TestClient, path: &str) -> Result<(u16, String)
 async fn single_process_serves_status_page() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();
-    let page = client.get("/ui/cluster", &[]).await?.success()?;
+    let page = client.get("/ui/status", &[]).await?.success()?;
     ensure!(page.headers["content-type"] == "text/html; charset=utf-8", "{:?}", page.headers);
     ensure!(page.headers["x-content-type-options"] == "nosniff", "{:?}", page.headers);
-    ensure!(page.headers["cache-control"] == "no-cache", "{:?}", page.headers);
+    ensure!(page.headers["cache-control"] == "no-store", "{:?}", page.headers);
     let policy = page.headers["content-security-policy"].to_str()?;
     for directive in ["default-src 'none'", "script-src 'self'", "frame-ancestors 'none'"] {
         ensure!(policy.contains(directive) && !policy.contains("unsafe"), "{policy}");
     }
-    for (file, content_type) in
-        [("cluster.js", "text/javascript"), ("render.js", "text/javascript"), ("cluster.css", "text/css")]
-    {
-        ensure!(page.text().contains(file) || file == "render.js", "the page does not load {file}");
-        let response = client.get(&format!("/ui/{file}"), &[]).await?.success()?;
-        ensure!(
-            response.headers["content-type"].to_str()?.starts_with(content_type),
-            "{file}: {:?}",
-            response.headers
-        );
-        // The ETag keeps a cached file valid until the binary changes.
-        let tag = response.headers["etag"].to_str()?.to_owned();
-        let revalidation =
-            tricord_testkit::http_client_builder().build()?.get(client.url(&format!("/ui/{file}")));
-        let revalidation = revalidation.header("If-None-Match", tag).send().await?;
-        ensure!(revalidation.status() == 304, "{file}: {}", revalidation.status());
+
+    for (path, redirect) in [("/ui/cluster", "status"), ("/ui/cluster/?tenant=a", "../status?tenant=a")] {
+        ensure!(get_as_browser(&client, path).await? == (307, redirect.to_owned()), "{path}");
     }
 
     // Browsers are redirected to the web UI. Other clients get the usual 404.
@@ -179,7 +166,7 @@ async fn status_reports_drains_failures_and_metadata_outage() -> Result<()> {
         Ok(())
     })
     .await?;
-    proxy.get("/ui/cluster", &[]).await?.success()?;
+    proxy.get("/ui/status", &[]).await?.success()?;
     proxy.get("/ui/overview", &[]).await?.success()?;
     // Start both members before waiting, because neither is ready without a quorum.
     cluster.respawn("metadata-1", &[], &[])?;

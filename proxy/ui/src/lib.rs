@@ -4,12 +4,9 @@
 //! page, which every screen serves, and a flat directory of assets. The files contain no data: the browser
 //! calls the query APIs with the user's credentials. All URLs are relative, so the UI works behind a reverse
 //! proxy that strips a path prefix.
-//!
-//! The cluster page needs no bundler, so it is also available in a binary that was built without Node.js.
 
 mod assets;
 mod bundle;
-mod cluster_page;
 mod redirect;
 mod screens;
 #[cfg(test)]
@@ -36,5 +33,4 @@ fn bundle_routes<T: 'static>(bundle: Bundle, not_found: impl Handler<T, ()>) -> 
     screens::routes(bundle)
         .merge(assets::routes(bundle, not_found.clone()))
         .merge(redirect::routes(not_found))
-        .merge(cluster_page::routes())
 }

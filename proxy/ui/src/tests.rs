@@ -68,12 +68,11 @@ async fn every_page_has_a_new_nonce_that_matches_its_policy() {
 }
 
 #[tokio::test]
-async fn build_without_the_ui_serves_instructions_and_the_cluster_page() {
-    let page = send(NO_BUNDLE, "GET", "/ui/overview", &[]).await;
-    assert!(text(&page).contains("install Node.js") && text(&page).contains("href=\"cluster\""));
-    for link in text(&page).split("href=\"").skip(1).filter_map(|rest| rest.split('"').next()) {
-        let response = send(NO_BUNDLE, "GET", &format!("/ui/{link}"), &[]).await;
-        assert_eq!(response.status(), StatusCode::OK, "{link}");
+async fn build_without_the_ui_serves_instructions() {
+    for path in ["/ui/overview", "/ui/status"] {
+        let page = send(NO_BUNDLE, "GET", path, &[]).await;
+        assert!(text(&page).contains("install Node.js"), "{path}");
+        assert!(text(&page).contains("tricord cluster status"), "{path}");
     }
     assert_eq!(assets::third_party_notices(NO_BUNDLE), None);
 }

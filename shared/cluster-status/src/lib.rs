@@ -1,6 +1,6 @@
 //! The human-readable cluster status, derived from the metadata service's status response.
 //!
-//! `tricord cluster status` and the status page both display a [`ClusterView`]. Its serialized form is their
+//! `tricord cluster status` and the web UI both display a [`ClusterView`]. Its serialized form is their
 //! JSON output, so the field names are a public interface.
 //!
 //! The metadata service is the source of truth, and the caller fetches the response from it; this crate does

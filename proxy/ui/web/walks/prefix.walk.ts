@@ -101,9 +101,7 @@ test("the root, navigation and copied links stay below the prefix", () =>
       (await page.evaluate(() => navigator.clipboard.readText())).startsWith(`${base}/ui/trace?`),
     );
     await page.goto(`${base}/ui/cluster`);
-    await page.getByText("everything is in sync").waitFor();
-    await page.getByRole("link", { name: "Open the web UI" }).click();
-    await page.waitForURL(`${base}/ui/overview`);
+    await assertShownAfterReload(page, "status", "Everything is in sync");
   }));
 
 test("the links of an alert open their screens", async () => {

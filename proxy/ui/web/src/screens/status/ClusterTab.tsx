@@ -92,23 +92,21 @@ function Summary({ status }: { status: ClusterStatus }): ReactElement {
 }
 
 function ClusterTables({ status }: { status: ClusterStatus }): ReactElement {
-  const shards = groupShards(status.shards).flatMap((group) => (group.state === "ok" ? [] : group.shards));
+  const shards = groupShards(status.shards).flatMap((group) => group.shards);
   const nodes = listDataNodes(status.nodes);
   const { members, processes } = status;
   return (
     <>
-      {shards.length > 0 && (
-        <Panel title="Unhealthy or moving shards" note={formatCount(shards.length)} isFlush>
-          <DataTable
-            label="Shards"
-            columns={SHARD_COLUMNS}
-            rows={shards}
-            rowKey={({ shard }) => String(shard)}
-            sortParam="shard_sort"
-            maxHeight={SHARDS_HEIGHT}
-          />
-        </Panel>
-      )}
+      <Panel title="Shards" note={formatCount(shards.length)} isFlush>
+        <DataTable
+          label="Shards"
+          columns={SHARD_COLUMNS}
+          rows={shards}
+          rowKey={({ shard }) => String(shard)}
+          sortParam="shard_sort"
+          maxHeight={SHARDS_HEIGHT}
+        />
+      </Panel>
       <Panel title="Data nodes" note={formatCount(nodes.length)} isFlush>
         <DataTable
           label="Data nodes"

@@ -35,24 +35,25 @@ function stateColumn<Row>(width: string, describe: (row: Row) => StateDescriptio
   return { header: "State", width, render };
 }
 
-function describeUnreachable(ageMs: number | null, consequence = ""): StateDescription {
-  const details = [ageMs === null ? "" : `for ${formatElapsed(ageMs)}`, consequence];
+function describeUnreachable(ageMs: number | null, ...notes: string[]): StateDescription {
+  const details = [ageMs === null ? "" : `for ${formatElapsed(ageMs)}`, ...notes];
   return { label: "Unreachable", tone: "error", detail: details.filter(Boolean).join(", ") };
 }
 
 function describeNode(node: ClusterNode): StateDescription {
   const { drain, gone_in_ms: goneInMs } = node;
+  const drainProgress = drain ? `${drain.left} of ${pluralize(drain.of, "replica")} left` : "";
   if (!node.alive) {
     const hasReplicas = node.copies + node.joining + node.waiting > 0;
     return describeUnreachable(
       node.heartbeat_age_ms,
       goneInMs && hasReplicas ? `replaced in ${formatElapsed(goneInMs)}` : "",
+      drainProgress,
     );
   }
   if (!node.draining) return { label: "Up", tone: "ok" };
   if (drain?.left === 0) return { label: "Drained", tone: "ok", detail: "holds no replicas" };
-  const detail = drain ? `${drain.left} of ${pluralize(drain.of, "replica")} left` : undefined;
-  return { label: "Draining", tone: "accent", detail };
+  return { label: "Draining", tone: "accent", detail: drainProgress };
 }
 
 function describeMember({ leader, answers, heard_age_ms }: MetadataMember): StateDescription {
