@@ -3,6 +3,8 @@
 mod limits;
 mod parameters;
 mod row_counts;
+#[cfg(test)]
+mod tests;
 mod tie_breakers;
 
 use std::sync::Arc;

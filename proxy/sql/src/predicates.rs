@@ -170,4 +170,19 @@ mod tests {
         assert_eq!(either("b"), []);
         assert_eq!(like_substrings(r"%100\% o_k\\"), ["100% o", r"k\"]);
     }
+
+    #[test]
+    fn filters_that_other_values_can_pass_do_not_narrow_a_scan() {
+        let filters = [
+            col("a").not_eq(lit("x")),
+            col("a").not_like(lit("%x%")),
+            col("a").ilike(lit("%x%")),
+            col("a").in_list(vec![lit("x")], true),
+            col("a").in_list(vec![lit("x"), col("b")], false),
+            col("t").not_between(lit(1_i64), lit(2_i64)),
+            col("t").gt(lit(5_i64)).or(col("a").eq(lit("x"))),
+        ];
+        assert_eq!(text_conditions(&filters), []);
+        assert_eq!(time_range(&filters, &["t"]), (i64::MIN, i64::MAX));
+    }
 }

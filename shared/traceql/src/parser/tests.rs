@@ -1,12 +1,26 @@
 //! Tests for the TraceQL parser.
 
 use super::*;
+use crate::ast::Expr;
 
 fn parse_and_print(text: &str) -> String {
     match parse(text) {
         Ok(query) => query.to_string(),
         Err(error) => format!("rejected: {error}"),
     }
+}
+
+#[track_caller]
+fn check_rejected(text: &str, expected: &str) {
+    let found = parse_and_print(text);
+    assert!(found.starts_with("rejected") && found.contains(expected), "{text}: {found}");
+}
+
+/// Parses a query that consists of one spanset expression.
+fn parse_spans(text: &str) -> Spans {
+    let Body::Spans(stages) = parse(text).unwrap().body else { panic!("{text} is a metrics query") };
+    let [Stage::Spans(spans)] = stages.as_slice() else { panic!("{text} is a pipeline") };
+    spans.clone()
 }
 
 /// The printed form makes precedence explicit with parentheses and must parse back to the same tree.
@@ -82,8 +96,7 @@ fn errors_report_position_and_cause() {
         ("rate()", "found `rate`"),
     ];
     for (text, expected) in cases {
-        let found = parse_and_print(text);
-        assert!(found.starts_with("rejected") && found.contains(expected), "{text}: {found}");
+        check_rejected(text, expected);
     }
     let deep = |depth: usize| format!("{{ {}true{} }}", "(".repeat(depth), ")".repeat(depth));
     assert!(
@@ -100,4 +113,123 @@ fn parses_standalone_attribute_names() {
     assert_eq!(name(".a b").as_deref(), None);
     assert_eq!(name("span:kind").as_deref(), Some("kind"));
     assert_eq!(name("nothing"), None);
+}
+
+#[test]
+fn literals_have_their_type_and_value() {
+    let cases = [
+        ("9223372036854775807", Value::Int(i64::MAX)),
+        ("maxInt", Value::Int(i64::MAX)),
+        ("minInt", Value::Int(i64::MIN)),
+        ("-.5", Value::Float(-0.5)),
+        ("1e3", Value::Float(1000.0)),
+        ("25E-2", Value::Float(0.25)),
+        ("1m30s", Value::Duration(90_000_000_000)),
+        ("-2µs", Value::Duration(-2000)),
+        (r#""\t\"\\""#, Value::Text("\t\"\\".into())),
+        (r#""\x41\u00e9\U0001F600""#, Value::Text("Aé\u{1f600}".into())),
+        (r#""http://host""#, Value::Text("http://host".into())),
+    ];
+    for (literal, expected) in cases {
+        let spans = parse_spans(&format!("{{ .a = {literal} }}"));
+        let Spans::Filter(Expr::Binary(Op::Equal, _, right)) = &spans else { panic!("{spans}") };
+        assert_eq!(**right, Expr::Value(expected), "{literal}");
+    }
+}
+
+#[test]
+fn every_relation_has_a_negated_and_a_union_operator() {
+    let relations = [
+        (">", Relation::Child),
+        (">>", Relation::Descendant),
+        ("<", Relation::Parent),
+        ("<<", Relation::Ancestor),
+        ("~", Relation::Sibling),
+    ];
+    let results =
+        [("", StructuralResult::Right), ("!", StructuralResult::Not), ("&", StructuralResult::Both)];
+
+    for (symbol, relation) in relations {
+        for (prefix, result) in results {
+            let text = format!("{{ .a }} {prefix}{symbol} {{ .b }}");
+            let spans = parse_spans(&text);
+            let Spans::Binary(op, ..) = &spans else { panic!("{spans}") };
+            assert_eq!(*op, SpansOp::Structure(relation, result), "{text}");
+            assert_eq!(spans.to_string(), text);
+        }
+    }
+}
+
+#[test]
+fn equivalent_spellings_have_the_same_tree() {
+    let cases = [
+        ("{.a>=1&&.b!~`x`}", "{ (.a >= 1) && (.b !~ `x`) }"),
+        ("{ .a - 1 - 2 = 0 }", "{ ((.a - 1) - 2) = 0 }"),
+        ("{ .a / 2 % 3 = 0 }", "{ ((.a / 2) % 3) = 0 }"),
+        ("{ -.a ^ 2 + 1 = 0 }", "{ ((-(.a ^ 2)) + 1) = 0 }"),
+        ("(({ .a })) // comment", "{ .a }"),
+        ("1 - ({} | rate()) * 2 - 3", "(1 - (({} | rate()) * 2)) - 3"),
+        ("{} | rate() > -250ms", "{} | rate() > -0.25"),
+        ("{} | quantile_over_time(.a, .9, .5, .9)", "{} | quantile_over_time(.a, .9, .5)"),
+        ("{} | compare({ .a })", "{} | compare({ .a }, 10)"),
+        ("{} | compare({ .a }, 5, 0, 0)", "{} | compare({ .a }, 5)"),
+    ];
+    for (text, equivalent) in cases {
+        assert_eq!(parse(text).unwrap(), parse(equivalent).unwrap(), "{text}");
+    }
+}
+
+#[test]
+fn invalid_tokens_and_operand_types_are_rejected() {
+    let cases = [
+        ("{ .é = @ }", "character 8: unexpected character '@'"),
+        ("{ .a = 1e999 }", "neither a number nor a duration"),
+        (r#"{ .a = "\ud800" }"#, "character 9: invalid escape sequence"),
+        ("{ !name = `a` }", "`!` requires a boolean operand"),
+        ("{ -name = 1 }", "cannot negate name"),
+        ("{ status > ok }", "`>` is not defined"),
+        ("{ name + `a` = `b` }", "`+` is not defined"),
+        ("{ .a && 1 }", "`&&` is not defined"),
+        ("{ kind = error }", "different types"),
+        ("{ .a =~ .b }", "requires a quoted regular expression"),
+        ("{ resource.service.name = nil }", "never nil"),
+    ];
+    for (text, expected) in cases {
+        check_rejected(text, expected);
+    }
+}
+
+#[test]
+fn invalid_pipelines_are_rejected() {
+    let cases = [
+        ("{} {}", "expected `|` or the end of the query"),
+        ("{} | topk(1)", "expected a stage"),
+        ("{} | select()", "expected an attribute"),
+        ("{} | sum(1) > 1", "does not reference a span attribute"),
+        ("{} | count() =~ 1", "expected a comparison"),
+        ("{} | ({} | rate())", "cannot be used as a pipeline stage"),
+        ("{} && ({} | rate())", "cannot have a metrics expression as its operand"),
+        ("({} | rate()) + {}", "a metrics expression or a number on both sides"),
+        ("{} | rate() | bottomk(0)", "expected a positive integer"),
+        ("{} | compare({}, 0)", "from 1 to 1000"),
+        ("{} | compare({}, 1001)", "from 1 to 1000"),
+        ("{} | compare({}, 5, 1)", "a start and a later end"),
+        ("{} | compare({}, 5, 2, 2)", "a start and a later end"),
+        ("2 * ({} | compare({}))", "cannot be used in arithmetic"),
+    ];
+    for (text, expected) in cases {
+        check_rejected(text, expected);
+    }
+}
+
+#[test]
+fn limits_are_inclusive() {
+    fn check(limit: usize, query: fn(usize) -> String, expected: &str) {
+        assert!(parse(&query(limit)).is_ok(), "{expected}");
+        check_rejected(&query(limit + 1), expected);
+    }
+
+    check(MAX_QUERY_BYTES, |bytes| format!("{{{}}}", " ".repeat(bytes - 2)), "maximum length");
+    check(MAX_NESTING, |depth| format!("{{ {}true }}", "!".repeat(depth)), "levels of nesting");
+    check(MAX_OPERATORS, |stages| format!("{{}}{}", " | coalesce()".repeat(stages)), "operators");
 }
