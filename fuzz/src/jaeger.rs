@@ -4,10 +4,10 @@ use tricord_ingester::decode::jaeger::{decode_datagram, decode_http_body, decode
 
 use crate::target::{FuzzTarget, check_agent_decoder};
 
-const HTTP: &[u8] = include_bytes!("../../ingester/src/decode/jaeger/testdata/http.bin");
-const GRPC: &[u8] = include_bytes!("../../ingester/src/decode/jaeger/testdata/grpc.bin");
-const COMPACT: &[u8] = include_bytes!("../../ingester/src/decode/jaeger/testdata/udp_compact.bin");
-const BINARY: &[u8] = include_bytes!("../../ingester/src/decode/jaeger/testdata/udp_binary.bin");
+const HTTP: &[u8] = include_bytes!("../../ingester/agent-protocols/src/jaeger/testdata/http.bin");
+const GRPC: &[u8] = include_bytes!("../../ingester/agent-protocols/src/jaeger/testdata/grpc.bin");
+const COMPACT: &[u8] = include_bytes!("../../ingester/agent-protocols/src/jaeger/testdata/udp_compact.bin");
+const BINARY: &[u8] = include_bytes!("../../ingester/agent-protocols/src/jaeger/testdata/udp_binary.bin");
 
 pub(crate) const TARGETS: &[FuzzTarget] = &[
     FuzzTarget::new(

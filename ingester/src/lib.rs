@@ -10,8 +10,8 @@
 //! 4. `forward` sends the batches and waits for acknowledgements.
 //!
 //! `receive` calls the other stages, directly or through `ingester`, which holds the shared state. No stage
-//! imports `receive` or `ingester`, and each stage uses only the types of earlier stages. `error` and
-//! `outcome` define the results of all stages.
+//! imports `receive` or `ingester`, and each stage uses only the types of earlier stages. The crate
+//! `tricord_ingest_types` defines the results of all stages.
 //!
 //! `scrape` pulls metrics from targets, and passes them to the same stages.
 //!
@@ -23,7 +23,6 @@
 mod agent_dictionary;
 mod config;
 pub mod decode;
-mod error;
 mod forward;
 mod ha;
 mod in_flight;
@@ -32,7 +31,6 @@ mod label_cache;
 pub mod limits;
 mod log_rules;
 mod metrics;
-mod outcome;
 pub mod receive;
 pub mod route;
 mod scrape;
@@ -45,17 +43,19 @@ mod usage;
 mod utc_offset;
 mod write_rules;
 
+use tricord_ingest_types::{error, outcome};
+
 pub use config::{Config, LimitsConfig, TenantLimits};
 pub use decode::DecodedRequest;
-pub use error::Error;
 pub use ingester::{Ingester, IngesterDeps};
 pub use log_rules::{DryRunRecord, KeySource, LogRules};
-pub use outcome::{Rejections, WriteOutcome, WrittenCounts};
 #[doc(hidden)]
 pub use receive::split_messages;
 pub use receive::{
     ListenAddress, ListenerProtocol, ProtocolListener, grpc_routes, is_write_path, not_found, router,
 };
-pub use scrape::{ScrapeConfig, Scraper, TargetRegistry};
+pub use scrape::Scraper;
 pub use server::{IngesterListeners, run};
+pub use tricord_ingest_types::{Error, Rejections, WriteOutcome, WrittenCounts};
+pub use tricord_scrape_targets::{ScrapeConfig, TargetRegistry};
 pub use utc_offset::UtcOffset;

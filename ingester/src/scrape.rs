@@ -1,24 +1,20 @@
 //! The scraper: discovers the targets of a `prometheus.yml`, scrapes this ingester's share of them, and writes
 //! the samples through the ordinary write path.
 //!
-//! Every scraper discovers all targets, and `membership` decides which ones it owns. A target is scraped at a
-//! fixed offset in its interval, which depends only on its labels, and its samples get that scheduled time. If
-//! two scrapers own a target during a handover, they write the same timestamps and the first write wins.
+//! Every scraper discovers all targets, and [`ScraperMembership`] decides which ones it owns. A target is scraped
+//! at a fixed offset in its interval, which depends only on its labels, and its samples get that scheduled time.
+//! If two scrapers own a target during a handover, they write the same timestamps and the first write wins.
 //!
 //! `pool` keeps one `target_loop` running for each owned target of a job. The loop gets a response from
 //! `fetch`, turns it into shard batches with `convert`, and passes them to `writer`, which retries failed
 //! writes in the background.
 
-mod config;
 mod convert;
 mod fetch;
 mod labeler;
-mod membership;
 mod metrics;
 mod pool;
 mod series_cache;
-mod status;
-mod target;
 mod target_loop;
 mod writer;
 
@@ -30,11 +26,9 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tricord_discovery::DiscoveryManager;
 use tricord_model::Tenant;
 use tricord_runtime::{Metrics, Shutdown};
+use tricord_scrape_targets::{ScrapeConfig, ScraperMembership, TargetOwnership, TargetRegistry};
 
-pub use self::config::ScrapeConfig;
-use self::membership::{ScraperMembership, TargetOwnership};
 use self::pool::ScrapePool;
-pub use self::status::TargetRegistry;
 use self::writer::ScrapeWriter;
 use crate::ingester::Ingester;
 

@@ -11,37 +11,15 @@ mod utf8_repair;
 pub use check::validate_request;
 pub use json::to_protobuf;
 pub use traces::decode as decode_traces;
+pub use tricord_ingest_types::OtlpSignal;
 pub(crate) use utf8_repair::repair_json_utf8;
 pub use utf8_repair::repair_protobuf_utf8;
 
-/// The signal that an OTLP request carries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum OtlpSignal {
-    /// `ExportMetricsServiceRequest`.
-    Metrics,
-    /// `ExportTraceServiceRequest`.
-    Traces,
-    /// `ExportLogsServiceRequest`.
-    Logs,
-}
-
-impl OtlpSignal {
-    /// Returns the signal's name as used in URL paths and metric labels.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Metrics => "metrics",
-            Self::Traces => "traces",
-            Self::Logs => "logs",
-        }
-    }
-
-    fn request_schema(self) -> &'static schema::MessageSchema {
-        match self {
-            Self::Metrics => &schema::METRICS_REQUEST,
-            Self::Traces => &schema::TRACES_REQUEST,
-            Self::Logs => &schema::LOGS_REQUEST,
-        }
+fn request_schema(signal: OtlpSignal) -> &'static schema::MessageSchema {
+    match signal {
+        OtlpSignal::Metrics => &schema::METRICS_REQUEST,
+        OtlpSignal::Traces => &schema::TRACES_REQUEST,
+        OtlpSignal::Logs => &schema::LOGS_REQUEST,
     }
 }
 

@@ -6,6 +6,7 @@ use tricord_model::protobuf::put;
 use tricord_model::{BucketSpan, CounterResetHint, Labels, MetricKind, STALE_NAN, Sample, SampleValue};
 
 use super::*;
+use crate::error::Error;
 
 /// The remote write protobuf messages, as clients define them.
 pub(crate) mod pb {

@@ -4,9 +4,8 @@ use bytes::Bytes;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, StatusCode};
 use tricord_http_client::HttpClient;
+use tricord_scrape_targets::{ScrapeSettings, ScrapeTarget};
 
-use super::config::ScrapeSettings;
-use super::target::ScrapeTarget;
 use crate::config::Config;
 use crate::decode::exposition::ExpositionFormat;
 use crate::error::Error;

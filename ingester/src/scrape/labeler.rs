@@ -4,9 +4,8 @@ use std::sync::Arc;
 
 use tricord_model::{Labels, METRIC_NAME};
 use tricord_relabel::{LabelSet, relabel};
+use tricord_scrape_targets::{ActiveTarget, ScrapeSettings};
 
-use super::config::ScrapeSettings;
-use super::status::ActiveTarget;
 use crate::decode::exposition::{normalize_bucket_bound, parse_series};
 use crate::decode::labels::truncate_for_message;
 

@@ -5,8 +5,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use tricord_runtime::Metrics;
-
-use super::status::ScrapePoolStatus;
+use tricord_scrape_targets::ScrapePoolStatus;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct JobLabel {

@@ -8,12 +8,11 @@ use parking_lot::Mutex;
 use tricord_discovery::{Discovery, DiscoveryManager};
 use tricord_http_client::HttpClient;
 use tricord_relabel::LabelSet;
+use tricord_scrape_targets::{
+    ActiveTarget, ScrapeJob, ScrapePoolStatus, ScrapeTarget, TargetOwnership, build_target,
+};
 use xxhash_rust::xxh3::Xxh3;
 
-use super::config::ScrapeJob;
-use super::membership::TargetOwnership;
-use super::status::{ActiveTarget, ScrapePoolStatus};
-use super::target::{ScrapeTarget, build_target};
 use super::target_loop::{LoopConfig, LoopHandle};
 use super::writer::ScrapeWriter;
 

@@ -7,13 +7,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tricord_http_client::HttpClient;
 use tricord_runtime::now_ms;
+use tricord_scrape_targets::{ActiveTarget, ScrapeReport, ScrapeSettings};
 
-use super::config::ScrapeSettings;
 use super::convert::{Scrape, ScrapeResult};
 use super::fetch::{FetchError, fetch};
 use super::labeler::SeriesLabeler;
 use super::series_cache::SeriesCache;
-use super::status::{ActiveTarget, ScrapeReport};
 use super::writer::ScrapeWriter;
 
 /// Offsets are multiples of this step. Scrapes that start together share timer wakeups and WAL syncs.

@@ -27,7 +27,7 @@ pub(super) const MAX_DEPTH: u32 = 96;
 /// [`Error::Invalid`], naming the malformed message, or [`Error::TooLarge`] if the budget is exhausted.
 pub fn validate_request(signal: OtlpSignal, bytes: &[u8], budget: &mut DecodeBudget) -> Result<(), Error> {
     let is_materialized = signal == OtlpSignal::Metrics;
-    validate_message(signal.request_schema(), bytes, MAX_DEPTH, is_materialized, budget)
+    validate_message(super::request_schema(signal), bytes, MAX_DEPTH, is_materialized, budget)
 }
 
 /// Validates a message that is nested `level` levels deep in its request, and charges its decoded size.

@@ -31,14 +31,14 @@ pub fn to_protobuf(signal: OtlpSignal, json: &[u8]) -> Result<Vec<u8>, Error> {
     // serde_json limits nesting to 128 levels.
     let mut deserializer = serde_json::Deserializer::from_slice(json);
     let stats = ParseStats::default();
-    MessageVisitor { schema: signal.request_schema(), out: &mut out, stats: &stats }
+    MessageVisitor { schema: super::request_schema(signal), out: &mut out, stats: &stats }
         .deserialize(&mut deserializer)
         .map_err(invalid)?;
     deserializer.end().map_err(invalid)?;
 
     match stats.first_unknown_field.take() {
         Some(unknown) if !stats.has_items.get() => {
-            let expected = signal.request_schema().fields.first().map_or("", |field| field.json_name);
+            let expected = super::request_schema(signal).fields.first().map_or("", |field| field.json_name);
             Err(Error::Invalid(format!(
                 "body has unknown field {unknown:?} and nothing to store; expected {expected:?} (send \
                  metrics to /v1/metrics, spans to /v1/traces and logs to /v1/logs)"

@@ -16,7 +16,7 @@ use super::schema::{FieldKind, MessageSchema};
 #[must_use]
 pub fn repair_protobuf_utf8(signal: OtlpSignal, bytes: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(bytes.len() + 64);
-    repair_message(signal.request_schema(), bytes, MAX_DEPTH, &mut out)?.then_some(out)
+    repair_message(super::request_schema(signal), bytes, MAX_DEPTH, &mut out)?.then_some(out)
 }
 
 /// Returns a JSON request with `U+FFFD` in place of invalid UTF-8 and lone surrogates, or `None` if it has

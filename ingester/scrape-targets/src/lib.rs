@@ -1,0 +1,12 @@
+//! Decides what an ingester scrapes: parses scrape jobs, relabels discovered targets, shares them among the
+//! scrapers and reports their state. The ingester runs the scrapes, so no code here runs per sample.
+
+mod config;
+mod membership;
+mod status;
+mod target;
+
+pub use config::{ScrapeConfig, ScrapeJob, ScrapeSettings};
+pub use membership::{ScraperMembership, TargetOwnership};
+pub use status::{ActiveTarget, ScrapePoolStatus, ScrapeReport, TargetRegistry};
+pub use target::{ScrapeTarget, build_target};
