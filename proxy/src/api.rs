@@ -34,9 +34,9 @@ mod traces;
 mod typed_handler;
 
 use axum::Router;
-use tricord_api::{BindEndpoint, routes};
+use tricord_api::routes;
 
-use self::boxed_handler::{boxed, boxed_with_path};
+use self::typed_handler::BindTyped;
 use crate::state::Proxy;
 
 pub use context::{GrafanaOrigin, RequestContext};
@@ -61,15 +61,15 @@ impl Proxy {
     /// to the caller's fallback handler, which can respond with [`not_found`].
     pub fn router(&self, rules: RuleRoutes) -> Router {
         let local_routes = Router::new()
-            .bind(&routes::sql::QUERY, sql::query)
+            .bind_typed(&routes::sql::QUERY, sql::query)
             .merge(correlation::routes())
             .merge(pyroscope::routes());
 
         let router = Router::new()
-            .bind(&routes::signals::EXPORT_LOGS, loki::export)
-            .bind(&routes::signals::TAIL_LOGS, loki::tail_over_http)
-            .bind(&routes::signals::ANALYZE_TRACE, boxed_with_path(analysis::analyze_trace))
-            .bind(&routes::signals::PIN_TRACES, boxed(pin::pin_traces))
+            .bind_typed(&routes::signals::EXPORT_LOGS, loki::export)
+            .bind_typed(&routes::signals::TAIL_LOGS, loki::tail_over_http)
+            .bind_typed(&routes::signals::ANALYZE_TRACE, analysis::analyze_trace)
+            .bind_typed(&routes::signals::PIN_TRACES, pin::pin_traces)
             .merge(prometheus::routes(rules.is_editable))
             .merge(agents::routes())
             .merge(federation::routes())

@@ -27,19 +27,18 @@ mod resource_usage;
 mod sample;
 
 use futures::FutureExt;
-use serde::Serialize;
+use tricord_api::types::causes::{CausesReport, CausesVerdict, SampledPeriod};
+use tricord_api::types::changes::Change;
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 
-use crate::changes::{Change, list_changes};
+use crate::changes::list_changes;
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use loader::{SampleOptions, load_sample};
 use sample::{SampleComparison, TraceSample};
 
-pub use cause::{Cause, CauseKind};
-pub use finding::{Evidence, EvidenceKind};
 /// The length of the default baseline.
 const DEFAULT_BASELINE_MS: i64 = 60 * MINUTE_MS;
 /// The time between the default baseline and the window, because an incident may start before the window.
@@ -67,34 +66,6 @@ pub struct CausesRequest {
     pub baseline: Option<Period>,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
-}
-
-/// Whether any cause has significant evidence.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Verdict {
-    /// The report has at least one cause.
-    Found,
-    /// Nothing changed significantly, or there is too little data.
-    Inconclusive,
-}
-
-/// A period, and the number of its traces that were analyzed.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub struct SampledPeriod {
-    #[serde(flatten)]
-    period: Period,
-    traces: usize,
-}
-
-/// The result of a root cause analysis.
-#[derive(Debug, Serialize)]
-pub struct CausesReport {
-    verdict: Verdict,
-    /// Up to three causes, the most likely first.
-    pub causes: Vec<Cause>,
-    window: SampledPeriod,
-    baseline: SampledPeriod,
 }
 
 /// Ranks the likely causes of a problem in a service.
@@ -157,7 +128,7 @@ pub async fn find_causes(
         })
         .await;
     }
-    let verdict = if causes.is_empty() { Verdict::Inconclusive } else { Verdict::Found };
+    let verdict = if causes.is_empty() { CausesVerdict::Inconclusive } else { CausesVerdict::Found };
     Ok(CausesReport { verdict, causes, window, baseline })
 }
 

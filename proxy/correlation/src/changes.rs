@@ -4,14 +4,13 @@
 //! records that other tools send, and [`detected`] changes are derived from the resource catalog at query time.
 //! [`merge`] combines the reports of one deployment into one entry.
 
-mod change;
 mod detected;
 mod events;
 mod merge;
 mod recorded;
 
 use futures::future::try_join3;
-use serde::Serialize;
+use tricord_api::types::changes::ChangesReport;
 use tricord_model::is_compatible;
 use tricord_proxy_engine::Error;
 
@@ -19,10 +18,10 @@ use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
-pub use change::{Change, ChangeSource};
 pub(crate) use detected::split_image;
 pub(crate) use merge::{MAX_REPORT_DISTANCE_MS, is_same_version};
 pub use recorded::{NewChange, record_change};
+pub use tricord_api::types::changes::Change;
 
 /// Returns the recorded and detected changes of all services in the period, newest first.
 ///
@@ -73,12 +72,6 @@ pub struct ChangesRequest {
     pub period: Period,
     /// The maximum number of changes.
     pub limit: usize,
-}
-
-/// The changes that match a request.
-#[derive(Debug, Serialize)]
-pub struct ChangesReport {
-    changes: Vec<Change>,
 }
 
 /// Returns the newest changes that match a request. A change without a namespace or an environment matches

@@ -14,7 +14,7 @@ mod scoring;
 mod source;
 mod spans;
 
-use serde::Serialize;
+use tricord_api::types::compare::{CompareFinding, CompareReport, ComparedValue, PopulationSummary};
 use tricord_proxy_engine::Error;
 
 use crate::QueryLanguage;
@@ -53,47 +53,6 @@ pub struct CompareRequest {
     pub baseline_period: Option<Period>,
     /// The maximum number of findings.
     pub limit: usize,
-}
-
-/// The result of a comparison.
-#[derive(Debug, Serialize)]
-pub struct CompareReport {
-    language: QueryLanguage,
-    selection: PopulationSummary,
-    baseline: PopulationSummary,
-    /// The attributes that are not reported because the selection filters on them.
-    ignored_attributes: Vec<String>,
-    findings: Vec<Finding>,
-}
-
-#[derive(Debug, Serialize)]
-struct PopulationSummary {
-    query: String,
-    total: u64,
-    #[serde(flatten)]
-    period: Period,
-}
-
-#[derive(Debug, Serialize)]
-struct AttributeValue {
-    attribute: String,
-    value: String,
-}
-
-/// A value that is more frequent in the selection than in the baseline.
-#[derive(Debug, Serialize)]
-struct Finding {
-    #[serde(flatten)]
-    value: AttributeValue,
-    /// The values that occur on exactly the same spans or lines.
-    together_with: Vec<AttributeValue>,
-    score: f64,
-    selection_count: u64,
-    baseline_count: u64,
-    /// The TraceQL condition or the LogQL label filter that selects the value.
-    condition: String,
-    /// The selection, restricted to the value.
-    query: String,
 }
 
 /// Compares a selection with its baseline.
@@ -196,7 +155,7 @@ impl Comparison<'_> {
         &self,
         mut candidates: Vec<Candidate>,
         limit: usize,
-    ) -> Result<Vec<Finding>, Error> {
+    ) -> Result<Vec<CompareFinding>, Error> {
         let (mut findings, mut checks) = (Vec::new(), 0);
         while findings.len() < limit && !candidates.is_empty() {
             let leader = candidates.remove(0);
@@ -221,7 +180,7 @@ impl Comparison<'_> {
             }
             separate.append(&mut candidates);
             candidates = separate;
-            findings.push(Finding {
+            findings.push(CompareFinding {
                 value: describe(&leader),
                 together_with: together.iter().map(describe).collect(),
                 score: leader.score,
@@ -235,6 +194,6 @@ impl Comparison<'_> {
     }
 }
 
-fn describe(candidate: &Candidate) -> AttributeValue {
-    AttributeValue { attribute: candidate.attribute.clone(), value: candidate.value.to_string() }
+fn describe(candidate: &Candidate) -> ComparedValue {
+    ComparedValue { attribute: candidate.attribute.clone(), value: candidate.value.to_string() }
 }

@@ -30,12 +30,12 @@ mod trace_reference;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join, try_join_all, try_join3};
-use serde::Serialize;
+use tricord_api::types::correlate::CorrelateReport;
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
-pub use frames::{FrameLinks, FrameLocation, link_frames};
+pub use frames::{FrameLocation, link_frames};
 pub use trace_reference::{TraceReference, parse_hex_id};
 
 use crate::changes::list_changes;
@@ -45,7 +45,6 @@ use crate::services::{query_request_counters, resolve_edges};
 use crate::session::CorrelationSession;
 use crate::source_links::SourceLinkOverride;
 use calls::CallGraph;
-use events::{RelatedAlert, RelatedChange};
 use groups::ResourceGroup;
 use id_search::IdSearch;
 use neighbor::{Neighbor, NeighborSearch};
@@ -105,16 +104,6 @@ pub struct CorrelateRequest {
     pub source_links: Vec<SourceLinkOverride>,
 }
 
-/// The data that is related to a starting point.
-#[derive(Serialize)]
-pub struct CorrelateReport {
-    window: Period,
-    resources: Vec<ResourceIdentity>,
-    neighbors: Vec<Neighbor>,
-    alerts: Vec<RelatedAlert>,
-    changes: Vec<RelatedChange>,
-}
-
 /// The neighbors of a starting point, and the intermediate results that also select its alerts and changes.
 struct RelatedData {
     entries: Vec<CatalogEntry>,
@@ -161,6 +150,8 @@ pub async fn correlate(
         session.warn(format!("listed only {MAX_RESOURCES} of {} resources", resources.len()));
         resources.truncate(MAX_RESOURCES);
     }
+
+    let neighbors = neighbors.into_iter().map(Neighbor::into_related_query).collect();
     Ok(CorrelateReport { window: period, resources, neighbors, alerts, changes })
 }
 
@@ -229,7 +220,7 @@ async fn find_neighbors(
     }
     let found = try_join_all(searches).await?;
     neighbors.extend(found.into_iter().flatten());
-    neighbors.retain(|neighbor| neighbor.count > 0);
+    neighbors.retain(|neighbor| neighbor.related.count > 0);
     neighbors.sort_by(|a, b| a.sort_key().cmp(&b.sort_key()));
     Ok(neighbors)
 }

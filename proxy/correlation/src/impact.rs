@@ -12,15 +12,14 @@ mod queries;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use tricord_api::types::impact::{AffectedShare, CallerImpact, EndpointImpact, ImpactReport};
 use tricord_model::captures::NOT_CAPTURE_CONDITION;
 use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 
 use crate::period::Period;
-use crate::resource::ServiceId;
+use crate::resource::{ServiceId, ServiceSelectors};
 use crate::session::CorrelationSession;
-use attributes::AttributeImpact;
 use queries::{
     ENTRY_SPAN, ROOT_SPAN, SpanCounter, any_condition, name_condition, roots_with, scope_condition,
     service_condition,
@@ -40,59 +39,6 @@ pub struct ImpactRequest {
     pub failed_only: bool,
     /// The attributes to group requests by, with or without a TraceQL scope.
     pub attributes: Vec<String>,
-}
-
-/// The affected part of a group of requests.
-#[derive(Debug, Serialize)]
-struct AffectedShare {
-    affected: u64,
-    total: u64,
-    /// `affected / total`, or 0 if there are no requests.
-    share: f64,
-    /// The TraceQL search that matches one span for each affected request.
-    query: String,
-}
-
-impl AffectedShare {
-    fn new(affected: u64, total: u64, query: String) -> Self {
-        // The counts come from separate queries, and only one of them may have missed a shard.
-        let total = total.max(affected);
-        Self { affected, total, share: affected as f64 / total.max(1) as f64, query }
-    }
-}
-
-/// The service and name of a root span.
-#[derive(Debug, Serialize)]
-struct EndpointImpact {
-    #[serde(flatten)]
-    service: ServiceId,
-    name: String,
-    #[serde(flatten)]
-    requests: AffectedShare,
-}
-
-/// An upstream service. Its requests are the spans through which calls enter it.
-#[derive(Debug, Serialize)]
-struct CallerImpact {
-    #[serde(flatten)]
-    service: ServiceId,
-    /// Whether any of its spans is the parent of a span of the analyzed service.
-    direct: bool,
-    #[serde(flatten)]
-    requests: AffectedShare,
-}
-
-/// The result of an impact analysis. Each list starts with the row that has the most affected requests.
-#[derive(Debug, Serialize)]
-pub struct ImpactReport {
-    #[serde(flatten)]
-    service: ServiceId,
-    window: Period,
-    /// The requests in the namespaces and environments of the affected endpoints.
-    requests: AffectedShare,
-    endpoints: Vec<EndpointImpact>,
-    callers: Vec<CallerImpact>,
-    attributes: Vec<AttributeImpact>,
 }
 
 /// Counts the requests that depend on a service.

@@ -15,7 +15,6 @@ pub mod changes;
 pub mod compare;
 pub mod correlate;
 pub mod impact;
-mod language;
 mod log_fields;
 mod period;
 mod resource;
@@ -32,7 +31,7 @@ pub mod trace_repair;
 mod union_find;
 pub mod verdict;
 
-pub use language::QueryLanguage;
 pub use period::Period;
 pub use resource::ServiceId;
 pub use session::{CorrelationSession, SessionOutcome};
+pub use tricord_api::types::correlation::QueryLanguage;

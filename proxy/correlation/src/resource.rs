@@ -1,8 +1,6 @@
 //! The identity of a service and of its processes, and the selectors that find their data in each signal.
 
-use std::fmt;
-
-use serde::Serialize;
+pub use tricord_api::types::correlation::ServiceId;
 use tricord_model::{Labels, Signal, SpanRecord, escape_regexp, identity_names, protobuf};
 use tricord_promql::format::quote;
 use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_attributes};
@@ -14,52 +12,21 @@ pub(crate) const ENVIRONMENT_ATTRIBUTES: [&str; 2] =
 /// The field number of `attributes` in an OTLP resource.
 const RESOURCE_ATTRIBUTES: u32 = 1;
 
-/// Identifies a service. Services with equal names in different namespaces or environments are unrelated.
-/// An empty field means that the telemetry or the request does not specify it.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
-pub struct ServiceId {
-    /// `deployment.environment.name`
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub environment: String,
-    /// `service.namespace`
-    #[serde(skip_serializing_if = "String::is_empty")]
-    pub namespace: String,
-    /// `service.name`
-    #[serde(rename = "service")]
-    pub name: String,
+/// Builds the queries that select the data of a service.
+pub(crate) trait ServiceSelectors {
+    /// Returns the TraceQL condition, without braces, for the spans that [`ServiceId::matches`] accepts.
+    fn span_condition(&self) -> String;
+
+    /// Returns the LogQL selector of the service's streams.
+    fn log_selector(&self) -> String;
+
+    /// Returns the LogQL matchers, each preceded by a comma, that exclude other namespaces and environments.
+    /// They accept streams without these labels, because log shippers often do not set them.
+    fn log_scope_matchers(&self) -> String;
 }
 
-impl From<&ResourceIdentity> for ServiceId {
-    fn from(resource: &ResourceIdentity) -> Self {
-        Self {
-            environment: resource.environment.clone(),
-            namespace: resource.namespace.clone(),
-            name: resource.service.clone(),
-        }
-    }
-}
-
-impl fmt::Display for ServiceId {
-    /// Formats the service as `name` or `namespace/name`, like the `job` label of its metrics.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if !self.namespace.is_empty() {
-            write!(f, "{}/", self.namespace)?;
-        }
-        f.write_str(&self.name)
-    }
-}
-
-impl ServiceId {
-    /// Returns whether `other` has this name, and this namespace and environment if they are specified.
-    pub(crate) fn matches(&self, other: &Self) -> bool {
-        let is_compatible = |expected: &str, actual: &str| expected.is_empty() || expected == actual;
-        self.name == other.name
-            && is_compatible(&self.namespace, &other.namespace)
-            && is_compatible(&self.environment, &other.environment)
-    }
-
-    /// Returns the TraceQL condition, without braces, that selects the spans that [`Self::matches`] accepts.
-    pub(crate) fn span_condition(&self) -> String {
+impl ServiceSelectors for ServiceId {
+    fn span_condition(&self) -> String {
         let equals = |attribute: &str, value: &str| format!("resource.{attribute} = {}", quote(value));
         let mut conditions = vec![equals("service.name", &self.name)];
         if !self.namespace.is_empty() {
@@ -72,14 +39,11 @@ impl ServiceId {
         conditions.join(" && ")
     }
 
-    /// Returns the LogQL selector of the service's streams.
-    pub(crate) fn log_selector(&self) -> String {
+    fn log_selector(&self) -> String {
         format!("{{service_name={}{}}}", quote(&self.name), self.log_scope_matchers())
     }
 
-    /// Returns the LogQL matchers, each preceded by a comma, that exclude other namespaces and environments.
-    /// They accept streams without these labels, because log shippers often do not set them.
-    pub(crate) fn log_scope_matchers(&self) -> String {
+    fn log_scope_matchers(&self) -> String {
         let scopes = [
             ("service_namespace", &self.namespace),
             ("deployment_environment_name", &self.environment),

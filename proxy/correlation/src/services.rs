@@ -7,18 +7,20 @@ mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use serde::Serialize;
+pub use tricord_api::types::catalog::ResourceSummary;
+use tricord_api::types::catalog::{
+    ResourceList, ServiceDetails, ServiceList, ServiceSummary, ServiceTraffic, SignalActivity,
+};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
-use crate::period::{Period, serialize_seconds};
+use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 pub(crate) use call_sample::sample_calls;
 pub(crate) use edges::{ServiceEdge, query_request_counters, resolve_edges};
-pub use map::{ServiceMap, build_service_map};
-use traffic::ServiceTraffic;
+pub use map::build_service_map;
 
 /// Selects a part of the catalog.
 #[derive(Clone, Debug)]
@@ -53,103 +55,36 @@ impl CatalogRequest {
     }
 }
 
-/// The signals of some catalog entries, and the times of their first and last data.
-#[derive(Debug, Serialize)]
-pub struct SignalActivity {
-    /// The signals that have data.
-    pub signals: BTreeSet<Signal>,
-    /// The time of the first data, in Unix milliseconds.
-    #[serde(rename = "first_seen", serialize_with = "serialize_seconds")]
-    pub first_seen_ms: i64,
-    /// The time of the last data, in Unix milliseconds.
-    #[serde(rename = "last_seen", serialize_with = "serialize_seconds")]
-    pub last_seen_ms: i64,
-}
-
-impl SignalActivity {
-    fn new(entries: &[&CatalogEntry]) -> Self {
-        Self {
-            signals: entries.iter().map(|entry| entry.signal).collect(),
-            first_seen_ms: entries.iter().map(|entry| entry.first_seen_ms).min().unwrap_or(0),
-            last_seen_ms: entries.iter().map(|entry| entry.last_seen_ms).max().unwrap_or(0),
-        }
+fn summarize_activity(entries: &[&CatalogEntry]) -> SignalActivity {
+    SignalActivity {
+        signals: entries.iter().map(|entry| entry.signal).collect(),
+        first_seen_ms: entries.iter().map(|entry| entry.first_seen_ms).min().unwrap_or(0),
+        last_seen_ms: entries.iter().map(|entry| entry.last_seen_ms).max().unwrap_or(0),
     }
 }
 
-/// A resource and the data that it produced.
-#[derive(Debug, Serialize)]
-pub struct ResourceSummary {
-    /// The process, pod or node.
-    #[serde(flatten)]
-    pub resource: ResourceIdentity,
-    /// The signals and times of its data.
-    #[serde(flatten)]
-    pub activity: SignalActivity,
-}
-
-/// Resources, sorted by environment, namespace, service and instance.
-#[derive(Debug, Serialize)]
-pub struct ResourceList {
-    window: Period,
-    /// The resources that produced data in the window.
-    pub resources: Vec<ResourceSummary>,
-}
-
-#[derive(Debug, Serialize)]
-struct ServiceDetails {
-    #[serde(flatten)]
-    activity: SignalActivity,
-    /// The number of pods, plus the number of instances outside of pods.
-    instances: usize,
-    /// In the order of their first data.
-    versions: Vec<String>,
-    /// Whether some spans are DeepFlow captures, which a query for requests must exclude.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    has_captures: bool,
-    /// Absent if the service has no spans other than captures.
-    #[serde(flatten)]
-    traffic: Option<ServiceTraffic>,
-}
-
-impl ServiceDetails {
-    fn new(entries: &[&CatalogEntry], traffic: Option<ServiceTraffic>) -> Self {
-        let resources = || entries.iter().map(|entry| &entry.resource);
-        let in_pods = || resources().filter(|resource| !resource.pod.is_empty());
-        let pods: HashSet<_> = in_pods().map(|resource| &resource.pod).collect();
-        let mut outside_pods: HashSet<_> = resources().map(|resource| &resource.instance).collect();
-        for resource in in_pods() {
-            outside_pods.remove(&resource.instance);
-        }
-        outside_pods.retain(|instance| !instance.is_empty());
-
-        let mut versions: Vec<(i64, &String)> =
-            entries.iter().map(|entry| (entry.first_seen_ms, &entry.resource.version)).collect();
-        versions.sort_unstable();
-        let mut seen = HashSet::new();
-        versions.retain(|(_, version)| !version.is_empty() && seen.insert(*version));
-        Self {
-            activity: SignalActivity::new(entries),
-            instances: pods.len() + outside_pods.len(),
-            versions: versions.into_iter().map(|(_, version)| version.clone()).collect(),
-            has_captures: entries.iter().any(|entry| entry.is_capture()),
-            traffic,
-        }
+fn summarize_service(entries: &[&CatalogEntry], traffic: Option<ServiceTraffic>) -> ServiceDetails {
+    let resources = || entries.iter().map(|entry| &entry.resource);
+    let in_pods = || resources().filter(|resource| !resource.pod.is_empty());
+    let pods: HashSet<_> = in_pods().map(|resource| &resource.pod).collect();
+    let mut outside_pods: HashSet<_> = resources().map(|resource| &resource.instance).collect();
+    for resource in in_pods() {
+        outside_pods.remove(&resource.instance);
     }
-}
+    outside_pods.retain(|instance| !instance.is_empty());
 
-#[derive(Debug, Serialize)]
-struct ServiceSummary {
-    #[serde(flatten)]
-    service: ServiceId,
-    #[serde(flatten)]
-    details: ServiceDetails,
-}
-
-/// Services, sorted by environment, namespace and name.
-#[derive(Debug, Serialize)]
-pub struct ServiceList {
-    window: Period,
-    services: Vec<ServiceSummary>,
+    let mut versions: Vec<(i64, &String)> =
+        entries.iter().map(|entry| (entry.first_seen_ms, &entry.resource.version)).collect();
+    versions.sort_unstable();
+    let mut seen = HashSet::new();
+    versions.retain(|(_, version)| !version.is_empty() && seen.insert(*version));
+    ServiceDetails {
+        activity: summarize_activity(entries),
+        instances: pods.len() + outside_pods.len(),
+        versions: versions.into_iter().map(|(_, version)| version.clone()).collect(),
+        has_captures: entries.iter().any(|entry| entry.is_capture()),
+        traffic,
+    }
 }
 
 /// Lists the processes, pods and nodes that produced data.
@@ -177,7 +112,7 @@ pub async fn list_resources(
     request.truncate(session, "resources", &mut groups);
     let resources = groups.into_iter().map(|(resource, entries)| ResourceSummary {
         resource: resource.clone(),
-        activity: SignalActivity::new(&entries),
+        activity: summarize_activity(&entries),
     });
     Ok(ResourceList { window: request.window, resources: resources.collect() })
 }
@@ -198,7 +133,7 @@ pub async fn list_services(
     let listed: BTreeSet<ServiceId> = groups.iter().map(|(service, _)| service.clone()).collect();
     let mut traffic = traffic::measure(session, request.window, &entries, &listed).await?;
     let services = groups.into_iter().map(|(service, entries)| {
-        let details = ServiceDetails::new(&entries, traffic.remove(&service));
+        let details = summarize_service(&entries, traffic.remove(&service));
         ServiceSummary { service, details }
     });
     Ok(ServiceList { window: request.window, services: services.collect() })

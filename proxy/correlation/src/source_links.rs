@@ -15,6 +15,7 @@ use std::borrow::Cow;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tricord_api::types::source_links::SourceLink;
 use tricord_model::{Tenant, protobuf};
 use tricord_proxy_engine::Error;
 
@@ -93,17 +94,6 @@ pub fn check_overrides(overrides: &[SourceLinkOverride]) -> Result<(), Error> {
         return Err(Error::BadData(format!("setting source_links, service {service:?}: {problem}")));
     }
     Ok(())
-}
-
-/// A link to a line of source code.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct SourceLink {
-    #[serde(skip_serializing_if = "String::is_empty")]
-    function: String,
-    /// The path of the file, relative to the root of the repository.
-    path: String,
-    line: u32,
-    url: String,
 }
 
 /// Identifies the source code that a process was built from. Empty fields are unknown.

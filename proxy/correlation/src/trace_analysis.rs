@@ -2,8 +2,8 @@
 //! which spans never arrived. The analysis is computed only from the spans, which the API handler loads.
 //!
 //! [`TraceAnalyzer`] arranges the spans in a tree, adds placeholders for lost spans (parents that are
-//! referenced but never arrived) and corrects clock skew. Two reports are built from it: [`TraceAnalysis`]
-//! and [`ServiceCalls`].
+//! referenced but never arrived) and corrects clock skew. [`summarize_trace`] and [`summarize_calls`]
+//! build the reports from it.
 //!
 //! The analysis starts at the main span: the longest root span or, if the trace has none, the longest span
 //! without a known parent. Throughout this module, a `u32` identifies a span by its index in the analyzer's
@@ -36,9 +36,9 @@ use parent_relation::ParentRelation;
 use spans::{AnalyzedSpan, DecodedSpans, StringInterner, TraceLink};
 use tree::SpanTree;
 
-pub use calls::ServiceCalls;
+pub use calls::summarize_calls;
 pub(crate) use profile::{CalledPeer, SpanProfile, TraceProfile};
-pub use report::TraceAnalysis;
+pub use report::summarize_trace;
 pub(crate) use spans::PLACEHOLDER;
 pub use summary::ListLimit;
 

@@ -16,16 +16,18 @@ mod statistics;
 mod subject;
 
 use futures::future::{try_join, try_join_all};
-use serde::Serialize;
+use tricord_api::types::changes::Change;
+use tricord_api::types::verdict::{
+    ComparisonMethod, DeploymentAnalysis, DeploymentVerdict, MeasurementKind, VerdictMeasurement,
+    VerdictReport,
+};
 use tricord_proxy_engine::Error;
 
-use crate::changes::Change;
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 use catalog_cache::CatalogCache;
 use cohort::{Cohort, CohortData, ServiceEntries};
-use measurement::{Measurement, MeasurementKind};
 use statistics::Comparison;
 
 const BASELINE_MS: i64 = 30 * MINUTE_MS;
@@ -46,49 +48,6 @@ pub struct VerdictRequest {
     pub window_ms: i64,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
-}
-
-#[derive(Clone, Copy, Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum DeploymentVerdict {
-    Good,
-    Bad,
-    NotEnoughData,
-}
-
-/// The choice of the control.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum ComparisonMethod {
-    /// The old version, which is still running.
-    Versions,
-    /// The same time on previous days.
-    BeforeAfter,
-}
-
-/// The measurements of a deployment.
-#[derive(Debug, Serialize)]
-struct DeploymentAnalysis {
-    method: ComparisonMethod,
-    window: Period,
-    baseline: Period,
-    /// The number of previous days that have data of the service.
-    control_days: usize,
-    /// Regressions come first.
-    measurements: Vec<Measurement>,
-}
-
-/// The rating of a deployment.
-#[derive(Debug, Serialize)]
-pub struct VerdictReport {
-    verdict: DeploymentVerdict,
-    summary: String,
-    #[serde(flatten)]
-    service: ServiceId,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    change: Option<Change>,
-    #[serde(flatten)]
-    analysis: Option<DeploymentAnalysis>,
 }
 
 /// Rates a deployment. It writes nothing.
@@ -149,7 +108,7 @@ pub async fn rate_deployment(
 }
 
 /// Returns the verdict and its summary. `obstacle` is a reason why the deployment cannot be rated as good.
-fn decide(measurements: &[Measurement], obstacle: Option<String>) -> (DeploymentVerdict, String) {
+fn decide(measurements: &[VerdictMeasurement], obstacle: Option<String>) -> (DeploymentVerdict, String) {
     if let Some(regression) = measurements.iter().find(|measurement| measurement.is_regression()) {
         return (DeploymentVerdict::Bad, regression.description.clone());
     }

@@ -131,6 +131,12 @@ impl From<EvalError> for Error {
     }
 }
 
+impl From<tricord_model::period::InvalidPeriod> for Error {
+    fn from(error: tricord_model::period::InvalidPeriod) -> Self {
+        Self::BadData(error.to_string())
+    }
+}
+
 impl From<tricord_logql::ParseError> for Error {
     fn from(error: tricord_logql::ParseError) -> Self {
         Self::BadData(error.0)

@@ -1,17 +1,16 @@
 //! `GET /api/v1/traces/{id}/analysis`: summarizes a trace so that users do not have to inspect every span.
 
-use axum::extract::{Path, State};
+use tricord_api::types::trace_analysis::{TraceAnalysisParams, TraceAnalysisView};
 use tricord_correlation::trace_analysis::{
-    BYTES_PER_SPAN, ListLimit, MAX_INLINE_SPANS, ServiceCalls, TraceAnalysis, TraceAnalyzer,
+    BYTES_PER_SPAN, ListLimit, MAX_INLINE_SPANS, TraceAnalyzer, summarize_calls, summarize_trace,
 };
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 
-use super::context::RequestContext;
-use super::reply::{ErrorReply, JsonReply, to_json};
+use super::reply::{JsonReply, to_json};
 use super::traces::{TraceLookup, parse_trace_id};
+use super::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::response_body::bytes_writer;
-use crate::state::Proxy;
 
 /// Default number of entries per list.
 const DEFAULT_LIMIT: usize = 100;
@@ -28,8 +27,8 @@ enum AnalysisView {
 }
 
 impl AnalysisView {
-    fn from_request(context: &RequestContext) -> Result<Self, Error> {
-        match context.params.get("view") {
+    fn parse(text: &str) -> Result<Self, Error> {
+        match text {
             "" | "analysis" => Ok(Self::Full),
             "calls" => Ok(Self::Calls),
             other => Err(Error::BadData(format!("invalid view {other:?}: use analysis or calls"))),
@@ -37,8 +36,8 @@ impl AnalysisView {
     }
 }
 
-fn parse_limit(context: &RequestContext) -> Result<usize, Error> {
-    match context.params.count("limit")? {
+fn resolve_limit(limit: Option<u64>) -> Result<usize, Error> {
+    match limit.unwrap_or(0) {
         0 => Ok(DEFAULT_LIMIT),
         limit if limit > MAX_LIMIT => {
             Err(Error::invalid_parameter("limit", format!("must be at most {MAX_LIMIT}")))
@@ -47,16 +46,16 @@ fn parse_limit(context: &RequestContext) -> Result<usize, Error> {
     }
 }
 
-/// Analyzes a trace. `view=calls` returns only the calls between services, and `limit` sets the maximum
-/// length of each list.
 pub(super) async fn analyze_trace(
-    State(proxy): State<Proxy>,
-    Path(id): Path<String>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
+    call: ApiCall,
+    params: TraceAnalysisParams,
+) -> ApiResult<TraceAnalysisView> {
+    let ApiCall { proxy, context, name, .. } = call;
     let query = async {
-        let (id, view, limit) =
-            (parse_trace_id(&id)?, AnalysisView::from_request(&context)?, parse_limit(&context)?);
+        let id = parse_trace_id(&name)?;
+        let view = AnalysisView::parse(&params.view)?;
+        let limit = resolve_limit(params.limit)?;
+
         let TraceLookup { spans, warning, missing, resources, .. } =
             TraceLookup::run(&proxy, &context, id, TraceLookup::not_found).await?;
         let mut analysis_memory = QueryResources::default();
@@ -70,11 +69,13 @@ pub(super) async fn analyze_trace(
             // Hold the memory reservations until the work finishes, even if the client disconnects first.
             let _memory = analysis_memory;
             let (analyzer, limit) = (TraceAnalyzer::new(&spans)?, ListLimit::new(limit));
-            let body = match view {
-                AnalysisView::Full => to_json(&TraceAnalysis::new(&analyzer, &limit, &overrides)?),
-                AnalysisView::Calls => to_json(&ServiceCalls::new(&analyzer, &limit)),
+            let report = match view {
+                AnalysisView::Full => {
+                    TraceAnalysisView::Full(Box::new(summarize_trace(&analyzer, &limit, &overrides)?))
+                }
+                AnalysisView::Calls => TraceAnalysisView::Calls(Box::new(summarize_calls(&analyzer, &limit))),
             };
-            Ok::<_, Error>((body?, limit.has_truncated(), resources))
+            Ok::<_, Error>((to_json(&report)?, limit.has_truncated(), resources))
         };
         let (body, is_truncated, mut resources) = tricord_runtime::blocking_when(is_large, work).await?;
         // The spans have been dropped.
@@ -84,5 +85,5 @@ pub(super) async fn analyze_trace(
             .with_warning(warning);
         reply.with_missing_shards(missing, context.denies_partial())
     };
-    Ok(proxy.observe("trace", query).await?)
+    proxy.observe("trace", query).await.map(TypedReply::from_rendered)
 }

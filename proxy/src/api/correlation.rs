@@ -15,21 +15,22 @@ use axum::Router;
 use tricord_api::{BindEndpoint, routes};
 
 use super::boxed_handler::{boxed, boxed_with_path};
+use super::typed_handler::BindTyped;
 use crate::state::Proxy;
 
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .bind(&routes::correlation::RESOURCES, boxed(catalog::list_resources))
-        .bind(&routes::correlation::SERVICES, boxed(catalog::list_services))
-        .bind(&routes::correlation::SERVICE_MAP, boxed(catalog::build_service_map))
-        .bind(&routes::correlation::CAUSES, boxed(causes::find_causes))
-        .bind(&routes::correlation::COMPARE, boxed(compare::compare))
-        .bind(&routes::correlation::IMPACT, boxed(impact::find_impact))
-        .bind(&routes::correlation::LIST_CHANGES, boxed(changes::list_changes))
+        .bind_typed(&routes::correlation::RESOURCES, catalog::list_resources)
+        .bind_typed(&routes::correlation::SERVICES, catalog::list_services)
+        .bind_typed(&routes::correlation::SERVICE_MAP, catalog::build_service_map)
+        .bind_typed(&routes::correlation::CAUSES, causes::find_causes)
+        .bind_typed(&routes::correlation::COMPARE, compare::compare)
+        .bind_typed(&routes::correlation::IMPACT, impact::find_impact)
+        .bind_typed(&routes::correlation::LIST_CHANGES, changes::list_changes)
         .bind(&routes::correlation::RECORD_CHANGE, changes::record_change)
-        .bind(&routes::correlation::VERDICT, boxed(changes::rate_deployment))
-        .bind(&routes::correlation::CORRELATE, boxed(correlate::correlate))
-        .bind(&routes::correlation::SOURCE_LINKS, boxed(source_links::link_frames))
+        .bind_typed(&routes::correlation::VERDICT, changes::rate_deployment)
+        .bind_typed(&routes::correlation::CORRELATE, correlate::correlate)
+        .bind_typed(&routes::correlation::SOURCE_LINKS, source_links::link_frames)
         .bind(&routes::correlation::LIST_SNAPSHOTS, boxed(snapshots::list))
         .bind(&routes::correlation::CREATE_SNAPSHOT, boxed(snapshots::create))
         .bind(&routes::correlation::GET_SNAPSHOT, boxed_with_path(snapshots::find))

@@ -25,9 +25,12 @@ mod labels;
 mod limits;
 pub mod logs;
 mod matcher;
+mod member_kind;
+pub mod period;
 pub mod protobuf;
 mod regexp;
 mod resource;
+mod resource_identity;
 mod retention;
 mod sample;
 mod sample_codec;
@@ -54,11 +57,13 @@ pub use labels::{Labels, LabelsBuilder, METRIC_NAME};
 pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
 pub use matcher::{MatchOp, Matcher};
+pub use member_kind::MemberKind;
 pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
 pub use resource::{
     RECORDED_METRICS, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL,
     agreed_value, identity_names, is_compatible, is_identity_name, series_identity,
 };
+pub use resource_identity::ResourceIdentity;
 pub use retention::{ExpiredLogs, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings};
 pub use sample::{
     Exemplar, MetricKind, MetricMetadata, STALE_NAN, Sample, SampleValue, SeriesPoints, is_stale,

@@ -4,6 +4,7 @@
 //! The resource catalog stores these labels with the data. A name that is added here is therefore missing
 //! from the records of existing data.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::METRIC_NAME;
@@ -21,7 +22,7 @@ pub const RECORDED_METRICS: [&str; 4] =
 pub const VERSION_LABEL: &str = "version";
 
 /// A kind of telemetry data.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Signal {
     /// Metric samples.

@@ -70,8 +70,8 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         tenants: &[Tenant],
         range_ms: Range<i64>,
     ) -> Result<Vec<ServiceChange>, BackendError> {
-        let period =
-            Period::new("period of an alert", range_ms.start, range_ms.end).map_err(classify_error)?;
+        let period = Period::new("period of an alert", range_ms.start, range_ms.end)
+            .map_err(|error| classify_error(error.into()))?;
         let mut all = Vec::new();
         for tenant in tenants {
             let found = changes::list_changes(&self.session(tenant), period).await.map_err(classify_error)?;
@@ -91,8 +91,8 @@ impl CorrelationBackend for ProxyCorrelationBackend {
         service: &ServiceId,
         now_ms: i64,
     ) -> Result<Option<RankedCause>, BackendError> {
-        let window =
-            Period::new("window", now_ms.saturating_sub(WINDOW_MS), now_ms).map_err(classify_error)?;
+        let window = Period::new("window", now_ms.saturating_sub(WINDOW_MS), now_ms)
+            .map_err(|error| classify_error(error.into()))?;
         let request = CausesRequest { service: to_correlation_id(service), window, baseline: None, now_ms };
         let mut causes = Vec::new();
         for tenant in tenants {

@@ -127,7 +127,8 @@ fn snapshot_request(
         services: services.iter().map(|service| service.name.clone()).collect(),
         namespace: shared(|service| &service.namespace),
         environment: shared(|service| &service.environment),
-        period: Period::new("time range", range_ms.start.max(0), range_ms.end).map_err(to_error)?,
+        period: Period::new("time range", range_ms.start.max(0), range_ms.end)
+            .map_err(|error| to_error(error.into()))?,
     })
 }
 

@@ -15,7 +15,7 @@ use tricord_proxy_engine::catalog::ResourceIdentity;
 use tricord_proxy_engine::tags::table::TagTable;
 
 use crate::period::{MINUTE_MS, Period};
-use crate::resource::{ServiceId, any_of};
+use crate::resource::{ServiceId, ServiceSelectors, any_of};
 use crate::session::CorrelationSession;
 /// How far before the alert to search for traces and logs.
 const LOOKBACK_MS: i64 = 10 * MINUTE_MS;
@@ -86,7 +86,7 @@ pub async fn find_hints(session: &CorrelationSession<'_>, request: &HintRequest)
     let range_ms = time_ms.saturating_sub(LOOKBACK_MS)..time_ms.saturating_add(MINUTE_MS);
     let period = match Period::new("period of an alert", range_ms.start, range_ms.end) {
         Ok(period) => period,
-        Err(error) => return AlertHints { errors: vec![error], ..AlertHints::default() },
+        Err(error) => return AlertHints { errors: vec![error.into()], ..AlertHints::default() },
     };
     let [failed_query, newest_query] = [" && status = error", ""].map(|filter| trace_query(selector, filter));
     let (log_query, target_query) = (error_log_query(selector), target_info_query(selector));

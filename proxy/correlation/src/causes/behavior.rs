@@ -4,13 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_promql::format::quote;
 
-use super::finding::{Evidence, EvidenceKind, Finding, format_proportion};
+use super::finding::{Finding, format_proportion};
 use super::phrases::phrase_filter;
 use super::sample::{EventId, Observation, OperationKey, SampleComparison, SpanEvent};
 use crate::QueryLanguage;
 use crate::log_fields::level_filter;
+use crate::resource::ServiceSelectors;
 use crate::significance::{Proportion, fisher_surprise};
 
 /// The surprise at which a change is significant.
@@ -154,7 +156,7 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
         format_proportion(change.window),
         format_proportion(change.baseline)
     );
-    let evidence = Evidence { kind, description, language, query, period: sample.period };
+    let evidence = CauseEvidence { kind, description, language, query, period: sample.period };
     let score = change.surprise / SIGNIFICANT_SURPRISE;
     Some(match event {
         SpanEvent::Callee(callee) => Finding::new(callee.clone(), score, evidence),

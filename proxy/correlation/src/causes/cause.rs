@@ -2,62 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
+use tricord_api::types::causes::{Cause, CauseEvidence, CauseKind, EvidenceKind};
+use tricord_api::types::changes::Change;
 use tricord_model::format_timestamp;
 use tricord_promql::format::quote;
 
-use super::finding::{Evidence, EvidenceKind, Finding};
+use super::finding::Finding;
 use super::sample::SampleComparison;
 use crate::QueryLanguage;
-use crate::changes::Change;
-use crate::resource::{ResourceId, ServiceId};
+use crate::resource::{ResourceId, ServiceSelectors};
 
 /// The share of a finding's requests that must have a property for the finding to be attributed to it.
 pub(super) const DOMINANT_SHARE: f64 = 0.8;
 /// Independent support, such as a change or high resource usage, multiplies a significant score by this factor.
 pub(super) const CORROBORATION_FACTOR: f64 = 1.5;
-
-/// The most specific suspect that the evidence supports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum CauseKind {
-    /// The service as a whole.
-    Service,
-    /// One of several instances of the service.
-    Instance,
-    /// A node on which several services are affected.
-    Node,
-    /// The calls to the service, or its calls to a system without spans.
-    Call,
-    /// A deployment or another change of the service.
-    Change,
-}
-
-/// A suspect, with the evidence against it.
-#[derive(Clone, Debug, Serialize)]
-pub struct Cause {
-    pub(super) kind: CauseKind,
-    /// The suspected service. For a node, it is the service with the strongest evidence.
-    #[serde(flatten)]
-    pub service: ServiceId,
-    /// The system without spans, such as a database, if the service's calls to it are the problem.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) peer: Option<String>,
-    /// The instance, node and version on which most affected requests ran. Each is omitted if there is none.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) instance: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) node: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) version: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) change: Option<Change>,
-    /// The strength of the evidence, at least 1.
-    pub score: f64,
-    /// One sentence that describes the strongest evidence.
-    pub summary: String,
-    pub(super) evidence: Vec<Evidence>,
-}
 
 pub(super) fn round_score(score: f64) -> f64 {
     (score * 100.0).round() / 100.0
@@ -89,7 +47,7 @@ pub(super) fn build_cause(
     }
     let mut kinds = BTreeSet::new();
     let all = [strongest].into_iter().chain(findings.iter().map(|(finding, _)| finding));
-    let mut evidence: Vec<Evidence> = all
+    let mut evidence: Vec<CauseEvidence> = all
         .map(|finding| &finding.evidence)
         .filter(|evidence| kinds.insert(evidence.kind))
         .cloned()
@@ -151,22 +109,22 @@ fn can_explain(change: &Change, finding: &Finding, version: Option<&str>) -> boo
         && (change.version.is_empty() || !is_versioned || version == Some(&change.version))
 }
 
-fn describe_change(change: &Change) -> Evidence {
+fn describe_change(change: &Change) -> CauseEvidence {
     let (language, query, period) = change.evidence_query();
     let subject = match change.version.as_str() {
         "" => change.service.to_string(),
         version => format!("{} {version}", change.service),
     };
     let description = format!("{} of {subject} at {}", change.kind, format_timestamp(change.time_ms));
-    Evidence { kind: EvidenceKind::Change, description, language, query, period }
+    CauseEvidence { kind: EvidenceKind::Change, description, language, query, period }
 }
 
 /// Returns evidence if the service ran in the baseline, but never with `version`.
-fn detect_new_version(finding: &Finding, version: &str, samples: &SampleComparison) -> Option<Evidence> {
+fn detect_new_version(finding: &Finding, version: &str, samples: &SampleComparison) -> Option<CauseEvidence> {
     let service = &finding.service;
     let previous: BTreeSet<&str> =
         samples.baseline.processes(service).map(|resource| resource.version.as_str()).collect();
-    (!previous.is_empty() && !previous.contains(version)).then(|| Evidence {
+    (!previous.is_empty() && !previous.contains(version)).then(|| CauseEvidence {
         kind: EvidenceKind::NewVersion,
         description: format!("{service} runs the new version {version}"),
         language: QueryLanguage::Traceql,

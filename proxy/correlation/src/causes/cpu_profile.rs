@@ -7,12 +7,13 @@ use std::collections::HashMap;
 
 use futures::future::try_join;
 use futures::{StreamExt, TryStreamExt, stream};
+use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_model::{Matcher, Signal};
 use tricord_profile::{FunctionTotals, MergedProfile};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
-use super::finding::{Evidence, EvidenceKind, Finding};
+use super::finding::Finding;
 use super::resource_usage::MAX_SCORE;
 use super::sample::SampleComparison;
 use crate::QueryLanguage;
@@ -186,7 +187,7 @@ async fn compare(
         // Moves the memory reservations into the closure too.
         let ((current, _current_memory), (previous, _previous_memory)) = (current, previous);
         let growth = find_regression(&current, &previous)?;
-        let evidence = Evidence {
+        let evidence = CauseEvidence {
             kind: EvidenceKind::CpuProfile,
             description: growth.describe(&service),
             language: QueryLanguage::Pyroscope,

@@ -3,15 +3,16 @@
 
 use std::collections::BTreeMap;
 
+use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_proxy_engine::Error;
 
-use super::finding::{Evidence, EvidenceKind, Finding, format_proportion, rate_increase_score};
+use super::finding::{Finding, format_proportion, rate_increase_score};
 use super::sample::SampleComparison;
 use crate::QueryLanguage;
 use crate::log_fields::{ERROR_LEVELS, level_filter};
 use crate::period::Period;
-use crate::resource::{ServiceId, any_of};
+use crate::resource::{ServiceId, ServiceSelectors, any_of};
 use crate::session::CorrelationSession;
 use crate::significance::Proportion;
 
@@ -62,7 +63,7 @@ pub(super) async fn detect(
             let (Some(&now), Some(&before)) = (window.get(&service.name), baseline.get(&service.name)) else {
                 continue;
             };
-            let evidence = Evidence {
+            let evidence = CauseEvidence {
                 kind: EvidenceKind::ErrorLogs,
                 description: format!(
                     "{} log lines of {service} are errors, compared with {} in the baseline",

@@ -3,15 +3,16 @@
 
 use std::collections::BTreeSet;
 
+use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
 
-use super::finding::{Evidence, EvidenceKind, Finding, format_proportion, rate_increase_score};
+use super::finding::{Finding, format_proportion, rate_increase_score};
 use super::loader::{SampleOptions, load_sample};
 use super::sample::{Observation, OperationKey, SampleComparison, SpanEvent, TraceSample, event_id};
 use crate::QueryLanguage;
 use crate::period::Period;
-use crate::resource::ServiceId;
+use crate::resource::{ServiceId, ServiceSelectors};
 use crate::session::CorrelationSession;
 use crate::significance::Proportion;
 
@@ -86,7 +87,7 @@ pub(super) async fn detect(
         let now = Proportion { hits: traces.hits, total: traces.hits / share };
         let before =
             Proportion { hits: baseline.spans.hits * baseline_traces.smoothed_share(), ..baseline.spans };
-        let evidence = Evidence {
+        let evidence = CauseEvidence {
             kind: EvidenceKind::Errors,
             description: format!(
                 "{key} fails first in {} failed requests; {:.2}% of the spans of {service} fail because of \

@@ -4,63 +4,16 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
-use serde::Serialize;
+use tricord_api::types::causes::CauseEvidence;
 use tricord_model::TraceId;
 use tricord_promql::format::quote;
 
 use super::sample::{Observation, OperationKey, TraceSample};
-use crate::QueryLanguage;
 use crate::period::Period;
-use crate::resource::{ResourceId, ServiceId};
+use crate::resource::{ResourceId, ServiceId, ServiceSelectors};
 use crate::significance::{Proportion, binomial_surprise};
 
 const MAX_SINGLE_SLICE_SCORE: f64 = 0.9;
-
-/// What a piece of evidence shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum EvidenceKind {
-    /// Spans fail, and no failure further downstream explains it.
-    Errors,
-    /// Spans take longer without waiting for a child.
-    SelfTime,
-    /// Calls spend longer between the client span and the server span.
-    CallGap,
-    /// Calls to a system that sends no spans take longer.
-    ExternalCall,
-    /// Calls no longer reach a service.
-    Silence,
-    /// An operation has a child span that it did not have before.
-    NewSpan,
-    /// An operation lacks a child span that it always had.
-    MissingSpan,
-    /// An operation logs a line that it did not log before.
-    NewLog,
-    /// An operation no longer logs a line that it always logged.
-    MissingLog,
-    /// A larger share of the service's log lines are errors.
-    ErrorLogs,
-    /// CPU usage, memory usage or restarts rose.
-    ResourceUsage,
-    /// A function uses more CPU, and a larger share of the service's CPU time.
-    CpuProfile,
-    /// The affected requests ran on a version that the baseline does not have.
-    NewVersion,
-    /// A deployment or another change of the service precedes the problem.
-    Change,
-}
-
-/// An observation about a cause, with a query that returns the underlying data.
-#[derive(Clone, Debug, Serialize)]
-pub struct Evidence {
-    pub(super) kind: EvidenceKind,
-    /// The observation as a sentence.
-    pub(super) description: String,
-    pub(super) language: QueryLanguage,
-    pub(super) query: String,
-    #[serde(flatten)]
-    pub(super) period: Period,
-}
 
 /// A change that a detector attributes to a service.
 #[derive(Clone, Debug)]
@@ -71,7 +24,7 @@ pub(super) struct Finding {
     pub(super) peer: Option<Arc<str>>,
     /// The strength of the finding. It is significant from 1.
     pub(super) score: f64,
-    pub(super) evidence: Evidence,
+    pub(super) evidence: CauseEvidence,
     /// The service's process in each affected request, where it is known.
     pub(super) resources: Vec<Arc<ResourceId>>,
     /// The affected traces, and when in each trace the affected span ended.
@@ -82,7 +35,7 @@ pub(super) struct Finding {
 
 impl Finding {
     /// Creates a finding that is not based on sampled traces.
-    pub(super) fn new(service: ServiceId, score: f64, evidence: Evidence) -> Self {
+    pub(super) fn new(service: ServiceId, score: f64, evidence: CauseEvidence) -> Self {
         Self {
             service,
             peer: None,
@@ -100,7 +53,7 @@ impl Finding {
         key: &OperationKey,
         baseline: &TraceSample,
         score: f64,
-        evidence: Evidence,
+        evidence: CauseEvidence,
     ) -> Self {
         let observations = baseline.operations.get(key).into_iter().flatten();
         let mut callees: BTreeSet<&ServiceId> =

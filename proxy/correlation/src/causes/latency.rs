@@ -3,10 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::finding::{Evidence, EvidenceKind, Finding, format_latency, format_proportion};
+use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+
+use super::finding::{Finding, format_latency, format_proportion};
 use super::sample::{Observation, OperationKey, SampleComparison, TraceSample};
 use crate::QueryLanguage;
-use crate::resource::ServiceId;
+use crate::resource::{ServiceId, ServiceSelectors};
 use crate::significance::{Proportion, binomial_surprise};
 
 /// The surprise at which a slowdown is significant. It is high because slow requests come in bursts, for
@@ -106,7 +108,7 @@ fn detect_slow_operation(
         Some(_) => (EvidenceKind::ExternalCall, format!("{key} takes {}", slowdown.describe())),
     };
     let query = format!("{{ {} && {} }}", key.span_condition(), slowdown.condition());
-    let evidence = Evidence {
+    let evidence = CauseEvidence {
         kind,
         description,
         language: QueryLanguage::Traceql,
@@ -155,7 +157,7 @@ fn detect_slow_calls(samples: &SampleComparison, min_increase_ns: i64) -> Vec<Fi
         let is_caller_slow = slow_count >= 2 && slow_count * 2 >= callee_count;
         for (callee, slowdown) in slowdowns {
             let (client, server) = (caller.span_condition(), callee.span_condition());
-            let evidence = Evidence {
+            let evidence = CauseEvidence {
                 kind: EvidenceKind::CallGap,
                 description: format!(
                     "calls from {caller} to {callee} are in transit for {}",

@@ -10,7 +10,7 @@ use tricord_proxy_engine::resources::QueryResources;
 
 use super::sample::{SampledTrace, TraceSample};
 use crate::period::{NANOS_PER_MS, Period};
-use crate::resource::{ServiceId, any_of};
+use crate::resource::{ServiceId, ServiceSelectors, any_of};
 use crate::session::CorrelationSession;
 use crate::trace_analysis::{self, TraceAnalyzer, TraceProfile};
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use super::cause::{CORROBORATION_FACTOR, Cause, CauseKind, round_score};
+use tricord_api::types::causes::{Cause, CauseKind};
+
+use super::cause::{CORROBORATION_FACTOR, round_score};
 use super::sample::TraceSample;
 
 /// The most services whose evidence a node's cause lists.

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, HashMap};
 
+use tricord_api::types::causes::{Cause, EvidenceKind};
+use tricord_api::types::changes::Change;
 use tricord_model::TraceId;
 
-use super::cause::{Cause, DOMINANT_SHARE, build_cause};
-use super::finding::{EvidenceKind, Finding};
+use super::cause::{DOMINANT_SHARE, build_cause};
+use super::finding::Finding;
 use super::node::combine_by_node;
 use super::sample::SampleComparison;
-use crate::changes::Change;
 use crate::resource::ServiceId;
 
 const MAX_CAUSES: usize = 3;

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_model::{Labels, METRIC_NAME, Signal, series_identity};
 use tricord_promql::format::quote;
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector};
 
-use super::finding::{Evidence, EvidenceKind, Finding};
+use super::finding::Finding;
 use super::sample::SampleComparison;
 use crate::QueryLanguage;
 use crate::period::Period;
@@ -146,7 +147,7 @@ fn detect_rise(usage: &Usage, baseline_max: f64, window: Period) -> Option<Findi
         true => ("grows steadily to", MAX_SCORE),
         false => ("reaches", (high.len() as f64 / SIGNIFICANT_POINTS).min(MAX_SCORE)),
     };
-    let evidence = Evidence {
+    let evidence = CauseEvidence {
         kind: EvidenceKind::ResourceUsage,
         description: format!("{subject} of {} ({}) {verb} {rise}", process.service, process.instance),
         language: QueryLanguage::Promql,

@@ -5,11 +5,11 @@
 
 use std::collections::BTreeMap;
 
+use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, ROLLBACK};
 use tricord_model::Signal;
 use tricord_promql::format::quote;
 use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
-use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, ROLLBACK};
 use crate::QueryLanguage;
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
 use tricord_logql::metric::MetricSeries;
 use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 
-use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
 use crate::QueryLanguage;
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use tricord_api::types::changes::{Change, ChangeSource, ROLLBACK};
 use tricord_model::is_compatible;
 
-use super::change::{Change, ChangeSource, ROLLBACK};
 use crate::period::MINUTE_MS;
 
 /// Reports of one deployment are at most this far apart. A pipeline reports it before or after the rollout.

@@ -1,6 +1,7 @@
 //! Changes that users record through the API. Each is a log record of the tenant, in a stream that has the
 //! service's labels and `tricord_event="change"`. The line is the description.
 
+use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
 use tricord_fragment::log::LineLabels;
 use tricord_model::Labels;
 use tricord_model::logs::DETECTED_LEVEL;
@@ -8,7 +9,6 @@ use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::write::LogRecord;
 
-use super::change::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
 use crate::QueryLanguage;
 use crate::period::{MINUTE_MS, NANOS_PER_MS, Period};
 use crate::resource::ServiceId;

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use tricord_api::types::correlate::Relation;
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::build_selectors;
 
-use super::neighbor::Relation;
 use super::scope::EnvironmentScope;
 use crate::period::Period;
 use crate::resource::ServiceId;

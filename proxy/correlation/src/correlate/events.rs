@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use tricord_api::types::changes::Change;
+use tricord_api::types::correlate::{RelatedAlert, RelatedChange, Relation};
 use tricord_model::Labels;
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
@@ -11,9 +12,7 @@ use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, find_resourc
 
 use super::calls::CallGraph;
 use super::groups::ResourceGroup;
-use super::neighbor::Relation;
 use super::scope::EnvironmentScope;
-use crate::changes::Change;
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
@@ -23,22 +22,6 @@ const MAX_CHECKED_ALERTS: usize = 500;
 const MAX_CHANGES: usize = 50;
 /// The call path ends this many calls away from the starting point.
 const MAX_DISTANCE: usize = 10;
-
-#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub(super) struct RelatedAlert {
-    relation: Relation,
-    target: String,
-    labels: Labels,
-}
-
-#[derive(Serialize)]
-pub(super) struct RelatedChange {
-    relation: Relation,
-    /// The number of calls between the changed service and the starting point.
-    distance: usize,
-    #[serde(flatten)]
-    change: Change,
-}
 
 /// Returns the sorted labels of the alerts that fired in `period`. They are read from the `ALERTS` series, which
 /// every proxy can query and which covers the past.

@@ -1,6 +1,6 @@
 //! Example metrics, log lines and spans.
 
-use serde::Serialize;
+use tricord_api::types::correlate::{ExampleRecord, RelatedExample};
 use tricord_fragment::log::{LineLabels, LogLine};
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::{Labels, Signal, SpanRecord, protobuf};
@@ -10,7 +10,7 @@ use super::trace_reference::find_trace_reference;
 use crate::log_fields::LogFields;
 use crate::period::NANOS_PER_MS;
 use crate::resource::resource_labels;
-use crate::source_links::{CodeLocations, SourceLink};
+use crate::source_links::CodeLocations;
 
 /// Log lines and status messages are truncated to this many characters.
 const MAX_TEXT_CHARS: usize = 2_000;
@@ -22,50 +22,18 @@ const STATUS_MESSAGE: u32 = 2;
 const STATUS_CODE: u32 = 3;
 const STATUS_CODE_ERROR: u64 = 2;
 
-/// An example of a neighbor's data.
-#[derive(Debug, Serialize)]
+/// An example, with the data from which its source links are built.
+#[derive(Debug)]
 pub(super) struct Example {
-    #[serde(flatten)]
-    record: ExampleRecord,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) source_links: Vec<SourceLink>,
+    pub(super) reported: RelatedExample,
     /// The identity that the record itself specifies.
-    #[serde(skip)]
     pub(super) resource: ResourceIdentity,
-    #[serde(skip)]
     pub(super) locations: CodeLocations,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(untagged)]
-enum ExampleRecord {
-    Metric {
-        name: String,
-    },
-    Line {
-        time: f64,
-        service: String,
-        level: String,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        trace_id: Option<String>,
-        line: String,
-    },
-    Span {
-        time: f64,
-        service: String,
-        name: String,
-        trace_id: String,
-        span_id: String,
-        duration_ms: f64,
-        /// The status message of a failed span, which may be empty.
-        #[serde(skip_serializing_if = "Option::is_none")]
-        error: Option<String>,
-    },
 }
 
 impl Example {
     fn new(record: ExampleRecord, resource: ResourceIdentity, locations: CodeLocations) -> Self {
-        Self { record, source_links: Vec::new(), resource, locations }
+        Self { reported: RelatedExample { record, source_links: Vec::new() }, resource, locations }
     }
 
     pub(super) fn from_metric(name: &str) -> Self {

@@ -1,6 +1,6 @@
 //! Links the functions of a profile to their source code.
 
-use serde::Serialize;
+use tricord_api::types::source_links::{FrameLink, FrameLinks};
 use tricord_model::{MatchOp, Signal};
 use tricord_profile::SERVICE_LABEL;
 use tricord_proxy_engine::Error;
@@ -10,7 +10,7 @@ use tricord_proxy_engine::profiles::parse_query;
 use super::origin::complete_origin;
 use crate::period::Period;
 use crate::session::CorrelationSession;
-use crate::source_links::{CodeLocations, SourceLink, SourceLinkOverride, SourceOrigin};
+use crate::source_links::{CodeLocations, SourceLinkOverride, SourceOrigin};
 
 /// A function and one of its lines, as a profile records them.
 #[derive(Clone, Copy, Debug)]
@@ -21,20 +21,6 @@ pub struct FrameLocation<'a> {
     pub file: &'a str,
     /// The line, or 0 if it is unknown.
     pub line: u32,
-}
-
-/// The links of the frames that belong to the application's repository.
-#[derive(Debug, Default, Serialize)]
-pub struct FrameLinks {
-    links: Vec<FrameLink>,
-}
-
-#[derive(Debug, Serialize)]
-struct FrameLink {
-    /// The path in the profile, by which the client finds the link of a frame.
-    file: String,
-    #[serde(flatten)]
-    link: SourceLink,
 }
 
 /// Links `frames` to the revision that produced the newest profile of `query` in `period`.

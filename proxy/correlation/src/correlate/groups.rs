@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use tricord_api::types::correlate::Relation;
 use tricord_model::{Matcher, Signal, agreed_value, is_compatible};
 use tricord_proxy_engine::catalog::{ResourceIdentity, build_selectors};
 
 use super::calls::CallGraph;
-use super::neighbor::Relation;
 use super::scope::EnvironmentScope;
 use crate::resource::ServiceId;
 

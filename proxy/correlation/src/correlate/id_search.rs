@@ -1,11 +1,11 @@
 //! The queries that find a trace ID, or an ID such as an order ID, in span attributes and log fields.
 
+use tricord_api::types::correlate::Relation;
 use tricord_model::{TraceId, escape_regexp};
 use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 use tricord_traceql::ast::{Attribute, Scope};
 
-use super::neighbor::Relation;
 use super::scope::ALL_STREAMS;
 use crate::log_fields::to_field_name;
 use crate::period::Period;

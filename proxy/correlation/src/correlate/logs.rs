@@ -93,7 +93,8 @@ pub(super) async fn find_id_lines(search: NeighborSearch<'_>, id: &IdSearch) -> 
 
 /// Counts a neighbor that probably has few lines by fetching them.
 async fn fetch_lines(search: NeighborSearch<'_>, mut neighbor: Neighbor) -> Result<Neighbor, Error> {
-    let result = search.session.query_lines(&neighbor.query, neighbor.period, MAX_ID_LINES).await;
+    let result =
+        search.session.query_lines(&neighbor.related.query, neighbor.related.period, MAX_ID_LINES).await;
     let Some((mut found, _memory)) = search.session.skip_over_limit("some related log lines", result)? else {
         return Ok(neighbor);
     };
@@ -116,7 +117,9 @@ async fn count_separately(
     mut neighbor: Neighbor,
     has_examples: bool,
 ) -> Result<Neighbor, Error> {
-    let rows = count_lines(search.session, neighbor.query.clone(), DETECTED_LEVEL, neighbor.period).await?;
+    let rows =
+        count_lines(search.session, neighbor.related.query.clone(), DETECTED_LEVEL, neighbor.related.period)
+            .await?;
     add_counts(&mut neighbor, &rows.unwrap_or_default(), &[]);
     if has_examples {
         add_examples(search, &mut neighbor).await?;
@@ -156,13 +159,13 @@ fn is_error_level(level: Option<&str>) -> bool {
 
 /// Adds the first errors of a counted neighbor, and then its first other lines.
 async fn add_examples(search: NeighborSearch<'_>, neighbor: &mut Neighbor) -> Result<(), Error> {
-    let errors = neighbor.errors.min(search.max_examples as u64);
-    let others = (neighbor.count - neighbor.errors).min(search.max_examples as u64 - errors);
+    let errors = neighbor.related.errors.min(search.max_examples as u64);
+    let others = (neighbor.related.count - neighbor.related.errors).min(search.max_examples as u64 - errors);
     let [error_query, other_query] =
-        [true, false].map(|is_error| format!("{} {}", neighbor.query, level_filter(is_error)));
+        [true, false].map(|is_error| format!("{} {}", neighbor.related.query, level_filter(is_error)));
     let (errors, others) = try_join(
-        fetch_examples(search.session, error_query, neighbor.period, errors),
-        fetch_examples(search.session, other_query, neighbor.period, others),
+        fetch_examples(search.session, error_query, neighbor.related.period, errors),
+        fetch_examples(search.session, other_query, neighbor.related.period, others),
     )
     .await?;
     neighbor.examples = errors.into_iter().chain(others).collect();

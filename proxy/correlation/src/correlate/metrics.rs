@@ -35,7 +35,7 @@ async fn count_series(
     let mut neighbor = Neighbor::new(group.relation, &group.target, Signal::Metrics, query, period);
     let result = search.session.list_series(&matchers, period).await;
     if let Some((series, _memory)) = search.session.skip_over_limit("some related series", result)? {
-        neighbor.count = series.len() as u64;
+        neighbor.related.count = series.len() as u64;
         if group.has_examples {
             let names: BTreeSet<&str> = series.iter().map(Labels::name).collect();
             let mut names = Vec::from_iter(names);

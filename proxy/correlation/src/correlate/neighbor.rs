@@ -1,7 +1,7 @@
 //! A set of related data in one signal, and the state that the searches for such sets share.
 
 use futures::{StreamExt, TryStreamExt, stream};
-use serde::Serialize;
+use tricord_api::types::correlate::{RelatedQuery, Relation};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 
@@ -14,44 +14,11 @@ use crate::session::CorrelationSession;
 /// The number of queries that one search runs concurrently.
 const QUERY_CONCURRENCY: usize = 4;
 
-/// The way in which data is related to the starting point, nearest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Relation {
-    Id,
-    Trace,
-    Instance,
-    Pod,
-    Service,
-    Node,
-    Callee,
-    Caller,
-}
-
-/// A query for related data, with the size of its result.
-#[derive(Debug, Serialize)]
+/// A related query, and its examples while they lack source links.
+#[derive(Debug)]
 pub(super) struct Neighbor {
-    relation: Relation,
-    /// The ID, trace ID, instance, pod, service or node.
-    target: String,
-    signal: Signal,
-    language: QueryLanguage,
-    pub(super) query: String,
-    /// The span to which the samples of a profile query are restricted, in hex.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) span_id: Option<String>,
-    #[serde(flatten)]
-    pub(super) period: Period,
-    /// The number of series, log lines, spans or profiles.
-    pub(super) count: u64,
-    #[serde(skip_serializing_if = "is_zero")]
-    pub(super) errors: u64,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) related: RelatedQuery,
     pub(super) examples: Vec<Example>,
-}
-
-fn is_zero(count: &u64) -> bool {
-    *count == 0
 }
 
 impl Neighbor {
@@ -65,7 +32,7 @@ impl Neighbor {
     ) -> Self {
         let language = QueryLanguage::from(signal);
         let target = target.to_owned();
-        Self {
+        let related = RelatedQuery {
             relation,
             target,
             signal,
@@ -76,18 +43,24 @@ impl Neighbor {
             count: 0,
             errors: 0,
             examples: Vec::new(),
-        }
+        };
+        Self { related, examples: Vec::new() }
+    }
+
+    pub(super) fn into_related_query(self) -> RelatedQuery {
+        let examples = self.examples.into_iter().map(|example| example.reported).collect();
+        RelatedQuery { examples, ..self.related }
     }
 
     pub(super) fn add_count(&mut self, count: u64, is_error: bool) {
-        self.count += count;
+        self.related.count += count;
         if is_error {
-            self.errors += count;
+            self.related.errors += count;
         }
     }
 
     pub(super) fn sort_key(&self) -> (Relation, &str, Signal, &str) {
-        (self.relation, &self.target, self.signal, &self.query)
+        (self.related.relation, &self.related.target, self.related.signal, &self.related.query)
     }
 }
 

@@ -1,12 +1,13 @@
 //! Finds the repository and revision that produced an example, and links the example to its source code.
 
+use tricord_api::types::changes::Change;
 use tricord_model::agreed_value;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
 use super::example::Example;
 use super::neighbor::Neighbor;
-use crate::changes::{Change, list_recorded_changes};
+use crate::changes::list_recorded_changes;
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
@@ -43,7 +44,7 @@ pub(super) async fn link_examples(
         complete_from_changes(&mut example.resource, &older_changes);
         let ResourceIdentity { service, repository, revision, version, .. } = &example.resource;
         let revision = if revision.is_empty() { version } else { revision };
-        example.source_links =
+        example.reported.source_links =
             example.locations.link(SourceOrigin { service, repository, revision }, overrides);
     }
     Ok(())

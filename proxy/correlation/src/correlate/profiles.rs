@@ -1,10 +1,11 @@
 //! Counts related profiles, and finds the profile of the starting point's span.
 
+use tricord_api::types::correlate::Relation;
 use tricord_model::{Matcher, Signal};
 use tricord_proxy_engine::Error;
 
 use super::groups::{ResourceGroup, select_groups};
-use super::neighbor::{Neighbor, NeighborSearch, Relation, run_all};
+use super::neighbor::{Neighbor, NeighborSearch, run_all};
 use super::start::FocusSpan;
 use crate::period::Period;
 use crate::session::CorrelationSession;
@@ -36,7 +37,7 @@ async fn count_profiles(
     let Some(selection) = session.select_profiles(matchers, period).await? else { return Ok(Vec::new()) };
     let mut neighbor =
         Neighbor::new(group.relation, &group.target, Signal::Profiles, selection.query(), period);
-    neighbor.count = session.count_profiles(&selection, period).await?;
+    neighbor.related.count = session.count_profiles(&selection, period).await?;
     let mut neighbors = vec![neighbor];
     if let Some(FocusSpan { trace_id, span_id, period }) = span {
         let mut selector = selection.selector(period);
@@ -44,8 +45,8 @@ async fn count_profiles(
         let target = trace_id.to_string();
         let mut neighbor =
             Neighbor::new(Relation::Trace, &target, Signal::Profiles, selection.query(), period);
-        neighbor.span_id = Some(hex::encode(span_id));
-        neighbor.count =
+        neighbor.related.span_id = Some(hex::encode(span_id));
+        neighbor.related.count =
             session.merge_profiles(selector).await?.map_or(0, |(merged, _)| merged.profile_count());
         neighbors.push(neighbor);
     }

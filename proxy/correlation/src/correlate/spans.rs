@@ -121,9 +121,9 @@ async fn add_examples(
     neighbor: &mut Neighbor,
     condition: &str,
 ) -> Result<(), Error> {
-    let (session, period) = (search.session, neighbor.period);
-    let successes = neighbor.count - neighbor.errors;
-    let failed_limit = neighbor.errors.min(search.max_examples as u64);
+    let (session, period) = (search.session, neighbor.related.period);
+    let successes = neighbor.related.count - neighbor.related.errors;
+    let failed_limit = neighbor.related.errors.min(search.max_examples as u64);
     let slow_limit = successes.min(search.max_examples as u64 - failed_limit);
     let (failed, slow) = try_join(
         search_examples(session, format!("({condition}) && status = error"), period, failed_limit),

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use tricord_api::types::correlate::Relation;
 use tricord_model::agent_ids::NATIVE_TRACE_ID_ATTRIBUTE;
 use tricord_model::{Labels, Signal, SpanRecord, TraceId, protobuf};
 use tricord_proxy_engine::Error;
@@ -11,7 +12,7 @@ use tricord_proxy_engine::catalog::{
 
 use super::example::{Example, flatten_labels, is_failed};
 use super::id_search::IdSearch;
-use super::neighbor::{Neighbor, Relation, run_all};
+use super::neighbor::{Neighbor, run_all};
 use super::scope::EnvironmentScope;
 use super::trace_reference::find_trace_reference;
 use super::{CorrelateRequest, StartingPoint, TraceReference};
@@ -100,7 +101,7 @@ impl ResolvedStart {
     /// Returns the search for the log lines of the trace.
     pub(super) fn trace_search(&self) -> Option<IdSearch> {
         let period = self.trace.as_ref().and_then(|trace| {
-            let Period { start_ms, end_ms } = trace.neighbor.period;
+            let Period { start_ms, end_ms } = trace.neighbor.related.period;
             whole_seconds(start_ms - self.window_ms, end_ms + self.window_ms).ok()
         });
         Some(IdSearch::from_trace_id(
@@ -113,7 +114,11 @@ impl ResolvedStart {
     /// Returns the focus span, if the trace is stored.
     pub(super) fn focus_span(&self) -> Option<FocusSpan> {
         let trace = self.trace.as_ref()?;
-        Some(FocusSpan { trace_id: self.trace_id?, span_id: trace.focus_id, period: trace.neighbor.period })
+        Some(FocusSpan {
+            trace_id: self.trace_id?,
+            span_id: trace.focus_id,
+            period: trace.neighbor.related.period,
+        })
     }
 
     /// Returns a period that includes the periods of all neighbors.
@@ -147,7 +152,7 @@ impl ResolvedStart {
 
 /// Returns the smallest period of whole seconds that includes a range. Roll-ups and Tempo's API need whole seconds.
 fn whole_seconds(start_ms: i64, end_ms: i64) -> Result<Period, Error> {
-    Period::new("window", start_ms.max(0) / 1_000 * 1_000, (end_ms + 999) / 1_000 * 1_000)
+    Ok(Period::new("window", start_ms.max(0) / 1_000 * 1_000, (end_ms + 999) / 1_000 * 1_000)?)
 }
 
 pub(super) async fn resolve(

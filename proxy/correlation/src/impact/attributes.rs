@@ -8,34 +8,19 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use tricord_api::types::impact::{AffectedShare, AttributeImpact, ValueImpact};
 use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 use tricord_traceql::ast::{Attribute, Scope};
 use tricord_traceql::value::Value;
 
+use super::largest_counts;
 use super::queries::{MISSING_VALUE, ROOT_SPAN, SpanCounter, roots_with};
-use super::{AffectedShare, largest_counts};
 
 const MAX_ATTRIBUTES: usize = 5;
 const MAX_ATTRIBUTE_BYTES: usize = 1024;
 /// The maximum number of values of an attribute. Each value takes two queries.
 const MAX_VALUES: usize = 20;
-
-/// The values that an attribute has in the affected requests.
-#[derive(Debug, Serialize)]
-pub(super) struct AttributeImpact {
-    /// The attribute in TraceQL syntax.
-    attribute: String,
-    values: Vec<ValueImpact>,
-}
-
-#[derive(Debug, Serialize)]
-struct ValueImpact {
-    value: String,
-    #[serde(flatten)]
-    requests: AffectedShare,
-}
 
 /// Parses the `by` parameters. A name without a scope is a span or resource attribute.
 pub(super) fn parse(names: &[String]) -> Result<Vec<Attribute>, Error> {

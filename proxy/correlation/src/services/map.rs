@@ -4,64 +4,20 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::FutureExt;
 use futures::future::try_join;
-use serde::Serialize;
+use tricord_api::types::catalog::{MapEdge, MapNode, MapNodeKind, RequestStats, ServiceMap};
 use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
 use super::edges::{DATABASE, MESSAGING_SYSTEM, ServiceEdge, query_counters, resolve_edges};
-use super::traffic::{self, RequestStats};
-use super::{CatalogRequest, ServiceDetails, group_by_service, sample_calls};
+use super::traffic;
+use super::{CatalogRequest, group_by_service, sample_calls, summarize_service};
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
 /// The number of traces that are read if the service graph has no calls in the window.
 const SAMPLE_TRACES: u32 = 100;
-
-/// If several kinds apply to a node, the first one is used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-enum NodeKind {
-    Database,
-    Service,
-    /// An edge has no namespace or environment, and several services have the name.
-    Ambiguous,
-    Queue,
-    Virtual,
-}
-
-#[derive(Debug, Serialize)]
-struct MapNode {
-    #[serde(flatten)]
-    service: ServiceId,
-    kind: NodeKind,
-    /// Absent if the node is not in the catalog.
-    #[serde(flatten)]
-    details: Option<ServiceDetails>,
-}
-
-#[derive(Debug, Serialize)]
-struct MapEdge {
-    client: ServiceId,
-    server: ServiceId,
-    #[serde(skip_serializing_if = "String::is_empty")]
-    connection_type: String,
-    /// Absent if the edge comes from a sample of traces.
-    #[serde(flatten)]
-    stats: Option<RequestStats>,
-}
-
-/// A graph of calls. Both ends of every edge are in `services`.
-#[derive(Debug, Serialize)]
-pub struct ServiceMap {
-    window: Period,
-    services: Vec<MapNode>,
-    edges: Vec<MapEdge>,
-    /// The number of traces that the edges come from. Absent if they come from the service graph.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sampled_traces: Option<usize>,
-}
 
 /// Returns the services that the request selects, their edges, and the other ends of those edges.
 ///
@@ -92,7 +48,7 @@ pub async fn build_service_map(
     let mut traffic = traffic::measure(session, window, &entries, &listed).await?;
     let services = kinds.into_iter().map(|(service, kind)| {
         let details =
-            groups.get(&service).map(|entries| ServiceDetails::new(entries, traffic.remove(&service)));
+            groups.get(&service).map(|entries| summarize_service(entries, traffic.remove(&service)));
         MapNode { service, kind, details }
     });
     let periods = traffic::ActivePeriods::new(window, &entries);
@@ -146,7 +102,7 @@ fn classify_nodes(
     catalog: &BTreeSet<&ServiceId>,
     selected: Vec<&ServiceId>,
     edges: &[ServiceEdge],
-) -> BTreeMap<ServiceId, NodeKind> {
+) -> BTreeMap<ServiceId, MapNodeKind> {
     let mut by_name: BTreeMap<&str, Vec<&ServiceId>> = BTreeMap::new();
     for &service in catalog {
         by_name.entry(service.name.as_str()).or_default().push(service);
@@ -155,18 +111,18 @@ fn classify_nodes(
         let namesakes = by_name.get(node.name.as_str());
         namesakes.is_some_and(|services| services.iter().any(|service| node.matches(service)))
     };
-    let mut kinds: BTreeMap<ServiceId, NodeKind> =
-        selected.into_iter().map(|service| (service.clone(), NodeKind::Service)).collect();
+    let mut kinds: BTreeMap<ServiceId, MapNodeKind> =
+        selected.into_iter().map(|service| (service.clone(), MapNodeKind::Service)).collect();
     for edge in edges {
         for (node, is_server) in [(&edge.client, false), (&edge.server, true)] {
             let kind = match edge.connection_type.as_str() {
-                DATABASE if is_server => NodeKind::Database,
-                _ if catalog.contains(node) => NodeKind::Service,
-                _ if is_ambiguous(node) => NodeKind::Ambiguous,
+                DATABASE if is_server => MapNodeKind::Database,
+                _ if catalog.contains(node) => MapNodeKind::Service,
+                _ if is_ambiguous(node) => MapNodeKind::Ambiguous,
                 // Both ends of a direct call send spans, although the spans may be older than the window.
-                "" => NodeKind::Service,
-                MESSAGING_SYSTEM => NodeKind::Queue,
-                _ => NodeKind::Virtual,
+                "" => MapNodeKind::Service,
+                MESSAGING_SYSTEM => MapNodeKind::Queue,
+                _ => MapNodeKind::Virtual,
             };
             let first = kinds.entry(node.clone()).or_insert(kind);
             *first = kind.min(*first);

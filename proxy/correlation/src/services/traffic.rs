@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::{try_join, try_join3};
-use serde::Serialize;
+use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
 use tricord_model::captures::NOT_CAPTURE_CONDITION;
 use tricord_model::{Labels, Signal};
 use tricord_promql::format::quote;
@@ -30,45 +30,6 @@ const SCOPE_ATTRIBUTES: [&str; 5] = [
 ];
 /// The group value of spans that do not have the attribute.
 const MISSING_VALUE: &str = "nil";
-
-/// A number of requests and how many of them failed.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct RequestStats {
-    requests: u64,
-    errors: u64,
-    /// Requests per second, since the later of the window's start and the first span.
-    request_rate: f64,
-    error_ratio: f64,
-}
-
-impl RequestStats {
-    pub(super) fn new(requests: f64, errors: f64, window: Period) -> Self {
-        // The counts come from separate queries, and spans may have arrived between them.
-        let (requests, errors) = (requests.max(errors).round(), errors.round());
-        Self {
-            requests: requests as u64,
-            errors: errors as u64,
-            request_rate: requests * 1000.0 / window.duration_ms() as f64,
-            error_ratio: errors / requests.max(1.0),
-        }
-    }
-}
-
-/// The requests that a service received.
-#[derive(Debug, Serialize)]
-pub(super) struct ServiceTraffic {
-    #[serde(flatten)]
-    stats: RequestStats,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    latency_seconds: Option<LatencyQuantiles>,
-}
-
-#[derive(Debug, Serialize)]
-struct LatencyQuantiles {
-    p50: f64,
-    p95: f64,
-    p99: f64,
-}
 
 #[derive(Default)]
 struct RequestCounts {

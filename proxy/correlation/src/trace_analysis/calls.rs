@@ -4,34 +4,12 @@ use std::collections::HashMap;
 use std::hash::Hash;
 
 use foldhash::fast::RandomState;
-use serde::Serialize;
+use tricord_api::types::trace_analysis::{CallKind, CallSummary, ServiceCalls};
 use tricord_traceql::value::Kind;
 
 use super::TraceAnalyzer;
 use super::spans::StringId;
-use super::summary::{ListLimit, SharedStr, TraceOverview};
-
-/// The kind of a call between services.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum CallKind {
-    /// From a client to a server.
-    Request,
-    /// Through a queue.
-    Message,
-    /// To a system that sends no spans, such as a database.
-    External,
-}
-
-impl CallKind {
-    /// Returns the value of `kind` in responses.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Request => "request",
-            Self::Message => "message",
-            Self::External => "outside",
-        }
-    }
-}
+use super::summary::ListLimit;
 
 /// One call from a service to another service or to an external system.
 #[derive(Clone, Copy, Debug)]
@@ -159,53 +137,28 @@ pub(super) fn group_calls<K: Eq + Hash>(
     groups
 }
 
-/// Report on the calls between services. All calls from one service to the same operation of another form one
-/// entry.
-#[derive(Debug, Serialize)]
-pub struct ServiceCalls {
-    #[serde(flatten)]
-    overview: TraceOverview,
-    calls: Vec<CallSummary>,
-}
-
-#[derive(Debug, Serialize)]
-struct CallSummary {
-    /// `None` at the entry point of the trace, or if the caller is unknown.
-    from: Option<SharedStr>,
-    to: Option<SharedStr>,
-    name: SharedStr,
-    kind: &'static str,
-    calls: u64,
-    errors: u64,
-    total_ns: i64,
-    longest_ns: i64,
-    longest_span_id: String,
-}
-
-impl ServiceCalls {
-    /// Builds the report, with the entries sorted by total time, highest first.
-    #[must_use]
-    pub fn new(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Self {
-        let key = |call: &ServiceCall| (call.from, call.to, call.operation, call.kind);
-        let groups = group_calls(&collect_calls(analyzer), key, |call| {
-            Some(analyzer.spans[call.span as usize].duration_ns())
-        });
-        let name_if_known =
-            |service: StringId| (service != StringId::default()).then(|| analyzer.strings.get(service));
-        let summarize = |group: CallGroup| CallSummary {
-            from: name_if_known(group.longest.from),
-            to: name_if_known(group.longest.to),
-            name: analyzer.strings.get(group.longest.operation),
-            kind: group.longest.kind.name(),
-            calls: group.calls,
-            errors: group.errors,
-            total_ns: group.total_ns,
-            longest_ns: group.longest_ns,
-            longest_span_id: analyzer.span_id_hex(group.longest.span),
-        };
-        Self {
-            overview: analyzer.overview(),
-            calls: limit.truncate(groups).into_iter().map(summarize).collect(),
-        }
+/// Builds the report, with the entries sorted by total time, highest first.
+#[must_use]
+pub fn summarize_calls(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> ServiceCalls {
+    let key = |call: &ServiceCall| (call.from, call.to, call.operation, call.kind);
+    let groups = group_calls(&collect_calls(analyzer), key, |call| {
+        Some(analyzer.spans[call.span as usize].duration_ns())
+    });
+    let name_if_known =
+        |service: StringId| (service != StringId::default()).then(|| analyzer.strings.get(service));
+    let summarize = |group: CallGroup| CallSummary {
+        from: name_if_known(group.longest.from),
+        to: name_if_known(group.longest.to),
+        name: analyzer.strings.get(group.longest.operation),
+        kind: group.longest.kind,
+        calls: group.calls,
+        errors: group.errors,
+        total_ns: group.total_ns,
+        longest_ns: group.longest_ns,
+        longest_span_id: analyzer.span_id_hex(group.longest.span),
+    };
+    ServiceCalls {
+        overview: analyzer.overview(),
+        calls: limit.truncate(groups).into_iter().map(summarize).collect(),
     }
 }

@@ -6,11 +6,11 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
-use serde::Serialize;
+use tricord_api::types::trace_analysis::{CriticalPath, OperationTime, PathStepSummary};
 
 use super::parent_relation::is_negligible_overlap;
 use super::spans::StringId;
-use super::summary::{ListLimit, SharedStr, SpanSummary, is_empty, is_false};
+use super::summary::ListLimit;
 use super::{SelfTimeOwner, TraceAnalyzer};
 
 /// A span on the critical path, with the self time that it contributes to the path.
@@ -79,72 +79,37 @@ fn push_child_segments(
     self_ns + cursor_ns - segment.from_ns
 }
 
-/// The `critical_path` field of the response.
-#[derive(Debug, Serialize)]
-pub(super) struct CriticalPath {
-    /// Duration of the main span.
-    duration_ns: i64,
-    /// The spans on the path, in tree order. If they exceed the limit, the spans with the most self time are
-    /// kept.
-    steps: Vec<PathStepSummary>,
-    /// Self time on the path by operation, highest first.
-    operations: Vec<OperationTime>,
-}
-
-#[derive(Debug, Serialize)]
-struct PathStepSummary {
-    depth: u32,
-    #[serde(flatten)]
-    span: SpanSummary,
-    self_ns: i64,
-    /// Whether the self time was spent in transit between a client and its server.
-    #[serde(skip_serializing_if = "is_false")]
-    gap: bool,
-}
-
-#[derive(Debug, Serialize)]
-struct OperationTime {
-    #[serde(skip_serializing_if = "is_empty")]
-    service: SharedStr,
-    #[serde(skip_serializing_if = "is_empty")]
-    name: SharedStr,
-    spans: u64,
-    self_ns: i64,
-}
-
-impl CriticalPath {
-    pub(super) fn new(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Self {
-        let steps = find_critical_path(analyzer);
-        let duration_ns = steps.iter().map(|step| step.self_ns).sum();
-        let mut operations: HashMap<(StringId, StringId), (u64, i64), RandomState> = HashMap::default();
-        for step in steps.iter().filter(|step| step.self_ns > 0) {
-            let span = &analyzer.spans[step.span as usize];
-            let (spans, self_ns) = operations.entry((span.service, span.name)).or_default();
-            *spans += 1;
-            *self_ns += step.self_ns;
-        }
-        let mut operations: Vec<_> = operations.into_iter().collect();
-        operations.sort_by_key(|(names, (_, self_ns))| (Reverse(*self_ns), *names));
-        let operation = |((service, name), (spans, self_ns))| OperationTime {
-            service: analyzer.strings.get(service),
-            name: analyzer.strings.get(name),
-            spans,
-            self_ns,
-        };
-        let mut steps: Vec<(usize, PathStep)> = steps.into_iter().enumerate().collect();
-        steps.sort_by_key(|(_, step)| Reverse(step.self_ns));
-        let mut steps = limit.truncate(steps);
-        steps.sort_by_key(|(position, _)| *position);
-        let step = |(_, step): (usize, PathStep)| PathStepSummary {
-            depth: step.depth,
-            span: analyzer.summarize_span(step.span),
-            self_ns: step.self_ns,
-            gap: analyzer.self_time_owner(step.span) == SelfTimeOwner::Gap,
-        };
-        Self {
-            duration_ns,
-            steps: steps.into_iter().map(step).collect(),
-            operations: limit.truncate(operations).into_iter().map(operation).collect(),
-        }
+pub(super) fn summarize_critical_path(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> CriticalPath {
+    let steps = find_critical_path(analyzer);
+    let duration_ns = steps.iter().map(|step| step.self_ns).sum();
+    let mut operations: HashMap<(StringId, StringId), (u64, i64), RandomState> = HashMap::default();
+    for step in steps.iter().filter(|step| step.self_ns > 0) {
+        let span = &analyzer.spans[step.span as usize];
+        let (spans, self_ns) = operations.entry((span.service, span.name)).or_default();
+        *spans += 1;
+        *self_ns += step.self_ns;
+    }
+    let mut operations: Vec<_> = operations.into_iter().collect();
+    operations.sort_by_key(|(names, (_, self_ns))| (Reverse(*self_ns), *names));
+    let operation = |((service, name), (spans, self_ns))| OperationTime {
+        service: analyzer.strings.get(service),
+        name: analyzer.strings.get(name),
+        spans,
+        self_ns,
+    };
+    let mut steps: Vec<(usize, PathStep)> = steps.into_iter().enumerate().collect();
+    steps.sort_by_key(|(_, step)| Reverse(step.self_ns));
+    let mut steps = limit.truncate(steps);
+    steps.sort_by_key(|(position, _)| *position);
+    let step = |(_, step): (usize, PathStep)| PathStepSummary {
+        depth: step.depth,
+        span: analyzer.summarize_span(step.span),
+        self_ns: step.self_ns,
+        gap: analyzer.self_time_owner(step.span) == SelfTimeOwner::Gap,
+    };
+    CriticalPath {
+        duration_ns,
+        steps: steps.into_iter().map(step).collect(),
+        operations: limit.truncate(operations).into_iter().map(operation).collect(),
     }
 }

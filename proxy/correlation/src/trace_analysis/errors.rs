@@ -4,15 +4,15 @@
 use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
-use serde::Serialize;
+use tricord_api::types::trace_analysis::{FailedOperation, FailedSpan, FailureReport};
 use tricord_proxy_engine::Error;
 
 use super::TraceAnalyzer;
-use super::error_message::SpanErrorMessage;
+use super::error_message::decode_error_message;
 use super::parent_relation::ParentRelation;
 use super::spans::StringId;
-use super::summary::{ListLimit, SpanSummary};
-use crate::source_links::{SourceLink, SourceLinkOverride, link_span};
+use super::summary::ListLimit;
+use crate::source_links::{SourceLinkOverride, link_span};
 
 /// The failed spans of a trace, by index.
 #[derive(Debug, Default)]
@@ -101,55 +101,29 @@ fn group_by_operation(analyzer: &TraceAnalyzer<'_>, mut origins: Vec<u32>) -> Ve
     groups
 }
 
-/// The `error_chain` and `failures` fields of the response.
-#[derive(Debug, Serialize)]
-pub(super) struct FailureReport {
-    error_chain: Vec<FailedSpan>,
-    failures: Vec<FailedOperation>,
-}
-
-#[derive(Debug, Serialize)]
-struct FailedSpan {
-    #[serde(flatten)]
-    span: SpanSummary,
-    #[serde(flatten)]
-    message: SpanErrorMessage,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    source_links: Vec<SourceLink>,
-}
-
-/// An operation with failed spans: their count and the first to fail.
-#[derive(Debug, Serialize)]
-struct FailedOperation {
-    count: u32,
-    first: FailedSpan,
-}
-
-impl FailureReport {
-    /// Builds the report.
-    ///
-    /// # Errors
-    /// [`Error::Internal`] if a stored span is not valid OTLP.
-    pub(super) fn new(
-        analyzer: &TraceAnalyzer<'_>,
-        limit: &ListLimit,
-        overrides: &[SourceLinkOverride],
-    ) -> Result<Self, Error> {
-        let ErrorAnalysis { mut chain, origins } = analyze_errors(analyzer);
-        let failure = |index: u32| {
-            let record = analyzer.records.get(index as usize);
-            let source_links =
-                record.map(|record| link_span(&record.resource, &record.span, overrides)).unwrap_or_default();
-            let message = record.map(SpanErrorMessage::from_record).transpose()?.unwrap_or_default();
-            Ok(FailedSpan { span: analyzer.summarize_span(index), message, source_links })
-        };
-        // Truncate from the top, because the root cause is at the end of the chain.
-        chain.reverse();
-        let chain = limit.truncate(chain).into_iter().rev();
-        let operation = |(index, count)| Ok(FailedOperation { count, first: failure(index)? });
-        Ok(Self {
-            error_chain: chain.map(failure).collect::<Result<_, Error>>()?,
-            failures: limit.truncate(origins).into_iter().map(operation).collect::<Result<_, Error>>()?,
-        })
-    }
+/// Builds the report.
+///
+/// # Errors
+/// [`Error::Internal`] if a stored span is not valid OTLP.
+pub(super) fn summarize_failures(
+    analyzer: &TraceAnalyzer<'_>,
+    limit: &ListLimit,
+    overrides: &[SourceLinkOverride],
+) -> Result<FailureReport, Error> {
+    let ErrorAnalysis { mut chain, origins } = analyze_errors(analyzer);
+    let failure = |index: u32| {
+        let record = analyzer.records.get(index as usize);
+        let source_links =
+            record.map(|record| link_span(&record.resource, &record.span, overrides)).unwrap_or_default();
+        let message = record.map(decode_error_message).transpose()?.unwrap_or_default();
+        Ok(FailedSpan { span: analyzer.summarize_span(index), message, source_links })
+    };
+    // Truncate from the top, because the root cause is at the end of the chain.
+    chain.reverse();
+    let chain = limit.truncate(chain).into_iter().rev();
+    let operation = |(index, count)| Ok(FailedOperation { count, first: failure(index)? });
+    Ok(FailureReport {
+        error_chain: chain.map(failure).collect::<Result<_, Error>>()?,
+        failures: limit.truncate(origins).into_iter().map(operation).collect::<Result<_, Error>>()?,
+    })
 }

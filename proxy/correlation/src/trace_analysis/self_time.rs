@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
-use serde::Serialize;
+use tricord_api::types::trace_analysis::{SelfTimeReport, ServiceSelfTime, SpanSelfTime};
 
 use super::spans::StringId;
-use super::summary::{ListLimit, SharedStr, SpanSummary};
+use super::summary::ListLimit;
 use super::{SelfTimeOwner, TraceAnalyzer};
 
 /// Returns the self time of every span, in nanoseconds. Time covered by overlapping children is subtracted
@@ -35,65 +35,36 @@ fn compute_self_time(analyzer: &TraceAnalyzer<'_>, index: u32) -> i64 {
     self_ns + span.end_ns - covered_until_ns
 }
 
-/// Self time by service and by span. A client span's self time is excluded if the call has a server span,
-/// because that time was spent in transit.
-#[derive(Debug, Serialize)]
-pub(super) struct SelfTimeReport {
-    services: Vec<ServiceSelfTime>,
-    spans: Vec<SpanSelfTime>,
-}
-
-#[derive(Debug, Serialize)]
-struct ServiceSelfTime {
-    service: SharedStr,
-    spans: u64,
-    errors: u64,
-    /// The total self time of the service's spans.
-    own_ns: i64,
-    /// The part of `own_ns` spent in calls to systems that send no spans.
-    outside_ns: i64,
-}
-
-#[derive(Debug, Serialize)]
-struct SpanSelfTime {
-    #[serde(flatten)]
-    span: SpanSummary,
-    own_ns: i64,
-}
-
-impl SelfTimeReport {
-    /// Builds the report, with both lists sorted by self time, highest first.
-    pub(super) fn new(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> Self {
-        let mut services: HashMap<StringId, ServiceSelfTime, RandomState> = HashMap::default();
-        let mut spans = Vec::new();
-        for (index, span) in (0..).zip(&analyzer.spans).filter(|(_, span)| !span.is_lost) {
-            let (self_ns, owner) = (analyzer.self_times_ns[index as usize], analyzer.self_time_owner(index));
-            let service = services.entry(span.service).or_insert_with(|| ServiceSelfTime {
-                service: analyzer.strings.get(span.service),
-                spans: 0,
-                errors: 0,
-                own_ns: 0,
-                outside_ns: 0,
-            });
-            service.spans += 1;
-            service.errors += u64::from(span.is_failed());
-            if owner == SelfTimeOwner::Gap || self_ns == 0 {
-                continue;
-            }
-            service.own_ns = service.own_ns.saturating_add(self_ns);
-            if owner == SelfTimeOwner::External {
-                service.outside_ns = service.outside_ns.saturating_add(self_ns);
-            }
-            spans.push((self_ns, index));
+/// Builds the report, with both lists sorted by self time, highest first.
+pub(super) fn summarize_self_times(analyzer: &TraceAnalyzer<'_>, limit: &ListLimit) -> SelfTimeReport {
+    let mut services: HashMap<StringId, ServiceSelfTime, RandomState> = HashMap::default();
+    let mut spans = Vec::new();
+    for (index, span) in (0..).zip(&analyzer.spans).filter(|(_, span)| !span.is_lost) {
+        let (self_ns, owner) = (analyzer.self_times_ns[index as usize], analyzer.self_time_owner(index));
+        let service = services.entry(span.service).or_insert_with(|| ServiceSelfTime {
+            service: analyzer.strings.get(span.service),
+            spans: 0,
+            errors: 0,
+            own_ns: 0,
+            outside_ns: 0,
+        });
+        service.spans += 1;
+        service.errors += u64::from(span.is_failed());
+        if owner == SelfTimeOwner::Gap || self_ns == 0 {
+            continue;
         }
-        let mut services: Vec<ServiceSelfTime> = services.into_values().collect();
-        services.sort_by(|a, b| b.own_ns.cmp(&a.own_ns).then_with(|| a.service.cmp(&b.service)));
-        spans.sort_by_key(|(self_ns, index)| (Reverse(*self_ns), *index));
-        let summarize =
-            |(self_ns, index)| SpanSelfTime { span: analyzer.summarize_span(index), own_ns: self_ns };
-        Self {
-            services: limit.truncate(services),
-            spans: limit.truncate(spans).into_iter().map(summarize).collect(),
+        service.own_ns = service.own_ns.saturating_add(self_ns);
+        if owner == SelfTimeOwner::External {
+            service.outside_ns = service.outside_ns.saturating_add(self_ns);
         }
+        spans.push((self_ns, index));
+    }
+    let mut services: Vec<ServiceSelfTime> = services.into_values().collect();
+    services.sort_by(|a, b| b.own_ns.cmp(&a.own_ns).then_with(|| a.service.cmp(&b.service)));
+    spans.sort_by_key(|(self_ns, index)| (Reverse(*self_ns), *index));
+    let summarize = |(self_ns, index)| SpanSelfTime { span: analyzer.summarize_span(index), own_ns: self_ns };
+    SelfTimeReport {
+        services: limit.truncate(services),
+        spans: limit.truncate(spans).into_iter().map(summarize).collect(),
     }
 }

@@ -2,16 +2,12 @@
 
 use std::cell::Cell;
 use std::collections::HashSet;
-use std::sync::Arc;
 
 use foldhash::fast::RandomState;
-use serde::Serialize;
+use tricord_api::types::trace_analysis::{SpanSummary, TraceOverview};
 
 use super::TraceAnalyzer;
 use super::spans::{AnalyzedSpan, StringId};
-
-/// An interned string that many spans may share.
-pub(super) type SharedStr = Arc<str>;
 
 /// The maximum number of entries per list. Also records whether any list was truncated.
 #[derive(Debug)]
@@ -43,58 +39,6 @@ impl ListLimit {
     }
 }
 
-/// Totals for the entire trace.
-#[derive(Debug, Serialize)]
-pub(super) struct TraceOverview {
-    trace_id: String,
-    /// Start time in RFC 3339 format.
-    start: String,
-    /// Time from the earliest span start to the latest span end.
-    duration_ns: i64,
-    spans: usize,
-    errors: usize,
-    services: usize,
-    /// The main span: the longest root span or, if the trace has none, the longest span without a known
-    /// parent.
-    root: Option<SpanSummary>,
-}
-
-/// A span as it appears in a report.
-#[derive(Clone, Debug, Serialize)]
-pub(super) struct SpanSummary {
-    span_id: String,
-    #[serde(skip_serializing_if = "is_empty")]
-    service: SharedStr,
-    #[serde(skip_serializing_if = "is_empty")]
-    name: SharedStr,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    kind: Option<&'static str>,
-    /// The called system, according to the span's attributes.
-    #[serde(skip_serializing_if = "is_empty")]
-    peer: SharedStr,
-    /// Start time relative to the start of the trace.
-    offset_ns: i64,
-    duration_ns: i64,
-    /// The clock skew correction that was added to the span's times.
-    #[serde(skip_serializing_if = "is_zero")]
-    shifted_ns: i64,
-    /// Whether the span never arrived. Its times are then derived from its children.
-    #[serde(skip_serializing_if = "is_false")]
-    lost: bool,
-}
-
-pub(super) fn is_empty(text: &SharedStr) -> bool {
-    text.is_empty()
-}
-
-fn is_zero(number: &i64) -> bool {
-    *number == 0
-}
-
-pub(super) fn is_false(value: &bool) -> bool {
-    !value
-}
-
 impl TraceAnalyzer<'_> {
     pub(super) fn overview(&self) -> TraceOverview {
         let stored = || self.spans.iter().filter(|span| !span.is_lost);
@@ -117,7 +61,7 @@ impl TraceAnalyzer<'_> {
             span_id: hex::encode(span.id),
             service: self.strings.get(span.service),
             name: self.strings.get(span.name),
-            kind: (!span.is_lost).then_some(span.kind.name()),
+            kind: (!span.is_lost).then_some(span.kind.name().into()),
             peer: self.strings.get(span.peer),
             offset_ns: span.start_ns - self.start_ns,
             duration_ns: span.duration_ns(),

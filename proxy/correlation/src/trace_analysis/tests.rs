@@ -89,7 +89,7 @@ fn to_json(report: &impl serde::Serialize) -> Value {
 fn analyze(lines: &[&str]) -> Value {
     let records = parse_spans(lines);
     let analyzer = TraceAnalyzer::new(&records).unwrap();
-    to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100), &[]).unwrap())
+    to_json(&summarize_trace(&analyzer, &ListLimit::new(100), &[]).unwrap())
 }
 
 /// Returns the letter from which a span ID was generated.
@@ -354,7 +354,7 @@ fn groups_calls_to_same_operation() {
     }
     let records = parse_spans(&lines.iter().map(String::as_str).collect::<Vec<_>>());
     let (analyzer, limit) = (TraceAnalyzer::new(&records).unwrap(), ListLimit::new(2));
-    let report = to_json(&ServiceCalls::new(&analyzer, &limit));
+    let report = to_json(&summarize_calls(&analyzer, &limit));
     let call = |from: Value, to: &str, name: &str, kind: &str, numbers: [i64; 4], longest: &str| {
         let [calls, errors, total_ns, longest_ns] = numbers;
         json!({
@@ -368,7 +368,7 @@ fn groups_calls_to_same_operation() {
     ]);
     assert_eq!((&report["calls"], limit.has_truncated()), (&expected, true));
     let limit = ListLimit::new(3);
-    let report = to_json(&ServiceCalls::new(&analyzer, &limit));
+    let report = to_json(&summarize_calls(&analyzer, &limit));
     let expected = call(json!("cart"), "items", "SELECT", "outside", [10, 0, 445, 49], "39");
     assert_eq!((&report["calls"][2], limit.has_truncated()), (&expected, false));
 }
@@ -406,7 +406,7 @@ fn analyzes_huge_traces_of_any_shape() {
         let analyzer = TraceAnalyzer::new(&records).unwrap();
         assert_eq!(analyzer.spans.len(), all + lost);
         assert_eq!(critical_path::find_critical_path(&analyzer).len(), steps);
-        let text = to_json(&TraceAnalysis::new(&analyzer, &ListLimit::new(100), &[]).unwrap()).to_string();
+        let text = to_json(&summarize_trace(&analyzer, &ListLimit::new(100), &[]).unwrap()).to_string();
         assert!(text.len() < 200_000, "{} bytes", text.len());
     }
 }
@@ -444,7 +444,7 @@ proptest! {
         prop_assert!(steps.iter().all(|step| step.self_ns >= 0));
         let is_within_duration = |(self_ns, span): (&i64, &spans::AnalyzedSpan)| *self_ns >= 0 && *self_ns <= span.duration_ns();
         prop_assert!(analyzer.self_times_ns.iter().zip(&analyzer.spans).all(is_within_duration));
-        prop_assert!(TraceAnalysis::new(&analyzer, &ListLimit::new(5), &[]).is_ok());
-        prop_assert!(!to_json(&ServiceCalls::new(&analyzer, &ListLimit::new(5))).is_null());
+        prop_assert!(summarize_trace(&analyzer, &ListLimit::new(5), &[]).is_ok());
+        prop_assert!(!to_json(&summarize_calls(&analyzer, &ListLimit::new(5))).is_null());
     }
 }

@@ -7,7 +7,7 @@ use tricord_model::TraceId;
 use tricord_model::protobuf::put;
 
 use super::*;
-use crate::trace_analysis::{ListLimit, ServiceCalls, TraceAnalysis, TraceAnalyzer};
+use crate::trace_analysis::{ListLimit, TraceAnalyzer, summarize_calls, summarize_trace};
 use crate::union_find::UnionFind;
 
 /// Parses a line such as `ba rpc=0.1 server`.
@@ -109,7 +109,7 @@ fn analysis_finds_the_call_to_the_service_of_a_placeholder() {
         }
         repair_spans(&mut spans, "rpc");
         let (analyzer, limit) = (TraceAnalyzer::new(&spans).unwrap(), ListLimit::new(10));
-        let report = serde_json::to_value(ServiceCalls::new(&analyzer, &limit)).unwrap();
+        let report = serde_json::to_value(summarize_calls(&analyzer, &limit)).unwrap();
         assert_eq!(report["root"]["service"], "shop");
         let calls = report["calls"].as_array().unwrap();
         assert!(calls.iter().any(|call| call["from"] == "shop" && call["to"] == "cart"), "{report}");
@@ -131,6 +131,6 @@ proptest! {
             let parent = spans.iter().position(|other| other.span_id == parent_id(span));
             assert!(parent.is_none_or(|parent| subtrees.union(index, parent as u32)));
         }
-        TraceAnalysis::new(&TraceAnalyzer::new(&spans).unwrap(), &ListLimit::new(10), &[]).unwrap();
+        summarize_trace(&TraceAnalyzer::new(&spans).unwrap(), &ListLimit::new(10), &[]).unwrap();
     }
 }

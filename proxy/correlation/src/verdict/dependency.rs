@@ -3,21 +3,23 @@
 //! The root cause analysis names the suspects. It also suspects a healthy service that a misconfigured version
 //! cannot reach, and it ignores the time of day. The suspect's own telemetry must therefore show a regression too.
 
+use tricord_api::types::verdict::{
+    ComparisonMethod, DeploymentAnalysis, MeasurementKind, VerdictMeasurement,
+};
 use tricord_proxy_engine::Error;
 
+use super::analyze;
 use super::catalog_cache::CatalogCache;
-use super::measurement::{Measurement, MeasurementKind};
-use super::{ComparisonMethod, DeploymentAnalysis, analyze};
 use crate::causes::{CausesRequest, find_causes};
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
 
-fn is_usage(measurement: &Measurement) -> bool {
+fn is_usage(measurement: &VerdictMeasurement) -> bool {
     matches!(measurement.kind, MeasurementKind::Cpu | MeasurementKind::Memory)
 }
 
 /// Returns whether there are regressions, and a failing dependency can cause all of them.
-fn may_be_inherited(measurements: &[Measurement]) -> bool {
+fn may_be_inherited(measurements: &[VerdictMeasurement]) -> bool {
     let regressions = || measurements.iter().filter(|measurement| measurement.is_regression());
     regressions().next().is_some()
         && !regressions()
@@ -25,7 +27,7 @@ fn may_be_inherited(measurements: &[Measurement]) -> bool {
 }
 
 /// Returns a regression of a service that affects its callers.
-fn find_failure(measurements: &[Measurement]) -> Option<&Measurement> {
+fn find_failure(measurements: &[VerdictMeasurement]) -> Option<&VerdictMeasurement> {
     measurements.iter().filter(|measurement| measurement.is_regression()).find(|regression| {
         match regression.kind {
             MeasurementKind::Errors | MeasurementKind::Latency | MeasurementKind::SlowRequests => true,

@@ -5,7 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use super::statistics::{Assessment, Comparison, MIN_TRIALS, SLICE_MINUTES, is_sustained, median};
+use tricord_api::types::verdict::RegressionAssessment;
+
+use super::statistics::{Comparison, MIN_TRIALS, SLICE_MINUTES, is_sustained, median};
 use crate::significance::Proportion;
 
 /// The typical duration must exceed its expected value by this factor.
@@ -143,7 +145,7 @@ fn overall_shift(data: Comparison<&[RequestDurations]>) -> Option<LatencyShift> 
 pub(super) fn assess_latency(
     observed: Comparison<&[RequestDurations]>,
     controls: &[Comparison<&[RequestDurations]>],
-) -> Option<Assessment> {
+) -> Option<RegressionAssessment> {
     let shift = overall_shift(observed)?;
     let controls: Vec<LatencyShift> = controls.iter().copied().filter_map(overall_shift).collect();
     let drift = median(controls.iter().map(|control| control.log_ratio)).unwrap_or(0.0).max(0.0);
@@ -159,7 +161,7 @@ pub(super) fn assess_latency(
         && shift.mean_seconds >= expected * MIN_MEAN_FACTOR
         && slices.all(|slice| shift.log_ratio > slice.log_ratio)
         && is_sustained(minutes.map(|minute| minute.log_ratio - drift > MIN_TYPICAL_FACTOR.log2() / 2.0));
-    Some(Assessment {
+    Some(RegressionAssessment {
         value: shift.mean_seconds,
         baseline: shift.baseline_mean_seconds,
         expected,

@@ -1,10 +1,10 @@
 //! Applies the statistical tests to the data of a deployment, and describes each result.
 
-use serde::Serialize;
+use tricord_api::types::verdict::{MeasurementKind, RegressionAssessment, VerdictMeasurement};
 
 use super::cohort::{Cohort, CohortData, UsageMetrics};
 use super::latency::{RequestDurations, assess_latency, count_slow};
-use super::statistics::{Assessment, Comparison, assess_share, assess_traffic, assess_usage, total};
+use super::statistics::{Comparison, assess_share, assess_traffic, assess_usage, total};
 use crate::QueryLanguage;
 use crate::significance::Proportion;
 
@@ -13,74 +13,42 @@ const MIB: f64 = 1_048_576.0;
 const MIN_CPU_INCREASE_CORES: f64 = 0.05;
 const MIN_MEMORY_INCREASE_BYTES: f64 = 32.0 * MIB;
 
-/// A quantity that a deployment can make worse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum MeasurementKind {
-    Errors,
-    Latency,
-    SlowRequests,
-    Requests,
-    ErrorLogs,
-    Cpu,
-    Memory,
+fn describe_kind(kind: MeasurementKind) -> &'static str {
+    match kind {
+        MeasurementKind::Errors => "the share of failed requests",
+        MeasurementKind::Latency => "the mean latency",
+        MeasurementKind::SlowRequests => "the share of slow requests",
+        MeasurementKind::Requests => "the request rate",
+        MeasurementKind::ErrorLogs => "the share of error lines",
+        MeasurementKind::Cpu => "the CPU usage per process",
+        MeasurementKind::Memory => "the memory usage per process",
+    }
 }
 
-impl MeasurementKind {
-    fn noun(self) -> &'static str {
-        match self {
-            Self::Errors => "the share of failed requests",
-            Self::Latency => "the mean latency",
-            Self::SlowRequests => "the share of slow requests",
-            Self::Requests => "the request rate",
-            Self::ErrorLogs => "the share of error lines",
-            Self::Cpu => "the CPU usage per process",
-            Self::Memory => "the memory usage per process",
+fn format_value(kind: MeasurementKind, value: f64) -> String {
+    match kind {
+        MeasurementKind::Errors | MeasurementKind::SlowRequests | MeasurementKind::ErrorLogs => {
+            format!("{:.1}%", value * 100.0)
         }
-    }
-
-    fn format(self, value: f64) -> String {
-        match self {
-            Self::Errors | Self::SlowRequests | Self::ErrorLogs => format!("{:.1}%", value * 100.0),
-            Self::Latency => format!("{:.1} ms", value * 1_000.0),
-            Self::Requests => format!("{value:.0} per minute"),
-            Self::Cpu => format!("{value:.2} cores"),
-            Self::Memory => format!("{:.0} MiB", value / MIB),
-        }
-    }
-
-    fn query(self, cohort: &Cohort, metrics: UsageMetrics) -> (QueryLanguage, String) {
-        let usage =
-            |name: Option<&str>| (QueryLanguage::Promql, cohort.usage_query(name.unwrap_or_default()));
-        let traceql = match self {
-            Self::Errors => cohort.requests_query("count_over_time() by (status)"),
-            Self::Latency => cohort.successes_query("avg_over_time(duration) by (name)"),
-            Self::SlowRequests => cohort.successes_query("histogram_over_time(duration)"),
-            Self::Requests => cohort.requests_query("count_over_time()"),
-            Self::ErrorLogs => return (QueryLanguage::Logql, cohort.levels_query()),
-            Self::Cpu => return usage(metrics.cpu),
-            Self::Memory => return usage(metrics.memory),
-        };
-        (QueryLanguage::Traceql, traceql)
+        MeasurementKind::Latency => format!("{:.1} ms", value * 1_000.0),
+        MeasurementKind::Requests => format!("{value:.0} per minute"),
+        MeasurementKind::Cpu => format!("{value:.2} cores"),
+        MeasurementKind::Memory => format!("{:.0} MiB", value / MIB),
     }
 }
 
-/// The result of one test, with the queries that return its data in the window and in the baseline.
-#[derive(Debug, Serialize)]
-pub(super) struct Measurement {
-    pub(super) kind: MeasurementKind,
-    #[serde(flatten)]
-    assessment: Assessment,
-    pub(super) description: String,
-    language: QueryLanguage,
-    query: String,
-    baseline_query: String,
-}
-
-impl Measurement {
-    pub(super) fn is_regression(&self) -> bool {
-        self.assessment.is_regression
-    }
+fn build_query(kind: MeasurementKind, cohort: &Cohort, metrics: UsageMetrics) -> (QueryLanguage, String) {
+    let usage = |name: Option<&str>| (QueryLanguage::Promql, cohort.usage_query(name.unwrap_or_default()));
+    let traceql = match kind {
+        MeasurementKind::Errors => cohort.requests_query("count_over_time() by (status)"),
+        MeasurementKind::Latency => cohort.successes_query("avg_over_time(duration) by (name)"),
+        MeasurementKind::SlowRequests => cohort.successes_query("histogram_over_time(duration)"),
+        MeasurementKind::Requests => cohort.requests_query("count_over_time()"),
+        MeasurementKind::ErrorLogs => return (QueryLanguage::Logql, cohort.levels_query()),
+        MeasurementKind::Cpu => return usage(metrics.cpu),
+        MeasurementKind::Memory => return usage(metrics.memory),
+    };
+    (QueryLanguage::Traceql, traceql)
 }
 
 fn project<T>(data: &Comparison<CohortData>, field: fn(&CohortData) -> T) -> Comparison<T> {
@@ -110,7 +78,7 @@ pub(super) fn measure(
     observed: &Comparison<CohortData>,
     controls: &[Comparison<CohortData>],
     has_all_traffic: bool,
-) -> Vec<Measurement> {
+) -> Vec<VerdictMeasurement> {
     let share = |field: fn(&CohortData) -> Vec<Proportion>| {
         let controls: Vec<_> = controls.iter().map(|control| project(control, field)).collect();
         assess_share(&project(observed, field), &controls)
@@ -123,7 +91,7 @@ pub(super) fn measure(
     let slow_controls: Vec<_> = control_durations.iter().copied().map(count_slow).collect();
     let requests = levels(|data| data.errors.iter().map(|minute| minute.total).collect());
     let (cpu, memory) = (levels(|data| data.cpu.clone()), levels(|data| data.memory.clone()));
-    let error_logs = share(|data| data.error_logs.clone()).map(|assessment| Assessment {
+    let error_logs = share(|data| data.error_logs.clone()).map(|assessment| RegressionAssessment {
         is_regression: assessment.is_regression && (!has_all_traffic || has_more_error_lines(observed)),
         ..assessment
     });
@@ -139,15 +107,22 @@ pub(super) fn measure(
     let mut measurements = Vec::new();
     for (kind, assessment) in assessments {
         let Some(assessment) = assessment else { continue };
-        let [value, baseline, expected] =
-            [assessment.value, assessment.baseline, assessment.expected].map(|value| kind.format(value));
-        let mut description = format!("{} is {value}, compared with {baseline} before", kind.noun());
+        let [value, baseline, expected] = [assessment.value, assessment.baseline, assessment.expected]
+            .map(|value| format_value(kind, value));
+        let mut description = format!("{} is {value}, compared with {baseline} before", describe_kind(kind));
         if expected != baseline {
             description.push_str(&format!(" and {expected} expected from the control"));
         }
-        let (language, query) = kind.query(&cohorts.candidate, metrics);
-        let (_, baseline_query) = kind.query(&cohorts.baseline, metrics);
-        measurements.push(Measurement { kind, assessment, description, language, query, baseline_query });
+        let (language, query) = build_query(kind, &cohorts.candidate, metrics);
+        let (_, baseline_query) = build_query(kind, &cohorts.baseline, metrics);
+        measurements.push(VerdictMeasurement {
+            kind,
+            assessment,
+            description,
+            language,
+            query,
+            baseline_query,
+        });
     }
     measurements.sort_by_key(|measurement| !measurement.is_regression());
     measurements

@@ -3,7 +3,7 @@
 //! A regression must be large, must last, and must exceed both the control's change and the worst five minutes
 //! of the baseline. The last condition protects a service that is always noisy.
 
-use serde::Serialize;
+use tricord_api::types::verdict::RegressionAssessment;
 
 use crate::significance::{Proportion, binomial_surprise};
 
@@ -28,17 +28,6 @@ const MIN_REQUESTS_PER_MINUTE: f64 = 10.0;
 pub(super) struct Comparison<T> {
     pub(super) candidate: T,
     pub(super) baseline: T,
-}
-
-/// The result of a test.
-#[derive(Clone, Copy, Debug, Serialize)]
-pub(super) struct Assessment {
-    pub(super) value: f64,
-    pub(super) baseline: f64,
-    /// The baseline, adjusted by the change in the controls.
-    pub(super) expected: f64,
-    #[serde(rename = "regression")]
-    pub(super) is_regression: bool,
 }
 
 /// Returns the median of the finite values.
@@ -67,7 +56,7 @@ pub(super) fn total(minutes: &[Proportion]) -> Proportion {
 pub(super) fn assess_share(
     observed: &Comparison<Vec<Proportion>>,
     controls: &[Comparison<Vec<Proportion>>],
-) -> Option<Assessment> {
+) -> Option<RegressionAssessment> {
     let totals = |data: &Comparison<Vec<Proportion>>| {
         let (candidate, baseline) = (total(&data.candidate), total(&data.baseline));
         (candidate.total.min(baseline.total) >= MIN_TRIALS).then_some((candidate, baseline))
@@ -83,7 +72,7 @@ pub(super) fn assess_share(
             >= SIGNIFICANT_SURPRISE
         && slices.filter(|slice| slice.total >= MIN_TRIALS).all(|slice| value > slice.share())
         && is_sustained(active_minutes.map(|minute| minute.share() > expected));
-    Some(Assessment { value, baseline: baseline.share(), expected, is_regression })
+    Some(RegressionAssessment { value, baseline: baseline.share(), expected, is_regression })
 }
 
 fn final_level(minutes: &[f64]) -> Option<f64> {
@@ -109,25 +98,25 @@ pub(super) fn assess_usage(
     observed: &Comparison<Vec<f64>>,
     controls: &[Comparison<Vec<f64>>],
     min_increase: f64,
-) -> Option<Assessment> {
+) -> Option<RegressionAssessment> {
     let [value, baseline, ratio] = levels(observed, controls)?;
     let expected = baseline * ratio.max(1.0);
     let is_regression = value >= (expected * MIN_FACTOR).max(expected + min_increase)
         && slice_levels(&observed.baseline).all(|level| value > level * NORMAL_FACTOR);
-    Some(Assessment { value, baseline, expected, is_regression })
+    Some(RegressionAssessment { value, baseline, expected, is_regression })
 }
 
 /// Tests whether a service has stopped serving requests, in which case it also reports no errors.
 pub(super) fn assess_traffic(
     observed: &Comparison<Vec<f64>>,
     controls: &[Comparison<Vec<f64>>],
-) -> Option<Assessment> {
+) -> Option<RegressionAssessment> {
     let [value, baseline, ratio] = levels(observed, controls)?;
     let expected = baseline * ratio.min(1.0);
     let is_regression = expected >= MIN_REQUESTS_PER_MINUTE
         && value < expected * LOST_TRAFFIC_SHARE
         && slice_levels(&observed.baseline).all(|level| value * MIN_FACTOR < level);
-    Some(Assessment { value, baseline, expected, is_regression })
+    Some(RegressionAssessment { value, baseline, expected, is_regression })
 }
 
 #[cfg(test)]

@@ -1,27 +1,22 @@
 //! `GET /api/v1/causes`: ranks the likely causes of a problem in a service.
 
-use axum::extract::State;
+use tricord_api::types::causes::{CausesParams, CausesReport};
 use tricord_correlation::causes::{self, CausesRequest};
+use tricord_proxy_engine::Error;
 
-use super::request::{parse_baseline, parse_service, parse_window, reply, start_session};
-use crate::api::context::RequestContext;
-use crate::api::reply::{ErrorReply, JsonReply};
-use crate::state::Proxy;
+use super::request::{require_service, resolve_baseline, resolve_window, run_in_session};
+use crate::api::typed_handler::{ApiCall, ApiResult};
 
-pub(super) async fn find_causes(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
-    let query = async {
-        let request = CausesRequest {
-            service: parse_service(&context)?,
-            window: parse_window(&context)?,
-            baseline: parse_baseline(&context)?,
-            now_ms: context.now_ms,
-        };
-        let session = start_session(&proxy, &context)?;
-        let report = causes::find_causes(&session, &request).await?;
-        reply(&report, session, &context)
-    };
-    Ok(proxy.observe("correlation", query).await?)
+pub(super) async fn find_causes(call: ApiCall, params: CausesParams) -> ApiResult<CausesReport> {
+    let request = parse_request(params, call.context.now_ms);
+    run_in_session(&call, request, |session, request| Box::pin(causes::find_causes(session, request))).await
+}
+
+fn parse_request(params: CausesParams, now_ms: i64) -> Result<CausesRequest, Error> {
+    Ok(CausesRequest {
+        service: require_service(params.service)?,
+        window: resolve_window(params.time, params.window, now_ms)?,
+        baseline: resolve_baseline(params.baseline_start, params.baseline_end)?,
+        now_ms,
+    })
 }

@@ -7,15 +7,18 @@ use axum::extract::{FromRequest, Request, State};
 use axum::http::header;
 use axum::response::Response;
 use serde_json::Value;
+use tricord_api::parameters::Parameters;
+use tricord_api::types::changes::{ChangesParams, ChangesReport, NewChangeParams};
+use tricord_api::types::verdict::{VerdictParams, VerdictReport};
 use tricord_correlation::changes::{self, ChangesRequest, NewChange};
 use tricord_correlation::verdict::{self, VerdictRequest};
-use tricord_correlation::{Period, ServiceId};
 use tricord_proxy_engine::Error;
 
-use super::request::{parse_service, reply, start_session};
+use super::request::{reply, require_service, resolve_limit, resolve_range, run_in_session, start_session};
 use crate::api::context::RequestContext;
 use crate::api::params::RequestParams;
 use crate::api::reply::{ErrorReply, JsonReply, error_response};
+use crate::api::typed_handler::{ApiCall, ApiResult, invalid_parameter};
 use crate::state::Proxy;
 
 const DEFAULT_RANGE_MS: i64 = 24 * 3_600_000;
@@ -23,40 +26,19 @@ const DEFAULT_WINDOW_MS: i64 = 5 * 60_000;
 const DEFAULT_LIMIT: usize = 100;
 const MAX_LIMIT: u64 = 10_000;
 const MAX_JSON_BYTES: usize = 64 << 10;
-const CHANGE_FIELDS: [&str; 8] =
-    ["service", "namespace", "environment", "time", "kind", "version", "revision", "description"];
 
-fn parse_list_request(context: &RequestContext) -> Result<ChangesRequest, Error> {
-    let params = &context.params;
-    let limit = match params.count("limit")? {
-        0 => DEFAULT_LIMIT,
-        limit @ 1..=MAX_LIMIT => limit as usize,
-        limit => {
-            return Err(Error::invalid_parameter(
-                "limit",
-                format!("{limit} exceeds the maximum of {MAX_LIMIT}"),
-            ));
-        }
-    };
-    let [name, namespace, environment, kind] =
-        ["service", "namespace", "environment", "kind"].map(|name| params.get(name).to_owned());
-    let end_ms = params.time("end")?.unwrap_or(context.now_ms);
-    let start_ms = params.time("start")?.unwrap_or(end_ms.saturating_sub(DEFAULT_RANGE_MS));
-    let period = Period::new("time range", start_ms, end_ms)?;
-    Ok(ChangesRequest { service: ServiceId { environment, namespace, name }, kind, period, limit })
+fn parse_list_request(params: ChangesParams, now_ms: i64) -> Result<ChangesRequest, Error> {
+    Ok(ChangesRequest {
+        service: params.service.into(),
+        kind: params.kind,
+        limit: resolve_limit(params.limit, DEFAULT_LIMIT, MAX_LIMIT)?,
+        period: resolve_range(params.start, params.end, DEFAULT_RANGE_MS, now_ms)?,
+    })
 }
 
-pub(super) async fn list_changes(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
-    let query = async {
-        let request = parse_list_request(&context)?;
-        let session = start_session(&proxy, &context)?;
-        let report = changes::find_changes(&session, &request).await?;
-        reply(&report, session, &context)
-    };
-    Ok(proxy.observe("correlation", query).await?)
+pub(super) async fn list_changes(call: ApiCall, params: ChangesParams) -> ApiResult<ChangesReport> {
+    let request = parse_list_request(params, call.context.now_ms);
+    run_in_session(&call, request, |session, request| Box::pin(changes::find_changes(session, request))).await
 }
 
 /// The context of a request whose parameters are either a form or a JSON object.
@@ -97,21 +79,27 @@ impl FromRequest<Proxy> for FormOrJsonContext {
     }
 }
 
+fn parse_new_change(params: &RequestParams) -> Result<NewChange, Error> {
+    // A misspelled field would otherwise record an incomplete change.
+    let fields: Vec<&str> = NewChangeParams::specs().iter().map(|spec| spec.name).collect();
+    let is_known = |name: &&str| fields.contains(name) || ["partial_response", "clusters"].contains(name);
+    if let Some(name) = params.names().find(|name| !is_known(name)) {
+        return Err(Error::BadData(format!("unknown field {name:?}; use {}", fields.join(", "))));
+    }
+
+    let (change, _) = NewChangeParams::from_pairs(params.as_slice()).map_err(invalid_parameter)?;
+    let NewChangeParams { service, time, kind, version, revision, description } = change;
+    let time_ms = time.map(|time| time.0);
+    Ok(NewChange { service: require_service(service)?, time_ms, kind, version, revision, description })
+}
+
+/// Records a change. It is not a typed handler, because its parameters may also be a JSON object.
 pub(super) async fn record_change(
     State(proxy): State<Proxy>,
     FormOrJsonContext(context): FormOrJsonContext,
 ) -> Result<JsonReply, ErrorReply> {
     let write = async {
-        // A misspelled field would otherwise record an incomplete change.
-        let is_known =
-            |name: &&str| CHANGE_FIELDS.contains(name) || ["partial_response", "clusters"].contains(name);
-        if let Some(name) = context.params.names().find(|name| !is_known(name)) {
-            return Err(Error::BadData(format!("unknown field {name:?}; use {}", CHANGE_FIELDS.join(", "))));
-        }
-        let [kind, version, revision, description] =
-            ["kind", "version", "revision", "description"].map(|name| context.params.get(name).to_owned());
-        let (service, time_ms) = (parse_service(&context)?, context.params.time("time")?);
-        let request = NewChange { service, time_ms, kind, version, revision, description };
+        let request = parse_new_change(&context.params)?;
         let session = start_session(&proxy, &context)?;
         let change = changes::record_change(&session, &request, context.now_ms).await?;
         reply(&change, session, &context)
@@ -119,21 +107,14 @@ pub(super) async fn record_change(
     Ok(proxy.observe("correlation", write).await?)
 }
 
-pub(super) async fn rate_deployment(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
-    let query = async {
-        let request = VerdictRequest {
-            service: parse_service(&context)?,
-            version: context.params.get("version").to_owned(),
-            time_ms: context.params.time("time")?,
-            window_ms: context.params.duration("window")?.unwrap_or(DEFAULT_WINDOW_MS),
-            now_ms: context.now_ms,
-        };
-        let session = start_session(&proxy, &context)?;
-        let report = verdict::rate_deployment(&session, &request).await?;
-        reply(&report, session, &context)
-    };
-    Ok(proxy.observe("correlation", query).await?)
+pub(super) async fn rate_deployment(call: ApiCall, params: VerdictParams) -> ApiResult<VerdictReport> {
+    let request = require_service(params.service).map(|service| VerdictRequest {
+        service,
+        version: params.version,
+        time_ms: params.time.map(|time| time.0),
+        window_ms: params.window.map_or(DEFAULT_WINDOW_MS, |window| window.0),
+        now_ms: call.context.now_ms,
+    });
+    run_in_session(&call, request, |session, request| Box::pin(verdict::rate_deployment(session, request)))
+        .await
 }

@@ -1,22 +1,18 @@
 //! `GET /api/v1/compare`: finds the attributes that distinguish a selection of spans or log lines.
 
-use axum::extract::State;
-use tricord_correlation::Period;
+use tricord_api::types::compare::{CompareParams, CompareReport};
 use tricord_correlation::compare::{self, CompareRequest, Signal};
 use tricord_proxy_engine::Error;
 
-use super::request::{parse_baseline, reply, start_session};
-use crate::api::context::RequestContext;
-use crate::api::reply::{ErrorReply, JsonReply};
-use crate::state::Proxy;
+use super::request::{resolve_baseline, resolve_limit, resolve_range, run_in_session};
+use crate::api::typed_handler::{ApiCall, ApiResult};
 
 const DEFAULT_RANGE_MS: i64 = 3_600_000;
 const DEFAULT_LIMIT: usize = 10;
 const MAX_LIMIT: u64 = 100;
 
-fn parse_request(context: &RequestContext) -> Result<CompareRequest, Error> {
-    let params = &context.params;
-    let signal = match params.get("signal") {
+fn parse_request(params: CompareParams, now_ms: i64) -> Result<CompareRequest, Error> {
+    let signal = match params.signal.as_str() {
         "traces" => Signal::Traces,
         "logs" => Signal::Logs,
         other => {
@@ -26,39 +22,21 @@ fn parse_request(context: &RequestContext) -> Result<CompareRequest, Error> {
             ));
         }
     };
-    let limit = match params.count("limit")? {
-        0 => DEFAULT_LIMIT,
-        limit @ 1..=MAX_LIMIT => limit as usize,
-        limit => {
-            return Err(Error::invalid_parameter(
-                "limit",
-                format!("{limit} exceeds the maximum of {MAX_LIMIT}"),
-            ));
-        }
-    };
-    let query = |name: &str| Some(params.get(name).trim().to_owned()).filter(|query| !query.is_empty());
-    let end_ms = params.time("end")?.unwrap_or(context.now_ms);
-    let start_ms = params.time("start")?.unwrap_or(end_ms.saturating_sub(DEFAULT_RANGE_MS));
+    let limit = resolve_limit(params.limit, DEFAULT_LIMIT, MAX_LIMIT)?;
+
+    let query = |text: &str| Some(text.trim().to_owned()).filter(|query| !query.is_empty());
     Ok(CompareRequest {
         signal,
-        selection: query("selection")
+        selection: query(&params.selection)
             .ok_or_else(|| Error::invalid_parameter("selection", "a query is required"))?,
-        scope: query("baseline"),
-        period: Period::new("time range", start_ms, end_ms)?,
-        baseline_period: parse_baseline(context)?,
+        scope: query(&params.baseline),
+        period: resolve_range(params.start, params.end, DEFAULT_RANGE_MS, now_ms)?,
+        baseline_period: resolve_baseline(params.baseline_start, params.baseline_end)?,
         limit,
     })
 }
 
-pub(super) async fn compare(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
-    let query = async {
-        let request = parse_request(&context)?;
-        let session = start_session(&proxy, &context)?;
-        let report = compare::compare(&session, &request).await?;
-        reply(&report, session, &context)
-    };
-    Ok(proxy.observe("correlation", query).await?)
+pub(super) async fn compare(call: ApiCall, params: CompareParams) -> ApiResult<CompareReport> {
+    let request = parse_request(params, call.context.now_ms);
+    run_in_session(&call, request, |session, request| Box::pin(compare::compare(session, request))).await
 }

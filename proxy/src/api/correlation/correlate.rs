@@ -1,17 +1,15 @@
 //! `GET /api/v1/correlate`: finds the data that is related to a starting point.
 
-use axum::extract::State;
+use tricord_api::time::DurationParam;
+use tricord_api::types::correlate::{CorrelateParams, CorrelateReport};
 use tricord_correlation::correlate::{self, CorrelateRequest, StartingPoint, TraceReference, parse_hex_id};
 use tricord_model::{Labels, MatchOp, Signal};
 use tricord_promql::parser::parse_selector;
 use tricord_proxy_engine::Error;
 
-use super::request::{reply, source_link_overrides, start_session};
-use crate::api::context::RequestContext;
-use crate::api::params::RequestParams;
-use crate::api::reply::{ErrorReply, JsonReply};
+use super::request::{run_in_session, source_link_overrides};
 use crate::api::traces::parse_trace_reference;
-use crate::state::Proxy;
+use crate::api::typed_handler::{ApiCall, ApiResult};
 
 const MINUTE_MS: i64 = 60_000;
 const DEFAULT_WINDOW_MINUTES: i64 = 2;
@@ -22,46 +20,51 @@ const DEFAULT_EXAMPLES: u64 = 3;
 const MAX_EXAMPLES: u64 = 20;
 const MAX_LABELS: usize = 1_000;
 
-pub(super) async fn correlate(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
-    let query = async {
-        let request = parse_request(&proxy, &context)?;
-        let session = start_session(&proxy, &context)?;
-        let report = correlate::correlate(&session, &request).await?;
-        reply(&report, session, &context)
-    };
-    Ok(proxy.observe("correlation", query).await?)
+pub(super) async fn correlate(call: ApiCall, params: CorrelateParams) -> ApiResult<CorrelateReport> {
+    let request = parse_request(&params, &call);
+    run_in_session(&call, request, |session, request| Box::pin(correlate::correlate(session, request))).await
 }
 
-fn parse_request(proxy: &Proxy, context: &RequestContext) -> Result<CorrelateRequest, Error> {
-    let params = &context.params;
-    let max_examples =
-        if params.get("limit").is_empty() { DEFAULT_EXAMPLES } else { params.count("limit")? };
+fn parse_request(params: &CorrelateParams, call: &ApiCall) -> Result<CorrelateRequest, Error> {
+    let max_examples = params.limit.unwrap_or(DEFAULT_EXAMPLES);
     if max_examples > MAX_EXAMPLES {
         return Err(Error::invalid_parameter("limit", format!("must be at most {MAX_EXAMPLES}")));
     }
-    let source_links = source_link_overrides(proxy, context)?;
+    let source_links = source_link_overrides(&call.proxy, &call.context)?;
     Ok(CorrelateRequest {
         start: parse_start(params)?,
-        time_ms: params.time("time")?,
-        now_ms: context.now_ms,
-        window_ms: parse_duration_ms(params, "window", DEFAULT_WINDOW_MINUTES, MAX_WINDOW_MINUTES)?,
-        lookback_ms: parse_duration_ms(params, "lookback", DEFAULT_LOOKBACK_MINUTES, MAX_LOOKBACK_MINUTES)?,
-        environment: params.get("environment").to_owned(),
-        signals: parse_signals(params.get("signals"))?,
+        time_ms: params.time.map(|time| time.0),
+        now_ms: call.context.now_ms,
+        window_ms: resolve_duration_ms(params.window, "window", DEFAULT_WINDOW_MINUTES, MAX_WINDOW_MINUTES)?,
+        lookback_ms: resolve_duration_ms(
+            params.lookback,
+            "lookback",
+            DEFAULT_LOOKBACK_MINUTES,
+            MAX_LOOKBACK_MINUTES,
+        )?,
+        environment: params.environment.clone(),
+        signals: parse_signals(&params.signals)?,
         max_examples: max_examples as usize,
         source_links,
     })
 }
 
-fn parse_start(params: &RequestParams) -> Result<StartingPoint, Error> {
-    let names = ["alert", "series", "exemplar", "log", "trace_id", "span_id", "id"];
-    let given: Vec<&str> = names.into_iter().filter(|name| !params.get(name).is_empty()).collect();
+fn parse_start(params: &CorrelateParams) -> Result<StartingPoint, Error> {
+    let candidates = [
+        ("alert", &params.alert),
+        ("series", &params.series),
+        ("exemplar", &params.exemplar),
+        ("log", &params.log),
+        ("trace_id", &params.trace_id),
+        ("span_id", &params.span_id),
+        ("id", &params.id),
+    ];
+    let (given, values): (Vec<&str>, Vec<&String>) =
+        candidates.into_iter().filter(|(_, value)| !value.is_empty()).unzip();
+
     match given.as_slice() {
         ["alert" | "series" | "exemplar" | "log"] | ["series", "exemplar"] => {
-            let sets = given.iter().map(|name| parse_labels(name, params.get(name)));
+            let sets = given.iter().zip(values).map(|(name, value)| parse_labels(name, value));
             let sets = sets.collect::<Result<Vec<Labels>, Error>>()?;
             let labels = Labels::from_pairs(sets.iter().flat_map(|labels| labels.iter()));
             if labels.len() > MAX_LABELS {
@@ -70,21 +73,18 @@ fn parse_start(params: &RequestParams) -> Result<StartingPoint, Error> {
                     format!("must have at most {MAX_LABELS} labels"),
                 ));
             }
-            Ok(StartingPoint::Labels { labels, line: params.get("line").to_owned() })
+            Ok(StartingPoint::Labels { labels, line: params.line.clone() })
         }
         ["trace_id"] | ["trace_id", "span_id"] => {
-            let span_id = match params.get("span_id") {
+            let span_id = match params.span_id.as_str() {
                 "" => None,
                 text => Some(parse_hex_id(text).ok_or_else(|| {
                     Error::invalid_parameter("span_id", "expected up to 16 hex digits, not all zero")
                 })?),
             };
-            Ok(StartingPoint::Trace(TraceReference {
-                span_id,
-                ..parse_trace_reference(params.get("trace_id"))?
-            }))
+            Ok(StartingPoint::Trace(TraceReference { span_id, ..parse_trace_reference(&params.trace_id)? }))
         }
-        ["id"] => match params.get("id").split_once('=') {
+        ["id"] => match params.id.split_once('=') {
             Some((name, value)) => Ok(StartingPoint::Id { name: name.to_owned(), value: value.to_owned() }),
             None => Err(Error::invalid_parameter("id", "expected NAME=VALUE, such as order.id=1234")),
         },
@@ -112,13 +112,13 @@ fn parse_labels(name: &str, text: &str) -> Result<Labels, Error> {
     Ok(Labels::from_pairs(matchers.iter().map(|matcher| (matcher.name.as_str(), matcher.value.as_str()))))
 }
 
-fn parse_duration_ms(
-    params: &RequestParams,
+fn resolve_duration_ms(
+    duration: Option<DurationParam>,
     name: &str,
     default_minutes: i64,
     max_minutes: i64,
 ) -> Result<i64, Error> {
-    let duration_ms = params.duration(name)?.unwrap_or(default_minutes * MINUTE_MS);
+    let duration_ms = duration.map_or(default_minutes * MINUTE_MS, |duration| duration.0);
     if !(1..=max_minutes * MINUTE_MS).contains(&duration_ms) {
         return Err(Error::invalid_parameter(
             name,

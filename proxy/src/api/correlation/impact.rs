@@ -1,36 +1,22 @@
 //! `GET /api/v1/impact`: counts the requests that depend on a service.
 
-use axum::extract::State;
+use tricord_api::types::impact::{ImpactParams, ImpactReport};
 use tricord_correlation::impact::{self, ImpactRequest};
 use tricord_proxy_engine::Error;
 
-use super::request::{parse_service, parse_window, reply, start_session};
-use crate::api::context::RequestContext;
-use crate::api::reply::{ErrorReply, JsonReply};
-use crate::state::Proxy;
+use super::request::{require_service, resolve_window, run_in_session};
+use crate::api::typed_handler::{ApiCall, ApiResult};
 
-pub(super) async fn find_impact(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
-    let query = async {
-        let request = ImpactRequest {
-            service: parse_service(&context)?,
-            window: parse_window(&context)?,
-            failed_only: parse_failed(&context)?,
-            attributes: context.params.all("by").map(str::to_owned).collect(),
-        };
-        let session = start_session(&proxy, &context)?;
-        let report = impact::find_impact(&session, &request).await?;
-        reply(&report, session, &context)
-    };
-    Ok(proxy.observe("correlation", query).await?)
+pub(super) async fn find_impact(call: ApiCall, params: ImpactParams) -> ApiResult<ImpactReport> {
+    let request = parse_request(params, call.context.now_ms);
+    run_in_session(&call, request, |session, request| Box::pin(impact::find_impact(session, request))).await
 }
 
-fn parse_failed(context: &RequestContext) -> Result<bool, Error> {
-    match context.params.get("failed") {
-        "" | "false" => Ok(false),
-        "true" => Ok(true),
-        other => Err(Error::invalid_parameter("failed", format!("expected true or false, got {other:?}"))),
-    }
+fn parse_request(params: ImpactParams, now_ms: i64) -> Result<ImpactRequest, Error> {
+    Ok(ImpactRequest {
+        service: require_service(params.service)?,
+        window: resolve_window(params.time, params.window, now_ms)?,
+        failed_only: params.failed.unwrap_or(false),
+        attributes: params.by,
+    })
 }

@@ -1,39 +1,69 @@
 //! The parameters and the session handling that all correlation routes share.
 
+use futures::future::BoxFuture;
 use serde::Serialize;
+use tricord_api::time::{DurationParam, TimeParam};
+use tricord_api::types::correlation::ServiceParams;
 use tricord_correlation::source_links::SourceLinkOverride;
 use tricord_correlation::{CorrelationSession, Period, ServiceId};
 use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
 use crate::api::reply::{JsonReply, to_json};
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::state::Proxy;
 
 const DEFAULT_WINDOW_MS: i64 = 5 * 60_000;
 
-/// Reads the required `service` parameter, and the optional `namespace` and `environment`.
-pub(super) fn parse_service(context: &RequestContext) -> Result<ServiceId, Error> {
-    let [name, namespace, environment] =
-        ["service", "namespace", "environment"].map(|name| context.params.get(name).to_owned());
-    if name.is_empty() {
+/// Returns the service of a route that requires one.
+pub(super) fn require_service(service: ServiceParams) -> Result<ServiceId, Error> {
+    if service.name.is_empty() {
         return Err(Error::invalid_parameter("service", "a service name is required"));
     }
-    Ok(ServiceId { environment, namespace, name })
+    Ok(service.into())
 }
 
-/// Reads the period of length `window` that ends at `time`.
-pub(super) fn parse_window(context: &RequestContext) -> Result<Period, Error> {
-    let end_ms = context.params.time("time")?.unwrap_or(context.now_ms);
-    let window_ms = context.params.duration("window")?.unwrap_or(DEFAULT_WINDOW_MS);
-    Period::new("window", end_ms.saturating_sub(window_ms), end_ms)
+/// Returns the period of length `window` that ends at `time`.
+pub(super) fn resolve_window(
+    time: Option<TimeParam>,
+    window: Option<DurationParam>,
+    now_ms: i64,
+) -> Result<Period, Error> {
+    let end_ms = time.map_or(now_ms, |time| time.0);
+    let window_ms = window.map_or(DEFAULT_WINDOW_MS, |window| window.0);
+    Ok(Period::new("window", end_ms.saturating_sub(window_ms), end_ms)?)
 }
 
-/// Reads `baseline_start` and `baseline_end`, of which either both or none must be set.
-pub(super) fn parse_baseline(context: &RequestContext) -> Result<Option<Period>, Error> {
-    match (context.params.time("baseline_start")?, context.params.time("baseline_end")?) {
+/// Returns the period from `start` to `end`. By default, it lasts `default_ms` and ends now.
+pub(super) fn resolve_range(
+    start: Option<TimeParam>,
+    end: Option<TimeParam>,
+    default_ms: i64,
+    now_ms: i64,
+) -> Result<Period, Error> {
+    let end_ms = end.map_or(now_ms, |end| end.0);
+    let start_ms = start.map_or(end_ms.saturating_sub(default_ms), |start| start.0);
+    Ok(Period::new("time range", start_ms, end_ms)?)
+}
+
+/// Returns the baseline period. Either both bounds or neither must be set.
+pub(super) fn resolve_baseline(
+    start: Option<TimeParam>,
+    end: Option<TimeParam>,
+) -> Result<Option<Period>, Error> {
+    match (start, end) {
         (None, None) => Ok(None),
-        (Some(start_ms), Some(end_ms)) => Period::new("baseline", start_ms, end_ms).map(Some),
+        (Some(start), Some(end)) => Ok(Some(Period::new("baseline", start.0, end.0)?)),
         _ => Err(Error::BadData("set both baseline_start and baseline_end, or neither".to_owned())),
+    }
+}
+
+/// Returns the `limit` parameter, or `default` if it is zero or not set.
+pub(super) fn resolve_limit(limit: Option<u64>, default: usize, max: u64) -> Result<usize, Error> {
+    match limit.unwrap_or(0) {
+        0 => Ok(default),
+        limit if limit <= max => Ok(usize::try_from(limit).unwrap_or(usize::MAX)),
+        limit => Err(Error::invalid_parameter("limit", format!("{limit} exceeds the maximum of {max}"))),
     }
 }
 
@@ -46,6 +76,26 @@ pub(super) fn source_link_overrides(
     let mut overrides = proxy.config().source_links.clone();
     overrides.retain(|entry| entry.tenant_name() == tenant.owner_name());
     Ok(overrides)
+}
+
+/// Computes the response `R` to the request `Q`.
+type SessionOperation<Q, R> =
+    for<'a> fn(&'a CorrelationSession<'a>, &'a Q) -> BoxFuture<'a, Result<R, Error>>;
+
+/// Runs `operation` in a new session and renders its result. `request` is a `Result`, so that the query metrics
+/// also count requests that fail validation.
+pub(super) async fn run_in_session<Q, R: Serialize>(
+    call: &ApiCall,
+    request: Result<Q, Error>,
+    operation: SessionOperation<Q, R>,
+) -> ApiResult<R> {
+    let query = async move {
+        let request = request?;
+        let session = start_session(&call.proxy, &call.context)?;
+        let result = operation(&session, &request).await?;
+        reply(&result, session, &call.context)
+    };
+    call.proxy.observe("correlation", query).await.map(TypedReply::from_rendered)
 }
 
 /// Starts a session for a request. Correlation never joins the data of several tenants.

@@ -1,31 +1,40 @@
 //! The routes that connect signals.
 
+use crate::types::catalog::{CatalogParams, ResourceList, ServiceList, ServiceMap};
+use crate::types::causes::{CausesParams, CausesReport};
+use crate::types::changes::{Change, ChangesParams, ChangesReport, NewChangeParams};
+use crate::types::compare::{CompareParams, CompareReport};
+use crate::types::correlate::{CorrelateParams, CorrelateReport};
+use crate::types::impact::{ImpactParams, ImpactReport};
+use crate::types::source_links::{FrameLinks, SourceLinksParams};
+use crate::types::verdict::{VerdictParams, VerdictReport};
+
 crate::endpoint::endpoints! {
     group "correlation";
 
     under ["/api/v1"] {
         /// [Instances, pods and nodes](catalog.md#resources)
-        RESOURCES = GET|POST ["/resources"], Read;
+        RESOURCES(CatalogParams) -> ResourceList = GET|POST ["/resources"], Read;
         /// [Services](catalog.md#services)
-        SERVICES = GET|POST ["/services"], Read;
+        SERVICES(CatalogParams) -> ServiceList = GET|POST ["/services"], Read;
         /// [Services and the calls between them](catalog.md#service-map)
-        SERVICE_MAP = GET|POST ["/service_map"], Read;
+        SERVICE_MAP(CatalogParams) -> ServiceMap = GET|POST ["/service_map"], Read;
         /// [Root causes](incident-analysis.md#root-causes)
-        CAUSES = GET|POST ["/causes"], Read;
+        CAUSES(CausesParams) -> CausesReport = GET|POST ["/causes"], Read;
         /// [Attribute comparison](incident-analysis.md#comparing-attributes)
-        COMPARE = GET|POST ["/compare"], Read;
+        COMPARE(CompareParams) -> CompareReport = GET|POST ["/compare"], Read;
         /// [Impact analysis](incident-analysis.md#impact-analysis)
-        IMPACT = GET|POST ["/impact"], Read;
+        IMPACT(ImpactParams) -> ImpactReport = GET|POST ["/impact"], Read;
         /// [List changes](incident-analysis.md#listing-changes)
-        LIST_CHANGES = GET ["/changes"], Read;
+        LIST_CHANGES(ChangesParams) -> ChangesReport = GET ["/changes"], Read;
         /// [Record a change](incident-analysis.md#recording-changes)
-        RECORD_CHANGE = POST ["/changes"], Write;
+        RECORD_CHANGE(NewChangeParams) -> Change = POST ["/changes"], Write;
         /// [Rate a deployment](incident-analysis.md#deployment-verdicts)
-        VERDICT = GET|POST ["/changes/verdict"], Read;
+        VERDICT(VerdictParams) -> VerdictReport = GET|POST ["/changes/verdict"], Read;
         /// [Related data](catalog.md#related-data)
-        CORRELATE = GET|POST ["/correlate"], Read;
+        CORRELATE(CorrelateParams) -> CorrelateReport = GET|POST ["/correlate"], Read;
         /// [Source links of profile frames](catalog.md#source-links-in-profiles)
-        SOURCE_LINKS = GET|POST ["/source_links"], Read;
+        SOURCE_LINKS(SourceLinksParams) -> FrameLinks = GET|POST ["/source_links"], Read;
         /// [List snapshots](snapshots.md)
         LIST_SNAPSHOTS = GET ["/snapshots"], Read;
         /// [Create a snapshot](snapshots.md#creating-a-snapshot)

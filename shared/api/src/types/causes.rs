@@ -1,0 +1,142 @@
+//! Root cause analysis.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tricord_model::period::Period;
+
+use super::changes::Change;
+use super::correlation::{QueryLanguage, ServiceId, ServiceParams};
+use crate::parameters::parameters;
+use crate::time::{DurationParam, TimeParam};
+
+parameters! {
+    /// The parameters of a root cause analysis.
+    pub struct CausesParams {
+        /// The service, whose name is required.
+        pub service: ServiceParams,
+        /// The end of the analyzed window. The default is now.
+        pub time: Option<TimeParam>,
+        /// The length of the analyzed window. The default is 5m.
+        pub window: Option<DurationParam>,
+        /// The start of the baseline period. Requires `baseline_end`.
+        pub baseline_start: Option<TimeParam>,
+        /// The end of the baseline period. Requires `baseline_start`.
+        pub baseline_end: Option<TimeParam>,
+    }
+}
+
+/// Whether any cause has significant evidence.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CausesVerdict {
+    /// The report has at least one cause.
+    Found,
+    /// Nothing changed significantly, or there is too little data.
+    Inconclusive,
+}
+
+/// A period, and the number of its traces that were analyzed.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct SampledPeriod {
+    #[serde(flatten)]
+    pub period: Period,
+    pub traces: usize,
+}
+
+/// The result of a root cause analysis.
+#[derive(Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CausesReport {
+    pub verdict: CausesVerdict,
+    /// Up to three causes, the most likely first.
+    pub causes: Vec<Cause>,
+    pub window: SampledPeriod,
+    pub baseline: SampledPeriod,
+}
+
+/// The most specific suspect that the evidence supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum CauseKind {
+    /// The service as a whole.
+    Service,
+    /// One of several instances of the service.
+    Instance,
+    /// A node on which several services are affected.
+    Node,
+    /// The calls to the service, or its calls to a system without spans.
+    Call,
+    /// A deployment or another change of the service.
+    Change,
+}
+
+/// A suspect, with the evidence against it.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct Cause {
+    pub kind: CauseKind,
+    /// The suspected service. For a node, it is the service with the strongest evidence.
+    #[serde(flatten)]
+    pub service: ServiceId,
+    /// The system without spans, such as a database, if the service's calls to it are the problem.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub peer: Option<String>,
+    /// The instance, node and version on which most affected requests ran. Each is omitted if there is none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub instance: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub change: Option<Change>,
+    /// The strength of the evidence, at least 1.
+    pub score: f64,
+    /// One sentence that describes the strongest evidence.
+    pub summary: String,
+    pub evidence: Vec<CauseEvidence>,
+}
+
+/// What a piece of evidence shows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum EvidenceKind {
+    /// Spans fail, and no failure further downstream explains it.
+    Errors,
+    /// Spans take longer without waiting for a child.
+    SelfTime,
+    /// Calls spend longer between the client span and the server span.
+    CallGap,
+    /// Calls to a system that sends no spans take longer.
+    ExternalCall,
+    /// Calls no longer reach a service.
+    Silence,
+    /// An operation has a child span that it did not have before.
+    NewSpan,
+    /// An operation lacks a child span that it always had.
+    MissingSpan,
+    /// An operation logs a line that it did not log before.
+    NewLog,
+    /// An operation no longer logs a line that it always logged.
+    MissingLog,
+    /// A larger share of the service's log lines are errors.
+    ErrorLogs,
+    /// CPU usage, memory usage or restarts rose.
+    ResourceUsage,
+    /// A function uses more CPU, and a larger share of the service's CPU time.
+    CpuProfile,
+    /// The affected requests ran on a version that the baseline does not have.
+    NewVersion,
+    /// A deployment or another change of the service precedes the problem.
+    Change,
+}
+
+/// An observation about a cause, with a query that returns the underlying data.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema)]
+pub struct CauseEvidence {
+    pub kind: EvidenceKind,
+    /// The observation as a sentence.
+    pub description: String,
+    pub language: QueryLanguage,
+    pub query: String,
+    #[serde(flatten)]
+    pub period: Period,
+}

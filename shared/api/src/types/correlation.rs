@@ -1,0 +1,98 @@
+//! The types that all correlation APIs share.
+
+use std::fmt;
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use tricord_model::{ResourceIdentity, Signal};
+
+use crate::parameters::parameters;
+
+parameters! {
+    /// The parameters that identify a service.
+    pub struct ServiceParams {
+        /// The name of the service.
+        pub name as "service": String,
+        /// The namespace of the service.
+        pub namespace: String,
+        /// The deployment environment of the service.
+        pub environment: String,
+    }
+}
+
+impl From<ServiceParams> for ServiceId {
+    fn from(ServiceParams { name, namespace, environment }: ServiceParams) -> Self {
+        Self { environment, namespace, name }
+    }
+}
+
+/// The language of a query.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum QueryLanguage {
+    /// PromQL
+    Promql,
+    /// LogQL
+    Logql,
+    /// TraceQL
+    Traceql,
+    /// A profile type ID followed by a label selector. Either part may be missing.
+    Pyroscope,
+}
+
+impl From<Signal> for QueryLanguage {
+    fn from(signal: Signal) -> Self {
+        match signal {
+            Signal::Metrics => Self::Promql,
+            Signal::Logs => Self::Logql,
+            Signal::Traces => Self::Traceql,
+            Signal::Profiles => Self::Pyroscope,
+        }
+    }
+}
+
+/// Identifies a service. Services with equal names in different namespaces or environments are unrelated.
+/// An empty field means that the telemetry or the request does not specify it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+pub struct ServiceId {
+    /// `deployment.environment.name`
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub environment: String,
+    /// `service.namespace`
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub namespace: String,
+    /// `service.name`
+    #[serde(rename = "service")]
+    pub name: String,
+}
+
+impl From<&ResourceIdentity> for ServiceId {
+    fn from(resource: &ResourceIdentity) -> Self {
+        Self {
+            environment: resource.environment.clone(),
+            namespace: resource.namespace.clone(),
+            name: resource.service.clone(),
+        }
+    }
+}
+
+impl fmt::Display for ServiceId {
+    /// Formats the service as `name` or `namespace/name`, like the `job` label of its metrics.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.namespace.is_empty() {
+            write!(f, "{}/", self.namespace)?;
+        }
+        f.write_str(&self.name)
+    }
+}
+
+impl ServiceId {
+    /// Returns whether `other` has this name, and this namespace and environment if they are specified.
+    #[inline]
+    pub fn matches(&self, other: &Self) -> bool {
+        let is_compatible = |expected: &str, actual: &str| expected.is_empty() || expected == actual;
+        self.name == other.name
+            && is_compatible(&self.namespace, &other.namespace)
+            && is_compatible(&self.environment, &other.environment)
+    }
+}
