@@ -46,7 +46,6 @@ use self::browser_policy::WebUiPolicy;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
 use self::role_files::RoleFiles;
-use self::whoami::OtlpPorts;
 use crate::config::{AccessFile, LogRulesFile, Settings, WebConfigFile, web_config};
 
 /// The listeners of a process. They are bound first, so that a port conflict is reported before the WAL
@@ -283,7 +282,7 @@ async fn start_roles(
     }
 
     let mut routes = Router::new();
-    let otlp_ports = ingester_listeners.as_ref().map(OtlpPorts::from_listeners).transpose()?;
+    let otlp_ports = ingester_listeners.as_ref().map(whoami::otlp_ports).transpose()?;
     let ingester = match role.has_ingester() {
         true => start_ingester(process, &cluster, ingester_listeners, files.log_rules, &mut routes),
         false => self_monitoring::internal_ingester(process, cluster.clone()),

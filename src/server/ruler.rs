@@ -101,7 +101,7 @@ pub(crate) fn start(
     alerting.watch(process, ruler.clone(), sender, external_url);
 
     let routes = proxy.router(RuleRoutes { router: ruler.routes(), is_editable: groups.is_writable() });
-    let routes = routes.merge(tricord_notifications::routes(notifier));
+    let routes = routes.merge(tricord_notifications::routes(notifier, &process.memory, &process.metrics));
 
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {

@@ -4,14 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::Result;
-use axum::extract::State;
-use axum::http::header;
-use axum::response::{IntoResponse, Response};
-use axum::{Extension, Json, Router};
-use serde::Serialize;
-use serde_json::json;
+use axum::extract::{Query, State};
+use axum::{Extension, Router};
 use tokio::time::timeout;
-use tricord_api::{BindEndpoint, routes};
+use tricord_api::parameters::{ParameterPair, Parameters};
+use tricord_api::types::whoami::{OtlpPorts, ServerFeatures, Whoami};
+use tricord_api::{ApiError, BindEndpoint, Endpoint, Envelope, routes};
 use tricord_auth::ClientIdentity;
 use tricord_ingester::IngesterListeners;
 use tricord_model::Tenant;
@@ -24,20 +22,11 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of tenants in a response.
 const MAX_TENANTS: usize = 1000;
 
-/// The ports of the process's OTLP listeners.
-#[derive(Clone, Copy, Serialize)]
-pub(super) struct OtlpPorts {
-    grpc_port: u16,
-    http_port: u16,
-}
-
-impl OtlpPorts {
-    pub(super) fn from_listeners(listeners: &IngesterListeners) -> Result<Self> {
-        Ok(Self {
-            grpc_port: listeners.otlp_grpc.local_addr()?.port(),
-            http_port: listeners.otlp_http.local_addr()?.port(),
-        })
-    }
+pub(super) fn otlp_ports(listeners: &IngesterListeners) -> Result<OtlpPorts> {
+    Ok(OtlpPorts {
+        grpc_port: listeners.otlp_grpc.local_addr()?.port(),
+        http_port: listeners.otlp_http.local_addr()?.port(),
+    })
 }
 
 #[derive(Clone)]
@@ -51,12 +40,19 @@ struct WhoamiState {
 /// Returns the route for a process with a proxy.
 pub(super) fn routes(settings: &Settings, proxy: Proxy, otlp: Option<OtlpPorts>) -> Router {
     let state = WhoamiState { proxy, has_admin_api: settings.proxy.enable_admin_api, otlp };
-    Router::new().bind(&routes::server::WHOAMI, whoami).with_state(state)
+    let endpoint: &Endpoint<(), Whoami> = &routes::server::WHOAMI;
+    Router::new().bind(endpoint, whoami).with_state(state)
 }
 
-async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<ClientIdentity>) -> Response {
+async fn whoami(
+    State(state): State<WhoamiState>,
+    Extension(client): Extension<ClientIdentity>,
+    Query(pairs): Query<Vec<ParameterPair>>,
+) -> Result<Envelope<Whoami>, ApiError> {
+    let ((), warning) = <()>::from_pairs(&pairs)?;
+    let mut warnings = Vec::from_iter(warning);
+
     let mut tenants = client.tenants;
-    let mut warnings = Vec::new();
     let mut active: BTreeSet<String> = BTreeSet::new();
     if client.can_list_tenants {
         match timeout(STATUS_TIMEOUT, state.proxy.tenant_usage()).await {
@@ -79,24 +75,19 @@ async fn whoami(State(state): State<WhoamiState>, Extension(client): Extension<C
     if tenants.len() > MAX_TENANTS {
         warnings.push(format!("the tenant list is truncated to {MAX_TENANTS} of {}", tenants.len()));
     }
-    let listed: Vec<&String> = tenants.iter().take(MAX_TENANTS).collect();
-    let data = json!({
-        "name": client.name,
-        "authenticated": client.is_authenticated,
-        "tenants": listed,
-        "all_tenants": client.has_all_tenants,
-        "default_tenant": default_tenant.map_or(Tenant::DEFAULT, String::as_str),
-        "rights": client.rights,
-        "features": { "admin_api": state.has_admin_api, "ingestion": state.otlp.is_some() },
-        "otlp": state.otlp,
-        "version": env!("CARGO_PKG_VERSION"),
-    });
 
-    let mut body = json!({ "status": "success", "data": data });
-    if !warnings.is_empty() {
-        body["warnings"] = json!(warnings);
-    }
-    ([(header::CACHE_CONTROL, "no-store")], Json(body)).into_response()
+    let data = Whoami {
+        name: client.name,
+        authenticated: client.is_authenticated,
+        tenants: tenants.iter().take(MAX_TENANTS).cloned().collect(),
+        all_tenants: client.has_all_tenants,
+        default_tenant: default_tenant.map_or(Tenant::DEFAULT, String::as_str).to_owned(),
+        rights: Vec::from_iter(client.rights),
+        features: ServerFeatures { admin_api: state.has_admin_api, ingestion: state.otlp.is_some() },
+        otlp: state.otlp,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+    };
+    Ok(Envelope::new(data, warnings))
 }
 
 /// Returns `default` if it is a candidate, and otherwise the first candidate except the self-monitoring

@@ -11,7 +11,6 @@ mod on_call;
 mod response;
 #[cfg(test)]
 mod tests;
-mod time;
 
 use std::sync::Arc;
 
@@ -21,13 +20,15 @@ use axum::http::{HeaderValue, header};
 use axum::middleware::map_response;
 use axum::response::{Redirect, Response};
 use tricord_api::{BindEndpoint, routes};
+use tricord_runtime::{MemoryBudget, Metrics};
 
 use crate::notifier::Notifier;
 use context::ApiState;
 use response::screen_url;
 
-/// Returns the routes under `/alertmanager`, `/api/v1/on-call` and `/on-call`, with absolute paths.
-pub fn routes(notifier: Notifier) -> Router {
+/// Returns the routes under `/alertmanager`, `/api/v1/on-call` and `/on-call`, with absolute paths. Large
+/// request bodies count toward `memory`, the budget of the process.
+pub fn routes(notifier: Notifier, memory: &MemoryBudget, metrics: &Metrics) -> Router {
     Router::new()
         .bind(&routes::alertmanager::UI_REDIRECT, redirect_to_screen)
         .bind(&routes::on_call::SHOW_LINK, acknowledgement_page::show)
@@ -35,7 +36,7 @@ pub fn routes(notifier: Notifier) -> Router {
         .merge(alertmanager::routes())
         .merge(on_call::routes())
         .route_layer(map_response(add_common_headers))
-        .with_state(Arc::new(ApiState::new(notifier)))
+        .with_state(Arc::new(ApiState::new(notifier, memory, metrics)))
 }
 
 /// Redirects the `externalURL` of notifications to the web UI. It needs no credentials, so it reads no state.

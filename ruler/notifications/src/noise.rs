@@ -7,8 +7,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Serialize;
 use tricord_alert_routing::{LabelMatcher, LabelSet};
+use tricord_api::types::on_call::{FeedbackCounts, RuleNoise, RuleProposal};
 use tricord_model::{HumanDuration, MatchOp};
 
 use crate::history::{EventKind, FeedbackVerdict, HistoryEvent};
@@ -30,43 +30,6 @@ const POINTS_PER_FEEDBACK: usize = 10;
 const FOR_INCREMENTS_SECONDS: [u32; 5] = [60, 120, 300, 600, 900];
 /// A longer `for` is proposed only if it would have prevented this many episodes, and half of all episodes.
 const MIN_PREVENTED_EPISODES: usize = 5;
-
-/// The noise of the rules that share an alert name.
-#[derive(Debug, PartialEq, Serialize)]
-pub(crate) struct RuleNoise {
-    alertname: String,
-    score: usize,
-    firings: usize,
-    notifications: usize,
-    pages: usize,
-    /// The number of pages that were acknowledged.
-    acknowledged: usize,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    median_duration_seconds: Option<f64>,
-    feedback: FeedbackCounts,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    proposal: Option<RuleProposal>,
-}
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
-struct FeedbackCounts {
-    #[serde(rename = "false")]
-    false_alarm: usize,
-    not_actionable: usize,
-    badly_described: usize,
-}
-
-/// A change to a rule. `text` states the evidence and the change.
-#[derive(Debug, PartialEq, Serialize)]
-#[serde(tag = "kind", rename_all = "snake_case")]
-enum RuleProposal {
-    /// Add `for_seconds` to the rule's `for`.
-    For { text: String, for_seconds: u32 },
-    /// Silence the alerts that satisfy `matchers`, or remove the rule.
-    Silence { text: String, matchers: Vec<String> },
-    /// Improve the annotations.
-    Describe { text: String },
-}
 
 /// The events of one alert name, aggregated.
 #[derive(Default)]

@@ -19,10 +19,12 @@ use crate::backend::{RecordChange, RecordUpdate};
 use crate::history::HistoryEvent;
 pub(crate) use alert::{Alert, GroupRecord, NotificationLog, alert_names};
 pub(crate) use outbox::{Delivery, DeliveryFailure, Destination, GroupContent, PageReference};
-pub(crate) use page::{Acknowledgement, Page, PageRecipient, PageResolution, PageSource, PageSummary};
+pub(crate) use page::{Acknowledgement, Page, PageResolution, PageSummary};
 use record::ReplicatedTable;
 pub(crate) use record::{PackedValue, RecordTable};
-pub(crate) use silence::{Silence, SilenceState};
+pub(crate) use silence::Silence;
+pub(crate) use tricord_api::types::alertmanager::SilenceState;
+pub(crate) use tricord_api::types::on_call::{PageRecipient, PageSource};
 
 /// A run of a remediation hook, which counts toward its cooldown and run limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,8 +21,10 @@ const MAX_REPORTED_NAMES: usize = 5;
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid parameter \"{name}\": {reason}")]
 pub struct InvalidParameter {
-    name: &'static str,
-    reason: String,
+    /// The name of the parameter.
+    pub name: &'static str,
+    /// The reason why the value is invalid.
+    pub reason: String,
 }
 
 impl InvalidParameter {

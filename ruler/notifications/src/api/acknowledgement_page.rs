@@ -11,10 +11,13 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use jiff::Timestamp;
 use sha2::{Digest as _, Sha256};
+use tricord_api::ApiError;
+use tricord_api::routes::on_call::SHOW_LINK;
+use tricord_auth::audit_detail;
 use tricord_template::escape::escape_html;
 
 use super::context::RequestContext;
-use super::response::{ApiError, screen_url};
+use super::response::screen_url;
 use crate::acknowledgement_link::{AcknowledgementLink, LinkRejection};
 use crate::error::Error;
 use crate::operations::pages;
@@ -54,6 +57,10 @@ pub(super) async fn acknowledge(context: RequestContext, OriginalUri(uri): Origi
         Ok(verified) => verified,
         Err(rejection) => return render_rejection(rejection, &uri),
     };
+    audit_detail("tenant", link.tenant.as_str());
+    audit_detail("page", &link.page);
+    audit_detail("person", &link.person);
+
     let (id, person) = (link.page.clone(), link.person.clone());
     let result =
         handle.update(move |transaction| match find_page(&transaction.state, &id, transaction.now_ms) {
@@ -68,9 +75,10 @@ pub(super) async fn acknowledge(context: RequestContext, OriginalUri(uri): Origi
 
 /// Checks the token. The tenant comes only from the token, never from the request's headers.
 fn verify(context: &RequestContext) -> Result<(AcknowledgementLink, Arc<TenantHandle>), LinkRejection> {
+    let (params, _) = context.parse_params(&SHOW_LINK).map_err(|_| LinkRejection::Invalid)?;
     let notifier = &context.state.notifier;
     let link = AcknowledgementLink::verify(
-        context.param("token").unwrap_or_default(),
+        &params.token,
         |tenant| notifier.tenant(tenant)?.config().on_call.link_secret.clone(),
         tricord_runtime::now_ms(),
     )?;

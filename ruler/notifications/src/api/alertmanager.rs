@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use axum::{Json, Router};
 use serde_json::{Value, json};
+use tricord_api::types::alertmanager::AlertmanagerTime;
 use tricord_api::{BindEndpoint, routes};
 
 use super::context::{ApiState, RequestContext};
-use super::time::AlertmanagerTime;
 use request::AlertmanagerError;
 
 /// The Alertmanager release whose API this one is tested against. amtool warns if its own version differs.

@@ -8,9 +8,9 @@ use axum::http::StatusCode;
 use futures::StreamExt as _;
 use serde::de::{DeserializeOwned, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use tricord_api::ApiError;
 use tricord_runtime::{MemoryBudget, MemoryReservation, blocking_when};
 
-use super::response::ApiError;
 use crate::operations::alerts::MAX_ALERTS;
 
 /// Maximum size of a body without alerts. Bodies of this size do not count toward [`MAX_BYTES_IN_FLIGHT`], so
@@ -35,7 +35,10 @@ pub(super) async fn read_alerts_body<T: DeserializeOwned + Send + 'static>(
 ) -> Result<(T, MemoryReservation), ApiError> {
     let mut reservation = budget.empty_reservation();
     // Only bytes that have arrived are reserved, so that an idle upload blocks no other.
-    let reserve = |size: usize| size <= MAX_SMALL_BODY_BYTES || reservation.try_resize(size as u64);
+    let reserve = |size: usize| {
+        let more_bytes = size as u64 - reservation.bytes();
+        size <= MAX_SMALL_BODY_BYTES || reservation.try_grow(more_bytes)
+    };
     let bytes = read_bytes(body, MAX_ALERTS_BODY_BYTES, reserve).await?;
     Ok((parse(bytes).await?, reservation))
 }

@@ -8,12 +8,13 @@ use axum::extract::{FromRequestParts, Query};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use tokio::sync::Semaphore;
+use tricord_api::parameters::Parameters;
+use tricord_api::{ApiError, Endpoint};
 use tricord_auth::ClientName;
 use tricord_model::Tenant;
-use tricord_runtime::{MemoryBudget, TokenBuckets};
+use tricord_runtime::{MemoryBudget, Metrics, TokenBuckets};
 
 use super::body::MAX_BYTES_IN_FLIGHT;
-use super::response::ApiError;
 use crate::notifier::Notifier;
 use crate::tenant::TenantHandle;
 
@@ -33,12 +34,12 @@ pub(super) struct ApiState {
 }
 
 impl ApiState {
-    pub(super) fn new(notifier: Notifier) -> Self {
+    pub(super) fn new(notifier: Notifier, memory: &MemoryBudget, metrics: &Metrics) -> Self {
         Self {
             notifier,
             started: Instant::now(),
             started_ms: tricord_runtime::now_ms(),
-            body_budget: MemoryBudget::new(MAX_BYTES_IN_FLIGHT),
+            body_budget: memory.child_budget(MAX_BYTES_IN_FLIGHT, "tricord_notifications", metrics),
             test_buckets: TokenBuckets::default(),
             ranking_permits: Semaphore::new(MAX_CONCURRENT_RANKINGS),
         }
@@ -97,6 +98,17 @@ impl RequestContext {
     /// authenticated.
     pub(super) fn actor(&self, claimed_name: Option<&str>) -> String {
         self.client_name.as_deref().or(claimed_name).unwrap_or_default().trim().to_owned()
+    }
+
+    /// Parses the query parameters of an endpoint. Also returns a warning if some of them are unknown.
+    pub(super) fn parse_params<P: Parameters, R, B>(
+        &self,
+        _: &Endpoint<P, R, B>,
+    ) -> Result<(P, Option<String>), ApiError> {
+        // In these APIs, the last of repeated values wins.
+        let pairs: Vec<_> = self.params.iter().rev().cloned().collect();
+        P::from_pairs(&pairs)
+            .map_err(|error| ApiError::bad_request(format!("{}: {}", error.name, error.reason)))
     }
 
     /// Returns all values of a query parameter.

@@ -15,6 +15,7 @@ use axum::http::request::Builder;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 use tricord_model::format_timestamp;
+use tricord_runtime::{MemoryBudget, Metrics};
 
 use crate::testing::{SharedData, TestProcess, parse_config};
 
@@ -79,6 +80,7 @@ impl TestResponse {
 struct TestApi {
     router: Router,
     data: Arc<SharedData>,
+    memory: MemoryBudget,
 }
 
 impl TestApi {
@@ -89,7 +91,9 @@ impl TestApi {
         tokio::spawn(axum::serve(listener, Router::new()).into_future());
         let fill = |text: &str| text.replace("WEBHOOK_URL", &url).replace("LINK_SECRET", LINK_SECRET);
         let (config, data) = (parse_config(&fill(ALERTMANAGER_FILE), &fill(ON_CALL_FILE)), Arc::default());
-        Self { router: super::routes(TestProcess::start(&data, has_lease, config).0), data }
+        let memory = MemoryBudget::new(1 << 30);
+        let router = super::routes(TestProcess::start(&data, has_lease, config).0, &memory, &Metrics::new());
+        Self { router, data, memory }
     }
 
     async fn send(&self, request: Builder, body: impl Into<Body>) -> TestResponse {
@@ -206,6 +210,7 @@ async fn bodies_are_limited_in_size_and_in_flight() {
         assert!(futures::poll!(&mut upload).is_pending());
         uploads.push(upload);
     }
+    assert_eq!(api.memory.usage(), 48 << 20);
     post(alertmanager_path("alerts"), 1 << 20).await.check(503, "too many large requests");
     post(alertmanager_path("alerts"), 1 << 10).await.check(200, "");
     uploads.pop();

@@ -1,8 +1,8 @@
 //! Sends a test notification. It bypasses the routes and the outbox, so that the caller sees the result.
 
 use futures::future::join_all;
-use serde::Serialize;
 use tricord_alert_routing::{LabelSet, format_labels};
+use tricord_api::types::on_call::ReceiverTestResult;
 use tricord_receivers::{Integration, Notification, NotifiedAlert};
 
 use super::notification::alertmanager_url;
@@ -10,21 +10,12 @@ use crate::error::Error;
 use crate::history::{EventKind, HistoryEvent};
 use crate::tenant::TenantHandle;
 
-/// The result of one integration.
-#[derive(Clone, Debug, Serialize)]
-pub(crate) struct TestResult {
-    pub(crate) receiver: String,
-    pub(crate) integration: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) error: Option<String>,
-}
-
 /// Sends a test to each integration of `receivers`, and records the results in the history.
 pub(crate) async fn send_test(
     handle: &TenantHandle,
     receivers: &[String],
     actor: &str,
-) -> Result<Vec<TestResult>, Error> {
+) -> Result<Vec<ReceiverTestResult>, Error> {
     crate::operations::check_author(actor, "")?;
     let (config, mut sends) = (handle.config(), Vec::new());
     for name in receivers {
@@ -46,7 +37,7 @@ pub(crate) async fn send_test(
     let results = join_all(sends).await;
     let (recorded, actor) = (results.clone(), actor.to_owned());
     let record = handle.update(move |transaction| {
-        for TestResult { receiver, integration, error } in recorded.iter().cloned() {
+        for ReceiverTestResult { receiver, integration, error } in recorded.iter().cloned() {
             let (actor, message) = (actor.clone(), error.unwrap_or_default());
             transaction.record(HistoryEvent {
                 receiver,
@@ -68,7 +59,7 @@ async fn send_to_integration(
     receiver: &str,
     integration: &Integration,
     actor: &str,
-) -> TestResult {
+) -> ReceiverTestResult {
     let labels = LabelSet::from([("alertname".to_owned(), "TricordTest".to_owned())]);
     let sender = if actor.is_empty() { String::new() } else { format!(" from {actor}") };
     let alert = NotifiedAlert {
@@ -97,5 +88,5 @@ async fn send_to_integration(
             Some(format!("the destination's rate limit is reached; retry in {} seconds", wait.as_secs() + 1))
         }
     };
-    TestResult { receiver: receiver.to_owned(), integration: integration.name().to_owned(), error }
+    ReceiverTestResult { receiver: receiver.to_owned(), integration: integration.name().to_owned(), error }
 }

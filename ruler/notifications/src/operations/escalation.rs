@@ -106,7 +106,7 @@ fn page_reference(page: &Page, person: Option<String>) -> Option<PageReference> 
 
 /// Enqueues a notification with the page's current alerts.
 fn enqueue(transaction: &mut Transaction, page: &Page, targets: Vec<DeliveryTarget>) {
-    let identity = format!("{}/{}/{}", page.id, page.step, page.state());
+    let identity = format!("{}/{}/{}", page.id, page.step, page.state().as_str());
     let content = GroupContent { group_key: page.group_key.clone(), ..page.summary.content.unpack() };
     outbox::enqueue(transaction, &page.group_id, &identity, content, targets);
 }

@@ -4,28 +4,11 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tricord_alert_routing::LabelSet;
+use tricord_api::types::on_call::{PageRecipient, PageSource, PageState};
 
 use super::outbox::GroupContent;
 use super::record::PackedValue;
 use crate::history::{EventKind, HistoryEvent};
-
-/// Where the alerts of a page come from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum PageSource {
-    /// A group of the tenant's own routes.
-    Group,
-    /// The webhook of an external Alertmanager.
-    Webhook,
-}
-
-/// A receiver that an escalation step has notified.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct PageRecipient {
-    pub(crate) receiver: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) person: Option<String>,
-}
 
 /// Suspends the escalation of a page.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,12 +75,11 @@ pub(crate) struct Page {
 }
 
 impl Page {
-    /// Returns `open`, `acknowledged` or `resolved`.
-    pub(crate) fn state(&self) -> &'static str {
+    pub(crate) fn state(&self) -> PageState {
         match (&self.resolution, &self.acknowledgement) {
-            (Some(_), _) => "resolved",
-            (None, Some(_)) => "acknowledged",
-            (None, None) => "open",
+            (Some(_), _) => PageState::Resolved,
+            (None, Some(_)) => PageState::Acknowledged,
+            (None, None) => PageState::Open,
         }
     }
 

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tricord_alert_routing::{LabelMatcher, LabelSet};
+use tricord_api::types::alertmanager::SilenceState;
 
 /// Mutes the alerts that match all matchers, from `starts_ms` until `ends_ms`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -13,15 +14,6 @@ pub(crate) struct Silence {
     pub(crate) updated_ms: i64,
     pub(crate) created_by: String,
     pub(crate) comment: String,
-}
-
-/// The state of a silence at some time, with the names of Alertmanager's API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum SilenceState {
-    Active,
-    Pending,
-    Expired,
 }
 
 impl Silence {

@@ -54,7 +54,11 @@ fn oldest_lines(state: &TenantState) -> (Vec<Arc<str>>, Vec<HistoryLine>) {
     for (id, events) in state.history.iter() {
         ids.push(Arc::clone(id));
         for (position, event) in events.unpack().iter().enumerate() {
-            let line = event.to_line(position);
+            let line = HistoryLine {
+                // The position keeps the order of the events of one millisecond.
+                time_ns: event.time.as_millisecond() * 1_000_000 + position as i64 % 1_000_000,
+                line: serde_json::to_string(event).unwrap_or_default(),
+            };
             bytes += line.line.len();
             lines.push(line);
         }

@@ -1,5 +1,7 @@
 //! Health, metrics, the web UI and other routes that belong to no larger API.
 
+use crate::types::whoami::Whoami;
+
 crate::endpoint::endpoints! {
     group "server";
 
@@ -13,7 +15,7 @@ crate::endpoint::endpoints! {
         /// The OpenAPI 3.1 document of these routes
         OPENAPI = GET ["/api/openapi.json"], Identity;
         /// [The client's tenants and permissions](#whoami), and the server's features
-        WHOAMI = GET ["/api/v1/whoami"], Identity;
+        WHOAMI(()) -> Whoami = GET ["/api/v1/whoami"], Identity;
         /// [Read-only tools for AI agents](../query/mcp.md), over Streamable HTTP
         MCP = POST ["/mcp"], Read + SameOrigin;
         /// Redirect to `/ui/overview` if `Accept` contains `text/html`, otherwise 404

@@ -8,14 +8,14 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
 use tricord_alert_routing::{Fingerprint, LabelMatcher, LabelSet, RouteTree, compare_alerts};
+use tricord_api::ApiError;
+use tricord_api::types::alertmanager::AlertmanagerTime;
 use tricord_model::{MatchOp, Matcher};
 use tricord_runtime::{blocking, blocking_when};
 
 use super::request::{AlertmanagerError, compile_matchers, parse_filter};
 use crate::api::body::{AlertList, read_alerts_body};
 use crate::api::context::RequestContext;
-use crate::api::response::ApiError;
-use crate::api::time::AlertmanagerTime;
 use crate::error::Error;
 use crate::grouping::AlertGrouper;
 use crate::muting::MuteChecker;

@@ -5,10 +5,10 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use tricord_alert_routing::LabelMatcher;
+use tricord_api::ApiError;
 use tricord_model::with_regex_budget;
 
 use crate::api::context::RequestContext;
-use crate::api::response::ApiError;
 use crate::error::Error;
 
 /// The codes with which Alertmanager reports violations of its OpenAPI schema.
@@ -24,7 +24,7 @@ pub(super) enum SchemaViolation {
 pub(super) struct AlertmanagerError(StatusCode, Value);
 
 impl AlertmanagerError {
-    pub(super) fn from_body_error(ApiError { status, message }: ApiError) -> Self {
+    pub(super) fn from_body_error(ApiError { status, message, .. }: ApiError) -> Self {
         Self(status, json!({ "code": status.as_u16(), "message": message }))
     }
 
@@ -38,7 +38,7 @@ impl AlertmanagerError {
 }
 
 impl From<ApiError> for AlertmanagerError {
-    fn from(ApiError { status, message }: ApiError) -> Self {
+    fn from(ApiError { status, message, .. }: ApiError) -> Self {
         Self(status, message.into())
     }
 }

@@ -3,27 +3,27 @@
 use std::cmp::Reverse;
 use std::collections::HashSet;
 
-use axum::body::Body;
-use axum::response::Response;
 use serde::Deserialize;
 use serde::de::value::{Error as ValueError, StrDeserializer};
-use serde_json::json;
+use tricord_api::types::on_call::{
+    AlertFeedbackRequest, NoiseRanking, OnCallConfirmation, OnCallHistory, OnCallHistoryParams,
+    OnCallRangeParams,
+};
+use tricord_api::{ApiError, Envelope};
+use tricord_auth::audit_detail;
 use tricord_runtime::blocking;
 
-use super::envelope::{DETACHED_WARNING, success};
-use super::params::{DAY_MS, parse_limit, parse_past_range};
-use crate::api::body::read_small_body;
-use crate::api::context::RequestContext;
-use crate::api::response::ApiError;
+use super::params::{DAY_MS, check_limit, past_range};
+use super::typed_handler::{ApiCall, ApiResult, DETACHED_WARNING, success};
 use crate::error::Error;
-use crate::history::{EventKind, FeedbackVerdict, HistoryQuery, HistoryResult};
+use crate::history::{EventKind, HistoryQuery, HistoryResult};
 use crate::noise::{NOISE_EVENTS, rank_rules};
 use crate::operations::pages::{AlertFeedback, record_feedback};
 use crate::state::TenantState;
 use crate::tenant::TenantHandle;
 
-const DEFAULT_LIMIT: usize = 200;
-const MAX_LIMIT: usize = 5_000;
+const DEFAULT_LIMIT: u64 = 200;
+const MAX_LIMIT: u64 = 5_000;
 /// The events that an alert storm produces in large numbers. A ranking reads them separately, so that they do
 /// not displace pages and feedback.
 const FREQUENT_EVENTS: [EventKind; 3] =
@@ -32,54 +32,51 @@ const FREQUENT_EVENTS: [EventKind; 3] =
 const MAX_FREQUENT_EVENTS: usize = 30_000;
 const MAX_OTHER_EVENTS: usize = 10_000;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct FeedbackRequest {
-    verdict: FeedbackVerdict,
-    page: Option<String>,
-    alertname: Option<String>,
-    comment: Option<String>,
-    by: Option<String>,
-}
-
-pub(super) async fn list(context: RequestContext) -> Result<Response, ApiError> {
-    let handle = context.tenant_handle()?;
-    let parse_kind = |name| EventKind::deserialize(StrDeserializer::<ValueError>::new(name));
-    let events =
-        context.params("event").filter(|name| !name.is_empty()).map(parse_kind).collect::<Result<_, _>>();
-    let text = |name| context.param(name).unwrap_or_default().to_owned();
+pub(super) async fn list(call: ApiCall<OnCallHistoryParams>) -> ApiResult<OnCallHistory> {
+    let handle = call.context.tenant_handle()?;
+    let params = call.params;
     let query = HistoryQuery {
-        range_ms: parse_past_range(&context, DAY_MS)?,
-        events: events.map_err(|error| ApiError::bad_request(format!("invalid event: {error}")))?,
-        page: text("page"),
-        alertname: text("alertname"),
-        receiver: text("receiver"),
-        limit: parse_limit(&context, DEFAULT_LIMIT, MAX_LIMIT)?,
+        range_ms: past_range(&params.range, DAY_MS)?,
+        events: parse_kinds(&params.event)
+            .map_err(|error| ApiError::bad_request(format!("invalid event: {error}")))?,
+        page: params.page,
+        alertname: params.alertname,
+        receiver: params.receiver,
+        limit: check_limit(params.limit.unwrap_or(DEFAULT_LIMIT), MAX_LIMIT)?,
     };
+
     let (state, warnings) = read_state(&handle).await;
     let events = find_events(&handle, &state, query).await?.events;
-    Ok(blocking(move || success(json!({ "events": events }), &warnings)).await)
+    Ok(Envelope::new(OnCallHistory { events }, warnings))
 }
 
-pub(super) async fn post_feedback(context: RequestContext, body: Body) -> Result<Response, ApiError> {
-    let handle = context.tenant_handle()?;
-    let request: FeedbackRequest = read_small_body(body).await?;
+fn parse_kinds(names: &[String]) -> Result<Vec<EventKind>, ValueError> {
+    let names = names.iter().filter(|name| !name.is_empty());
+    names.map(|name| EventKind::deserialize(StrDeserializer::<ValueError>::new(name))).collect()
+}
+
+pub(super) async fn post_feedback(call: ApiCall<(), AlertFeedbackRequest>) -> ApiResult<OnCallConfirmation> {
+    let handle = call.context.tenant_handle()?;
+    let request = call.body.read().await?;
     let feedback = AlertFeedback {
         verdict: request.verdict,
         page: request.page.unwrap_or_default(),
         alertname: request.alertname.unwrap_or_default(),
         comment: request.comment.unwrap_or_default(),
-        actor: context.actor(request.by.as_deref()),
+        actor: call.context.actor(request.by.as_deref()),
     };
+    audit_detail("page", &feedback.page);
+    audit_detail("alertname", &feedback.alertname);
+
     handle.update(move |transaction| record_feedback(transaction, feedback.clone())).await?;
-    Ok(success(json!({}), &[]))
+    success(OnCallConfirmation {})
 }
 
-pub(super) async fn rank_noise(context: RequestContext) -> Result<Response, ApiError> {
-    let handle = context.tenant_handle()?;
-    let range_ms = parse_past_range(&context, 7 * DAY_MS)?;
+pub(super) async fn rank_noise(call: ApiCall<OnCallRangeParams>) -> ApiResult<NoiseRanking> {
+    let handle = call.context.tenant_handle()?;
+    let range_ms = past_range(&call.params, 7 * DAY_MS)?;
     // The semaphore is never closed.
-    let _permit = context.state.ranking_permits.acquire().await;
+    let _permit = call.context.state.ranking_permits.acquire().await;
     let (state, mut warnings) = read_state(&handle).await;
     let (frequent, other): (Vec<_>, Vec<_>) =
         NOISE_EVENTS.iter().partition(|kind| FREQUENT_EVENTS.contains(kind));
@@ -98,7 +95,9 @@ pub(super) async fn rank_noise(context: RequestContext) -> Result<Response, ApiE
         }
         events.extend(result.events);
     }
-    Ok(blocking(move || success(json!({ "rules": rank_rules(&events) }), &warnings)).await)
+
+    let rules = blocking(move || rank_rules(&events)).await;
+    Ok(Envelope::new(NoiseRanking { rules }, warnings))
 }
 
 /// Returns the state and the warnings about it. The logs stay readable without the metadata service.

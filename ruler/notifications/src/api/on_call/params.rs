@@ -1,44 +1,39 @@
-//! The query parameters that several routes of the on-call API share.
+//! Defaults and limits of the query parameters that several routes of the on-call API share.
 
 use std::ops::Range;
 
-use crate::api::context::RequestContext;
-use crate::api::response::ApiError;
-use crate::api::time::OnCallTime;
+use tricord_api::ApiError;
+use tricord_api::types::on_call::OnCallRangeParams;
 
 pub(super) const DAY_MS: i64 = 24 * 3_600_000;
 /// How far ahead shifts and gaps are listed by default.
 pub(super) const LOOKAHEAD_MS: i64 = 14 * DAY_MS;
 
-/// Parses `start` and `end` for a route that looks ahead. The range starts now by default.
-pub(super) fn parse_future_range(context: &RequestContext, now_ms: i64) -> Result<Range<i64>, ApiError> {
-    let start_ms = parse_time(context, "start")?.unwrap_or(now_ms);
-    check_range(start_ms..parse_time(context, "end")?.unwrap_or(start_ms + LOOKAHEAD_MS))
+/// Returns the range of a route that looks ahead. It starts now by default.
+pub(super) fn future_range(params: &OnCallRangeParams, now_ms: i64) -> Result<Range<i64>, ApiError> {
+    let start_ms = params.start.map_or(now_ms, |start| start.0);
+    check_range(start_ms..params.end.map_or(start_ms + LOOKAHEAD_MS, |end| end.0))
 }
 
-/// Parses `start` and `end` for a route that looks back. The range ends now by default.
-pub(super) fn parse_past_range(
-    context: &RequestContext,
-    default_length_ms: i64,
-) -> Result<Range<i64>, ApiError> {
+/// Returns the range of a route that looks back. It ends now by default.
+pub(super) fn past_range(params: &OnCallRangeParams, default_length_ms: i64) -> Result<Range<i64>, ApiError> {
     // Events have the time of the proxy that recorded them, whose clock may be ahead.
     const MAX_CLOCK_SKEW_MS: i64 = 60_000;
-    let (end_ms, now_ms) = (parse_time(context, "end")?, tricord_runtime::now_ms());
-    let start_ms =
-        parse_time(context, "start")?.unwrap_or((end_ms.unwrap_or(now_ms) - default_length_ms).max(0));
+
+    let now_ms = tricord_runtime::now_ms();
+    let end_ms = params.end.map(|end| end.0);
+    let default_start_ms = (end_ms.unwrap_or(now_ms) - default_length_ms).max(0);
+    let start_ms = params.start.map_or(default_start_ms, |start| start.0);
     check_range(start_ms..end_ms.unwrap_or(now_ms + MAX_CLOCK_SKEW_MS))
 }
 
-pub(super) fn parse_limit(context: &RequestContext, default: usize, max: usize) -> Result<usize, ApiError> {
-    let Some(text) = context.param("limit") else { return Ok(default) };
-    let limit = text.parse().ok().filter(|limit| (1..=max).contains(limit));
-    limit
-        .ok_or_else(|| ApiError::bad_request(format!("invalid limit {text:?}; use a number from 1 to {max}")))
-}
-
-fn parse_time(context: &RequestContext, name: &str) -> Result<Option<i64>, ApiError> {
-    let time = context.param(name).map(OnCallTime::parse).transpose();
-    Ok(time.map_err(|error| ApiError::bad_request(format!("{name}: {error}")))?.map(|time| time.0))
+pub(super) fn check_limit(limit: u64, max: u64) -> Result<usize, ApiError> {
+    match (1..=max).contains(&limit) {
+        true => Ok(limit as usize),
+        false => {
+            Err(ApiError::bad_request(format!("invalid limit \"{limit}\"; use a number from 1 to {max}")))
+        }
+    }
 }
 
 fn check_range(range: Range<i64>) -> Result<Range<i64>, ApiError> {

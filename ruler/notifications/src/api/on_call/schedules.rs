@@ -2,41 +2,27 @@
 
 use std::ops::Range;
 
-use axum::body::Body;
-use axum::extract::Path;
-use axum::response::Response;
-use serde::Deserialize;
-use serde_json::{Value, json};
 use tricord_alert_routing::{Schedule, ScheduleOverride, Shift, find_gaps};
+use tricord_api::ApiError;
+use tricord_api::types::on_call::{
+    CurrentShift, OnCallActorParams, OnCallConfirmation, OnCallGap, OnCallOverride, OnCallRangeParams,
+    OnCallSchedule, OnCallShift, ScheduleList, ScheduleOverrideRequest,
+};
+use tricord_auth::audit_detail;
+use tricord_model::format_timestamp;
 use uuid::Uuid;
 
-use super::envelope::{render_ranges, render_state, success};
-use super::params::{DAY_MS, parse_future_range};
-use crate::api::body::read_small_body;
-use crate::api::context::RequestContext;
-use crate::api::response::ApiError;
-use crate::api::time::OnCallTime;
+use super::params::{DAY_MS, future_range};
+use super::typed_handler::{ApiCall, ApiResult, render_state, success};
 use crate::operations::overrides::{add_override, delete_override};
 use crate::tenant::TenantSnapshot;
 
 const MAX_RANGE_DAYS: i64 = 400;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct OverrideRequest {
-    schedule: String,
-    person: String,
-    replaces: Option<String>,
-    start: Option<OnCallTime>,
-    end: OnCallTime,
-    comment: Option<String>,
-    by: Option<String>,
-}
-
-pub(super) async fn list(context: RequestContext) -> Result<Response, ApiError> {
-    let handle = context.tenant_handle()?;
+pub(super) async fn list(call: ApiCall<OnCallRangeParams>) -> ApiResult<ScheduleList> {
+    let handle = call.context.tenant_handle()?;
     render_state(&handle, move |snapshot| {
-        let range = parse_future_range(&context, snapshot.now_ms)?;
+        let range = future_range(&call.params, snapshot.now_ms)?;
         if range.end - range.start > MAX_RANGE_DAYS * DAY_MS {
             return Err(ApiError::bad_request(format!(
                 "the time range exceeds the limit of {MAX_RANGE_DAYS} days"
@@ -44,15 +30,21 @@ pub(super) async fn list(context: RequestContext) -> Result<Response, ApiError> 
         }
         let schedules = snapshot.config.on_call.schedules.iter();
         let schedules = schedules.map(|(name, schedule)| render_schedule(snapshot, name, schedule, &range));
-        Ok(Value::from_iter([("schedules", schedules.collect::<Value>())]))
+        Ok(ScheduleList { schedules: schedules.collect() })
     })
     .await
 }
 
-pub(super) async fn post_override(context: RequestContext, body: Body) -> Result<Response, ApiError> {
-    let handle = context.tenant_handle()?;
-    let request: OverrideRequest = read_small_body(body).await?;
-    let (id, actor) = (Uuid::new_v4().to_string(), context.actor(request.by.as_deref()));
+pub(super) async fn post_override(call: ApiCall<(), ScheduleOverrideRequest>) -> ApiResult<OnCallOverride> {
+    let handle = call.context.tenant_handle()?;
+    let request = call.body.read().await?;
+    let id = Uuid::new_v4().to_string();
+    let actor = call.context.actor(request.by.as_deref());
+
+    audit_detail("override", &id);
+    audit_detail("schedule", &request.schedule);
+    audit_detail("person", &request.person);
+
     let added = handle.update(move |transaction| {
         let entry = ScheduleOverride {
             id: id.clone(),
@@ -67,19 +59,22 @@ pub(super) async fn post_override(context: RequestContext, body: Body) -> Result
         };
         add_override(transaction, entry)
     });
-    Ok(success(render_override(&added.await?), &[]))
+    success(render_override(&added.await?))
 }
 
-pub(super) async fn remove_override(
-    context: RequestContext,
-    Path(id): Path<String>,
-) -> Result<Response, ApiError> {
-    let (handle, actor) = (context.tenant_handle()?, context.actor(context.param("by")));
-    handle.update(move |transaction| delete_override(transaction, &id, &actor)).await?;
-    Ok(success(json!({}), &[]))
+pub(super) async fn remove_override(call: ApiCall<OnCallActorParams>) -> ApiResult<OnCallConfirmation> {
+    let handle = call.context.tenant_handle()?;
+    let actor = call.context.actor(Some(&call.params.by));
+    handle.update(move |transaction| delete_override(transaction, &call.id, &actor)).await?;
+    success(OnCallConfirmation {})
 }
 
-fn render_schedule(snapshot: &TenantSnapshot, name: &str, schedule: &Schedule, range: &Range<i64>) -> Value {
+fn render_schedule(
+    snapshot: &TenantSnapshot,
+    name: &str,
+    schedule: &Schedule,
+    range: &Range<i64>,
+) -> OnCallSchedule {
     let mut overrides = snapshot.state.schedule_overrides(name);
     let find_shifts = |range| {
         let mut shifts = schedule.shifts(&overrides, range);
@@ -95,39 +90,44 @@ fn render_schedule(snapshot: &TenantSnapshot, name: &str, schedule: &Schedule, r
     let gaps = find_gaps(shifts.iter().map(|shift| shift.start_ms..shift.end_ms), range.clone());
     overrides.retain(|entry| entry.start_ms < range.end && range.start < entry.end_ms);
     overrides.sort_by_key(|entry| (entry.start_ms, entry.created_ms));
-    json!({
-        "name": name,
-        "time_zone": schedule.time_zone(),
-        "people": schedule.people(),
-        "on_call": current.map(|shift| json!({
-            "person": shift.person,
-            "until": (shift.end_ms < horizon_ms).then_some(OnCallTime(shift.end_ms)),
-            "override_id": shift.override_id,
-        })),
-        "shifts": shifts.iter().map(render_shift).collect::<Value>(),
-        "gaps": render_ranges(gaps),
-        "overrides": overrides.into_iter().map(render_override).collect::<Value>(),
-    })
+
+    OnCallSchedule {
+        name: name.to_owned(),
+        time_zone: schedule.time_zone().to_owned(),
+        people: schedule.people().to_vec(),
+        on_call: current.map(|shift| CurrentShift {
+            until: (shift.end_ms < horizon_ms).then(|| format_timestamp(shift.end_ms)),
+            person: shift.person,
+            override_id: shift.override_id,
+        }),
+        shifts: shifts.into_iter().map(render_shift).collect(),
+        gaps: gaps.into_iter().map(render_gap).collect(),
+        overrides: overrides.into_iter().map(render_override).collect(),
+    }
 }
 
-fn render_shift(shift: &Shift) -> Value {
-    json!({
-        "person": shift.person,
-        "start": OnCallTime(shift.start_ms),
-        "end": OnCallTime(shift.end_ms),
-        "override_id": shift.override_id,
-    })
+fn render_shift(shift: Shift) -> OnCallShift {
+    OnCallShift {
+        person: shift.person,
+        start: format_timestamp(shift.start_ms),
+        end: format_timestamp(shift.end_ms),
+        override_id: shift.override_id,
+    }
 }
 
-fn render_override(entry: &ScheduleOverride) -> Value {
-    json!({
-        "id": entry.id,
-        "schedule": entry.schedule,
-        "person": entry.person,
-        "replaces": entry.replaces,
-        "start": OnCallTime(entry.start_ms),
-        "end": OnCallTime(entry.end_ms),
-        "comment": entry.comment,
-        "created_by": entry.created_by,
-    })
+pub(super) fn render_gap(gap: Range<i64>) -> OnCallGap {
+    OnCallGap { start: format_timestamp(gap.start), end: format_timestamp(gap.end) }
+}
+
+fn render_override(entry: &ScheduleOverride) -> OnCallOverride {
+    OnCallOverride {
+        id: entry.id.clone(),
+        schedule: entry.schedule.clone(),
+        person: entry.person.clone(),
+        replaces: entry.replaces.clone(),
+        start: format_timestamp(entry.start_ms),
+        end: format_timestamp(entry.end_ms),
+        comment: entry.comment.clone(),
+        created_by: entry.created_by.clone(),
+    }
 }

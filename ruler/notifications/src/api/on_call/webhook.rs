@@ -1,27 +1,16 @@
 //! Accepts the webhook notifications of an external Alertmanager as pages.
 
-use axum::body::Body;
-use axum::extract::Path;
-use axum::response::Response;
 use serde::Deserialize;
-use serde_json::json;
 use tricord_alert_routing::LabelSet;
+use tricord_api::Opaque;
+use tricord_api::types::alertmanager::AlertmanagerTime;
+use tricord_api::types::on_call::{PageAlertStatus, PageWebhookResult};
 use tricord_receivers::NotifiedAlert;
 
-use super::envelope::success;
+use super::typed_handler::{ApiCall, ApiResult, success};
 use crate::api::body::{AlertList, read_alerts_body};
-use crate::api::context::RequestContext;
-use crate::api::response::ApiError;
-use crate::api::time::AlertmanagerTime;
 use crate::operations::pages::receive_webhook;
 use crate::state::GroupContent;
-
-#[derive(Clone, Copy, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum AlertStatus {
-    Firing,
-    Resolved,
-}
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", expecting = "Alertmanager's webhook body")]
@@ -36,7 +25,7 @@ struct WebhookBody {
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase", expecting = "an alert")]
 struct WebhookAlert {
-    status: AlertStatus,
+    status: PageAlertStatus,
     labels: LabelSet,
     annotations: Option<LabelSet>,
     starts_at: Option<AlertmanagerTime>,
@@ -53,19 +42,16 @@ impl WebhookAlert {
             labels: self.labels,
             annotations: self.annotations.unwrap_or_default(),
             starts_at_ms: time_ms(self.starts_at),
-            ends_at_ms: (self.status == AlertStatus::Resolved).then(|| time_ms(self.ends_at)),
+            ends_at_ms: (self.status == PageAlertStatus::Resolved).then(|| time_ms(self.ends_at)),
             generator_url: self.generator_url.unwrap_or_default(),
         }
     }
 }
 
-pub(super) async fn receive(
-    context: RequestContext,
-    Path(chain): Path<String>,
-    body: Body,
-) -> Result<Response, ApiError> {
+pub(super) async fn receive(call: ApiCall<(), Opaque>) -> ApiResult<PageWebhookResult> {
+    let ApiCall { context, id: chain, body, .. } = call;
     let handle = context.tenant_handle()?;
-    let (body, _reservation) = read_alerts_body::<WebhookBody>(body, &context.state.body_budget).await?;
+    let (body, _reservation) = read_alerts_body::<WebhookBody>(body.0, &context.state.body_budget).await?;
     let (AlertList { alerts, omitted }, now_ms) = (body.alerts, tricord_runtime::now_ms());
     let content = GroupContent {
         group_key: body.group_key,
@@ -77,5 +63,5 @@ pub(super) async fn receive(
     let page = handle
         .update(move |transaction| receive_webhook(transaction, &chain, &receiver, content.clone()))
         .await?;
-    Ok(success(json!({ "page": page }), &[]))
+    success(PageWebhookResult { page })
 }

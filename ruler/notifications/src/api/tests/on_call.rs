@@ -53,11 +53,14 @@ async fn pages_change_state_and_are_listed_by_it() {
         ("limit=1", json!(["A"]), 2),
         ("state=active", json!(["A"]), 1),
         ("state=resolved", json!(["R"]), 1),
+        ("state=open&state=resolved", json!(["R"]), 1),
         ("state=open", json!([]), 0),
     ] {
         let data = api.get_data(&format!("pages?{query}")).await;
         assert_eq!((pluck(&data["pages"], "/title"), &data["total"]), (titles, &json!(total)), "{query}");
     }
+    api.get(&on_call_path("pages?status=open")).await.check(200, "ignored the unknown parameter");
+
     let without_body = Request::post(on_call_path(&format!("pages/{acknowledged}/unacknowledge")));
     api.send(without_body, "").await.check(200, r#""state":"open""#);
 }

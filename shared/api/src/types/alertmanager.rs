@@ -1,25 +1,73 @@
-//! The time formats of the two APIs. Both types hold Unix milliseconds.
+//! The silences and times of Alertmanager's API. `M` is the type of a label matcher, which this crate cannot
+//! import from the ruler.
 
 use jiff::Timestamp;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::Offset;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use tricord_model::format_timestamp;
 
 /// `0001-01-01T00:00:00Z`, which Go clients send for a time that is not set.
 const GO_ZERO_TIME_MS: i64 = -62_135_596_800_000;
-/// The start of the year 2200. Log timestamps overflow in 2262, and a later time is probably in the wrong
-/// unit.
-const MAX_ON_CALL_TIME_MS: i64 = 7_258_118_400_000;
 
-/// A time in Alertmanager's API. It is written with exactly three fractional digits.
+/// Creates or updates a silence. All fields except `id` are required. The server checks them after parsing,
+/// because a missing field has its own status code.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", expecting = "a silence")]
+pub struct PostedSilence<M> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
+    pub matchers: Option<Vec<M>>,
+    pub starts_at: Option<AlertmanagerTime>,
+    pub ends_at: Option<AlertmanagerTime>,
+    pub created_by: Option<String>,
+    pub comment: Option<String>,
+}
+
+/// The response to a [`PostedSilence`].
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SilenceReceipt {
+    #[serde(rename = "silenceID")]
+    pub id: String,
+}
+
+/// The computed part of a silence.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SilenceStatus {
+    pub state: SilenceState,
+}
+
+/// A silence in a response.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct SilenceView<M> {
+    pub id: String,
+    pub status: SilenceStatus,
+    pub matchers: Vec<M>,
+    pub starts_at: AlertmanagerTime,
+    pub ends_at: AlertmanagerTime,
+    pub updated_at: AlertmanagerTime,
+    pub created_by: String,
+    pub comment: String,
+}
+
+/// The state of a silence at some time, with the names of Alertmanager's API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum SilenceState {
+    Active,
+    Pending,
+    Expired,
+}
+
+/// A time in Alertmanager's API, in Unix milliseconds. It is written with exactly three fractional digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct AlertmanagerTime(pub(super) i64);
+pub struct AlertmanagerTime(pub i64);
 
 impl AlertmanagerTime {
     /// Returns the time, unless it is absent or Go's zero time.
-    pub(super) fn to_optional_ms(time: Option<Self>) -> Option<i64> {
+    #[must_use]
+    pub fn to_optional_ms(time: Option<Self>) -> Option<i64> {
         time.map(|time| time.0).filter(|time_ms| *time_ms != GO_ZERO_TIME_MS)
     }
 
@@ -53,40 +101,6 @@ impl Serialize for AlertmanagerTime {
     }
 }
 
-/// A time in the on-call API. It is read from RFC 3339 or Unix seconds, and written as RFC 3339.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct OnCallTime(pub(super) i64);
-
-impl OnCallTime {
-    pub(super) fn parse(text: &str) -> Result<Self, String> {
-        let time_ms = match text.parse::<f64>() {
-            Ok(seconds) => seconds.is_finite().then(|| (seconds * 1000.0).round() as i64),
-            Err(_) => text.parse::<Timestamp>().ok().map(Timestamp::as_millisecond),
-        };
-        time_ms.filter(|time_ms| (0..MAX_ON_CALL_TIME_MS).contains(time_ms)).map(Self).ok_or_else(|| {
-            format!(
-                "invalid time \"{text:.64}\"; use RFC 3339 with an offset or Unix seconds, from 1970 to 2199"
-            )
-        })
-    }
-}
-
-impl<'de> Deserialize<'de> for OnCallTime {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        match serde_json::Value::deserialize(deserializer)? {
-            serde_json::Value::String(text) => Self::parse(&text),
-            other => Self::parse(&other.to_string()),
-        }
-        .map_err(D::Error::custom)
-    }
-}
-
-impl Serialize for OnCallTime {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(&format_timestamp(self.0))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, from_value, json};
@@ -108,16 +122,6 @@ mod tests {
         }
         for input in ["tomorrow", "-009999-01-01T00:00:00Z"] {
             assert_eq!(AlertmanagerTime::parse(input), None);
-        }
-    }
-
-    #[test]
-    fn on_call_times_are_unambiguous() {
-        for input in [json!(1_767_600_000.5), json!("1767600000.5"), json!("2026-01-05T09:00:00.5+01:00")] {
-            assert_eq!(json!(from_value::<OnCallTime>(input).unwrap()), "2026-01-05T08:00:00.5Z");
-        }
-        for input in ["2026-01-05T09:00:00", "1767600000000", "-1", "NaN", "inf"] {
-            assert!(OnCallTime::parse(input).is_err(), "{input}");
         }
     }
 }
