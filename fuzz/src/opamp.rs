@@ -1,6 +1,6 @@
 //! Targets for the agent control plane: OpAMP messages and policy definitions.
 
-use tricord_agent_control::{AgentMessage, PolicySpec};
+use tricord_agent_control::{AgentMessage, parse_policy};
 use tricord_model::protobuf::put;
 
 use crate::target::{FuzzTarget, text_seeds};
@@ -43,7 +43,7 @@ fn policy_seeds() -> Vec<Vec<u8>> {
 
 /// An accepted policy must be readable after it has been stored.
 fn fuzz_policy(input: &[u8]) {
-    if let Ok(policy) = PolicySpec::from_json(input) {
-        PolicySpec::from_json(&serde_json::to_vec(&policy).unwrap()).unwrap();
+    if let Ok(policy) = parse_policy(input) {
+        parse_policy(&serde_json::to_vec(&policy).unwrap()).unwrap();
     }
 }

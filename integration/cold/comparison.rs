@@ -88,6 +88,8 @@ impl ServerComparison {
         let [start, end, step] = [start_s, end_s, (end_s - start_s) / 20].map(|seconds| seconds.to_string());
         if path == "/api/v1/query" {
             parameters.push(("time", end.as_str()));
+        } else if path.starts_with("/api/v1/profiles/") {
+            parameters.extend([("start", start.as_str()), ("end", end.as_str())]);
         } else if path != "/api/v1/sql" && !path.contains("/traces/") {
             parameters.extend([("start", start.as_str()), ("end", end.as_str()), ("step", step.as_str())]);
         }

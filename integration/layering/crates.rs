@@ -29,7 +29,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("object-storage", &["runtime"]),
     ("telemetry", &["model", "runtime"]),
     ("auth", &["model", "runtime", "yaml"]),
-    ("api", &["model", "auth"]),
+    ("api", &["model", "auth", "cluster-status"]),
     ("http-server", &["model", "platform", "runtime", "auth", "telemetry"]),
     ("http-client", &["auth", "file-io", "runtime"]),
     ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
@@ -117,7 +117,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     (
         "agent-control",
         "proxy",
-        &["model", "routing", "runtime", "wire", "metadata-client", "proxy-engine", "correlation"],
+        &["api", "model", "routing", "runtime", "wire", "metadata-client", "proxy-engine", "correlation"],
     ),
     (
         "foreign-backends",

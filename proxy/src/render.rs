@@ -10,7 +10,7 @@ mod timestamps;
 mod value;
 
 pub use explain::{PromqlExplainOutput, SubplanExplainOutput, render_promql_plan, render_subplans};
-pub use json::{SuccessEnvelope, error_envelope, write_string};
+pub use json::{SuccessEnvelope, write_string};
 pub(crate) use result::write_point;
 pub use result::{ResultShape, ResultWriter, write_result};
 pub(crate) use value::write_pairs;

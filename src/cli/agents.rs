@@ -6,7 +6,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use reqwest::Method;
 use serde_json::Value;
-use tricord_agent_control::PolicySpec;
+use tricord_api::types::agents::PolicySpec;
 
 use crate::cli::client::ClientOptions;
 use crate::cli::json_response::{items, log_annotations, parse_response, text};

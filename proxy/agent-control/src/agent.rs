@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tricord_api::types::agents::{AgentIdentity, ConfigStatus};
 use tricord_model::HumanDuration;
 
-use crate::opamp::{AgentMessage, ConfigOffer, ConfigStatus};
+use crate::opamp::{AgentMessage, ConfigOffer};
 use crate::policy::{HASH_PREFIX, PolicySet};
-use crate::spec::AgentIdentity;
 
 /// The configuration that an agent should run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

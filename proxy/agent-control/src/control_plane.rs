@@ -6,15 +6,17 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
+use tricord_api::types::agents::{
+    AgentIdentity, AgentList, AgentListParams, ConfigStatus, PolicyReport, SamplingRates,
+};
 use tricord_model::Tenant;
 use tricord_proxy_engine::edit_lock::Precondition;
 use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::{Metrics, Shutdown};
 
-use crate::opamp::{AgentMessage, ConfigStatus, ServerMessage};
+use crate::opamp::{AgentMessage, ServerMessage};
 use crate::registry;
-use crate::report::{AgentFilter, AgentList, PolicyReport};
-use crate::spec::{AgentIdentity, SamplingRates};
+use crate::report::{describe_policy, filter_agents};
 use crate::store::{PolicyChange, PolicyStore};
 use crate::watcher::PolicyWatcher;
 
@@ -129,9 +131,9 @@ impl ControlPlane {
     }
 
     /// Lists the tenant's agents.
-    pub async fn list_agents(&self, tenant: &Tenant, filter: &AgentFilter<'_>) -> Result<AgentList, Error> {
+    pub async fn list_agents(&self, tenant: &Tenant, filter: &AgentListParams) -> Result<AgentList, Error> {
         let snapshot = registry::list(&self.engine, tenant).await?;
-        AgentList::new(snapshot.agents, filter)
+        Ok(filter_agents(snapshot.agents, filter))
     }
 
     /// Returns the policy `name`, or all policies, and a warning if their agents could not be counted.
@@ -150,7 +152,7 @@ impl ControlPlane {
         };
         let snapshot = registry::list(&self.engine, tenant).await;
         let agents = snapshot.as_ref().ok().map(|snapshot| snapshot.agents.as_slice());
-        let reports = policies.iter().map(|policy| PolicyReport::new(&set, policy, agents)).collect();
+        let reports = policies.iter().map(|policy| describe_policy(&set, policy, agents)).collect();
         Ok((reports, snapshot.err().map(|error| format!("cannot count agents: {error}"))))
     }
 
@@ -168,6 +170,6 @@ impl ControlPlane {
         let (watcher, store) = (self.watcher(tenant)?, self.store(tenant));
         store.apply(name, change, precondition).await?;
         let set = watcher.reload(&store).await?;
-        Ok(set.find(name).ok().map(|policy| PolicyReport::new(&set, policy, None)))
+        Ok(set.find(name).ok().map(|policy| describe_policy(&set, policy, None)))
     }
 }

@@ -23,8 +23,7 @@ mod watcher;
 
 pub use control_plane::ControlPlane;
 pub use opamp::{AgentMessage, MAX_MESSAGE_BYTES, ServerMessage, encode_error};
-pub use report::{AgentFilter, AgentList, PolicyReport};
-pub use spec::{AgentIdentity, MAX_POLICY_BYTES, PolicySpec, SamplingRates};
+pub use spec::{MAX_POLICY_BYTES, parse_policy};
 pub use store::PolicyChange;
 
 #[cfg(test)]

@@ -1,11 +1,9 @@
 //! The fields of OpAMP's `AgentToServer` and `ServerToAgent` messages that Tricord uses.
 
 use bytes::Bytes;
-use serde::{Deserialize, Serialize};
+use tricord_api::types::agents::{AgentConfigFile, AgentIdentity, ConfigStatus};
 use tricord_model::protobuf::{self, ProtoFields, WireError, put};
 use tricord_proxy_engine::Error;
-
-use crate::spec::{AgentIdentity, ConfigFile};
 
 /// Maximum size of an agent's message, before and after decompression.
 pub const MAX_MESSAGE_BYTES: usize = 512 << 10;
@@ -17,17 +15,6 @@ const ACCEPTS_REMOTE_CONFIG: u64 = 2;
 /// `AcceptsStatus` and `OffersRemoteConfig`.
 const SERVER_CAPABILITIES: u64 = 3;
 const REPORT_FULL_STATE: u64 = 1;
-
-/// The progress of an agent with a configuration.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum ConfigStatus {
-    #[default]
-    None,
-    Pending,
-    Applied,
-    Failed,
-}
 
 #[derive(Clone, Debug)]
 pub(crate) struct ConfigReport {
@@ -143,7 +130,7 @@ impl AgentMessage {
 pub(crate) struct ConfigOffer {
     pub(crate) hash: String,
     /// `None` withdraws the agent's remote configuration.
-    pub(crate) file: Option<ConfigFile>,
+    pub(crate) file: Option<AgentConfigFile>,
 }
 
 impl ConfigOffer {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use tricord_api::types::agents::{AgentIdentity, PolicySpec, RolloutHalt, RolloutState};
 use tricord_model::Labels;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::edit_lock::ETag;
 use tricord_proxy_engine::resources::QueryResources;
 
-use crate::spec::{AgentIdentity, PolicySpec};
+use crate::spec::{has_same_content, is_selected};
 
 /// Distinguishes Tricord's configuration hashes from those of an agent's previous OpAMP server.
 pub(crate) const HASH_PREFIX: &str = "tricord:";
@@ -46,23 +47,6 @@ impl AgentPolicy {
     pub(crate) fn revisions(&self) -> impl Iterator<Item = &PolicyRevision> {
         std::iter::once(&self.current).chain(&self.fallbacks)
     }
-}
-
-/// The record that withdraws a revision. Its JSON form is a storage format.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct RolloutHalt {
-    pub(crate) time_ms: i64,
-    pub(crate) reason: String,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum RolloutState {
-    RollingOut,
-    /// All agents get the revision, but failures still halt it.
-    Observing,
-    Complete,
-    Halted,
 }
 
 /// A snapshot of a tenant's policies.
@@ -129,7 +113,7 @@ impl PolicySet {
         self.policies.iter().find_map(|policy| {
             let is_current = !self.is_halted(&policy.current) && policy.includes(&agent.instance);
             let revision = if is_current { &policy.current } else { self.fallback(policy)? };
-            (has_settings(&revision.spec) && revision.spec.selector.matches(agent))
+            (has_settings(&revision.spec) && is_selected(&revision.spec.selector, agent))
                 .then_some((policy, revision))
         })
     }
@@ -146,7 +130,7 @@ impl PolicySet {
             return Ok(Some(self.new_revision(name, 1, spec, Vec::new())));
         };
         let current = &existing.current;
-        if current.spec.has_same_content(&spec) {
+        if has_same_content(&current.spec, &spec) {
             if !self.is_halted(current) {
                 return Ok((current.spec != spec).then(|| AgentPolicy {
                     updated_ms: self.loaded_ms,

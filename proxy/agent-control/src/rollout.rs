@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use tricord_api::types::agents::ConfigStatus;
+
 use crate::agent::AgentRecord;
-use crate::opamp::ConfigStatus;
 use crate::policy::PolicyRevision;
 
 /// Returns the reason to halt a revision, if too many agents fail with it.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use tokio::time::Instant;
+use tricord_api::types::agents::{PolicySpec, RolloutHalt};
 use tricord_correlation::changes::{NewChange, record_change};
 use tricord_correlation::{CorrelationSession, ServiceId};
 use tricord_model::Tenant;
@@ -15,8 +16,8 @@ use tricord_proxy_engine::edit_lock::{self, Precondition};
 use tricord_proxy_engine::{Engine, Error, QueryContext, documents};
 use tricord_runtime::now_ms;
 
-use crate::policy::{AgentPolicy, PolicySet, RolloutHalt};
-use crate::spec::PolicySpec;
+use crate::policy::{AgentPolicy, PolicySet};
+use crate::spec::validate_policy;
 
 const DOCUMENT_KIND: &str = "agent-policies";
 const POLICY_PREFIX: &str = "policy/";
@@ -111,7 +112,7 @@ impl PolicyStore<'_> {
             PolicyChange::SetPercent(percent) => {
                 let mut spec = set.find(name)?.current.spec.clone();
                 spec.rollout.percent = percent;
-                spec.validate()?;
+                validate_policy(&spec)?;
                 set.revise(name, spec, false)?
             }
             PolicyChange::Rollback if set.is_halted(&set.find(name)?.current) => None,

@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use serde_json::json;
+use tricord_api::types::agents::{AgentIdentity, ConfigStatus, PolicySpec, RolloutHalt, RolloutState};
 
 use crate::agent::{AgentRecord, AgentState};
-use crate::opamp::{AgentMessage, ConfigReport, ConfigStatus};
-use crate::policy::{PolicySet, RolloutHalt, RolloutState};
+use crate::opamp::{AgentMessage, ConfigReport};
+use crate::policy::PolicySet;
 use crate::rollout::halt_reason;
-use crate::spec::{AgentIdentity, PolicySpec};
+use crate::spec::{is_selected, parse_policy};
 
 const MINUTE_MS: i64 = 60_000;
 
@@ -50,9 +51,9 @@ fn offered_body(set: &PolicySet, instance: u32) -> String {
 #[test]
 fn version_ranges_compare_numbers() {
     let json = br#"{"selector": {"min_version": "1.9", "max_version": "2"}, "sampling": {"rate": 1}}"#;
-    let selector = PolicySpec::from_json(json).unwrap().selector;
+    let selector = parse_policy(json).unwrap().selector;
     let matches = |version: &str| {
-        selector.matches(&AgentIdentity { version: version.to_owned(), ..Default::default() })
+        is_selected(&selector, &AgentIdentity { version: version.to_owned(), ..Default::default() })
     };
     assert_eq!(["1.9.0", "v1.10.2", "1.9b0", "1.9.dev1"].map(matches), [true; 4]);
     assert_eq!(["1.8.99", "2.0.0", "", "latest"].map(matches), [false; 4]);
@@ -69,7 +70,7 @@ fn invalid_definitions_are_rejected() {
         (r#"{"sampling": {"rate": 1}, "rollout": {"percent": 101}}"#, "exceeds 100"),
         (r#"{"sampling": {"rate": 1}, "selector": {"min_version": "new"}}"#, "not a version"),
     ] {
-        let error = PolicySpec::from_json(json.as_bytes()).unwrap_err().to_string();
+        let error = parse_policy(json.as_bytes()).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }

@@ -11,14 +11,14 @@ mod copy;
 mod document;
 mod selection;
 
+pub use tricord_api::types::snapshots::{Snapshot, SnapshotSize, SnapshotState};
 use tricord_model::Tenant;
 use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::now_ms;
 
 use crate::period::Period;
 use copy::CopyJob;
-use document::SnapshotStore;
-pub use document::{Snapshot, SnapshotSize, SnapshotState};
+use document::{SnapshotStore, archive_tenant};
 use selection::DataSelection;
 
 const MAX_NAME_BYTES: usize = 64;
@@ -147,7 +147,7 @@ pub async fn create(
         store.put(&snapshot).await?;
         let max_bytes = quota.check(&snapshot, &store.list().await?)?;
         let deadline_ms = snapshot.created_s * 1000 + COPY_TIMEOUT_MS;
-        let job = CopyJob::new(engine, tenant, snapshot.archive(tenant)?, max_bytes, deadline_ms);
+        let job = CopyJob::new(engine, tenant, archive_tenant(&snapshot, tenant)?, max_bytes, deadline_ms);
         (snapshot.size, snapshot.warnings) = job.run(&selection).await?;
         // Publish the size before the last check, so that concurrent copies count each other.
         store.put(&snapshot).await?;
@@ -189,7 +189,7 @@ pub async fn find(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Snapsh
 pub async fn open(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Tenant, Error> {
     let snapshot = find(engine, tenant, name).await?;
     match snapshot.state {
-        SnapshotState::Ready => snapshot.archive(tenant),
+        SnapshotState::Ready => archive_tenant(&snapshot, tenant),
         SnapshotState::Copying => Err(still_copying(name)),
         SnapshotState::Incomplete => Err(Error::Execution(format!(
             "snapshot {name:?} is incomplete because its creation or deletion was interrupted; delete it"
@@ -229,6 +229,7 @@ fn still_copying(name: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
+    use super::document::state_at;
     use super::*;
 
     fn request(name: &str) -> SnapshotRequest {
@@ -270,10 +271,13 @@ mod tests {
     #[test]
     fn copy_is_incomplete_after_its_timeout() {
         let snapshot = request("a").into_snapshot(0);
-        assert_eq!(snapshot.state_at(COPY_TIMEOUT_MS), SnapshotState::Copying);
-        assert_eq!(snapshot.state_at(COPY_TIMEOUT_MS + COPY_GRACE_PERIOD_MS + 1), SnapshotState::Incomplete);
+        assert_eq!(state_at(&snapshot, COPY_TIMEOUT_MS), SnapshotState::Copying);
         assert_eq!(
-            Snapshot { state: SnapshotState::Ready, ..snapshot }.state_at(i64::MAX),
+            state_at(&snapshot, COPY_TIMEOUT_MS + COPY_GRACE_PERIOD_MS + 1),
+            SnapshotState::Incomplete
+        );
+        assert_eq!(
+            state_at(&Snapshot { state: SnapshotState::Ready, ..snapshot }, i64::MAX),
             SnapshotState::Ready
         );
     }

@@ -18,7 +18,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde::Serialize;
+use tricord_api::types::tags::TagTableSummary;
 use tricord_model::TAG_PREFIX;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
@@ -44,32 +44,19 @@ const EXPORT_MEMORY_FACTOR: u64 = 4;
 /// The number of unmatched keys that a warning lists.
 const MAX_LISTED_KEYS: usize = 5;
 
-/// The columns and size of a table.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct TableSummary {
-    name: String,
-    /// The names of the key columns.
-    key: Vec<&'static str>,
-    /// The labels that the table defines, with their `tag_` prefix.
-    tags: Vec<String>,
-    row_count: usize,
-}
-
-impl From<&TagTable> for TableSummary {
-    fn from(table: &TagTable) -> Self {
-        Self {
-            name: table.name.clone(),
-            key: table.key_fields.iter().map(|field| field.name()).collect(),
-            tags: table.tags.iter().map(|tag| format!("{TAG_PREFIX}{tag}")).collect(),
-            row_count: table.rows.len(),
-        }
+fn summarize(table: &TagTable) -> TagTableSummary {
+    TagTableSummary {
+        name: table.name.clone(),
+        key: table.key_fields.iter().map(|field| field.name().to_owned()).collect(),
+        tags: table.tags.iter().map(|tag| format!("{TAG_PREFIX}{tag}")).collect(),
+        row_count: table.rows.len(),
     }
 }
 
 /// The format in which a table is downloaded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExportFormat {
-    /// An object with the fields of [`TableSummary`] and `rows`.
+    /// An object with the fields of [`TagTableSummary`] and `rows`.
     Json,
     /// Comma-separated values that a spreadsheet does not evaluate as formulas.
     Csv,
@@ -109,7 +96,7 @@ pub async fn upload_cells(
     cells: UploadCells,
     dates: DateOptions,
     precondition: &Precondition,
-) -> Result<TableSummary, Error> {
+) -> Result<TagTableSummary, Error> {
     check_name(name)?;
     let name = name.to_owned();
     let build = move || {
@@ -134,7 +121,7 @@ pub async fn upload_table(
     body: Bytes,
     dates: DateOptions,
     precondition: &Precondition,
-) -> Result<TableSummary, Error> {
+) -> Result<TagTableSummary, Error> {
     check_name(name)?;
     let memory = session.reserve_temporarily(estimate_parse_bytes(&body))?;
     let name = name.to_owned();
@@ -150,7 +137,7 @@ async fn store_table(
     table: TagTable,
     warnings: Vec<String>,
     precondition: &Precondition,
-) -> Result<TableSummary, Error> {
+) -> Result<TagTableSummary, Error> {
     let edit = async {
         check_other_tables(&table, &session.load_tag_tables().await?).map_err(Error::BadData)?;
         session.store_tag_table(&table).await
@@ -158,7 +145,7 @@ async fn store_table(
     session.edit_tag_tables(&table.name, precondition, Box::pin(edit)).await?;
 
     warnings.into_iter().for_each(|warning| session.warn(warning));
-    let summary = TableSummary::from(&table);
+    let summary = summarize(&table);
     // The table is stored, so a failed catalog lookup must not fail the request.
     if let Ok(catalog) = session.list_recent_resources(DAY_MS).await {
         let entries = catalog.value;
@@ -196,8 +183,8 @@ fn describe_unmatched_keys(table: &TagTable, entries: &[CatalogEntry]) -> Option
 /// # Errors
 /// [`Error::Unavailable`] if the shard with the tables is missing.
 #[tricord_runtime::boxed_future]
-pub async fn list_tables(session: &CorrelationSession<'_>) -> Result<Vec<TableSummary>, Error> {
-    Ok(session.load_tag_tables().await?.iter().map(|table| TableSummary::from(&**table)).collect())
+pub async fn list_tables(session: &CorrelationSession<'_>) -> Result<Vec<TagTableSummary>, Error> {
+    Ok(session.load_tag_tables().await?.iter().map(|table| summarize(table)).collect())
 }
 
 /// Renders a table, and returns it with its entity tag. Uploading the result reproduces the table.

@@ -16,8 +16,8 @@ use std::time::Instant;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
 use tricord_fragment::{Fragment, FragmentBody, Partial};
+pub use tricord_model::MemberKind;
 use tricord_model::Tenant;
 use tricord_runtime::MemoryBudget;
 
@@ -37,57 +37,40 @@ pub const LOCAL_ONLY_WARNING: &str =
 /// Maximum number of warnings of members that one query keeps.
 const MAX_WARNINGS: usize = 20;
 
-/// The product that a member runs.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum MemberKind {
-    /// Tricord, which returns aggregation states.
-    #[default]
-    Tricord,
-    /// A server with the Prometheus query API.
-    Prometheus,
-    /// A server with the Loki query API.
-    Loki,
-    /// A server with the Tempo query API.
-    Tempo,
+/// Returns whether a member of this `kind` stores the signal that `body` reads.
+pub(crate) fn has_signal(kind: MemberKind, body: &FragmentBody) -> bool {
+    kind == MemberKind::Tricord || foreign_kind(body) == Some(kind)
 }
 
-impl MemberKind {
-    /// Returns whether this kind of member stores the signal that `body` reads.
-    pub(crate) fn supports(self, body: &FragmentBody) -> bool {
-        self == Self::Tricord || Self::for_signal(body) == Some(self)
-    }
-
-    /// Returns the other product that stores the signal of `body`, or `None` if `body` is not federated.
-    fn for_signal(body: &FragmentBody) -> Option<Self> {
-        use FragmentBody as B;
-        match body {
-            B::Promql(_)
-            | B::Raw(_)
-            | B::LabelNames(_)
-            | B::LabelValues { .. }
-            | B::Series(_)
-            | B::Exemplars(_)
-            | B::Metadata { .. }
-            | B::Cardinality { .. }
-            | B::Estimate(_) => Some(Self::Prometheus),
-            B::LogLines(_) | B::LogSeries(_) | B::LogStreams(_) => Some(Self::Loki),
-            B::TraceById(_)
-            | B::TraceSearch(_)
-            | B::Operations { .. }
-            | B::SpanTags { .. }
-            | B::SpanTagValues { .. }
-            | B::Traceql(_)
-            | B::TraceqlSeries(_)
-            | B::TraceqlValues(_) => Some(Self::Tempo),
-            B::Tagged { .. } | B::Downsampled { .. } | B::Catalog(_) | B::Sql(_) | B::Profiles(_) => None,
-        }
+/// Returns the other product that stores the signal of `body`, or `None` if `body` is not federated.
+fn foreign_kind(body: &FragmentBody) -> Option<MemberKind> {
+    use FragmentBody as B;
+    match body {
+        B::Promql(_)
+        | B::Raw(_)
+        | B::LabelNames(_)
+        | B::LabelValues { .. }
+        | B::Series(_)
+        | B::Exemplars(_)
+        | B::Metadata { .. }
+        | B::Cardinality { .. }
+        | B::Estimate(_) => Some(MemberKind::Prometheus),
+        B::LogLines(_) | B::LogSeries(_) | B::LogStreams(_) => Some(MemberKind::Loki),
+        B::TraceById(_)
+        | B::TraceSearch(_)
+        | B::Operations { .. }
+        | B::SpanTags { .. }
+        | B::SpanTagValues { .. }
+        | B::Traceql(_)
+        | B::TraceqlSeries(_)
+        | B::TraceqlValues(_) => Some(MemberKind::Tempo),
+        B::Tagged { .. } | B::Downsampled { .. } | B::Catalog(_) | B::Sql(_) | B::Profiles(_) => None,
     }
 }
 
 /// Returns whether fragments of this kind are sent to members.
 pub(crate) fn is_federated(body: &FragmentBody) -> bool {
-    MemberKind::for_signal(body).is_some()
+    foreign_kind(body).is_some()
 }
 
 /// A fragment to run on a remote member.

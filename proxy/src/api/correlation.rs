@@ -14,7 +14,6 @@ mod tags;
 use axum::Router;
 use tricord_api::{BindEndpoint, routes};
 
-use super::boxed_handler::{boxed, boxed_with_path};
 use super::typed_handler::BindTyped;
 use crate::state::Proxy;
 
@@ -31,12 +30,12 @@ pub(super) fn routes() -> Router<Proxy> {
         .bind_typed(&routes::correlation::VERDICT, changes::rate_deployment)
         .bind_typed(&routes::correlation::CORRELATE, correlate::correlate)
         .bind_typed(&routes::correlation::SOURCE_LINKS, source_links::link_frames)
-        .bind(&routes::correlation::LIST_SNAPSHOTS, boxed(snapshots::list))
-        .bind(&routes::correlation::CREATE_SNAPSHOT, boxed(snapshots::create))
-        .bind(&routes::correlation::GET_SNAPSHOT, boxed_with_path(snapshots::find))
-        .bind(&routes::correlation::DELETE_SNAPSHOT, boxed_with_path(snapshots::delete))
-        .bind(&routes::correlation::LIST_TAG_TABLES, boxed(tags::list_tables))
-        .bind(&routes::correlation::GET_TAG_TABLE, boxed_with_path(tags::get_table))
-        .bind(&routes::correlation::PUT_TAG_TABLE, tags::put_table)
-        .bind(&routes::correlation::DELETE_TAG_TABLE, boxed_with_path(tags::delete_table))
+        .bind_typed(&routes::correlation::LIST_SNAPSHOTS, snapshots::list)
+        .bind_typed(&routes::correlation::CREATE_SNAPSHOT, snapshots::create)
+        .bind_typed(&routes::correlation::GET_SNAPSHOT, snapshots::find)
+        .bind_typed(&routes::correlation::DELETE_SNAPSHOT, snapshots::delete)
+        .bind_typed(&routes::correlation::LIST_TAG_TABLES, tags::list_tables)
+        .bind_typed(&routes::correlation::GET_TAG_TABLE, tags::get_table)
+        .bind_upload(&routes::correlation::PUT_TAG_TABLE, tags::put_table)
+        .bind_typed(&routes::correlation::DELETE_TAG_TABLE, tags::delete_table)
 }

@@ -8,7 +8,7 @@ use axum::extract::{Request, State};
 use axum::http::HeaderMap;
 use axum::middleware::map_response_with_state;
 use axum::response::Response;
-use serde_json::{Value, json};
+use tricord_api::types::admin::{FederationMember, FederationStatus};
 use tricord_api::{BindEndpoint, routes};
 use tricord_federation::protocol::{CONTENT_TYPE, SHARD_STRIDE_PARAMETER, encode_response};
 use tricord_fragment::Fragment;
@@ -17,10 +17,11 @@ use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
 use tricord_proxy_engine::{Error, member_query};
 
 use super::context::{RequestContext, read_tenants};
-use super::reply::{ErrorReply, JsonReply, set_warning_headers};
+use super::reply::{ErrorReply, set_warning_headers};
 use super::request_body::read_request_body;
 use super::response::ApiResponse;
 use super::session::context_with_timeout;
+use super::typed_handler::{ApiResult, BindTyped, TypedReply};
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
@@ -31,7 +32,7 @@ const MAX_INLINE_ENCODE_BYTES: u64 = 32 << 10;
 
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .bind(&routes::federation::MEMBERS, list_members)
+        .bind_cluster(&routes::federation::MEMBERS, list_members)
         .bind(&routes::federation::FRAGMENT, run_fragment)
 }
 
@@ -55,20 +56,18 @@ async fn warn_if_federated(
 }
 
 /// `GET /api/v1/status/federation`
-async fn list_members(State(proxy): State<Proxy>, headers: HeaderMap) -> Result<JsonReply, ErrorReply> {
-    let (tenants, federation) = (read_tenants(&headers)?, proxy.engine().federation());
-    let describe = |member: &Member| {
-        let is_healthy =
-            member.client.as_ref().map_or_else(|| proxy.ready().is_ok(), |client| client.is_healthy());
-        json!({
-            "name": member.name.as_str(),
-            "kind": member.kind,
-            "local": member.client.is_none(),
-            "healthy": is_healthy,
-        })
+async fn list_members(proxy: Proxy, headers: HeaderMap) -> ApiResult<FederationStatus> {
+    let tenants = read_tenants(&headers)?;
+    let federation = proxy.engine().federation();
+
+    let describe = |member: &Member| FederationMember {
+        name: member.name.as_str().to_owned(),
+        kind: member.kind,
+        local: member.client.is_none(),
+        healthy: member.client.as_ref().map_or_else(|| proxy.ready().is_ok(), |client| client.is_healthy()),
     };
-    let members: Vec<Value> = federation.members_for_any(&tenants).map(describe).collect();
-    Ok(JsonReply::json(&json!({ "label": CLUSTER_LABEL.name, "members": members })))
+    let members = federation.members_for_any(&tenants).map(describe).collect();
+    TypedReply::new(&FederationStatus { label: CLUSTER_LABEL.name, members })
 }
 
 /// `POST /api/v1/federation/fragment`: runs a fragment on the local data of the request's tenant.

@@ -17,6 +17,7 @@ use axum::Router;
 use tricord_api::{BindEndpoint, routes};
 
 use super::boxed_handler::{boxed, boxed_with_path};
+use super::typed_handler::BindTyped;
 use crate::state::Proxy;
 
 /// `status/flags` has no route. If it responded, Grafana would mistake Tricord for another product.
@@ -43,16 +44,16 @@ pub(super) fn routes(can_change_rules: bool) -> Router<Proxy> {
         .bind(&routes::prometheus::CONFIG, status::config)
         .bind(&routes::prometheus::FEATURES, status::features)
         .bind(&routes::prometheus::TARGETS_METADATA, status::targets_metadata)
-        .bind(&routes::admin::USAGE, usage::tenant_usage)
+        .bind_cluster(&routes::admin::USAGE, usage::tenant_usage)
         .bind(&routes::admin::DELETE_SERIES, boxed(admin::delete_series))
-        .bind(&routes::admin::GET_RELABELING, write_relabel::get_rules)
-        .bind(&routes::admin::PUT_RELABELING, write_relabel::put_rules)
-        .bind(&routes::admin::DELETE_RELABELING, write_relabel::delete_rules)
-        .bind(&routes::admin::TRY_RELABELING, boxed(write_relabel::dry_run))
+        .bind_typed(&routes::admin::GET_RELABELING, write_relabel::get_rules)
+        .bind_upload(&routes::admin::PUT_RELABELING, write_relabel::put_rules)
+        .bind_typed(&routes::admin::DELETE_RELABELING, write_relabel::delete_rules)
+        .bind_typed(&routes::admin::TRY_RELABELING, write_relabel::dry_run)
         .bind(&routes::admin::CLEAN_TOMBSTONES, admin::clean_tombstones)
         .bind(&routes::admin::TSDB_SNAPSHOT, admin::snapshot)
-        .bind(&routes::admin::FLUSH, admin::flush)
-        .bind(&routes::admin::COMPACT, admin::compact)
-        .bind(&routes::admin::ALL_USAGE, usage::all_tenants_usage)
-        .bind(&routes::admin::CLUSTER_STATUS, status::cluster_status)
+        .bind_cluster(&routes::admin::FLUSH, admin::flush)
+        .bind_cluster(&routes::admin::COMPACT, admin::compact)
+        .bind_cluster(&routes::admin::ALL_USAGE, usage::all_tenants_usage)
+        .bind_cluster(&routes::admin::CLUSTER_STATUS, status::cluster_status)
 }

@@ -23,22 +23,25 @@ mod sides;
 mod tests;
 
 use axum::Router;
+use tricord_api::parameters::Parameters;
+use tricord_api::types::profiles::FlameGraphParams;
 use tricord_api::{BindEndpoint, routes};
 
-use super::boxed_handler::{boxed, boxed_with_path};
+use super::boxed_handler::boxed;
 use super::context::RequestContext;
+use super::typed_handler::BindTyped;
 use crate::state::Proxy;
 use connect::MessageEncoding;
 
 pub(super) fn routes() -> Router<Proxy> {
     Router::new()
-        .bind(&routes::profiles::TYPES, boxed(native::types))
-        .bind(&routes::profiles::LABELS, boxed(native::label_names))
-        .bind(&routes::profiles::LABEL_VALUES, boxed_with_path(native::label_values))
-        .bind(&routes::profiles::LIST, boxed(native::list))
-        .bind(&routes::profiles::TOTALS, boxed(native::totals))
-        .bind(&routes::profiles::FLAME_GRAPH, boxed(native::flame_graph))
-        .bind(&routes::profiles::PPROF, boxed(native::download))
+        .bind_typed(&routes::profiles::TYPES, native::types)
+        .bind_typed(&routes::profiles::LABELS, native::label_names)
+        .bind_typed(&routes::profiles::LABEL_VALUES, native::label_values)
+        .bind_typed(&routes::profiles::LIST, native::list)
+        .bind_typed(&routes::profiles::TOTALS, native::totals)
+        .bind_typed(&routes::profiles::FLAME_GRAPH, native::flame_graph)
+        .bind_typed(&routes::profiles::PPROF, native::download)
         .bind(&routes::profiles::QUERIER, querier::call_method)
         .bind(&routes::profiles::SETTINGS, querier::call_settings_method)
         .bind(&routes::profiles::UNSUPPORTED, connect::reject_method)
@@ -48,7 +51,10 @@ pub(super) fn routes() -> Router<Proxy> {
 
 /// Runs the parameter parsers and discards their results, for fuzzing.
 pub(super) fn fuzz_parameters(context: &RequestContext) {
-    let _ = native::parse_span_selector(context).and_then(|main| native::parse_baseline(context, &main));
+    if let Ok((params, _)) = FlameGraphParams::from_pairs(context.params.as_slice()) {
+        let main = native::parse_span_selector(&params.stacks, context.now_ms);
+        let _ = main.and_then(|main| native::parse_baseline(&params, &main));
+    }
     let _ = flamebearer::parse_selector(context, ["query", "from", "until"]);
 }
 

@@ -1,17 +1,16 @@
 //! Responses in the Prometheus JSON envelope, and the error responses and partial-result headers that all
 //! APIs share.
 
-use axum::body::Body;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use tricord_metadata_client::ETag;
+use tricord_api::ApiError;
 use tricord_promql::value::Annotations;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::{MissingShard, describe_missing, format_shard_ranges};
 
 use crate::http_status::HttpStatus;
-use crate::render::{SuccessEnvelope, error_envelope};
+use crate::render::SuccessEnvelope;
 use crate::response_body::{self, BodyWriter, bytes_writer, chain};
 
 /// Lists the shards that are missing from a response.
@@ -133,11 +132,6 @@ pub(super) fn set_missing_shard_headers(headers: &mut HeaderMap, missing: &[Miss
     }
 }
 
-/// Returns `reply` with an `ETag` header, if there is a tag.
-pub(super) fn with_etag(reply: impl IntoResponse, etag: Option<ETag>) -> Response {
-    (etag.map(|etag| [(header::ETAG, etag.to_string())]), reply).into_response()
-}
-
 /// Sets the header with the number of omitted spans, unless it is zero.
 pub(super) fn set_omitted_spans_header(headers: &mut HeaderMap, spans: u64) {
     if spans > 0 {
@@ -159,13 +153,6 @@ pub(crate) fn set_warning_headers<'a>(
     }
 }
 
-fn json_response(status: StatusCode, body: Body) -> Response {
-    let mut response = Response::new(body);
-    *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    response
-}
-
 impl IntoResponse for JsonReply {
     fn into_response(self) -> Response {
         let envelope = SuccessEnvelope { warnings: self.annotations.warnings, infos: self.annotations.infos };
@@ -175,7 +162,8 @@ impl IntoResponse for JsonReply {
             Ok(body) => body,
             Err(error) => return error_response(&error),
         };
-        let mut response = json_response(StatusCode::OK, body);
+        let mut response = Response::new(body);
+        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         set_missing_shard_headers(response.headers_mut(), &self.missing);
         response
     }
@@ -187,7 +175,8 @@ pub(crate) fn error_response(error: &Error) -> Response {
         Error::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
         _ => StatusCode::from_u16(error.kind().status()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR),
     };
-    with_retry_after(error, json_response(status, Body::from(error_envelope(error))))
+    let envelope = ApiError { status, kind: error.kind().as_str(), message: error.to_string() };
+    with_retry_after(error, envelope.into_response())
 }
 
 /// Renders an error for the Loki, Tempo, Jaeger or Pyroscope API. `body` creates the body in that API's
@@ -232,6 +221,13 @@ mod tests {
     use tricord_proxy_engine::scatter::MissingReason;
 
     use super::*;
+
+    #[tokio::test]
+    async fn writes_error_envelope() {
+        let response = error_response(&Error::BadData("no".into()));
+        let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+        assert_eq!(body, r#"{"status":"error","errorType":"bad_data","error":"no"}"#);
+    }
 
     #[test]
     fn reports_missing_shards_or_fails_if_partial_results_are_denied() {

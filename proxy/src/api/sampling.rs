@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use serde_json::{Value, json};
-use tricord_agent_control::{AgentIdentity, SamplingRates};
+use tricord_api::types::agents::{AgentIdentity, SamplingRates};
 use tricord_api::{BindEndpoint, routes};
 use tricord_model::Tenant;
 use tricord_proxy_engine::Error;

@@ -32,12 +32,7 @@ pub(super) async fn resolve_tenants(
     Ok(snapshots::open(proxy.engine(), tenants.single()?, name).await?.into())
 }
 
-/// Fails if a write names a snapshot. It is for handlers that do not extract a request context.
-pub(super) fn reject_snapshot(headers: &HeaderMap, params: &RequestParams) -> Result<(), Error> {
-    requested_snapshot(headers, params)?.map_or(Ok(()), |_| Err(read_only_error()))
-}
-
-fn read_only_error() -> Error {
+pub(super) fn read_only_error() -> Error {
     Error::BadData(
         "snapshots are read-only; remove the X-Tricord-Snapshot header and the snapshot parameter".to_owned(),
     )

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{FromRequest, Path, Request, State};
-use axum::http::HeaderMap;
-use axum::response::{IntoResponse, Response};
+use axum::http::{HeaderMap, HeaderName, StatusCode, header};
+use axum::response::{AppendHeaders, IntoResponse, Response};
 use axum::{RequestPartsExt, Router};
 use futures::future::BoxFuture;
 use serde::Serialize;
@@ -15,6 +15,7 @@ use tricord_api::{BindEndpoint, Endpoint};
 use tricord_proxy_engine::Error;
 
 use super::context::RequestContext;
+use super::params::decode_pairs;
 use super::reply::{JsonReply, error_response, set_warning_headers, to_json};
 use super::session::MaybePartial;
 use crate::state::Proxy;
@@ -31,6 +32,7 @@ pub(super) struct ApiCall {
 /// A successful response whose `data` has the type `R`.
 pub(super) struct TypedReply<R> {
     content: ReplyContent,
+    headers: Vec<(HeaderName, String)>,
     data_type: PhantomData<fn() -> R>,
 }
 
@@ -51,12 +53,23 @@ impl<R> TypedReply<R> {
 
     /// Wraps a reply whose data the caller has rendered in the format of `R`.
     pub(super) fn from_rendered(reply: JsonReply) -> Self {
-        Self { content: ReplyContent::Envelope(reply), data_type: PhantomData }
+        Self { content: ReplyContent::Envelope(reply), headers: Vec::new(), data_type: PhantomData }
     }
 
-    /// Wraps a response without the envelope, such as a download or status 204.
+    /// Wraps a response without the envelope, such as a download. Warnings become headers.
     pub(super) fn from_response(response: Response) -> Self {
-        Self { content: ReplyContent::Other(response), data_type: PhantomData }
+        Self { content: ReplyContent::Other(response), headers: Vec::new(), data_type: PhantomData }
+    }
+
+    pub(super) fn with_header(mut self, name: HeaderName, value: impl ToString) -> Self {
+        self.headers.push((name, value.to_string()));
+        self
+    }
+}
+
+impl TypedReply<()> {
+    pub(super) fn no_content() -> Self {
+        Self::from_response(StatusCode::NO_CONTENT.into_response())
     }
 }
 
@@ -96,6 +109,12 @@ pub(super) trait BindTyped {
     where
         P: Parameters + Send + 'static,
         F: Future<Output = ApiResult<R>> + Send + 'static;
+
+    /// Serves an endpoint that describes or maintains the cluster itself. It ignores the snapshot and the
+    /// federation members that a client selects for its queries.
+    fn bind_cluster<R, F>(self, endpoint: &Endpoint<(), R>, handler: fn(Proxy, HeaderMap) -> F) -> Self
+    where
+        F: Future<Output = ApiResult<R>> + Send + 'static;
 }
 
 impl BindTyped for Router<Proxy> {
@@ -104,7 +123,7 @@ impl BindTyped for Router<Proxy> {
         P: Parameters + Send + 'static,
         F: Future<Output = ApiResult<R>> + Send + 'static,
     {
-        self.bind(endpoint, adapt(erase(move |call, params, _| handler(call, params)), false))
+        self.bind(endpoint, adapt(erase(move |call, params, _| handler(call, params)), RequestKind::Form))
     }
 
     fn bind_upload<P, R, B, F>(self, endpoint: &Endpoint<P, R, B>, handler: fn(ApiCall, P, Body) -> F) -> Self
@@ -112,7 +131,15 @@ impl BindTyped for Router<Proxy> {
         P: Parameters + Send + 'static,
         F: Future<Output = ApiResult<R>> + Send + 'static,
     {
-        self.bind(endpoint, adapt(erase(handler), true))
+        self.bind(endpoint, adapt(erase(handler), RequestKind::Upload))
+    }
+
+    fn bind_cluster<R, F>(self, endpoint: &Endpoint<(), R>, handler: fn(Proxy, HeaderMap) -> F) -> Self
+    where
+        F: Future<Output = ApiResult<R>> + Send + 'static,
+    {
+        let handler = erase(move |call: ApiCall, (), _| handler(call.proxy, call.headers));
+        self.bind(endpoint, adapt(handler, RequestKind::Cluster))
     }
 }
 
@@ -133,14 +160,23 @@ where
         Box::pin(async move {
             let (params, warning) =
                 P::from_pairs(call.context.params.as_slice()).map_err(invalid_parameter)?;
-            Ok(handler(call, params, body).await?.content.render(warning))
+            let reply = handler(call, params, body).await?;
+            Ok((AppendHeaders(reply.headers), reply.content.render(warning)).into_response())
         })
     })
 }
 
+/// Determines which parts of a request its context is parsed from.
+#[derive(Clone, Copy)]
+enum RequestKind {
+    Form,
+    Upload,
+    Cluster,
+}
+
 fn adapt(
     handler: ErasedHandler,
-    is_upload: bool,
+    kind: RequestKind,
 ) -> impl FnOnce(State<Proxy>, Request) -> BoxFuture<'static, Result<Response, Response>> + Clone {
     move |State(proxy), request| {
         Box::pin(async move {
@@ -150,12 +186,21 @@ fn adapt(
             let name = segments.0.concat();
             let headers = parts.headers.clone();
 
-            let mut form = Body::empty();
-            match is_upload {
-                true => _ = parts.headers.remove(axum::http::header::CONTENT_TYPE),
-                false => form = std::mem::take(&mut body),
-            }
-            let context = RequestContext::from_request(Request::from_parts(parts, form), &proxy).await?;
+            let context = match kind {
+                RequestKind::Form => {
+                    let request = Request::from_parts(parts, std::mem::take(&mut body));
+                    RequestContext::from_request(request, &proxy).await?
+                }
+                RequestKind::Upload => {
+                    parts.headers.remove(header::CONTENT_TYPE);
+                    RequestContext::from_request(Request::from_parts(parts, Body::empty()), &proxy).await?
+                }
+                RequestKind::Cluster => {
+                    let pairs = decode_pairs(parts.uri.query().unwrap_or_default().as_bytes()).collect();
+                    RequestContext::from_headers_and_params(&HeaderMap::new(), pairs)
+                        .map_err(|error| error_response(&error))?
+                }
+            };
 
             handler(ApiCall { proxy, context, name, headers }, body)
                 .await

@@ -3,8 +3,6 @@
 use std::collections::BTreeSet;
 use std::io::Write as _;
 
-use tricord_proxy_engine::Error;
-
 /// The bytes that must be escaped in a JSON string. All are ASCII, so multibyte UTF-8 sequences are
 /// unaffected.
 static NEEDS_ESCAPE: [bool; 256] = {
@@ -82,16 +80,6 @@ impl SuccessEnvelope {
     }
 }
 
-/// Returns the body of an error response.
-#[must_use]
-pub fn error_envelope(error: &Error) -> Vec<u8> {
-    let mut out = Vec::with_capacity(128);
-    let _ = write!(out, "{{\"status\":\"error\",\"errorType\":\"{}\",\"error\":", error.kind().as_str());
-    write_string(&mut out, &error.to_string());
-    out.push(b'}');
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -106,11 +94,9 @@ mod tests {
     }
 
     #[test]
-    fn writes_success_and_error_envelopes() {
+    fn writes_success_envelope() {
         let envelope = SuccessEnvelope { warnings: BTreeSet::from(["w".into()]), infos: BTreeSet::new() };
         let text = [SuccessEnvelope::PREFIX, b"[]", &envelope.suffix()].concat();
         assert_eq!(text, br#"{"status":"success","data":[],"warnings":["w"]}"#);
-        let error = error_envelope(&Error::BadData("no".into()));
-        assert_eq!(error, br#"{"status":"error","errorType":"bad_data","error":"no"}"#);
     }
 }

@@ -4,6 +4,7 @@
 #![allow(missing_docs, reason = "a comment that only repeats the name of a JSON field is omitted")]
 
 pub mod admin;
+pub mod agents;
 pub mod alertmanager;
 pub mod catalog;
 pub mod causes;
@@ -15,8 +16,11 @@ pub mod impact;
 pub mod logs;
 pub mod on_call;
 pub mod profiles;
+pub mod relabeling;
+pub mod snapshots;
 pub mod source_links;
 pub mod sql;
+pub mod tags;
 pub mod trace_analysis;
 pub mod verdict;
 pub mod whoami;

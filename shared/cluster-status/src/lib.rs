@@ -18,10 +18,11 @@ pub use format::{format_bytes, format_count, pluralize};
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::Serialize;
 
 /// The status of a cluster at one point in time.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct ClusterView {
     /// Unique ID, generated when the cluster is created.
     pub cluster_id: String,
@@ -62,7 +63,7 @@ pub struct ClusterView {
 }
 
 /// A process that stores no shards.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct ProcessView {
     /// `ingester`, `proxy` or `metadata`.
     pub role: String,
@@ -77,7 +78,7 @@ pub struct ProcessView {
 }
 
 /// A tenant's usage.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct TenantView {
     /// Tenant name.
     pub tenant: String,
@@ -90,7 +91,7 @@ pub struct TenantView {
 }
 
 /// Overall cluster health, ordered from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum HealthLevel {
     /// All replicas are in sync and on their target nodes.
@@ -105,7 +106,7 @@ pub enum HealthLevel {
 }
 
 /// Health of a shard, ordered from best to worst.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, JsonSchema)]
 pub enum ShardState {
     /// The target number of replicas is live and in sync.
     #[serde(rename = "ok")]
@@ -139,7 +140,7 @@ impl ShardState {
 }
 
 /// A member of the metadata group.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct MemberView {
     /// Member ID within the group.
     pub id: u64,
@@ -156,7 +157,7 @@ pub struct MemberView {
 }
 
 /// A registered process.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct NodeView {
     /// Node ID.
     pub id: u64,
@@ -206,7 +207,7 @@ pub struct NodeView {
 }
 
 /// Progress of a node drain.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct DrainView {
     /// Number of replicas still on the node.
     pub left: u32,
@@ -217,7 +218,7 @@ pub struct DrainView {
 }
 
 /// The status of one shard.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
 pub struct ShardView {
     /// Shard number.
     pub shard: u32,

@@ -3,13 +3,14 @@
 
 use std::collections::BTreeMap;
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 /// Defines [`LimitOverrides`] and the methods that iterate over all of its fields.
 macro_rules! limits {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// One tenant's overrides of the configured limits. `None` means that the configured value applies.
-        #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+        #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
         pub struct LimitOverrides {
             $(
                 $(#[$doc])*

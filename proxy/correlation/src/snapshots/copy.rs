@@ -16,9 +16,8 @@ use tricord_model::Tenant;
 use tricord_proxy_engine::{Engine, Error, QueryContext};
 use tricord_runtime::now_ms;
 
-use super::COPY_TIMEOUT_MS;
-use super::document::SnapshotSize;
 use super::selection::DataSelection;
+use super::{COPY_TIMEOUT_MS, SnapshotSize};
 
 /// A write ends with the series, trace or profile chunk that reaches this size.
 const TARGET_WRITE_BYTES: u64 = 2 << 20;

@@ -9,7 +9,7 @@ use tricord_proxy_engine::catalog::{
 use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::now_ms;
 
-use super::document::Snapshot;
+use super::Snapshot;
 
 /// Samples are copied from at least this long before the time range, so that `rate()` works at its start.
 const MIN_LOOKBACK_MS: i64 = 15 * 60_000;

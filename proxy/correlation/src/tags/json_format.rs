@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Serialize, Serializer};
 use serde_json::Value;
+use tricord_api::types::tags::TagTableExport;
 use tricord_proxy_engine::tags::table::TagTable;
 
-use super::TableSummary;
 use super::builder::{SheetRow, UploadSheet, check_all_columns};
 use super::columns::{export_cells, export_header};
+use super::summarize;
 use super::text::quote;
 
 /// Returns whether `text` starts like an object or an array of objects. A CSV title may start with `[`.
@@ -56,13 +57,9 @@ pub(super) fn read_json(text: &str) -> Result<UploadSheet, String> {
     Ok(UploadSheet { unit: "row", header, rows })
 }
 
+/// Serializes the rows of a table one at a time.
 #[derive(Serialize)]
-struct ExportedTable<'a> {
-    #[serde(flatten)]
-    summary: TableSummary,
-    #[serde(rename = "rows", serialize_with = "serialize_rows")]
-    table: &'a TagTable,
-}
+struct ExportedRows<'a>(#[serde(serialize_with = "serialize_rows")] &'a TagTable);
 
 fn serialize_rows<S: Serializer>(table: &&TagTable, serializer: S) -> Result<S::Ok, S::Error> {
     let header = export_header(table);
@@ -72,5 +69,6 @@ fn serialize_rows<S: Serializer>(table: &&TagTable, serializer: S) -> Result<S::
 }
 
 pub(super) fn write_json(table: &TagTable) -> Result<Vec<u8>, String> {
-    serde_json::to_vec(&ExportedTable { summary: table.into(), table }).map_err(|error| error.to_string())
+    serde_json::to_vec(&TagTableExport { summary: summarize(table), rows: ExportedRows(table) })
+        .map_err(|error| error.to_string())
 }

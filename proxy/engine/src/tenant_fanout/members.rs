@@ -6,7 +6,9 @@ use tricord_model::Tenant;
 
 use super::{TenantFanout, combine_results, label_result};
 use crate::error::Error;
-use crate::federation::{FederatedQuery, Member, MemberClient, MemberError, MemberKind, MemberRequest};
+use crate::federation::{
+    FederatedQuery, Member, MemberClient, MemberError, MemberKind, MemberRequest, has_signal,
+};
 use crate::plan::virtual_label::stored::split_by_stored_label;
 use crate::plan::virtual_label::{
     CLUSTER_LABEL, LabeledSource, SourceFragment, needs_whole_traces, rewrite_fragment,
@@ -43,7 +45,7 @@ pub(super) async fn fetch_members(
     let mut clusters_with_traces = usize::from(!local_name.is_empty() && query.is_selected(local_name));
     for (position, member) in members().enumerate() {
         let Some(client) = member.client.as_deref() else { continue };
-        if !query.is_selected(member.name.as_str()) || !member.kind.supports(&body) {
+        if !query.is_selected(member.name.as_str()) || !has_signal(member.kind, &body) {
             continue;
         }
         clusters_with_traces += usize::from(matches!(member.kind, MemberKind::Tricord | MemberKind::Tempo));

@@ -1,24 +1,19 @@
 //! `/api/v1/agents`: lists agents, and reads and changes their policies.
 
 use axum::body::Body;
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, Uri};
-use axum::response::Response;
-use serde_json::json;
-use tricord_agent_control::{AgentFilter, MAX_POLICY_BYTES, PolicyChange, PolicySpec};
+use axum::http::header;
+use tricord_agent_control::{MAX_POLICY_BYTES, PolicyChange, parse_policy};
+use tricord_api::types::agents::{
+    AgentList, AgentListParams, DeletedPolicy, PolicyList, PolicyReport, PutPolicyParams, RolloutParams,
+};
 use tricord_model::Tenant;
 use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
-use crate::api::params::decode_pairs;
-use crate::api::reply::{ErrorReply, JsonReply, to_json, with_etag};
+use crate::api::reply::{JsonReply, to_json};
 use crate::api::request_body::read_request_body;
-use crate::api::snapshot_reads::reject_snapshot;
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::state::Proxy;
-
-const DEFAULT_LIMIT: usize = 1000;
-
-type ApiResult = Result<JsonReply, ErrorReply>;
 
 fn live_tenant(context: &RequestContext) -> Result<&Tenant, Error> {
     match context.tenants.single()? {
@@ -29,16 +24,9 @@ fn live_tenant(context: &RequestContext) -> Result<&Tenant, Error> {
     }
 }
 
-pub(super) async fn list_agents(State(proxy): State<Proxy>, context: RequestContext) -> ApiResult {
-    let [service, environment, policy, status] =
-        ["service", "environment", "policy", "status"].map(|name| context.params.get(name));
-    let limit = match context.params.count("limit")? {
-        0 => DEFAULT_LIMIT,
-        limit => limit as usize,
-    };
-    let filter = AgentFilter { service, environment, policy, status, limit };
-    let agents = proxy.control_plane().list_agents(live_tenant(&context)?, &filter).await?;
-    Ok(large_reply(&proxy, to_json(&agents)?)?)
+pub(super) async fn list_agents(call: ApiCall, params: AgentListParams) -> ApiResult<AgentList> {
+    let agents = call.proxy.control_plane().list_agents(live_tenant(&call.context)?, &params).await?;
+    large_reply(&call.proxy, to_json(&agents)?).map(TypedReply::from_rendered)
 }
 
 /// Returns a reply that is charged to the memory budget until the client has read it.
@@ -48,69 +36,54 @@ fn large_reply(proxy: &Proxy, body: Vec<u8>) -> Result<JsonReply, Error> {
     Ok(reply)
 }
 
-pub(super) async fn list_policies(State(proxy): State<Proxy>, context: RequestContext) -> ApiResult {
-    let (policies, warning) = proxy.control_plane().list_policies(live_tenant(&context)?, None).await?;
-    Ok(large_reply(&proxy, to_json(&json!({ "policies": policies }))?)?.with_warning(warning))
-}
-
-pub(super) async fn get_policy(
-    State(proxy): State<Proxy>,
-    Path(name): Path<String>,
-    context: RequestContext,
-) -> Result<Response, ErrorReply> {
+pub(super) async fn list_policies(call: ApiCall, (): ()) -> ApiResult<PolicyList> {
     let (policies, warning) =
-        proxy.control_plane().list_policies(live_tenant(&context)?, Some(&name)).await?;
-    let reply = JsonReply::new(to_json(&policies.first())?).with_warning(warning);
-    Ok(with_etag(reply, policies.first().map(|policy| policy.etag)))
+        call.proxy.control_plane().list_policies(live_tenant(&call.context)?, None).await?;
+    let reply = large_reply(&call.proxy, to_json(&PolicyList { policies })?)?;
+    Ok(TypedReply::from_rendered(reply.with_warning(warning)))
 }
 
-/// Reads the body as JSON regardless of its content type, because curl labels it as a form by default.
+pub(super) async fn get_policy(call: ApiCall, (): ()) -> ApiResult<PolicyReport> {
+    let tenant = live_tenant(&call.context)?;
+    let (policies, warning) = call.proxy.control_plane().list_policies(tenant, Some(&call.name)).await?;
+    let policy = policies.first().ok_or_else(|| Error::Internal("the policy lookup is empty".to_owned()))?;
+
+    let reply = JsonReply::new(to_json(policy)?).with_warning(warning);
+    Ok(TypedReply::from_rendered(reply).with_header(header::ETAG, &policy.etag))
+}
+
 pub(super) async fn put_policy(
-    State(proxy): State<Proxy>,
-    Path(name): Path<String>,
-    uri: Uri,
-    headers: HeaderMap,
+    call: ApiCall,
+    params: PutPolicyParams,
     body: Body,
-) -> ApiResult {
-    let body = read_request_body(&headers, body, MAX_POLICY_BYTES).await;
+) -> ApiResult<PolicyReport> {
+    let body = read_request_body(&call.headers, body, MAX_POLICY_BYTES).await;
     let body = body.map_err(|reason| Error::BadData(format!("invalid policy: {reason}")))?;
-    let params = decode_pairs(uri.query().unwrap_or_default().as_bytes()).collect();
-    let context = RequestContext::from_headers_and_params(&headers, params)?;
-    reject_snapshot(&headers, &context.params)?;
-    let (spec, is_retry) = (Box::new(PolicySpec::from_json(&body)?), context.params.get("retry") == "true");
-    apply(&proxy, &context, &name, PolicyChange::Set { spec, is_retry }).await
+
+    let change = PolicyChange::Set { spec: Box::new(parse_policy(&body)?), is_retry: params.retry == "true" };
+    apply(&call, change).await.map(TypedReply::from_rendered)
 }
 
-pub(super) async fn set_percent(
-    State(proxy): State<Proxy>,
-    Path(name): Path<String>,
-    context: RequestContext,
-) -> ApiResult {
-    let percent = context.params.get("percent").parse::<u64>();
-    let percent = percent.map_err(|_| Error::invalid_parameter("percent", "use an integer from 0 to 100"))?;
-    apply(&proxy, &context, &name, PolicyChange::SetPercent(percent)).await
+pub(super) async fn set_percent(call: ApiCall, params: RolloutParams) -> ApiResult<PolicyReport> {
+    let percent =
+        params.percent.ok_or_else(|| Error::invalid_parameter("percent", "use an integer from 0 to 100"))?;
+    apply(&call, PolicyChange::SetPercent(percent)).await.map(TypedReply::from_rendered)
 }
 
-pub(super) async fn roll_back(
-    State(proxy): State<Proxy>,
-    Path(name): Path<String>,
-    context: RequestContext,
-) -> ApiResult {
-    apply(&proxy, &context, &name, PolicyChange::Rollback).await
+pub(super) async fn roll_back(call: ApiCall, (): ()) -> ApiResult<PolicyReport> {
+    apply(&call, PolicyChange::Rollback).await.map(TypedReply::from_rendered)
 }
 
-pub(super) async fn delete_policy(
-    State(proxy): State<Proxy>,
-    Path(name): Path<String>,
-    context: RequestContext,
-) -> ApiResult {
-    apply(&proxy, &context, &name, PolicyChange::Delete).await
+pub(super) async fn delete_policy(call: ApiCall, (): ()) -> ApiResult<DeletedPolicy> {
+    apply(&call, PolicyChange::Delete).await.map(TypedReply::from_rendered)
 }
 
-async fn apply(proxy: &Proxy, context: &RequestContext, name: &str, change: PolicyChange) -> ApiResult {
+async fn apply(call: &ApiCall, change: PolicyChange) -> Result<JsonReply, Error> {
+    let ApiCall { proxy, context, name, .. } = call;
     let tenant = live_tenant(context)?;
-    Ok(match proxy.control_plane().change_policy(tenant, name, change, &context.precondition).await? {
-        Some(policy) => JsonReply::new(to_json(&policy)?),
-        None => JsonReply::json(&json!({})),
-    })
+    let data = match proxy.control_plane().change_policy(tenant, name, change, &context.precondition).await? {
+        Some(policy) => to_json(&policy)?,
+        None => to_json(&DeletedPolicy {})?,
+    };
+    Ok(JsonReply::new(data))
 }

@@ -1,95 +1,66 @@
 //! `/api/v1/tags`: uploads, downloads, lists and deletes tag tables.
 
 use axum::body::{Body, HttpBody, to_bytes};
-use axum::extract::{Path, State};
-use axum::http::{HeaderMap, Uri};
-use axum::response::{IntoResponse, Response};
+use axum::http::header;
+use axum::response::IntoResponse;
+use tricord_api::types::tags::{
+    DeletedTagTable, TagDownloadParams, TagTableExport, TagTableSummary, TagUploadParams,
+};
 use tricord_correlation::tags::{self, DateOptions, ExportFormat, MAX_UPLOAD_BYTES};
-use tricord_metadata_client::ETag;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 
 use super::request::{reply, start_session};
-use crate::api::context::RequestContext;
-use crate::api::params::decode_pairs;
-use crate::api::reply::{ErrorReply, JsonReply, with_etag};
+use crate::api::reply::JsonReply;
 use crate::api::response::ApiResponse;
-use crate::api::snapshot_reads::reject_snapshot;
 use crate::api::sql::read_parquet;
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::response_body::bytes_writer;
-use crate::state::Proxy;
 
-pub(super) async fn list_tables(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
+pub(super) async fn list_tables(call: ApiCall, (): ()) -> ApiResult<Vec<TagTableSummary>> {
     let query = async {
-        let session = start_session(&proxy, &context)?;
+        let session = start_session(&call.proxy, &call.context)?;
         let tables = tags::list_tables(&session).await?;
-        reply(&tables, session, &context)
+        reply(&tables, session, &call.context)
     };
-    Ok(proxy.observe("correlation", query).await?)
+    call.proxy.observe("correlation", query).await.map(TypedReply::from_rendered)
 }
 
-pub(super) async fn get_table(
-    State(proxy): State<Proxy>,
-    Path(name): Path<String>,
-    context: RequestContext,
-) -> Result<Response, ErrorReply> {
-    let mut etag = None;
-    let response = match context.params.get("format") {
-        "" | "json" => {
-            let query = async {
-                let (body, memory) =
-                    export_table(&proxy, &context, &name, ExportFormat::Json, &mut etag).await?;
-                Ok::<_, Error>(JsonReply::streamed(bytes_writer(body), memory))
-            };
-            proxy.observe("correlation", query).await?.into_response()
-        }
-        "csv" => {
-            let query = async {
-                let (body, memory) =
-                    export_table(&proxy, &context, &name, ExportFormat::Csv, &mut etag).await?;
-                let response = ApiResponse::streamed("text/csv; charset=utf-8", bytes_writer(body));
-                Ok::<_, Error>(response.with_resources(memory))
-            };
-            proxy.observe("correlation", query).await?.into_response()
-        }
-        _ => return Err(Error::invalid_parameter("format", "expected json or csv").into()),
+pub(super) async fn get_table(call: ApiCall, params: TagDownloadParams) -> ApiResult<TagTableExport> {
+    let format = match params.format.as_str() {
+        "" | "json" => ExportFormat::Json,
+        "csv" => ExportFormat::Csv,
+        _ => return Err(Error::invalid_parameter("format", "expected json or csv")),
     };
-    Ok(with_etag(response, etag))
+    call.proxy.observe("correlation", export_table(&call, format)).await
 }
 
-/// Returns a rendered table and its memory reservation, and sets `etag`.
-async fn export_table(
-    proxy: &Proxy,
-    context: &RequestContext,
-    name: &str,
-    format: ExportFormat,
-    etag: &mut Option<ETag>,
-) -> Result<(Vec<u8>, QueryResources), Error> {
-    let session = start_session(proxy, context)?;
-    let (body, table_etag) = tags::export_table(&session, name, format).await?;
-    *etag = Some(table_etag);
+async fn export_table(call: &ApiCall, format: ExportFormat) -> ApiResult<TagTableExport> {
+    let session = start_session(&call.proxy, &call.context)?;
+    let (body, etag) = tags::export_table(&session, &call.name, format).await?;
     drop(session);
+
     let mut memory = QueryResources::default();
-    memory.resize(body.len() as u64, proxy.engine().memory())?;
-    Ok((body, memory))
+    memory.resize(body.len() as u64, call.proxy.engine().memory())?;
+
+    let download = match format {
+        ExportFormat::Json => TypedReply::from_rendered(JsonReply::streamed(bytes_writer(body), memory)),
+        ExportFormat::Csv => {
+            let response = ApiResponse::streamed("text/csv; charset=utf-8", bytes_writer(body));
+            TypedReply::from_response(response.with_resources(memory).into_response())
+        }
+    };
+    Ok(download.with_header(header::ETAG, etag))
 }
 
-/// The body is the file regardless of `Content-Type`, because curl declares it as a form by default.
 pub(super) async fn put_table(
-    State(proxy): State<Proxy>,
-    Path(name): Path<String>,
-    uri: Uri,
-    headers: HeaderMap,
+    call: ApiCall,
+    params: TagUploadParams,
     body: Body,
-) -> Result<JsonReply, ErrorReply> {
-    let params = decode_pairs(uri.query().unwrap_or_default().as_bytes()).collect();
-    let context = RequestContext::from_headers_and_params(&headers, params)?;
-    reject_snapshot(&headers, &context.params)?;
-    let dates =
-        DateOptions::from_parameters(context.params.get("date_order"), context.params.get("timezone"))?;
+) -> ApiResult<TagTableSummary> {
+    let ApiCall { proxy, context, name, .. } = call;
+    let dates = DateOptions::from_parameters(&params.date_order, &params.timezone)?;
+
     let upload = async {
         let max_bytes = MAX_UPLOAD_BYTES as u64;
         let declared_bytes = body.size_hint().upper().unwrap_or(max_bytes);
@@ -112,18 +83,15 @@ pub(super) async fn put_table(
         };
         reply(&summary, session, &context)
     };
-    Ok(proxy.observe("correlation", upload).await?)
+    proxy.observe("correlation", upload).await.map(TypedReply::from_rendered)
 }
 
-pub(super) async fn delete_table(
-    State(proxy): State<Proxy>,
-    Path(name): Path<String>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
+pub(super) async fn delete_table(call: ApiCall, (): ()) -> ApiResult<DeletedTagTable> {
+    let ApiCall { proxy, context, name, .. } = call;
     let deletion = async {
         let session = start_session(&proxy, &context)?;
         tags::delete_table(&session, &name, &context.precondition).await?;
-        reply(&serde_json::json!({ "name": name }), session, &context)
+        reply(&DeletedTagTable { name }, session, &context)
     };
-    Ok(proxy.observe("correlation", deletion).await?)
+    proxy.observe("correlation", deletion).await.map(TypedReply::from_rendered)
 }

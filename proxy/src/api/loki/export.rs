@@ -8,12 +8,13 @@
 use std::time::{Duration, Instant};
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::header;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures::{Stream, stream};
 use serde_json::{Value, json};
+use tricord_api::Opaque;
+use tricord_api::types::logs::LogExportParams;
 use tricord_fragment::log::{LogCursor, LogLines, LogLinesQuery};
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
@@ -25,7 +26,7 @@ use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 use super::cursor::{format_cursor, line_position, next_position, parse_cursor, time_position};
 use super::{params, render};
 use crate::api::context::RequestContext;
-use crate::api::reply::ErrorReply;
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::state::Proxy;
 
 /// Maximum number of lines in the first page.
@@ -76,26 +77,26 @@ enum ExportState {
 }
 
 /// `GET|POST /api/v1/logs/export`
-pub(in crate::api) async fn export(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<Response, ErrorReply> {
-    let mut export = LogExport::from_request(&proxy, context)?;
+pub(in crate::api) async fn export(call: ApiCall, request: LogExportParams) -> ApiResult<Opaque> {
+    let mut export = LogExport::from_request(call, &request)?;
     // Fetch the first lines before responding, so that an early failure gets an ordinary error response.
     let first =
         export.next_chunk().await.inspect_err(|error| export.record_outcome(error.kind().as_str()))?;
     let headers = [(header::CONTENT_TYPE, "application/x-ndjson"), (header::CACHE_CONTROL, "no-store")];
-    Ok((headers, Body::from_stream(export.into_body_stream(first))).into_response())
+    Ok(TypedReply::from_response(
+        (headers, Body::from_stream(export.into_body_stream(first))).into_response(),
+    ))
 }
 
 impl LogExport {
-    fn from_request(proxy: &Proxy, context: RequestContext) -> Result<Self, Error> {
+    fn from_request(call: ApiCall, request: &LogExportParams) -> Result<Self, Error> {
+        let ApiCall { proxy, context, .. } = call;
         let params = &context.params;
-        let Expr::Log(log) = parse(params.get("query"))? else {
+        let Expr::Log(log) = parse(&request.lines.query)? else {
             return Err(Error::BadData("export requires a log query, not a metric query".to_owned()));
         };
-        let forward = params.get("direction").is_empty() || params::is_forward(params)?;
-        let cursor = match params.get("cursor") {
+        let forward = request.direction.is_empty() || params::is_forward(params)?;
+        let cursor = match request.cursor.as_str() {
             "" => None,
             text => Some(parse_cursor(text).ok_or_else(|| {
                 Error::invalid_parameter(
@@ -122,7 +123,7 @@ impl LogExport {
         let remaining_lines = params::parse_positive_count(params, "limit", u64::MAX)?;
         let query = LogLinesQuery { cursor: Some(from), ..plan::build_lines_query(&log, range, 0, forward) };
         Ok(Self {
-            proxy: proxy.clone(),
+            proxy,
             query,
             range,
             page_duration_ns: i64::MAX,
@@ -130,7 +131,7 @@ impl LogExport {
             remaining_lines,
             exported_lines: 0,
             cursor: cursor.map(format_cursor),
-            allows_partial: !params.get("partial_response").is_empty() && !context.denies_partial(),
+            allows_partial: !request.partial_response.is_empty() && !context.denies_partial(),
             missing: vec![],
             resources: QueryResources::default(),
             started: Instant::now(),

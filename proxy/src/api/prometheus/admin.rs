@@ -1,9 +1,9 @@
 //! Admin endpoints for operators and tests: deleting series, flushing and compaction.
 
 use axum::extract::State;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use futures::future::join_all;
-use serde_json::json;
+use tricord_api::types::admin::{CompactionTotals, FlushTotals};
 use tricord_model::{DeletionSpec, NodeId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::delete::delete;
@@ -11,7 +11,8 @@ use tricord_wire::proto::datanode::{FlushRequest, FlushResponse};
 
 use super::params::{parse_match_selectors, parse_time_range};
 use crate::api::context::RequestContext;
-use crate::api::reply::{ErrorReply, JsonReply};
+use crate::api::reply::ErrorReply;
+use crate::api::typed_handler::{ApiResult, TypedReply};
 use crate::state::Proxy;
 
 /// `POST|PUT /admin/tsdb/delete_series`: deletes the samples of the matching series in a time range.
@@ -64,23 +65,18 @@ pub(super) async fn snapshot(State(proxy): State<Proxy>) -> ErrorReply {
 }
 
 /// `POST /admin/flush`: makes every data node seal and flush its memtables.
-pub(super) async fn flush(State(proxy): State<Proxy>) -> Result<JsonReply, ErrorReply> {
+pub(super) async fn flush(proxy: Proxy, _: HeaderMap) -> ApiResult<FlushTotals> {
     let (nodes, totals) = flush_all_nodes(&proxy, FlushRequest::default()).await?;
-    Ok(JsonReply::json(&json!({ "nodes": nodes, "windows": totals.windows, "bytes": totals.bytes })))
+    TypedReply::new(&FlushTotals { nodes, windows: totals.windows, bytes: totals.bytes })
 }
 
 /// `POST /admin/merge`: like [`flush`], and then every data node compacts its windows as far as possible,
 /// without throttling.
-pub(super) async fn compact(State(proxy): State<Proxy>) -> Result<JsonReply, ErrorReply> {
+pub(super) async fn compact(proxy: Proxy, _: HeaderMap) -> ApiResult<CompactionTotals> {
     let (nodes, totals) =
         flush_all_nodes(&proxy, FlushRequest { merge: true, ..FlushRequest::default() }).await?;
-    Ok(JsonReply::json(&json!({
-        "nodes": nodes,
-        "windows": totals.windows,
-        "bytes": totals.bytes,
-        "merged": totals.merged,
-        "mergedBytes": totals.merged_bytes,
-    })))
+    let flushed = FlushTotals { nodes, windows: totals.windows, bytes: totals.bytes };
+    TypedReply::new(&CompactionTotals { flushed, merged: totals.merged, merged_bytes: totals.merged_bytes })
 }
 
 /// Sends `request` to every data node that has an in-sync replica. Returns the number of nodes and the sum of

@@ -1,15 +1,16 @@
 //! The `status/…` and `features` endpoints, and `targets/metadata`, which is always empty.
 
 use axum::extract::State;
-use axum::http::header;
-use axum::response::IntoResponse;
+use axum::http::{HeaderMap, header};
 use serde_json::{Value, json};
+use tricord_api::types::admin::ClusterView;
 use tricord_model::HumanDuration;
 use tricord_promql::functions::Function;
 use tricord_proxy_engine::{Error, lookup};
 
 use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, JsonReply};
+use crate::api::typed_handler::{ApiResult, TypedReply};
 use crate::state::Proxy;
 
 /// The Prometheus version whose API and query language Tricord implements. Clients enable features based on
@@ -60,9 +61,10 @@ pub(super) async fn buildinfo(can_change_rules: bool) -> JsonReply {
 }
 
 /// `GET /status/cluster`: a Tricord extension that returns the same data as `tricord cluster status --json`.
-pub(super) async fn cluster_status(State(proxy): State<Proxy>) -> Result<impl IntoResponse, ErrorReply> {
+pub(super) async fn cluster_status(proxy: Proxy, _: HeaderMap) -> ApiResult<ClusterView> {
     let view = proxy.cluster_status().view().await?;
-    Ok(([(header::CACHE_CONTROL, "no-store")], JsonReply::new(view.to_vec())))
+    Ok(TypedReply::from_rendered(JsonReply::new(view.to_vec()))
+        .with_header(header::CACHE_CONTROL, "no-store"))
 }
 
 /// `GET /status/config`

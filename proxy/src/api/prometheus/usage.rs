@@ -3,62 +3,60 @@
 
 use std::collections::BTreeMap;
 
-use axum::extract::State;
 use axum::http::HeaderMap;
-use serde_json::{Value, json};
+use tricord_api::types::admin::{
+    IngestionRates, RejectedData, TenantRetention, TenantUsage, TenantUsageList,
+};
 use tricord_metadata_client::{RefusedItems, TenantUse, convert};
 use tricord_model::{LimitOverrides, Tenant};
 use tricord_proxy_engine::TenantSet;
 
 use crate::api::context::read_tenants;
-use crate::api::reply::{ErrorReply, JsonReply};
+use crate::api::typed_handler::{ApiResult, TypedReply};
 use crate::state::Proxy;
 
 /// `GET /status/usage`
-pub(super) async fn tenant_usage(
-    State(proxy): State<Proxy>,
-    headers: HeaderMap,
-) -> Result<JsonReply, ErrorReply> {
+pub(super) async fn tenant_usage(proxy: Proxy, headers: HeaderMap) -> ApiResult<TenantUsage> {
     let tenants = read_tenants(&headers)?;
     let tenant = tenants.single()?;
     let reports = proxy.tenant_usage().await?;
     let idle = TenantUse::default();
     let usage = reports.iter().find(|usage| usage.tenant == tenant.as_str()).unwrap_or(&idle);
-    Ok(JsonReply::json(&render_usage(&proxy, tenant, usage)))
+    TypedReply::new(&describe_usage(&proxy, tenant, usage))
 }
 
 /// `GET /admin/usage`
-pub(super) async fn all_tenants_usage(State(proxy): State<Proxy>) -> Result<JsonReply, ErrorReply> {
+pub(super) async fn all_tenants_usage(proxy: Proxy, _: HeaderMap) -> ApiResult<TenantUsageList> {
     let reports = proxy.tenant_usage().await?;
     let (map, idle) = (proxy.scatter().cluster().map(), TenantUse::default());
     // Include the tenants that have overrides but no recent activity.
     let mut by_name: BTreeMap<&str, &TenantUse> =
         map.limits.keys().map(|name| (name.as_str(), &idle)).collect();
     by_name.extend(reports.iter().map(|usage| (usage.tenant.as_str(), usage)));
-    let tenants: Vec<Value> = by_name
+    let tenants = by_name
         .into_iter()
-        .filter_map(|(name, usage)| Some(render_usage(&proxy, &Tenant::new(name).ok()?, usage)))
+        .filter_map(|(name, usage)| Some(describe_usage(&proxy, &Tenant::new(name).ok()?, usage)))
         .collect();
-    Ok(JsonReply::json(&json!({ "tenants": tenants })))
+    TypedReply::new(&TenantUsageList { tenants })
 }
 
-fn render_usage(proxy: &Proxy, tenant: &Tenant, usage: &TenantUse) -> Value {
+fn describe_usage(proxy: &Proxy, tenant: &Tenant, usage: &TenantUse) -> TenantUsage {
     let retention = proxy.settings().retention.class_for(tenant);
-    let rejected: Vec<Value> = usage.refused.iter().map(render_rejected).collect();
-    json!({
-        "tenant": tenant.as_str(),
-        "series": usage.series,
-        "rates": {
-            "items": usage.items_per_s,
-            "samples": usage.samples_per_s,
-            "spans": usage.spans_per_s,
-            "log_records": usage.log_records_per_s,
-            "profiles": usage.profiles_per_s,
+    let rejected = usage.refused.iter().map(describe_rejected).collect();
+    TenantUsage {
+        tenant: tenant.as_str().to_owned(),
+        series: usage.series,
+        rates: IngestionRates {
+            items: usage.items_per_s,
+            samples: usage.samples_per_s,
+            spans: usage.spans_per_s,
+            log_records: usage.log_records_per_s,
+            profiles: usage.profiles_per_s,
         },
-        "limits": effective_limits(proxy, tenant, usage),
-        "retention": { "class": retention.name, "period_ms": retention.period_ms },
-        "rejected": rejected,
-    })
+        limits: effective_limits(proxy, tenant, usage),
+        retention: TenantRetention { class: retention.name.clone(), period_ms: retention.period_ms },
+        rejected,
+    }
 }
 
 /// Returns the configured limits with the tenant's overrides applied. An ingester's report takes precedence
@@ -75,16 +73,16 @@ fn effective_limits(proxy: &Proxy, tenant: &Tenant, usage: &TenantUse) -> LimitO
     limits
 }
 
-fn render_rejected(rejected: &RefusedItems) -> Value {
+fn describe_rejected(rejected: &RefusedItems) -> RejectedData {
     let has_message = !rejected.message.is_empty();
-    json!({
-        "reason": rejected.reason,
-        "items": rejected.items,
-        "samples": rejected.samples,
-        "spans": rejected.spans,
-        "log_records": rejected.log_records,
-        "profiles": rejected.profiles,
-        "message": has_message.then_some(&rejected.message),
-        "message_time_ms": has_message.then_some(rejected.message_time_ms),
-    })
+    RejectedData {
+        reason: rejected.reason.clone(),
+        items: rejected.items,
+        samples: rejected.samples,
+        spans: rejected.spans,
+        log_records: rejected.log_records,
+        profiles: rejected.profiles,
+        message: has_message.then(|| rejected.message.clone()),
+        message_time_ms: has_message.then_some(rejected.message_time_ms),
+    }
 }

@@ -5,10 +5,11 @@ mod report;
 use std::time::{Duration, Instant};
 
 use axum::body::{Body, to_bytes};
-use axum::extract::State;
-use axum::http::{HeaderMap, StatusCode, Uri};
-use axum::response::{IntoResponse, Response};
-use serde_json::json;
+use axum::http::{StatusCode, header};
+use axum::response::IntoResponse;
+use tricord_api::types::relabeling::{
+    RelabelChangeParams, RelabelDryRunParams, RelabelReport, RelabelRevision, RelabelRules,
+};
 use tricord_fragment::LabelQuery;
 use tricord_metadata_client::{ETag, Precondition};
 use tricord_model::METRIC_NAME;
@@ -20,11 +21,11 @@ use tricord_wire::proto::metadata::SetWriteRulesRequest;
 
 use super::params::parse_match_selectors;
 use crate::api::context::RequestContext;
-use crate::api::params::decode_pairs;
-use crate::api::reply::{ErrorReply, JsonReply, error_response, to_json, with_etag};
-use crate::api::snapshot_reads::reject_snapshot;
+use crate::api::reply::{JsonReply, error_response, to_json};
+use crate::api::snapshot_reads::read_only_error;
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::state::Proxy;
-use report::DryRunReport;
+use report::build_report;
 
 /// Timeout for storing a change in the metadata group.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,32 +38,31 @@ const DRY_RUN_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_DRY_RUN_SERIES: u64 = 100_000;
 
 /// `GET /write_relabel_configs`
-pub(super) async fn get_rules(
-    State(proxy): State<Proxy>,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, ErrorReply> {
-    let context = parse_context(&uri, &headers)?;
-    let map = proxy.scatter().cluster().map();
-    if !map.is_placed() {
-        return Err(Error::Unavailable("the proxy has no shard map yet; retry later".to_owned()).into());
+pub(super) async fn get_rules(call: ApiCall, (): ()) -> ApiResult<RelabelRules> {
+    let tenant = call.context.tenants.single()?;
+    if tenant.is_archive() {
+        return Err(read_only_error());
     }
-    let stored = map.write_rules.get(context.tenants.single()?.as_str());
+
+    let map = call.proxy.scatter().cluster().map();
+    if !map.is_placed() {
+        return Err(Error::Unavailable("the proxy has no shard map yet; retry later".to_owned()));
+    }
+
+    let stored = map.write_rules.get(tenant.as_str());
     let (text, revision) = stored.map_or(("", 0), |rules| (&*rules.text, rules.revision));
-    let reply = JsonReply::json(&json!({ "rules": text, "revision": revision }));
-    Ok(with_etag(reply, Some(ETag::from_content(text.as_bytes()))))
+    let reply = TypedReply::new(&RelabelRules { revision, rules: text.to_owned() })?;
+    Ok(reply.with_header(header::ETAG, ETag::from_content(text.as_bytes())))
 }
 
-/// `PUT /write_relabel_configs`. The body is YAML regardless of `Content-Type`, because curl declares it as a
-/// form by default.
+/// `PUT /write_relabel_configs`. The body is YAML.
 pub(super) async fn put_rules(
-    State(proxy): State<Proxy>,
-    uri: Uri,
-    headers: HeaderMap,
+    call: ApiCall,
+    params: RelabelChangeParams,
     body: Body,
-) -> Result<Response, ErrorReply> {
-    proxy.check_admin()?;
-    let context = parse_context(&uri, &headers)?;
+) -> ApiResult<RelabelRevision> {
+    call.proxy.check_admin()?;
+
     let max_bytes = WriteRules::MAX_TEXT_BYTES;
     let body = to_bytes(body, max_bytes).await.map_err(|error| {
         Error::BadData(format!("cannot read the rules, which may have up to {max_bytes} bytes: {error}"))
@@ -70,29 +70,22 @@ pub(super) async fn put_rules(
     let text = String::from_utf8(body.to_vec())
         .map_err(|_| Error::BadData("the rules are not valid UTF-8".to_owned()))?;
     compile(text.clone()).await?;
-    Ok(store(&proxy, &context, Some(text)).await?)
+    store(&call, Some(text), params.revision).await
 }
 
 /// `DELETE /write_relabel_configs`
-pub(super) async fn delete_rules(
-    State(proxy): State<Proxy>,
-    uri: Uri,
-    headers: HeaderMap,
-) -> Result<Response, ErrorReply> {
-    proxy.check_admin()?;
-    let context = parse_context(&uri, &headers)?;
-    Ok(store(&proxy, &context, None).await?)
+pub(super) async fn delete_rules(call: ApiCall, params: RelabelChangeParams) -> ApiResult<RelabelRevision> {
+    call.proxy.check_admin()?;
+    store(&call, None, params.revision).await
 }
 
 /// `POST /write_relabel_configs/dry_run`: applies the parameter `rules` to the tenant's recent series.
-pub(super) async fn dry_run(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<JsonReply, ErrorReply> {
+pub(super) async fn dry_run(call: ApiCall, params: RelabelDryRunParams) -> ApiResult<RelabelReport> {
+    let ApiCall { proxy, context, .. } = call;
     let execute = async {
         context.tenants.single()?;
-        let query = parse_series_query(&proxy, &context)?;
-        let rules = compile(context.params.get("rules").to_owned()).await?;
+        let query = parse_series_query(&proxy, &context, params.limit)?;
+        let rules = compile(params.rules).await?;
         // Write rules apply only to the local cluster.
         let query_context = proxy.query_context(&context).without_federation();
         let result = lookup::list_series(proxy.engine(), &query_context, query).await?;
@@ -102,33 +95,29 @@ pub(super) async fn dry_run(
         let report = tricord_runtime::blocking(move || {
             // The query permit limits the number of concurrent dry runs.
             let _resources = resources;
-            DryRunReport::build(&rules, &series, is_truncated, || Instant::now() >= deadline)
+            build_report(&rules, &series, is_truncated, || Instant::now() >= deadline)
         })
         .await;
         JsonReply::new(to_json(&report)?)
             .with_truncation(report.truncated)
             .with_missing_shards(result.missing, context.denies_partial())
     };
-    Ok(proxy.observe("series", execute).await?)
-}
-
-/// Parses the tenant and the query string without reading the body.
-fn parse_context(uri: &Uri, headers: &HeaderMap) -> Result<RequestContext, Error> {
-    let params = decode_pairs(uri.query().unwrap_or_default().as_bytes()).collect();
-    let context = RequestContext::from_headers_and_params(headers, params)?;
-    reject_snapshot(headers, &context.params)?;
-    Ok(context)
+    proxy.observe("series", execute).await.map(TypedReply::from_rendered)
 }
 
 /// Returns the query for the series of a dry run: those that match and have a sample in the lookback period.
-fn parse_series_query(proxy: &Proxy, context: &RequestContext) -> Result<LabelQuery, Error> {
+fn parse_series_query(
+    proxy: &Proxy,
+    context: &RequestContext,
+    limit: Option<u64>,
+) -> Result<LabelQuery, Error> {
     let mut matchers =
         parse_match_selectors(context).map_err(|reason| Error::invalid_parameter("match[]", reason))?;
     if matchers.is_empty() {
         let all_series = parse_selector(&format!("{{{METRIC_NAME}!=\"\"}}"));
         matchers.push(all_series.map_err(|error| Error::Internal(error.to_string()))?);
     }
-    let limit = match context.params.count("limit")? {
+    let limit = match limit.unwrap_or(0) {
         0 => MAX_DRY_RUN_SERIES,
         limit => limit.min(MAX_DRY_RUN_SERIES),
     };
@@ -140,15 +129,15 @@ async fn compile(text: String) -> Result<WriteRules, Error> {
     tricord_runtime::blocking(move || WriteRules::parse(&text)).await.map_err(Error::BadData)
 }
 
-/// Replaces or deletes the tenant's rules, provided that they match `If-Match` and the parameter `revision`.
-async fn store(proxy: &Proxy, context: &RequestContext, text: Option<String>) -> Result<Response, Error> {
+/// Replaces or deletes the tenant's rules, provided that they match `If-Match` and the `expected` revision.
+async fn store(
+    call: &ApiCall,
+    text: Option<String>,
+    mut expected: Option<u64>,
+) -> ApiResult<RelabelRevision> {
+    let ApiCall { proxy, context, .. } = call;
     let tenant = context.tenants.single()?;
-    let mut expected = match context.params.get("revision") {
-        "" => None,
-        revision => {
-            Some(revision.parse::<u64>().map_err(|error| Error::invalid_parameter("revision", error))?)
-        }
-    };
+
     let cluster = proxy.scatter().cluster();
     let has_if_match = context.precondition != Precondition::Unconditional;
     if has_if_match {
@@ -166,7 +155,8 @@ async fn store(proxy: &Proxy, context: &RequestContext, text: Option<String>) ->
             return Err(Error::PreconditionFailed);
         }
         Err(error) if error.kind == WireKind::Conflict => {
-            return Ok((StatusCode::CONFLICT, error_response(&Error::from(error))).into_response());
+            let conflict = (StatusCode::CONFLICT, error_response(&Error::from(error)));
+            return Ok(TypedReply::from_response(conflict.into_response()));
         }
         Err(error) => return Err(error.into()),
     };
@@ -176,5 +166,5 @@ async fn store(proxy: &Proxy, context: &RequestContext, text: Option<String>) ->
     while cluster.map().version < stored.map_version && Instant::now() < deadline {
         tokio::time::sleep(MAP_POLL_INTERVAL).await;
     }
-    Ok(JsonReply::json(&json!({ "revision": stored.revision })).into_response())
+    TypedReply::new(&RelabelRevision { revision: stored.revision })
 }

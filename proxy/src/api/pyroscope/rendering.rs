@@ -7,6 +7,7 @@ use tricord_runtime::MemoryBudget;
 
 use crate::api::reply::JsonReply;
 use crate::api::response::ApiResponse;
+use crate::api::typed_handler::{ApiResult, TypedReply};
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
 
@@ -35,9 +36,10 @@ pub(super) struct RenderedBody(LookupResult<Vec<u8>>);
 
 impl RenderedBody {
     /// Returns the body as the `data` of the Prometheus envelope, with a warning for missing shards.
-    pub(super) fn into_json_reply(self) -> Result<JsonReply, Error> {
+    pub(super) fn into_reply<R>(self) -> ApiResult<R> {
         let LookupResult { value, missing, resources } = self.0;
-        JsonReply::streamed(bytes_writer(value), resources).with_missing_shards(missing, false)
+        let reply = JsonReply::streamed(bytes_writer(value), resources);
+        reply.with_missing_shards(missing, false).map(TypedReply::from_rendered)
     }
 
     pub(super) fn into_api_response(self, content_type: &'static str) -> ApiResponse {

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use foldhash::{HashMap, HashSet};
-use serde::Serialize;
+use tricord_api::types::profiles::{FlameGraphData, ProfileFunction, ProfileNode, ProfileValues};
 use tricord_profile::{CallTree, FrameDetail};
 use tricord_proxy_engine::Error;
 
@@ -19,58 +19,12 @@ const OTHER_FUNCTION: i64 = -2;
 /// A function's name and file.
 type FunctionKey<'a> = (&'a str, &'a str);
 
-#[derive(Serialize)]
-struct FlameGraphReport<'a> {
-    #[serde(rename = "type")]
-    profile_type: &'a str,
-    unit: &'a str,
-    is_level: bool,
-    total: u64,
-    profiles: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    baseline_total: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    baseline_profiles: Option<u64>,
-    functions: Vec<FunctionReport<'a>>,
-    nodes: Vec<NodeReport>,
-}
-
-#[derive(Serialize)]
-struct FunctionReport<'a> {
-    name: &'a str,
-    file: &'a str,
-    line: u32,
-    #[serde(flatten)]
-    values: ValueReport,
-}
-
-#[derive(Serialize)]
-struct NodeReport {
-    parent: i64,
-    function: i64,
-    #[serde(flatten)]
-    values: ValueReport,
-}
-
-#[derive(Serialize)]
-struct ValueReport {
-    #[serde(rename = "self")]
-    self_value: u64,
-    total: u64,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    baseline_self: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    baseline_total: Option<u64>,
-}
-
-impl ValueReport {
-    fn new(self_values: [u64; 2], totals: [u64; 2], is_diff: bool) -> Self {
-        Self {
-            self_value: self_values[MAIN],
-            total: totals[MAIN],
-            baseline_self: is_diff.then_some(self_values[BASELINE]),
-            baseline_total: is_diff.then_some(totals[BASELINE]),
-        }
+fn report_values(self_values: [u64; 2], totals: [u64; 2], is_diff: bool) -> ProfileValues {
+    ProfileValues {
+        self_value: self_values[MAIN],
+        total: totals[MAIN],
+        baseline_self: is_diff.then_some(self_values[BASELINE]),
+        baseline_total: is_diff.then_some(totals[BASELINE]),
     }
 }
 
@@ -123,8 +77,13 @@ pub(super) fn write_report(
     for (rank, (key, function)) in list_functions(sides.trees()).into_iter().enumerate() {
         if rank < max_functions || used.contains(&key) {
             indexes.insert(key, functions.len() as i64);
-            let values = ValueReport::new(function.self_values, function.totals, is_diff);
-            functions.push(FunctionReport { name: key.0, file: key.1, line: function.line, values });
+            let values = report_values(function.self_values, function.totals, is_diff);
+            functions.push(ProfileFunction {
+                name: key.0.to_owned(),
+                file: key.1.to_owned(),
+                line: function.line,
+                values,
+            });
         }
     }
     let nodes = graph.iter().map(|node| {
@@ -133,11 +92,11 @@ pub(super) fn write_report(
             NodeKind::Root => (NO_INDEX, NO_INDEX),
             _ => (node.parent as i64, function.unwrap_or(OTHER_FUNCTION)),
         };
-        NodeReport { parent, function, values: ValueReport::new(node.self_values, node.totals, is_diff) }
+        ProfileNode { parent, function, values: report_values(node.self_values, node.totals, is_diff) }
     });
-    to_json(&FlameGraphReport {
-        profile_type: sides.profile_type.as_str(),
-        unit: sides.profile_type.unit(),
+    to_json(&FlameGraphData {
+        profile_type: sides.profile_type.as_str().to_owned(),
+        unit: sides.profile_type.unit().to_owned(),
         is_level: sides.profile_type.is_level(),
         total: sides.main.tree.total(),
         profiles: sides.main.profile_count(),

@@ -1,15 +1,16 @@
 //! The responses of a build without the feature `sql`.
 
 use bytes::Bytes;
+use tricord_api::types::sql::{SqlParams, SqlResult};
 use tricord_correlation::tags::UploadCells;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 
-use crate::api::reply::ErrorReply;
+use crate::api::typed_handler::{ApiCall, ApiResult};
 use crate::state::Proxy;
 
-pub(in crate::api) async fn query() -> ErrorReply {
-    unsupported("SQL").into()
+pub(in crate::api) async fn query(_: ApiCall, _: SqlParams) -> ApiResult<SqlResult> {
+    Err(unsupported("SQL"))
 }
 
 pub(in crate::api) async fn read_parquet(

@@ -10,11 +10,11 @@ mod params;
 use std::time::Instant;
 
 use axum::body::Body;
-use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use tokio::sync::mpsc;
+use tricord_api::types::sql::{SqlParams, SqlResult};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scatter::describe_missing;
 use tricord_proxy_sql::output::OutputFormat;
@@ -23,8 +23,9 @@ use tricord_runtime::fair_scheduler;
 use self::encoding::EncodedResult;
 use self::params::SqlRequest;
 use crate::api::context::RequestContext;
-use crate::api::reply::{ErrorReply, set_missing_shard_headers, set_warning_headers};
+use crate::api::reply::{set_missing_shard_headers, set_warning_headers};
 use crate::api::session::context_with_timeout;
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::panics::guard_task;
 use crate::render::SuccessEnvelope;
 use crate::response_body::{CHUNK_BYTES, WRITE_TIMEOUT, build_body, bytes_writer, receiver_stream};
@@ -37,12 +38,9 @@ const MAX_QUEUED_CHUNKS: usize = 4;
 type ChunkSender = mpsc::Sender<Result<Bytes, Error>>;
 
 /// `GET|POST /api/v1/sql`
-pub(in crate::api) async fn query(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<Response, ErrorReply> {
-    let recorder = OutcomeRecorder { proxy, context, started: Instant::now() };
-    let read = read_ahead(&recorder.proxy, &recorder.context).await;
+pub(in crate::api) async fn query(call: ApiCall, params: SqlParams) -> ApiResult<SqlResult> {
+    let recorder = OutcomeRecorder { proxy: call.proxy, context: call.context, started: Instant::now() };
+    let read = read_ahead(&recorder.proxy, &recorder.context, params).await;
     let (result, first) = read.inspect_err(|error| recorder.record(None, Some(error)))?;
     let headers = response_headers(&result);
     let body = if result.is_finished() {
@@ -51,12 +49,16 @@ pub(in crate::api) async fn query(
     } else {
         stream_body(result, first, recorder)
     };
-    Ok((headers, body).into_response())
+    Ok(TypedReply::from_response((headers, body).into_response()))
 }
 
 /// Starts the query and returns it with the beginning of the body.
-async fn read_ahead(proxy: &Proxy, context: &RequestContext) -> Result<(EncodedResult, Vec<u8>), Error> {
-    let request = SqlRequest::parse(context)?;
+async fn read_ahead(
+    proxy: &Proxy,
+    context: &RequestContext,
+    params: SqlParams,
+) -> Result<(EncodedResult, Vec<u8>), Error> {
+    let request = SqlRequest::parse(context, params)?;
     let query_context = context_with_timeout(proxy, context)?.with_partial_results(request.allows_partial);
     let mut result = EncodedResult::start(proxy, query_context, request).await?;
     let mut first = result.next_chunk(READ_AHEAD_BYTES).await?;

@@ -1,5 +1,10 @@
 //! The agent control plane.
 
+use crate::types::agents::{
+    AgentList, AgentListParams, DeletedPolicy, PolicyList, PolicyReport, PolicySpec, PutPolicyParams,
+    RolloutParams,
+};
+
 crate::endpoint::endpoints! {
     group "agents";
 
@@ -16,18 +21,18 @@ crate::endpoint::endpoints! {
 
     under ["/api/v1/agents"] {
         /// [List agents](agent-control.md#http-api)
-        LIST_AGENTS = GET [""], Read;
+        LIST_AGENTS(AgentListParams) -> AgentList = GET [""], Read;
         /// List policies
-        LIST_POLICIES = GET ["/policies"], Read;
+        LIST_POLICIES(()) -> PolicyList = GET ["/policies"], Read;
         /// Get a policy
-        GET_POLICY = GET ["/policies/{name}"], Read;
+        GET_POLICY(()) -> PolicyReport = GET ["/policies/{name}"], Read;
         /// Create or replace a policy
-        PUT_POLICY = PUT ["/policies/{name}"], Admin;
+        PUT_POLICY(PutPolicyParams, PolicySpec) -> PolicyReport = PUT ["/policies/{name}"], Admin;
         /// Delete a policy
-        DELETE_POLICY = DELETE ["/policies/{name}"], Admin;
+        DELETE_POLICY(()) -> DeletedPolicy = DELETE ["/policies/{name}"], Admin;
         /// Change the percentage of a rollout
-        ROLL_OUT = POST ["/policies/{name}/rollout"], Admin;
+        ROLL_OUT(RolloutParams) -> PolicyReport = POST ["/policies/{name}/rollout"], Admin;
         /// Roll back a policy
-        ROLL_BACK = POST ["/policies/{name}/rollback"], Admin;
+        ROLL_BACK(()) -> PolicyReport = POST ["/policies/{name}/rollback"], Admin;
     }
 }

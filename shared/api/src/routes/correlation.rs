@@ -1,12 +1,17 @@
 //! The routes that connect signals.
 
+use crate::Opaque;
 use crate::types::catalog::{CatalogParams, ResourceList, ServiceList, ServiceMap};
 use crate::types::causes::{CausesParams, CausesReport};
 use crate::types::changes::{Change, ChangesParams, ChangesReport, NewChangeParams};
 use crate::types::compare::{CompareParams, CompareReport};
 use crate::types::correlate::{CorrelateParams, CorrelateReport};
 use crate::types::impact::{ImpactParams, ImpactReport};
+use crate::types::snapshots::{Snapshot, SnapshotParams};
 use crate::types::source_links::{FrameLinks, SourceLinksParams};
+use crate::types::tags::{
+    DeletedTagTable, TagDownloadParams, TagTableExport, TagTableSummary, TagUploadParams,
+};
 use crate::types::verdict::{VerdictParams, VerdictReport};
 
 crate::endpoint::endpoints! {
@@ -36,20 +41,20 @@ crate::endpoint::endpoints! {
         /// [Source links of profile frames](catalog.md#source-links-in-profiles)
         SOURCE_LINKS(SourceLinksParams) -> FrameLinks = GET|POST ["/source_links"], Read;
         /// [List snapshots](snapshots.md)
-        LIST_SNAPSHOTS = GET ["/snapshots"], Read;
+        LIST_SNAPSHOTS(()) -> Vec<Snapshot> = GET ["/snapshots"], Read;
         /// [Create a snapshot](snapshots.md#creating-a-snapshot)
-        CREATE_SNAPSHOT = POST ["/snapshots"], Admin;
+        CREATE_SNAPSHOT(SnapshotParams) -> Snapshot = POST ["/snapshots"], Admin;
         /// Describe a snapshot
-        GET_SNAPSHOT = GET ["/snapshots/{name}"], Read;
+        GET_SNAPSHOT(()) -> Snapshot = GET ["/snapshots/{name}"], Read;
         /// [Delete a snapshot](snapshots.md#deleting-a-snapshot)
-        DELETE_SNAPSHOT = DELETE ["/snapshots/{name}"], Admin;
+        DELETE_SNAPSHOT(()) -> () = DELETE ["/snapshots/{name}"], Admin;
         /// [List tag tables](tag-tables.md#api)
-        LIST_TAG_TABLES = GET ["/tags"], Read;
+        LIST_TAG_TABLES(()) -> Vec<TagTableSummary> = GET ["/tags"], Read;
         /// Download a tag table
-        GET_TAG_TABLE = GET ["/tags/{name}"], Read;
+        GET_TAG_TABLE(TagDownloadParams) -> TagTableExport = GET ["/tags/{name}"], Read;
         /// Upload a tag table
-        PUT_TAG_TABLE = PUT ["/tags/{name}"], Admin;
+        PUT_TAG_TABLE(TagUploadParams, Opaque) -> TagTableSummary = PUT ["/tags/{name}"], Admin;
         /// Delete a tag table
-        DELETE_TAG_TABLE = DELETE ["/tags/{name}"], Admin;
+        DELETE_TAG_TABLE(()) -> DeletedTagTable = DELETE ["/tags/{name}"], Admin;
     }
 }

@@ -1,11 +1,13 @@
 //! The routes of federated queries.
 
+use crate::types::admin::FederationStatus;
+
 crate::endpoint::endpoints! {
     group "federation";
 
     under ["/api/v1", "/prometheus/api/v1"] {
         /// The tenant's [federation members](../operate/federation.md) and their health
-        MEMBERS = GET ["/status/federation"], Read;
+        MEMBERS(()) -> FederationStatus = GET ["/status/federation"], Read;
     }
 
     under ["/api/v1"] {

@@ -1,23 +1,29 @@
 //! The profiles API and the Pyroscope API.
 
+use crate::Opaque;
+use crate::types::profiles::{
+    FlameGraphData, FlameGraphParams, PprofParams, ProfileListParams, ProfileParams, ProfileSummary,
+    ProfileTotals, ProfileTotalsParams, ProfileTypeSummary,
+};
+
 crate::endpoint::endpoints! {
     group "profiles";
 
     under ["/api/v1/profiles"] {
         /// Profile types and their services
-        TYPES = GET|POST ["/types"], Read;
+        TYPES(ProfileParams) -> Vec<ProfileTypeSummary> = GET|POST ["/types"], Read;
         /// Label names
-        LABELS = GET|POST ["/labels"], Read;
+        LABELS(ProfileParams) -> Vec<String> = GET|POST ["/labels"], Read;
         /// Label values
-        LABEL_VALUES = GET|POST ["/label/{name}/values"], Read;
+        LABEL_VALUES(ProfileParams) -> Vec<String> = GET|POST ["/label/{name}/values"], Read;
         /// The newest profiles
-        LIST = GET|POST ["/list"], Read;
+        LIST(ProfileListParams) -> Vec<ProfileSummary> = GET|POST ["/list"], Read;
         /// Totals over time
-        TOTALS = GET|POST ["/totals"], Read;
+        TOTALS(ProfileTotalsParams) -> ProfileTotals = GET|POST ["/totals"], Read;
         /// Flame graph and top functions, or a diff
-        FLAME_GRAPH = GET|POST ["/flamegraph"], Read;
+        FLAME_GRAPH(FlameGraphParams) -> FlameGraphData = GET|POST ["/flamegraph"], Read;
         /// Merged profile for `go tool pprof`
-        PPROF = GET|POST ["/pprof"], Read;
+        PPROF(PprofParams) -> Opaque = GET|POST ["/pprof"], Read;
     }
 
     under [""] {

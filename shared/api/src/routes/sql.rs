@@ -1,10 +1,12 @@
 //! SQL over HTTP.
 
+use crate::types::sql::{SqlParams, SqlResult};
+
 crate::endpoint::endpoints! {
     group "sql";
 
     under ["/api/v1"] {
         /// Run a [SQL query](../query/sql.md)
-        QUERY = GET|POST ["/sql"], Read;
+        QUERY(SqlParams) -> SqlResult = GET|POST ["/sql"], Read;
     }
 }

@@ -10,7 +10,7 @@ use tricord_proxy_engine::write::{LogRecord, write_logs};
 
 use super::{CopyJob, TARGET_WRITE_BYTES};
 use crate::period::NANOS_PER_MS;
-use crate::snapshots::document::SnapshotSize;
+use crate::snapshots::SnapshotSize;
 use crate::snapshots::selection::DataSelection;
 
 const MAX_PAGE_LINES: u32 = 10_000;

@@ -12,7 +12,7 @@ use tricord_proxy_engine::write::write_series;
 
 use super::time_slices::TimeSlices;
 use super::{CopyJob, TARGET_WRITE_BYTES};
-use crate::snapshots::document::SnapshotSize;
+use crate::snapshots::SnapshotSize;
 use crate::snapshots::selection::DataSelection;
 
 const TARGET_SLICE_SAMPLES: i64 = 500_000;

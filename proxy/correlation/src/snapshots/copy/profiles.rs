@@ -7,7 +7,7 @@ use tricord_proxy_engine::write::write_profiles;
 
 use super::time_slices::TimeSlices;
 use super::{CopyJob, TARGET_WRITE_BYTES};
-use crate::snapshots::document::SnapshotSize;
+use crate::snapshots::SnapshotSize;
 use crate::snapshots::selection::DataSelection;
 
 /// Profiles are copied from this long before the time range, because their timestamp is their start.

@@ -18,7 +18,7 @@ use tricord_traceql::ast::{Body, Series};
 use super::time_slices::TimeSlices;
 use super::{CopyJob, TARGET_WRITE_BYTES};
 use crate::period::NANOS_PER_MS;
-use crate::snapshots::document::SnapshotSize;
+use crate::snapshots::SnapshotSize;
 use crate::snapshots::selection::DataSelection;
 
 const TARGET_SLICE_TRACES: i64 = 5_000;

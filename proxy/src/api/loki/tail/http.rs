@@ -8,25 +8,23 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::Body;
-use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures::{Stream, stream};
 use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
+use tricord_api::Opaque;
+use tricord_api::types::logs::LogTailParams;
 use tricord_proxy_engine::Error;
 use tricord_runtime::Shutdown;
 
 use super::poller::TailPoller;
 use super::{POLL_INTERVAL, WRITE_TIMEOUT};
-use crate::api::context::RequestContext;
 use crate::api::loki::cursor::{format_cursor, parse_cursor};
 use crate::api::loki::render::{export_lines, format_timestamp};
-use crate::api::params::RequestParams;
-use crate::api::reply::ErrorReply;
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::panics::guard_task;
-use crate::state::Proxy;
 
 /// Maximum duration of a response. Credentials are checked per request, so this limits how long a client can
 /// read after they are revoked.
@@ -45,12 +43,10 @@ const RESPONSE_HEADERS: [(&str, &str); 4] = [
 ];
 
 /// `GET|POST /api/v1/logs/tail`
-pub(in crate::api) async fn tail_over_http(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<Response, ErrorReply> {
-    let duration = parse_duration(&context.params)?;
-    let checkpoint = match context.params.get("resume") {
+pub(in crate::api) async fn tail_over_http(call: ApiCall, params: LogTailParams) -> ApiResult<Opaque> {
+    let ApiCall { proxy, context, .. } = call;
+    let duration = response_duration(&params)?;
+    let checkpoint = match params.resume.as_str() {
         "" => None,
         text => Some(parse_cursor(text).ok_or_else(|| {
             let reason =
@@ -65,11 +61,13 @@ pub(in crate::api) async fn tail_over_http(
     let (sender, receiver) = mpsc::channel(1);
     let task = run(poller, sender, duration, proxy.shutdown().clone());
     tokio::spawn(guard_task(task, proxy.metrics().panics.clone()));
-    Ok((RESPONSE_HEADERS, Body::from_stream(with_heartbeats(receiver))).into_response())
+    Ok(TypedReply::from_response(
+        (RESPONSE_HEADERS, Body::from_stream(with_heartbeats(receiver))).into_response(),
+    ))
 }
 
-fn parse_duration(params: &RequestParams) -> Result<Duration, Error> {
-    match params.duration("duration")?.unwrap_or(MAX_DURATION_MS) {
+fn response_duration(params: &LogTailParams) -> Result<Duration, Error> {
+    match params.duration.map_or(MAX_DURATION_MS, |duration| duration.0) {
         millis @ 1..=MAX_DURATION_MS => Ok(Duration::from_millis(millis.unsigned_abs())),
         _ => Err(Error::invalid_parameter("duration", "must be greater than zero and at most 5m")),
     }

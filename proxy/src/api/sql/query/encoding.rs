@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use serde_json::json;
+use tricord_api::types::sql::SqlStats;
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::scatter::describe_missing;
 use tricord_proxy_engine::{Error, QueryContext};
@@ -12,6 +12,7 @@ use tricord_proxy_sql::{QueryReport, SqlResult};
 use tricord_runtime::blocking_when;
 
 use super::params::SqlRequest;
+use crate::api::reply::to_json;
 use crate::render::SuccessEnvelope;
 use crate::state::Proxy;
 
@@ -86,7 +87,7 @@ impl EncodedResult {
                 let is_large = encoder.buffered_bytes() > MAX_INLINE_BYTES;
                 chunk.append(&mut blocking_when(is_large, move || encoder.finish()).await?);
                 if self.format == OutputFormat::Json {
-                    chunk.append(&mut self.json_suffix());
+                    chunk.append(&mut self.json_suffix()?);
                 }
             }
             let buffered_bytes = self.encoder.as_ref().map_or(0, ResultEncoder::buffered_bytes);
@@ -130,16 +131,19 @@ impl EncodedResult {
     }
 
     /// Returns the fields after the rows, and the end of the envelope.
-    fn json_suffix(&self) -> Vec<u8> {
+    fn json_suffix(&self) -> Result<Vec<u8>, Error> {
         let QueryReport { missing, warnings, stats, transferred_bytes, .. } = &self.report;
-        let stats = json!({
-            "scannedRows": self.scanned_rows(), "scannedBytes": stats.bytes,
-            "transferredBytes": transferred_bytes, "seconds": self.started.elapsed().as_secs_f64(),
-        });
+        let stats = SqlStats {
+            scanned_bytes: stats.bytes,
+            scanned_rows: self.scanned_rows(),
+            seconds: self.started.elapsed().as_secs_f64(),
+            transferred_bytes: *transferred_bytes,
+        };
+
         let missing = (!missing.is_empty()).then(|| describe_missing(missing));
         let warnings = warnings.iter().cloned().chain(missing).collect();
         let envelope = SuccessEnvelope { warnings, infos: Default::default() };
-        let fields = format!(",\"truncated\":{},\"stats\":{stats}}}", self.is_truncated);
-        [fields.into_bytes(), envelope.suffix()].concat()
+        let fields = format!(",\"truncated\":{},\"stats\":", self.is_truncated);
+        Ok([fields.into_bytes(), to_json(&stats)?, b"}".to_vec(), envelope.suffix()].concat())
     }
 }

@@ -1,12 +1,12 @@
 //! The parameters of `/api/v1/sql`.
 
+use tricord_api::types::sql::SqlParams;
 use tricord_proxy_engine::Error;
 use tricord_proxy_sql::SqlQuery;
 use tricord_proxy_sql::datafusion::common::ScalarValue;
 use tricord_proxy_sql::output::OutputFormat;
 
 use crate::api::context::RequestContext;
-use crate::api::params::RequestParams;
 
 /// Maximum number of `param_NAME` parameters.
 const MAX_BOUND_PARAMETERS: usize = 1000;
@@ -22,10 +22,9 @@ pub(super) struct SqlRequest {
 }
 
 impl SqlRequest {
-    pub(super) fn parse(context: &RequestContext) -> Result<Self, Error> {
-        let params = &context.params;
-        let escape_formulas = params.flag("escape_formulas", true)?;
-        let format = match params.get("format") {
+    pub(super) fn parse(context: &RequestContext, params: SqlParams) -> Result<Self, Error> {
+        let escape_formulas = params.escape_formulas.unwrap_or(true);
+        let format = match params.format.as_str() {
             "" | "json" => OutputFormat::Json,
             "jsonl" => OutputFormat::JsonLines,
             "csv" => OutputFormat::Csv { escape_formulas },
@@ -38,30 +37,29 @@ impl SqlRequest {
                 ));
             }
         };
-        let max_rows = match params.count("limit")? {
+        let max_rows = match params.limit.unwrap_or(0) {
             0 => usize::MAX,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         };
         // Only JSON has a field for the warning about missing shards, so the other formats must opt in.
-        let allows_partial = match params.get("partial_response") {
+        let allows_partial = match params.partial_response.as_str() {
             "" => format == OutputFormat::Json,
             _ => !context.denies_partial(),
         };
-        let is_validation = params.flag("validate", false)?;
+        let is_validation = params.validate.unwrap_or(false);
         Ok(Self { query: parse_query(params)?, format, max_rows, is_validation, allows_partial })
     }
 }
 
-fn parse_query(params: &RequestParams) -> Result<SqlQuery, Error> {
-    let text = params.get("query").trim_start_matches('\u{feff}');
+fn parse_query(params: SqlParams) -> Result<SqlQuery, Error> {
+    let text = params.query.trim_start_matches('\u{feff}');
     if text.trim().is_empty() {
         return Err(Error::invalid_parameter("query", "a SQL query is required"));
     }
     let mut query = SqlQuery::new(text);
-    query.pushdown = params.flag("pushdown", true)?;
-    for (name, value) in params.pairs() {
-        let Some(name) = name.strip_prefix("param_") else { continue };
-        query.parameters.entry(name.to_owned()).or_insert_with(|| ScalarValue::Utf8(Some(value.to_owned())));
+    query.pushdown = params.pushdown.unwrap_or(true);
+    for (name, value) in params.bindings.0 {
+        query.parameters.entry(name).or_insert(ScalarValue::Utf8(Some(value)));
         if query.parameters.len() > MAX_BOUND_PARAMETERS {
             return Err(Error::BadData(format!(
                 "the request exceeds the limit of {MAX_BOUND_PARAMETERS} bound parameters"

@@ -1,0 +1,19 @@
+//! The kinds of federation members, which the configuration, the query engine and the HTTP API share.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+/// The product that a federation member runs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum MemberKind {
+    /// Tricord, which returns aggregation states.
+    #[default]
+    Tricord,
+    /// A server with the Prometheus query API.
+    Prometheus,
+    /// A server with the Loki query API.
+    Loki,
+    /// A server with the Tempo query API.
+    Tempo,
+}
