@@ -16,7 +16,6 @@ mod generate;
 mod help;
 mod import;
 mod investigate;
-mod json_response;
 mod local_cluster;
 mod logs;
 mod mcp;

@@ -4,13 +4,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::Value;
-use tricord_api::types::agents::PolicySpec;
+use serde::de::DeserializeOwned;
+use tricord_api::client::{ApiRequest, parse_parameter};
+use tricord_api::routes::agents;
+use tricord_api::types::agents::{
+    AgentListParams, AgentReport, PolicyReport, PolicySpec, PutPolicyParams, RolloutParams,
+};
 
-use crate::cli::client::ClientOptions;
-use crate::cli::json_response::{items, log_annotations, parse_response, text};
-use crate::cli::table;
+use crate::cli::client::{ClientOptions, HttpResponse};
+use crate::cli::table::{self, escape_control_chars, variant_name};
 use crate::config::CliOverrides;
 use crate::config::file::read_text;
 
@@ -21,28 +23,10 @@ Examples:
   tricord agents rollout checkout 50
   tricord agents policies";
 
-/// The headers of the columns, with the JSON pointers of their values.
-const AGENT_COLUMNS: [(&str, &str); 9] = [
-    ("service", "/service"),
-    ("environment", "/environment"),
-    ("instance", "/instance"),
-    ("version", "/version"),
-    ("status", "/status"),
-    ("policy", "/policy"),
-    ("revision", "/revision"),
-    ("config", "/config_status"),
-    ("last error", "/error"),
-];
-const POLICY_COLUMNS: [(&str, &str); 8] = [
-    ("policy", "/name"),
-    ("revision", "/revision"),
-    ("state", "/state"),
-    ("percent", "/spec/rollout/percent"),
-    ("matched", "/agents/matched"),
-    ("applied", "/agents/applied"),
-    ("failed", "/agents/failed"),
-    ("halt reason", "/halt/reason"),
-];
+const AGENT_HEADERS: [&str; 9] =
+    ["service", "environment", "instance", "version", "status", "policy", "revision", "config", "last error"];
+const POLICY_HEADERS: [&str; 8] =
+    ["policy", "revision", "state", "percent", "matched", "applied", "failed", "halt reason"];
 
 /// Lists OpAMP agents, and manages the policies that configure agents and sampling rates
 #[derive(Debug, Args)]
@@ -105,45 +89,60 @@ struct PolicyOptions {
 }
 
 impl PolicyOptions {
-    fn endpoint(&self, suffix: &str) -> Result<String> {
+    async fn call<R: DeserializeOwned>(
+        &self,
+        request: ApiRequest<R>,
+        overrides: &CliOverrides,
+    ) -> Result<(R, HttpResponse)> {
         ensure!(!self.name.contains(['/', '\\', '?', '#', '%']), "invalid policy name {:?}", self.name);
-        Ok(format!("agents/policies/{}{suffix}", self.name))
+        self.options.client.api_client(overrides)?.call(request.with_segment(&self.name)?).await
     }
 }
 
 /// Sends the request of a command, and prints the response.
 pub(crate) async fn run(arguments: &AgentsArguments, overrides: &CliOverrides) -> Result<()> {
-    let (mut params, mut body) = (Vec::new(), String::new());
-    let (options, method, endpoint) = match &arguments.command {
-        None => {
-            params.extend(arguments.service.as_deref().map(|service| ("service", service)));
-            params.extend(arguments.status.as_deref().map(|status| ("status", status)));
-            (&arguments.options, Method::GET, format!("agents?limit={}", i32::MAX))
+    let (policy, request) = match &arguments.command {
+        None => return list_agents(arguments, overrides).await,
+        Some(AgentsCommand::Policies(options)) => return list_policies(options, overrides).await,
+        Some(AgentsCommand::Delete(policy)) => {
+            let (_, response) = policy.call(agents::DELETE_POLICY.request(&()), overrides).await?;
+            return response.print(policy.options.json, format!("Deleted policy {}.\n", policy.name));
         }
-        Some(AgentsCommand::Policies(options)) => (options, Method::GET, "agents/policies".to_owned()),
         Some(AgentsCommand::Set { policy, file, retry }) => {
-            body = read_policy(file).with_context(|| file.display().to_string())?;
-            (&policy.options, Method::PUT, policy.endpoint(&format!("?retry={retry}"))?)
+            let body = read_policy(file).with_context(|| file.display().to_string())?;
+            let request = agents::PUT_POLICY.request(&PutPolicyParams { retry: retry.to_string() });
+            (policy, request.with_body("application/json", body.into()))
         }
         Some(AgentsCommand::Rollout { policy, percent }) => {
-            (&policy.options, Method::POST, policy.endpoint(&format!("/rollout?percent={percent}"))?)
+            (policy, agents::ROLL_OUT.request(&RolloutParams { percent: Some(u64::from(*percent)) }))
         }
-        Some(AgentsCommand::Rollback(policy)) => {
-            (&policy.options, Method::POST, policy.endpoint("/rollback")?)
-        }
-        Some(AgentsCommand::Delete(policy)) => (&policy.options, Method::DELETE, policy.endpoint("")?),
+        Some(AgentsCommand::Rollback(policy)) => (policy, agents::ROLL_BACK.request(&())),
     };
+
+    let (report, response) = policy.call(request, overrides).await?;
+    response.print(policy.options.json, render("policies", &POLICY_HEADERS[..4], vec![policy_row(report)]))
+}
+
+async fn list_agents(arguments: &AgentsArguments, overrides: &CliOverrides) -> Result<()> {
+    let params = AgentListParams {
+        service: arguments.service.clone().unwrap_or_default(),
+        status: parse_parameter("status", arguments.status.as_deref())?,
+        limit: Some(i32::MAX as u64),
+        ..AgentListParams::default()
+    };
+    let client = arguments.options.client.api_client(overrides)?;
+    let (list, response) = client.call(agents::LIST_AGENTS.request(&params)).await?;
+
+    let rows = list.agents.into_iter().map(agent_row).collect();
+    response.print(arguments.options.json, render("agents", &AGENT_HEADERS, rows))
+}
+
+async fn list_policies(options: &RequestOptions, overrides: &CliOverrides) -> Result<()> {
     let client = options.client.api_client(overrides)?;
-    let response = parse_response(&client.send_prometheus(method, &endpoint, &params, body).await?)?;
-    log_annotations(&[&response]);
-    let data = &response["data"];
-    table::print(&match &arguments.command {
-        _ if options.json => format!("{response}\n"),
-        None => render("agents", &AGENT_COLUMNS, items(&data["agents"])),
-        Some(AgentsCommand::Policies(_)) => render("policies", &POLICY_COLUMNS, items(&data["policies"])),
-        Some(AgentsCommand::Delete(policy)) => format!("Deleted policy {}.\n", policy.name),
-        Some(_) => render("policies", &POLICY_COLUMNS[..4], std::slice::from_ref(data)),
-    })
+    let (list, response) = client.call(agents::LIST_POLICIES.request(&())).await?;
+
+    let rows = list.policies.into_iter().map(policy_row).collect();
+    response.print(options.json, render("policies", &POLICY_HEADERS, rows))
 }
 
 /// Converts a policy file to JSON.
@@ -152,16 +151,38 @@ fn read_policy(file: &Path) -> Result<String> {
     Ok(serde_json::to_string(&policy)?)
 }
 
-fn render(noun: &str, columns: &[(&str, &str)], objects: &[Value]) -> String {
-    if objects.is_empty() {
+fn agent_row(agent: AgentReport) -> Vec<String> {
+    vec![
+        agent.identity.service,
+        agent.identity.environment,
+        agent.identity.instance,
+        agent.identity.version,
+        variant_name(&agent.status),
+        agent.policy.unwrap_or_default(),
+        agent.revision.map(|revision| revision.to_string()).unwrap_or_default(),
+        variant_name(&agent.config_status),
+        agent.error,
+    ]
+}
+
+fn policy_row(policy: PolicyReport) -> Vec<String> {
+    let counts = policy.agents.map(|progress| [progress.matched, progress.applied, progress.failed]);
+    let percent = policy.spec.rollout.percent.to_string();
+
+    let mut row = vec![policy.name, policy.revision.to_string(), variant_name(&policy.state), percent];
+    row.extend(counts.map(|counts| counts.map(|count| count.to_string())).unwrap_or_default());
+    row.push(policy.halt.map(|halt| halt.reason).unwrap_or_default());
+    row
+}
+
+/// Renders a table that is safe to print. Cells without a header are omitted.
+fn render(noun: &str, headers: &[&str], mut rows: Vec<Vec<String>>) -> String {
+    if rows.is_empty() {
         return format!("No {noun} found.\n");
     }
-    let cell = |object: &Value, pointer: &str| match object.pointer(pointer) {
-        Some(Value::Number(number)) => number.to_string(),
-        value => value.map(text).unwrap_or_default(),
-    };
-    let (headers, pointers): (Vec<&str>, Vec<&str>) = columns.iter().copied().unzip();
-    let rows: Vec<Vec<String>> =
-        objects.iter().map(|object| pointers.iter().map(|pointer| cell(object, pointer)).collect()).collect();
-    table::render(&headers, &rows)
+
+    for cell in rows.iter_mut().flatten() {
+        *cell = escape_control_chars(cell);
+    }
+    table::render(headers, &rows)
 }

@@ -4,12 +4,16 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use serde_json::Value;
+use tricord_api::client::parse_parameter;
+use tricord_api::routes::correlation;
+use tricord_api::types::changes::{Change, ChangesParams, NewChangeParams};
+use tricord_api::types::correlation::ServiceParams;
+use tricord_api::types::verdict::{ComparisonMethod, DeploymentVerdict, VerdictParams, VerdictReport};
+use tricord_model::format_timestamp;
 
 use crate::cli::client::{ClientOptions, HttpResponse};
-use crate::cli::investigate::report::{format_command, format_service};
-use crate::cli::json_response::{format_time, items, log_annotations, parse_response, text};
-use crate::cli::table;
+use crate::cli::investigate::report::{format_command, format_period, format_service};
+use crate::cli::table::{self, escape_control_chars, variant_name};
 use crate::config::CliOverrides;
 
 /// The exit status without a verdict. It is not 0, so that a pipeline does not pass an unrated deployment.
@@ -123,19 +127,18 @@ struct VerdictArguments {
 }
 
 impl SharedOptions {
-    /// Returns the parameters that are set, including the namespace and the environment.
-    fn params<'a>(&'a self, own: &[(&'static str, Option<&'a String>)]) -> Vec<(&'static str, &'a str)> {
-        let scope = [("namespace", self.namespace.as_ref()), ("environment", self.environment.as_ref())];
-        own.iter().copied().chain(scope).filter_map(|(name, value)| Some((name, value?.as_str()))).collect()
+    fn service(&self, name: &str) -> ServiceParams {
+        ServiceParams {
+            name: name.to_owned(),
+            namespace: self.namespace.clone().unwrap_or_default(),
+            environment: self.environment.clone().unwrap_or_default(),
+        }
     }
 
-    /// Prints a response and its warnings, and returns its body.
-    fn print(&self, response: &HttpResponse, render: impl Fn(&Value) -> String) -> Result<Value> {
-        let body = parse_response(response)?;
-        table::print(&if self.json { format!("{body}\n") } else { render(&body["data"]) })?;
-        log_annotations(&[&body]);
-        response.ensure_complete(self.allow_partial)?;
-        Ok(body)
+    /// Prints a response or its `text`, and logs its warnings.
+    fn print(&self, response: &HttpResponse, text: String) -> Result<()> {
+        response.print(self.json, text)?;
+        response.ensure_complete(self.allow_partial)
     }
 }
 
@@ -152,103 +155,99 @@ pub(crate) async fn run(arguments: &ChangesArguments, overrides: &CliOverrides) 
 
 async fn list(arguments: &ListArguments, overrides: &CliOverrides) -> Result<()> {
     let ListArguments { service, kind, start, end, limit, options } = arguments;
-    let params = options.params(&[
-        ("service", service.as_ref()),
-        ("kind", kind.as_ref()),
-        ("start", start.as_ref()),
-        ("end", end.as_ref()),
-        ("limit", limit.as_ref()),
-    ]);
-    let response = options.client.api_client(overrides)?.get_prometheus("changes", &params).await?;
-    options.print(&response, |data| render_changes(items(&data["changes"]))).map(drop)
+    let params = ChangesParams {
+        service: options.service(service.as_deref().unwrap_or_default()),
+        kind: kind.clone().unwrap_or_default(),
+        start: parse_parameter("start", start.as_deref())?,
+        end: parse_parameter("end", end.as_deref())?,
+        limit: parse_parameter("limit", limit.as_deref())?,
+    };
+
+    let server = options.client.api_client(overrides)?;
+    let (report, response) = server.call(correlation::LIST_CHANGES.request(&params)).await?;
+    options.print(&response, render_changes(&report.changes))
 }
 
 async fn record(arguments: &RecordArguments, overrides: &CliOverrides) -> Result<()> {
     let RecordArguments { service, kind, version, revision, description, time, options } = arguments;
-    let params = options.params(&[
-        ("service", Some(service)),
-        ("kind", kind.as_ref()),
-        ("version", version.as_ref()),
-        ("revision", revision.as_ref()),
-        ("description", description.as_ref()),
-        ("time", time.as_ref()),
-    ]);
-    let response = options.client.api_client(overrides)?.post_prometheus("changes", &params).await?;
-    options.print(&response, |change| render_changes(std::slice::from_ref(change))).map(drop)
+    let params = NewChangeParams {
+        service: options.service(service),
+        kind: kind.clone().unwrap_or_default(),
+        version: version.clone().unwrap_or_default(),
+        revision: revision.clone().unwrap_or_default(),
+        description: description.clone().unwrap_or_default(),
+        time: parse_parameter("time", time.as_deref())?,
+    };
+
+    let server = options.client.api_client(overrides)?;
+    let (change, response) = server.call(correlation::RECORD_CHANGE.request(&params).into_form()).await?;
+    options.print(&response, render_changes(&[change]))
 }
 
 async fn verdict(arguments: &VerdictArguments, overrides: &CliOverrides) -> Result<ExitCode> {
     let VerdictArguments { service, version, time, window, options } = arguments;
-    let params = options.params(&[
-        ("service", Some(service)),
-        ("version", version.as_ref()),
-        ("time", time.as_ref()),
-        ("window", window.as_ref()),
-    ]);
+    let params = VerdictParams {
+        service: options.service(service),
+        version: version.clone().unwrap_or_default(),
+        time: parse_parameter("time", time.as_deref())?,
+        window: parse_parameter("window", window.as_deref())?,
+    };
+
     let server = options.client.api_client(overrides)?;
-    let response = server.get_prometheus("changes/verdict", &params).await?;
-    let body =
-        options.print(&response, |report| render_verdict(report, &options.client.to_flags(&server)))?;
-    match body["data"]["verdict"].as_str() {
-        Some("good") => Ok(ExitCode::SUCCESS),
-        Some("bad") => bail!("the deployment is bad"),
-        _ => Ok(ExitCode::from(NO_VERDICT_STATUS)),
+    let (report, response) = server.call(correlation::VERDICT.request(&params)).await?;
+    options.print(&response, render_verdict(&report, &options.client.to_flags(&server)))?;
+
+    match report.verdict {
+        DeploymentVerdict::Good => Ok(ExitCode::SUCCESS),
+        DeploymentVerdict::Bad => bail!("the deployment is bad"),
+        DeploymentVerdict::NotEnoughData => Ok(ExitCode::from(NO_VERDICT_STATUS)),
     }
 }
 
-fn render_changes(changes: &[Value]) -> String {
+fn render_changes(changes: &[Change]) -> String {
     if changes.is_empty() {
         return "No changes\n".to_owned();
     }
-    let row = |change: &Value| {
-        let sources: Vec<String> = items(&change["sources"]).iter().map(text).collect();
+    let row = |change: &Change| {
+        let sources: Vec<String> = change.sources.iter().map(variant_name).collect();
         vec![
-            format_time(&change["time"]),
-            format_service(change),
-            text(&change["kind"]),
+            format_timestamp(change.time_ms),
+            format_service(&change.service, &[("version", Some(&change.version))]),
+            escape_control_chars(&change.kind),
             sources.join(", "),
-            text(&change["description"]),
+            escape_control_chars(&change.description),
         ]
     };
     let rows: Vec<Vec<String>> = changes.iter().map(row).collect();
     table::render(&["time", "service", "kind", "sources", "description"], &rows)
 }
 
-fn render_verdict(report: &Value, client_flags: &[String]) -> String {
-    let mut out = format!("Service:  {}\n", format_service(report));
-    if let Some(change) = report.get("change") {
-        out.push_str(&format!(
-            "Change:   {} at {}\n",
-            text(&change["description"]),
-            format_time(&change["time"])
-        ));
+fn render_verdict(report: &VerdictReport, client_flags: &[String]) -> String {
+    let mut out = format!("Service:  {}\n", format_service(&report.service, &[]));
+    if let Some(change) = &report.change {
+        let description = escape_control_chars(&change.description);
+        out.push_str(&format!("Change:   {description} at {}\n", format_timestamp(change.time_ms)));
     }
-    out.push_str(&format!(
-        "Verdict:  {}\nSummary:  {}\n",
-        text(&report["verdict"]),
-        text(&report["summary"])
-    ));
-    let Some(window) = report.get("window") else { return out };
-    let control = match report["control_days"].as_u64().unwrap_or(0) {
-        _ if report["method"] == "versions" => "the old version".to_owned(),
+    out.push_str(&format!("Verdict:  {}\n", variant_name(&report.verdict)));
+    out.push_str(&format!("Summary:  {}\n", escape_control_chars(&report.summary)));
+
+    let Some(analysis) = &report.analysis else { return out };
+    let control = match analysis.control_days {
+        _ if analysis.method == ComparisonMethod::Versions => "the old version".to_owned(),
         0 => "none".to_owned(),
         days => format!("the same time on {days} of the previous days"),
     };
-    let (start, end) = (format_time(&window["start"]), format_time(&window["end"]));
-    out.push_str(&format!("Window:   {start} to {end}\nControl:  {control}\n\n"));
-    for measurement in items(&report["measurements"]) {
-        let description = text(&measurement["description"]);
-        if measurement["regression"] == true {
-            let mut evidence = window.clone();
-            evidence["language"] = measurement["language"].clone();
-            evidence["query"] = measurement["query"].clone();
-            out.push_str(&format!(
-                "bad  {description}\n       {}\n",
-                format_command(&evidence, client_flags)
-            ));
+    out.push_str(&format!("Window:   {}\nControl:  {control}\n\n", format_period(analysis.window)));
+
+    for measurement in &analysis.measurements {
+        let description = escape_control_chars(&measurement.description);
+        if measurement.is_regression() {
+            let command =
+                format_command(measurement.language, &measurement.query, analysis.window, client_flags);
+            out.push_str(&format!("bad  {description}\n       {command}\n"));
         } else {
             // Without a verdict, a measurement may still turn into a regression.
-            let status = if report["verdict"] == "not_enough_data" { "?" } else { "ok" };
+            let status = if matches!(report.verdict, DeploymentVerdict::NotEnoughData) { "?" } else { "ok" };
             out.push_str(&format!("{status:4} {description}\n"));
         }
     }

@@ -1,13 +1,18 @@
 //! HTTP client for commands that query a running server.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use reqwest::StatusCode;
-use reqwest::header::HeaderMap;
 use reqwest::redirect::{Action, Attempt, Policy};
+use reqwest::{Method, StatusCode};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+use tricord_api::client::{ApiRequest, MissingData, ResponseOutcome, decode, decode_data};
+use tricord_api::routes::ingestion;
 
+use crate::cli::table::{self, escape_control_chars};
 use crate::config::CliOverrides;
 use crate::config::web_config;
 
@@ -166,6 +171,40 @@ pub(crate) struct HttpResponse {
 }
 
 impl HttpResponse {
+    /// Fails unless the body is JSON.
+    pub(crate) fn ensure_json(&self) -> Result<()> {
+        if decode::<IgnoredAny>(self.body.as_bytes()).is_err() {
+            bail!("{} responded with {} and a body that is not JSON", self.url, self.status);
+        }
+        Ok(())
+    }
+
+    /// Fails with the server's error unless the body is an envelope that reports success.
+    pub(crate) fn ensure_success(&self) -> Result<()> {
+        let outcome = self.outcome();
+        if !outcome.is_success() {
+            self.ensure_json()?;
+            bail!("{}", escape_control_chars(outcome.error.as_deref().unwrap_or(self.status.as_str())));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn outcome(&self) -> ResponseOutcome {
+        ResponseOutcome::from_body(self.body.as_bytes())
+    }
+
+    /// Returns the body for `--json`, including the fields that this version does not know.
+    pub(crate) fn to_json(&self) -> Result<Value> {
+        Ok(decode(self.body.as_bytes())?)
+    }
+
+    /// Prints the body if `as_json` is set, and otherwise `text`. Then logs the warnings.
+    pub(crate) fn print(&self, as_json: bool, text: String) -> Result<()> {
+        table::print(&if as_json { format!("{}\n", self.to_json()?) } else { text })?;
+        log_annotations(&[self]);
+        Ok(())
+    }
+
     /// Fails if the response is partial, unless `allow_partial` is set.
     pub(crate) fn ensure_complete(&self, allow_partial: bool) -> Result<()> {
         if !self.missing_data.is_empty() && !allow_partial {
@@ -178,109 +217,64 @@ impl HttpResponse {
     }
 }
 
+/// Logs the warnings and infos of responses. Several responses may report the same missing shards.
+pub(crate) fn log_annotations(responses: &[&HttpResponse]) {
+    let annotations = responses.iter().flat_map(|response| response.outcome().into_annotations());
+    for annotation in annotations.collect::<BTreeSet<String>>() {
+        tracing::warn!("{}", escape_control_chars(&annotation));
+    }
+}
+
 impl ApiClient {
-    /// Posts a form to the Prometheus API.
-    pub(crate) async fn post_prometheus(
+    /// Returns the data of a successful response together with the response, or else the server's error.
+    pub(crate) async fn call<R: DeserializeOwned>(
         &self,
-        endpoint: &str,
-        form: &[(&str, &str)],
-    ) -> Result<HttpResponse> {
-        self.post_form(format!("{}/api/v1/{endpoint}", self.base_url), form, &[]).await
+        request: ApiRequest<R>,
+    ) -> Result<(R, HttpResponse)> {
+        let response = self.fetch(request.returning()).await?;
+        response.ensure_success()?;
+        Ok((decode_data(response.body.as_bytes())?, response))
     }
 
-    /// Sends a GET request to a Prometheus API endpoint that does not accept forms.
-    pub(crate) async fn get_prometheus(
-        &self,
-        endpoint: &str,
-        parameters: &[(&str, &str)],
-    ) -> Result<HttpResponse> {
-        let url = format!("{}/api/v1/{endpoint}", self.base_url);
-        let response = self.send_request(&url, self.http.get(&url).query(parameters), &[]).await?;
-        Self::read_response(url, response).await
+    /// Reads the whole response. The caller handles error statuses other than 401 and 403.
+    pub(crate) async fn fetch(&self, request: ApiRequest) -> Result<HttpResponse> {
+        let url = strip_credentials(&format!("{}{}", self.base_url_for(&request), request.target.path()));
+        let response = self.send(request).await?;
+
+        let status = response.status();
+        let missing_data = MissingData::from_headers(response.headers()).describe();
+        let date = response.headers().get("date").and_then(|date| date.to_str().ok());
+        let date = date.and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
+        let date = date.map(|date| date.timestamp());
+
+        let body = response.text().await.context("cannot read the response body")?;
+        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
+            bail!("{url} responded with {status}: {}", body.trim());
+        }
+        Ok(HttpResponse { url, status, date, body, missing_data })
     }
 
-    /// Sends a request with a YAML body, which may be empty, to the Prometheus API.
-    pub(crate) async fn send_prometheus(
-        &self,
-        method: reqwest::Method,
-        endpoint: &str,
-        parameters: &[(&str, &str)],
-        yaml: String,
-    ) -> Result<HttpResponse> {
-        let url = format!("{}/api/v1/{endpoint}", self.base_url);
-        let request = self.http.request(method, &url).query(parameters).body(yaml);
-        let response = self.send_request(&url, request, &[("Content-Type", "application/yaml")]).await?;
-        Self::read_response(url, response).await
-    }
+    /// Sends a request. The caller reads the body and handles error statuses.
+    pub(crate) async fn send(&self, request: ApiRequest) -> Result<reqwest::Response> {
+        let base = self.base_url_for(&request);
+        let ApiRequest { method, target, headers, body, .. } = request;
 
-    /// Posts a form to the Prometheus API. The caller reads the body and handles error statuses.
-    pub(crate) async fn post_prometheus_raw(
-        &self,
-        endpoint: &str,
-        form: &[(&str, &str)],
-    ) -> Result<reqwest::Response> {
-        self.send_form(&format!("{}/api/v1/{endpoint}", self.base_url), form, &[]).await
-    }
+        let mut builder = self.http.request(method.clone(), format!("{base}{}", target.as_str()));
+        for (name, value) in headers {
+            builder = builder.header(name, value);
+        }
+        if method != Method::GET {
+            builder = builder.body(body);
+        }
 
-    /// Posts a form to the Loki API. The caller reads the body and handles error statuses.
-    pub(crate) async fn post_loki_raw(
-        &self,
-        endpoint: &str,
-        form: &[(&str, &str)],
-    ) -> Result<reqwest::Response> {
-        self.send_form(&format!("{}/loki/api/v1/{endpoint}", self.root_url()), form, &[]).await
-    }
-
-    /// Sends a GET request to the Tempo API. The caller reads the body and handles error statuses.
-    pub(crate) async fn get_tempo_raw(
-        &self,
-        endpoint: &str,
-        parameters: &[(&str, &str)],
-    ) -> Result<reqwest::Response> {
-        let url = format!("{}/tempo/api/{endpoint}", self.root_url());
-        self.send_request(&url, self.http.get(&url).query(parameters), &[]).await
+        self.send_as_tenant(&format!("{base}{}", target.path()), builder).await
     }
 
     /// Sends a remote write request.
     pub(crate) async fn remote_write(&self, body: Vec<u8>) -> Result<reqwest::Response> {
-        let url = format!("{}/api/v1/write", self.root_url());
-        let headers = [
-            ("Content-Type", "application/x-protobuf"),
-            ("Content-Encoding", "snappy"),
-            ("X-Prometheus-Remote-Write-Version", "0.1.0"),
-        ];
-        self.send_request(&url, self.http.post(&url).body(body), &headers).await
-    }
-
-    /// Sends `body` to a path below the server's root. The caller reads the response and handles error
-    /// statuses.
-    pub(crate) async fn send_body(
-        &self,
-        method: reqwest::Method,
-        path: &str,
-        content_type: &str,
-        body: Vec<u8>,
-    ) -> Result<reqwest::Response> {
-        let url = format!("{}{path}", self.root_url());
-        self.send_request(&url, self.http.request(method, &url).body(body), &[("Content-Type", content_type)])
-            .await
-    }
-
-    /// Sends a request with an optional JSON body to a path below the server's root.
-    pub(crate) async fn send_json(
-        &self,
-        method: reqwest::Method,
-        path: &str,
-        parameters: &[(&str, &str)],
-        body: Option<&serde_json::Value>,
-    ) -> Result<HttpResponse> {
-        let url = format!("{}{path}", self.root_url());
-        let mut request = self.http.request(method, &url).query(parameters);
-        if let Some(body) = body {
-            request = request.json(body);
-        }
-        let response = self.send_request(&url, request, &[]).await?;
-        Self::read_response(url, response).await
+        let request = ingestion::REMOTE_WRITE.request(&()).with_body("application/x-protobuf", body);
+        let headers = [("Content-Encoding", "snappy"), ("X-Prometheus-Remote-Write-Version", "0.1.0")];
+        self.send(request.with_headers(&headers)).await
     }
 
     /// Returns the URL of a screen of the web UI for this client's tenant, without credentials.
@@ -298,42 +292,11 @@ impl ApiClient {
         Self { tenant: Some(tenant), ..self.clone() }
     }
 
-    /// Posts a form to the Loki API.
-    pub(crate) async fn post_loki(
-        &self,
-        endpoint: &str,
-        form: &[(&str, &str)],
-        headers: &[(&str, &str)],
-    ) -> Result<HttpResponse> {
-        self.post_form(format!("{}/loki/api/v1/{endpoint}", self.root_url()), form, headers).await
-    }
-
-    /// Sends a GET request to the Tempo API, which does not accept forms.
-    pub(crate) async fn get_tempo(
-        &self,
-        endpoint: &str,
-        parameters: &[(&str, &str)],
-    ) -> Result<HttpResponse> {
-        let url = format!("{}/tempo/api/{endpoint}", self.root_url());
-        let response = self.send_request(&url, self.http.get(&url).query(parameters), &[]).await?;
-        Self::read_response(url, response).await
-    }
-
-    /// Starts a log export. The caller streams the response body.
-    pub(crate) async fn export_logs(&self, form: &[(&str, &str)]) -> Result<reqwest::Response> {
-        self.send_form(&format!("{}/api/v1/logs/export", self.root_url()), form, &[]).await
-    }
-
-    /// Starts a SQL query. The caller streams the response body and handles error statuses.
-    pub(crate) async fn query_sql(&self, form: &[(&str, &str)]) -> Result<reqwest::Response> {
-        self.send_form(&format!("{}/api/v1/sql", self.root_url()), form, &[]).await
-    }
-
     /// Sends a GET request for a percent-encoded path and query. The caller reads the body and handles error
     /// statuses.
     pub(crate) async fn get_raw(&self, path_and_query: &str) -> Result<reqwest::Response> {
         let request = self.http.get(format!("{}{path_and_query}", self.root_url()));
-        self.send_request(self.root_url(), request, &[]).await
+        self.send_as_tenant(self.root_url(), request).await
     }
 
     /// Returns the URL of the server without credentials.
@@ -347,20 +310,16 @@ impl ApiClient {
         apis.iter().find_map(|api| self.base_url.strip_suffix(api)).unwrap_or(&self.base_url)
     }
 
-    async fn send_form(
-        &self,
-        url: &str,
-        form: &[(&str, &str)],
-        headers: &[(&str, &str)],
-    ) -> Result<reqwest::Response> {
-        self.send_request(url, self.http.post(url).form(form), headers).await
+    /// Keeps the user's prefix for the Prometheus API, because Mimir serves that API only below `/prometheus`.
+    fn base_url_for(&self, request: &ApiRequest) -> &str {
+        if request.route.prefixes.contains(&"/prometheus/api/v1") { &self.base_url } else { self.root_url() }
     }
 
-    async fn send_request(
+    /// Adds the tenant and the token. `url` names the request in errors.
+    async fn send_as_tenant(
         &self,
         url: &str,
         mut request: reqwest::RequestBuilder,
-        headers: &[(&str, &str)],
     ) -> Result<reqwest::Response> {
         if let Some(tenant) = &self.tenant {
             request = request.header("X-Scope-OrgID", tenant);
@@ -368,49 +327,11 @@ impl ApiClient {
         if let Some(token) = &self.token {
             request = request.bearer_auth(token);
         }
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
+
         request.send().await.map_err(|error| {
             explain_connection_error(reqwest::Error::without_url(error).into(), &strip_credentials(url))
         })
     }
-
-    async fn post_form(
-        &self,
-        url: String,
-        form: &[(&str, &str)],
-        headers: &[(&str, &str)],
-    ) -> Result<HttpResponse> {
-        let response = self.send_form(&url, form, headers).await?;
-        Self::read_response(url, response).await
-    }
-
-    async fn read_response(url: String, response: reqwest::Response) -> Result<HttpResponse> {
-        let status = response.status();
-        let missing_data = describe_missing_data(response.headers());
-        let date = response.headers().get("date").and_then(|date| date.to_str().ok());
-        let date = date.and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
-        let date = date.map(|date| date.timestamp());
-        let body = response.text().await.context("cannot read the response body")?;
-        if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-            bail!("{} responded with {status}: {}", strip_credentials(&url), body.trim());
-        }
-        Ok(HttpResponse { url: strip_credentials(&url), status, date, body, missing_data })
-    }
-}
-
-/// Describes the data that a partial response is missing. Returns an empty string if the response is complete.
-pub(crate) fn describe_missing_data(headers: &HeaderMap) -> String {
-    let descriptions = [("missing", "the data"), ("behind", "possibly the newest writes")];
-    let descriptions = descriptions.into_iter().filter_map(|(name, description)| {
-        let shards = headers.get(format!("x-tricord-{name}-shards"))?;
-        Some(format!("{description} of shards {}", shards.to_str().unwrap_or_default()))
-    });
-    let clusters = headers.get("x-tricord-missing-clusters");
-    let clusters =
-        clusters.map(|names| format!("data of the clusters {}", names.to_str().unwrap_or_default()));
-    descriptions.chain(clusters).collect::<Vec<_>>().join(", and ")
 }
 
 /// Adds a hint to a connection error. A certificate error means that the server is running, so it gets a

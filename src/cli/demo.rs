@@ -95,7 +95,7 @@ async fn simulate(target: &Target, arguments: &DemoArguments) -> Result<()> {
     let start_ms = (now_ms() - LIVE_DELAY_MS) / 1_000 * 1_000;
     let showcase = tokio::task::spawn_blocking(move || Showcase::new(incident, start_ms)).await?;
     let showcase = send_until(target, showcase, start_ms).await?;
-    setup::record_changes(target, &showcase).await?;
+    setup::record_changes(target, &showcase).await;
     setup::upload_owners(target, &showcase).await?;
     let has_rules = setup::install_rules(target, showcase.detail_start_ms()).await?;
     let announce = async {

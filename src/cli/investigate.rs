@@ -5,9 +5,13 @@ pub(super) mod report;
 use anyhow::Result;
 use clap::Args;
 use serde_json::json;
+use tricord_api::client::parse_parameter;
+use tricord_api::routes::correlation;
+use tricord_api::types::causes::CausesParams;
+use tricord_api::types::correlation::ServiceParams;
+use tricord_api::types::impact::ImpactParams;
 
-use crate::cli::client::ClientOptions;
-use crate::cli::json_response::{log_annotations, parse_response};
+use crate::cli::client::{ClientOptions, log_annotations};
 use crate::cli::table;
 use crate::config::CliOverrides;
 
@@ -52,38 +56,44 @@ pub(crate) struct InvestigateArguments {
 }
 
 impl InvestigateArguments {
-    /// Returns the parameters of both requests. The impact API ignores the baseline.
-    fn params(&self) -> Vec<(&'static str, &str)> {
-        let params = [
-            ("service", Some(self.service.as_str())),
-            ("namespace", self.namespace.as_deref()),
-            ("environment", self.environment.as_deref()),
-            ("time", self.time.as_deref()),
-            ("window", self.window.as_deref()),
-            ("baseline_start", self.baseline_start.as_deref()),
-            ("baseline_end", self.baseline_end.as_deref()),
-        ];
-        params.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    fn params(&self) -> Result<CausesParams> {
+        let service = ServiceParams {
+            name: self.service.clone(),
+            namespace: self.namespace.clone().unwrap_or_default(),
+            environment: self.environment.clone().unwrap_or_default(),
+        };
+        Ok(CausesParams {
+            service,
+            time: parse_parameter("time", self.time.as_deref())?,
+            window: parse_parameter("window", self.window.as_deref())?,
+            baseline_start: parse_parameter("baseline_start", self.baseline_start.as_deref())?,
+            baseline_end: parse_parameter("baseline_end", self.baseline_end.as_deref())?,
+        })
     }
 }
 
 /// Requests both analyses and prints the report.
 pub(crate) async fn run(arguments: &InvestigateArguments, overrides: &CliOverrides) -> Result<()> {
-    let (server, params) = (arguments.client.api_client(overrides)?, arguments.params());
-    let (causes_response, impact_response) = futures::future::try_join(
-        server.post_prometheus("causes", &params),
-        server.post_prometheus("impact", &params),
-    )
-    .await?;
-    let (causes, impact) = (parse_response(&causes_response)?, parse_response(&impact_response)?);
+    let server = arguments.client.api_client(overrides)?;
+    let params = arguments.params()?;
+    let causes_request = correlation::CAUSES.request(&params).into_form();
+    let CausesParams { service, time, window, .. } = params;
+    let params = ImpactParams { service, time, window, ..ImpactParams::default() };
+    let impact_request = correlation::IMPACT.request(&params).into_form();
+
+    let (causes, impact) =
+        futures::future::join(server.call(causes_request), server.call(impact_request)).await;
+    let (causes, causes_response) = causes?;
+    let (impact, impact_response) = impact?;
+
     let text = if arguments.json {
-        format!("{}\n", json!({ "causes": causes, "impact": impact }))
+        format!("{}\n", json!({ "causes": causes_response.to_json()?, "impact": impact_response.to_json()? }))
     } else {
         let (flags, profiles_url) = (arguments.client.to_flags(&server), server.screen_url("profiles")?);
-        report::render(&causes["data"], &impact["data"], &flags, &profiles_url)
+        report::render(&causes, &impact, &flags, &profiles_url)
     };
     table::print(&text)?;
-    log_annotations(&[&causes, &impact]);
+    log_annotations(&[&causes_response, &impact_response]);
     causes_response.ensure_complete(arguments.allow_partial)?;
     impact_response.ensure_complete(arguments.allow_partial)
 }

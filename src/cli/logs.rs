@@ -162,13 +162,11 @@ async fn fetch_lines(
     params: &[(&'static str, String)],
     is_forward: bool,
 ) -> Result<(HttpResponse, Vec<LogLine>)> {
-    let params: Vec<_> = params.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    let response = server.post_loki("query_range", &params, &lines::REQUEST_HEADERS).await?;
+    let response = server.fetch(lines::range_request(params)).await?;
     if !response.status.is_success() {
         return Err(response_error(&response));
     }
-    let is_log_query = !response.body.contains("\"resultType\":\"matrix\"");
-    ensure!(is_log_query, "this is a metric query; run it with `tricord query --language logql`");
+
     let lines = lines::parse_response(&response.body, is_forward)?;
     Ok((response, lines))
 }

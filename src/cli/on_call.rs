@@ -12,6 +12,7 @@ mod times;
 
 use anyhow::Result;
 use clap::{Args, Subcommand};
+use tricord_api::routes::on_call;
 
 use crate::config::CliOverrides;
 
@@ -75,9 +76,9 @@ pub(crate) async fn run(arguments: &OnCallArguments, settings: &CliOverrides) ->
         OnCallCommand::Show(arguments) => pages::show(arguments, settings).await,
         OnCallCommand::Acknowledge(arguments) => pages::acknowledge(arguments, settings).await,
         OnCallCommand::Unacknowledge(arguments) => {
-            pages::change(arguments, "unacknowledge", None, settings).await
+            pages::change(arguments, &on_call::UNACKNOWLEDGE, settings).await
         }
-        OnCallCommand::Resolve(arguments) => pages::change(arguments, "resolve", None, settings).await,
+        OnCallCommand::Resolve(arguments) => pages::change(arguments, &on_call::RESOLVE, settings).await,
         OnCallCommand::Who(arguments) => schedules::who(arguments, settings).await,
         OnCallCommand::Schedule(arguments) => schedules::list_shifts(arguments, settings).await,
         OnCallCommand::Override(command) => overrides::run(command, settings).await,

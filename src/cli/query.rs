@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
-use serde_json::Value;
+use tricord_api::Endpoint;
+use tricord_api::client::prometheus::{QueryExplanation, QueryResult};
+use tricord_api::client::{decode, decode_data};
+use tricord_api::routes::{loki, prometheus, tempo};
 
 use self::language::{QueryLanguage, is_log_query};
 use crate::cli::client::{ApiClient, ClientOptions, HttpResponse};
@@ -86,7 +89,7 @@ impl QueryArguments {
     }
 
     /// Returns the endpoint and parameters for a PromQL query.
-    fn promql_request(&self, now: jiff::Timestamp) -> Result<(&'static str, QueryParams)> {
+    fn promql_request(&self, now: jiff::Timestamp) -> Result<(&'static Endpoint, QueryParams)> {
         let mut params = self.common_params();
         if self.has_range() {
             params.extend(self.range_params(self.end.as_ref(), now)?);
@@ -99,9 +102,9 @@ impl QueryArguments {
             params.push(("analyze", "true".to_owned()));
         }
         let endpoint = match (self.explain, self.has_range()) {
-            (true, _) => "explain",
-            (false, true) => "query_range",
-            (false, false) => "query",
+            (true, _) => &prometheus::EXPLAIN,
+            (false, true) => &prometheus::QUERY_RANGE,
+            (false, false) => &prometheus::QUERY,
         };
         Ok((endpoint, params))
     }
@@ -124,7 +127,7 @@ impl QueryArguments {
     }
 
     /// Returns the endpoint and parameters for a TraceQL query.
-    fn traceql_request(&self, now: jiff::Timestamp) -> Result<(&'static str, QueryParams)> {
+    fn traceql_request(&self, now: jiff::Timestamp) -> Result<(&'static Endpoint, QueryParams)> {
         let is_metric_query = traces::is_metric_query(&self.expression);
         // For `--json` and `--explain`, send the query unmodified.
         let is_raw_output = self.json || self.explain;
@@ -136,37 +139,37 @@ impl QueryArguments {
         let endpoint = if !is_metric_query {
             // For a trace search, `--time` is the end of the range.
             params.extend(self.range_params(self.end.as_ref().or(self.time.as_ref()), now)?);
-            "search"
+            &tempo::SEARCH
         } else if self.has_range() {
             params.extend(self.range_params(self.end.as_ref(), now)?);
             params.push(("step", self.step.clone()));
-            "metrics/query_range"
+            &tempo::QUERY_RANGE
         } else {
             ensure!(self.end.is_none(), "--end requires --start or --since");
             params.extend(self.time.clone().map(|time| ("end", time)));
-            "metrics/query"
+            &tempo::QUERY
         };
         if self.explain {
             params.push(("analyze", "true".to_owned()));
         }
-        Ok((if self.explain { "explain" } else { endpoint }, params))
+        Ok((if self.explain { &tempo::EXPLAIN } else { endpoint }, params))
     }
 
     /// Returns the endpoint and parameters for a LogQL query.
-    fn logql_request(&self) -> Result<(&'static str, QueryParams)> {
+    fn logql_request(&self) -> Result<(&'static Endpoint, QueryParams)> {
         let (endpoint, mut params) = self.logql_query_request()?;
         if self.explain {
             params.push(("analyze", "true".to_owned()));
         }
-        Ok((if self.explain { "explain" } else { endpoint }, params))
+        Ok((if self.explain { &loki::EXPLAIN } else { endpoint }, params))
     }
 
-    fn logql_query_request(&self) -> Result<(&'static str, QueryParams)> {
+    fn logql_query_request(&self) -> Result<(&'static Endpoint, QueryParams)> {
         let (mut params, is_log_query) = (self.common_params(), is_log_query(&self.expression));
         if !is_log_query && !self.has_range() {
             ensure!(self.end.is_none(), "--end requires --start or --since");
             params.extend(self.time.clone().map(|time| ("time", time)));
-            return Ok(("query", params));
+            return Ok((&loki::QUERY, params));
         }
         // For a log query, `--time` is the end of the range.
         let end = self.end.as_ref().or(self.time.as_ref().filter(|_| is_log_query));
@@ -176,7 +179,7 @@ impl QueryArguments {
         if !is_log_query {
             params.push(("step", self.step.clone()));
         }
-        Ok(("query_range", params))
+        Ok((&loki::QUERY_RANGE, params))
     }
 }
 
@@ -198,40 +201,39 @@ pub(crate) async fn run(arguments: &QueryArguments, overrides: &CliOverrides) ->
     if arguments.json {
         table::print(&format!("{}\n", response.body.trim_end()))?;
     }
-    let HttpResponse { url, status, body, .. } = &response;
-    let json: Value = match serde_json::from_str(body) {
-        Ok(json) => json,
+
+    let HttpResponse { status, body, .. } = &response;
+    match response.ensure_json() {
         // The Loki and Tempo APIs return errors as plain text.
         Err(_) if language != QueryLanguage::Promql && !status.is_success() => bail!("{}", body.trim_end()),
-        Err(_) => bail!("{url} responded with {status} and a body that is not JSON"),
-    };
+        result => result?,
+    }
+
     // Tempo responses have no `status` and `data` envelope.
-    let has_no_envelope = language == QueryLanguage::Traceql && !arguments.explain;
-    if !has_no_envelope && json["status"] != "success" {
-        bail!("{}", json["error"].as_str().unwrap_or(status.as_str()));
+    let has_envelope = language != QueryLanguage::Traceql || arguments.explain;
+    let outcome = response.outcome();
+    if has_envelope && !outcome.is_success() {
+        bail!("{}", outcome.error.as_deref().unwrap_or(status.as_str()));
     }
+
     if !arguments.json {
-        let text =
-            if has_no_envelope { traces::render(&json)? } else { render_response(arguments, &json, body)? };
-        table::print(&text)?;
+        table::print(&render_response(arguments, language, body.as_bytes())?)?;
     }
-    if may_be_log_query(arguments, language, &json) {
+    if may_be_log_query(arguments, language, body.as_bytes()) {
         tracing::warn!("no metric matches; for logs, add --language logql");
     }
-    for kind in ["warnings", "infos"] {
-        for annotation in json[kind].as_array().into_iter().flatten() {
-            tracing::warn!("{}", annotation.as_str().unwrap_or_default());
-        }
+    for annotation in outcome.into_annotations() {
+        tracing::warn!("{annotation}");
     }
     response.ensure_complete(arguments.allow_partial)
 }
 
 /// Returns whether the user may have meant LogQL: the query was detected as PromQL, returned nothing, and is
 /// also valid LogQL.
-fn may_be_log_query(arguments: &QueryArguments, language: QueryLanguage, json: &Value) -> bool {
+fn may_be_log_query(arguments: &QueryArguments, language: QueryLanguage, body: &[u8]) -> bool {
     let is_guess = arguments.language.is_none() && language == QueryLanguage::Promql && !arguments.explain;
-    let is_empty = json["data"]["result"].as_array().is_some_and(Vec::is_empty);
-    is_guess && is_empty && tricord_logql::parse(&arguments.expression).is_ok()
+    let is_empty = || QueryResult::from_body(body).is_ok_and(|result| result.is_empty());
+    is_guess && tricord_logql::parse(&arguments.expression).is_ok() && is_empty()
 }
 
 async fn send_query(
@@ -244,29 +246,36 @@ async fn send_query(
         QueryLanguage::Logql => arguments.logql_request()?,
         QueryLanguage::Traceql => arguments.traceql_request(jiff::Timestamp::now())?,
     };
-    let params: Vec<(&str, &str)> = params.iter().map(|(name, value)| (*name, value.as_str())).collect();
-    match language {
-        QueryLanguage::Promql => server.post_prometheus(endpoint, &params).await,
+
+    let request = endpoint.request(&()).params(&params);
+    let request = match language {
+        QueryLanguage::Traceql => request,
         // For `--json`, request Loki's default response format.
-        QueryLanguage::Logql if arguments.json => server.post_loki(endpoint, &params, &[]).await,
-        QueryLanguage::Logql => server.post_loki(endpoint, &params, &lines::REQUEST_HEADERS).await,
-        QueryLanguage::Traceql => server.get_tempo(endpoint, &params).await,
-    }
+        QueryLanguage::Logql if !arguments.json => request.into_form().with_headers(&lines::REQUEST_HEADERS),
+        QueryLanguage::Promql | QueryLanguage::Logql => request.into_form(),
+    };
+    server.fetch(request).await
 }
 
 /// Renders a response in human-readable form.
-fn render_response(arguments: &QueryArguments, json: &Value, body: &str) -> Result<String> {
+fn render_response(arguments: &QueryArguments, language: QueryLanguage, body: &[u8]) -> Result<String> {
     if arguments.explain {
-        return Ok(json["data"]["text"].as_str().unwrap_or_default().to_owned());
+        return Ok(decode_data::<QueryExplanation>(body)?.text);
     }
-    if json["data"]["resultType"] != "streams" {
-        return metrics::render(&json["data"]);
+    if language == QueryLanguage::Traceql {
+        return traces::render(&decode(body)?);
     }
-    let lines = lines::parse_response(body, false)?;
-    Ok(match lines.is_empty() {
-        true => "no results\n".to_owned(),
-        false => lines.iter().map(lines::LogLine::to_text).collect(),
-    })
+
+    let text = match QueryResult::from_body(body)? {
+        QueryResult::Scalar(point) | QueryResult::String(point) => point.value + "\n",
+        QueryResult::Matrix(series) => metrics::render_matrix(&series),
+        result if result.is_empty() => "no results\n".to_owned(),
+        QueryResult::Vector(series) => metrics::render_vector(&series),
+        QueryResult::Streams(streams) => {
+            lines::merge_streams(streams, false)?.iter().map(lines::LogLine::to_text).collect()
+        }
+    };
+    Ok(text)
 }
 
 #[cfg(test)]
@@ -285,7 +294,7 @@ mod tests {
             QueryLanguage::Traceql => arguments.traceql_request("2026-05-01T12:00:00Z".parse()?)?,
         };
         let params = params.iter().skip(1).map(|(name, value)| format!("{name}={value}"));
-        Ok((endpoint, params.collect::<Vec<_>>().join(" ")))
+        Ok((endpoint.route.paths[0].trim_start_matches('/'), params.collect::<Vec<_>>().join(" ")))
     }
 
     #[test]

@@ -4,15 +4,16 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
-use reqwest::Method;
-use serde_json::Value;
+use tricord_api::routes::admin;
+use tricord_api::types::relabeling::{
+    RelabelChangeParams, RelabelDryRunParams, RelabelExample, RelabelReport, RelabelRules,
+};
 
 use crate::cli::client::{ApiClient, ClientOptions};
-use crate::cli::json_response::{items, log_annotations, parse_response, text};
-use crate::cli::{stderr, table};
+use crate::cli::stderr;
+use crate::cli::table::{self, escape_control_chars, variant_name};
 use crate::config::CliOverrides;
 
-const ENDPOINT: &str = "write_relabel_configs";
 const EXAMPLES: &str = "Examples:
   tricord relabel set rules.yaml --dry-run
   tricord relabel set rules.yaml
@@ -84,63 +85,67 @@ pub(crate) async fn run(arguments: &RelabelArguments, overrides: &CliOverrides) 
         RelabelCommand::Set(arguments) => set(&arguments.client.api_client(overrides)?, arguments).await,
         RelabelCommand::Delete(arguments) => {
             let server = arguments.client.api_client(overrides)?;
-            change(&server, Method::DELETE, arguments.revision, String::new()).await?;
+            let params = RelabelChangeParams { revision: arguments.revision };
+            server.call(admin::DELETE_RELABELING.request(&params)).await?;
             table::print("Deleted the write relabeling rules.\n")
         }
     }
 }
 
 async fn get(server: &ApiClient, arguments: &GetArguments) -> Result<()> {
-    let body = parse_response(&server.get_prometheus(ENDPOINT, &[]).await?)?;
+    let (RelabelRules { rules, .. }, response) = server.call(admin::GET_RELABELING.request(&())).await?;
     if arguments.json {
-        return table::print(&format!("{body}\n"));
+        return table::print(&format!("{}\n", response.to_json()?));
     }
-    let rules = body["data"]["rules"].as_str().unwrap_or_default();
+
     if rules.is_empty() {
         stderr::print("The tenant has no write relabeling rules.\n");
         return Ok(());
     }
-    table::print(&format!("{}\n", rules.strip_suffix('\n').unwrap_or(rules)))
+    table::print(&format!("{}\n", rules.strip_suffix('\n').unwrap_or(&rules)))
 }
 
 async fn set(server: &ApiClient, arguments: &SetArguments) -> Result<()> {
     let path = &arguments.file;
     let rules = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+
     if !arguments.dry_run {
-        let body = change(server, Method::PUT, arguments.revision, rules).await?;
-        let message =
-            format!("Stored the write relabeling rules as revision {}.\n", body["data"]["revision"]);
-        return table::print(&if arguments.json { format!("{body}\n") } else { message });
+        let request = admin::PUT_RELABELING.request(&RelabelChangeParams { revision: arguments.revision });
+        let (stored, response) = server.call(request.with_body("application/yaml", rules.into())).await?;
+        let message = format!("Stored the write relabeling rules as revision {}.\n", stored.revision);
+        return response.print(arguments.json, message);
     }
-    let mut form = vec![("rules", rules.as_str())];
-    form.extend(arguments.selectors.iter().map(|selector| ("match[]", selector.as_str())));
-    let response = server.post_prometheus(&format!("{ENDPOINT}/dry_run"), &form).await?;
-    let body = parse_response(&response)?;
-    table::print(&if arguments.json { format!("{body}\n") } else { render_dry_run(&body["data"]) })?;
-    log_annotations(&[&body]);
+
+    let params = RelabelDryRunParams { rules, selectors: arguments.selectors.clone(), limit: None };
+    let (report, response) = server.call(admin::TRY_RELABELING.request(&params).into_form()).await?;
+    response.print(arguments.json, render_dry_run(&report))?;
     response.ensure_complete(arguments.allow_partial)
 }
 
-async fn change(server: &ApiClient, method: Method, revision: Option<u64>, rules: String) -> Result<Value> {
-    let revision = revision.map(|revision| revision.to_string());
-    let parameters: Vec<(&str, &str)> =
-        revision.iter().map(|revision| ("revision", revision.as_str())).collect();
-    parse_response(&server.send_prometheus(method, ENDPOINT, &parameters, rules).await?)
-}
-
-fn render_dry_run(report: &Value) -> String {
-    let [before, after, dropped, changed, colliding, invalid] =
-        ["series_before", "series_after", "dropped", "changed", "colliding", "invalid"]
-            .map(|name| &report[name]);
+fn render_dry_run(report: &RelabelReport) -> String {
+    let RelabelReport {
+        series_before: before,
+        series_after: after,
+        dropped,
+        changed,
+        colliding,
+        invalid,
+        ..
+    } = report;
     let summary = format!(
         "{before} series before, {after} after: {dropped} dropped, {changed} changed, {colliding} colliding, \
          {invalid} invalid\n"
     );
-    let row = |example: &Value| {
-        let outcome = example.get("after").unwrap_or(&example["reason"]);
-        vec![text(&example["result"]), text(&example["before"]), text(outcome)]
+
+    let row = |example: &RelabelExample| {
+        let outcome = example.after.as_deref().or(example.reason.as_deref()).unwrap_or_default();
+        vec![
+            variant_name(&example.result),
+            escape_control_chars(&example.before),
+            escape_control_chars(outcome),
+        ]
     };
-    let rows: Vec<Vec<String>> = items(&report["examples"]).iter().map(row).collect();
+    let rows: Vec<Vec<String>> = report.examples.iter().map(row).collect();
     if rows.is_empty() {
         return summary;
     }

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use reqwest::header::HeaderMap;
 use reqwest::{Response, StatusCode};
+use tricord_api::client::error_message;
 use tricord_runtime::{Backoff, LogLimiter};
 
 use crate::cli::progress;
@@ -96,8 +97,5 @@ pub(super) async fn read_error(mut response: Response) -> String {
 
 /// Formats the message of an error response, which is JSON or plain text, followed by its status.
 pub(super) fn describe_error(status: StatusCode, body: &[u8]) -> String {
-    let json: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    let text = String::from_utf8_lossy(body);
-    let text = json["error"].as_str().unwrap_or(text.trim());
-    format!("{} ({status})", text.chars().take(MAX_ERROR_CHARS).collect::<String>())
+    format!("{} ({status})", error_message(body).chars().take(MAX_ERROR_CHARS).collect::<String>())
 }

@@ -2,8 +2,10 @@
 
 use anyhow::{Context, Result, bail};
 use reqwest::StatusCode;
-use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tricord_api::client::prometheus::RuntimeInfo;
+use tricord_api::client::{ApiRequest, decode_data};
+use tricord_api::routes::prometheus;
 use tricord_model::HumanDuration;
 
 use crate::cli::client::ApiClient;
@@ -31,13 +33,9 @@ pub(super) async fn check_write_access(writer: &ApiClient) -> Result<()> {
 /// Fetches the maximum age of writable samples in milliseconds: the retention minus a safety margin. Returns
 /// `None` if the retention is unknown or unlimited.
 pub(super) async fn fetch_retention_ms(server: &ApiClient) -> Result<Option<i64>> {
-    #[derive(Deserialize)]
-    #[serde(rename_all = "camelCase")]
-    struct RuntimeInfo {
-        #[serde(default)]
-        storage_retention: String,
-    }
-    let RuntimeInfo { storage_retention } = fetch_data(server, "status/runtimeinfo", &[]).await?;
+    let request = prometheus::RUNTIME_INFO.request(&()).returning();
+    let RuntimeInfo { storage_retention } = fetch_data(server, request).await?;
+
     let retention = storage_retention.parse::<HumanDuration>().ok().filter(|retention| !retention.is_zero());
     let retention_ms = retention.and_then(|retention| i64::try_from(retention.as_millis()).ok());
     Ok(retention_ms.map(max_writable_age_ms))
@@ -49,20 +47,12 @@ pub(super) fn max_writable_age_ms(retention_ms: i64) -> i64 {
 }
 
 /// Fetches the `data` field of a Prometheus API response.
-pub(super) async fn fetch_data<T: DeserializeOwned>(
-    server: &ApiClient,
-    endpoint: &str,
-    parameters: &[(&str, &str)],
-) -> Result<T> {
-    #[derive(Deserialize)]
-    struct ApiEnvelope<T> {
-        data: T,
-    }
-    let response = server.get_prometheus(endpoint, parameters).await?;
+pub(super) async fn fetch_data<T: DeserializeOwned>(server: &ApiClient, request: ApiRequest<T>) -> Result<T> {
+    let response = server.fetch(request.returning()).await?;
     if !response.status.is_success() {
         bail!("{} responded with {}: {}", response.url, response.status, response.body.trim());
     }
-    let envelope: ApiEnvelope<T> = serde_json::from_str(&response.body)
-        .with_context(|| format!("{} did not return a valid Prometheus API response", response.url))?;
-    Ok(envelope.data)
+
+    decode_data(response.body.as_bytes())
+        .with_context(|| format!("{} did not return a valid Prometheus API response", response.url))
 }

@@ -2,11 +2,14 @@
 
 use anyhow::Result;
 use clap::Args;
-use serde_json::Value;
+use tricord_api::client::parse_parameter;
+use tricord_api::routes::correlation;
+use tricord_api::types::catalog::{CatalogParams, ServiceList, ServiceSummary};
+use tricord_api::types::correlation::ServiceParams;
+use tricord_model::format_timestamp;
 
 use crate::cli::client::ClientOptions;
-use crate::cli::json_response::{format_time, items, log_annotations, parse_response, text};
-use crate::cli::table;
+use crate::cli::table::{self, escape_control_chars, variant_name};
 use crate::config::CliOverrides;
 
 const EXAMPLES: &str = "\
@@ -63,50 +66,52 @@ pub(crate) struct ServicesArguments {
 
 /// Requests the services and prints them.
 pub(crate) async fn run(arguments: &ServicesArguments, overrides: &CliOverrides) -> Result<()> {
-    let params = [
-        ("service", &arguments.service),
-        ("namespace", &arguments.namespace),
-        ("environment", &arguments.environment),
-        ("time", &arguments.time),
-        ("window", &arguments.window),
-        ("limit", &arguments.limit),
-    ];
-    let params: Vec<(&str, &str)> =
-        params.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?))).collect();
-    let response = arguments.client.api_client(overrides)?.post_prometheus("services", &params).await?;
-    let body = parse_response(&response)?;
-    table::print(&if arguments.json { format!("{body}\n") } else { render(&body["data"]) })?;
-    log_annotations(&[&body]);
+    let service = ServiceParams {
+        name: arguments.service.clone().unwrap_or_default(),
+        namespace: arguments.namespace.clone().unwrap_or_default(),
+        environment: arguments.environment.clone().unwrap_or_default(),
+    };
+    let params = CatalogParams {
+        service,
+        time: parse_parameter("time", arguments.time.as_deref())?,
+        window: parse_parameter("window", arguments.window.as_deref())?,
+        limit: parse_parameter("limit", arguments.limit.as_deref())?,
+        ..CatalogParams::default()
+    };
+
+    let server = arguments.client.api_client(overrides)?;
+    let (list, response) = server.call(correlation::SERVICES.request(&params).into_form()).await?;
+    response.print(arguments.json, render(&list))?;
     response.ensure_complete(arguments.allow_partial)
 }
 
-fn render(data: &Value) -> String {
-    let rows: Vec<Vec<String>> = items(&data["services"]).iter().map(render_row).collect();
+fn render(list: &ServiceList) -> String {
+    let rows: Vec<Vec<String>> = list.services.iter().map(render_row).collect();
     if rows.is_empty() {
-        let (start, end) = (format_time(&data["window"]["start"]), format_time(&data["window"]["end"]));
+        let start = format_timestamp(list.window.start_ms);
+        let end = format_timestamp(list.window.end_ms);
         return format!("No services found between {start} and {end}.\n");
     }
     table::render(&HEADERS, &rows)
 }
 
-fn render_row(service: &Value) -> Vec<String> {
-    let join = |values: &[Value]| values.iter().map(text).collect::<Vec<_>>().join(",");
-    let number = |value: &Value, factor: f64, digits: usize, unit: &str| {
-        value.as_f64().map(|number| format!("{:.digits$}{unit}", number * factor)).unwrap_or_default()
-    };
-    let versions = items(&service["versions"]);
-    let (older, newest) = versions.split_at(versions.len().saturating_sub(MAX_VERSIONS));
+fn render_row(ServiceSummary { service, details }: &ServiceSummary) -> Vec<String> {
+    let signals: Vec<String> = details.activity.signals.iter().map(variant_name).collect();
+    let (older, newest) = details.versions.split_at(details.versions.len().saturating_sub(MAX_VERSIONS));
+    let stats = details.traffic.as_ref().map(|traffic| traffic.stats);
+    let latency = details.traffic.as_ref().and_then(|traffic| traffic.latency_seconds.as_ref());
+
     let cells = [
-        text(&service["service"]),
-        text(&service["namespace"]),
-        text(&service["environment"]),
-        join(items(&service["signals"])),
-        service["instances"].to_string(),
-        format!("{}{}", if older.is_empty() { "" } else { "…," }, join(newest)),
-        number(&service["request_rate"], 1.0, 2, ""),
-        number(&service["error_ratio"], 100.0, 1, "%"),
-        number(&service["latency_seconds"]["p95"], 1000.0, 1, " ms"),
-        format_time(&service["last_seen"]),
+        escape_control_chars(&service.name),
+        escape_control_chars(&service.namespace),
+        escape_control_chars(&service.environment),
+        signals.join(","),
+        details.instances.to_string(),
+        format!("{}{}", if older.is_empty() { "" } else { "…," }, escape_control_chars(&newest.join(","))),
+        stats.map(|stats| format!("{:.2}", stats.request_rate)).unwrap_or_default(),
+        stats.map(|stats| format!("{:.1}%", stats.error_ratio * 100.0)).unwrap_or_default(),
+        latency.map(|latency| format!("{:.1} ms", latency.p95 * 1000.0)).unwrap_or_default(),
+        format_timestamp(details.activity.last_seen_ms),
     ];
     cells.into_iter().map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).collect()
 }

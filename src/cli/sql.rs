@@ -8,12 +8,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, ValueEnum};
-use serde_json::Value;
+use tricord_api::client::{MissingData, error_message, header_warnings};
+use tricord_api::routes::sql;
+use tricord_api::types::sql::{SqlBindings, SqlParams};
 
 use self::destination::Destination;
-use crate::cli::client::{ApiClient, ClientOptions, describe_missing_data};
-use crate::cli::json_response::escape_control_chars;
+use crate::cli::client::{ApiClient, ClientOptions};
 use crate::cli::os;
+use crate::cli::table::escape_control_chars;
 use crate::config::CliOverrides;
 
 const EXAMPLES: &str = "\
@@ -110,7 +112,7 @@ impl SqlArguments {
 
 fn parse_binding(text: &str) -> Result<(String, String), String> {
     match text.trim_start_matches('$').split_once('=') {
-        Some((name, value)) if !name.is_empty() => Ok((format!("param_{name}"), value.to_owned())),
+        Some((name, value)) if !name.is_empty() => Ok((name.to_owned(), value.to_owned())),
         _ => Err("expected NAME=VALUE".to_owned()),
     }
 }
@@ -149,12 +151,12 @@ async fn download(
         destination.write(render::render_table(&body)?.as_bytes())?;
         return destination.finish();
     }
-    let missing_data = describe_missing_data(response.headers());
+    let missing_data = MissingData::from_headers(response.headers()).describe();
     if !missing_data.is_empty() {
         tracing::warn!("the result is missing {missing_data}");
     }
-    for warning in response.headers().get_all("x-tricord-warning") {
-        tracing::warn!("{}", warning.to_str().unwrap_or_default());
+    for warning in header_warnings(response.headers()) {
+        tracing::warn!("{warning}");
     }
     while let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url).context(INCOMPLETE)? {
         if !destination.write(&chunk)? {
@@ -170,24 +172,24 @@ async fn download(
 /// Returns a successful response, or the server's error.
 async fn send_query(arguments: &SqlArguments, server: &ApiClient, query: &str) -> Result<reqwest::Response> {
     let default_limit = if arguments.format() == SqlFormat::Table { DEFAULT_TABLE_ROWS } else { 0 };
-    let limit = arguments.limit.unwrap_or(default_limit).to_string();
-    let mut form = vec![
-        ("query", query),
-        ("format", arguments.format().api_name()),
-        ("limit", limit.as_str()),
-        ("partial_response", if arguments.allow_partial { "allow" } else { "deny" }),
-        ("escape_formulas", if arguments.no_escape_formulas { "false" } else { "true" }),
-    ];
-    // The server uses the first value of a name, and the last flag should win.
-    form.extend(arguments.param.iter().rev().map(|(name, value)| (name.as_str(), value.as_str())));
-    let response = server.query_sql(&form).await?;
+    let params = SqlParams {
+        query: query.to_owned(),
+        // The server uses the first value of a name, and the last flag should win.
+        bindings: SqlBindings(arguments.param.iter().rev().cloned().collect()),
+        format: arguments.format().api_name().to_owned(),
+        limit: Some(arguments.limit.unwrap_or(default_limit)),
+        partial_response: if arguments.allow_partial { "allow" } else { "deny" }.to_owned(),
+        escape_formulas: Some(!arguments.no_escape_formulas),
+        ..SqlParams::default()
+    };
+
+    let response = server.send(sql::QUERY.request(&params).into_form().returning()).await?;
     let status = response.status();
     if status.is_success() {
         return Ok(response);
     }
-    let text = response.text().await.unwrap_or_default();
-    let json: Value = serde_json::from_str(&text).unwrap_or_default();
-    let lines: Vec<String> =
-        json["error"].as_str().unwrap_or(&text).lines().map(escape_control_chars).collect();
+
+    let message = error_message(&response.bytes().await.unwrap_or_default());
+    let lines: Vec<String> = message.lines().map(escape_control_chars).collect();
     bail!("{} ({status})", lines.join("\n"))
 }

@@ -29,6 +29,22 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
     }
 }
 
+/// Replaces control characters with `\uXXXX`, which keeps the meaning of a string literal in a query.
+pub(crate) fn escape_control_chars(text: &str) -> String {
+    let escape = |c: char| if c.is_control() { format!("\\u{:04x}", u32::from(c)) } else { c.to_string() };
+    text.chars().map(escape).collect()
+}
+
+/// Escapes the control characters of a field that may be absent.
+pub(crate) fn escape_optional(text: &Option<String>) -> String {
+    escape_control_chars(text.as_deref().unwrap_or_default())
+}
+
+/// Returns the name that the API uses for a variant of an enum.
+pub(crate) fn variant_name(variant: &impl serde::Serialize) -> String {
+    serde_json::json!(variant).as_str().unwrap_or_default().to_owned()
+}
+
 /// Formats a count with its noun: `1 shard`, `2 replicas`, `3 processes`.
 pub(crate) fn format_count(count: u64, singular: &str) -> String {
     format!("{count} {}", pluralize(count == 1, singular))

@@ -1,6 +1,8 @@
 //! The errors of tool calls and transports.
 
 use axum::http::StatusCode;
+use tricord_api::client::ClientError;
+use tricord_api::parameters::InvalidParameter;
 
 /// A failure of a tool call, or of the connection to the MCP client.
 #[derive(Debug, thiserror::Error)]
@@ -22,6 +24,21 @@ pub enum Error {
     /// A connection failed or timed out, or a response was malformed.
     #[error("{0}")]
     Transport(String),
+}
+
+impl From<ClientError> for Error {
+    fn from(error: ClientError) -> Self {
+        match error {
+            ClientError::InvalidSegment(_) => Self::InvalidArgument(error.to_string()),
+            _ => Self::Transport(error.to_string()),
+        }
+    }
+}
+
+impl From<InvalidParameter> for Error {
+    fn from(error: InvalidParameter) -> Self {
+        Self::InvalidArgument(error.to_string())
+    }
 }
 
 impl Error {

@@ -1,13 +1,12 @@
-//! Reads the JSON of API responses, and rewrites it to be shorter and easier to read.
+//! Rewrites the JSON of API responses to be shorter and easier to read.
 
-use serde_json::{Map, Value};
+use serde_json::Value;
+use tricord_api::client::seconds_to_ms;
+use tricord_api::client::tempo::{KeyValue, split_any_value};
 use tricord_model::format_timestamp;
 
-use crate::time::seconds_to_ms;
-
 /// Returns the elements of a JSON array, which may be absent.
-#[must_use]
-pub fn items(array: &Value) -> &[Value] {
+pub(crate) fn items(array: &Value) -> &[Value] {
     array.as_array().map_or(&[][..], Vec::as_slice)
 }
 
@@ -21,9 +20,9 @@ pub(crate) fn read_float(value: &Value) -> f64 {
     value.as_f64().or_else(|| text(value).parse().ok()).unwrap_or(f64::NAN)
 }
 
-/// Converts nanoseconds, which may be written as a string, to whole milliseconds.
-pub(crate) fn nanos_to_ms(nanos: &Value) -> i64 {
-    nanos.as_i64().or_else(|| text(nanos).parse().ok()).unwrap_or(0) / 1_000_000
+/// Converts nanoseconds that are written as a string to whole milliseconds.
+pub(crate) fn nanos_to_ms(nanos: &str) -> i64 {
+    nanos.parse::<i64>().unwrap_or(0) / 1_000_000
 }
 
 /// Rounds a number to five significant digits, but keeps all digits before the decimal point. NaN and
@@ -66,8 +65,10 @@ pub(crate) fn humanize(value: Value) -> Value {
 }
 
 fn humanize_field((name, value): (String, Value)) -> (String, Value) {
-    if value.is_number() && matches!(name.as_str(), "time" | "start" | "end") {
-        return (name, Value::from(format_timestamp(seconds_to_ms(&value))));
+    if let Some(seconds) = value.as_f64()
+        && matches!(name.as_str(), "time" | "start" | "end")
+    {
+        return (name, Value::from(format_timestamp(seconds_to_ms(seconds))));
     }
     if let Some((stem, nanos)) = name.strip_suffix("_ns").zip(value.as_f64()) {
         return (format!("{stem}_ms"), round(nanos / 1e6));
@@ -75,31 +76,34 @@ fn humanize_field((name, value): (String, Value)) -> (String, Value) {
     (name, humanize(value))
 }
 
-/// Returns the names and plain values of a list of OTLP attributes.
-pub(crate) fn attribute_pairs(attributes: &Value) -> Vec<(String, Value)> {
-    let pair = |attribute: &Value| (text(&attribute["key"]).to_owned(), plain_value(&attribute["value"]));
-    items(attributes).iter().map(pair).collect()
-}
-
 /// Converts a list of OTLP attributes to an object.
-pub(crate) fn attribute_object(attributes: &Value) -> Value {
-    Value::Object(attribute_pairs(attributes).into_iter().collect::<Map<_, _>>())
+pub(crate) fn attribute_object(attributes: &[KeyValue]) -> Value {
+    attributes.iter().map(|attribute| (attribute.key.clone(), plain_value(&attribute.value))).collect()
 }
 
 /// Unwraps an OTLP `AnyValue`. An array or a map becomes a string of JSON, which can be clipped like any text.
 fn plain_value(value: &Value) -> Value {
-    let Some((kind, inner)) = value.as_object().and_then(|fields| fields.iter().next()) else {
+    let Some((kind, inner)) = split_any_value(value) else {
         return Value::Null;
     };
-    match kind.as_str() {
+    match kind {
         "intValue" => text(inner).parse::<i64>().map_or_else(|_| inner.clone(), Value::from),
         "arrayValue" => {
             let elements = Value::Array(items(&inner["values"]).iter().map(plain_value).collect());
             Value::String(elements.to_string())
         }
-        "kvlistValue" => Value::String(attribute_object(&inner["values"]).to_string()),
+        "kvlistValue" => {
+            let to_field = |pair: &Value| (text(&pair["key"]).to_owned(), plain_value(&pair["value"]));
+            Value::String(items(&inner["values"]).iter().map(to_field).collect::<Value>().to_string())
+        }
         _ => inner.clone(),
     }
+}
+
+/// Decodes a test fixture as a response.
+#[cfg(test)]
+pub(crate) fn decode_fixture<T: serde::de::DeserializeOwned>(fixture: &Value) -> T {
+    tricord_api::client::decode(fixture.to_string().as_bytes()).unwrap()
 }
 
 #[cfg(test)]
@@ -129,7 +133,7 @@ mod tests {
             {"key": "unset", "value": null},
         ]);
         assert_eq!(
-            attribute_object(&attributes),
+            attribute_object(&decode_fixture::<Vec<KeyValue>>(&attributes)),
             json!({"code": 500, "tags": "[\"a\",true]", "unset": null})
         );
     }

@@ -5,6 +5,9 @@
 //! them at `/mcp` and calls the proxy's router in process. [`McpServer::serve_stdio`] serves them to a parent
 //! process, with a backend that calls a remote server.
 //!
+//! Tools build requests and decode responses with [`tricord_api::client`]. A report that a tool only shortens stays
+//! untyped JSON, so that its new fields reach the agent too.
+//!
 //! A tool summarizes the API's responses and sorts each list by importance. `output` then adds the time range,
 //! the warnings and a link, and `shrink` drops items from the ends of lists until the result fits its size limit.
 
@@ -24,7 +27,5 @@ mod tools;
 pub use crate::backend::{ApiBackend, ApiResponse};
 pub use crate::error::Error;
 pub use crate::http::{EndpointConfig, routes};
-pub use crate::json::items;
 pub use crate::link::UiAddress;
 pub use crate::server::McpServer;
-pub use crate::time::seconds_to_ms;

@@ -1,6 +1,7 @@
 //! Links from results to the screens of the web UI.
 
-use crate::api::RequestTarget;
+use tricord_api::client::RequestTarget;
+
 use crate::time::{TimeRange, format_seconds};
 
 /// The address at which the caller's browser reaches the web UI.
@@ -25,9 +26,8 @@ impl UiAddress {
             return format!("{base}{target}");
         }
         // Values are percent-encoded, so these separators occur nowhere else.
-        let path = target.split_once('?').map_or(target, |(path, _)| path);
         let common = target.rsplit_once("from=").map_or("", |(_, common)| common);
-        format!("{base}{path}?from={common}")
+        format!("{base}{}?from={common}", screen.path())
     }
 }
 

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde_json::Value;
+use tricord_api::client::RequestTarget;
 use tricord_model::format_timestamp;
 
-use crate::api::{ApiWarnings, RequestTarget};
+use crate::api::ApiWarnings;
 use crate::link::UiAddress;
 use crate::shrink::{Omissions, clip, json_bytes, record_omission, shrink};
 use crate::time::TimeRange;

@@ -2,6 +2,8 @@
 
 use jiff::Timestamp;
 use serde_json::Value;
+use tricord_api::client::seconds_to_ms;
+use tricord_api::time::TimeParam;
 use tricord_model::parse_duration_ms;
 
 pub(crate) const MINUTE_MS: i64 = 60_000;
@@ -19,7 +21,21 @@ pub(crate) struct TimeRange {
 impl TimeRange {
     /// Reads the `start` and `end` of a correlation response, which are in seconds.
     pub(crate) fn from_response(period: &Value) -> Self {
-        Self { start_ms: seconds_to_ms(&period["start"]), end_ms: seconds_to_ms(&period["end"]) }
+        let time_ms = |seconds: &Value| seconds.as_f64().map_or(0, seconds_to_ms);
+        Self { start_ms: time_ms(&period["start"]), end_ms: time_ms(&period["end"]) }
+    }
+
+    /// Returns the parameters `start` and `end` of the compatibility APIs.
+    pub(crate) fn to_pairs(self) -> [(&'static str, String); 2] {
+        [("start", format_seconds(self.start_ms)), ("end", format_seconds(self.end_ms))]
+    }
+
+    pub(crate) fn start(self) -> TimeParam {
+        TimeParam(self.start_ms)
+    }
+
+    pub(crate) fn end(self) -> TimeParam {
+        TimeParam(self.end_ms)
     }
 
     pub(crate) fn duration_ms(self) -> i64 {
@@ -51,12 +67,6 @@ pub(crate) fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
 /// Formats a time as Unix seconds, which all APIs and the UI accept.
 pub(crate) fn format_seconds(time_ms: i64) -> String {
     (time_ms as f64 / 1000.0).to_string()
-}
-
-/// Converts a JSON number of seconds to milliseconds.
-#[must_use]
-pub fn seconds_to_ms(seconds: &Value) -> i64 {
-    (seconds.as_f64().unwrap_or(0.0) * 1000.0).round() as i64
 }
 
 #[cfg(test)]

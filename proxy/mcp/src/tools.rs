@@ -16,8 +16,9 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use rmcp::model::{JsonObject, Tool, ToolAnnotations};
 use serde_json::{Value, json};
+use tricord_api::client::RequestTarget;
 
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter, ParameterType, input_schema};
 use crate::backend::ApiBackend;
 use crate::error::Error;

@@ -6,6 +6,7 @@
 
 #[cfg(test)]
 mod authorization_tests;
+pub mod client;
 mod endpoint;
 mod envelope;
 pub mod openapi;

@@ -3,13 +3,17 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use reqwest::Method;
 use serde_json::json;
+use tricord_api::client::prometheus::RuleAlertList;
+use tricord_api::routes::{admin, correlation, rules};
+use tricord_api::time::TimeParam;
+use tricord_api::types::changes::NewChangeParams;
+use tricord_api::types::correlation::ServiceParams;
+use tricord_api::types::tags::TagUploadParams;
 use tricord_demo::{NAMESPACE, SHOWCASE_ENVIRONMENT, Showcase};
-use tricord_model::{Labels, METRIC_NAME, Sample, format_timestamp};
+use tricord_model::{Labels, METRIC_NAME, Sample};
 
 use super::target::Target;
-use crate::cli::json_response::{items, parse_response};
 use crate::cli::remote_write;
 
 const TAG_TABLE: &str = "demo_owners";
@@ -36,29 +40,32 @@ All of it stays on the server after the demo stops.
     )
 }
 
-pub(super) async fn record_changes(target: &Target, showcase: &Showcase) -> Result<()> {
+pub(super) async fn record_changes(target: &Target, showcase: &Showcase) {
     for change in showcase.changes() {
-        let body = serde_json::to_string(&json!({
-            "service": change.service,
-            "namespace": NAMESPACE,
-            "environment": SHOWCASE_ENVIRONMENT,
-            "kind": change.kind,
-            "version": change.version,
-            "description": change.description,
-            "time": format_timestamp(change.time_ms),
-        }))?;
-        if let Err(rejection) =
-            target.call_api(Method::POST, "/api/v1/changes", "application/json", &body).await
-        {
+        let service = ServiceParams {
+            name: change.service.to_owned(),
+            namespace: NAMESPACE.to_owned(),
+            environment: SHOWCASE_ENVIRONMENT.to_owned(),
+        };
+        let params = NewChangeParams {
+            service,
+            kind: change.kind.to_owned(),
+            version: change.version.clone(),
+            description: change.description.to_owned(),
+            time: Some(TimeParam(change.time_ms)),
+            ..NewChangeParams::default()
+        };
+
+        let request = correlation::RECORD_CHANGE.request(&params).into_form();
+        if let Err(rejection) = target.call_api(request.returning()).await {
             tracing::warn!(reason = rejection.reason, "cannot record a change; continuing without it");
         }
     }
-    Ok(())
 }
 
 /// Moves the history from memory to disk, which frees memory and speeds up trace searches.
 pub(super) async fn flush_history(target: &Target) {
-    if let Err(rejection) = target.call_api(Method::POST, "/api/v1/admin/flush", "text/plain", "").await {
+    if let Err(rejection) = target.call_api(admin::FLUSH.request(&()).returning()).await {
         tracing::debug!(reason = rejection.reason, "cannot flush the history");
     }
 }
@@ -80,8 +87,10 @@ pub(super) async fn upload_owners(target: &Target, showcase: &Showcase) -> Resul
         })
     };
     let rows: Vec<_> = showcase.services().into_iter().map(to_row).collect();
-    let (path, body) = (format!("/api/v1/tags/{TAG_TABLE}"), serde_json::to_string(&rows)?);
-    if let Err(rejection) = target.call_api(Method::PUT, &path, "application/json", &body).await {
+
+    let request = correlation::PUT_TAG_TABLE.request(&TagUploadParams::default()).with_segment(TAG_TABLE)?;
+    let request = request.with_body("application/json", serde_json::to_vec(&rows)?);
+    if let Err(rejection) = target.call_api(request.returning()).await {
         tracing::warn!(reason = rejection.reason, "cannot upload the tag table; continuing without owners");
     }
     Ok(())
@@ -100,8 +109,9 @@ pub(super) async fn install_rules(target: &Target, since_ms: i64) -> Result<bool
     ]);
     let marker = [(labels, Sample::float(time_ms, time_ms as f64 / 1e3))];
     target.remote_write(&remote_write::encode_request(&marker)?).await?;
-    let path = format!("/prometheus/config/v1/rules/{RULE_NAMESPACE}");
-    let result = target.call_api(Method::POST, &path, "application/yaml", RULES).await;
+
+    let request = rules::SET_GROUP.request(&()).with_segment(RULE_NAMESPACE)?;
+    let result = target.call_api(request.with_body("application/yaml", RULES.into())).await;
     if let Err(rejection) = &result {
         tracing::warn!(reason = rejection.reason, "cannot install the rules; continuing without alerts");
     }
@@ -127,9 +137,10 @@ pub(super) async fn wait_for_rules(target: &Target, until_ms: i64, expects_alert
 }
 
 async fn has_firing_alert(target: &Target) -> Result<bool> {
-    let response = parse_response(&target.api.get_prometheus("alerts", &[]).await?)?;
-    Ok(items(&response["data"]["alerts"]).iter().any(|alert| {
-        alert["state"] == "firing" && alert["labels"]["deployment_environment_name"] == SHOWCASE_ENVIRONMENT
+    let (list, _) = target.api.call(rules::ALERTS.request(&()).returning::<RuleAlertList>()).await?;
+    Ok(list.alerts.iter().any(|alert| {
+        let environment = alert.labels.get("deployment_environment_name");
+        alert.state == "firing" && environment.is_some_and(|name| name == SHOWCASE_ENVIRONMENT)
     }))
 }
 

@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use prost::Message;
-use reqwest::{Method, StatusCode};
-use serde_json::Value;
+use reqwest::StatusCode;
+use tricord_api::Endpoint;
+use tricord_api::client::ApiRequest;
+use tricord_api::client::prometheus::QueryResult;
+use tricord_api::routes::{ingestion, prometheus};
 use tricord_demo::{Exemplar, MetricFamily, MetricType, Series, ShowcaseBatch};
 use tricord_runtime::{Backoff, LogLimiter};
 
 use super::pprof::encode_push_request;
 use crate::cli::client::{ApiClient, ClientOptions};
-use crate::cli::json_response::items;
 use crate::cli::remote_write::{
     ProtoExemplar, ProtoLabel, ProtoMetadata, ProtoSample, TimeSeries, WriteRequest,
 };
@@ -24,11 +26,10 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 const MIN_LOGGED_BACKOFF: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 const MAX_ERROR_CHARS: usize = 500;
-const PUSH_PROFILES_PATH: &str = "/push.v1.PusherService/Push";
 
 /// The request bodies of a [`ShowcaseBatch`]. A body without data is empty.
 pub(super) struct EncodedBatch {
-    otlp: [(&'static str, Vec<u8>); 3],
+    otlp: [(&'static Endpoint, Vec<u8>); 3],
     remote_write: Vec<u8>,
     profiles: Vec<u8>,
 }
@@ -37,9 +38,9 @@ impl EncodedBatch {
     pub(super) fn new(batch: ShowcaseBatch) -> Result<Self> {
         let ShowcaseBatch { telemetry, series, profiles } = batch;
         let otlp = [
-            ("/v1/traces", telemetry.traces.encode_to_vec()),
-            ("/v1/logs", telemetry.logs.encode_to_vec()),
-            ("/v1/metrics", telemetry.metrics.encode_to_vec()),
+            (&ingestion::OTLP_TRACES, telemetry.traces.encode_to_vec()),
+            (&ingestion::OTLP_LOGS, telemetry.logs.encode_to_vec()),
+            (&ingestion::OTLP_METRICS, telemetry.metrics.encode_to_vec()),
         ];
         let remote_write = if series.is_empty() { Vec::new() } else { encode_series(series)? };
         Ok(Self { otlp, remote_write, profiles: encode_push_request(&profiles) })
@@ -121,27 +122,28 @@ impl Target {
 
     /// Returns whether an instant query succeeds with at least one series. Fails only without a response.
     pub(super) async fn has_results(&self, query: &str) -> Result<bool> {
-        let form = [("query", query)];
-        let Ok(response) =
-            tokio::time::timeout(REQUEST_TIMEOUT, self.api.post_prometheus_raw("query", &form)).await
-        else {
+        let request = prometheus::QUERY.request(&()).param("query", query).into_form();
+        let Ok(response) = tokio::time::timeout(REQUEST_TIMEOUT, self.api.send(request)).await else {
             bail!("query timeout after {REQUEST_TIMEOUT:?}");
         };
-        let body: Value = response?.json().await.unwrap_or_default();
-        Ok(!items(&body["data"]["result"]).is_empty())
+
+        let body = response?.bytes().await.unwrap_or_default();
+        Ok(QueryResult::from_body(&body).is_ok_and(|result| !result.is_empty()))
     }
 
     /// Writes all signals of a batch.
     pub(super) async fn write(&self, batch: &EncodedBatch) -> Result<()> {
         let requests = batch.otlp.iter().filter(|(_, body)| !body.is_empty());
-        let otlp = futures::future::try_join_all(requests.map(|(path, body)| self.write_otlp(path, body)));
+        let otlp =
+            futures::future::try_join_all(requests.map(|(endpoint, body)| self.write_otlp(endpoint, body)));
         tokio::try_join!(otlp, self.remote_write(&batch.remote_write), self.push_profiles(&batch.profiles))?;
         Ok(())
     }
 
-    async fn write_otlp(&self, path: &str, body: &[u8]) -> Result<()> {
-        let send = || self.ingester.send_body(Method::POST, path, "application/x-protobuf", body.to_vec());
-        self.check_write(path, self.send_with_retries(send).await)
+    async fn write_otlp(&self, endpoint: &'static Endpoint, body: &[u8]) -> Result<()> {
+        let send =
+            || self.ingester.send(endpoint.request(&()).with_body("application/x-protobuf", body.to_vec()));
+        self.check_write(endpoint, self.send_with_retries(send).await)
     }
 
     /// Sends a `push.v1` request, unless `body` is empty.
@@ -149,8 +151,9 @@ impl Target {
         if body.is_empty() {
             return Ok(());
         }
-        let send =
-            || self.ingester.send_body(Method::POST, PUSH_PROFILES_PATH, "application/proto", body.to_vec());
+
+        let endpoint = &ingestion::PYROSCOPE_PUSH;
+        let send = || self.ingester.send(endpoint.request(&()).with_body("application/proto", body.to_vec()));
         match self.send_with_retries(send).await {
             Err(Rejection { status: StatusCode::NOT_FOUND, reason }) => {
                 if self.rejection_log_limiter.should_log().is_some() {
@@ -158,7 +161,7 @@ impl Target {
                 }
                 Ok(())
             }
-            result => self.check_write(PUSH_PROFILES_PATH, result),
+            result => self.check_write(endpoint, result),
         }
     }
 
@@ -168,23 +171,19 @@ impl Target {
             return Ok(());
         }
         let send = || self.ingester.remote_write(body.to_vec());
-        self.check_write("/api/v1/write", self.send_with_retries(send).await)
+        self.check_write(&ingestion::REMOTE_WRITE, self.send_with_retries(send).await)
     }
 
     /// Sends a request to the query proxy.
-    pub(super) async fn call_api(
-        &self,
-        method: Method,
-        path: &str,
-        content_type: &str,
-        body: &str,
-    ) -> Result<(), Rejection> {
-        let send = || self.api.send_body(method.clone(), path, content_type, body.as_bytes().to_vec());
-        self.send_with_retries(send).await
+    pub(super) async fn call_api(&self, request: ApiRequest) -> Result<(), Rejection> {
+        self.send_with_retries(|| self.api.send(request.clone())).await
     }
 
-    fn check_write(&self, path: &str, result: Result<(), Rejection>) -> Result<()> {
+    fn check_write(&self, endpoint: &'static Endpoint, result: Result<(), Rejection>) -> Result<()> {
         let Err(Rejection { status, reason }) = result else { return Ok(()) };
+        let target = endpoint.request(&()).target;
+        let path = target.path();
+
         match status {
             // The demo is still useful without some of its data, for example with a short retention period.
             StatusCode::BAD_REQUEST => {

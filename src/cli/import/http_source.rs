@@ -10,6 +10,9 @@ use reqwest::{Method, RequestBuilder, Response, Url};
 use serde::Deserialize;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
+use tricord_api::client::decode_data;
+use tricord_api::client::prometheus::ConfigText;
+use tricord_api::routes::prometheus;
 
 use crate::cli::client::{build_http_client, read_token, strip_credentials};
 use crate::cli::retry::{self, REQUEST_TIMEOUT};
@@ -113,11 +116,11 @@ impl HttpSource {
         let prefix =
             self.url.path().strip_suffix(READ_PATH).context("the URL does not end with /api/v1/read")?;
         let mut url = self.url.clone();
-        url.set_path(&format!("{prefix}/api/v1/status/config"));
+        url.set_path(&format!("{prefix}{}", prometheus::CONFIG.request(&()).target.path()));
         let response = send(self.request(Method::GET, url).timeout(REQUEST_TIMEOUT)).await?;
-        let body: serde_json::Value = response.json().await.map_err(reqwest::Error::without_url)?;
-        let yaml = body["data"]["yaml"].as_str().context("the response has no configuration")?;
-        let config: PrometheusConfig = serde_yaml_ng::from_str(yaml)?;
+        let body = response.bytes().await.map_err(reqwest::Error::without_url)?;
+        let ConfigText { yaml } = decode_data(&body).context("the response has no configuration")?;
+        let config: PrometheusConfig = serde_yaml_ng::from_str(&yaml)?;
         Ok(config.global.external_labels.into_iter().collect())
     }
 

@@ -1,59 +1,74 @@
 //! Renders the responses of the causes and impact APIs as text.
 
 use reqwest::Url;
-use serde_json::Value;
+use tricord_api::time::TimeParam;
+use tricord_api::types::causes::{Cause, CauseEvidence, CauseKind, CausesReport};
+use tricord_api::types::correlation::{QueryLanguage, ServiceId};
+use tricord_api::types::impact::{EndpointImpact, ImpactReport};
+use tricord_model::format_timestamp;
+use tricord_model::period::Period;
 
-use crate::cli::json_response::{format_time, items, text};
-use crate::cli::table;
+use crate::cli::table::{self, escape_control_chars, escape_optional, variant_name};
 
 /// Renders the `data` fields of both responses. `client_flags` direct the evidence commands to the server.
 /// Evidence from profiles is a link to the screen at `profiles_url`.
-pub(super) fn render(causes: &Value, impact: &Value, client_flags: &[String], profiles_url: &Url) -> String {
-    let mut out = format!("Service:  {}\nVerdict:  {}\n", format_service(impact), text(&causes["verdict"]));
-    for (label, period) in [("Window:  ", &causes["window"]), ("Baseline:", &causes["baseline"])] {
-        let (start, end) = (format_time(&period["start"]), format_time(&period["end"]));
-        let traces = table::format_count(period["traces"].as_u64().unwrap_or(0), "trace");
-        out.push_str(&format!("{label} {start} to {end}, {traces} analyzed\n"));
+pub(super) fn render(
+    causes: &CausesReport,
+    impact: &ImpactReport,
+    client_flags: &[String],
+    profiles_url: &Url,
+) -> String {
+    let service = format_service(&impact.service, &[]);
+    let mut out = format!("Service:  {service}\nVerdict:  {}\n", variant_name(&causes.verdict));
+    for (label, sample) in [("Window:  ", causes.window), ("Baseline:", causes.baseline)] {
+        let traces = table::format_count(sample.traces as u64, "trace");
+        out.push_str(&format!("{label} {}, {traces} analyzed\n", format_period(sample.period)));
     }
-    let format_query = |evidence: &Value| match evidence["language"].as_str() {
-        Some("pyroscope") => format_diff_link(evidence, &causes["baseline"], profiles_url),
-        _ => format_command(evidence, client_flags),
+
+    let format_query = |evidence: &CauseEvidence| match evidence.language {
+        QueryLanguage::Pyroscope => format_diff_link(evidence, causes.baseline.period, profiles_url),
+        language => format_command(language, &evidence.query, evidence.period, client_flags),
     };
-    for (index, cause) in items(&causes["causes"]).iter().enumerate() {
+    for (index, cause) in causes.causes.iter().enumerate() {
         out.push_str(&render_cause(index + 1, cause, format_query));
     }
     out.push_str(&render_endpoints(impact));
     out
 }
 
-fn render_cause(rank: usize, cause: &Value, format_query: impl Fn(&Value) -> String) -> String {
-    let score = cause["score"].as_f64().unwrap_or(0.0);
-    let suspect = match cause["kind"].as_str() {
-        Some("node") => format!("node {}", text(&cause["node"])),
-        _ => format_service(cause),
+fn render_cause(rank: usize, cause: &Cause, format_query: impl Fn(&CauseEvidence) -> String) -> String {
+    let details = [
+        ("instance", cause.instance.as_ref()),
+        ("node", cause.node.as_ref()),
+        ("version", cause.version.as_ref()),
+    ];
+    let suspect = match cause.kind {
+        CauseKind::Node => format!("node {}", escape_optional(&cause.node)),
+        _ => format_service(&cause.service, &details),
     };
-    let mut out = format!("\n{rank}. {suspect}, score {score:.1}\n");
-    out.push_str(&format!("   {}\n", text(&cause["summary"])));
-    for evidence in items(&cause["evidence"]) {
-        if evidence["description"] != cause["summary"] {
-            out.push_str(&format!("   {}\n", text(&evidence["description"])));
+
+    let mut out = format!("\n{rank}. {suspect}, score {:.1}\n", cause.score);
+    out.push_str(&format!("   {}\n", escape_control_chars(&cause.summary)));
+    for evidence in &cause.evidence {
+        if evidence.description != cause.summary {
+            out.push_str(&format!("   {}\n", escape_control_chars(&evidence.description)));
         }
         out.push_str(&format!("     {}\n", format_query(evidence)));
     }
     out
 }
 
-fn render_endpoints(impact: &Value) -> String {
-    let row = |endpoint: &Value| {
+fn render_endpoints(impact: &ImpactReport) -> String {
+    let row = |endpoint: &EndpointImpact| {
         vec![
-            format_service(endpoint),
-            text(&endpoint["name"]),
-            endpoint["affected"].to_string(),
-            endpoint["total"].to_string(),
-            format!("{:.1}%", endpoint["share"].as_f64().unwrap_or(0.0) * 100.0),
+            format_service(&endpoint.service, &[]),
+            escape_control_chars(&endpoint.name),
+            endpoint.requests.affected.to_string(),
+            endpoint.requests.total.to_string(),
+            format!("{:.1}%", endpoint.requests.share * 100.0),
         ]
     };
-    let rows: Vec<Vec<String>> = items(&impact["endpoints"]).iter().map(row).collect();
+    let rows: Vec<Vec<String>> = impact.endpoints.iter().map(row).collect();
     if rows.is_empty() {
         return "\nAffected endpoints: none\n".to_owned();
     }
@@ -62,29 +77,34 @@ fn render_endpoints(impact: &Value) -> String {
 }
 
 /// Returns the `tricord query` command that runs an evidence query.
-pub(crate) fn format_command(evidence: &Value, client_flags: &[String]) -> String {
+pub(crate) fn format_command(
+    language: QueryLanguage,
+    query: &str,
+    period: Period,
+    client_flags: &[String],
+) -> String {
     let arguments = [
         "--language".to_owned(),
-        text(&evidence["language"]),
+        variant_name(&language),
         "--start".to_owned(),
-        format_time(&evidence["start"]),
+        format_timestamp(period.start_ms),
         "--end".to_owned(),
-        format_time(&evidence["end"]),
-        text(&evidence["query"]),
+        format_timestamp(period.end_ms),
+        escape_control_chars(query),
     ];
     let words: Vec<String> = client_flags.iter().chain(&arguments).map(|word| shell_quote(word)).collect();
     format!("tricord query {}", words.join(" "))
 }
 
 /// Returns the URL of the flame graph that compares the profiles of an evidence query with `baseline`.
-fn format_diff_link(evidence: &Value, baseline: &Value, profiles_url: &Url) -> String {
+fn format_diff_link(evidence: &CauseEvidence, baseline: Period, profiles_url: &Url) -> String {
     let mut url = profiles_url.clone();
     url.query_pairs_mut().extend_pairs([
-        ("query", text(&evidence["query"])),
-        ("from", evidence["start"].to_string()),
-        ("to", evidence["end"].to_string()),
-        ("baseline_start", baseline["start"].to_string()),
-        ("baseline_end", baseline["end"].to_string()),
+        ("query", escape_control_chars(&evidence.query)),
+        ("from", TimeParam(evidence.period.start_ms).to_string()),
+        ("to", TimeParam(evidence.period.end_ms).to_string()),
+        ("baseline_start", TimeParam(baseline.start_ms).to_string()),
+        ("baseline_end", TimeParam(baseline.end_ms).to_string()),
     ]);
     url.to_string()
 }
@@ -98,27 +118,34 @@ fn shell_quote(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// Formats the `service` field of a JSON object, followed by its namespace, environment, instance, node and
-/// version, if they are set.
-pub(crate) fn format_service(object: &Value) -> String {
-    let qualifiers: Vec<String> = ["namespace", "environment", "instance", "node", "version"]
-        .into_iter()
-        .filter(|field| object[*field].is_string())
-        .map(|field| format!("{field} {}", text(&object[field])))
-        .collect();
-    let name = text(&object["service"]);
+pub(crate) fn format_period(period: Period) -> String {
+    format!("{} to {}", format_timestamp(period.start_ms), format_timestamp(period.end_ms))
+}
+
+/// Formats the name of a service, followed by its namespace, its environment and `details`, if they are set.
+pub(crate) fn format_service(service: &ServiceId, details: &[(&str, Option<&String>)]) -> String {
+    let scope = [("namespace", Some(&service.namespace)), ("environment", Some(&service.environment))];
+    let mut qualifiers = Vec::new();
+    for (label, value) in scope.iter().chain(details) {
+        if let Some(value) = value.filter(|value| !value.is_empty()) {
+            qualifiers.push(format!("{label} {}", escape_control_chars(value)));
+        }
+    }
+
+    let name = escape_control_chars(&service.name);
     if qualifiers.is_empty() { name } else { format!("{name} ({})", qualifiers.join(", ")) }
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
+    use tricord_api::client::decode;
 
     use super::*;
 
     fn evidence(description: &str, language: &str, query: &str) -> Value {
         json!({
-            "description": description, "language": language, "query": query,
+            "kind": "errors", "description": description, "language": language, "query": query,
             "start": 1_777_629_300, "end": 1_777_629_600.5,
         })
     }
@@ -127,23 +154,38 @@ mod tests {
         Url::parse("http://localhost/ui/profiles?tenant=a").unwrap()
     }
 
-    fn causes(verdict: &str, causes: &[Value]) -> Value {
-        json!({
+    fn impact(service: &str, namespace: &str, endpoints: &[Value]) -> ImpactReport {
+        let report = json!({
+            "service": service, "namespace": namespace, "window": { "start": 0, "end": 1 },
+            "requests": endpoint("", ""), "endpoints": endpoints, "callers": [], "attributes": [],
+        });
+        decode(report.to_string().as_bytes()).unwrap()
+    }
+
+    fn endpoint(service: &str, name: &str) -> Value {
+        json!({ "service": service, "name": name, "affected": 3, "total": 8, "share": 0.375, "query": "" })
+    }
+
+    fn cause(name: &str, evidence: &Value) -> Value {
+        json!({ "kind": "service", "service": name, "score": 1, "summary": name, "evidence": [evidence] })
+    }
+
+    fn causes(verdict: &str, causes: &[Value]) -> CausesReport {
+        let report = json!({
             "verdict": verdict, "causes": causes,
             "window": { "start": 1_777_629_300, "end": 1_777_629_600, "traces": 1 },
             "baseline": { "start": 1_777_622_400, "end": 1_777_626_000, "traces": 240 },
-        })
+        });
+        decode(report.to_string().as_bytes()).unwrap()
     }
 
     #[test]
     fn renders_causes_with_commands_and_endpoints() {
         let cause = json!({
-            "service": "pay", "instance": "pay-1", "score": 4.26, "summary": "charge fails",
+            "kind": "instance", "service": "pay", "instance": "pay-1", "score": 4.26, "summary": "charge fails",
             "evidence": [evidence("charge fails", "traceql", "{ status = error }"), evidence("CPU rose", "promql", "cpu")],
         });
-        let endpoint =
-            json!({ "service": "web", "name": "POST /buy", "affected": 3, "total": 8, "share": 0.375 });
-        let impact = json!({ "service": "cart", "namespace": "shop", "endpoints": [endpoint] });
+        let impact = impact("cart", "shop", &[endpoint("web", "POST /buy")]);
         let range = "--start 2026-05-01T09:55:00Z --end 2026-05-01T10:00:00.5Z";
         let expected = format!(
             "\
@@ -169,9 +211,8 @@ web      POST /buy  3         8      37.5%
 
     #[test]
     fn links_to_the_diff_of_a_profile() {
-        let cause =
-            json!({ "service": "pay", "evidence": [evidence("hash grew", "pyroscope", "{a=\"b\"}")] });
-        let report = render(&causes("found", &[cause]), &json!({ "service": "pay" }), &[], &profiles_url());
+        let cause = cause("pay", &evidence("hash grew", "pyroscope", "{a=\"b\"}"));
+        let report = render(&causes("found", &[cause]), &impact("pay", "", &[]), &[], &profiles_url());
         let link = "http://localhost/ui/profiles?tenant=a&query=%7Ba%3D%22b%22%7D&from=1777629300&to=1777629600.5\
                     &baseline_start=1777622400&baseline_end=1777626000\n";
         assert!(report.contains(link), "{report}");
@@ -179,8 +220,7 @@ web      POST /buy  3         8      37.5%
 
     #[test]
     fn renders_an_inconclusive_verdict_without_endpoints() {
-        let report =
-            render(&causes("inconclusive", &[]), &json!({ "service": "cart" }), &[], &profiles_url());
+        let report = render(&causes("inconclusive", &[]), &impact("cart", "", &[]), &[], &profiles_url());
         assert!(report.contains("Verdict:  inconclusive\n"), "{report}");
         assert!(report.ends_with("240 traces analyzed\n\nAffected endpoints: none\n"), "{report}");
     }
@@ -188,7 +228,8 @@ web      POST /buy  3         8      37.5%
     #[test]
     fn commands_pass_the_query_as_one_unchanged_word() {
         for query in [r#"{ name = "it's $HOME `a` \"b\" \\ !c; é" }"#, "'", "a*", ""] {
-            let command = format_command(&evidence("", "traceql", query), &[]);
+            let command =
+                format_command(QueryLanguage::Traceql, query, Period { start_ms: 0, end_ms: 1 }, &[]);
             let words = shlex::split(&command).unwrap();
             assert_eq!(words[8..], [query], "{command}");
         }
@@ -198,8 +239,8 @@ web      POST /buy  3         8      37.5%
     #[test]
     fn escapes_control_characters() {
         let name = "a\u{1b}[2J\r\nb\u{9b}";
-        let cause = json!({ "service": name, "summary": name, "evidence": [evidence("", "logql", name)] });
-        let impact = json!({ "service": name, "endpoints": [{ "service": name, "name": name }] });
+        let cause = cause(name, &evidence("", "logql", name));
+        let impact = impact(name, "", &[endpoint(name, name)]);
         let report = render(&causes("found", &[cause]), &impact, &[], &profiles_url());
         assert_eq!(report.matches(r"a\u001b[2J\u000d\u000ab\u009b").count(), 6, "{report}");
     }

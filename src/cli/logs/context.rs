@@ -1,9 +1,10 @@
 //! Fetches the lines before and after a match in its stream, without the query's filters.
 
 use anyhow::Result;
+use tricord_api::client::LabelMap;
 
 use super::fetch_lines;
-use super::lines::{LabelMap, LogLine};
+use super::lines::LogLine;
 use crate::cli::client::ApiClient;
 
 /// How far before and after a match to search for context: one day.

@@ -69,7 +69,8 @@ mod tests {
         let mut new_lines = |entries: &[(i64, &str)]| -> Vec<String> {
             let values: Vec<_> =
                 entries.iter().map(|(time, text)| serde_json::json!([time.to_string(), text])).collect();
-            let body = serde_json::json!({"data": {"result": [{"stream": {"a": "b"}, "values": values}]}});
+            let stream = serde_json::json!({"stream": {"a": "b"}, "values": values});
+            let body = serde_json::json!({"data": {"resultType": "streams", "result": [stream]}});
             let lines = lines::parse_response(&body.to_string(), true).unwrap();
             deduplicator.retain_new(lines).into_iter().map(|line| line.text).collect()
         };

@@ -4,6 +4,10 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
+use tricord_api::client::error_message;
+use tricord_api::routes::signals;
+use tricord_api::time::DurationParam;
+use tricord_api::types::logs::{LogExportParams, LogLineParams};
 
 use super::LogsArguments;
 use super::follow::FetchError;
@@ -17,14 +21,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Prints all matching lines. Stops early if the reader closes stdout.
 pub(super) async fn run(arguments: &LogsArguments, server: &ApiClient, query: &str) -> Result<()> {
-    let mut params = arguments.query_params(query);
-    if arguments.allow_partial {
-        params.push(("partial_response", "allow".to_owned()));
-    }
     let mut cursor = arguments.cursor.clone();
     let (mut last_cursor, mut last_progress) = (cursor.clone(), Instant::now());
     loop {
-        let error = match stream_from_cursor(arguments, server, &params, &mut cursor).await {
+        let error = match stream_from_cursor(arguments, server, query, &mut cursor).await {
             Ok(()) => return Ok(()),
             Err(FetchError::Permanent(error)) => return Err(error),
             Err(FetchError::Transient(error)) => error,
@@ -51,17 +51,28 @@ pub(super) async fn run(arguments: &LogsArguments, server: &ApiClient, query: &s
 async fn stream_from_cursor(
     arguments: &LogsArguments,
     server: &ApiClient,
-    params: &[(&'static str, String)],
+    query: &str,
     cursor: &mut Option<String>,
 ) -> Result<(), FetchError> {
-    let params = params.iter().map(|(name, value)| (*name, value.as_str()));
-    let params: Vec<_> = params.chain(cursor.as_deref().map(|cursor| ("cursor", cursor))).collect();
-    let mut response = server.export_logs(&params).await.map_err(FetchError::Transient)?;
+    let lines = LogLineParams {
+        query: query.to_owned(),
+        start: arguments.start.clone().unwrap_or_default(),
+        end: arguments.end.clone().unwrap_or_default(),
+        since: Some(DurationParam(i64::try_from(arguments.since.as_millis()).unwrap_or(i64::MAX))),
+        limit: None,
+    };
+    let params = LogExportParams {
+        lines,
+        cursor: cursor.clone().unwrap_or_default(),
+        partial_response: if arguments.allow_partial { "allow" } else { "" }.to_owned(),
+        ..LogExportParams::default()
+    };
+
+    let request = signals::EXPORT_LOGS.request(&params).into_form();
+    let mut response = server.send(request).await.map_err(FetchError::Transient)?;
     let status = response.status();
     if !status.is_success() {
-        let text = response.text().await.unwrap_or_default();
-        let json: serde_json::Value = serde_json::from_str(&text).unwrap_or_default();
-        let message = json["error"].as_str().unwrap_or(text.trim_end());
+        let message = error_message(&response.bytes().await.unwrap_or_default());
         return Err(FetchError::from_status(status, anyhow!("{message} ({status})")));
     }
     let mut buffer = Vec::new();

@@ -150,10 +150,7 @@ impl<'a> LogFollower<'a> {
     async fn fetch_page(&self, start_ns: i64, page_size: usize) -> Result<HttpResponse, FetchError> {
         let (start, limit) = (start_ns.to_string(), page_size.to_string());
         let params = [("query", self.query), ("start", &start), ("limit", &limit), ("direction", "forward")];
-        let request = tokio::time::timeout(
-            REQUEST_TIMEOUT,
-            self.server.post_loki("query_range", &params, &lines::REQUEST_HEADERS),
-        );
+        let request = tokio::time::timeout(REQUEST_TIMEOUT, self.server.fetch(lines::range_request(&params)));
         let response = request.await.context("request timed out").flatten().map_err(FetchError::Transient)?;
         match response.status {
             status if status.is_success() => Ok(response),

@@ -5,9 +5,13 @@ use std::io::IsTerminal;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 use serde_json::json;
+use tricord_api::client::loki::{LineLabels, LogStream, StreamEntry};
+use tricord_api::client::prometheus::QueryResult;
+use tricord_api::client::{ApiRequest, LabelMap};
+use tricord_api::routes::loki;
 
 /// Requests structured metadata and parsed labels separately from the stream labels.
 pub(crate) const REQUEST_HEADERS: [(&str, &str); 1] =
@@ -26,36 +30,6 @@ const LOCATION_LABELS: [&str; 9] = [
 ];
 /// Label values in a stream name are truncated to this length.
 const MAX_NAME_CHARS: usize = 32;
-
-pub(super) type LabelMap = BTreeMap<String, String>;
-
-#[derive(Deserialize)]
-struct QueryResponse {
-    data: ResponseData,
-}
-
-#[derive(Deserialize)]
-struct ResponseData {
-    result: Vec<StreamResult>,
-}
-
-#[derive(Deserialize)]
-struct StreamResult {
-    stream: LabelMap,
-    values: Vec<StreamEntry>,
-}
-
-#[derive(Deserialize)]
-struct StreamEntry(String, String, #[serde(default)] LineLabels);
-
-/// The labels of a single line, in addition to those of its stream.
-#[derive(Debug, Default, Deserialize)]
-struct LineLabels {
-    #[serde(default, rename = "structuredMetadata")]
-    metadata: LabelMap,
-    #[serde(default)]
-    parsed: LabelMap,
-}
 
 /// A log line.
 #[derive(Debug)]
@@ -104,13 +78,24 @@ pub(crate) fn format_duration(duration: Duration) -> String {
     format!("{}ms", duration.as_millis())
 }
 
+/// Returns the request for a range query whose lines keep their own labels.
+pub(super) fn range_request(params: &[(&str, impl AsRef<str>)]) -> ApiRequest {
+    loki::QUERY_RANGE.request(&()).params(params).into_form().with_headers(&REQUEST_HEADERS)
+}
+
 /// Parses a query response and returns its lines, oldest first. `is_forward` must match the direction of the
 /// query.
 pub(crate) fn parse_response(body: &str, is_forward: bool) -> Result<Vec<LogLine>> {
-    let response: QueryResponse =
-        serde_json::from_str(body).context("cannot parse log lines from the response")?;
+    match QueryResult::from_body(body.as_bytes())? {
+        QueryResult::Streams(streams) => merge_streams(streams, is_forward),
+        _ => bail!("this is a metric query; run it with `tricord query --language logql`"),
+    }
+}
+
+/// Returns the lines of all streams, oldest first.
+pub(crate) fn merge_streams(streams: Vec<LogStream>, is_forward: bool) -> Result<Vec<LogLine>> {
     let mut lines = Vec::new();
-    for StreamResult { stream, mut values } in response.data.result {
+    for LogStream { stream, mut values } in streams {
         // Keep lines with the same timestamp in ingestion order.
         if !is_forward {
             values.reverse();

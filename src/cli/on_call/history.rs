@@ -4,21 +4,23 @@ use anyhow::Result;
 use clap::{ArgGroup, Args};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
-use serde_json::{Value, json};
+use serde_json::Value;
+use tricord_api::routes::on_call;
+use tricord_api::types::on_call::{
+    AlertFeedbackRequest, HistoryEvent, HistoryEventKind, OnCallHistory, OnCallHistoryParams,
+    OnCallRangeParams, OnCallTime, RuleNoise, RuleProposal,
+};
 use tricord_model::HumanDuration;
 
 use super::pages::render_labels;
-use super::request::{ActorOption, RequestOptions, parse_id, render_table};
-use super::times::{format_seconds, format_utc, now_in, parse_time};
-use crate::cli::json_response::{items, text};
+use super::request::{ActorOption, RequestOptions, call, parse_id, render_table};
+use super::times::{format_seconds, now_in, parse_time};
+use crate::cli::table::{escape_control_chars, variant_name};
 use crate::config::CliOverrides;
 
 const DEFAULT_HISTORY_RANGE: HumanDuration = HumanDuration::from_days(1);
 const DEFAULT_NOISE_RANGE: HumanDuration = HumanDuration::from_days(7);
 const EVENT_HEADERS: [&str; 5] = ["time", "event", "page", "alerts", "details"];
-/// The fields of an event that the column `details` shows before the message.
-const EVENT_DETAILS: [&str; 8] =
-    ["person", "receiver", "integration", "schedule", "hook", "silence", "verdict", "actor"];
 const NOISE_HEADERS: [&str; 8] =
     ["alert", "score", "firings", "notifications", "pages", "acknowledged", "median duration", "feedback"];
 const VERDICTS: [&str; 3] = ["false", "not_actionable", "badly_described"];
@@ -91,7 +93,7 @@ pub(super) struct NoiseArguments {
 
 impl RangeOptions {
     /// Returns the parameters `start` and `end`. Without `--end`, the server's clock decides the end.
-    fn to_parameters(&self, default_length: HumanDuration) -> Result<Vec<(&'static str, Option<String>)>> {
+    fn to_parameters(&self, default_length: HumanDuration) -> Result<OnCallRangeParams> {
         let now = now_in(TimeZone::UTC);
         let end = self.end.as_deref().map(|end| parse_time("--end", end, &now)).transpose()?;
         let start = match &self.start {
@@ -103,23 +105,26 @@ impl RangeOptions {
                 end.unwrap_or(now.timestamp()).saturating_sub(length)?.max(Timestamp::UNIX_EPOCH)
             }
         };
-        Ok(vec![("start", Some(start.to_string())), ("end", end.map(|end| end.to_string()))])
+
+        let end = end.map(|end| OnCallTime(end.as_millisecond()));
+        Ok(OnCallRangeParams { start: Some(OnCallTime(start.as_millisecond())), end })
     }
 }
 
 pub(super) async fn list_events(arguments: &HistoryArguments, settings: &CliOverrides) -> Result<()> {
     let HistoryArguments { event, page, alertname, receiver, range, limit, options } = arguments;
-    let mut parameters = range.to_parameters(DEFAULT_HISTORY_RANGE)?;
-    parameters.extend(event.iter().map(|kind| ("event", Some(kind.clone()))));
-    parameters.extend([
-        ("page", page.clone()),
-        ("alertname", alertname.clone()),
-        ("receiver", receiver.clone()),
-        ("limit", Some(limit.to_string())),
-    ]);
-    let response = options.connect(settings)?.get("history", &parameters).await?;
-    let events = items(&response["data"]["events"]);
-    options.print(&response, || {
+    let parameters = OnCallHistoryParams {
+        range: range.to_parameters(DEFAULT_HISTORY_RANGE)?,
+        event: event.clone(),
+        page: page.clone().unwrap_or_default(),
+        alertname: alertname.clone().unwrap_or_default(),
+        receiver: receiver.clone().unwrap_or_default(),
+        limit: Some(*limit as u64),
+    };
+    let request = on_call::HISTORY.request(&parameters);
+    let (OnCallHistory { events }, json) = call(&options.connect(settings)?, request).await?;
+
+    options.print(&json, || {
         render_table("events in the time range", &EVENT_HEADERS, events.iter().map(render_event))
     })?;
     if events.len() >= *limit {
@@ -130,9 +135,16 @@ pub(super) async fn list_events(arguments: &HistoryArguments, settings: &CliOver
 
 pub(super) async fn give_feedback(arguments: &FeedbackArguments, settings: &CliOverrides) -> Result<()> {
     let FeedbackArguments { verdict, page, alertname, comment, actor, options } = arguments;
-    let body = json!({"verdict": verdict, "page": page, "alertname": alertname, "comment": comment, "by": actor.name()});
-    let response = options.connect(settings)?.post("feedback", body).await?;
-    options.print(&response, || {
+    let body = AlertFeedbackRequest {
+        verdict: serde_json::from_value(Value::from(verdict.as_str()))?,
+        page: page.clone(),
+        alertname: alertname.clone(),
+        comment: comment.clone(),
+        by: actor.name(),
+    };
+    let (_, json) = call(&options.connect(settings)?, on_call::FEEDBACK.json_request(&body)?).await?;
+
+    options.print(&json, || {
         "Recorded the feedback. See `tricord on-call noise` for proposed changes.\n".to_owned()
     })
 }
@@ -140,57 +152,79 @@ pub(super) async fn give_feedback(arguments: &FeedbackArguments, settings: &CliO
 pub(super) async fn rank_rules(arguments: &NoiseArguments, settings: &CliOverrides) -> Result<()> {
     let NoiseArguments { range, options } = arguments;
     let parameters = range.to_parameters(DEFAULT_NOISE_RANGE)?;
-    let response = options.connect(settings)?.get("noise", &parameters).await?;
-    options.print(&response, || render_noise(items(&response["data"]["rules"])))
+    let (ranking, json) = call(&options.connect(settings)?, on_call::NOISE.request(&parameters)).await?;
+    options.print(&json, || render_noise(&ranking.rules))
 }
 
-fn render_event(event: &Value) -> Vec<String> {
-    let fields = EVENT_DETAILS.iter().filter_map(|name| Some(format!("{name}={}", text(event.get(*name)?))));
-    let duration = event["duration_seconds"]
-        .as_f64()
-        .map(|seconds| format!("duration={}", format_seconds(seconds as i64)));
+fn render_event(event: &HistoryEvent) -> Vec<String> {
+    let verdict = event.verdict.as_ref().map(variant_name).unwrap_or_default();
+    let fields = [
+        ("person", &event.person),
+        ("receiver", &event.receiver),
+        ("integration", &event.integration),
+        ("schedule", &event.schedule),
+        ("hook", &event.hook),
+        ("silence", &event.silence),
+        ("verdict", &verdict),
+        ("actor", &event.actor),
+    ];
+    let fields = fields.into_iter().filter(|(_, value)| !value.is_empty());
+    let mut details: Vec<String> = fields.map(|(name, value)| format!("{name}={value}")).collect();
+
     // The labels tell apart the alerts of one rule. Other events have the labels of their group.
-    let is_alert_event = event["event"] == "alert_firing" || event["event"] == "alert_resolved";
-    let labels = is_alert_event.then(|| render_labels(&event["labels"]));
-    let message = event.get("message").map(|message| format!("({})", text(message)));
-    let details: Vec<String> = fields.chain(labels).chain(duration).chain(message).collect();
-    let alertnames: Vec<String> = items(&event["alertnames"]).iter().map(text).collect();
+    if matches!(event.event, HistoryEventKind::AlertFiring | HistoryEventKind::AlertResolved) {
+        details.push(render_labels(&event.labels));
+    }
+    if let Some(seconds) = event.duration_seconds {
+        details.push(format!("duration={}", format_seconds(seconds as i64)));
+    }
+    if !event.message.is_empty() {
+        details.push(format!("({})", event.message));
+    }
+
     vec![
-        format_utc(&event["time"]),
-        text(&event["event"]),
-        text(&event["page"]),
-        alertnames.join(","),
-        details.join(" "),
+        format!("{:.0}", event.time),
+        event.event.name(),
+        escape_control_chars(&event.page),
+        escape_control_chars(&event.alertnames.join(",")),
+        escape_control_chars(&details.join(" ")),
     ]
 }
 
-fn render_noise(rules: &[Value]) -> String {
+fn render_noise(rules: &[RuleNoise]) -> String {
     let mut out =
         render_table("noisy alerts in the time range", &NOISE_HEADERS, rules.iter().map(render_rule));
-    for rule in rules.iter().filter(|rule| rule.get("proposal").is_some()) {
-        out.push_str(&format!("\n{}: {}\n", text(&rule["alertname"]), text(&rule["proposal"]["text"])));
+    for rule in rules {
+        let Some(proposal) = &rule.proposal else { continue };
+        let (RuleProposal::For { text, .. }
+        | RuleProposal::Silence { text, .. }
+        | RuleProposal::Describe { text }) = proposal;
+        out.push_str(&format!(
+            "\n{}: {}\n",
+            escape_control_chars(&rule.alertname),
+            escape_control_chars(text)
+        ));
     }
     out
 }
 
-fn render_rule(rule: &Value) -> Vec<String> {
-    let number = |name: &str| rule[name].as_f64().unwrap_or(0.0).to_string();
-    let describe_verdict = |verdict: &&str| {
-        let count = rule["feedback"][*verdict].as_u64().filter(|count| *count > 0)?;
-        Some(format!("{count} {}", verdict.replace('_', " ")))
-    };
-    let feedback: Vec<String> = VERDICTS.iter().filter_map(describe_verdict).collect();
+fn render_rule(rule: &RuleNoise) -> Vec<String> {
+    let counts = [
+        (rule.feedback.false_alarm, "false"),
+        (rule.feedback.not_actionable, "not actionable"),
+        (rule.feedback.badly_described, "badly described"),
+    ];
+    let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+    let feedback: Vec<String> = counts.map(|(count, verdict)| format!("{count} {verdict}")).collect();
+
     vec![
-        text(&rule["alertname"]),
-        number("score"),
-        number("firings"),
-        number("notifications"),
-        number("pages"),
-        number("acknowledged"),
-        rule["median_duration_seconds"]
-            .as_f64()
-            .map(|seconds| format_seconds(seconds as i64))
-            .unwrap_or_default(),
+        escape_control_chars(&rule.alertname),
+        rule.score.to_string(),
+        rule.firings.to_string(),
+        rule.notifications.to_string(),
+        rule.pages.to_string(),
+        rule.acknowledged.to_string(),
+        rule.median_duration_seconds.map(|seconds| format_seconds(seconds as i64)).unwrap_or_default(),
         feedback.join(", "),
     ]
 }

@@ -4,13 +4,14 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use jiff::SignedDuration;
 use jiff::tz::TimeZone;
-use reqwest::Method;
-use serde_json::{Value, json};
+use tricord_api::routes::on_call;
+use tricord_api::types::on_call::{OnCallActorParams, OnCallOverride, OnCallTime, ScheduleOverrideRequest};
 
-use super::request::{ActorOption, OnCallClient, RequestOptions, parse_id, render_table};
+use super::request::{ActorOption, RequestOptions, call, parse_id, render_table};
 use super::schedules::{display_zone, fetch_schedules, fetch_time_zone};
 use super::times::{Period, PeriodOptions, format_local, now_in};
-use crate::cli::json_response::{items, text};
+use crate::cli::client::ApiClient;
+use crate::cli::table::{escape_control_chars, escape_optional};
 use crate::config::CliOverrides;
 
 const ADD_EXAMPLES: &str = "\
@@ -74,9 +75,10 @@ pub(super) async fn run(command: &OverrideCommand, settings: &CliOverrides) -> R
         OverrideCommand::Add(arguments) => add(arguments, settings).await,
         OverrideCommand::List { schedule, options } => list(schedule.as_deref(), options, settings).await,
         OverrideCommand::Delete { id, actor, options } => {
-            let (path, parameters) = (format!("overrides/{id}"), [("by", actor.name())]);
-            let response = options.connect(settings)?.call(Method::DELETE, &path, &parameters, None).await?;
-            options.print(&response, || format!("Deleted override {id}.\n"))
+            let parameters = OnCallActorParams { by: actor.name().unwrap_or_default() };
+            let request = on_call::DELETE_OVERRIDE.request(&parameters).with_segment(id)?;
+            let (_, json) = call(&options.connect(settings)?, request).await?;
+            options.print(&json, || format!("Deleted override {id}.\n"))
         }
     }
 }
@@ -86,23 +88,24 @@ async fn add(arguments: &AddArguments, settings: &CliOverrides) -> Result<()> {
     let client = options.connect(settings)?;
     let zone = fetch_time_zone(&client, schedule).await?;
     let Period { start, end } = period.resolve(&now_in(zone.clone()), None)?;
-    let body = json!({
-        "schedule": schedule,
-        "person": person,
-        "replaces": replaces,
+
+    let body = ScheduleOverrideRequest {
+        schedule: schedule.clone(),
+        person: person.clone(),
+        replaces: replaces.clone(),
         // The server's clock decides when "now" is.
-        "start": period.has_start().then(|| start.to_string()),
-        "end": end.to_string(),
-        "comment": comment,
-        "by": actor.name(),
-    });
-    let response = client.post("overrides", body).await?;
-    let row = render_row(&response["data"], &zone);
-    options.print(&response, || render_table("overrides", &HEADERS, std::iter::once(row)))?;
+        start: period.has_start().then(|| OnCallTime(start.as_millisecond())),
+        end: OnCallTime(end.as_millisecond()),
+        comment: comment.clone(),
+        by: actor.name(),
+    };
+    let (added, json) = call(&client, on_call::ADD_OVERRIDE.json_request(&body)?).await?;
+
+    let row = render_row(&added, &zone);
+    options.print(&json, || render_table("overrides", &HEADERS, std::iter::once(row)))?;
     // The override exists, so a failed check must not fail the command.
-    let id = &response["data"]["id"];
     if replaces.is_some()
-        && matches!(has_shift(&client, schedule, id, Period { start, end }).await, Ok(false))
+        && matches!(has_shift(&client, schedule, &added.id, Period { start, end }).await, Ok(false))
     {
         tracing::warn!(
             "the override has no effect, because the person of --replaces has no shift in that period"
@@ -112,31 +115,32 @@ async fn add(arguments: &AddArguments, settings: &CliOverrides) -> Result<()> {
 }
 
 /// Returns whether the override `id` puts its substitute on call during `period`.
-async fn has_shift(client: &OnCallClient, schedule: &str, id: &Value, period: Period) -> Result<bool> {
-    let response = fetch_schedules(client, Some(schedule), Some(period)).await?;
-    Ok(items(&response["data"]["schedules"][0]["shifts"]).iter().any(|shift| shift["override_id"] == *id))
+async fn has_shift(client: &ApiClient, schedule: &str, id: &str, period: Period) -> Result<bool> {
+    let (schedules, _) = fetch_schedules(client, Some(schedule), Some(period)).await?;
+    let mut shifts = schedules.iter().flat_map(|schedule| &schedule.shifts);
+    Ok(shifts.any(|shift| shift.override_id.as_deref() == Some(id)))
 }
 
 async fn list(schedule: Option<&str>, options: &RequestOptions, settings: &CliOverrides) -> Result<()> {
     let start = now_in(TimeZone::UTC).timestamp();
     let period = Period { start, end: start.checked_add(LIST_RANGE)? };
-    let response = fetch_schedules(&options.connect(settings)?, schedule, Some(period)).await?;
-    let rows = items(&response["data"]["schedules"]).iter().flat_map(|schedule| {
+    let (schedules, json) = fetch_schedules(&options.connect(settings)?, schedule, Some(period)).await?;
+    let rows = schedules.iter().flat_map(|schedule| {
         let zone = display_zone(schedule);
-        items(&schedule["overrides"]).iter().map(move |entry| render_row(entry, &zone))
+        schedule.overrides.iter().map(move |entry| render_row(entry, &zone))
     });
-    options.print(&response, || render_table("overrides", &HEADERS, rows))
+    options.print(&json, || render_table("overrides", &HEADERS, rows))
 }
 
-fn render_row(entry: &Value, zone: &TimeZone) -> Vec<String> {
+fn render_row(entry: &OnCallOverride, zone: &TimeZone) -> Vec<String> {
     vec![
-        text(&entry["id"]),
-        text(&entry["schedule"]),
-        text(&entry["person"]),
-        text(&entry["replaces"]),
-        format_local(&entry["start"], zone),
-        format_local(&entry["end"], zone),
-        text(&entry["created_by"]),
-        text(&entry["comment"]),
+        escape_control_chars(&entry.id),
+        escape_control_chars(&entry.schedule),
+        escape_control_chars(&entry.person),
+        escape_optional(&entry.replaces),
+        format_local(&entry.start, zone),
+        format_local(&entry.end, zone),
+        escape_control_chars(&entry.created_by),
+        escape_control_chars(&entry.comment),
     ]
 }

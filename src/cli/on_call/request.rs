@@ -2,16 +2,13 @@
 
 use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use reqwest::Method;
+use serde::de::DeserializeOwned;
 use serde_json::Value;
+use tricord_api::client::{ApiRequest, decode};
 
-use crate::cli::client::{ApiClient, ClientOptions, HttpResponse};
-use crate::cli::json_response::{escape_control_chars, log_annotations, parse_response, text};
-use crate::cli::table;
+use crate::cli::client::{ApiClient, ClientOptions, HttpResponse, log_annotations};
+use crate::cli::table::{self, escape_control_chars};
 use crate::config::CliOverrides;
-
-/// Query parameters. Those without a value are not sent.
-pub(super) type QueryParameters<'a> = &'a [(&'a str, Option<String>)];
 
 // Not a doc comment: that would become the help of the commands.
 #[derive(Debug, Args)]
@@ -32,8 +29,8 @@ pub(super) struct ActorOption {
 }
 
 impl RequestOptions {
-    pub(super) fn connect(&self, settings: &CliOverrides) -> Result<OnCallClient> {
-        Ok(OnCallClient { api: self.client.api_client(settings)? })
+    pub(super) fn connect(&self, settings: &CliOverrides) -> Result<ApiClient> {
+        self.client.api_client(settings)
     }
 
     /// Prints `response` with `--json`, and otherwise the text that `render` returns.
@@ -58,80 +55,37 @@ fn passwd_user_name() -> Option<String> {
     entry.split(':').next().map(str::to_owned)
 }
 
-/// A client of the on-call API and of the Alertmanager API.
-pub(super) struct OnCallClient {
-    api: ApiClient,
+/// Sends a request to the on-call API and logs its warnings. Returns the data, and the whole body for `--json`.
+pub(super) async fn call<R: DeserializeOwned>(
+    client: &ApiClient,
+    request: ApiRequest<R>,
+) -> Result<(R, Value)> {
+    let (data, response) = client.call(request).await.map_err(escape_error)?;
+    log_annotations(&[&response]);
+    Ok((data, response.to_json()?))
 }
 
-impl OnCallClient {
-    /// Sends a GET request to a path below `/api/v1/on-call`.
-    pub(super) async fn get(&self, path: &str, parameters: QueryParameters<'_>) -> Result<Value> {
-        self.call(Method::GET, path, parameters, None).await
+/// Returns a successful response of the Alertmanager API. An empty body is returned as `{}`.
+pub(super) async fn call_alertmanager(client: &ApiClient, request: ApiRequest) -> Result<HttpResponse> {
+    let mut response = client.fetch(request).await.map_err(escape_error)?;
+    if response.body.trim().is_empty() {
+        response.body = "{}".to_owned();
+    }
+    response.ensure_json()?;
+    if response.status.is_success() {
+        return Ok(response);
     }
 
-    /// Posts a JSON object to a path below `/api/v1/on-call`.
-    pub(super) async fn post(&self, path: &str, body: Value) -> Result<Value> {
-        self.call(Method::POST, path, &[], Some(&body)).await
+    let outcome = response.outcome();
+    match decode::<String>(response.body.as_bytes()).ok().or(outcome.message).or(outcome.error) {
+        Some(message) => bail!("{}", escape_control_chars(&message)),
+        None => bail!("{} responded with {}", response.url, response.status),
     }
+}
 
-    /// Sends a request to a path below `/api/v1/on-call`, logs the warnings of the response and returns its
-    /// body.
-    pub(super) async fn call(
-        &self,
-        method: Method,
-        path: &str,
-        parameters: QueryParameters<'_>,
-        body: Option<&Value>,
-    ) -> Result<Value> {
-        let response = self.send(method, &format!("/api/v1/on-call/{path}"), parameters, body).await?;
-        let response = parse_response(&response)?;
-        log_annotations(&[&response]);
-        Ok(response)
-    }
-
-    /// Sends a request to a path below `/alertmanager/api/v2`. An empty response is returned as `{}`.
-    pub(super) async fn call_alertmanager(
-        &self,
-        method: Method,
-        path: &str,
-        parameters: QueryParameters<'_>,
-        body: Option<&Value>,
-    ) -> Result<Value> {
-        let response = self.send(method, &format!("/alertmanager/api/v2/{path}"), parameters, body).await?;
-        let HttpResponse { url, status, body, .. } = &response;
-        let json = serde_json::from_str::<Value>(if body.trim().is_empty() { "{}" } else { body.as_str() });
-        match json {
-            Ok(json) if status.is_success() => Ok(json),
-            Ok(json) => {
-                match [&json, &json["message"], &json["error"]].into_iter().find(|value| value.is_string()) {
-                    Some(message) => bail!("{}", text(message)),
-                    None => bail!("{url} responded with {status}"),
-                }
-            }
-            Err(_) => bail!("{url} responded with {status} and a body that is not JSON"),
-        }
-    }
-
-    /// Returns the URL that opens a page in the web UI.
-    pub(super) fn page_url(&self, id: &str) -> Result<reqwest::Url> {
-        let mut url = self.api.screen_url("on-call")?;
-        url.query_pairs_mut().append_pair("page", id);
-        Ok(url)
-    }
-
-    async fn send(
-        &self,
-        method: Method,
-        path: &str,
-        parameters: QueryParameters<'_>,
-        body: Option<&Value>,
-    ) -> Result<HttpResponse> {
-        let parameters: Vec<(&str, &str)> =
-            parameters.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))).collect();
-        let response = self.api.send_json(method, path, &parameters, body).await;
-        // The error for a denied request quotes the response.
-        response.map_err(|error| anyhow!(escape_control_chars(&format!("{error:#}"))))
-    }
+/// Makes an error safe to print. The error for a denied request quotes the response.
+fn escape_error(error: anyhow::Error) -> anyhow::Error {
+    anyhow!(escape_control_chars(&format!("{error:#}")))
 }
 
 /// Parses the ID of a page, override or silence, which becomes a segment of a URL path.

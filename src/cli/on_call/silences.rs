@@ -2,16 +2,21 @@
 
 use anyhow::{Result, anyhow, ensure};
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use reqwest::Method;
-use serde_json::{Value, json};
 use tricord_alert_routing::LabelMatcher;
+use tricord_api::client::decode;
+use tricord_api::routes::{alertmanager, on_call};
+use tricord_api::types::alertmanager::{
+    AlertmanagerTime, PostedSilence, SilenceReceipt, SilenceState, SilenceView,
+};
+use tricord_api::types::on_call::PageSource;
 use tricord_model::{HumanDuration, MatchOp};
 
-use super::pages::read_labels;
-use super::request::{ActorOption, OnCallClient, RequestOptions, parse_id, render_table};
-use super::times::{Period, PeriodOptions, format_utc, now_in};
-use crate::cli::json_response::{escape_control_chars, items, text};
+use super::request::{ActorOption, RequestOptions, call, call_alertmanager, parse_id, render_table};
+use super::times::{Period, PeriodOptions, now_in};
+use crate::cli::client::ApiClient;
+use crate::cli::table::{escape_control_chars, variant_name};
 use crate::config::CliOverrides;
 
 const ADD_EXAMPLES: &str = "\
@@ -72,23 +77,25 @@ pub(super) struct AddArguments {
 pub(super) async fn run(command: &SilenceCommand, settings: &CliOverrides) -> Result<()> {
     match command {
         SilenceCommand::Add(arguments) => add(arguments, settings).await,
-        SilenceCommand::List { all, options } => {
-            let mut response =
-                options.connect(settings)?.call_alertmanager(Method::GET, "silences", &[], None).await?;
-            if let Some(silences) = response.as_array_mut() {
-                silences.retain(|silence| *all || silence["status"]["state"] != "expired");
-            }
-            options.print(&response, || {
-                render_table("silences", &HEADERS, items(&response).iter().map(render_row))
-            })
-        }
+        SilenceCommand::List { all, options } => list(*all, options, settings).await,
         SilenceCommand::Expire { id, actor, options } => {
-            let (path, parameters) = (format!("silence/{id}"), [("by", actor.name())]);
-            let client = options.connect(settings)?;
-            let response = client.call_alertmanager(Method::DELETE, &path, &parameters, None).await?;
-            options.print(&response, || format!("Expired silence {id}.\n"))
+            let request = alertmanager::EXPIRE_SILENCE.request(&()).with_segment(id)?;
+            let request = request.param("by", actor.name().unwrap_or_default());
+            let response = call_alertmanager(&options.connect(settings)?, request).await?;
+            options.print(&response.to_json()?, || format!("Expired silence {id}.\n"))
         }
     }
+}
+
+async fn list(all: bool, options: &RequestOptions, settings: &CliOverrides) -> Result<()> {
+    let request = alertmanager::LIST_SILENCES.request(&());
+    let response = call_alertmanager(&options.connect(settings)?, request).await?;
+
+    let mut silences: Vec<SilenceView<LabelMatcher>> = decode(response.body.as_bytes())?;
+    silences.retain(|silence| all || silence.status.state != SilenceState::Expired);
+
+    let json = serde_json::to_value(&silences)?;
+    options.print(&json, || render_table("silences", &HEADERS, silences.iter().map(render_row)))
 }
 
 async fn add(arguments: &AddArguments, settings: &CliOverrides) -> Result<()> {
@@ -99,16 +106,23 @@ async fn add(arguments: &AddArguments, settings: &CliOverrides) -> Result<()> {
     if let Some(id) = page {
         matchers.extend(fetch_page_matchers(&client, id).await?);
     }
-    let body = json!({
-        "matchers": matchers,
-        "startsAt": start.to_string(),
-        "endsAt": end.to_string(),
-        "createdBy": actor.name().unwrap_or_default(),
-        "comment": comment.as_deref().unwrap_or_default(),
-    });
-    let response = client.call_alertmanager(Method::POST, "silences", &[], Some(&body)).await?;
-    options.print(&response, || {
-        let (id, matchers) = (text(&response["silenceID"]), format_matchers(&matchers));
+
+    let silence = PostedSilence {
+        id: None,
+        matchers: Some(matchers.clone()),
+        starts_at: Some(AlertmanagerTime(start.as_millisecond())),
+        ends_at: Some(AlertmanagerTime(end.as_millisecond())),
+        created_by: Some(actor.name().unwrap_or_default()),
+        comment: Some(comment.clone().unwrap_or_default()),
+    };
+    let body = serde_json::to_vec(&silence)?;
+    let request = alertmanager::POST_SILENCE.request(&()).with_body("application/json", body);
+    let response = call_alertmanager(&client, request).await?;
+    let receipt: SilenceReceipt = decode(response.body.as_bytes())?;
+
+    options.print(&response.to_json()?, || {
+        let id = escape_control_chars(&receipt.id);
+        let matchers = format_matchers(&matchers);
         format!("Added silence {id} for {matchers} from {start:.0} until {end:.0}.\n")
     })
 }
@@ -128,12 +142,12 @@ fn parse_matchers(arguments: &[String]) -> Result<Vec<LabelMatcher>> {
     Ok(matchers)
 }
 
-async fn fetch_page_matchers(client: &OnCallClient, id: &str) -> Result<Vec<LabelMatcher>> {
-    let response = client.get(&format!("pages/{id}"), &[]).await?;
-    let labels = read_labels(&response["data"]["common_labels"]);
+async fn fetch_page_matchers(client: &ApiClient, id: &str) -> Result<Vec<LabelMatcher>> {
+    let (page, _) = call(client, on_call::GET_PAGE.request(&()).with_segment(id)?).await?;
+    let labels = &page.common_labels;
     ensure!(!labels.is_empty(), "the alerts of page {id} share no label; use matchers instead of --page");
     ensure!(
-        response["data"]["source"] != "webhook",
+        page.source != PageSource::Webhook,
         "page {id} comes from an external Alertmanager; add the silence there, or acknowledge or resolve the page"
     );
     let matchers = labels.iter().map(|(name, value)| LabelMatcher::new(name, MatchOp::Equal, value));
@@ -145,16 +159,17 @@ fn format_matchers(matchers: &[LabelMatcher]) -> String {
     escape_control_chars(&format!("{{{}}}", matchers.join(", ")))
 }
 
-fn render_row(silence: &Value) -> Vec<String> {
-    let matchers: Vec<LabelMatcher> = serde_json::from_value(silence["matchers"].clone()).unwrap_or_default();
+fn render_row(silence: &SilenceView<LabelMatcher>) -> Vec<String> {
+    let format_time =
+        |time: AlertmanagerTime| format!("{:.0}", Timestamp::from_millisecond(time.0).unwrap_or_default());
     vec![
-        text(&silence["id"]),
-        text(&silence["status"]["state"]),
-        format_utc(&silence["startsAt"]),
-        format_utc(&silence["endsAt"]),
-        text(&silence["createdBy"]),
-        format_matchers(&matchers),
-        text(&silence["comment"]),
+        escape_control_chars(&silence.id),
+        variant_name(&silence.status.state),
+        format_time(silence.starts_at),
+        format_time(silence.ends_at),
+        escape_control_chars(&silence.created_by),
+        format_matchers(&silence.matchers),
+        escape_control_chars(&silence.comment),
     ]
 }
 

@@ -2,11 +2,11 @@
 
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
-use serde_json::{Value, json};
+use tricord_api::routes::on_call;
+use tricord_api::types::on_call::{ReceiverTestReport, ReceiverTestRequest, ReceiverTestResult};
 
-use super::request::{ActorOption, RequestOptions, render_table};
-use crate::cli::json_response::{items, text};
-use crate::cli::table::format_count;
+use super::request::{ActorOption, RequestOptions, call, render_table};
+use crate::cli::table::{escape_control_chars, format_count};
 use crate::config::CliOverrides;
 
 #[derive(Debug, Args)]
@@ -27,21 +27,21 @@ pub(super) struct TestArguments {
 /// Prints the result of each integration, and fails unless all of them delivered the notification.
 pub(super) async fn run(arguments: &TestArguments, settings: &CliOverrides) -> Result<()> {
     let TestArguments { receiver, person, actor, options } = arguments;
-    let body = json!({"receiver": receiver, "person": person, "by": actor.name()});
-    let response = options.connect(settings)?.post("test", body).await?;
-    let results = items(&response["data"]["results"]);
+    let body = ReceiverTestRequest { receiver: receiver.clone(), person: person.clone(), by: actor.name() };
+    let request = on_call::TEST.json_request(&body)?;
+    let (ReceiverTestReport { results }, json) = call(&options.connect(settings)?, request).await?;
+
     let rows = results.iter().map(render_row);
-    options
-        .print(&response, || render_table("integrations", &["receiver", "integration", "result"], rows))?;
-    let failed = results.iter().filter(|result| !result["error"].is_null()).count();
+    options.print(&json, || render_table("integrations", &["receiver", "integration", "result"], rows))?;
+    let failed = results.iter().filter(|result| result.error.is_some()).count();
     ensure!(failed == 0, "{failed} of {} failed", format_count(results.len() as u64, "integration"));
     Ok(())
 }
 
-fn render_row(result: &Value) -> Vec<String> {
-    let outcome = match &result["error"] {
-        Value::Null => "sent".to_owned(),
-        error => format!("failed: {}", text(error)),
+fn render_row(result: &ReceiverTestResult) -> Vec<String> {
+    let outcome = match &result.error {
+        None => "sent".to_owned(),
+        Some(error) => format!("failed: {}", escape_control_chars(error)),
     };
-    vec![text(&result["receiver"]), text(&result["integration"]), outcome]
+    vec![escape_control_chars(&result.receiver), escape_control_chars(&result.integration), outcome]
 }

@@ -5,7 +5,6 @@ use clap::Args;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, Timestamp, Zoned};
-use serde_json::Value;
 use tricord_model::HumanDuration;
 use tricord_promql::format::format_duration;
 
@@ -106,23 +105,23 @@ fn add_duration(start: &Zoned, duration: HumanDuration) -> Option<Timestamp> {
 }
 
 /// Reads an RFC 3339 time of a response.
-pub(super) fn read_time(time: &Value) -> Option<Timestamp> {
-    time.as_str()?.parse().ok()
+pub(super) fn read_time(time: &str) -> Option<Timestamp> {
+    time.parse().ok()
 }
 
-/// Formats a time of a response in UTC, in whole seconds. An absent time is empty.
-pub(super) fn format_utc(time: &Value) -> String {
+/// Formats a time of a response in UTC, in whole seconds. An empty time stays empty.
+pub(super) fn format_utc(time: &str) -> String {
     read_time(time).map(|time| format!("{time:.0}")).unwrap_or_default()
 }
 
-/// Formats a time of a response as `Mon 2026-01-05 09:00 CET`. An absent time is empty.
-pub(super) fn format_local(time: &Value, zone: &TimeZone) -> String {
+/// Formats a time of a response as `Mon 2026-01-05 09:00 CET`. An empty time stays empty.
+pub(super) fn format_local(time: &str, zone: &TimeZone) -> String {
     let local = read_time(time).map(|time| time.to_zoned(zone.clone()));
     local.map(|local| local.strftime("%a %Y-%m-%d %H:%M %Z").to_string()).unwrap_or_default()
 }
 
-/// Formats a time of a response as `in 4m10s` or `2h5m ago`. An absent time is empty.
-pub(super) fn format_relative(time: &Value, now: Timestamp) -> String {
+/// Formats a time of a response as `in 4m10s` or `2h5m ago`. An empty time stays empty.
+pub(super) fn format_relative(time: &str, now: Timestamp) -> String {
     match read_time(time).map(|time| time.as_second() - now.as_second()) {
         None => String::new(),
         Some(0) => "now".to_owned(),
@@ -143,8 +142,6 @@ pub(super) fn format_seconds(seconds: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
 
     /// Resolves a period at noon on the Saturday before Berlin changes to summer time.
@@ -194,10 +191,10 @@ mod tests {
         for (time, expected) in
             [("2026-01-05T08:04:10Z", "in 4m10s"), ("2026-01-05T05:55:20Z", "2h5m ago"), ("\u{1b}[2J", "")]
         {
-            assert_eq!(format_relative(&json!(time), now), expected);
+            assert_eq!(format_relative(time, now), expected);
         }
-        let (time, berlin) = (json!("2026-01-05T08:00:00.25Z"), TimeZone::get("Europe/Berlin").unwrap());
-        assert_eq!(format_local(&time, &berlin), "Mon 2026-01-05 09:00 CET");
-        assert_eq!(format_utc(&time), "2026-01-05T08:00:00Z");
+        let (time, berlin) = ("2026-01-05T08:00:00.25Z", TimeZone::get("Europe/Berlin").unwrap());
+        assert_eq!(format_local(time, &berlin), "Mon 2026-01-05 09:00 CET");
+        assert_eq!(format_utc(time), "2026-01-05T08:00:00Z");
     }
 }

@@ -3,6 +3,7 @@
 
 use anyhow::{Context, Result};
 use serde_json::Value;
+use tricord_api::client::tempo::{KeyValue, MatchedSpan, MatchedTrace, TraceqlResult, split_any_value};
 use tricord_model::format_timestamp;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Stage};
 use tricord_traceql::parse;
@@ -27,26 +28,26 @@ pub(super) fn with_span_names(text: &str) -> String {
 }
 
 /// Renders the response to a search or a metric query.
-pub(super) fn render(response: &Value) -> Result<String> {
-    if let Some(traces) = response["traces"].as_array() {
+pub(super) fn render(response: &TraceqlResult) -> Result<String> {
+    if let Some(traces) = &response.traces {
         return Ok(if traces.is_empty() {
             "no results\n".to_owned()
         } else {
             traces.iter().map(render_trace).collect()
         });
     }
-    let series = response["series"].as_array().context("the response contains neither traces nor series")?;
-    let is_instant = series.iter().any(|series| !series["value"].is_null());
+    let series = response.series.as_ref().context("the response contains neither traces nor series")?;
+    let is_instant = series.iter().any(|series| !series.value.is_null());
     let mut rows = Vec::new();
     for entry in series {
-        let labels = format_labels(&entry["labels"]);
+        let labels = format_labels(&entry.labels);
         if is_instant {
-            rows.push(vec![labels, entry["value"].to_string()]);
+            rows.push(vec![labels, entry.value.to_string()]);
             continue;
         }
-        for sample in entry["samples"].as_array().into_iter().flatten() {
-            let time = sample["timestampMs"].as_str().and_then(|ms| ms.parse().ok()).map(format_timestamp);
-            rows.push(vec![labels.clone(), time.unwrap_or_default(), sample["value"].to_string()]);
+        for sample in entry.samples.iter().flatten() {
+            let time = sample.timestamp_ms.parse().ok().map(format_timestamp);
+            rows.push(vec![labels.clone(), time.unwrap_or_default(), sample.value.to_string()]);
         }
     }
     let headers: &[&str] = if is_instant { &["series", "value"] } else { &["series", "time", "value"] };
@@ -54,29 +55,31 @@ pub(super) fn render(response: &Value) -> Result<String> {
 }
 
 /// Renders a summary line for a trace, followed by its matching spans.
-fn render_trace(trace: &Value) -> String {
-    let start = jiff::Timestamp::from_nanosecond(parse_integer(&trace["startTimeUnixNano"]).into());
-    let duration = match trace["durationMs"].as_i64().unwrap_or(0) {
+fn render_trace(trace: &MatchedTrace) -> String {
+    let start = jiff::Timestamp::from_nanosecond(trace.start_time_unix_nano.parse().unwrap_or(0));
+    let duration = match trace.duration_ms {
         0 => "<1ms".to_owned(),
         ms => format_rounded_duration(ms.saturating_mul(1_000_000)),
     };
-    let root = qualified_name(as_str(&trace["rootServiceName"]), as_str(&trace["rootTraceName"]));
-    let services = || trace["serviceStats"].as_object().into_iter().flat_map(|services| services.values());
-    let sum = |name: &str| services().filter_map(|service| service[name].as_u64()).sum::<u64>();
-    let errors = match sum("errorCount") {
+    let root = qualified_name(&trace.root_service_name, &trace.root_trace_name);
+
+    let span_count: u64 = trace.service_stats.values().map(|stats| stats.span_count).sum();
+    let error_count: u64 = trace.service_stats.values().map(|stats| stats.error_count).sum();
+    let errors = match error_count {
         0 => String::new(),
         errors => format!(", {}", table::format_count(errors, "error")),
     };
-    let (id, spans) = (as_str(&trace["traceID"]), table::format_count(sum("spanCount"), "span"));
+
+    let id = &trace.trace_id;
+    let spans = table::format_count(span_count, "span");
     let mut out = format!("{:.3}  {id}  {duration}  {root}  {spans}{errors}\n", start.unwrap_or_default());
-    for set in trace["spanSets"].as_array().into_iter().flatten() {
-        let attributes = format_attributes(&set["attributes"]);
+    for set in &trace.span_sets {
+        let attributes = format_attributes(&set.attributes);
         if !attributes.is_empty() {
             out.push_str(&format!("    {}\n", attributes.join("  ")));
         }
-        let spans = set["spans"].as_array().map_or(&[][..], Vec::as_slice);
-        out.extend(spans.iter().map(render_span));
-        match set["matched"].as_u64().unwrap_or(0).saturating_sub(spans.len() as u64) {
+        out.extend(set.spans.iter().map(render_span));
+        match set.matched.saturating_sub(set.spans.len() as u64) {
             0 => {}
             omitted => out.push_str(&format!("      and {omitted} more\n")),
         }
@@ -84,15 +87,12 @@ fn render_trace(trace: &Value) -> String {
     out
 }
 
-fn render_span(span: &Value) -> String {
-    let is_service = |attribute: &&Value| attribute["key"] == SERVICE_NAME;
-    let service = span["attributes"].as_array().into_iter().flatten().find(is_service);
-    let name = qualified_name(
-        service.map_or("", |service| as_str(&service["value"]["stringValue"])),
-        as_str(&span["name"]),
-    );
-    let mut parts = vec![format_rounded_duration(parse_integer(&span["durationNanos"])), name];
-    parts.extend(format_attributes(&span["attributes"]));
+fn render_span(span: &MatchedSpan) -> String {
+    let service = span.attributes.iter().find(|attribute| attribute.key == SERVICE_NAME);
+    let name = qualified_name(&service.map(attribute_value).unwrap_or_default(), &span.name);
+
+    let mut parts = vec![format_rounded_duration(span.duration_nanos.parse().unwrap_or(0)), name];
+    parts.extend(format_attributes(&span.attributes));
     format!("      {}\n", parts.join("  "))
 }
 
@@ -108,45 +108,30 @@ fn qualified_name(service: &str, name: &str) -> String {
     parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join(": ")
 }
 
-fn as_str(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
-}
-
-/// Parses an integer that is encoded as a JSON string.
-fn parse_integer(value: &Value) -> i64 {
-    as_str(value).parse().unwrap_or(0)
-}
-
-/// Returns the value of an attribute, which is the only field of its `AnyValue`.
-fn attribute_value(attribute: &Value) -> String {
-    let value = attribute["value"].as_object().and_then(|value| value.values().next());
-    match value {
-        Some(Value::String(text)) => strip_control_chars(text),
-        Some(other) => strip_control_chars(&other.to_string()),
+fn attribute_value(attribute: &KeyValue) -> String {
+    match split_any_value(&attribute.value) {
+        Some((_, Value::String(text))) => strip_control_chars(text),
+        Some((_, other)) => strip_control_chars(&other.to_string()),
         None => String::new(),
     }
 }
 
 /// Formats attributes as `key=value`. Omits the service name, which is printed before the span name.
-fn format_attributes(list: &Value) -> Vec<String> {
-    let attributes = list.as_array().into_iter().flatten();
-    let others = attributes.filter(|attribute| attribute["key"] != SERVICE_NAME);
+fn format_attributes(attributes: &[KeyValue]) -> Vec<String> {
+    let others = attributes.iter().filter(|attribute| attribute.key != SERVICE_NAME);
     others
-        .map(|attribute| {
-            format!("{}={}", strip_control_chars(as_str(&attribute["key"])), attribute_value(attribute))
-        })
+        .map(|attribute| format!("{}={}", strip_control_chars(&attribute.key), attribute_value(attribute)))
         .collect()
 }
 
 /// Formats labels as `{name="value"}`, or as the function name if `__name__` is the only label.
-fn format_labels(list: &Value) -> String {
-    let labels = list.as_array().into_iter().flatten();
-    let (names, others): (Vec<_>, Vec<_>) = labels.partition(|label| label["key"] == "__name__");
+fn format_labels(labels: &[KeyValue]) -> String {
+    let (names, others): (Vec<_>, Vec<_>) = labels.iter().partition(|label| label.key == "__name__");
     match (names.first(), others.is_empty()) {
         (Some(name), true) => attribute_value(name),
         _ => {
-            let label = |label: &&Value| {
-                format!("{}={:?}", strip_control_chars(as_str(&label["key"])), attribute_value(label))
+            let label = |label: &&KeyValue| {
+                format!("{}={:?}", strip_control_chars(&label.key), attribute_value(label))
             };
             format!("{{{}}}", others.iter().map(label).collect::<Vec<_>>().join(", "))
         }
@@ -158,6 +143,10 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn render(response: &Value) -> Result<String> {
+        super::render(&tricord_api::client::decode(response.to_string().as_bytes())?)
+    }
 
     #[test]
     fn selects_span_and_service_names() {

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::Args;
+use tricord_api::client::prometheus::ServerGroup;
 use tricord_model::{HumanDuration, format_timestamp};
 use tricord_rules::{EvaluationSettings, GroupSchedule};
 use tricord_runtime::{Shutdown, now_ms};
@@ -28,7 +29,6 @@ use self::files::SelectedGroup;
 use self::order::RuleBatch;
 use self::progress::BackfillProgress;
 use self::remote::BackfillClient;
-use self::server_info::ServerGroup;
 use crate::cli::client::ClientOptions;
 use crate::cli::progress::{print_message, report_during};
 use crate::cli::{self, query, server_checks, table};

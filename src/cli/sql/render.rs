@@ -1,35 +1,17 @@
 //! Renders a JSON response of `/api/v1/sql` as a table.
 
-use anyhow::{Context, Result};
-use serde::Deserialize;
+use anyhow::Result;
 use serde_json::value::RawValue;
+use tricord_api::Envelope;
+use tricord_api::client::decode;
+use tricord_api::types::sql::SqlResult;
 
-use crate::cli::json_response::escape_control_chars;
-use crate::cli::table;
-
-#[derive(Deserialize)]
-struct SqlResponse {
-    data: SqlData,
-    #[serde(default)]
-    warnings: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct SqlData {
-    columns: Vec<SqlColumn>,
-    /// Raw JSON keeps all digits of decimals.
-    rows: Vec<Vec<Box<RawValue>>>,
-    truncated: bool,
-}
-
-#[derive(Deserialize)]
-struct SqlColumn {
-    name: String,
-}
+use crate::cli::table::{self, escape_control_chars};
 
 /// Returns a table that is safe to print, and logs the warnings of the response.
 pub(super) fn render_table(body: &[u8]) -> Result<String> {
-    let SqlResponse { data, warnings } = serde_json::from_slice(body).context("cannot parse the response")?;
+    // Raw JSON keeps all digits of decimals.
+    let Envelope { data, warnings, .. } = decode::<Envelope<SqlResult<Box<RawValue>>>>(body)?;
     warnings.iter().for_each(|warning| tracing::warn!("{}", escape_control_chars(warning)));
     if data.truncated {
         tracing::warn!("the table shows only the first {} rows; raise --limit to see more", data.rows.len());

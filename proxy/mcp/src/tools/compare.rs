@@ -1,12 +1,16 @@
 //! The `compare` tool: the attributes that distinguish a selection of spans or log lines.
 
+use serde_json::Value;
+use tricord_api::routes::correlation;
+use tricord_api::types::compare::CompareParams;
+
 use super::{BASELINE_END, BASELINE_START, END, START, ToolDefinition, query_screen};
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
 use crate::json::{humanize, items, text};
 use crate::output::ToolOutput;
-use crate::time::HOUR_MS;
+use crate::time::{HOUR_MS, TimeRange};
 
 pub(super) static TOOL: ToolDefinition = ToolDefinition {
     name: "compare",
@@ -33,13 +37,19 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
 
 async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
     let (language, range) = (arguments.text("language"), arguments.range(HOUR_MS)?);
-    let request = RequestTarget::new("/api/v1/compare")
-        .param("signal", if language == "logql" { "logs" } else { "traces" })
-        .param("selection", arguments.text("selection"))
-        .param("baseline", arguments.text("baseline"))
-        .range(range)
-        .baseline(arguments.baseline()?);
-    let report = api.get(request).await?;
+    let baseline = arguments.baseline()?;
+    let params = CompareParams {
+        signal: if language == "logql" { "logs" } else { "traces" }.to_owned(),
+        selection: arguments.text("selection").to_owned(),
+        baseline: arguments.text("baseline").to_owned(),
+        start: Some(range.start()),
+        end: Some(range.end()),
+        baseline_start: baseline.map(TimeRange::start),
+        baseline_end: baseline.map(TimeRange::end),
+        limit: None,
+    };
+    let report: Value = api.get(correlation::COMPARE.request(&params).returning()).await?;
+
     let screen = query_screen(language, text(&report["selection"]["query"]));
     let hint = if items(&report["findings"]).is_empty() {
         "No value is significantly more common in the selection. Check its total, or widen the time range."

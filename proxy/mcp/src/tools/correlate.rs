@@ -1,14 +1,18 @@
 //! The `correlate` tool: the data that is related to an alert, series, log line, trace or ID.
 
 use serde_json::{Value, json};
+use tricord_api::client::{RequestTarget, parse_parameter};
+use tricord_api::routes::correlation;
+use tricord_api::time::TimeParam;
+use tricord_api::types::correlate::CorrelateParams;
 
 use super::{ENVIRONMENT, ToolDefinition, summarize_change};
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
 use crate::json::{humanize, items, text, without};
 use crate::output::ToolOutput;
-use crate::time::{TimeRange, format_seconds};
+use crate::time::TimeRange;
 
 pub(super) static TOOL: ToolDefinition = ToolDefinition {
     name: "correlate",
@@ -37,14 +41,22 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
     if ["labels", "trace_id", "id"].iter().filter(|name| !arguments.text(name).is_empty()).count() != 1 {
         return Err(Error::InvalidArgument("set exactly one of labels, trace_id and id".to_owned()));
     }
-    // The API treats the labels of alerts, series and log lines alike.
-    let mut request = RequestTarget::new("/api/v1/correlate")
-        .param("series", arguments.text("labels"))
-        .param("time", arguments.time("time")?.map(format_seconds).unwrap_or_default());
-    for name in ["trace_id", "span_id", "id", "window", "lookback", "signals", "environment"] {
-        request = request.param(name, arguments.text(name));
-    }
-    let report = api.get(request).await?;
+
+    let params = CorrelateParams {
+        // The API treats the labels of alerts, series and log lines alike.
+        series: arguments.text("labels").to_owned(),
+        trace_id: arguments.text("trace_id").to_owned(),
+        span_id: arguments.text("span_id").to_owned(),
+        id: arguments.text("id").to_owned(),
+        signals: arguments.text("signals").to_owned(),
+        environment: arguments.text("environment").to_owned(),
+        time: arguments.time("time")?.map(TimeParam),
+        window: parse_parameter("window", Some(arguments.text("window")))?,
+        lookback: parse_parameter("lookback", Some(arguments.text("lookback")))?,
+        ..CorrelateParams::default()
+    };
+    let report: Value = api.get(correlation::CORRELATE.request(&params).returning()).await?;
+
     let range = TimeRange::from_response(&report["window"]);
     let neighbors: Vec<Value> =
         items(&report["neighbors"]).iter().map(|neighbor| summarize_neighbor(neighbor, range)).collect();

@@ -1,13 +1,16 @@
 //! The `discover` tool: the names of metrics, labels and attributes, and their values.
 
 use serde_json::{Map, Value};
+use tricord_api::client::ApiRequest;
+use tricord_api::client::loki::DetectedFields;
+use tricord_api::client::tempo::{TagScope, TagSearchResult};
+use tricord_api::routes::{loki, prometheus, tempo};
 use tricord_model::{METRIC_NAME, escape_regexp};
 
 use super::{END, START, ToolDefinition, query_screen, sql};
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
-use crate::json::{items, text};
 use crate::output::ToolOutput;
 use crate::time::{HOUR_MS, TimeRange};
 
@@ -73,16 +76,19 @@ async fn discover_metrics(
     } else {
         selector.to_owned()
     };
-    let request = RequestTarget::with_segment("/api/v1/label/{}/values", listed_label)?
+    let request = prometheus::LABEL_VALUES
+        .request(&())
+        .with_segment(listed_label)?
         .param("match[]", values_selector)
         .param("limit", MAX_VALUES);
-    let values = strings(&api.get(request.range(range)).await?);
+    let values = fetch_names(api, request.params(&range.to_pairs())).await?;
     if !label.is_empty() {
         return Ok(vec![("values", values)]);
     }
-    let labels =
-        api.get(RequestTarget::new("/api/v1/labels").param("match[]", selector).range(range)).await?;
-    Ok(vec![("metrics", values), ("labels", strings(&labels))])
+
+    let request = prometheus::LABELS.request(&()).param("match[]", selector).params(&range.to_pairs());
+    let labels = fetch_names(api, request).await?;
+    Ok(vec![("metrics", values), ("labels", labels)])
 }
 
 async fn discover_logs(
@@ -91,24 +97,24 @@ async fn discover_logs(
     range: TimeRange,
 ) -> Result<NameLists, Error> {
     let (label, selector) = (arguments.text("values_of"), arguments.text("selector"));
-    let scoped = |target: RequestTarget| target.param("query", selector).range(range);
+    let scoped = |request: ApiRequest| request.param("query", selector).params(&range.to_pairs());
     if label.is_empty() {
-        let labels = api.get(scoped(RequestTarget::new("/loki/api/v1/labels"))).await?;
-        let mut lists = vec![("labels", strings(&labels))];
+        let labels = fetch_names(api, scoped(loki::LABELS.request(&()))).await?;
+        let mut lists = vec![("labels", labels)];
         if !selector.is_empty() {
-            let detected = api.get(scoped(RequestTarget::new("/loki/api/v1/detected_fields"))).await?;
-            lists.push(("fields", field_strings(&detected["fields"], "label")));
+            let detected: DetectedFields = api.get_bare(scoped(loki::DETECTED_FIELDS.request(&()))).await?;
+            lists.push(("fields", detected.fields.into_iter().map(|field| field.label).collect()));
         }
         return Ok(lists);
     }
-    let request = RequestTarget::with_segment("/loki/api/v1/label/{}/values", label)?;
-    let values = strings(&api.get(scoped(request)).await?);
+    let request = loki::LABEL_VALUES.request(&()).with_segment(label)?;
+    let values = fetch_names(api, scoped(request)).await?;
     if !values.is_empty() || selector.is_empty() {
         return Ok(vec![("values", values)]);
     }
-    let request = RequestTarget::with_segment("/loki/api/v1/detected_field/{}/values", label)?;
-    let detected = api.get(scoped(request)).await?;
-    Ok(vec![("values_in_newest_lines", strings(&detected["values"]))])
+    let request = loki::FIELD_VALUES.request(&()).with_segment(label)?;
+    let detected: DetectedFields = api.get_bare(scoped(request)).await?;
+    Ok(vec![("values_in_newest_lines", detected.values)])
 }
 
 async fn discover_traces(
@@ -123,13 +129,15 @@ async fn discover_traces(
             .map_err(|error| Error::InvalidArgument(format!("invalid selector: {error}")))?;
     }
     if attribute.is_empty() {
-        let request = RequestTarget::new("/tempo/api/v2/search/tags").param("q", selector).range(range);
-        let tags = api.get(request).await?;
-        return Ok(vec![("attributes", items(&tags["scopes"]).iter().flat_map(scoped_names).collect())]);
+        let request = tempo::TAGS_V2.request(&()).param("q", selector).params(&range.to_pairs());
+        let tags: TagSearchResult = api.get_bare(request).await?;
+        return Ok(vec![("attributes", tags.scopes.iter().flat_map(scoped_names).collect())]);
     }
-    let request = RequestTarget::with_segment("/tempo/api/v2/search/tag/{}/values", attribute)?;
-    let found = api.get(request.param("q", selector).param("limit", MAX_VALUES).range(range)).await?;
-    let values = field_strings(&found["tagValues"], "value");
+    let request = tempo::TAG_VALUES_V2.request(&()).with_segment(attribute)?;
+    let found: TagSearchResult = api
+        .get_bare(request.param("q", selector).param("limit", MAX_VALUES).params(&range.to_pairs()))
+        .await?;
+    let values: Vec<String> = found.tag_values.into_iter().map(|tag| tag.value).collect();
     if values.len() >= MAX_VALUES {
         api.warn(format!("only {MAX_VALUES} values were searched; set a selector or shorten the time range"));
     }
@@ -137,20 +145,17 @@ async fn discover_traces(
 }
 
 /// Returns the attributes of a scope as they are written in TraceQL.
-fn scoped_names(scope: &Value) -> Vec<String> {
+fn scoped_names(scope: &TagScope) -> Vec<String> {
     let is_plain = |name: &str| name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '_'));
-    let qualify = |tag: &Value| match text(&scope["name"]) {
-        "intrinsic" => text(tag).to_owned(),
-        prefix if is_plain(text(tag)) => format!("{prefix}.{}", text(tag)),
-        prefix => format!("{prefix}.{tag}"),
+    let qualify = |tag: &String| match scope.name.as_str() {
+        "intrinsic" => tag.clone(),
+        prefix if is_plain(tag) => format!("{prefix}.{tag}"),
+        prefix => format!("{prefix}.{}", Value::from(tag.as_str())),
     };
-    items(&scope["tags"]).iter().map(qualify).collect()
+    scope.tags.iter().map(qualify).collect()
 }
 
-fn strings(list: &Value) -> Vec<String> {
-    items(list).iter().map(|item| text(item).to_owned()).collect()
-}
-
-fn field_strings(list: &Value, field: &str) -> Vec<String> {
-    items(list).iter().map(|item| text(&item[field]).to_owned()).collect()
+/// Fetches label names or values. Loki omits `data` if there are none.
+async fn fetch_names(api: &ApiSession, request: ApiRequest) -> Result<Vec<String>, Error> {
+    Ok(api.get(request.returning::<Option<Vec<String>>>()).await?.unwrap_or_default())
 }

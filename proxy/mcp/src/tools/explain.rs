@@ -1,13 +1,14 @@
 //! The `explain` tool: the plan and estimated cost of a query.
 
 use serde_json::json;
+use tricord_api::client::prometheus::QueryExplanation;
+use tricord_api::routes::{loki, prometheus, tempo};
 
 use super::query::{EXAMPLES, QUERY, STEP, range_request};
 use super::{END, START, ToolDefinition, query_screen};
 use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
-use crate::json::text;
 use crate::output::ToolOutput;
 use crate::time::HOUR_MS;
 
@@ -29,15 +30,16 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
 
 async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
     let (language, range) = (arguments.text("language"), arguments.range(HOUR_MS)?);
-    let path = match language {
-        "promql" => "/api/v1/explain",
-        "logql" => "/loki/api/v1/explain",
-        _ => "/tempo/api/explain",
+    let endpoint = match language {
+        "promql" => &prometheus::EXPLAIN,
+        "logql" => &loki::EXPLAIN,
+        _ => &tempo::EXPLAIN,
     };
-    let report =
-        api.get(range_request(path, arguments, range)?.param("analyze", arguments.flag("analyze"))).await?;
-    let plan: Vec<&str> = text(&report["text"]).lines().filter(|line| !line.is_empty()).collect();
-    let data = json!({"analyzed": report["analyzed"], "plan": plan});
+    let request = range_request(endpoint, arguments, range)?.param("analyze", arguments.flag("analyze"));
+    let report: QueryExplanation = api.get(request.returning()).await?;
+
+    let plan: Vec<&str> = report.text.lines().filter(|line| !line.is_empty()).collect();
+    let data = json!({"analyzed": report.analyzed, "plan": plan});
     let hint = "To reduce the cost, narrow the selectors or the time range.";
     Ok(ToolOutput::new(range, data, query_screen(language, arguments.text("query")), hint))
 }

@@ -1,14 +1,19 @@
 //! The `find_root_cause` tool: the likely causes of a problem in a service, with evidence.
 
 use serde_json::{Value, json};
+use tricord_api::client::RequestTarget;
+use tricord_api::routes::correlation;
+use tricord_api::time::DurationParam;
+use tricord_api::types::causes::CausesParams;
+use tricord_api::types::correlation::ServiceParams;
 
 use super::{BASELINE_END, BASELINE_START, END, ENVIRONMENT, ToolDefinition, summarize_change};
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter};
 use crate::error::Error;
 use crate::json::{humanize, items};
 use crate::output::ToolOutput;
-use crate::time::{MINUTE_MS, TimeRange, format_seconds};
+use crate::time::{MINUTE_MS, TimeRange};
 
 pub(super) static TOOL: ToolDefinition = ToolDefinition {
     name: "find_root_cause",
@@ -30,18 +35,26 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
 
 async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
     let range = arguments.range(5 * MINUTE_MS)?;
-    let with_service = |path: &'static str| {
-        RequestTarget::new(path)
-            .param("service", arguments.text("service"))
-            .param("namespace", arguments.text("namespace"))
+    let baseline = arguments.baseline()?;
+    let service = ServiceParams {
+        name: arguments.text("service").to_owned(),
+        namespace: arguments.text("namespace").to_owned(),
+        environment: arguments.text("environment").to_owned(),
     };
-    let screen = with_service("/ui/investigate").param("env", arguments.text("environment"));
-    let request = with_service("/api/v1/causes")
-        .param("environment", arguments.text("environment"))
-        .param("time", format_seconds(range.end_ms))
-        .param("window", format_seconds(range.duration_ms()))
-        .baseline(arguments.baseline()?);
-    let report = api.get(request).await?;
+    let screen = RequestTarget::new("/ui/investigate")
+        .param("service", &service.name)
+        .param("namespace", &service.namespace)
+        .param("env", &service.environment);
+
+    let params = CausesParams {
+        service,
+        time: Some(range.end()),
+        window: Some(DurationParam(range.duration_ms())),
+        baseline_start: baseline.map(TimeRange::start),
+        baseline_end: baseline.map(TimeRange::end),
+    };
+    let report: Value = api.get(correlation::CAUSES.request(&params).returning()).await?;
+
     let causes: Vec<Value> = items(&report["causes"]).iter().map(summarize_cause).collect();
     let hint = if causes.is_empty() {
         "Nothing differs clearly from the baseline. If the problem began before the baseline ended, set \

@@ -4,13 +4,17 @@ use std::cmp::Reverse;
 
 use jiff::Timestamp;
 use serde_json::{Value, json};
+use tricord_api::client::RequestTarget;
+use tricord_api::client::tempo::{KeyValue, OtlpEvent, OtlpLink, OtlpResource, OtlpSpan, OtlpTrace};
+use tricord_api::routes::{signals, tempo};
+use tricord_api::types::trace_analysis::TraceAnalysisParams;
 use tricord_model::format_timestamp;
 
 use super::ToolDefinition;
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
-use crate::json::{attribute_pairs, humanize, items, nanos_to_ms, pick, round, text};
+use crate::json::{attribute_object, humanize, items, nanos_to_ms, pick, round, text};
 use crate::output::ToolOutput;
 use crate::shrink::{Omissions, record_omission};
 use crate::time::TimeRange;
@@ -29,7 +33,7 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
 };
 
 /// The API's maximum list length. It lists the critical path in tree order, so the slowest span can be the last.
-const ANALYSIS_LIMIT: usize = 1000;
+const ANALYSIS_LIMIT: u64 = 1000;
 /// Maximum length of the lists that explain the duration.
 const MAX_TIMING_ITEMS: usize = 8;
 /// The names of OTLP's span kinds and status codes, indexed by number.
@@ -44,18 +48,23 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
         .param("span", span_id)
         .param("complete", complete);
     if span_id.is_empty() {
-        let request = RequestTarget::with_segment("/api/v1/traces/{}/analysis", trace_id)?;
-        let analysis = api.get(request.param("limit", ANALYSIS_LIMIT).param("complete", complete)).await?;
+        let params = TraceAnalysisParams {
+            limit: Some(ANALYSIS_LIMIT),
+            complete: arguments.flag("complete").then_some(true),
+            ..TraceAnalysisParams::default()
+        };
+        let request = signals::ANALYZE_TRACE.request(&params).with_segment(trace_id)?;
+        let analysis: Value = api.get(request.returning()).await?;
         return Ok(summarize_analysis(&analysis, screen));
     }
-    let request = RequestTarget::with_segment("/tempo/api/traces/{}", trace_id)?;
-    let trace = api.get(request.param("complete", complete)).await?;
+    let request = tempo::TRACE.request(&()).with_segment(trace_id)?;
+    let trace: OtlpTrace = api.get_bare(request.param("complete", complete)).await?;
     let Some((resource, span)) = find_span(&trace, &format!("{span_id:0>16}")) else {
         return Err(Error::InvalidArgument(format!("the trace has no span with the ID {span_id:?}")));
     };
     let range = TimeRange {
-        start_ms: nanos_to_ms(&span["startTimeUnixNano"]),
-        end_ms: nanos_to_ms(&span["endTimeUnixNano"]),
+        start_ms: nanos_to_ms(&span.start_time_unix_nano),
+        end_ms: nanos_to_ms(&span.end_time_unix_nano),
     };
     let hint = "Call correlate with this trace_id and span_id for the span's logs and metrics.";
     Ok(ToolOutput::new(range, describe_span(resource, span), screen, hint))
@@ -80,7 +89,8 @@ fn summarize_analysis(analysis: &Value, screen: RequestTarget) -> ToolOutput {
     data["call_gaps"] = slowest("call_gaps", &analysis["call_gaps"], "total_ns");
     data["lost_spans"] = slowest("lost_spans", &analysis["lost_spans"], "duration_ns");
     let start_ms = text(&analysis["start"]).parse::<Timestamp>().map_or(0, Timestamp::as_millisecond);
-    let range = TimeRange { start_ms, end_ms: start_ms + nanos_to_ms(&analysis["duration_ns"]) };
+    let range =
+        TimeRange { start_ms, end_ms: start_ms + analysis["duration_ns"].as_i64().unwrap_or(0) / 1_000_000 };
     let hint = "error_chain starts at the span that failed first. critical_path is sorted by self time. A gap \
                 is network or queue time between a client and its server; call_gaps names both. Pass a \
                 span_id for a span's attributes, or call correlate with the trace_id for its logs.";
@@ -88,40 +98,41 @@ fn summarize_analysis(analysis: &Value, screen: RequestTarget) -> ToolOutput {
 }
 
 /// Returns the resource and the span with the given ID in an OTLP trace.
-fn find_span<'a>(trace: &'a Value, span_id: &str) -> Option<(&'a Value, &'a Value)> {
-    items(&trace["batches"]).iter().find_map(|batch| {
-        let mut spans = items(&batch["scopeSpans"]).iter().flat_map(|scope| items(&scope["spans"]));
-        let span = spans.find(|span| text(&span["spanId"]).eq_ignore_ascii_case(span_id))?;
-        Some((&batch["resource"], span))
+fn find_span<'a>(trace: &'a OtlpTrace, span_id: &str) -> Option<(&'a OtlpResource, &'a OtlpSpan)> {
+    trace.batches.iter().find_map(|batch| {
+        let mut spans = batch.scope_spans.iter().flat_map(|scope| &scope.spans);
+        let span = spans.find(|span| span.span_id.eq_ignore_ascii_case(span_id))?;
+        Some((&batch.resource, span))
     })
 }
 
-fn describe_span(resource: &Value, span: &Value) -> Value {
-    let name_of = |names: &[&'static str], number: &Value| {
-        names.get(number.as_u64().unwrap_or(0) as usize).copied().unwrap_or("unknown")
+fn describe_span(resource: &OtlpResource, span: &OtlpSpan) -> Value {
+    let name_of =
+        |names: &[&'static str], number: i32| names.get(number.max(0) as usize).copied().unwrap_or("unknown");
+    let kind = name_of(&SPAN_KINDS, span.kind);
+    let status = name_of(&STATUS_CODES, span.status.code);
+    let nanos = |text: &str| text.parse::<u64>().unwrap_or(0);
+    let duration_ns = nanos(&span.end_time_unix_nano).saturating_sub(nanos(&span.start_time_unix_nano));
+
+    let describe_event = |event: &OtlpEvent| {
+        let time = format_timestamp(nanos_to_ms(&event.time_unix_nano));
+        json!({"name": event.name, "time": time, "attributes": attribute_list(&event.attributes)})
     };
-    let nanos = |field: &str| text(&span[field]).parse::<u64>().unwrap_or(0);
-    let duration_ns = nanos("endTimeUnixNano").saturating_sub(nanos("startTimeUnixNano"));
-    let describe_event = |event: &Value| {
-        let time = format_timestamp(nanos_to_ms(&event["timeUnixNano"]));
-        json!({"name": event["name"], "time": time, "attributes": attribute_list(&event["attributes"])})
-    };
-    let events: Vec<Value> = items(&span["events"]).iter().map(describe_event).collect();
-    let describe_link = |link: &Value| json!({"trace_id": link["traceId"], "span_id": link["spanId"]});
-    let links: Vec<Value> = items(&span["links"]).iter().map(describe_link).collect();
-    let (kind, status) =
-        (name_of(&SPAN_KINDS, &span["kind"]), name_of(&STATUS_CODES, &span["status"]["code"]));
+    let events: Vec<Value> = span.events.iter().map(describe_event).collect();
+    let describe_link = |link: &OtlpLink| json!({"trace_id": link.trace_id, "span_id": link.span_id});
+    let links: Vec<Value> = span.links.iter().map(describe_link).collect();
+
     json!({
-        "span_id": span["spanId"], "parent_span_id": span["parentSpanId"], "name": span["name"], "kind": kind,
-        "duration_ms": round(duration_ns as f64 / 1e6), "status": status, "status_message": span["status"]["message"],
-        "attributes": attribute_list(&span["attributes"]), "resource": attribute_list(&resource["attributes"]),
+        "span_id": span.span_id, "parent_span_id": span.parent_span_id, "name": span.name, "kind": kind,
+        "duration_ms": round(duration_ns as f64 / 1e6), "status": status, "status_message": span.status.message,
+        "attributes": attribute_list(&span.attributes), "resource": attribute_list(&resource.attributes),
         "events": events, "links": links,
     })
 }
 
 /// Returns attributes as a list of objects with one field each, because only lists can be shortened.
-fn attribute_list(attributes: &Value) -> Vec<Value> {
-    attribute_pairs(attributes).into_iter().map(|pair| Value::Object([pair].into_iter().collect())).collect()
+fn attribute_list(attributes: &[KeyValue]) -> Vec<Value> {
+    attributes.chunks(1).map(attribute_object).collect()
 }
 
 #[cfg(test)]

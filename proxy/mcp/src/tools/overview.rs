@@ -3,12 +3,18 @@
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
+use tricord_api::client::RequestTarget;
+use tricord_api::client::prometheus::{RuleAlert, RuleAlertList};
+use tricord_api::routes::{correlation, rules};
+use tricord_api::types::catalog::{CatalogParams, ServiceSummary};
+use tricord_api::types::changes::ChangesParams;
+use tricord_api::types::correlation::ServiceParams;
 
 use super::{END, ENVIRONMENT, ToolDefinition, summarize_change};
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter};
 use crate::error::Error;
-use crate::json::{humanize, items, pick, text};
+use crate::json::{humanize, items};
 use crate::output::ToolOutput;
 use crate::time::{HOUR_MS, MINUTE_MS, TimeRange};
 
@@ -21,8 +27,6 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
     run: |arguments, api| Box::pin(run(arguments, api)),
 };
 
-/// The fields that identify a service.
-const IDENTITY: [&str; 3] = ["service", "namespace", "environment"];
 /// An error ratio that is unhealthy even if the baseline has it too.
 const HIGH_ERROR_RATIO: f64 = 0.05;
 /// Fewer errors or requests than these are too few to rate a service.
@@ -34,18 +38,32 @@ const MIN_STANDARD_DEVIATIONS: f64 = 3.0;
 async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
     let (range, environment) = (arguments.range(15 * MINUTE_MS)?, arguments.text("environment"));
     let baseline_range = TimeRange { start_ms: range.start_ms - HOUR_MS, end_ms: range.start_ms };
-    let request = |path: &'static str, range: TimeRange| {
-        RequestTarget::new(path).param("environment", environment).range(range)
+    let service = ServiceParams { environment: environment.to_owned(), ..ServiceParams::default() };
+    let services_request = |range: TimeRange| {
+        correlation::SERVICES.request(&CatalogParams {
+            service: service.clone(),
+            start: Some(range.start()),
+            end: Some(range.end()),
+            ..CatalogParams::default()
+        })
     };
+
     // The requests run in sequence, so that a call needs no more query slots than one query.
-    let current = api.get(request("/api/v1/services", range)).await?;
-    let baseline = api.get(request("/api/v1/services", baseline_range)).await?;
-    let (unhealthy, others) = rate_services(items(&current["services"]), items(&baseline["services"]), range);
-    let changes_range = TimeRange { end_ms: range.end_ms, ..baseline_range };
-    let changes = api.get(request("/api/v1/changes", changes_range)).await?;
+    let current = api.get(services_request(range)).await?;
+    let baseline = api.get(services_request(baseline_range)).await?;
+    let (unhealthy, others) = rate_services(&current.services, &baseline.services, range);
+
+    let params = ChangesParams {
+        service,
+        start: Some(baseline_range.start()),
+        end: Some(range.end()),
+        ..ChangesParams::default()
+    };
+    let changes: Value = api.get(correlation::LIST_CHANGES.request(&params).returning()).await?;
     let changes: Vec<Value> = items(&changes["changes"]).iter().map(summarize_change).collect();
-    let alerts = match api.get(RequestTarget::new("/api/v1/alerts")).await {
-        Ok(response) => summarize_alerts(items(&response["alerts"])),
+
+    let alerts = match api.get(rules::ALERTS.request(&()).returning()).await {
+        Ok(RuleAlertList { alerts }) => summarize_alerts(alerts),
         Err(error) => {
             api.warn(format!("cannot list the alerts: {error}"));
             Vec::new()
@@ -67,20 +85,18 @@ async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Erro
 }
 
 /// Returns the alerts, with the firing ones first.
-fn summarize_alerts(alerts: &[Value]) -> Vec<Value> {
-    let summarize = |alert: &Value| {
-        let mut summary = pick(alert, &["labels", "state"]);
-        summary["active_since"] = alert["activeAt"].clone();
-        if let Some(annotation) =
-            alert["annotations"].get("summary").or(alert["annotations"].get("description"))
-        {
-            summary["summary"] = annotation.clone();
+fn summarize_alerts(mut alerts: Vec<RuleAlert>) -> Vec<Value> {
+    let summarize = |alert: &RuleAlert| {
+        let mut summary =
+            json!({"labels": alert.labels, "state": alert.state, "active_since": alert.active_at});
+        if let Some(annotation) = alert.annotations.get("summary").or(alert.annotations.get("description")) {
+            summary["summary"] = Value::from(annotation.as_str());
         }
         summary
     };
-    let mut summaries: Vec<Value> = alerts.iter().map(summarize).collect();
-    summaries.sort_by_key(|alert| alert["state"] != "firing");
-    summaries
+
+    alerts.sort_by_key(|alert| alert.state != "firing");
+    alerts.iter().map(summarize).collect()
 }
 
 /// The traffic of a service in one period. All fields are zero if it had none.
@@ -93,13 +109,13 @@ struct ServiceTraffic {
 }
 
 impl ServiceTraffic {
-    fn from_response(service: &Value) -> Self {
-        let number = |value: &Value| value.as_f64().unwrap_or(0.0);
+    fn from_response(summary: &ServiceSummary) -> Self {
+        let Some(traffic) = &summary.details.traffic else { return Self::default() };
         Self {
-            requests: number(&service["requests"]),
-            errors: number(&service["errors"]),
-            error_ratio: number(&service["error_ratio"]),
-            p95_seconds: number(&service["latency_seconds"]["p95"]),
+            requests: traffic.stats.requests as f64,
+            errors: traffic.stats.errors as f64,
+            error_ratio: traffic.stats.error_ratio,
+            p95_seconds: traffic.latency_seconds.as_ref().map_or(0.0, |latency| latency.p95),
         }
     }
 
@@ -132,13 +148,18 @@ impl ServiceTraffic {
 
 /// Returns the unhealthy services, sorted by the number of errors above the baseline, and the other services,
 /// sorted by the number of requests.
-fn rate_services(current: &[Value], baseline: &[Value], range: TimeRange) -> (Vec<Value>, Vec<Value>) {
-    let mut services: BTreeMap<[&str; 3], (Value, [ServiceTraffic; 2])> = BTreeMap::new();
+fn rate_services(
+    current: &[ServiceSummary],
+    baseline: &[ServiceSummary],
+    range: TimeRange,
+) -> (Vec<Value>, Vec<Value>) {
+    let mut services: BTreeMap<[&String; 3], (Value, [ServiceTraffic; 2])> = BTreeMap::new();
     for (period, list) in [current, baseline].into_iter().enumerate() {
-        for service in list {
-            let entry = services.entry(IDENTITY.map(|name| text(&service[name])));
-            let (_, traffic) = entry.or_insert_with(|| (pick(service, &IDENTITY), Default::default()));
-            traffic[period] = ServiceTraffic::from_response(service);
+        for summary in list {
+            let id = &summary.service;
+            let entry = services.entry([&id.name, &id.namespace, &id.environment]);
+            let (_, traffic) = entry.or_insert_with(|| (json!(id), Default::default()));
+            traffic[period] = ServiceTraffic::from_response(summary);
         }
     }
     let (mut unhealthy, mut others) = (Vec::new(), Vec::new());
@@ -165,10 +186,21 @@ fn sort_by_rank(mut ranked: Vec<(f64, Value)>) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json::decode_fixture;
 
-    fn service(name: &str, errors: u32, p95: f64) -> Value {
-        let ratio = f64::from(errors) / 1000.0;
-        json!({"service": name, "requests": 1000, "errors": errors, "error_ratio": ratio, "latency_seconds": {"p95": p95}})
+    fn service(name: &str, errors: u32, p95: f64) -> ServiceSummary {
+        let mut summary = service_without_traffic(name);
+        summary.details.traffic = Some(decode_fixture(&json!({
+            "requests": 1000, "request_rate": 1, "errors": errors, "error_ratio": f64::from(errors) / 1000.0,
+            "latency_seconds": {"p50": p95, "p95": p95, "p99": p95},
+        })));
+        summary
+    }
+
+    fn service_without_traffic(name: &str) -> ServiceSummary {
+        decode_fixture(&json!({
+            "service": name, "signals": [], "first_seen": 0, "last_seen": 0, "instances": 1, "versions": [],
+        }))
     }
 
     #[test]
@@ -185,7 +217,7 @@ mod tests {
             service("broken", 510, 0.1),
             service("failing", 40, 0.1),
             service("flaky", 11, 0.1),
-            json!({"service": "logs-only"}),
+            service_without_traffic("logs-only"),
             service("noisy", 35, 0.1),
             service("slow", 0, 0.3),
         ];

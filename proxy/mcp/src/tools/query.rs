@@ -5,11 +5,16 @@ mod series;
 mod traces;
 
 use serde_json::{Value, json};
+use tricord_api::Endpoint;
+use tricord_api::client::ApiRequest;
+use tricord_api::client::prometheus::QueryResult;
+use tricord_api::client::tempo::TraceqlResult;
+use tricord_api::routes::{loki, prometheus, tempo};
 use tricord_model::parse_duration_ms;
 use tricord_traceql::ast::Body;
 
 use super::{END, START, ToolDefinition, query_screen, sql};
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::{Arguments, Parameter, ParameterType};
 use crate::error::Error;
 use crate::json::items;
@@ -87,11 +92,11 @@ async fn run_promql(
     range: TimeRange,
 ) -> Result<QuerySummary, Error> {
     let request = if arguments.flag("instant") {
-        instant_request("/api/v1/query", arguments, range)
+        instant_request(&prometheus::QUERY, arguments, range)
     } else {
-        range_request("/api/v1/query_range", arguments, range)?
+        range_request(&prometheus::QUERY_RANGE, arguments, range)?
     };
-    let response = api.get(request.param("limit", MAX_SERIES)).await?;
+    let response = fetch_result(api, request.param("limit", MAX_SERIES)).await?;
     Ok((json!({"series": series::summarize_prometheus(&response)}), SERIES_HINT))
 }
 
@@ -99,16 +104,17 @@ async fn run_logql(arguments: &Arguments, api: &ApiSession, range: TimeRange) ->
     let is_raw = arguments.flag("raw");
     let limit = if is_raw { arguments.count("limit").unwrap_or(DEFAULT_LIMIT) } else { logs::SAMPLED_LINES };
     let request = if arguments.flag("instant") {
-        instant_request("/loki/api/v1/query", arguments, range)
+        instant_request(&loki::QUERY, arguments, range)
     } else {
         // One more line shows whether the limit cut off the result.
-        range_request("/loki/api/v1/query_range", arguments, range)?.param("limit", limit + 1)
+        range_request(&loki::QUERY_RANGE, arguments, range)?.param("limit", limit + 1)
     };
-    let response = api.get(request).await?;
-    if response["resultType"] != "streams" {
+    let response = fetch_result(api, request).await?;
+    let QueryResult::Streams(streams) = &response else {
         return Ok((json!({"series": series::summarize_prometheus(&response)}), SERIES_HINT));
-    }
-    let mut lines = logs::read_lines(&response);
+    };
+
+    let mut lines = logs::read_lines(streams);
     let has_older_lines = lines.len() > limit;
     lines.truncate(limit);
     let (mut data, hint) = if is_raw {
@@ -130,40 +136,39 @@ async fn run_traceql(
     // The search reports the error of an invalid query.
     let parsed = tricord_traceql::parse(arguments.text("query")).ok();
     if parsed.as_ref().is_some_and(|query| matches!(query.body, Body::Series(_))) {
-        let path = if arguments.flag("instant") {
-            "/tempo/api/metrics/query"
-        } else {
-            "/tempo/api/metrics/query_range"
-        };
-        let response = api.get(range_request(path, arguments, range)?).await?;
-        if let Some(message) = response["message"].as_str() {
-            api.warn(message.to_owned());
+        let endpoint = if arguments.flag("instant") { &tempo::QUERY } else { &tempo::QUERY_RANGE };
+        let response: TraceqlResult = api.get_bare(range_request(endpoint, arguments, range)?).await?;
+        if let Some(message) = &response.message {
+            api.warn(message.clone());
         }
         return Ok((json!({"series": series::summarize_tempo(&response)}), SERIES_HINT));
     }
     let limit = arguments.count("limit").unwrap_or(DEFAULT_LIMIT);
     let search = parsed.map_or_else(|| arguments.text("query").to_owned(), traces::select_span_identity);
-    let request = RequestTarget::new("/tempo/api/search").param("q", search.as_str()).range(range);
-    let response = api.get(request.param("limit", limit + 1).param("spss", traces::SPANS_PER_SET)).await?;
-    let found = items(&response["traces"]);
+    let request = tempo::SEARCH.request(&()).param("q", search.as_str()).params(&range.to_pairs());
+    let response: TraceqlResult =
+        api.get_bare(request.param("limit", limit + 1).param("spss", traces::SPANS_PER_SET)).await?;
+    let found = response.traces.unwrap_or_default();
     let summaries: Vec<Value> = found.iter().take(limit).map(traces::summarize_trace).collect();
     let hint = "Traces are newest first. Pass a trace_id to get_trace. To count spans, append \
                 `| count_over_time()` and set instant.";
     Ok((json!({"traces": summaries, "has_older_traces": found.len() > limit}), hint))
 }
 
-fn instant_request(path: &'static str, arguments: &Arguments, range: TimeRange) -> RequestTarget {
-    RequestTarget::new(path)
-        .param("query", arguments.text("query"))
-        .param("time", format_seconds(range.end_ms))
+async fn fetch_result(api: &ApiSession, request: ApiRequest) -> Result<QueryResult, Error> {
+    Ok(QueryResult::from_body(&api.get_body(request.target).await?)?)
+}
+
+fn instant_request(endpoint: &'static Endpoint, arguments: &Arguments, range: TimeRange) -> ApiRequest {
+    endpoint.request(&()).param("query", arguments.text("query")).param("time", format_seconds(range.end_ms))
 }
 
 /// Returns a request with the query, the time range and the step.
 pub(super) fn range_request(
-    path: &'static str,
+    endpoint: &'static Endpoint,
     arguments: &Arguments,
     mut range: TimeRange,
-) -> Result<RequestTarget, Error> {
+) -> Result<ApiRequest, Error> {
     let step_ms = match arguments.text("step") {
         "" => Some(range.duration_ms().unsigned_abs().div_ceil(DEFAULT_STEPS * 1000) * 1000),
         text => parse_duration_ms(text).or_else(|| parse_duration_ms(&format!("{text}s"))),
@@ -175,6 +180,6 @@ pub(super) fn range_request(
         // PromQL counts steps from the start. Move the start so that the last step has the newest data.
         range.start_ms += range.duration_ms() % step_ms;
     }
-    let request = RequestTarget::new(path).param("query", arguments.text("query"));
-    Ok(request.range(range).param("step", format_seconds(step_ms)))
+    let request = endpoint.request(&()).param("query", arguments.text("query"));
+    Ok(request.params(&range.to_pairs()).param("step", format_seconds(step_ms)))
 }

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use tricord_api::routes::sql;
+use tricord_api::types::sql::{SqlBindings, SqlParams};
 use tricord_model::format_timestamp;
 
 use super::query_screen;
-use crate::api::{ApiSession, RequestTarget};
+use crate::api::ApiSession;
 use crate::arguments::Arguments;
 use crate::error::Error;
-use crate::json::{items, text};
+use crate::json::text;
 use crate::output::ToolOutput;
 use crate::time::TimeRange;
 
-const PATH: &str = "/api/v1/sql";
 const DEFAULT_ROWS: usize = 100;
 const COLUMNS_QUERY: &str = "SELECT table_schema, table_name, column_name, data_type FROM information_schema.columns \
                              WHERE table_schema <> 'information_schema' ORDER BY ordinal_position";
@@ -30,14 +31,20 @@ pub(super) async fn run_query(
     api: &ApiSession,
     range: TimeRange,
 ) -> Result<ToolOutput, Error> {
-    let request = RequestTarget::new(PATH)
-        .param("query", arguments.text("query"))
-        .param("param_start", format_timestamp(range.start_ms))
-        .param("param_end", format_timestamp(range.end_ms))
-        .param("limit", arguments.count("limit").unwrap_or(DEFAULT_ROWS));
-    let result = api.get(request).await?;
-    let columns: Vec<&str> = items(&result["columns"]).iter().map(|column| text(&column["name"])).collect();
-    let data = json!({"columns": columns, "rows": result["rows"], "has_more_rows": result["truncated"]});
+    let bindings = vec![
+        ("start".to_owned(), format_timestamp(range.start_ms)),
+        ("end".to_owned(), format_timestamp(range.end_ms)),
+    ];
+    let params = SqlParams {
+        query: arguments.text("query").to_owned(),
+        bindings: SqlBindings(bindings),
+        limit: Some(arguments.count("limit").unwrap_or(DEFAULT_ROWS) as u64),
+        ..SqlParams::default()
+    };
+    let result = api.get(sql::QUERY.request(&params)).await?;
+
+    let columns: Vec<&str> = result.columns.iter().map(|column| column.name.as_str()).collect();
+    let data = json!({"columns": columns, "rows": result.rows, "has_more_rows": result.truncated});
     Ok(ToolOutput::new(range, data, query_screen("sql", arguments.text("query")), ROWS_HINT))
 }
 
@@ -51,16 +58,20 @@ pub(super) async fn list_tables(
         let message = "values_of and selector do not apply to sql; use SELECT DISTINCT with the query tool";
         return Err(Error::InvalidArgument(message.to_owned()));
     }
-    let result = api.get(RequestTarget::new(PATH).param("query", COLUMNS_QUERY)).await?;
+
+    let params = SqlParams { query: COLUMNS_QUERY.to_owned(), ..SqlParams::default() };
+    let result = api.get(sql::QUERY.request(&params)).await?;
+
     // The keys sort the built-in tables first, so that the size limit drops them last.
     let mut tables: BTreeMap<(String, &str), Vec<String>> = BTreeMap::new();
-    for row in items(&result["rows"]) {
-        let prefix = match text(&row[0]) {
+    for row in &result.rows {
+        let [schema, table, name, data_type] = row.as_slice() else { continue };
+        let prefix = match text(schema) {
             "public" => String::new(),
             schema => format!("{schema}."),
         };
-        let column = format!("{} {}", text(&row[2]), type_name(text(&row[3])));
-        tables.entry((prefix, text(&row[1]))).or_default().push(column);
+        let column = format!("{} {}", text(name), type_name(text(data_type)));
+        tables.entry((prefix, text(table))).or_default().push(column);
     }
     let search = arguments.text("search").to_lowercase();
     let tables: Vec<String> = (tables.into_iter())

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use anyhow::{Error, Result, bail};
 use reqwest::{Response, StatusCode};
+use tricord_api::client::{MissingData, ResponseOutcome};
+use tricord_api::routes::{loki, prometheus, tempo};
 use tricord_model::{Labels, Sample, format_timestamp};
 use tricord_promql::value::{EvalGrid, QueryValue};
 
@@ -14,9 +16,6 @@ use crate::cli::remote_write;
 use crate::cli::retry::{self, REQUEST_TIMEOUT, RetrySchedule};
 
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
-/// Headers that mark a response as partial.
-const PARTIAL_RESPONSE_HEADERS: [&str; 3] =
-    ["x-tricord-missing-shards", "x-tricord-behind-shards", "x-tricord-missing-clusters"];
 
 /// A request that failed and will not be retried unchanged.
 #[derive(Debug)]
@@ -86,9 +85,9 @@ impl BackfillClient<'_> {
             ("step", &step),
             ("partial_response", "deny"),
         ];
-        let body = self
-            .send_with_retries(grid.steps() > 1, || self.reader.post_prometheus_raw("query_range", &params))
-            .await?;
+
+        let request = || prometheus::QUERY_RANGE.request(&()).params(&params).into_form();
+        let body = self.send_with_retries(grid.steps() > 1, || self.reader.send(request())).await?;
         response::parse_range_response(&body, grid)
             .map_err(|message| RequestError::Permanent(Error::msg(message)))
     }
@@ -102,7 +101,9 @@ impl BackfillClient<'_> {
     ) -> Result<EvaluationResult, RequestError> {
         let time = format_timestamp(time_ms);
         let params = [("query", text), ("time", &time), ("partial_response", "deny")];
-        let body = self.send_with_retries(false, || self.reader.post_loki_raw("query", &params)).await?;
+
+        let request = || loki::QUERY.request(&()).params(&params).into_form();
+        let body = self.send_with_retries(false, || self.reader.send(request())).await?;
         Ok(response::parse_instant_response(&body))
     }
 
@@ -116,8 +117,9 @@ impl BackfillClient<'_> {
         let nanos = |ms: i64| ms.saturating_mul(1_000_000).to_string();
         let (start, end) = (nanos(time_ms.saturating_sub(step_ms)), nanos(time_ms));
         let parameters = [("q", text), ("start", &start), ("end", &end), ("partial_response", "deny")];
-        let body =
-            self.send_with_retries(false, || self.reader.get_tempo_raw("metrics/query", &parameters)).await?;
+
+        let request = || tempo::QUERY.request(&()).params(&parameters);
+        let body = self.send_with_retries(false, || self.reader.send(request())).await?;
         Ok(response::parse_traceql_response(&body))
     }
 
@@ -129,9 +131,9 @@ impl BackfillClient<'_> {
     ) -> Result<QueryValue, RequestError> {
         let time = format_timestamp(time_ms);
         let params = [("query", selector), ("time", &time), ("partial_response", "deny")];
-        let body = self
-            .send_with_retries(false, || self.tenant_reader.post_prometheus_raw("query", &params))
-            .await?;
+
+        let request = || prometheus::QUERY.request(&()).params(&params).into_form();
+        let body = self.send_with_retries(false, || self.tenant_reader.send(request())).await?;
         response::parse_samples_response(&body)
             .map_err(|message| RequestError::Permanent(Error::msg(message)))
     }
@@ -188,8 +190,9 @@ impl BackfillClient<'_> {
 async fn receive(mut response: Response) -> Result<HttpResponse> {
     let headers = response.headers();
     let retry_after = retry::retry_after(headers);
-    let (status, is_partial) =
-        (response.status(), PARTIAL_RESPONSE_HEADERS.iter().any(|name| headers.contains_key(*name)));
+    let status = response.status();
+    let is_partial = !MissingData::from_headers(headers).describe().is_empty();
+
     let mut body = Some(Vec::new());
     while let Some(bytes) = &mut body
         && let Some(chunk) = response.chunk().await?
@@ -203,8 +206,9 @@ async fn receive(mut response: Response) -> Result<HttpResponse> {
 }
 
 impl HttpResponse {
-    fn json_body(&self) -> serde_json::Value {
-        serde_json::from_slice(self.body.as_deref().unwrap_or_default()).unwrap_or_default()
+    fn is_timeout(&self) -> bool {
+        let outcome = ResponseOutcome::from_body(self.body.as_deref().unwrap_or_default());
+        outcome.error_type.as_deref() == Some("timeout")
     }
 
     fn retry_decision(&self) -> RetryDecision {
@@ -213,7 +217,7 @@ impl HttpResponse {
             200..=299 if self.is_partial => RetryDecision::RetryLater,
             200..=299 => RetryDecision::Success,
             400 | 422 => RetryDecision::QueryFailed,
-            503 if self.json_body()["errorType"] == "timeout" => RetryDecision::SplitRange,
+            503 if self.is_timeout() => RetryDecision::SplitRange,
             500 | 504 => RetryDecision::SplitRange,
             408 | 425 | 429 | 499 | 501.. => RetryDecision::RetryLater,
             _ => RetryDecision::Abort,

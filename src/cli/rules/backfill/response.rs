@@ -1,9 +1,9 @@
 //! Parses HTTP query responses into the results of rule evaluations.
 
-use std::collections::BTreeMap;
-
-use serde::Deserialize;
-use serde::de::IgnoredAny;
+use serde_json::Value;
+use tricord_api::client::prometheus::{QueryResult, ResultPoint, ResultSeries};
+use tricord_api::client::tempo::{KeyValue, TraceqlResult, TraceqlSeries, split_any_value};
+use tricord_api::client::{LabelMap, decode};
 use tricord_model::{Labels, Sample, SeriesPoints};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_rules::VectorElement;
@@ -14,50 +14,22 @@ pub(super) type EvaluationResult = Result<Vec<VectorElement>, String>;
 /// JSON responses describe native histograms in a lossy form, so they cannot be written back.
 const NATIVE_HISTOGRAM_ERROR: &str = "the result contains native histograms, which cannot be backfilled";
 
-#[derive(Deserialize)]
-struct QueryResponse {
-    data: ResultData,
-}
-
-#[derive(Deserialize)]
-#[serde(tag = "resultType", content = "result", rename_all = "lowercase")]
-enum ResultData {
-    Matrix(Vec<MatrixSeries>),
-    Vector(Vec<VectorSample>),
-    Scalar((f64, String)),
-}
-
-#[derive(Deserialize)]
-struct MatrixSeries {
-    metric: BTreeMap<String, String>,
-    #[serde(default)]
-    values: Vec<(f64, String)>,
-    #[serde(default)]
-    histograms: Vec<(f64, IgnoredAny)>,
-}
-
-#[derive(Deserialize)]
-struct VectorSample {
-    metric: BTreeMap<String, String>,
-    value: Option<(f64, String)>,
-}
-
 /// Parses a range query response into one result per step of `grid`.
 pub(super) fn parse_range_response(body: &[u8], grid: EvalGrid) -> Result<Vec<EvaluationResult>, String> {
-    let ResultData::Matrix(matrix) = parse_data(body)? else {
+    let QueryResult::Matrix(matrix) = parse_data(body)? else {
         return Err("the range query response is not a matrix".to_owned());
     };
     let mut results: Vec<EvaluationResult> = vec![Ok(Vec::new()); grid.steps()];
     for series in matrix {
         let labels = to_labels(&series.metric);
-        for (seconds, text) in &series.values {
-            let value = parse_value(text)?;
-            if let Ok(elements) = result_at(&mut results, grid, *seconds)? {
+        for point in &series.values {
+            let value = parse_value(&point.value)?;
+            if let Ok(elements) = result_at(&mut results, grid, point)? {
                 elements.push(VectorElement::float(labels.clone(), value));
             }
         }
-        for (seconds, _) in &series.histograms {
-            *result_at(&mut results, grid, *seconds)? = Err(NATIVE_HISTOGRAM_ERROR.to_owned());
+        for point in &series.histograms {
+            *result_at(&mut results, grid, point)? = Err(NATIVE_HISTOGRAM_ERROR.to_owned());
         }
     }
     Ok(results)
@@ -66,75 +38,59 @@ pub(super) fn parse_range_response(body: &[u8], grid: EvalGrid) -> Result<Vec<Ev
 /// Parses an instant query response.
 pub(super) fn parse_instant_response(body: &[u8]) -> EvaluationResult {
     match parse_data(body)? {
-        ResultData::Scalar((_, text)) => Ok(vec![VectorElement::float(Labels::empty(), parse_value(&text)?)]),
-        ResultData::Vector(vector) => {
-            let to_element = |sample: VectorSample| match sample.value {
-                Some((_, text)) => Ok(VectorElement::float(to_labels(&sample.metric), parse_value(&text)?)),
+        QueryResult::Scalar(point) => {
+            Ok(vec![VectorElement::float(Labels::empty(), parse_value(&point.value)?)])
+        }
+        QueryResult::Vector(vector) => {
+            let to_element = |sample: ResultSeries| match sample.value {
+                Some(point) => {
+                    Ok(VectorElement::float(to_labels(&sample.metric), parse_value(&point.value)?))
+                }
                 None => Err(NATIVE_HISTOGRAM_ERROR.to_owned()),
             };
             vector.into_iter().map(to_element).collect()
         }
-        ResultData::Matrix(_) => {
-            Err("the instant query response is a matrix; expected a vector or scalar".to_owned())
-        }
+        _ => Err("the instant query response is not a vector or scalar".to_owned()),
     }
 }
 
 /// Parses a TraceQL instant query response, formatting label values as the ruler does.
 pub(super) fn parse_traceql_response(body: &[u8]) -> EvaluationResult {
-    #[derive(Deserialize)]
-    struct TempoResponse {
-        #[serde(default)]
-        series: Vec<TempoSeries>,
-    }
-    #[derive(Deserialize)]
-    struct TempoSeries {
-        #[serde(default)]
-        labels: Vec<TempoLabel>,
-        value: Option<f64>,
-    }
-    #[derive(Deserialize)]
-    struct TempoLabel {
-        key: String,
-        value: BTreeMap<String, serde_json::Value>,
-    }
-    let text = |label: &TempoLabel| match label.value.first_key_value() {
-        Some((_, serde_json::Value::String(text))) => text.clone(),
+    let text = |label: &KeyValue| match split_any_value(&label.value) {
+        Some((_, Value::String(text))) => text.clone(),
         // JSON drops the decimal point of integral doubles, so restore it.
-        Some((kind, value)) if kind == "doubleValue" => format!("{:?}", value.as_f64().unwrap_or(f64::NAN)),
+        Some(("doubleValue", value)) => format!("{:?}", value.as_f64().unwrap_or(f64::NAN)),
         Some((_, value)) => value.to_string(),
         None => "nil".to_owned(),
     };
-    let response: TempoResponse =
-        serde_json::from_slice(body).map_err(|error| format!("cannot parse the response: {error}"))?;
-    let to_element = |series: TempoSeries| {
+    let to_element = |series: TraceqlSeries| {
         let labels = series.labels.iter().map(|label| (label.key.clone(), text(label))).collect();
-        Some(VectorElement::float(self::to_labels(&labels), series.value?))
+        Some(VectorElement::float(to_labels(&labels), series.value.as_f64()?))
     };
-    Ok(response.series.into_iter().filter_map(to_element).collect())
+
+    let response: TraceqlResult = decode(body).map_err(|error| error.to_string())?;
+    Ok(response.series.into_iter().flatten().filter_map(to_element).collect())
 }
 
 /// Parses the response to an instant query of a range selector. Native histogram series keep only their
 /// labels.
 pub(super) fn parse_samples_response(body: &[u8]) -> Result<QueryValue, String> {
-    let ResultData::Matrix(matrix) = parse_data(body)? else {
+    let QueryResult::Matrix(matrix) = parse_data(body)? else {
         return Err("the response to a range selector is not a matrix".to_owned());
     };
     let series = matrix.into_iter().map(|series| {
-        let sample =
-            |(seconds, text): &(f64, String)| Ok(Sample::float(seconds_to_ms(*seconds), parse_value(text)?));
+        let sample = |point: &ResultPoint| Ok(Sample::float(point.time_ms(), parse_value(&point.value)?));
         let points = series.values.iter().map(sample).collect::<Result<SeriesPoints, String>>()?;
         Ok((to_labels(&series.metric), points))
     });
     Ok(QueryValue::Matrix(series.collect::<Result<_, String>>()?))
 }
 
-fn parse_data(body: &[u8]) -> Result<ResultData, String> {
-    let parsed: Result<QueryResponse, _> = serde_json::from_slice(body);
-    parsed.map(|response| response.data).map_err(|error| format!("cannot parse the response: {error}"))
+fn parse_data(body: &[u8]) -> Result<QueryResult, String> {
+    QueryResult::from_body(body).map_err(|error| error.to_string())
 }
 
-fn to_labels(metric: &BTreeMap<String, String>) -> Labels {
+fn to_labels(metric: &LabelMap) -> Labels {
     Labels::from_pairs(metric.iter().map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
@@ -142,16 +98,13 @@ fn parse_value(text: &str) -> Result<f64, String> {
     text.parse().map_err(|_| format!("the response contains the invalid sample value {text:?}"))
 }
 
-fn seconds_to_ms(seconds: f64) -> i64 {
-    (seconds * 1000.0).round() as i64
-}
-
-fn result_at(
-    results: &mut [EvaluationResult],
+fn result_at<'a, T>(
+    results: &'a mut [EvaluationResult],
     grid: EvalGrid,
-    seconds: f64,
-) -> Result<&mut EvaluationResult, String> {
-    let offset_ms = seconds_to_ms(seconds).saturating_sub(grid.start_ms);
+    point: &ResultPoint<T>,
+) -> Result<&'a mut EvaluationResult, String> {
+    let seconds = &point.seconds;
+    let offset_ms = point.time_ms().saturating_sub(grid.start_ms);
     let step = usize::try_from(offset_ms / grid.step_ms.max(1)).ok();
     let slot = step.filter(|_| offset_ms % grid.step_ms.max(1) == 0).and_then(|step| results.get_mut(step));
     slot.ok_or_else(|| format!("the response contains a sample at {seconds}, which is not a requested step"))

@@ -1,50 +1,16 @@
 //! Fetches the evaluation times of the server's rule groups.
 
 use anyhow::{Result, bail};
-use serde::Deserialize;
+use tricord_api::client::prometheus::{RuleGroupList, ServerGroup};
+use tricord_api::routes::rules;
 
 use crate::cli::client::ApiClient;
 use crate::cli::server_checks::fetch_data;
 
-/// A rule group as reported by the server's rules API.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct ServerGroup {
-    pub(super) name: String,
-    /// The group's file path on the server, or its namespace.
-    pub(super) file: String,
-    interval: f64,
-    /// The offset of evaluations from multiples of the interval, in seconds. Only Tricord reports it.
-    phase: Option<f64>,
-    query_offset: Option<f64>,
-}
-
-impl ServerGroup {
-    pub(super) fn interval_ms(&self) -> i64 {
-        seconds_to_ms(self.interval)
-    }
-
-    pub(super) fn phase_ms(&self) -> Option<i64> {
-        self.phase.map(seconds_to_ms)
-    }
-
-    pub(super) fn query_offset_ms(&self) -> i64 {
-        self.query_offset.map_or(0, seconds_to_ms)
-    }
-}
-
-fn seconds_to_ms(seconds: f64) -> i64 {
-    (seconds * 1000.0).round() as i64
-}
-
 /// Fetches the groups that have recording rules.
 pub(super) async fn fetch_groups(server: &ApiClient) -> Result<Vec<ServerGroup>> {
-    #[derive(Deserialize)]
-    struct RulesResponse {
-        groups: Vec<ServerGroup>,
-    }
-    let data: RulesResponse =
-        fetch_data(server, "rules", &[("type", "record"), ("schedule", "true")]).await?;
+    let request = rules::RULES.request(&()).param("type", "record").param("schedule", true);
+    let data: RuleGroupList = fetch_data(server, request.returning()).await?;
     Ok(data.groups)
 }
 
@@ -101,7 +67,7 @@ mod tests {
             let text = format!(
                 r#"{{"name":"{name}","file":"{file}","interval":30,"phase":1.234,"queryOffset":5,"rules":[]}}"#
             );
-            serde_json::from_str::<ServerGroup>(&text).unwrap()
+            serde_json::from_slice::<ServerGroup>(text.as_bytes()).unwrap()
         };
         let all =
             [server_group("/etc/a.yaml", "g"), server_group("/etc/b.yaml", "g"), server_group("shop", "h")];

@@ -2,12 +2,18 @@
 
 use std::cmp::Reverse;
 
+use serde::Serialize;
 use serde_json::{Value, json};
+use tricord_api::client::LabelMap;
+use tricord_api::client::loki::{LinePattern, LogStream, StreamEntry};
+use tricord_api::client::prometheus::QueryResult;
+use tricord_api::routes::loki;
 use tricord_model::format_timestamp;
 
-use crate::api::{ApiSession, RequestTarget};
+use super::fetch_result;
+use crate::api::ApiSession;
 use crate::error::Error;
-use crate::json::{items, pick, text, without};
+use crate::json::{pick, without};
 use crate::time::{TimeRange, format_seconds};
 
 /// The number of newest lines that are read to find examples.
@@ -24,32 +30,42 @@ const WILDCARD: &str = "<_>";
 pub(super) struct LogLine<'a> {
     time_ns: i64,
     text: &'a str,
-    labels: &'a Value,
+    labels: &'a LabelMap,
 }
 
 impl LogLine<'_> {
     fn to_example(&self) -> Value {
-        let mut example = pick(self.labels, &EXAMPLE_LABELS);
+        let mut example = pick(&json!(self.labels), &EXAMPLE_LABELS);
         example["time"] = Value::from(format_timestamp(self.time_ns / 1_000_000));
         example["line"] = Value::from(self.text);
         example
     }
 
-    /// Returns whether the line belongs to an entry of the patterns response.
-    fn has_pattern(&self, pattern: &Value) -> bool {
-        let is_other_level =
-            self.labels.get("detected_level").is_some_and(|level| *level != pattern["level"]);
-        !is_other_level && matches_pattern(text(&pattern["pattern"]), self.text)
+    fn level(&self) -> Option<&str> {
+        self.labels.get("detected_level").map(String::as_str)
+    }
+
+    fn has_pattern(&self, pattern: &LinePattern) -> bool {
+        self.level().is_none_or(|level| level == pattern.level)
+            && matches_pattern(&pattern.pattern, self.text)
     }
 }
 
+#[derive(Serialize)]
+struct PatternSummary<'a> {
+    pattern: &'a str,
+    level: &'a str,
+    count: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    example: Option<Value>,
+}
+
 /// Returns the lines of all streams, newest first.
-pub(super) fn read_lines(response: &Value) -> Vec<LogLine<'_>> {
+pub(super) fn read_lines(streams: &[LogStream]) -> Vec<LogLine<'_>> {
     let mut lines = Vec::new();
-    for stream in items(&response["result"]) {
-        for entry in items(&stream["values"]) {
-            let time_ns = text(&entry[0]).parse().unwrap_or(0);
-            lines.push(LogLine { time_ns, text: text(&entry[1]), labels: &stream["stream"] });
+    for LogStream { stream, values } in streams {
+        for StreamEntry(time_ns, text, _) in values {
+            lines.push(LogLine { time_ns: time_ns.parse().unwrap_or(0), text, labels: stream });
         }
     }
     lines.sort_by_key(|line| Reverse(line.time_ns));
@@ -58,12 +74,12 @@ pub(super) fn read_lines(response: &Value) -> Vec<LogLine<'_>> {
 
 /// Lists lines with all their labels. Labels that all lines share appear only once.
 pub(super) fn list_lines(lines: &[LogLine<'_>]) -> Value {
-    let mut common = lines.first().and_then(|line| line.labels.as_object()).cloned().unwrap_or_default();
-    common.retain(|name, value| lines.iter().all(|line| line.labels[name.as_str()] == *value));
+    let mut common = lines.first().map(|line| line.labels.clone()).unwrap_or_default();
+    common.retain(|name, value| lines.iter().all(|line| line.labels.get(name) == Some(&*value)));
     let common_names: Vec<&str> = common.keys().map(String::as_str).collect();
     let describe = |line: &LogLine<'_>| {
         let time = format_timestamp(line.time_ns / 1_000_000);
-        json!({"time": time, "line": line.text, "labels": without(line.labels, &common_names)})
+        json!({"time": time, "line": line.text, "labels": without(&json!(line.labels), &common_names)})
     };
     let listed: Vec<Value> = lines.iter().map(describe).collect();
     json!({"common_labels": common, "lines": listed})
@@ -76,23 +92,24 @@ pub(super) async fn summarize_patterns(
     range: TimeRange,
     lines: &[LogLine<'_>],
 ) -> Result<Value, Error> {
-    let request = RequestTarget::new("/loki/api/v1/patterns").param("query", query).range(range);
-    let response = api.get(request.param("step", format_seconds(range.duration_ms().max(1000)))).await?;
-    let (mut patterns, other_lines) = group_lines(items(&response), lines);
+    let request = loki::PATTERNS.request(&()).param("query", query).params(&range.to_pairs());
+    let request = request.param("step", format_seconds(range.duration_ms().max(1000)));
+    let response: Vec<LinePattern> = api.get(request.returning()).await?;
+    let (mut patterns, other_lines) = group_lines(&response, lines);
+
     let mut queries = 0;
     for pattern in &mut patterns {
-        if queries == MAX_EXAMPLE_QUERIES || pattern.get("example").is_some() {
+        if queries == MAX_EXAMPLE_QUERIES || pattern.example.is_some() {
             continue;
         }
         queries += 1;
+
         // The line break ends a comment at the end of the query.
-        let filtered = format!("{query}\n|> {}", pattern["pattern"]);
-        let request =
-            RequestTarget::new("/loki/api/v1/query_range").param("query", filtered).param("limit", 1);
+        let filtered = format!("{query}\n|> {}", Value::from(pattern.pattern));
+        let request = loki::QUERY_RANGE.request(&()).param("query", filtered).params(&range.to_pairs());
         // The counts are complete without an example, so a failure here does not fail the call.
-        let Ok(found) = api.get(request.range(range)).await else { continue };
-        if let Some(example) = read_lines(&found).first().map(LogLine::to_example) {
-            pattern["example"] = example;
+        if let Ok(QueryResult::Streams(streams)) = fetch_result(api, request.param("limit", 1)).await {
+            pattern.example = read_lines(&streams).first().map(LogLine::to_example);
         }
     }
     Ok(json!({"patterns": patterns, "other_lines": other_lines}))
@@ -100,23 +117,24 @@ pub(super) async fn summarize_patterns(
 
 /// Returns the patterns with their counts and examples, and the lines that belong to no pattern. Errors come
 /// first in both lists.
-fn group_lines(patterns: &[Value], lines: &[LogLine<'_>]) -> (Vec<Value>, Vec<Value>) {
-    let summarize = |pattern: &Value| {
-        let mut summary = pick(pattern, &["pattern", "level"]);
-        let count: u64 = items(&pattern["samples"]).iter().filter_map(|sample| sample[1].as_u64()).sum();
-        summary["count"] = Value::from(count);
-        if let Some(line) = lines.iter().find(|line| line.has_pattern(pattern)) {
-            summary["example"] = line.to_example();
-        }
-        summary
+fn group_lines<'a>(
+    patterns: &'a [LinePattern],
+    lines: &[LogLine<'_>],
+) -> (Vec<PatternSummary<'a>>, Vec<Value>) {
+    let summarize = |pattern: &'a LinePattern| PatternSummary {
+        pattern: &pattern.pattern,
+        level: &pattern.level,
+        count: pattern.samples.iter().map(|(_, count)| count).sum(),
+        example: lines.iter().find(|line| line.has_pattern(pattern)).map(LogLine::to_example),
     };
-    let is_error = |level: &Value| ERROR_LEVELS.contains(&text(level));
-    let mut summaries: Vec<Value> = patterns.iter().map(summarize).collect();
-    summaries.sort_by_key(|summary| Reverse((is_error(&summary["level"]), summary["count"].as_u64())));
+    let mut summaries: Vec<PatternSummary<'a>> = patterns.iter().map(summarize).collect();
+    summaries.sort_by_key(|summary| Reverse((ERROR_LEVELS.contains(&summary.level), summary.count)));
+
     let unmatched = lines.iter().filter(|line| !patterns.iter().any(|pattern| line.has_pattern(pattern)));
-    let mut other_lines: Vec<Value> = unmatched.map(LogLine::to_example).collect();
-    other_lines.sort_by_key(|line| !is_error(&line["detected_level"]));
-    (summaries, other_lines)
+    let mut other_lines: Vec<&LogLine<'_>> = unmatched.collect();
+    other_lines.sort_by_key(|line| !ERROR_LEVELS.contains(&line.level().unwrap_or_default()));
+
+    (summaries, other_lines.into_iter().map(LogLine::to_example).collect())
 }
 
 /// Returns whether `line` is `pattern` with any text in place of the wildcards.
@@ -136,14 +154,15 @@ fn matches_pattern(pattern: &str, line: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json::decode_fixture;
 
-    fn response() -> Value {
-        json!({"result": [
+    fn response() -> Vec<LogStream> {
+        decode_fixture(&json!([
             {"stream": {"app": "a", "detected_level": "info"},
              "values": [["3000000000", "user 7 paid"], ["1000000000", "starting"]]},
             {"stream": {"app": "a", "detected_level": "error", "trace_id": "ab"},
              "values": [["2000000000", "user 8 paid"]]},
-        ]})
+        ]))
     }
 
     #[test]
@@ -166,13 +185,14 @@ mod tests {
             json!({"pattern": "user <_> paid", "level": "info", "samples": [[0, 40], [60, 50]]}),
             json!({"pattern": "user <_> paid", "level": "error", "samples": [[0, 2]]}),
         ];
+        let patterns: Vec<LinePattern> = decode_fixture(&json!(patterns));
         let (summaries, other_lines) = group_lines(&patterns, &read_lines(&response()));
         let example = json!({"time": "1970-01-01T00:00:02Z", "line": "user 8 paid", "detected_level": "error", "trace_id": "ab"});
         assert_eq!(
-            summaries[0],
+            json!(summaries[0]),
             json!({"pattern": "user <_> paid", "level": "error", "count": 2, "example": example})
         );
-        assert_eq!(summaries[1]["count"], 90);
+        assert_eq!(summaries[1].count, 90);
         assert_eq!(
             other_lines,
             [json!({"time": "1970-01-01T00:00:01Z", "line": "starting", "detected_level": "info"})]

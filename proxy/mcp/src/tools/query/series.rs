@@ -1,10 +1,11 @@
 //! Summarizes time series as statistics and a few points.
 
 use serde_json::{Value, json};
+use tricord_api::client::prometheus::{QueryResult, ResultPoint, ResultSeries};
+use tricord_api::client::tempo::{TraceqlResult, TraceqlSample, TraceqlSeries};
 use tricord_model::format_timestamp;
 
-use crate::json::{attribute_object, items, pick, read_float, round};
-use crate::time::seconds_to_ms;
+use crate::json::{attribute_object, read_float, round};
 
 /// The number of points per series, including the first and the last.
 const MAX_POINTS: usize = 6;
@@ -15,42 +16,49 @@ type SeriesPoint = (i64, f64);
 /// The summary of a series, and its maximum.
 type RankedSeries = (f64, Value);
 
-/// Summarizes the `data` of a PromQL query or a LogQL metric query.
-pub(super) fn summarize_prometheus(response: &Value) -> Vec<Value> {
-    let result = &response["result"];
-    match response["resultType"].as_str() {
-        Some("scalar") => vec![json!({"value": round(read_float(&result[1]))})],
-        Some("string") => vec![json!({"value": result[1]})],
-        _ => sort_by_maximum(items(result).iter().map(summarize_prometheus_series).collect()),
+/// Summarizes the result of a PromQL query or a LogQL metric query.
+pub(super) fn summarize_prometheus(result: &QueryResult) -> Vec<Value> {
+    match result {
+        QueryResult::Scalar(point) => vec![json!({"value": round(parse_value(point))})],
+        QueryResult::String(point) => vec![json!({"value": point.value})],
+        QueryResult::Vector(series) | QueryResult::Matrix(series) => {
+            sort_by_maximum(series.iter().map(summarize_prometheus_series).collect())
+        }
+        QueryResult::Streams(_) => Vec::new(),
     }
 }
 
-fn summarize_prometheus_series(series: &Value) -> RankedSeries {
-    let read_point = |point: &Value| (seconds_to_ms(&point[0]), read_float(&point[1]));
-    let (rank, mut summary) = match series.get("value") {
-        Some(point) => summarize_value(read_float(&point[1])),
-        None => summarize_points(&items(&series["values"]).iter().map(read_point).collect::<Vec<_>>()),
+fn parse_value(point: &ResultPoint) -> f64 {
+    point.value.parse().unwrap_or(f64::NAN)
+}
+
+fn summarize_prometheus_series(series: &ResultSeries) -> RankedSeries {
+    let read_point = |point: &ResultPoint| (point.time_ms(), parse_value(point));
+    let (rank, mut summary) = match &series.value {
+        Some(point) => summarize_value(parse_value(point)),
+        None => summarize_points(&series.values.iter().map(read_point).collect::<Vec<_>>()),
     };
-    if let Some(point) = series.get("histogram").or(items(&series["histograms"]).last()) {
-        summary["last_histogram"] = pick(&point[1], &["count", "sum"]);
+
+    if let Some(point) = series.histogram.as_ref().or(series.histograms.last()) {
+        summary["last_histogram"] = json!(point.value);
     }
-    summary["labels"] = series["metric"].clone();
+    summary["labels"] = json!(series.metric);
     (rank, summary)
 }
 
 /// Summarizes the response of a TraceQL metrics query.
-pub(super) fn summarize_tempo(response: &Value) -> Vec<Value> {
+pub(super) fn summarize_tempo(response: &TraceqlResult) -> Vec<Value> {
     let read_point =
-        |sample: &Value| (read_float(&sample["timestampMs"]) as i64, read_float(&sample["value"]));
-    let summarize = |series: &Value| {
-        let (rank, mut summary) = match series.get("samples") {
-            Some(samples) => summarize_points(&items(samples).iter().map(read_point).collect::<Vec<_>>()),
-            None => summarize_value(read_float(&series["value"])),
+        |sample: &TraceqlSample| (sample.timestamp_ms.parse::<i64>().unwrap_or(0), read_float(&sample.value));
+    let summarize = |series: &TraceqlSeries| {
+        let (rank, mut summary) = match &series.samples {
+            Some(samples) => summarize_points(&samples.iter().map(read_point).collect::<Vec<_>>()),
+            None => summarize_value(read_float(&series.value)),
         };
-        summary["labels"] = attribute_object(&series["labels"]);
+        summary["labels"] = attribute_object(&series.labels);
         (rank, summary)
     };
-    sort_by_maximum(items(&response["series"]).iter().map(summarize).collect())
+    sort_by_maximum(response.series.iter().flatten().map(summarize).collect())
 }
 
 fn summarize_value(value: f64) -> RankedSeries {
@@ -86,6 +94,11 @@ fn sort_by_maximum(mut series: Vec<RankedSeries>) -> Vec<Value> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::json::{decode_fixture, items, pick};
+
+    fn summarize(data: &Value) -> Vec<Value> {
+        summarize_prometheus(&QueryResult::from_body(json!({"data": data}).to_string().as_bytes()).unwrap())
+    }
 
     #[test]
     fn keeps_a_spike_between_the_points() {
@@ -96,7 +109,7 @@ mod tests {
             {"metric": {"job": "nan"}, "values": [[0, "NaN"]]},
             {"metric": {"job": "spike"}, "values": values},
         ]});
-        let series = summarize_prometheus(&response);
+        let series = summarize(&response);
         assert_eq!(
             pick(&series[0], &["labels", "min", "max", "max_at", "avg", "last"]),
             json!({
@@ -117,16 +130,19 @@ mod tests {
             {"metric": {"a": "2"}, "value": [5, "+Inf"]},
         ]});
         assert_eq!(
-            Value::Array(summarize_prometheus(&response)),
+            Value::Array(summarize(&response)),
             json!([
                 {"labels": {"a": "2"}, "value": "inf"},
                 {"labels": {"a": "1"}, "last_histogram": {"count": "4", "sum": "2.5"}},
             ])
         );
         let scalar = json!({"resultType": "scalar", "result": [5, "0.25"]});
-        assert_eq!(summarize_prometheus(&scalar), [json!({"value": 0.25})]);
+        assert_eq!(summarize(&scalar), [json!({"value": 0.25})]);
         let tempo =
             json!({"series": [{"labels": [{"key": "name", "value": {"stringValue": "GET"}}], "value": 3.0}]});
-        assert_eq!(summarize_tempo(&tempo), [json!({"labels": {"name": "GET"}, "value": 3})]);
+        assert_eq!(
+            summarize_tempo(&decode_fixture(&tempo)),
+            [json!({"labels": {"name": "GET"}, "value": 3})]
+        );
     }
 }

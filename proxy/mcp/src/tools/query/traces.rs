@@ -1,10 +1,11 @@
 //! Summarizes the traces that a search found.
 
 use serde_json::{Value, json};
+use tricord_api::client::tempo::{MatchedSpan, MatchedTrace};
 use tricord_model::format_timestamp;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Query, Scope, Stage};
 
-use crate::json::{attribute_object, items, nanos_to_ms, read_float, round};
+use crate::json::{attribute_object, nanos_to_ms, round};
 
 /// The number of matching spans that the search returns for each span set.
 pub(super) const SPANS_PER_SET: usize = 2;
@@ -20,34 +21,31 @@ pub(super) fn select_span_identity(mut query: Query) -> String {
 }
 
 /// Summarizes a trace in Tempo's search response.
-pub(super) fn summarize_trace(trace: &Value) -> Value {
-    let (mut span_count, mut failed_services) = (0, Vec::new());
-    for (service, stats) in trace["serviceStats"].as_object().into_iter().flatten() {
-        span_count += stats["spanCount"].as_u64().unwrap_or(0);
-        if stats["errorCount"].as_u64().unwrap_or(0) > 0 {
-            failed_services.push(service.as_str());
-        }
-    }
-    let sets = items(&trace["spanSets"]);
-    let matched: u64 = sets.iter().filter_map(|set| set["matched"].as_u64()).sum();
-    let examples: Vec<Value> = sets.iter().flat_map(|set| items(&set["spans"])).map(summarize_span).collect();
+pub(super) fn summarize_trace(trace: &MatchedTrace) -> Value {
+    let span_count: u64 = trace.service_stats.values().map(|stats| stats.span_count).sum();
+    let failed = trace.service_stats.iter().filter(|(_, stats)| stats.error_count > 0);
+    let failed_services: Vec<&String> = failed.map(|(service, _)| service).collect();
+
+    let sets = &trace.span_sets;
+    let matched: u64 = sets.iter().map(|set| set.matched).sum();
+    let examples: Vec<Value> = sets.iter().flat_map(|set| &set.spans).map(summarize_span).collect();
     let mut summary = json!({
-        "trace_id": trace["traceID"], "root_service": trace["rootServiceName"], "root_name": trace["rootTraceName"],
-        "time": format_timestamp(nanos_to_ms(&trace["startTimeUnixNano"])), "duration_ms": trace["durationMs"],
+        "trace_id": trace.trace_id, "root_service": trace.root_service_name, "root_name": trace.root_trace_name,
+        "time": format_timestamp(nanos_to_ms(&trace.start_time_unix_nano)), "duration_ms": trace.duration_ms,
         "spans": span_count, "failed_services": failed_services, "matched_spans": matched, "examples": examples,
     });
-    // Span sets have attributes if the query groups or aggregates spans.
-    let groups: Vec<Value> =
-        sets.iter().filter_map(|set| set.get("attributes")).map(attribute_object).collect();
+
+    let groups = sets.iter().filter(|set| !set.attributes.is_empty());
+    let groups: Vec<Value> = groups.map(|set| attribute_object(&set.attributes)).collect();
     if !groups.is_empty() {
         summary["groups"] = Value::Array(groups);
     }
     summary
 }
 
-fn summarize_span(span: &Value) -> Value {
+fn summarize_span(span: &MatchedSpan) -> Value {
     json!({
-        "span_id": span["spanID"], "name": span["name"], "attributes": attribute_object(&span["attributes"]),
-        "duration_ms": round(read_float(&span["durationNanos"]) / 1e6),
+        "span_id": span.span_id, "name": span.name, "attributes": attribute_object(&span.attributes),
+        "duration_ms": round(span.duration_nanos.parse().unwrap_or(f64::NAN) / 1e6),
     })
 }
