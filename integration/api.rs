@@ -4,6 +4,7 @@ mod compression;
 mod grafana;
 mod grafana_provisioning;
 mod malformed_requests;
+mod openapi;
 pub(crate) mod otel_sdk;
 mod query_validation;
 mod requests;

@@ -2,6 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod browsers;
+mod route_table;
 mod rpc_tls;
 mod tokens;
 pub(crate) mod web_config;

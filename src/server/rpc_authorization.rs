@@ -53,7 +53,7 @@ pub(crate) fn is_authorized(roles: &[String], method: &str) -> bool {
 
 /// Selects the changes that operators make through RPCs for the audit log. Proxies audit their own requests.
 pub(crate) fn find_audited_route(_: &Method, path: &str) -> Option<&'static Route> {
-    static AUDITED: Route = Route::without_path(RouteAccess::Any, &[RouteOption::Audited]);
+    static AUDITED: Route = Route::without_path(RouteAccess::Any, &[RouteOption::Audited, RouteOption::Grpc]);
 
     let method = path.strip_prefix("/tricord.metadata.v1.Metadata/")?;
     matches!(

@@ -3,6 +3,7 @@
 
 use std::time::Instant;
 
+use tricord_auth::audit_detail;
 use tricord_metadata_client::convert;
 use tricord_model::{Epoch, NodeId, Permission, ShardId, Tenant};
 use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, RestoreState, StoredWriteRules};
@@ -170,6 +171,7 @@ impl Metadata for MetadataMember {
     }
 
     async fn init(&self, request: pb::InitRequest) -> Result<pb::InitResponse, Error> {
+audit_detail("members", &request.members.join(","));
         let cluster_id =
             self.run_to_completion(|member| async move { member.bootstrap_cluster(request).await }).await?;
         Ok(pb::InitResponse { cluster_id })
@@ -180,6 +182,7 @@ impl Metadata for MetadataMember {
         request: pb::ChangeMemberRequest,
     ) -> Result<pb::ChangeMemberResponse, Error> {
         self.require_leader()?;
+audit_detail("request", &format!("{request:?}"));
         let members =
             self.run_to_completion(|member| async move { member.change_members(request).await }).await?;
         Ok(pb::ChangeMemberResponse { members })
@@ -193,6 +196,7 @@ impl Metadata for MetadataMember {
             draining.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("node {node} not found")))?;
 
         if draining == request.undo {
+audit_detail("request", &format!("{request:?}"));
             if !request.undo {
                 let state = self.state();
                 let now = Instant::now();
@@ -211,12 +215,14 @@ impl Metadata for MetadataMember {
 
     async fn gone(&self, request: pb::GoneRequest) -> Result<pb::GoneResponse, Error> {
         let group = self.require_leader()?;
+audit_detail("request", &format!("{request:?}"));
         group.ensure_linearizable().await?;
         self.declare_gone(NodeId(request.node)).await
     }
 
     async fn set_limits(&self, request: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {
         let group = self.require_leader()?;
+audit_detail("tenant", &request.tenant);
         let tenant = Tenant::new(&request.tenant)?;
         if tenant == Tenant::self_monitoring() {
             return Err(Error::new(
@@ -266,6 +272,9 @@ impl Metadata for MetadataMember {
         request: pb::SetCredentialRequest,
     ) -> Result<pb::SetCredentialResponse, Error> {
         let group = self.require_leader()?;
+let without_hash = pb::SetCredentialRequest { add_sha256: String::new(), ..request.clone() };
+audit_detail("request", &format!("{without_hash:?}"));
+
         self.require_level_2(&group)?;
         if !request.origins.is_empty() {
             self.require_level(&group, BROWSER_TOKENS_FORMAT_LEVEL)?;
@@ -342,6 +351,7 @@ impl Metadata for MetadataMember {
         request: pb::SetRestoringRequest,
     ) -> Result<pb::SetRestoringResponse, Error> {
         let group = self.require_leader()?;
+audit_detail("request", &format!("{request:?}"));
         self.require_level(&group, RestoreState::FORMAT_LEVEL)?;
         let pb::SetRestoringRequest { backup, restoring } = request;
         if backup.len() > MAX_STRING_BYTES {

@@ -230,6 +230,7 @@ async fn post_group(
     let mut group = tricord_runtime::blocking(parse)
         .await
         .map_err(|message| (StatusCode::BAD_REQUEST, format!("{message}\n")))?;
+    tricord_auth::audit_detail("group", &group.name);
 
     // Permission to change one tenant's rules must not grant read access to other tenants.
     if group.source_tenants.iter().any(|name| name != tenant.as_str()) {

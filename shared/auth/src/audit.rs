@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use tricord_model::Tenant;
 
-use crate::route::{Route, RouteAccess};
+use crate::route::{Route, RouteAccess, RouteOption};
 use crate::tls::PeerRoles;
 
 /// Maximum length of each value that the client controls.
@@ -28,7 +28,7 @@ pub(crate) struct AuditRecord {
     method: String,
     path: String,
     details: Vec<String>,
-    is_public: bool,
+    route: &'static Route,
     status: Option<StatusCode>,
     grpc_status: Option<tonic::Code>,
 }
@@ -46,7 +46,7 @@ impl AuditRecord {
             method: request.method().to_string(),
             path: truncate(request.uri().path()),
             details: Vec::new(),
-            is_public: route.access == RouteAccess::Public,
+            route,
             status: None,
             grpc_status: None,
         }))
@@ -65,9 +65,14 @@ impl AuditRecord {
             Some(tonic::Code::Unauthenticated | tonic::Code::PermissionDenied)
         );
 
+        // RPC clients search for the leader and poll for progress. Only a call that attempts a change has details.
+        if self.route.options.contains(&RouteOption::Grpc) && self.details.is_empty() && !is_denied {
+            return None;
+        }
+
         match is_error {
             false => Some("success"),
-            true if self.client.is_none() && (is_denied || self.is_public) => None,
+            true if self.client.is_none() && (is_denied || self.route.access == RouteAccess::Public) => None,
             true if is_denied => Some("denied"),
             true => Some("failure"),
         }

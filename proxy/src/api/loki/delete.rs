@@ -44,11 +44,7 @@ pub(super) async fn create(
         ..DeletionSpec::default()
     };
     delete(proxy.engine(), tenant, &deletion).await?;
-    tracing::info!(
-        %tenant, start_ms = deletion.start_ms, end_ms = deletion.end_ms,
-        query = deletion.log_query.as_deref().unwrap_or_default(),
-        "deleted log lines"
-    );
+    tracing::info!(%tenant, start_ms = deletion.start_ms, end_ms = deletion.end_ms, "deleted log lines");
     Ok(StatusCode::NO_CONTENT)
 }
 
