@@ -6,12 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use tricord_model::time_units::{DAY_MS, HOUR_MS};
 use tricord_testkit::{RemoteSeries, TestClient};
 
 use crate::faults::oracle::now_ms;
 
-const HOUR_MS: i64 = 3_600_000;
-const DAY_MS: i64 = 24 * HOUR_MS;
 /// Enough series to cover all shards.
 const SERIES_PER_METRIC: u32 = 60;
 /// Bytes of incompressible text in the labels of each series.

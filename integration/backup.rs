@@ -15,11 +15,11 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::all_signals_fixture::{self, AllSignalsFixture};
 use crate::faults::oracle::now_ms;
 use crate::metrics::prometheus_api::sum_metric;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ADMIN_API_FLAG: &str = "--proxy-enable-admin-api=true";
 

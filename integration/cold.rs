@@ -18,11 +18,11 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
+use crate::BINARY;
 use crate::all_signals_fixture::write_config;
 use crate::metrics::prometheus_api::sum_metric;
 use crate::traces::span_metrics::SHORT_INTERVAL_FLAG;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const FLUSH_PATH: &str = "/api/v1/admin/flush";
 /// Also moves all days that are due to cold storage.

@@ -26,7 +26,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::{LocalCluster, TestClient};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Runs the binary and returns its stdout. If it fails, the error contains its stderr.

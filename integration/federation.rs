@@ -13,7 +13,8 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tricord_testkit::{HttpResponse, SingleProcess, TestClient};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The entry point of a federation.

@@ -32,3 +32,6 @@ mod storage;
 mod tenants;
 mod traces;
 mod webhook_receiver;
+
+/// The path of the binary under test.
+const BINARY: &str = env!("CARGO_BIN_EXE_tricord");

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{HttpResponse, TestClient};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 /// Calls tools at `/mcp`, with the protocol revision 2025-11-25.
 pub(crate) struct McpClient {

@@ -16,5 +16,6 @@ mod on_call;
 
 use std::time::Duration;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(60);

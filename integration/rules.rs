@@ -22,7 +22,8 @@ use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, 
 
 use mock_alertmanager::MockAlertmanager;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Writes a file into `dir` and returns its path.

@@ -9,6 +9,8 @@ use std::time::Instant;
 
 use anyhow::{Result, ensure};
 
+use tricord_model::time_units::HOUR_MS;
+
 use self::step::ScalingStep;
 use crate::fleet::SERIES_PER_HOST;
 use crate::load::LoadScenario;
@@ -29,7 +31,6 @@ const MIN_SERIES: usize = 20_000;
 /// covers many windows. Each connection sends one full request per scrape.
 const ONE_HOUR_LOAD: LoadScenario =
     LoadScenario { name: "growth", series: 8_000, ticks: 240, interval_ms: 15_000 };
-const HOUR_MS: i64 = 3_600_000;
 
 /// A column of the table: its header, and the function that extracts its value.
 type StepColumn = (&'static str, fn(&ScalingStep) -> f64);

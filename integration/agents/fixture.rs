@@ -7,9 +7,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
+pub(super) use crate::BINARY;
 use crate::traces::span_metrics::SHORT_INTERVAL_FLAG;
 
-pub(super) const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 /// The deadline for data that arrives asynchronously.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 

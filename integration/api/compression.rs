@@ -6,7 +6,7 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use tricord_testkit::SingleProcess;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_are_compressed_only_on_request() -> Result<()> {

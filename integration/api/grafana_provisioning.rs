@@ -4,9 +4,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, TestClient, TestProfile};
 
+use crate::BINARY;
 use crate::traces::apis::{TRACE_ID, now_ns, write_test_trace};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const PROVISIONING: &str = include_str!("../../deploy/grafana/datasources.yaml");
 const JSON: &[(&str, &str)] = &[("Content-Type", "application/json")];
 

@@ -7,9 +7,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_testkit::{SingleProcess, TestClient};
 
+use crate::BINARY;
 use crate::client_scripts::client_file;
-
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// Returns the interpreter of the virtual environment that `make test-all` creates, or `python3` if there is
 /// none.

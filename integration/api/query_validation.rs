@@ -3,7 +3,7 @@
 use anyhow::{Result, ensure};
 use tricord_testkit::SingleProcess;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn syntax_errors_have_a_line_and_column_in_every_language() -> Result<()> {

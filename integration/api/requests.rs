@@ -8,7 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tricord_testkit::{SingleProcess, eventually};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a request line without escaping it, which client libraries do not allow.

@@ -4,7 +4,8 @@
 use anyhow::{Result, ensure};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const SPAN: &str = r#"{"resourceSpans":[{"scopeSpans":[{"spans":[
     {"traceId":"5b8efff798038103d269b633813fc60c","spanId":"eee19b7ec3c1b174","name":"a"}]}]}]}"#;

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use tricord_model::time_units::HOUR_MS;
 use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
 use super::{
@@ -14,7 +15,6 @@ use super::{
 use crate::faults::oracle::now_ms;
 use crate::metrics::prometheus_api::sum_metric;
 
-const HOUR_MS: i64 = 3_600_000;
 const HOURS: i64 = 6;
 const TOTAL_QUERY: &str = "sum(sum_over_time(load[8h]))";
 

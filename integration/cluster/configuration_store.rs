@@ -17,11 +17,11 @@ use tricord_testkit::{
 use tricord_wire::proto::datanode::ReadMirrorRequest;
 use tricord_wire::proto::metadata::{InitRequest, MirroredCollection};
 
+use crate::BINARY;
 use crate::backup::{backup, restore};
 use crate::faults::run_tricord;
 use crate::rules::write_file;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const RULES: &str = "/prometheus/config/v1/rules/shop";
 const SILENCES: &str = "/alertmanager/api/v2/silences";

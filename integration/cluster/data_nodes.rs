@@ -8,10 +8,10 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::{ORACLE_SERIES, OracleWriter, check_readable, now_ms, write_probe};
 use crate::faults::{check_healthy, cluster_status, run_tricord};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Checks that the last of three nodes returns `expected` series, and that the response reports shards that

@@ -8,9 +8,9 @@ use reqwest::header::{ACCEPT, LOCATION};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::{cluster_status, run_tricord};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const STATUS_PATH: &str = "/api/v1/status/cluster";
 

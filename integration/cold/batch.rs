@@ -2,12 +2,12 @@
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
+pub(super) use tricord_model::time_units::DAY_MS;
 use tricord_testkit::{RemoteSeries, TestClient, TestProfile};
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::faults::oracle::now_ms;
 
-pub(super) const DAY_MS: i64 = 86_400_000;
 pub(super) const DEFAULT_TENANT: &str = "default";
 /// The tenant with its own retention class.
 pub(super) const ARCHIVE_TENANT: &str = "archive";

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const GRAPH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Series without a value and a timestamp. `shop/cart` runs in the Kubernetes namespaces `prod` and `test`.

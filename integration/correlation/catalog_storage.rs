@@ -7,11 +7,11 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::faults::{check_healthy, run_tricord};
 use crate::storage::released::{released_archives, start_from_archive};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(90);
 const FLAGS: [&str; 2] = ["--own-telemetry=false", "--proxy-enable-admin-api=true"];
 const SHARDS: u32 = 4;

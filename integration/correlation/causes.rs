@@ -9,10 +9,10 @@ use tricord_testkit::{
     eventually,
 };
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const PATH: &str = "/api/v1/causes";
 const BASELINE_S: i64 = 600;
 /// The length of an incident, which is also the default window.

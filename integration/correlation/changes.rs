@@ -13,10 +13,10 @@ use tricord_testkit::{
 };
 
 use super::causes::{check_evidence, items};
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const CHANGES: &str = "/api/v1/changes";
 const VERDICT: &str = "/api/v1/changes/verdict";
 const JSON: [(&str, &str); 1] = [("content-type", "application/json")];

@@ -4,9 +4,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::traces::apis::now_ns;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const SECOND_NS: u64 = 1_000_000_000;
 const REQUESTS: u64 = 1_500;
 const FAILURES: u64 = 200;

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use tricord_demo::{FaultKind, Scenario};
 use tricord_testkit::{ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const PATH: &str = "/api/v1/correlate";
 const CHECKOUT_ALERT: &str =
     r#"{alertname="Slow", job="shop/checkout", deployment_environment_name="production"}"#;

@@ -12,8 +12,7 @@ use tricord_demo::FaultKind;
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient};
 
 use super::causes::{Incident, WINDOW_S, items};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 fn belongs_to(pod: &ResourceSpans, service: &str) -> bool {
     let name = Some(any_value::Value::StringValue(service.to_owned()));

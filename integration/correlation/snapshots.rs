@@ -6,10 +6,10 @@ use tricord_testkit::{
     ClusterTopology, HttpResponse, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, eventually,
 };
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const PATH: &str = "/api/v1/snapshots";
 const JSON: [(&str, &str); 1] = [("Content-Type", "application/json")];
 const SECOND_NS: i64 = 1_000_000_000;

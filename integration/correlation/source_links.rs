@@ -4,9 +4,9 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::SingleProcess;
 
+use crate::BINARY;
 use crate::traces::apis::{TRACE_ID, now_ns};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const STACK_TRACE: &str = include_str!("../../proxy/correlation/fixtures/stack_traces/python.txt");
 
 fn attribute(key: &str, value: &str) -> Value {

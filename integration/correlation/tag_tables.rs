@@ -7,9 +7,9 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::metrics::prometheus_api::sum_metric;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OWNERS: &str = "/api/v1/tags/owners";
 /// A file as Excel saves it in a German locale, with a title and a totals row.

@@ -11,9 +11,9 @@ use tricord_testkit::{
     ClusterTopology, LocalCluster, RemoteSeries, START_TIMEOUT, SingleProcess, TestClient, eventually,
 };
 
+use crate::BINARY;
 use crate::traces::apis::now_ns;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const SECOND_NS: u64 = 1_000_000_000;
 const DURATION_S: u64 = 300;
 /// The offset at which `cart` moves from `shop` to `pay`. It is between two steps, and data has exactly this

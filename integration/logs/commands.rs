@@ -10,7 +10,8 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, TestClient, TestProcess, eventually};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pushes `lines` for a service, with timestamps `age_s` seconds in the past.

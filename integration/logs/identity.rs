@@ -8,9 +8,9 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
+use crate::BINARY;
 use crate::logs::shippers::{check_lines, now_ns};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 /// Returns a Unix time in seconds that is one minute old.

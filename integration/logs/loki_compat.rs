@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 /// The reason for each intentional difference from Loki, and the IDs of the affected cases.
 const INTENTIONAL_DIFFERENCES: [(&str, &[&str]); 10] = [

@@ -10,9 +10,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
+use crate::BINARY;
 use crate::api::otel_sdk::run_sdk_script;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 const NDJSON: (&str, &str) = ("Content-Type", "application/x-ndjson");
 

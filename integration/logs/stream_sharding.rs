@@ -5,10 +5,10 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::metrics::prometheus_api::sum_metric;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const ADMIN_API_FLAG: &str = "--proxy-enable-admin-api=true";
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 /// Each pair of consecutive lines shares a timestamp.

@@ -7,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, TestClient, http_client_builder};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TAIL_PATH: &str = "/api/v1/logs/tail";
 const QUERY: (&str, &str) = ("query", "{service_name=\"shop\"}");
 const SECOND_NS: i64 = 1_000_000_000;

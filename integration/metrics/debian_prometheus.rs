@@ -10,7 +10,8 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Kills a child process when dropped.

@@ -20,7 +20,7 @@ mod shrink;
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::SingleProcess;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 /// The seeds that `make test-all` runs.
 const DEFAULT_SEEDS: &str = "1..5";

@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use tricord_model::time_units::HOUR_MS;
 use tricord_testkit::remote_read::{ReadQuery, SAMPLES, decode_samples, remote_read_body};
 use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::metrics::prometheus_api::sum_metric;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const HOUR_MS: i64 = 3_600_000;
 /// The number of samples of each series: three hours at 15 seconds.
 const SCRAPES: i64 = 720;
 const RULES: &str = "downsampling: [{tenant: shop, selector: '{job=\"api\"}', after: 1d, interval: 5m}]\n";

@@ -7,9 +7,10 @@ use serde_json::json;
 use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest};
 use tricord_testkit::{SingleProcess, TestClient};
 
+use crate::BINARY;
+
 /// Length of the interval that each delta covers.
 const DELTA_INTERVAL_MS: i64 = 10_000;
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 fn now_ms() -> Result<i64> {
     Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as i64)

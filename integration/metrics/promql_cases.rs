@@ -21,7 +21,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 use corpus::{ScriptDir, ScriptFixture};
 use systems::{QueryRunner, SystemUnderTest};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 /// Matches the options of upstream's test engine, and disables retention because the samples date from 1970.
 const FLAGS: [&str; 6] = [

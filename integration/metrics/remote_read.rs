@@ -12,9 +12,9 @@ use tricord_testkit::remote_read::{
 };
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::prometheus_process::PrometheusProcess;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const STALE_MARKER: f64 = f64::from_bits(0x7ff0_0000_0000_0002);
 

@@ -9,9 +9,9 @@ use serde_json::json;
 use tempfile::TempDir;
 use tricord_testkit::{SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
+use crate::BINARY;
 use crate::server::manual::{run_script, shell_blocks};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const TRACE_ID: &str = "7c31a09d54e2486fb1d8c3a65f0e92b4";
 

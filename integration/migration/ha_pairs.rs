@@ -8,7 +8,8 @@ use anyhow::{Context, Result, ensure};
 use tricord_model::{Labels, Sample, SeriesPoints};
 use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually, free_ports, remote_write_body};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(90);
 const SCRAPE_INTERVAL_MS: i64 = 1000;
 const DISCARDED: &str = "tricord_ingester_ha_discarded_samples_total";

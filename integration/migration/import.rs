@@ -9,12 +9,13 @@ use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 use tokio::process::Command;
 use tricord_model::STALE_NAN;
+use tricord_model::time_units::HOUR_MS;
 use tricord_testkit::prompb::{Histogram, Label, Sample, Span, TimeSeries, WriteRequest};
 use tricord_testkit::remote_read::{ReadQuery, ReadSeries, SAMPLES, decode_samples, remote_read_body};
 use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const HOUR_MS: i64 = 3_600_000;
+use crate::BINARY;
+
 const SERIES: i64 = 20;
 /// One sample per minute for eight hours.
 const SAMPLES_PER_SERIES: i64 = 480;

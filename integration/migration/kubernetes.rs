@@ -21,7 +21,8 @@ use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
 use control_plane::{ControlPlane, start_program};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const META_PREFIX: &str = "__meta_kubernetes_";
 const SLICE_JOB: &str = "  - job_name: endpointslice

@@ -9,9 +9,9 @@ use axum::Router;
 use axum::routing::get;
 use tricord_testkit::{SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::rules::mock_alertmanager::MockAlertmanager;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(30);
 const ALERT_RULES: &str = "groups: [{name: alerts, rules: [{alert: Hot, expr: 'temperature > 20'}]}]";
 

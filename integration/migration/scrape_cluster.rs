@@ -13,7 +13,8 @@ use tricord_runtime::now_ms;
 use tricord_testkit::remote_read::{ReadQuery, SAMPLES, decode_samples, remote_read_body};
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const TENANT: &str = "shop";
 const TARGETS: usize = 40;

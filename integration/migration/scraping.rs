@@ -15,7 +15,8 @@ use tricord_testkit::{
     ClusterTopology, LocalCluster, SingleProcess, TestClient, TestProcess, eventually, free_ports,
 };
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0";
 

@@ -8,7 +8,8 @@ use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 use tricord_testkit::SingleProcess;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 /// Five hours of samples, which span several blocks and windows.
 const MINUTES: u64 = 300;
 

@@ -7,10 +7,10 @@ use serde_json::json;
 use tricord_model::{Labels, SeriesPoints};
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The documented time within which a change applies.
 const ACTIVATION_TIMEOUT: Duration = Duration::from_secs(10);

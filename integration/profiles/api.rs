@@ -13,7 +13,8 @@ use tricord_testkit::{
     ClusterTopology, HttpResponse, LocalCluster, SingleProcess, TestClient, TestProfile, eventually,
 };
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const CPU: &str = TestProfile::CPU;
 const HEAP: &str = TestProfile::HEAP;
 const CART: &str = r#"process_cpu:cpu:nanoseconds:cpu:nanoseconds{service_name="cart"}"#;

@@ -8,10 +8,10 @@ use serde_json::Value;
 use tricord_runtime::now_ms;
 use tricord_testkit::{SingleProcess, TestClient, TestProfile};
 
+use crate::BINARY;
 use crate::api::otel_sdk::run_script;
 use crate::client_scripts::{client_file, node_script, run};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const FLAME_GRAPH: &str = "/api/v1/profiles/flamegraph";
 
 /// Posts a file to `/ingest` with curl.

@@ -5,19 +5,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
+use tricord_model::time_units::{DAY_MS, HOUR_MS};
 use tricord_runtime::now_ms;
 use tricord_testkit::{
     ClusterTopology, LocalCluster, SingleProcess, TestClient, TestProfile, eventually, profile_push_body,
 };
 
+use crate::BINARY;
 use crate::faults::{check_healthy, run_tricord};
 use crate::metrics::prometheus_api::sum_metric;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(90);
 const FLAGS: [&str; 2] = ["--own-telemetry=false", "--proxy-enable-admin-api=true"];
-const HOUR_MS: i64 = 3_600_000;
-const DAY_MS: i64 = 24 * HOUR_MS;
 const SERVICES: [&str; 2] = ["cart", "pay"];
 const PODS: u64 = 6;
 /// The number of times that every pod uploads its profiles.

@@ -10,7 +10,8 @@ use tricord_testkit::{
     profile_push_body,
 };
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const FLAMEGRAPH: &str = "/api/v1/profiles/flamegraph";
 /// The length of the baseline, and of the window that follows it.
 const PERIOD_S: i64 = 300;

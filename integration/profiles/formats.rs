@@ -9,7 +9,8 @@ use anyhow::Result;
 use tricord_ingester::decode::profiles::CollectedProfiles;
 use tricord_testkit::TestClient;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const CPU: &str = tricord_testkit::TestProfile::CPU;
 
 /// Returns the decoded rows as sorted lines of type ID, stack and value.

@@ -10,9 +10,9 @@ use tricord_testkit::{
     profile_push_body,
 };
 
+use crate::BINARY;
 use crate::faults::{check_healthy, cluster_status};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const PUSH_PATH: &str = "/push.v1.PusherService/Push";
 const PROTO: (&str, &str) = ("Content-Type", "application/proto");
 

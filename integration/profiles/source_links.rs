@@ -6,7 +6,8 @@ use anyhow::{Result, ensure};
 use serde_json::json;
 use tricord_testkit::{SingleProcess, TestProfile};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const PATH: &str = "/api/v1/source_links";
 
 #[tokio::test(flavor = "multi_thread")]

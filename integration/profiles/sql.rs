@@ -5,9 +5,9 @@ use serde_json::{Value, json};
 use tricord_runtime::now_ms;
 use tricord_testkit::{SingleProcess, TestClient, TestProfile};
 
+use crate::BINARY;
 use crate::mcp::McpClient;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const UPLOAD_ID: &str = "01234567-89ab-cdef-0123-456789abcdef";
 const SPAN_ID: &str = "00000000000000a1";
 

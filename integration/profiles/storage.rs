@@ -4,10 +4,10 @@ use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
+use tricord_model::time_units::HOUR_MS;
 use tricord_testkit::{SingleProcess, TestProfile};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const HOUR_MS: i64 = 3_600_000;
+use crate::BINARY;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn check_verifies_flushed_profiles() -> Result<()> {

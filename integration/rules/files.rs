@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 /// Runs the same command on `file` with Tricord and promtool, and returns their outputs in that order.
 fn run_both_tools(promtool_args: [&str; 2], file: &Path) -> Result<[Output; 2]> {

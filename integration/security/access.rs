@@ -7,7 +7,8 @@ use anyhow::{Context, Result, ensure};
 use reqwest::Method;
 use tricord_testkit::SingleProcess;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 /// The bcrypt hash of the password `secret`.
 pub(crate) const PASSWORD_HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";
 /// The SHA-256 hash of the token `abc`.

@@ -10,8 +10,8 @@ use tokio::net::TcpStream;
 use tricord_testkit::{HttpResponse, SingleProcess};
 
 use super::access::{PASSWORD_HASH, TOKEN_SHA256};
+use crate::BINARY;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const FOREIGN_ORIGIN: (&str, &str) = ("Origin", "https://other.example");
 const CROSS_SITE: (&str, &str) = ("Sec-Fetch-Site", "cross-site");
 const FLUSH_PATH: &str = "/api/v1/admin/flush";

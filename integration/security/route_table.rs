@@ -14,7 +14,7 @@ use tricord_auth::RouteAccess;
 use tricord_runtime::now_ms;
 use tricord_testkit::{SingleProcess, eventually};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 /// The name, tenant and permissions of each token. Its secret is `key-of-NAME`.
 const TOKENS: [(&str, &str, &[&str]); 6] = [
@@ -48,10 +48,12 @@ impl SecuredServer {
         std::fs::write(&path, access.to_string())?;
 
         let access_flag = format!("--access={}", path.display());
-        let flags = [&access_flag, "--proxy-enable-admin-api", "--own-telemetry=true", "--own-telemetry-interval=1s"];
+        let flags =
+            [&access_flag, "--proxy-enable-admin-api", "--own-telemetry=true", "--own-telemetry-interval=1s"];
         let process = SingleProcess::builder(BINARY).flags(flags).start().await?;
 
-        let http = tricord_testkit::http_client_builder().redirect(reqwest::redirect::Policy::none()).build()?;
+        let http =
+            tricord_testkit::http_client_builder().redirect(reqwest::redirect::Policy::none()).build()?;
         Ok(Self { process, http, _files: files })
     }
 
@@ -82,8 +84,8 @@ fn fill_path(pattern: &str, value: &str) -> String {
 
 /// Returns whether a token may call a route for the tenant `shop`.
 fn is_allowed(access: RouteAccess, token: &str) -> bool {
-match access {
-RouteAccess::Probe | RouteAccess::Public | RouteAccess::Identity => true,
+    match access {
+        RouteAccess::Probe | RouteAccess::Public | RouteAccess::Identity => true,
         RouteAccess::Any => token != "neighbor",
         RouteAccess::Read => matches!(token, "reader" | "responder" | "root"),
         RouteAccess::Write => matches!(token, "writer" | "responder" | "root"),
@@ -99,9 +101,9 @@ async fn every_route_is_served_and_requires_its_permission() -> Result<()> {
     let anonymous = server.process.client();
 
     for route in routes::entries().map(|entry| entry.route) {
-let patterns = route.full_paths();
-let requests = route.methods.iter().flat_map(|method| std::iter::repeat(method).zip(&patterns));
-for (method, pattern) in requests {
+        let patterns = route.full_paths();
+        let requests = route.methods.iter().flat_map(|method| std::iter::repeat(method).zip(&patterns));
+        for (method, pattern) in requests {
             let path = fill_path(pattern, "Export");
             let is_public = matches!(route.access, RouteAccess::Public | RouteAccess::Probe);
             let response = anonymous.request(method.as_str(), &path, "").await?;
@@ -141,7 +143,8 @@ async fn rule_group_named_export_requires_the_read_permission() -> Result<()> {
 /// Stores the marker in every signal and in some configuration of the tenant `pay`.
 async fn write_marked_data(server: &SecuredServer) -> Result<()> {
     let time_ns = ((now_ms() - 5_000) * 1_000_000).to_string();
-    let lines = json!({ "streams": [{ "stream": { "service_name": MARKER }, "values": [[time_ns, MARKER]] }] });
+    let lines =
+        json!({ "streams": [{ "stream": { "service_name": MARKER }, "values": [[time_ns, MARKER]] }] });
     let span = json!({
         "traceId": TRACE_ID, "spanId": "eee19b7ec3c1b174", "name": MARKER,
         "startTimeUnixNano": time_ns, "endTimeUnixNano": time_ns,
@@ -208,7 +211,12 @@ async fn audit_log_has_the_client_and_outcome_but_no_secrets() -> Result<()> {
     let delete = "POST /api/v1/admin/tsdb/delete_series";
     let delete_lines = r#"POST /loki/api/v1/delete?query={app="a"}|="key-of-leak"&start=0&token=key-of-url"#;
     let cases = [
-        ("admin", "shop", &*format!("{delete}?match[]=orders"), r#"details="match[]=orders" outcome="success""#),
+        (
+            "admin",
+            "shop",
+            &*format!("{delete}?match[]=orders"),
+            r#"details="match[]=orders" outcome="success""#,
+        ),
         ("admin", "shop", delete, r#"outcome="failure" status=400"#),
         ("reader", "shop", delete, r#"outcome="denied" status=403"#),
         ("root", "tricord", delete_lines, r#"details="query={app=\"a\"} start=0" outcome="success""#),
@@ -221,7 +229,7 @@ async fn audit_log_has_the_client_and_outcome_but_no_secrets() -> Result<()> {
         server.send(token, tenant, route, RULE_GROUP).await?;
     }
     let limits = ["cluster", "limits", "shop", "--rate=5", "--metadata", server.process.rpc()];
-ensure!(std::process::Command::new(BINARY).args(limits).output()?.status.success());
+    ensure!(std::process::Command::new(BINARY).args(limits).output()?.status.success());
 
     let query = r#"GET /api/v1/logs/export?query={service_name="tricord"}|target="audit""#;
     eventually(Duration::from_secs(60), || async {
@@ -233,7 +241,10 @@ ensure!(std::process::Command::new(BINARY).args(limits).output()?.status.success
 
         for (token, tenant, _, outcome) in cases {
             let actor = format!("client={token:?} tenant={tenant:?}");
-            ensure!(lines.iter().any(|line| line.contains(&actor) && line.contains(outcome)), "{outcome}: {log}");
+            ensure!(
+                lines.iter().any(|line| line.contains(&actor) && line.contains(outcome)),
+                "{outcome}: {log}"
+            );
         }
         Ok(())
     })

@@ -9,9 +9,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::{TestClient, TestProcess, eventually, free_base_port};
 
+use crate::BINARY;
 use crate::security::web_config::{write_certificate, write_certificates};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ROLES: [&str; 4] = ["metadata", "querier", "ingester", "proxy"];
 

@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, eventually};
 
+use crate::BINARY;
 use crate::faults::run_tricord;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a POST if there is a body and a GET otherwise. Returns the status and the response body.

@@ -10,9 +10,9 @@ use anyhow::{Context, Result, ensure};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
 use tricord_testkit::{SingleProcess, TestProcess, eventually, free_ports};
 
+use crate::BINARY;
 use crate::api::otel_sdk::run_script;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The bcrypt hash of the password `secret`.
 const PASSWORD_HASH: &str = "$2b$04$J3x4u.LTFnDuvPQ8dLNhS.DB5ktliRcfoovAeupe0T5dKhIr2PzTW";

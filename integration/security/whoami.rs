@@ -9,9 +9,9 @@ use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
 use super::browsers::{send, write_auth_files};
+use crate::BINARY;
 use crate::json_comparison::check_fields;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WHOAMI_PATH: &str = "/api/v1/whoami";
 

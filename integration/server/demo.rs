@@ -11,7 +11,8 @@ use tricord_testkit::{
     START_TIMEOUT, SingleProcess, TestClient, TestProcess, TestProfile, eventually, free_ports,
 };
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const FRONTEND_CALLS: &str =
     r#"traces_spanmetrics_calls_total{service="frontend", span_kind="SPAN_KIND_SERVER"}"#;
 

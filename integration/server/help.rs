@@ -2,7 +2,8 @@
 
 use std::process::Command;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const MAX_SUMMARY_LINES: usize = 40;
 
 /// Returns the output of `tricord ARGS` in a terminal that is `columns` wide.

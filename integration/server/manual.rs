@@ -10,7 +10,8 @@ use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
 use tokio::process::Command;
 use tricord_testkit::SingleProcess;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 const TUTORIAL: &str = "docs/start/first-data.md";
 
 /// Makes HTTP errors fail a block, and directs `tricord` commands that name no address to the test server.

@@ -12,9 +12,9 @@ use serde_json::json;
 use tokio::time::Instant;
 use tricord_testkit::{SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::traces::apis::now_ns;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(120);
 const LIMIT_MIB: u64 = 256;
 /// Resident code of a release build. A test build has more, so the test counts this amount instead.

@@ -6,7 +6,8 @@ use std::process::{Command, Output};
 
 use serde_yaml_ng::Value;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 /// Every released setting. Never remove an entry from this file.
 const RELEASED_SETTINGS: &str = include_str!("settings/released.yaml");
 /// The same settings as `tricord config` prints them in the current version.

@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use anyhow::Result;
 use tricord_testkit::SingleProcess;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 fn run_tricord(args: &[&str], variables: &[(&str, &str)]) -> Output {
     let mut command = Command::new(BINARY);

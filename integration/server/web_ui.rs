@@ -4,9 +4,8 @@ use anyhow::{Context, Result, ensure};
 use tokio::process::Command;
 use tricord_testkit::{HttpResponse, SingleProcess, TestClient};
 
+use crate::BINARY;
 use crate::security::browsers::send;
-
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 /// Returns the overview page and the nonce in its content security policy.
 async fn get_overview(client: &TestClient) -> Result<(HttpResponse, String)> {

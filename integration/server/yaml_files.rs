@@ -4,7 +4,7 @@ use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 /// The command that checks each kind of file, and a valid file of two lines.
 const FILES: [(&[&str], &str); 6] = [

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tricord_runtime::now_ms;
 use tricord_testkit::{HttpResponse, START_TIMEOUT, TestClient, eventually};
 
-pub(super) const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+pub(super) use crate::BINARY;
 
 /// Sends a query with additional parameters, and returns the response regardless of its status.
 pub(super) async fn send_query(

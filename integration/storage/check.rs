@@ -8,10 +8,10 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
+use tricord_model::time_units::HOUR_MS;
 use tricord_testkit::{RemoteSeries, SingleProcess};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const HOUR_MS: i64 = 3_600_000;
+use crate::BINARY;
 
 fn run_check(dir: &Path, flags: &[&str]) -> Result<Output> {
     Ok(Command::new(BINARY).arg("check").args(flags).arg(dir).output()?)

@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::metrics::prometheus_api::sum_metric;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const ADMIN_API_FLAG: &str = "--proxy-enable-admin-api=true";
 const DELETE_SERIES_PATH: &str = "/api/v1/admin/tsdb/delete_series";

@@ -9,9 +9,8 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::SingleProcess;
 
+use crate::BINARY;
 use crate::all_signals_fixture::{AllSignalsFixture, write_config};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 fn archive_dir() -> PathBuf {
     PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").expect("cargo sets it"))

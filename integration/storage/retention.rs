@@ -8,13 +8,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::json;
+use tricord_model::time_units::DAY_MS;
 use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::metrics::prometheus_api::sum_metric;
-
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
-const DAY_MS: i64 = 86_400_000;
 
 /// Writes a configuration file with the given retention classes and the class of the tenant `archive`.
 fn write_settings(file: &Path, classes: &str, archive_class: &str) -> Result<()> {

@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::oracle::now_ms;
 use crate::server::memory::metric_value;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const WINDOW_MS: i64 = 30 * 60_000;
 const SERIES_COUNT: i64 = 500;

@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use tricord_testkit::remote_read::{ReadQuery, SAMPLES, decode_samples, remote_read_body};
 use tricord_testkit::{SingleProcess, TestClient};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 /// Every tenant has a span in this trace.
 const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
 const JSON_HEADERS: &[(&str, &str)] = &[("Content-Type", "application/json")];

@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
+use crate::BINARY;
 use crate::faults::run_tricord;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const USAGE_PATH: &str = "/api/v1/status/usage";
 

@@ -9,7 +9,8 @@ use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, TestClient};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
+
 pub(crate) const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
 /// The attribute key that the OpenTelemetry Collector derives from a pod label.
 const POD_LABEL_KEY: &str = "k8s.pod.label.app.kubernetes.io/name";

@@ -4,9 +4,8 @@ use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::SingleProcess;
 
+use crate::BINARY;
 use crate::traces::apis::{TRACE_ID, now_ns};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 
 fn field(level: &str, name: &str) -> Value {
     json!({ "field": { "level": level, "name": name } })

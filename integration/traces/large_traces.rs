@@ -13,9 +13,9 @@ use prost::Message;
 use serde_json::Value;
 use tricord_testkit::{HttpResponse, SingleProcess, TestClient};
 
+use crate::BINARY;
 use crate::traces::apis::{TRACE_ID, now_ns};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 /// `LARGE_TRACE_SPANS` overrides this size.
 const DEFAULT_SPAN_COUNT: usize = 100_000;
 const SPANS_PER_REQUEST: usize = 5_000;

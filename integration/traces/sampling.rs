@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::traces::apis::now_ns;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 const TRACE_COUNT: u64 = 800;
 const SPANS_PER_TRACE: u64 = 3;

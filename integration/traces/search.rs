@@ -6,9 +6,9 @@ use prost::Message;
 use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, TestClient};
 
+use crate::BINARY;
 use crate::traces::apis::now_ns;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const SECOND_NS: u64 = 1_000_000_000;
 const HOUR_NS: u64 = 3600 * SECOND_NS;
 

@@ -8,10 +8,10 @@ use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
+use crate::BINARY;
 use crate::api::otel_sdk::run_script;
 use crate::traces::apis::now_ns;
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// Shortens the span metrics interval so that tests do not wait for the default.
 pub(crate) const SHORT_INTERVAL_FLAG: &str = "--querier-span-metrics-interval=1s";

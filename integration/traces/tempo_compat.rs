@@ -9,7 +9,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
+use crate::BINARY;
 
 /// The reason for each deliberate difference from Tempo, with the IDs of the affected cases.
 const DELIBERATE_DIFFERENCES: [(&str, &[&str]); 21] = [

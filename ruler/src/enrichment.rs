@@ -24,6 +24,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 use tricord_alertmanager::Notification;
+use tricord_model::time_units::MINUTE_MS;
 use tricord_model::{Labels, Tenant};
 use tricord_rules::{AlertState, EvaluationSettings, GroupState};
 
@@ -37,7 +38,6 @@ pub(crate) use incident_labels::IncidentAssignments;
 pub use incident_lookup::IncidentLookup;
 
 const ALERT_NAME_LABEL: &str = "alertname";
-const MINUTE_MS: i64 = 60_000;
 /// How long alerts wait for the service graph and the catalog.
 const TOPOLOGY_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long alerts wait for all lookups and writes together.

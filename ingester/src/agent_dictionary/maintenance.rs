@@ -12,12 +12,12 @@ use quick_cache::unsync::Cache;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tricord_fragment::log::LogTotals;
+use tricord_model::time_units::DAY_MS;
 use tricord_runtime::{LogLimiter, now_ms};
 use tricord_wire::{Error, ErrorKind};
 
 use super::store::{ArchiveShard, DictionaryId, DictionaryStore, MAX_TIME_MS};
 
-const DAY_MS: i64 = 86_400_000;
 const DICTIONARY_TTL_MS: i64 = 30 * DAY_MS;
 /// The key of the entries that record the use of a dictionary.
 const LAST_USE_KEY: &str = "used";

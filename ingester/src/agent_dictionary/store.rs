@@ -13,6 +13,7 @@ use tricord_fragment::log::{LogLine, LogLinesQuery, LogStreamsQuery, LogTotals, 
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody, QueryLimits};
 use tricord_metadata_client::{ClusterHandle, DeleteCommand, PrimaryRequest, WriteCommand};
 use tricord_model::codec::Writer;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{BatchWriter, DeletionSpec, LogRow, LogsWriter, MatchOp, Matcher, ShardId, Tenant};
 use tricord_routing::{ARCHIVES_FORMAT_LEVEL, ShardMap, target_shard};
 use tricord_runtime::now_ms;
@@ -27,7 +28,6 @@ pub(super) const MAX_KEYS_PER_READ: usize = 32;
 const MAX_RECORDS_PER_READ: u32 = 64;
 const MAX_RESPONSE_BYTES: u64 = 8 << 20;
 const MAX_CONCURRENT_READS: usize = 8;
-const NANOS_PER_MS: i64 = 1_000_000;
 /// An upper bound of all timestamps, in milliseconds.
 pub(super) const MAX_TIME_MS: i64 = i64::MAX / NANOS_PER_MS / 2;
 

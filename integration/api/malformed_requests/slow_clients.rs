@@ -9,10 +9,10 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::task::JoinSet;
 use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
+use crate::BINARY;
 use crate::logs::shippers::check_lines;
 use crate::security::web_config::{https_client, write_certificate};
 
-const BINARY: &str = env!("CARGO_BIN_EXE_tricord");
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// Request timeout of the well-behaved client.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);

@@ -171,7 +171,7 @@ impl Metadata for MetadataMember {
     }
 
     async fn init(&self, request: pb::InitRequest) -> Result<pb::InitResponse, Error> {
-audit_detail("members", &request.members.join(","));
+        audit_detail("members", &request.members.join(","));
         let cluster_id =
             self.run_to_completion(|member| async move { member.bootstrap_cluster(request).await }).await?;
         Ok(pb::InitResponse { cluster_id })
@@ -182,7 +182,7 @@ audit_detail("members", &request.members.join(","));
         request: pb::ChangeMemberRequest,
     ) -> Result<pb::ChangeMemberResponse, Error> {
         self.require_leader()?;
-audit_detail("request", &format!("{request:?}"));
+        audit_detail("request", &format!("{request:?}"));
         let members =
             self.run_to_completion(|member| async move { member.change_members(request).await }).await?;
         Ok(pb::ChangeMemberResponse { members })
@@ -196,7 +196,7 @@ audit_detail("request", &format!("{request:?}"));
             draining.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("node {node} not found")))?;
 
         if draining == request.undo {
-audit_detail("request", &format!("{request:?}"));
+            audit_detail("request", &format!("{request:?}"));
             if !request.undo {
                 let state = self.state();
                 let now = Instant::now();
@@ -215,14 +215,14 @@ audit_detail("request", &format!("{request:?}"));
 
     async fn gone(&self, request: pb::GoneRequest) -> Result<pb::GoneResponse, Error> {
         let group = self.require_leader()?;
-audit_detail("request", &format!("{request:?}"));
+        audit_detail("request", &format!("{request:?}"));
         group.ensure_linearizable().await?;
         self.declare_gone(NodeId(request.node)).await
     }
 
     async fn set_limits(&self, request: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {
         let group = self.require_leader()?;
-audit_detail("tenant", &request.tenant);
+        audit_detail("tenant", &request.tenant);
         let tenant = Tenant::new(&request.tenant)?;
         if tenant == Tenant::self_monitoring() {
             return Err(Error::new(
@@ -272,8 +272,8 @@ audit_detail("tenant", &request.tenant);
         request: pb::SetCredentialRequest,
     ) -> Result<pb::SetCredentialResponse, Error> {
         let group = self.require_leader()?;
-let without_hash = pb::SetCredentialRequest { add_sha256: String::new(), ..request.clone() };
-audit_detail("request", &format!("{without_hash:?}"));
+        let without_hash = pb::SetCredentialRequest { add_sha256: String::new(), ..request.clone() };
+        audit_detail("request", &format!("{without_hash:?}"));
 
         self.require_level_2(&group)?;
         if !request.origins.is_empty() {
@@ -351,7 +351,7 @@ audit_detail("request", &format!("{without_hash:?}"));
         request: pb::SetRestoringRequest,
     ) -> Result<pb::SetRestoringResponse, Error> {
         let group = self.require_leader()?;
-audit_detail("request", &format!("{request:?}"));
+        audit_detail("request", &format!("{request:?}"));
         self.require_level(&group, RestoreState::FORMAT_LEVEL)?;
         let pb::SetRestoringRequest { backup, restoring } = request;
         if backup.len() > MAX_STRING_BYTES {

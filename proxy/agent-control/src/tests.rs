@@ -4,14 +4,13 @@ use std::time::Duration;
 
 use serde_json::json;
 use tricord_api::types::agents::{AgentIdentity, ConfigStatus, PolicySpec, RolloutHalt, RolloutState};
+use tricord_model::time_units::MINUTE_MS;
 
 use crate::agent::{AgentRecord, AgentState};
 use crate::opamp::{AgentMessage, ConfigReport};
 use crate::policy::PolicySet;
 use crate::rollout::halt_reason;
 use crate::spec::{is_selected, parse_policy};
-
-const MINUTE_MS: i64 = 60_000;
 
 fn spec(body: &str, percent: u64) -> PolicySpec {
     serde_json::from_value(json!({"config": {"body": body}, "rollout": {"percent": percent}})).unwrap()

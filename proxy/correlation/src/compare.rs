@@ -15,6 +15,7 @@ mod source;
 mod spans;
 
 use tricord_api::types::compare::{CompareFinding, CompareReport, ComparedValue, PopulationSummary};
+use tricord_model::time_units::DAY_MS;
 use tricord_proxy_engine::Error;
 
 use crate::QueryLanguage;
@@ -25,7 +26,6 @@ use scoring::Candidate;
 use source::{Population, Source};
 
 const MAX_RANGE_DAYS: i64 = 31;
-const DAY_MS: i64 = 86_400_000;
 /// The maximum number of combinations of values that one request checks. Each takes up to three queries.
 const MAX_COMBINATION_CHECKS: usize = 30;
 

@@ -2,5 +2,4 @@
 
 pub use tricord_model::period::Period;
 
-pub(crate) const NANOS_PER_MS: i64 = 1_000_000;
-pub(crate) const MINUTE_MS: i64 = 60_000;
+pub(crate) use tricord_model::time_units::{MINUTE_MS, NANOS_PER_MS};

@@ -21,6 +21,7 @@ use tricord_api::types::verdict::{
     ComparisonMethod, DeploymentAnalysis, DeploymentVerdict, MeasurementKind, VerdictMeasurement,
     VerdictReport,
 };
+use tricord_model::time_units::DAY_MS;
 use tricord_proxy_engine::Error;
 
 use crate::period::{MINUTE_MS, Period};
@@ -32,7 +33,6 @@ use statistics::Comparison;
 
 const BASELINE_MS: i64 = 30 * MINUTE_MS;
 const MAX_WINDOW_MS: i64 = 60 * MINUTE_MS;
-const DAY_MS: i64 = 24 * 60 * MINUTE_MS;
 const CONTROL_DAYS: i64 = 3;
 
 /// The deployment to rate.

@@ -15,6 +15,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use tricord_fragment::FragmentBody;
 use tricord_fragment::log::LogLinesQuery;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{DeletionSpec, Labels, Matcher, ShardId, Tenant};
 use tricord_routing::target_shard;
 
@@ -37,7 +38,6 @@ const MAX_READ_BYTES: u64 = 8 * MAX_ENTRY_BYTES as u64;
 const ARCHIVE: &str = "journals";
 /// How far ahead of the reader's clock the clock of a writer may be.
 const MAX_CLOCK_SKEW_MS: i64 = 86_400_000;
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// An entry of a journal.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 
 use tricord_logql::ast::Expr as LogqlExpr;
 use tricord_logql::metric as log_metric;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{Labels, Tenant};
 use tricord_promql::ast::Expr;
 use tricord_promql::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn};
@@ -16,8 +17,6 @@ use crate::logql::LogQueryExecutor;
 use crate::promql::{QueryRequest, execute};
 use crate::tenants::TenantSet;
 use crate::traceql::TraceQueryExecutor;
-
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// Returns the context of a query at the current time that reads all members of the federation and allows no
 /// partial results.

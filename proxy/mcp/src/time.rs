@@ -5,9 +5,8 @@ use serde_json::Value;
 use tricord_api::client::seconds_to_ms;
 use tricord_api::time::TimeParam;
 use tricord_model::parse_duration_ms;
+pub(crate) use tricord_model::time_units::{HOUR_MS, MINUTE_MS};
 
-pub(crate) const MINUTE_MS: i64 = 60_000;
-pub(crate) const HOUR_MS: i64 = 60 * MINUTE_MS;
 /// The year 2255. Every API can represent the times from 1970 until then in nanoseconds.
 const MAX_TIME_MS: i64 = 9_000_000_000_000;
 

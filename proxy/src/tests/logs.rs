@@ -14,14 +14,13 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Request, StatusCode};
 use serde_json::{Value, json};
 use tricord_model::Labels;
+use tricord_model::time_units::NANOS_PER_SECOND;
 
 use super::cluster::{FakeCluster, MemoryStorage, url_encode};
 use crate::Config;
 use node::TestLine;
 
 pub(super) use node::{MemoryLogs, TestStream};
-
-const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 fn stream(labels: &[(&str, &str)], lines: impl IntoIterator<Item = (i64, String)>) -> TestStream {
     let line = |(seconds, text)| TestLine { time_ns: seconds * NANOS_PER_SECOND, text, metadata: vec![] };

@@ -10,12 +10,12 @@ use std::time::Duration;
 use foldhash::fast::RandomState;
 use tricord_fragment::{Fragment, FragmentBody, LabelQuery};
 use tricord_model::Tenant;
+use tricord_model::time_units::HOUR_MS;
 
 /// A fragment qualifies for the fast path if it reads no files and finishes within this time.
 const FAST_PATH_THRESHOLD: Duration = Duration::from_millis(2);
 /// The cache capacity. On a collision, the later fingerprint replaces the earlier one.
 const CACHE_SLOTS: usize = 1 << 15;
-const HOUR_MS: i64 = 3_600_000;
 
 /// The fingerprints of fragments whose last run was fast.
 #[derive(Debug)]

@@ -16,6 +16,7 @@ use tricord_logql::metric::{PushedAggregation, RangeAggregator};
 use tricord_logql::parse_checked;
 use tricord_logql::pipeline::{self, Pipeline, RequiredLabels, TextUsage};
 use tricord_model::Labels;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_series::StepGrid;
 use tricord_storage::StoreReader;
 use tricord_storage::log_block::{FilterProbe, LineFilters, MINUTE_NS};
@@ -27,8 +28,6 @@ use super::{Error, invalid};
 use lines::LineCollector;
 use series::SeriesAggregator;
 pub(super) use tagged_reader::TaggedReader;
-
-const NS_PER_MS: i64 = 1_000_000;
 
 /// Returns the first `limit` lines of a log query, in query direction.
 pub(super) fn evaluate_lines(
@@ -213,7 +212,7 @@ fn parse_query(query: &str) -> Result<Expr, Error> {
 
 /// Returns the query's evaluation time.
 fn now_ns(fragment: &Fragment) -> i64 {
-    fragment.now_ms.saturating_mul(NS_PER_MS)
+    fragment.now_ms.saturating_mul(NANOS_PER_MS)
 }
 
 fn build_partial(reader: &StoreReader, lines_read: u64, body: PartialBody) -> Partial {

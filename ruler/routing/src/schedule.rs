@@ -16,11 +16,10 @@ use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use serde::{Deserialize, Serialize};
 use tricord_model::HumanDuration;
+use tricord_model::time_units::{DAY_MS, MINUTE_MS};
 
 use crate::time_interval::TimeInterval;
 
-const MINUTE_MS: i64 = 60_000;
-const DAY_MS: i64 = 86_400_000;
 const MAX_ROTATION_DAYS: i64 = 366;
 const MAX_HOURS_INTERVALS: usize = 20;
 

@@ -42,6 +42,7 @@ mod span_view;
 mod span_weight;
 mod tag_mapping;
 mod threshold;
+pub mod time_units;
 mod units;
 mod wire_labels;
 

@@ -3,7 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-const NANOS_PER_MS: i64 = 1_000_000;
+use crate::time_units::NANOS_PER_MS;
+
 /// The latest time whose nanosecond timestamp fits an `i64`.
 const MAX_TIME_MS: i64 = i64::MAX / NANOS_PER_MS;
 

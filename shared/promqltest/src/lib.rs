@@ -21,6 +21,7 @@ pub use script::{
 };
 pub use series::SequenceValue;
 
+use tricord_model::time_units::MINUTE_MS;
 use tricord_promql::value::{Annotations, EvalGrid, QueryValue};
 
 /// A query result with its annotations, or an error message.
@@ -99,8 +100,6 @@ pub fn run_eval(eval: &EvalCommand, target: &mut dyn TestTarget) -> Result<(), S
     }
     Ok(())
 }
-
-const MINUTE_MS: i64 = 60_000;
 
 fn run_instant(
     eval: &EvalCommand,

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use datafusion::arrow::array::TimestampNanosecondArray;
 use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use tricord_fragment::sql::{ScanColumn, StoredTable, TableColumn};
+pub use tricord_model::time_units::NANOS_PER_MS;
 
 /// The time zone of all timestamps. An offset needs no lookups in the time zone database, unlike `UTC`.
 pub const TIME_ZONE: &str = "+00:00";
-/// Nanoseconds per millisecond. SQL has nanoseconds, whereas metrics and the engine use milliseconds.
-pub const NS_PER_MS: i64 = 1_000_000;
 /// The type of all text columns, including those that hold JSON.
 pub const TEXT: DataType = DataType::Utf8View;
 

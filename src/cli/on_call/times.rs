@@ -6,11 +6,11 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, Timestamp, Zoned};
 use tricord_model::HumanDuration;
+use tricord_model::time_units::DAY_MS;
 use tricord_promql::format::format_duration;
 
 use crate::cli::query;
 
-const DAY_MS: i64 = 86_400_000;
 /// A shorter number is more likely a mistyped hour or year than Unix seconds.
 const MIN_UNIX_SECONDS_DIGITS: usize = 9;
 

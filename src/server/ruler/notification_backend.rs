@@ -6,6 +6,7 @@ use std::ops::Range;
 use tricord_correlation::Period;
 use tricord_correlation::snapshots::{self, SnapshotQuota, SnapshotRequest, SnapshotState};
 use tricord_logql::ast::Expr;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{Labels, Tenant};
 use tricord_notifications::{
     Error, HISTORY_LABEL, HistoryLine, IncidentContext, NotificationBackend, NotifiedAlert,
@@ -17,7 +18,6 @@ use tricord_proxy_engine::write::{LogRecord, write_internal_logs};
 use tricord_proxy_engine::{Error as EngineError, TenantSet};
 use tricord_ruler::{IncidentLookup, ServiceId};
 
-const NANOS_PER_MS: i64 = 1_000_000;
 /// The suffixes of the names that are tried for one snapshot. A copy that was interrupted by a crash keeps its
 /// name, and cannot be told apart from a running copy for several minutes.
 const SNAPSHOT_SUFFIXES: [&str; 3] = ["", "-2", "-3"];

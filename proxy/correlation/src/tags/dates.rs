@@ -3,9 +3,9 @@
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
+pub(super) use tricord_model::time_units::DAY_MS;
 use tricord_proxy_engine::Error;
 
-pub(super) const DAY_MS: i64 = 86_400_000;
 /// The cells that mean an open bound, in lowercase.
 const OPEN_BOUNDS: [&str; 7] = ["", "-", "null", "none", "na", "n/a", "nat"];
 const MONTHS: [&str; 12] = [

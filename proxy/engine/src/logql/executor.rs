@@ -10,6 +10,7 @@ use tricord_fragment::log::{LogLines, LogLinesQuery, LogStreamsQuery, LogTotals,
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_logql::ast::MetricExpr;
 use tricord_logql::metric::{MetricValue, PushedAggregation, evaluate, pushed_aggregations};
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{Labels, Matcher, Signal, TagMapping};
 use tricord_series::StepGrid;
 
@@ -29,8 +30,6 @@ use crate::session::QuerySession;
 use crate::tags::QueryTags;
 use crate::tags::mentions::TagMentions;
 use crate::tenant_fanout::fetch_with_tags;
-
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// An admitted query over logs. Its methods fail if they exceed a limit or the deadline, or if a shard is
 /// missing and partial results are not allowed.

@@ -11,6 +11,7 @@ use tricord_fragment::FragmentBody;
 use tricord_fragment::trace::{
     SearchQuery, ServiceOperation, SpanField, TraceById, TraceSummary, TraceqlSearch, TraceqlValues,
 };
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{Signal, SpanRecord, TagMapping, TraceId};
 use tricord_traceql::ast::{Attribute, Scope};
 
@@ -33,7 +34,6 @@ const TRACE_MEMORY_DIVISOR: u64 = 4;
 /// A search also returns the spans outside its range if their trace overlaps the range. Their tags are
 /// resolved up to this far from the range.
 const SEARCH_TAG_MARGIN_MS: i64 = 3_600_000;
-const NANOS_PER_MS: i64 = 1_000_000;
 /// The resource attribute that names a span's service.
 pub const SERVICE_NAME: &str = "service.name";
 

@@ -8,6 +8,7 @@ use tricord_fragment::{Partial, PartialBody};
 use tricord_logql::ast::{Expr, Grouping, MetricExpr, RangeAggregation, RangeOp};
 use tricord_logql::metric::{PushedAggregation, RangeAggregator};
 use tricord_logql::parse_checked;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_series::StepGrid;
 
 use super::format_time;
@@ -15,8 +16,6 @@ use crate::envelope::{MAX_STEPS_PER_REQUEST, ResultSeries, fetch_result};
 use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::{BackendSession, check_bytes, check_series};
-
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// Buckets of equal width, one step apart.
 #[derive(Clone, Copy)]

@@ -4,6 +4,7 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value as OtlpValue;
 use serde::Deserialize;
 use tricord_fragment::trace::TraceqlSeries;
 use tricord_fragment::{Partial, PartialBody};
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, MetricFunction, Series};
 use tricord_traceql::metric::PartialSeries;
@@ -15,7 +16,6 @@ use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::{BackendSession, check_bytes, check_series};
 
-const NANOS_PER_MS: i64 = 1_000_000;
 /// Larger counts are malformed, because a float does not represent them exactly.
 const MAX_COUNT: f64 = 9e15;
 

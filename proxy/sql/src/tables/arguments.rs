@@ -9,12 +9,12 @@ use datafusion::common::ScalarValue;
 use datafusion::error::{DataFusionError, Result};
 use datafusion::logical_expr::Expr;
 use tricord_model::parse_duration_ms;
-use tricord_sql::schema::NS_PER_MS;
+use tricord_model::time_units::DAY_MS;
+use tricord_sql::schema::NANOS_PER_MS;
 use tricord_sql::schema::timestamp_type;
 
 /// Maximum number of steps in a range query, as in the Prometheus and Loki APIs.
 const MAX_STEPS: i64 = 11_000;
-const DAY_MS: i64 = 86_400_000;
 
 /// The arguments of one call, after DataFusion has folded constant expressions to literals.
 #[derive(Clone)]
@@ -75,12 +75,13 @@ impl CallArguments {
     /// Returns `step` in milliseconds, and checks the number of steps from `start` to `end`.
     pub(super) fn step_ms(&self) -> Result<i64> {
         let value = self.value("step")?;
-        let Some(step_ms) = parse_step_ms(value).filter(|ms| (1..=i64::MAX / NS_PER_MS).contains(ms)) else {
+        let Some(step_ms) = parse_step_ms(value).filter(|ms| (1..=i64::MAX / NANOS_PER_MS).contains(ms))
+        else {
             let expected = "at least 1 ms as an interval without months, a duration such as '1m' or seconds";
             return Err(self.invalid("step", format!("expected {expected}, got {value}")));
         };
         let (start_ns, end_ns) = self.range_ns()?;
-        if (end_ns - start_ns) / NS_PER_MS / step_ms > MAX_STEPS {
+        if (end_ns - start_ns) / NANOS_PER_MS / step_ms > MAX_STEPS {
             let reason =
                 format!("the range has more than {MAX_STEPS} steps; use a longer step or a shorter range");
             return Err(self.invalid("step", reason));
@@ -106,7 +107,7 @@ fn parse_seconds_as_ms(value: &ScalarValue) -> Option<i64> {
 
 fn parse_time_ns(value: &ScalarValue) -> Option<i64> {
     if let Some(time_ms) = parse_seconds_as_ms(value) {
-        return time_ms.checked_mul(NS_PER_MS);
+        return time_ms.checked_mul(NANOS_PER_MS);
     }
     if let Some(text) = value.try_as_str() {
         return string_to_timestamp_nanos(text?).ok();
@@ -129,7 +130,7 @@ fn parse_step_ms(value: &ScalarValue) -> Option<i64> {
     }
     match value.cast_to(&DataType::Interval(IntervalUnit::MonthDayNano)) {
         Ok(ScalarValue::IntervalMonthDayNano(Some(interval))) if interval.months == 0 => {
-            Some(i64::from(interval.days) * DAY_MS + interval.nanoseconds / NS_PER_MS)
+            Some(i64::from(interval.days) * DAY_MS + interval.nanoseconds / NANOS_PER_MS)
         }
         _ => None,
     }
@@ -147,7 +148,7 @@ mod tests {
             (ScalarValue::from("1.5"), Some(1_500_000_000)),
             (ScalarValue::from("1970-01-01T01:00:00.000000001+01:00"), Some(1)),
             (ScalarValue::TimestampMicrosecond(Some(3), Some("+02:00".into())), Some(3000)),
-            (ScalarValue::Date32(Some(1)), Some(DAY_MS * NS_PER_MS)),
+            (ScalarValue::Date32(Some(1)), Some(DAY_MS * NANOS_PER_MS)),
             (ScalarValue::Int64(Some(1_700_000_000_000)), None),
             (ScalarValue::Float64(Some(f64::NAN)), None),
             (ScalarValue::from("yesterday"), None),

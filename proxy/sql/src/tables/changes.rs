@@ -12,16 +12,16 @@ use futures::stream::{self, StreamExt, TryStreamExt};
 use tricord_correlation::changes::{Change, list_changes};
 use tricord_correlation::{CorrelationSession, Period};
 use tricord_model::format_timestamp;
+use tricord_model::time_units::DAY_MS;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{self, CatalogEntry, CatalogQuery};
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_sql::schema::{NS_PER_MS, TEXT, timestamp_type};
+use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
 use super::lazy_table::{BatchStream, ScanRequest};
 use super::rows::{Cell, Row, build_schema, stream_rows};
 use crate::predicates::time_range;
 
-const DAY_MS: i64 = 86_400_000;
 /// Estimated size of a change without its description.
 const CHANGE_BYTES: usize = 1024;
 
@@ -53,7 +53,7 @@ struct DayReader {
 
 pub(super) async fn fetch(request: ScanRequest) -> Result<BatchStream> {
     let (start_ns, end_ns) = time_range(&request.filters, &["time", "time_ns"]);
-    let range = CatalogQuery { start_ms: start_ns.max(0) / NS_PER_MS, end_ms: end_ns / NS_PER_MS };
+    let range = CatalogQuery { start_ms: start_ns.max(0) / NANOS_PER_MS, end_ms: end_ns / NANOS_PER_MS };
     if range.start_ms > range.end_ms {
         return Ok(Box::pin(stream::empty()));
     }

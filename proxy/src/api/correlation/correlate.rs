@@ -3,6 +3,7 @@
 use tricord_api::time::DurationParam;
 use tricord_api::types::correlate::{CorrelateParams, CorrelateReport};
 use tricord_correlation::correlate::{self, CorrelateRequest, StartingPoint, TraceReference, parse_hex_id};
+use tricord_model::time_units::MINUTE_MS;
 use tricord_model::{Labels, MatchOp, Signal};
 use tricord_promql::parser::parse_selector;
 use tricord_proxy_engine::Error;
@@ -11,7 +12,6 @@ use super::request::{run_in_session, source_link_overrides};
 use crate::api::traces::parse_trace_reference;
 use crate::api::typed_handler::{ApiCall, ApiResult};
 
-const MINUTE_MS: i64 = 60_000;
 const DEFAULT_WINDOW_MINUTES: i64 = 2;
 const MAX_WINDOW_MINUTES: i64 = 12 * 60;
 const DEFAULT_LOOKBACK_MINUTES: i64 = 60;

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 use tricord_model::DeletionSpec;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::delete::delete;
 
@@ -15,8 +16,6 @@ use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
-
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// `POST|PUT /delete`: deletes the log lines that match a query in a time range.
 pub(super) async fn create(

@@ -9,6 +9,7 @@ use tricord_fragment::FragmentStats;
 use tricord_fragment::log::LogLinesQuery;
 use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
 use tricord_logql::{ParseError, parse};
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::execution_stats::ExecutionStats;
 use tricord_proxy_engine::logql::LogQueryExecutor;
@@ -25,8 +26,6 @@ use crate::api::response::ApiResponse;
 use crate::render::{SubplanExplainOutput, render_subplans};
 use crate::response_body::bytes_writer;
 use crate::state::Proxy;
-
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// A parsed LogQL query with its time parameters.
 enum ExplainQuery {

@@ -1,6 +1,7 @@
 //! Parses the time, step and limit parameters of the Loki API.
 
 use tricord_api::time::parse_rfc3339;
+use tricord_model::time_units::{NANOS_PER_MS, NANOS_PER_SECOND};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::logql::LogRange;
 
@@ -16,9 +17,6 @@ const MAX_STEPS: i64 = 11_000;
 const DEFAULT_SINCE_MS: i64 = 3_600_000;
 /// Approximate number of steps if `step` is not set.
 const DEFAULT_STEPS: i64 = 250;
-
-const NANOS_PER_MS: i64 = 1_000_000;
-const NANOS_PER_SECOND: i64 = 1_000_000_000;
 
 /// Returns the time of the request, in Unix nanoseconds.
 pub(super) fn now_ns(context: &RequestContext) -> i64 {

@@ -5,6 +5,7 @@ use std::io::Write as _;
 use axum::http::HeaderMap;
 use tricord_fragment::log::{LineLabels, LogLines};
 use tricord_logql::metric::{MetricSeries, MetricValue};
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_series::StepGrid;
 
 use super::cursor::{format_cursor, line_position};
@@ -12,7 +13,6 @@ use super::streams::{ResponseStream, StreamLine};
 use crate::render::{write_pairs, write_point, write_string};
 use crate::response_body::{BodyWriter, array_writer, bytes_writer, chain, nested_array_writer};
 
-const NANOS_PER_MS: i64 = 1_000_000;
 /// Request header with comma-separated flags that select the response format.
 const ENCODING_FLAGS_HEADER: &str = "x-loki-response-encoding-flags";
 /// Flag that groups a line's labels by origin. Clients that do not set it cannot parse that format.

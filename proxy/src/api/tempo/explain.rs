@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use tricord_fragment::FragmentStats;
 use tricord_fragment::trace::TraceqlSearch;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::traceql::{self as plan, SpanRead};
 use tricord_proxy_engine::plan::tree::PlanStep;
@@ -24,8 +25,6 @@ use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze, wri
 use crate::api::reply::JsonReply;
 use crate::render::{SubplanExplainOutput, render_subplans};
 use crate::state::Proxy;
-
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// A planned TraceQL query that can be run.
 enum ExplainQuery {

@@ -3,6 +3,7 @@
 use axum::extract::State;
 use serde_json::Value as Json;
 use tricord_api::time::{parse_duration, parse_rfc3339};
+use tricord_model::time_units::NANOS_PER_SECOND;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
 use tricord_series::StepGrid;
@@ -17,7 +18,6 @@ use crate::api::response::ApiResponse;
 use crate::response_body::{BodyWriter, bytes_writer, chain};
 use crate::state::Proxy;
 
-const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// Time range of a query that sets neither `start` nor `since`.
 const DEFAULT_RANGE_NS: i64 = 3600 * NANOS_PER_SECOND;
 /// Maximum number of points per series.

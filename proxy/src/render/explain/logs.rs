@@ -6,12 +6,11 @@ use tricord_cluster_status::format_count;
 use tricord_fragment::FragmentStats;
 use tricord_logql::pipeline::SearchNeedle;
 use tricord_model::format_timestamp;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_proxy_engine::plan::logql::explain::LogRead;
 
 use super::format_bytes;
 use super::subplans::ExplainScan;
-
-const NANOS_PER_MS: i64 = 1_000_000;
 
 impl ExplainScan for LogRead {
     const QUERY_KIND: &'static str = "log query";

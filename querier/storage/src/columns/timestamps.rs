@@ -1,6 +1,8 @@
 //! Parses and formats timestamps that appear in strings, such as `2025-11-24T10:00:00.123Z`. Most are equal
 //! to or slightly earlier than the row's timestamp, so a column stores only the difference.
 
+use tricord_model::time_units::NANOS_PER_SECOND;
+
 use super::ascii::is_word_byte;
 
 /// The format that all timestamps of a column share.
@@ -23,7 +25,6 @@ const BASE_LEN: usize = 19;
 /// Maximum length of a time zone, as in `+01:00`.
 const MAX_ZONE_LEN: usize = 6;
 const SECONDS_PER_DAY: i64 = 86_400;
-const NANOS_PER_SECOND: i64 = 1_000_000_000;
 /// The range of Unix seconds with four-digit years.
 const VALID_SECONDS: std::ops::Range<i64> = -62_167_219_200..253_402_300_800;
 

@@ -3,6 +3,7 @@
 
 use tricord_fragment::catalog::{CatalogQuery, TimeBounds, bucket_number};
 use tricord_model::protobuf::put;
+use tricord_model::time_units::MINUTE_MS;
 use tricord_model::{ExpiredLogs, Signal};
 
 use super::compaction::{DAY_START_MS, LATER_MS};
@@ -10,7 +11,6 @@ use super::deletes::metric_deletion;
 use super::*;
 use crate::window::keys::KeySection;
 
-const MINUTE_MS: i64 = 60_000;
 const ALL_MINUTES: (i64, i64) = (0, 1_000);
 /// The resources that have data in every signal, and the minutes of that data in arrival order.
 const ACTIVITY: [(&str, &[i64]); 2] = [("a", &[1, 9, 3, 12, 29, 30, 95, 2]), ("b", &[8, 7, 41, 61, 69])];

@@ -1,12 +1,12 @@
 //! Tests of the separate storage of error spans, missing roll-ups, and trace pins.
 
+use tricord_model::time_units::HOUR_MS;
+
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::sampling::{SHARD, named_span, sample, write};
 use super::*;
 use crate::traces::{BlockPredicate, RollupResolution, SpanBatch, TraceLocator, rollup};
 use crate::window::keys::{self, GenerationId};
-
-const HOUR_MS: i64 = 3_600_000;
 
 /// Returns a span with an error status.
 fn error_span(trace: u8, id: u8, start_ms: i64) -> SpanRecord {

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use tricord_model::logs::LogsWriter;
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{ExpiredLogs, HumanDuration, LogRetention, LogRow, RetentionSettings};
 
 use super::compaction::{DAY_START_MS, LATER_MS};
@@ -11,7 +12,6 @@ use super::*;
 use crate::log_block::FilterProbe;
 use crate::logs::{LogsQuery, LogsVisitor, RecordInfo, RequiredStrings};
 
-const NANOS_PER_MS: i64 = 1_000_000;
 const DAY_MS: i64 = 48 * WINDOW_MS;
 
 /// The `app` label of the stream, the timestamp in milliseconds, and the log line.

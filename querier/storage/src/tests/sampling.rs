@@ -2,6 +2,7 @@
 //! and is still counted in roll-ups.
 
 use tricord_model::SamplingThreshold;
+use tricord_model::time_units::MINUTE_MS;
 
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::*;
@@ -11,7 +12,6 @@ use crate::traces::{
 };
 
 pub(super) const SHARD: ShardId = ShardId(0);
-const MINUTE_MS: i64 = 60_000;
 
 /// Returns a span with a valid protobuf message and a name, which roll-ups require.
 pub(super) fn named_span(trace: u8, id: u8, start_ms: i64) -> SpanRecord {

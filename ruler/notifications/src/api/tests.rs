@@ -15,11 +15,11 @@ use axum::http::request::Builder;
 use serde_json::{Value, json};
 use tower::ServiceExt as _;
 use tricord_model::format_timestamp;
+use tricord_model::time_units::HOUR_MS;
 use tricord_runtime::{MemoryBudget, Metrics};
 
 use crate::testing::{SharedData, TestProcess, parse_config};
 
-const HOUR_MS: i64 = 3_600_000;
 const LINK_SECRET: &str = "a secret of sufficient length";
 
 const ALERTMANAGER_FILE: &str = "

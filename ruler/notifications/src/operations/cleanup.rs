@@ -5,11 +5,12 @@ use std::sync::Arc;
 
 use serde::Serialize;
 
+use tricord_model::time_units::DAY_MS;
+
 use super::Transaction;
 use crate::grouping::{AlertGroup, AlertGrouper};
 use crate::state::{RecordTable, TenantState};
 
-const DAY_MS: i64 = 24 * 3_600_000;
 /// How long expired silences and overrides, and resolved pages, are listed. The history outlasts them.
 const RETENTION_MS: i64 = 5 * DAY_MS;
 const MAX_RESOLVED_PAGE_BYTES: usize = 2 << 20;

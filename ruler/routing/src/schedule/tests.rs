@@ -3,9 +3,9 @@
 use jiff::ToSpan;
 use jiff::civil::{date, time};
 
-use super::*;
+use tricord_model::time_units::HOUR_MS;
 
-const HOUR_MS: i64 = 60 * MINUTE_MS;
+use super::*;
 
 fn parse(yaml: &str) -> Result<Schedule, String> {
     Schedule::new("primary", tricord_yaml::from_str(yaml).map_err(|error| error.to_string())?)

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::period::{Period, unix_seconds};
+use tricord_model::time_units::MINUTE_MS;
 
 use super::correlation::{QueryLanguage, ServiceId, ServiceParams};
 use crate::parameters::parameters;
@@ -14,8 +15,6 @@ use crate::time::TimeParam;
 pub const DEPLOYMENT: &str = "deployment";
 /// The kind of a change to an earlier version.
 pub const ROLLBACK: &str = "rollback";
-
-const MINUTE_MS: i64 = 60_000;
 
 parameters! {
     /// The parameters of the change list.

@@ -27,5 +27,8 @@ fn route_reference_is_up_to_date() {
 
 #[test]
 fn typescript_module_is_up_to_date() {
-    check_file("proxy/ui/web/src/api/generated.ts", |_| typescript::render(&tricord_api::openapi::document()));
+    check_file(
+        "proxy/ui/web/src/api/generated.ts",
+        |_| typescript::render(&tricord_api::openapi::document()),
+    );
 }

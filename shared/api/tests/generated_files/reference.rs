@@ -50,5 +50,10 @@ fn render_row(entry: &RouteEntry) -> String {
     };
     let paths = route.full_paths()[..route.paths.len()].join("`, `");
 
-    format!("| {} | `{paths}` | {} | {} |\n", methods.join(", "), entry.summary, permission_name(route.access))
+    format!(
+        "| {} | `{paths}` | {} | {} |\n",
+        methods.join(", "),
+        entry.summary,
+        permission_name(route.access)
+    )
 }

@@ -5,7 +5,8 @@
 
 use serde_json::Value;
 
-const HEADER: &str = "// Generated from shared/api by `UPDATE_DOCS=1 scripts/test.sh is_up_to_date`. Do not edit.\n";
+const HEADER: &str =
+    "// Generated from shared/api by `UPDATE_DOCS=1 scripts/test.sh is_up_to_date`. Do not edit.\n";
 
 pub(crate) fn render(document: &Value) -> String {
     let schemas = document["components"]["schemas"].as_object().unwrap();
@@ -50,7 +51,9 @@ fn render_type(schema: &Value) -> String {
 fn render_kind(kind: &Value, schema: &Value) -> String {
     match kind.as_str().unwrap() {
         "integer" => "number".to_owned(),
-        "array" if schema["prefixItems"].is_array() => format!("[{}]", join(&schema["prefixItems"], ", ", render_type)),
+        "array" if schema["prefixItems"].is_array() => {
+            format!("[{}]", join(&schema["prefixItems"], ", ", render_type))
+        }
         "array" => format!("Array<{}>", render_type(&schema["items"])),
         "object" => render_object(schema),
         other => other.to_owned(),
@@ -60,11 +63,15 @@ fn render_kind(kind: &Value, schema: &Value) -> String {
 fn render_object(schema: &Value) -> String {
     let Some(properties) = schema["properties"].as_object() else {
         let numbered = schema["patternProperties"].as_object().and_then(|patterns| patterns.values().next());
-        return format!("Record<string, {}>", render_type(numbered.unwrap_or(&schema["additionalProperties"])));
+        return format!(
+            "Record<string, {}>",
+            render_type(numbered.unwrap_or(&schema["additionalProperties"]))
+        );
     };
 
     let fields = properties.iter().map(|(name, field)| {
-        let is_required = schema["required"].as_array().is_some_and(|names| names.iter().any(|other| other == name));
+        let is_required =
+            schema["required"].as_array().is_some_and(|names| names.iter().any(|other| other == name));
         match is_required {
             true => format!("{name:?}: {}", render_type(field)),
             // An optional field is omitted instead of being null.

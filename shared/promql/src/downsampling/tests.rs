@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
+use tricord_model::time_units::{HOUR_MS, MINUTE_MS};
 use tricord_model::{BucketSpan, FloatHistogram, STALE_NAN, Sample, SampleValue, is_stale};
 
 use super::*;
@@ -10,9 +11,6 @@ use crate::eval::{EvalOptions, NoRemoteParts, evaluate};
 use crate::parser::{ParserOptions, parse};
 use crate::storage::{SelectRequest, Storage, StorageError, set_reset_hints};
 use crate::value::{Annotations, EvalGrid, QueryValue, is_absent};
-
-const MINUTE_MS: i64 = 60_000;
-const HOUR_MS: i64 = 60 * MINUTE_MS;
 
 /// Series that every selector reads in full.
 #[derive(Clone)]

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::time_units::MINUTE_MS;
 use tricord_yaml::{FieldReader, MapFields, YamlDocument, YamlNode};
-
-const MINUTE_MS: i64 = 60_000;
 
 /// A parsed test file.
 #[derive(Debug)]

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{TagInterval, TagMapping, escape_regexp};
 use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Op, Scope};
 use tricord_traceql::value::Value;
-
-const NANOS_PER_MS: i64 = 1_000_000;
 
 /// The part that several resources have in common, so that one regular expression can list them: all but the
 /// values of the first key attribute, which has the most values.

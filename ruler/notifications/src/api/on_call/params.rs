@@ -4,8 +4,8 @@ use std::ops::Range;
 
 use tricord_api::ApiError;
 use tricord_api::types::on_call::OnCallRangeParams;
+pub(super) use tricord_model::time_units::DAY_MS;
 
-pub(super) const DAY_MS: i64 = 24 * 3_600_000;
 /// How far ahead shifts and gaps are listed by default.
 pub(super) const LOOKAHEAD_MS: i64 = 14 * DAY_MS;
 

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use tricord_model::time_units::HOUR_MS;
+
 use super::*;
 use crate::config::TenantConfig;
-
-const HOUR_MS: i64 = 3_600_000;
 
 const ALERTMANAGER_FILE: &str = "
 route: {receiver: pager}
