@@ -6,10 +6,10 @@ use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 use tricord_model::{FloatHistogram, Labels, Sample, SampleValue, SeriesPoints};
 use tricord_promql::ast::ValueType;
-use tricord_promql::histogram::Bucket;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::{ABSENT, Annotations, EvalGrid, QueryValue, SeriesColumn};
 use tricord_promqltest::api_histogram_from_buckets;
+use tricord_series::histogram::Bucket;
 
 /// Returns the value and annotations of a response, or its error message.
 pub(super) fn parse_response(

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 
 use tricord_api::types::impact::{AffectedShare, CallerImpact, EndpointImpact, ImpactReport};
 use tricord_model::captures::NOT_CAPTURE_CONDITION;
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 
 use crate::period::Period;

@@ -1,8 +1,8 @@
 //! The identity of a service and of its processes, and the selectors that find their data in each signal.
 
 pub use tricord_api::types::correlation::ServiceId;
+use tricord_model::text::quote;
 use tricord_model::{Labels, Signal, SpanRecord, escape_regexp, identity_names, protobuf};
-use tricord_promql::format::quote;
 use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_attributes};
 
 /// Resource attributes that name the environment: the current one, then its deprecated predecessor.

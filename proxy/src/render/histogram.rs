@@ -4,7 +4,7 @@
 use std::io::Write as _;
 
 use tricord_model::FloatHistogram;
-use tricord_promql::histogram::all_buckets;
+use tricord_series::histogram::all_buckets;
 
 use super::number::write_float;
 

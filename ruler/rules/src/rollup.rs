@@ -13,12 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use tricord_model::text::{format_duration, quote};
 use tricord_model::{
     CounterResetHint, FloatHistogram, Labels, METRIC_NAME, Matcher, Sample, SampleValue, SeriesPoints,
     is_stale,
 };
 use tricord_promql::ast::Grouping;
-use tricord_promql::format::{format_duration, quote};
 
 use crate::file::{BUCKET_LABEL, QUANTILE_LABEL, QUANTILES_ERROR, Rollup, RollupKind, ScheduledRule};
 use crate::vector_element::VectorElement;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tricord_model::text::quote;
 use tricord_model::{Labels, METRIC_NAME, Sample, escape_regexp};
-use tricord_promql::format::quote;
 use tricord_promql::value::QueryValue;
 use tricord_rules::{AlertState, GroupState};
 

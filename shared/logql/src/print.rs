@@ -9,8 +9,8 @@ mod text;
 
 use std::fmt::{self, Display, Formatter};
 
-pub(crate) use tricord_promql::format::quote as quoted;
-use tricord_promql::format::{float_g, format_duration};
+pub(crate) use tricord_model::text::quote as quoted;
+use tricord_model::text::{float_g, format_duration};
 
 use crate::ast::{
     Binary, BinaryOp, Conversion, Expr, Extraction, Grouping, LineNeedle, LineOp, LogExpr, MetricExpr,

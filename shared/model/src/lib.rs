@@ -41,6 +41,7 @@ mod span_link_receipt;
 mod span_view;
 mod span_weight;
 mod tag_mapping;
+pub mod text;
 mod threshold;
 pub mod time_units;
 mod units;
@@ -59,6 +60,7 @@ pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
 pub use matcher::{MatchOp, Matcher};
 pub use member_kind::MemberKind;
+pub use regexp::expand::expand_template;
 pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
 pub use resource::{
     RECORDED_METRICS, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL,

@@ -8,6 +8,7 @@
 mod budget;
 mod class;
 mod escape;
+pub(crate) mod expand;
 mod translate;
 
 use std::sync::{Arc, LazyLock};

@@ -6,21 +6,16 @@
 //! The result is bit-identical for any fold and merge order, because sums are exact and ties are broken by
 //! labels. A cluster therefore returns the same result as a single process.
 
-mod exact;
 mod finish;
-mod fixed_point;
 mod histograms;
-mod moments;
 mod select;
 mod spec;
 mod state;
 mod sums;
 
-pub use exact::ExactSum;
 pub use finish::finish;
 pub(crate) use finish::finish_groups;
 pub use histograms::HistogramSum;
-pub use moments::Moments;
 pub use spec::{AggregateParam, PartialSpec};
 pub use state::{GroupState, MergedGroups, StateMismatchError};
 

@@ -10,10 +10,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
+use tricord_model::text::{float_g, float_g2, quote_string};
 
 use crate::ast::Pos;
 use crate::calendar;
-use crate::text::{float_g, float_g2, quote_string};
 use crate::value::Annotations;
 
 /// The severity of an annotation.

@@ -41,7 +41,6 @@ pub use info::first_selector;
 pub use invariant::{depends_on_time, is_step_invariant};
 pub use metric_schema::{drop_metric_schema, is_metric_schema_label};
 pub use options::EvalOptions;
-pub use relabel::expand_template;
 pub use result::{
     DUPLICATE_LABELSET, finish_columns, has_explicit_order, merge_same_labels, remove_delayed_names,
     require_unique_labels,

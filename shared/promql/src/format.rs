@@ -4,16 +4,12 @@
 //! For trees that were built programmatically, the printer adds parentheses where precedence requires them.
 
 mod pretty;
-pub(crate) mod text;
 
 pub use pretty::pretty;
-pub use text::{format_duration, quote};
-
-pub use crate::text::float_g;
 
 use std::fmt::{self, Display, Formatter, Write as _};
 
-use tricord_model::METRIC_NAME;
+use tricord_model::{METRIC_NAME, text};
 
 use crate::ast::{
     Aggregate, AtModifier, Binary, BinaryOp, Cardinality, Duration, DurationExpr, Expr, ExprKind, Grouping,

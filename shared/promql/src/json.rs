@@ -1,12 +1,12 @@
 //! Converts a syntax tree to the JSON format of Prometheus' `/api/v1/parse_query`.
 
 use serde_json::{Value, json};
+use tricord_model::text;
 
 use crate::ast::{
     AtModifier, Binary, Cardinality, Duration, DurationExpr, Expr, ExprKind, NumberLiteral, RangeMode,
     UnaryOp, VectorSelector,
 };
-use crate::format::text;
 
 /// Converts `expr` to JSON. Durations are in milliseconds. A duration expression is reported as 0, with its
 /// tree in a separate field such as `rangeExpr`.

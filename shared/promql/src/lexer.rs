@@ -2,10 +2,11 @@
 //!
 //! The lexer has three modes: top level, inside braces (label matchers) and inside brackets (durations).
 
+use tricord_model::text::quote_char;
+
 mod literal;
 
 use crate::ast::{AggregateOp, BinaryOp, Pos};
-use crate::format::text::quote_char;
 
 /// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

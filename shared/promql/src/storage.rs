@@ -2,7 +2,7 @@
 
 use tricord_model::{Labels, Matcher, SeriesPoints};
 
-pub use crate::histogram::{set_reset_hints, stored_reset_hint};
+pub use tricord_series::histogram::{set_reset_hints, stored_reset_hint};
 
 /// A request for raw samples.
 #[derive(Clone, Debug)]

@@ -38,7 +38,7 @@ impl SeriesColumn {
                 return Err(CodecError::Invalid("histogram steps are out of order or out of range"));
             }
             let histogram = FloatHistogram::decode(input)?;
-            if !crate::histogram::is_well_formed(&histogram) {
+            if !tricord_series::histogram::is_well_formed(&histogram) {
                 return Err(CodecError::Invalid("histogram spans do not match its buckets"));
             }
             histograms.push((step, Arc::new(histogram)));

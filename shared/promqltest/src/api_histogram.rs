@@ -7,8 +7,8 @@ use std::sync::Arc;
 use tricord_model::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, FloatHistogram, Sample, SampleValue, SeriesPoints};
 
 use crate::script::EvalCommand;
-use tricord_promql::histogram::{Bucket, all_buckets};
 use tricord_promql::value::QueryValue;
+use tricord_series::histogram::{Bucket, all_buckets};
 
 /// Builds a histogram that is only meant for comparison. Its `custom_values` hold the boundaries and
 /// inclusiveness flags of each populated bucket, so they are not necessarily ascending.

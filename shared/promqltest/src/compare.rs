@@ -6,9 +6,9 @@ use tricord_model::{FloatHistogram, Labels, SampleValue, SeriesPoints};
 use crate::QueryOutcome;
 use crate::script::{EvalCommand, ExpectedMessage};
 use crate::series::SequenceValue;
-use tricord_promql::histogram::{self, expand_spans, format_test_expression};
 use tricord_promql::value::almost_equal;
 use tricord_promql::value::{Annotations, EvalGrid, QueryValue, SeriesColumn, is_absent};
+use tricord_series::histogram::{self, expand_spans, format_test_expression};
 
 const TOLERANCE: f64 = 1e-6;
 

@@ -6,7 +6,7 @@ use tricord_model::{
     BucketSpan, CounterResetHint, FloatHistogram, Labels, LabelsBuilder, METRIC_NAME, STALE_NAN, SampleValue,
 };
 
-use tricord_promql::histogram;
+use tricord_series::histogram;
 
 /// One element of a value sequence.
 #[derive(Clone, Debug, PartialEq)]
@@ -339,7 +339,7 @@ mod tests {
             None => "_".to_owned(),
             Some(SampleValue::Float(value)) => value.to_string(),
             Some(SampleValue::Histogram(histogram)) => {
-                tricord_promql::histogram::format_test_expression(histogram)
+                tricord_series::histogram::format_test_expression(histogram)
             }
         };
         values.iter().map(format_value).collect()

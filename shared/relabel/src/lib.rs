@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use md5::{Digest, Md5};
 use regex_automata::meta::Regex;
 use serde::Deserialize;
-use tricord_model::compile_anchored;
-use tricord_promql::eval::expand_template;
+use tricord_model::{compile_anchored, expand_template};
 
 pub use write_rules::{RelabeledSeries, WriteRules};
 

@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::Serialize;
 use tricord_model::protobuf::{self, ProtoFields};
 use tricord_model::{FloatHistogram, Labels, METRIC_NAME};
-use tricord_promql::histogram::all_buckets;
+use tricord_series::histogram::all_buckets;
 
 /// Arrays and maps that are nested deeper than this become `null`.
 const MAX_DEPTH: usize = 64;

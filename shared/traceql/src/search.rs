@@ -8,7 +8,7 @@ use crate::ast::{
 use crate::filter::{SpanFilter, nontrivial_local_condition, span_or_parent_condition};
 use crate::spans::{AttributeValues, SpanSource, TraceTree};
 use crate::value::Value;
-use tricord_promql::aggregate::ExactSum;
+use tricord_series::ExactSum;
 
 /// A compiled spanset pipeline.
 #[derive(Clone, Debug)]

@@ -6,8 +6,8 @@ use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, Timestamp, Zoned};
 use tricord_model::HumanDuration;
+use tricord_model::text::format_duration;
 use tricord_model::time_units::DAY_MS;
-use tricord_promql::format::format_duration;
 
 use crate::cli::query;
 

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use futures::future::join5;
 use tricord_fragment::trace::TraceSummary;
+use tricord_model::text::quote;
 use tricord_model::{Labels, TraceId, escape_regexp, protobuf};
-use tricord_promql::format::quote;
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::ResourceIdentity;

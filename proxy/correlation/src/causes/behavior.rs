@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 
 use super::finding::{Finding, format_proportion};
 use super::phrases::phrase_filter;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tricord_api::types::causes::{Cause, CauseEvidence, CauseKind, EvidenceKind};
 use tricord_api::types::changes::Change;
 use tricord_model::format_timestamp;
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 
 use super::finding::Finding;
 use super::sample::SampleComparison;

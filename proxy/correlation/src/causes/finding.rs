@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tricord_api::types::causes::CauseEvidence;
 use tricord_model::TraceId;
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 
 use super::sample::{Observation, OperationKey, TraceSample};
 use crate::period::Period;

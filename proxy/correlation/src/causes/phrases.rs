@@ -4,7 +4,7 @@
 //! that consist of words produce phrases too, but those phrases neither appear in every request nor repeat
 //! in the requests of one incident.
 
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 
 /// Only the first words of a line are used, because payloads usually follow the message.
 const MAX_WORDS: usize = 16;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+use tricord_model::text::quote;
 use tricord_model::{Labels, METRIC_NAME, Signal, series_identity};
-use tricord_promql::format::quote;
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector};

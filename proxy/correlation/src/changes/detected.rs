@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, ROLLBACK};
 use tricord_model::Signal;
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
 use crate::QueryLanguage;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
 use tricord_logql::metric::MetricSeries;
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 
 use crate::QueryLanguage;

@@ -5,7 +5,7 @@ use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYME
 use tricord_fragment::log::LineLabels;
 use tricord_model::Labels;
 use tricord_model::logs::DETECTED_LEVEL;
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::write::LogRecord;
 

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 
 use tricord_logql::ast::{Expr, LogExpr, Stage};
 use tricord_logql::metric::MetricSeries;
+use tricord_model::text::quote;
 use tricord_model::{MatchOp, Matcher};
-use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 use tricord_traceql::value::Value;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 use tricord_traceql::value::Value;
 

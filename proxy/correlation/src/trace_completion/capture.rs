@@ -6,7 +6,7 @@ use foldhash::quality::FixedState;
 use tricord_model::SpanRecord;
 use tricord_model::captures::{NATIVE_TRACE_ID, is_capture_resource};
 use tricord_model::protobuf::{self, attribute_text};
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 
 const RESOURCE_ATTRIBUTES: u32 = 1;
 const SPAN_PARENT_ID: u32 = 4;

@@ -7,8 +7,8 @@
 use std::collections::BTreeSet;
 
 use tricord_model::captures::NATIVE_TRACE_ID;
+use tricord_model::text::quote;
 use tricord_model::{SpanRecord, TraceId};
-use tricord_promql::format::quote;
 use tricord_proxy_engine::Error;
 use tricord_runtime::blocking_when;
 

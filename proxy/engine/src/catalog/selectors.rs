@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use tricord_model::text::quote;
 use tricord_model::{
     Labels, METRIC_NAME, MatchOp, Matcher, RECORDED_METRICS, SPAN_METRICS_PREFIX, Signal, VERSION_LABEL,
     escape_regexp, identity_names,
 };
-use tricord_promql::format::quote;
 
 use super::identity::CatalogEntry;
 

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use tricord_model::{CounterResetHint, FloatHistogram, Sample, SampleValue, is_stale};
-use tricord_promql::histogram::checked_sum;
+use tricord_series::histogram::checked_sum;
 
 use super::intervals::{CountedIntervals, IntervalStatus};
 

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use tricord_promql::format::quote;
+use tricord_model::text::quote;
 use tricord_yaml::{SourcePosition, YamlError};
 
 /// An error in a rule file, displayed as `line:column: group "name", rule 2, "rule name": message`.

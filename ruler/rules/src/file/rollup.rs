@@ -1,9 +1,9 @@
 //! The fields of roll-ups, which aggregate the series of one metric per period according to its type.
 
 use serde::ser::SerializeMap;
+use tricord_model::text::format_duration;
 use tricord_model::{METRIC_NAME, MatchOp, Matcher, Tenant};
 use tricord_promql::ast::Grouping;
-use tricord_promql::format::format_duration;
 use tricord_promql::parser::parse_selector;
 use tricord_yaml::{FieldReader, MapFields};
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use serde::ser::{Serialize, SerializeMap, Serializer};
 use tricord_model::Tenant;
-use tricord_promql::format::format_duration;
+use tricord_model::text::format_duration;
 use tricord_yaml::{FieldReader, YamlNode};
 
 use super::RuleGroup;

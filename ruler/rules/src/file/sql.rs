@@ -2,7 +2,7 @@
 //! parsed here, because only the SQL engine can validate it.
 
 use serde::ser::SerializeMap;
-use tricord_promql::format::format_duration;
+use tricord_model::text::format_duration;
 use tricord_yaml::{FieldReader, MapFields};
 
 use super::scheduled::name_error;

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::ser::{Serialize, SerializeMap, Serializer};
-use tricord_promql::format::format_duration;
+use tricord_model::text::format_duration;
 
 use super::{Rule, RuleFile, RuleGroup};
 

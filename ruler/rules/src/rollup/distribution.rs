@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram};
-use tricord_promql::aggregate::ExactSum;
-use tricord_promql::histogram::compact;
+use tricord_series::ExactSum;
+use tricord_series::histogram::compact;
 
 /// The count of each nonempty bucket, by bucket index.
 type BucketCounts = BTreeMap<i32, u64>;

@@ -3,10 +3,10 @@
 use proptest::prelude::*;
 use tricord_model::{BucketSpan, STALE_NAN};
 use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
-use tricord_promql::histogram::expand_spans;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::EvalGrid;
 use tricord_promqltest::MemoryStorage;
+use tricord_series::histogram::expand_spans;
 
 use super::*;
 use crate::file::RuleGroup;

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tricord_promql::aggregate::{ExactSum, Moments};
-use tricord_series::{RankOrder, StepGrid};
+use tricord_series::{ExactSum, Moments, RankOrder, StepGrid};
 
 use super::{LabelPairs, MetricSeries};
 use crate::ast::{VectorAggregation, VectorOp};

@@ -1,7 +1,6 @@
 //! Evaluates the operators above the range aggregations of a query.
 
-use tricord_model::{MatchOp, Matcher, compile_anchored};
-use tricord_promql::eval::expand_template;
+use tricord_model::{MatchOp, Matcher, compile_anchored, expand_template};
 use tricord_series::StepGrid;
 
 use super::aggregate::aggregate;

@@ -4,7 +4,7 @@
 use std::mem::size_of;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_promql::aggregate::{ExactSum, Moments};
+use tricord_series::{ExactSum, Moments};
 
 use crate::ast::{RangeAggregation, RangeOp};
 

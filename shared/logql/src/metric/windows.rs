@@ -171,7 +171,7 @@ impl RangeFinalizer {
                 values.extend_from_slice(bucket_values);
             }
         }
-        tricord_promql::value::quantile(self.param.unwrap_or(f64::NAN), &mut values)
+        tricord_series::quantile(self.param.unwrap_or(f64::NAN), &mut values)
     }
 
     /// Computes the per-second increase of a counter, corrected for resets.

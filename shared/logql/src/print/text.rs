@@ -1,6 +1,6 @@
 //! Formats numbers, durations and byte sizes as Go does.
 
-use tricord_promql::format::float_g;
+use tricord_model::text::float_g;
 
 /// Formats a number with six decimal places, or with full precision if six would change its value.
 pub(super) fn format_six_decimals(value: f64) -> String {

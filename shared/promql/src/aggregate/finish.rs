@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use tricord_series::quantile;
+
 use super::select::{select_series, sort_instant};
 use super::state::SumState;
 use super::{GroupState, PartialSpec, StateMismatchError, StepStates};
 use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{AggregateOp, Pos};
-use crate::value::{ABSENT, EvalGrid, SeriesColumn, quantile};
+use crate::value::{ABSENT, EvalGrid, SeriesColumn};
 
 /// Converts the groups of an aggregation to result series, after the states from all nodes have been merged.
 ///

@@ -8,9 +8,8 @@ use std::collections::BTreeMap;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{CounterResetHint, FloatHistogram};
-
-use super::exact::ExactSum;
-use crate::histogram::{self, build_spans, expand_spans};
+use tricord_series::ExactSum;
+use tricord_series::histogram::{self, build_spans, expand_spans};
 
 /// The bucket layout of a histogram. Histograms with equal layouts can be added bucket by bucket.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{FloatHistogram, Labels, METRIC_NAME};
+use tricord_series::Moments;
 
+use super::HistogramSum;
 use super::sums::ColumnSums;
-use super::{HistogramSum, Moments};
 use crate::ast::{AggregateOp, Grouping};
 use crate::value::{ABSENT, SeriesColumn, is_absent};
 

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
+use tricord_series::{ExactSum, two_sum};
 
-use super::exact::{ExactSum, two_sum};
 use crate::value::is_absent;
 
 /// An exact sum and a count for each step.

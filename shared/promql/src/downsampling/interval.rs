@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use tricord_model::downsampling::{DroppedSamples, interval_start};
 use tricord_model::{CounterResetHint, FloatHistogram, SeriesPoints, is_stale};
+use tricord_series::KahanSum;
+use tricord_series::histogram::stored_reset_hint;
 
 use super::DownsamplingPass;
-use crate::histogram::stored_reset_hint;
-use crate::summation::KahanSum;
 
 /// Clears the flags in `keep` of the samples that are dropped from the nonempty interval `samples`.
 pub(super) fn choose(

@@ -136,7 +136,7 @@ impl Evaluator<'_> {
             AggregateParam::Label(label) if label.is_empty() => {
                 return Err(EvalError::Execution(format!(
                     "invalid label name {}",
-                    crate::text::quote_string(label)
+                    tricord_model::text::quote_string(label)
                 )));
             }
             AggregateParam::Label(_) => return Ok(true),
@@ -155,10 +155,16 @@ impl Evaluator<'_> {
                     return Ok(false);
                 }
                 if min <= i64::MIN as f64 {
-                    return fail(format!("Scalar value {} underflows int64", crate::text::float_g(min)));
+                    return fail(format!(
+                        "Scalar value {} underflows int64",
+                        tricord_model::text::float_g(min)
+                    ));
                 }
                 if max >= i64::MAX as f64 {
-                    return fail(format!("Scalar value {} overflows int64", crate::text::float_g(max)));
+                    return fail(format!(
+                        "Scalar value {} overflows int64",
+                        tricord_model::text::float_g(max)
+                    ));
                 }
             }
             AggregateOp::LimitRatio => {

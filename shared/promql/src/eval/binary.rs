@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use tricord_model::{CounterResetHint, FloatHistogram};
+use tricord_series::histogram::{self, CombineFlags, IncompatibleSchemas};
 
 use super::metric_schema::drop_name;
 use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{Binary, BinaryOp, Pos};
-use crate::histogram::{self, CombineFlags, IncompatibleSchemas};
 use crate::kernels::math::float_operator;
 use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 

@@ -7,11 +7,10 @@ use super::selector::SampleField;
 use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::ast::{Call, Expr, ExprKind, Pos};
 use crate::functions::Function;
-use crate::histogram;
 use crate::kernels::math::elementwise_kernel;
 use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 use tricord_model::{FloatHistogram, Labels, METRIC_NAME};
-use tricord_series::RankOrder;
+use tricord_series::{RankOrder, histogram};
 
 impl Evaluator<'_> {
     pub(super) fn eval_call(&mut self, call: &Call, pos: Pos, grid: EvalGrid) -> Result<QueryValue> {

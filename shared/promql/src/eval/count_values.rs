@@ -7,11 +7,11 @@
 
 use std::collections::HashMap;
 
+use tricord_model::text::format_float;
 use tricord_model::{Labels, Sample, SeriesPoints};
 
 use super::{EvalError, Evaluator, PartialSpec, Result};
 use crate::aggregate::{GroupState, StepStates, count_values_labels};
-use crate::text::float_f;
 use crate::value::{ABSENT, EvalGrid, SeriesColumn, is_absent};
 
 /// The approximate memory cost of a group in samples, excluding its value label.
@@ -71,7 +71,7 @@ impl Evaluator<'_> {
                 let index = match last {
                     Some((bits, index)) if bits == value.to_bits() => index,
                     _ => {
-                        let text = float_f(*value);
+                        let text = format_float(*value);
                         groups.get_or_insert(labels(&text), &text)?
                     }
                 };
@@ -79,7 +79,7 @@ impl Evaluator<'_> {
                 groups.list[index].steps.push(step as u32);
             }
             for (step, histogram) in &column.histograms {
-                let text = crate::histogram::format_histogram(histogram);
+                let text = tricord_series::histogram::format_histogram(histogram);
                 let index = groups.get_or_insert(labels(&text), &text)?;
                 groups.list[index].steps.push(*step);
             }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use smallvec::SmallVec;
 use tricord_model::downsampling::{DownsamplingInfo, DroppedSamples, MAX_SCRAPE_GAP_MS};
 use tricord_model::{Labels, SeriesPoints};
+use tricord_series::KahanSum;
 
 use super::range::{RangeSeries, WindowBounds, slice_window};
 use super::{Evaluator, Result};
@@ -17,7 +18,6 @@ use crate::downsampling::is_counter_name;
 use crate::functions::Function;
 use crate::kernels::extended::interpolate;
 use crate::kernels::{self, KernelContext, SampleWindow, WindowValue};
-use crate::summation::KahanSum;
 
 impl Evaluator<'_> {
     /// Adds an annotation for each resolution that `series` have in `(after_ms, until_ms]`.

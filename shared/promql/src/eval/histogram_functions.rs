@@ -4,15 +4,15 @@ use std::cmp::Ordering;
 use std::collections::HashMap;
 
 use tricord_model::Labels;
+use tricord_model::text::float_g;
+use tricord_series::histogram::{self, NanWarning};
 
 use super::metric_schema::drop_name;
 use super::{Evaluator, Result, merge_same_labels, string_arg};
 use crate::annotations::MonotonicityDetail;
 use crate::ast::{Call, Pos};
 use crate::functions::Function;
-use crate::histogram::{self, NanWarning};
 use crate::kernels::quantile::{ClassicBucket, bucket_fraction, bucket_quantile};
-use crate::text::float_g;
 use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 const BUCKET_LABEL: &str = "le";

@@ -3,8 +3,9 @@
 
 use std::sync::atomic::Ordering;
 
+use tricord_series::histogram::sample_weight;
+
 use super::{EvalError, Evaluator, Result};
-use crate::histogram::sample_weight;
 use crate::value::{QueryValue, SeriesColumn, is_absent};
 
 /// The cell limit is the sample limit times this factor. A cell is half the size of a sample, and columns may

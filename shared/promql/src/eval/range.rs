@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use tricord_model::downsampling::DownsamplingInfo;
 use tricord_model::{FloatHistogram, Labels, Sample, SampleValue, SeriesPoints};
+use tricord_series::histogram::sample_weight;
 
 use super::downsampled::{DownsampledCursor, is_inside_interval};
 use super::metric_schema::drop_metric_schema;
@@ -15,7 +16,6 @@ use crate::ast::{Call, Expr, ExprKind, MatrixSelector, Pos, RangeMode};
 use crate::downsampling::is_counter_name;
 use crate::eval::duration::{resolve_at_ms, resolve_duration_ms};
 use crate::functions::Function;
-use crate::histogram::sample_weight;
 use crate::kernels::rate_columns::{RateColumns, RateKind};
 use crate::kernels::sliding::SlidingState;
 use crate::kernels::{self, KernelContext, SampleWindow, WindowValue, extended};

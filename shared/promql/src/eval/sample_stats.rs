@@ -5,9 +5,9 @@
 
 use serde::{Deserialize, Serialize};
 use tricord_model::SeriesPoints;
+use tricord_series::histogram::sample_weight;
 
 use super::Evaluator;
-use crate::histogram::sample_weight;
 use crate::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 /// Sample counts for each step of a grid.

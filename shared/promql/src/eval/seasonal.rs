@@ -5,6 +5,8 @@
 //! data instead of a week. If the query spans more than one period, the ranges overlap and are merged into a
 //! single read.
 
+use tricord_series::quantile;
+
 use super::duration::resolve_duration_ms;
 use super::metric_schema::drop_metric_schema;
 use super::range::{RangeSeries, RangeSpec, WindowBounds, check_mode};
@@ -13,7 +15,7 @@ use crate::ast::{Call, Duration, Expr, ExprKind, MatrixSelector, Subquery};
 use crate::functions::Function;
 use crate::kernels::over_time::median_deviation;
 use crate::seasonal::SeasonalPeriods;
-use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, quantile};
+use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn};
 
 impl SeasonalPeriods {
     /// Returns a copy of `subquery` for each period, with the offset shifted to that period.

@@ -2,11 +2,11 @@
 //! interpolated value.
 
 use tricord_model::{Labels, Matcher, SeriesPoints, is_stale};
+use tricord_series::histogram;
 
 use super::duration::{resolve_at_ms, resolve_duration_ms};
 use super::{EvalOptions, Evaluator, Result};
 use crate::ast::{Pos, RangeMode, VectorSelector};
-use crate::histogram;
 use crate::kernels::extended;
 use crate::storage::SelectRequest;
 use crate::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn};

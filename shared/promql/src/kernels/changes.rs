@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use tricord_model::FloatHistogram;
+use tricord_series::histogram;
 
 use super::rate::is_start_time_reset;
 use super::{KernelContext, SampleWindow, WindowValue};
 use crate::ast::RangeMode;
-use crate::histogram;
 
 enum SampleValue<'a> {
     Float(f64),

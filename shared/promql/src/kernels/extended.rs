@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use tricord_model::{CounterResetHint, FloatHistogram};
+use tricord_series::histogram;
 
 use super::rate::{add, subtract};
 use super::{KernelContext, SampleWindow, WindowValue};
 use crate::annotations::{AnnotationCollector, HistogramOp};
 use crate::ast::{Pos, RangeMode};
-use crate::histogram;
 
 /// Linearly interpolates the value at `t` between two samples. If a counter was reset between them,
 /// interpolation starts from zero.

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use tricord_series::KahanSum;
+
 use super::{KernelContext, SampleWindow, WindowValue};
 use crate::aggregate::HistogramSum;
 use crate::annotations::HistogramOp;
 use crate::functions::Function;
-use crate::summation::KahanSum;
 
 pub(crate) fn sum(context: &mut KernelContext<'_>, window: &SampleWindow<'_>) -> Option<WindowValue> {
     if window.is_mixed() {
@@ -199,7 +200,7 @@ pub(crate) fn quantile(context: &mut KernelContext<'_>, window: &SampleWindow<'_
     }
     context.scratch.clear();
     context.scratch.extend_from_slice(window.floats);
-    Some(WindowValue::Float(crate::value::quantile(q, context.scratch)))
+    Some(WindowValue::Float(tricord_series::quantile(q, context.scratch)))
 }
 
 pub(crate) fn median_absolute_deviation(
@@ -219,9 +220,9 @@ pub(crate) fn median_absolute_deviation(
 
 /// Returns the median absolute deviation. Overwrites `values`.
 pub(crate) fn median_deviation(values: &mut [f64]) -> f64 {
-    let median = crate::value::quantile(0.5, values);
+    let median = tricord_series::quantile(0.5, values);
     values.iter_mut().for_each(|value| *value = (*value - median).abs());
-    crate::value::quantile(0.5, values)
+    tricord_series::quantile(0.5, values)
 }
 
 #[cfg(test)]

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use tricord_model::{CounterResetHint, FloatHistogram};
+use tricord_series::histogram::{self, CombineFlags};
 
 use super::{KernelContext, SampleWindow, WindowValue, extended};
 use crate::annotations::HistogramOp;
 use crate::ast::RangeMode;
-use crate::histogram::{self, CombineFlags};
 
 /// Returns whether the start timestamps indicate a counter reset between two consecutive samples.
 #[inline]

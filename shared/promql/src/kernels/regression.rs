@@ -1,8 +1,9 @@
 //! Kernels for `deriv`, `predict_linear` and `double_exponential_smoothing`.
 
+use tricord_series::KahanSum;
+
 use super::{KernelContext, SampleWindow, WindowValue};
 use crate::error::EvalError;
-use crate::summation::KahanSum;
 
 /// Returns the slope per second and the value at `intercept_ms`.
 fn linear_regression(t_ms: &[i64], values: &[f64], intercept_ms: i64) -> (f64, f64) {

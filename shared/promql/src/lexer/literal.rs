@@ -1,7 +1,8 @@
 //! Lexes string, number and duration literals, and validates escape sequences.
 
+use tricord_model::text::quote;
+
 use super::{LexResult, Lexer, TokenKind, is_alphanumeric};
-use crate::format::text::quote;
 
 impl Lexer<'_> {
     pub(super) fn lex_raw_string(&mut self) -> LexResult {

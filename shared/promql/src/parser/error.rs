@@ -2,8 +2,9 @@
 
 use std::fmt;
 
+use tricord_model::text::quote;
+
 use crate::ast::{BinaryOp, Pos};
-use crate::format::text::quote;
 use crate::lexer::{Keyword, TokenKind};
 
 /// An invalid query. Displayed as `line:column: parse error: message`.

@@ -1,8 +1,9 @@
 //! Converts number, duration and string literals to their values.
 
+use tricord_model::text::quote;
+
 use super::{ParseResult, Parser};
 use crate::ast::{NumberLiteral, Pos};
-use crate::format::text::quote;
 use crate::lexer::{Token, TokenKind};
 
 impl Parser<'_> {

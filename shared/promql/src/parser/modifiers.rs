@@ -1,12 +1,13 @@
 //! Parses the modifiers of binary operators (`bool`, `on`, `group_left`, `fill`) and of selectors (`offset`,
 //! `@`, `anchored`).
 
+use tricord_model::text::quote;
+
 use super::expr::can_start_expression;
 use super::{ParseResult, Parser, error};
 use crate::ast::{
     AtModifier, BinaryOp, Cardinality, Duration, Expr, ExprKind, Pos, RangeMode, VectorMatching,
 };
-use crate::format::text::quote;
 use crate::lexer::{Keyword, TokenKind};
 
 fn is_fill(kind: TokenKind) -> bool {

@@ -3,9 +3,10 @@
 //! As in Prometheus, this pass also finalizes the vector matching of binary operators. Set operators become
 //! many-to-many, and an operator with a scalar operand has no matching.
 
+use tricord_model::text::quote;
+
 use super::ParseError;
 use crate::ast::{AggregateOp, Binary, Call, Cardinality, Expr, ExprKind, Pos, ValueType, VectorSelector};
-use crate::format::text::quote;
 use crate::functions::Function;
 use crate::seasonal::{SeasonalPeriods, is_seasonal};
 

@@ -7,7 +7,7 @@ use tricord_model::{
 };
 
 use super::LoadedSeries;
-use tricord_promql::histogram;
+use tricord_series::histogram;
 
 /// A classic histogram at one timestamp.
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use tricord_model::FloatHistogram;
-use tricord_promql::histogram::{Bucket, all_buckets, format_test_expression};
+use tricord_series::histogram::{Bucket, all_buckets, format_test_expression};
 
 use super::Function;
 use crate::float;

@@ -86,9 +86,7 @@ pub fn finish(
                     SeriesState::Sums(sums) => {
                         let point = |(count, sum): (u64, _)| match count {
                             0 => f64::NAN,
-                            count if is_mean => {
-                                tricord_promql::aggregate::ExactSum::mean(&sum, count) / divisor
-                            }
+                            count if is_mean => tricord_series::ExactSum::mean(&sum, count) / divisor,
                             _ => sum.value() / divisor,
                         };
                         sums.into_iter().map(point).collect()

@@ -1,7 +1,7 @@
 //! The per-step aggregation state of one series.
 
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_promql::aggregate::ExactSum;
+use tricord_series::ExactSum;
 
 use super::step_counts::StepCounts;
 

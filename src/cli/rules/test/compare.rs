@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use tricord_model::text::{float_g, quote};
 use tricord_model::{Labels, SampleValue};
-use tricord_promql::format::{float_g, quote};
-use tricord_promql::histogram::format_test_expression;
+use tricord_series::histogram::format_test_expression;
 
 use super::engine::TestEngine;
 

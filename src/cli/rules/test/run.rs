@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tricord_model::text::format_duration;
 use tricord_model::{Labels, MatchOp, Sample, SampleValue};
-use tricord_promql::format::format_duration;
 use tricord_promql::parser::parse_selector;
 use tricord_promqltest::{ScriptCommand, parse_script};
 use tricord_rules::{AlertState, EvaluationSettings, GroupState, RuleGroup, RuleHealth};

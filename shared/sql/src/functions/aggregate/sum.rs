@@ -3,7 +3,7 @@
 use datafusion::arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type, i256};
 use datafusion::common::{Result, ScalarValue, exec_err};
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_promql::aggregate::ExactSum;
+use tricord_series::ExactSum;
 
 use super::state::{AggregateState, ResultSpec, Statistic};
 

@@ -5,7 +5,7 @@
 use datafusion::arrow::datatypes::{Float64Type, Int64Type, i256};
 use datafusion::common::{Result, ScalarValue};
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_promql::aggregate::ExactSum;
+use tricord_series::ExactSum;
 
 use super::state::{AggregateState, ResultSpec, Statistic};
 use super::sum::{FloatSum, IntegerSum, decode_i256, encode_i256};

@@ -14,13 +14,14 @@ pub struct IncompatibleSchemas;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CombineFlags {
     /// One histogram had a `Reset` hint and the other a `NotReset` hint.
-    pub(crate) reset_collision: bool,
+    pub reset_collision: bool,
     /// The histograms had different custom bounds, which were reduced to their intersection.
-    pub(crate) bounds_reconciled: bool,
+    pub bounds_reconciled: bool,
 }
 
 /// Multiplies the sum and all counts by `factor`.
-pub(crate) fn scale(histogram: &mut FloatHistogram, factor: f64) {
+#[inline]
+pub fn scale(histogram: &mut FloatHistogram, factor: f64) {
     histogram.zero_count *= factor;
     histogram.count *= factor;
     histogram.sum *= factor;
@@ -32,7 +33,7 @@ pub(crate) fn scale(histogram: &mut FloatHistogram, factor: f64) {
 }
 
 /// Divides the sum and all counts by `divisor`. Division by zero removes all buckets.
-pub(crate) fn divide(histogram: &mut FloatHistogram, divisor: f64) {
+pub fn divide(histogram: &mut FloatHistogram, divisor: f64) {
     histogram.zero_count /= divisor;
     histogram.count /= divisor;
     histogram.sum /= divisor;
@@ -67,7 +68,7 @@ fn reduce_resolution(buckets: IndexedBuckets, from: i32, to: i32) -> IndexedBuck
 }
 
 /// Returns a copy converted to `schema`, which must not have a higher resolution than the histogram.
-pub(crate) fn to_schema(histogram: &FloatHistogram, schema: i32) -> FloatHistogram {
+pub fn to_schema(histogram: &FloatHistogram, schema: i32) -> FloatHistogram {
     let mut copy = histogram.clone();
     if schema == histogram.schema || histogram.uses_custom_buckets() {
         return copy;
@@ -88,6 +89,7 @@ pub(crate) fn to_schema(histogram: &FloatHistogram, schema: i32) -> FloatHistogr
 ///
 /// # Errors
 /// [`IncompatibleSchemas`] if only one of them has custom buckets. `sum` is left unchanged.
+#[inline]
 pub fn add(sum: &mut FloatHistogram, other: &FloatHistogram) -> Result<CombineFlags, IncompatibleSchemas> {
     combine(sum, other, 1.0)
 }
@@ -96,6 +98,7 @@ pub fn add(sum: &mut FloatHistogram, other: &FloatHistogram) -> Result<CombineFl
 ///
 /// # Errors
 /// [`IncompatibleSchemas`] if only one of them has custom buckets. `difference` is left unchanged.
+#[inline]
 pub fn subtract(
     difference: &mut FloatHistogram,
     other: &FloatHistogram,

@@ -1,13 +1,13 @@
 //! Formats native histograms for `count_values` labels and in the notation of Prometheus' test files.
 
+use tricord_model::text::float_g;
 use tricord_model::{CounterResetHint, FloatHistogram};
 
 use super::buckets::{Bucket, negative_bucket, positive_bucket, zero_bucket};
 use super::{compact, expand_spans};
-use crate::text::float_g;
 
 /// Formats a histogram like `{count:2, sum:3, (1,2]:2}`.
-pub(crate) fn format_histogram(histogram: &FloatHistogram) -> String {
+pub fn format_histogram(histogram: &FloatHistogram) -> String {
     let mut out = format!("{{count:{}, sum:{}", float_g(histogram.count), float_g(histogram.sum));
     let mut push = |bucket: Bucket| {
         if bucket.count == 0.0 {

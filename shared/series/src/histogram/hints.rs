@@ -12,6 +12,7 @@ use super::compare::detect_reset;
 ///
 /// As in Prometheus' chunks, a counter is `NotReset` within a run of nondecreasing histograms with the same
 /// layout, and `Unknown` otherwise.
+#[inline]
 pub fn stored_reset_hint(previous: Option<&FloatHistogram>, current: &FloatHistogram) -> CounterResetHint {
     if current.counter_reset_hint == CounterResetHint::Gauge {
         return CounterResetHint::Gauge;
@@ -58,7 +59,7 @@ fn detect_reset_ignoring_hint(current: &FloatHistogram, previous: &FloatHistogra
 
 /// Removes all buckets, for queries that read only counts and sums. Resets are detected first and stored in
 /// the hints.
-pub(crate) fn strip_buckets(points: &mut SeriesPoints) {
+pub fn strip_buckets(points: &mut SeriesPoints) {
     let mut last: Option<Arc<FloatHistogram>> = None;
     for (_, histogram) in &mut points.histograms {
         let full = Arc::clone(histogram);

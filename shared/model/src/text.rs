@@ -1,6 +1,11 @@
 //! Formats strings, floats, durations and label names in PromQL syntax.
 
+mod go;
+
 use std::fmt::Write as _;
+
+use go::non_finite_name;
+pub use go::{float_g, float_g2, quote_string};
 
 /// Returns `value` in double quotes, with Go escape sequences.
 #[must_use]
@@ -19,7 +24,7 @@ pub fn quote(value: &str) -> String {
 }
 
 /// Returns `c` in single quotes, for error messages.
-pub(crate) fn quote_char(c: char) -> String {
+pub fn quote_char(c: char) -> String {
     let mut out = String::from("'");
     if c == '\'' {
         out.push_str("\\'");
@@ -64,7 +69,7 @@ fn is_printable(c: char) -> bool {
 }
 
 /// Formats a float without an exponent, using the fewest digits that round-trip.
-pub(crate) fn format_float(value: f64) -> String {
+pub fn format_float(value: f64) -> String {
     match non_finite_name(value) {
         Some(text) => text.to_owned(),
         None => format!("{value}"),
@@ -72,7 +77,7 @@ pub(crate) fn format_float(value: f64) -> String {
 }
 
 /// Formats a float in Go's default format, which uses an exponent for very small and very large values.
-pub(crate) fn format_short_float(value: f64) -> String {
+pub fn format_short_float(value: f64) -> String {
     if let Some(text) = non_finite_name(value) {
         return text.to_owned();
     }
@@ -87,18 +92,6 @@ pub(crate) fn format_short_float(value: f64) -> String {
         None => ('+', exponent),
     };
     format!("{digits}e{sign}{exponent:0>2}")
-}
-
-fn non_finite_name(value: f64) -> Option<&'static str> {
-    if value.is_nan() {
-        Some("NaN")
-    } else if value == f64::INFINITY {
-        Some("+Inf")
-    } else if value == f64::NEG_INFINITY {
-        Some("-Inf")
-    } else {
-        None
-    }
 }
 
 /// Formats a duration in milliseconds, for example as `1h30m`. Years and weeks are used only if they divide
@@ -137,7 +130,7 @@ pub fn format_duration(ms: i64) -> String {
 }
 
 /// Returns whether a label name can be written without quotes.
-pub(crate) fn is_plain_label(name: &str) -> bool {
+pub fn is_plain_label(name: &str) -> bool {
     let mut chars = name.chars();
     chars.next().is_some_and(|c| c == '_' || c.is_ascii_alphabetic())
         && chars.all(|c| c == '_' || c.is_ascii_alphanumeric())
@@ -145,20 +138,20 @@ pub(crate) fn is_plain_label(name: &str) -> bool {
 
 /// Returns whether a metric name can be written without quotes. Does not check for keywords, which the parser
 /// may not accept as names.
-pub(crate) fn is_plain_metric(name: &str) -> bool {
+pub fn is_plain_metric(name: &str) -> bool {
     let mut chars = name.chars();
     chars.next().is_some_and(|c| c == '_' || c == ':' || c.is_ascii_alphabetic())
         && chars.all(|c| c == '_' || c == ':' || c.is_ascii_alphanumeric())
 }
 
 /// Formats a label name, with quotes if necessary.
-pub(crate) fn format_label(name: &str) -> String {
+pub fn format_label(name: &str) -> String {
     if is_plain_label(name) { name.to_owned() } else { quote(name) }
 }
 
 /// Formats a label name for a list such as `by (…)`. Also quotes `inf` and `nan`, which would parse as
 /// numbers, and `without`, which is not allowed there.
-pub(crate) fn format_grouping_label(name: &str) -> String {
+pub fn format_grouping_label(name: &str) -> String {
     let is_reserved = ["inf", "nan", "without"].iter().any(|word| name.eq_ignore_ascii_case(word));
     if is_reserved { quote(name) } else { format_label(name) }
 }

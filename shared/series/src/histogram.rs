@@ -14,16 +14,13 @@ mod trim;
 
 use tricord_model::{BucketSpan, FloatHistogram};
 
-pub use arithmetic::{CombineFlags, IncompatibleSchemas, add, subtract};
-pub(crate) use arithmetic::{divide, scale, to_schema};
+pub use arithmetic::{CombineFlags, IncompatibleSchemas, add, divide, scale, subtract, to_schema};
 pub use buckets::{Bucket, all_buckets};
-pub(crate) use compare::{detect_reset, equals};
-pub(crate) use hints::strip_buckets;
-pub use hints::{set_reset_hints, stored_reset_hint};
-pub(crate) use quantile::{NanWarning, fraction, quantile, variance};
-pub(crate) use text::format_histogram;
-pub use text::format_test_expression;
-pub(crate) use trim::trim;
+pub use compare::{detect_reset, equals};
+pub use hints::{set_reset_hints, stored_reset_hint, strip_buckets};
+pub use quantile::{NanWarning, fraction, quantile, variance};
+pub use text::{format_histogram, format_test_expression};
+pub use trim::trim;
 
 /// Pairs of bucket index and count, sorted by index.
 pub type IndexedBuckets = Vec<(i32, f64)>;
@@ -45,7 +42,7 @@ pub fn expand_spans(spans: &[BucketSpan], buckets: &[f64]) -> IndexedBuckets {
 }
 
 /// Converts indexed buckets back to spans and counts. The inverse of [`expand_spans`].
-pub(crate) fn build_spans(buckets: &[(i32, f64)]) -> (Vec<BucketSpan>, Vec<f64>) {
+pub fn build_spans(buckets: &[(i32, f64)]) -> (Vec<BucketSpan>, Vec<f64>) {
     let mut spans: Vec<BucketSpan> = Vec::new();
     let mut end = 0i32;
     for (index, _) in buckets {
@@ -72,7 +69,8 @@ pub fn compact(histogram: &mut FloatHistogram) {
 
 /// Returns the number of float samples that a histogram counts as: its size in bytes divided by 16, the size
 /// of a float sample.
-pub(crate) fn sample_weight(histogram: &FloatHistogram) -> u64 {
+#[inline]
+pub fn sample_weight(histogram: &FloatHistogram) -> u64 {
     let words = histogram.positive_spans.len()
         + histogram.negative_spans.len()
         + histogram.positive_buckets.len()
@@ -83,7 +81,7 @@ pub(crate) fn sample_weight(histogram: &FloatHistogram) -> u64 {
 
 /// Returns whether the span lengths add up to the number of buckets. All operations in this module preserve
 /// this invariant.
-pub(crate) fn is_well_formed(histogram: &FloatHistogram) -> bool {
+pub fn is_well_formed(histogram: &FloatHistogram) -> bool {
     let span_length = |spans: &[BucketSpan]| spans.iter().map(|span| span.length as usize).sum::<usize>();
     span_length(&histogram.positive_spans) == histogram.positive_buckets.len()
         && span_length(&histogram.negative_spans) == histogram.negative_buckets.len()

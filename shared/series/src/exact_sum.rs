@@ -40,7 +40,7 @@ pub struct ExactSum {
 
 /// Returns the rounded sum `a + b` and its rounding error.
 #[inline]
-pub(super) fn two_sum(a: f64, b: f64) -> (f64, f64) {
+pub fn two_sum(a: f64, b: f64) -> (f64, f64) {
     let sum = a + b;
     let b_part = sum - a;
     let a_part = sum - b_part;
@@ -130,23 +130,23 @@ fn round_expansion(parts: &[f64]) -> f64 {
 
 impl ExactSum {
     /// The flags of a sum that contains only ordinary values. See [`ExactSum::is_ordinary`].
-    pub(super) const ORDINARY_FLAGS: u8 = FLAG_FINITE;
+    pub const ORDINARY_FLAGS: u8 = FLAG_FINITE;
 
     /// Returns whether `value` needs no special handling: it is finite, far from overflow, and not negative
     /// zero.
     #[inline]
-    pub(super) fn is_ordinary(value: f64) -> bool {
+    pub fn is_ordinary(value: f64) -> bool {
         (value.abs() < HUGE_THRESHOLD) & (value.to_bits() != 1 << 63)
     }
 
     /// Returns whether `value` is within the valid range for a part of a sum.
     #[inline]
-    pub(super) fn is_valid_part(value: f64) -> bool {
+    pub fn is_valid_part(value: f64) -> bool {
         value.abs() < MAX_PART_MAGNITUDE
     }
 
     /// Creates the sum of `parts`, with its flags set to `initial_flags`.
-    pub(super) fn from_parts<const N: usize>(initial_flags: u8, parts: [f64; N]) -> Self {
+    pub fn from_parts<const N: usize>(initial_flags: u8, parts: [f64; N]) -> Self {
         let mut sum = Self { flags: initial_flags, ..Self::default() };
         parts.into_iter().filter(|part| *part != 0.0).for_each(|part| grow_expansion(&mut sum.parts, part));
         sum
@@ -175,7 +175,7 @@ impl ExactSum {
 
     /// Adds a float that the caller knows to be far from overflow.
     #[inline]
-    pub(super) fn add_part(&mut self, value: f64) {
+    pub fn add_part(&mut self, value: f64) {
         self.flags |= FLAG_FINITE * u8::from(value != 0.0);
         grow_expansion(&mut self.parts, value);
     }
@@ -186,6 +186,7 @@ impl ExactSum {
     }
 
     /// Adds another sum.
+    #[inline]
     pub fn merge(&mut self, other: &Self) {
         self.flags |= other.flags;
         other.parts.iter().for_each(|part| grow_expansion(&mut self.parts, *part));
@@ -197,6 +198,7 @@ impl ExactSum {
 
     /// Returns whether no value has been added.
     #[must_use]
+    #[inline]
     pub fn is_empty(&self) -> bool {
         self.flags == 0
     }
@@ -225,6 +227,7 @@ impl ExactSum {
 
     /// Returns the sum, rounded to the nearest float.
     #[must_use]
+    #[inline]
     pub fn value(&self) -> f64 {
         if let Some(non_finite) = self.non_finite_value() {
             return non_finite;

@@ -21,7 +21,7 @@ struct TrimmedTotals {
 
 /// Keeps the observations below `bound` if `trim_upper` is set, and those above it otherwise. A bucket that
 /// contains the bound is interpolated, and the sum is estimated from the midpoints of the remaining buckets.
-pub(crate) fn trim(histogram: &mut FloatHistogram, bound: f64, trim_upper: bool) {
+pub fn trim(histogram: &mut FloatHistogram, bound: f64, trim_upper: bool) {
     let keep = if trim_upper { KeepSide::Below } else { KeepSide::Above };
     let custom = histogram.uses_custom_buckets();
     let mut totals = TrimmedTotals { count: 0.0, sum: 0.0, changed: false };

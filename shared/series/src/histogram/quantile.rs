@@ -7,7 +7,8 @@ use crate::summation::KahanSum;
 
 /// How NaN observations affected a quantile.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NanWarning {
+pub enum NanWarning {
+    /// The result is not affected.
     None,
     /// The quantile falls among the NaN observations, so the result is NaN.
     NanResult,
@@ -27,7 +28,7 @@ fn narrow_zero_bucket(histogram: &FloatHistogram, bucket: &mut Bucket) {
 
 /// Returns the `q`-quantile. Interpolation is exponential, except that it is linear in the zero bucket and in
 /// custom buckets.
-pub(crate) fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, NanWarning) {
+pub fn quantile(q: f64, histogram: &FloatHistogram) -> (f64, NanWarning) {
     if q < 0.0 {
         return (f64::NEG_INFINITY, NanWarning::None);
     }
@@ -102,7 +103,7 @@ fn interpolate_in_bucket(histogram: &FloatHistogram, bucket: &Bucket, fraction: 
 }
 
 /// Returns the fraction of observations between `lower` and `upper`, and whether there were NaN observations.
-pub(crate) fn fraction(lower: f64, upper: f64, histogram: &FloatHistogram) -> (f64, bool) {
+pub fn fraction(lower: f64, upper: f64, histogram: &FloatHistogram) -> (f64, bool) {
     if histogram.count == 0.0 || lower.is_nan() || upper.is_nan() {
         return (f64::NAN, false);
     }
@@ -145,7 +146,7 @@ fn rank_at(value: f64, histogram: &FloatHistogram, buckets: &[Bucket]) -> Option
 }
 
 /// Estimates the variance by placing every observation at the midpoint of its bucket.
-pub(crate) fn variance(histogram: &FloatHistogram) -> f64 {
+pub fn variance(histogram: &FloatHistogram) -> f64 {
     let mean = histogram.sum / histogram.count;
     let mut sum = KahanSum::default();
     for bucket in all_buckets(histogram).iter().filter(|bucket| bucket.count != 0.0) {

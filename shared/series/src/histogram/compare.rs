@@ -8,7 +8,7 @@ use super::expand_spans;
 
 /// Returns whether the counter was reset between `previous` and `current`. An explicit hint takes precedence;
 /// otherwise a decrease in any count or an incompatible layout change is a reset.
-pub(crate) fn detect_reset(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
+pub fn detect_reset(current: &FloatHistogram, previous: &FloatHistogram) -> bool {
     match current.counter_reset_hint {
         CounterResetHint::Reset => return true,
         CounterResetHint::NotReset => return false,
@@ -101,7 +101,7 @@ fn has_custom_bucket_decreased(current: &FloatHistogram, previous: &FloatHistogr
 
 /// Returns whether two histograms are bitwise equal, ignoring reset hints and how buckets are divided into
 /// spans.
-pub(crate) fn equals(a: &FloatHistogram, b: &FloatHistogram) -> bool {
+pub fn equals(a: &FloatHistogram, b: &FloatHistogram) -> bool {
     let bits = |values: &[(i32, f64)]| values.iter().map(|(i, v)| (*i, v.to_bits())).collect::<Vec<_>>();
     let bucket_bits = |h: &FloatHistogram| {
         let positive = expand_spans(&h.positive_spans, &h.positive_buckets);

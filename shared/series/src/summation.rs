@@ -2,14 +2,17 @@
 
 /// A running sum and its accumulated rounding error.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct KahanSum {
-    pub(crate) sum: f64,
-    pub(crate) error: f64,
+pub struct KahanSum {
+    /// The rounded sum.
+    pub sum: f64,
+    /// The accumulated rounding error.
+    pub error: f64,
 }
 
 impl KahanSum {
+    /// Adds a value.
     #[inline]
-    pub(crate) fn add(&mut self, value: f64) {
+    pub fn add(&mut self, value: f64) {
         let total = self.sum + value;
         if total.is_infinite() {
             self.error = 0.0;
@@ -21,7 +24,9 @@ impl KahanSum {
         self.sum = total;
     }
 
-    pub(crate) fn value(self) -> f64 {
+    /// Returns the sum, corrected by the rounding error.
+    #[inline]
+    pub fn value(self) -> f64 {
         if self.sum.is_infinite() { self.sum } else { self.sum + self.error }
     }
 }

@@ -2,7 +2,7 @@
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use super::exact::{ExactSum, two_product};
+use super::exact_sum::{ExactSum, two_product};
 
 /// Values of at least this magnitude (`2^450`) are stored individually, because their squares could overflow.
 const EXTREME_THRESHOLD: f64 = f64::from_bits((1023 + 450) << 52);
@@ -21,11 +21,14 @@ pub struct Moments {
 }
 
 impl Moments {
-    pub(super) fn is_empty(&self) -> bool {
+    /// Returns whether no value has been added.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// Adds a value.
+    #[inline]
     pub fn add(&mut self, value: f64) {
         self.count += 1;
         if value.is_finite() && value.abs() >= EXTREME_THRESHOLD {

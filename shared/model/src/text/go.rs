@@ -1,7 +1,7 @@
 //! Formats numbers and strings as Prometheus does.
 
-/// Returns `text` in double quotes, with Go's escape sequences.
-pub(crate) fn quote_string(text: &str) -> String {
+/// Returns `text` in double quotes, with Go's escape sequences for ASCII characters only.
+pub fn quote_string(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
     for c in text.chars() {
@@ -23,16 +23,11 @@ pub(crate) fn quote_string(text: &str) -> String {
     out
 }
 
-fn non_finite_name(value: f64) -> Option<&'static str> {
+pub(super) fn non_finite_name(value: f64) -> Option<&'static str> {
     if value.is_nan() {
         return Some("NaN");
     }
     if value.is_infinite() { Some(if value > 0.0 { "+Inf" } else { "-Inf" }) } else { None }
-}
-
-/// Formats `value` without an exponent, with the fewest digits that round-trip, like Go's `'f'` format.
-pub(crate) fn float_f(value: f64) -> String {
-    non_finite_name(value).map_or_else(|| format!("{value}"), str::to_owned)
 }
 
 /// Formats `value` like Go's `%g`, with the fewest digits that round-trip. Uses exponent notation if the
@@ -54,7 +49,7 @@ fn with_exponent(mantissa: &str, exponent: i32) -> String {
 }
 
 /// Formats `value` with two significant digits, like Go's `%.2g`.
-pub(crate) fn float_g2(value: f64) -> String {
+pub fn float_g2(value: f64) -> String {
     if let Some(text) = non_finite_name(value) {
         return text.to_owned();
     }
@@ -77,6 +72,7 @@ pub(crate) fn float_g2(value: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::text::format_float;
 
     #[test]
     fn formats_floats_like_go() {
@@ -90,7 +86,7 @@ mod tests {
         for (value, text) in cases {
             assert_eq!(float_g(value), text);
         }
-        assert_eq!(float_f(1e21), "1000000000000000000000");
+        assert_eq!(format_float(1e21), "1000000000000000000000");
         assert_eq!((float_g2(0.012_345), float_g2(1234.0)), ("0.012".to_owned(), "1.2e+03".to_owned()));
     }
 
