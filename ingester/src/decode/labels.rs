@@ -1,5 +1,6 @@
 //! Sorts and validates the label sets that clients send.
 
+use tricord_model::text::truncate_chars;
 use tricord_model::{Labels, METRIC_NAME};
 
 /// Sorts and validates the labels of a series, and removes labels with empty values.
@@ -91,10 +92,7 @@ pub(crate) fn display_labels(pairs: &[(&str, &str)]) -> Labels {
 
 /// Returns the first 80 characters of `text`, for quoting client input in messages.
 pub(crate) fn truncate_for_message(text: &str) -> &str {
-    match text.char_indices().nth(80) {
-        Some((end, _)) => &text[..end],
-        None => text,
-    }
+    truncate_chars(text, 80)
 }
 
 #[cfg(test)]

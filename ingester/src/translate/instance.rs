@@ -98,8 +98,8 @@ fn truncate_with_hash(path: String) -> String {
     if path.len() <= MAX_INSTANCE_BYTES {
         return path;
     }
-    let prefix = (0..=MAX_INSTANCE_BYTES - HASH_SUFFIX_BYTES).rev().find_map(|end| path.get(..end));
-    format!("{}~{:016x}", prefix.unwrap_or_default(), xxh3_64(path.as_bytes()))
+    let prefix = &path[..path.floor_char_boundary(MAX_INSTANCE_BYTES - HASH_SUFFIX_BYTES)];
+    format!("{prefix}~{:016x}", xxh3_64(path.as_bytes()))
 }
 
 #[cfg(test)]

@@ -45,7 +45,7 @@ pub(crate) fn clip(text: &mut String, max_bytes: usize) -> usize {
         return 0;
     }
     let limit = max_bytes.saturating_sub('…'.len_utf8());
-    let end = (0..=limit).rfind(|&offset| text.is_char_boundary(offset)).unwrap_or(0);
+    let end = text.floor_char_boundary(limit);
     let removed = text[end..].chars().count();
     text.truncate(end);
     text.push('…');

@@ -9,6 +9,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use tricord_model::Tenant;
+use tricord_model::text::truncate_chars;
 
 use crate::route::{Route, RouteAccess, RouteOption};
 use crate::tls::PeerRoles;
@@ -44,7 +45,7 @@ impl AuditRecord {
             client: roles.map(|roles| format!("certificate for {}", roles.0.join(" and "))),
             tenant: has_tenant.then(|| tenant_name(request.headers())),
             method: request.method().to_string(),
-            path: truncate(request.uri().path()),
+            path: truncate_chars(request.uri().path(), MAX_VALUE_CHARS).to_owned(),
             details: Vec::new(),
             route,
             status: None,
@@ -82,7 +83,8 @@ impl AuditRecord {
 impl Drop for AuditRecord {
     fn drop(&mut self) {
         let Some(outcome) = self.outcome() else { return };
-        let details = (!self.details.is_empty()).then(|| truncate(&self.details.join(" ")));
+        let details = (!self.details.is_empty())
+            .then(|| truncate_chars(&self.details.join(" "), MAX_VALUE_CHARS).to_owned());
 
         tracing::info!(
             target: "audit",
@@ -110,11 +112,13 @@ pub(crate) fn with_record<F: Future>(
 
 /// Adds a value to the audit record of the current request, if it has one. The value must not be a secret.
 pub fn audit_detail(name: &str, value: &str) {
-    update(|record| record.details.push(format!("{name}={}", truncate(value))));
+    update(|record| {
+        record.details.push(format!("{name}={}", truncate_chars(value, MAX_VALUE_CHARS).to_owned()))
+    });
 }
 
 pub(crate) fn record_client(name: &str) {
-    update(|record| record.client = Some(truncate(name)));
+    update(|record| record.client = Some(truncate_chars(name, MAX_VALUE_CHARS).to_owned()));
 }
 
 /// Records the tenant after authorization, which supplies it for clients that have only one.
@@ -137,9 +141,5 @@ fn update(change: impl FnOnce(&mut AuditRecord)) {
 
 fn tenant_name(headers: &HeaderMap) -> String {
     let name = headers.get(Tenant::HEADER).map(|name| String::from_utf8_lossy(name.as_bytes()));
-    truncate(name.as_deref().unwrap_or(Tenant::DEFAULT))
-}
-
-fn truncate(text: &str) -> String {
-    text.chars().take(MAX_VALUE_CHARS).collect()
+    truncate_chars(name.as_deref().unwrap_or(Tenant::DEFAULT), MAX_VALUE_CHARS).to_owned()
 }

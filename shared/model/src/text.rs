@@ -1,4 +1,4 @@
-//! Formats strings, floats, durations and label names in PromQL syntax.
+//! Formats strings, floats, durations and label names in PromQL syntax, and truncates text.
 
 mod go;
 
@@ -6,6 +6,12 @@ use std::fmt::Write as _;
 
 use go::non_finite_name;
 pub use go::{float_g, float_g2, quote_string};
+
+/// Returns the first `max_chars` characters of `text`. For a limit in bytes, use [`str::floor_char_boundary`].
+#[must_use]
+pub fn truncate_chars(text: &str, max_chars: usize) -> &str {
+    text.char_indices().nth(max_chars).map_or(text, |(end, _)| &text[..end])
+}
 
 /// Returns `value` in double quotes, with Go escape sequences.
 #[must_use]

@@ -179,11 +179,7 @@ impl QueryMutator {
 
     /// Returns a random character boundary in `text`.
     fn random_offset(&mut self, text: &str) -> usize {
-        let mut offset = self.random_index(text.len() + 1);
-        while !text.is_char_boundary(offset) {
-            offset -= 1;
-        }
-        offset
+        text.floor_char_boundary(self.random_index(text.len() + 1))
     }
 
     fn random_span(&mut self, text: &str) -> std::ops::Range<usize> {

@@ -3,6 +3,7 @@
 use tricord_api::types::correlate::{ExampleRecord, RelatedExample};
 use tricord_fragment::log::{LineLabels, LogLine};
 use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::text::truncate_chars;
 use tricord_model::{Labels, Signal, SpanRecord, protobuf};
 use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_labels};
 
@@ -51,7 +52,7 @@ impl Example {
             level: labels.get(DETECTED_LEVEL).unwrap_or_default().to_owned(),
             trace_id: find_trace_reference(&fields, &line.text)
                 .map(|reference| reference.trace_id.to_string()),
-            line: truncate(&line.text),
+            line: truncate_chars(&line.text, MAX_TEXT_CHARS).to_owned(),
         };
         Self::new(record, resource, CodeLocations::from_log(&fields, &line.text))
     }
@@ -62,20 +63,16 @@ impl Example {
         let record = ExampleRecord::Span {
             time: span.start_ms() as f64 / 1e3,
             service: resource.service.clone(),
-            name: truncate(protobuf::text(&span.span, SPAN_NAME)),
+            name: truncate_chars(protobuf::text(&span.span, SPAN_NAME), MAX_TEXT_CHARS).to_owned(),
             trace_id: span.trace_id.to_string(),
             span_id: hex::encode(span.span_id),
             duration_ms: span.end_ns.saturating_sub(span.start_ns) as f64 / 1e6,
-            error: is_failed(span).then(|| truncate(message)),
+            error: is_failed(span).then(|| truncate_chars(message, MAX_TEXT_CHARS).to_owned()),
         };
         let locations =
             if is_failed(span) { CodeLocations::from_span(&span.span) } else { CodeLocations::default() };
         Self::new(record, resource, locations)
     }
-}
-
-fn truncate(text: &str) -> String {
-    text.chars().take(MAX_TEXT_CHARS).collect()
 }
 
 pub(super) fn is_failed(span: &SpanRecord) -> bool {

@@ -212,11 +212,7 @@ impl StringInterner {
 
 /// Truncates `text` to at most [`MAX_STRING_BYTES`], at a character boundary.
 pub(super) fn truncate_string(text: &str) -> &str {
-    let mut end = text.len().min(MAX_STRING_BYTES);
-    while !text.is_char_boundary(end) {
-        end -= 1;
-    }
-    &text[..end]
+    &text[..text.floor_char_boundary(MAX_STRING_BYTES)]
 }
 
 /// Returns the value of a string attribute, or an empty string if it is absent or has another type.
