@@ -19,10 +19,10 @@ const GZIP_FIRST_BYTE: u8 = 0x1f;
 ///
 /// # Errors
 /// If the input is unreadable, or a line is too long or rejected by `parse_line`.
-pub fn read(
+pub fn read<E: std::error::Error>(
     mut input: impl BufRead,
     skipped_lines: usize,
-    parse_line: fn(&[u8]) -> Result<SeriesBatch, String>,
+    parse_line: fn(&[u8]) -> Result<SeriesBatch, E>,
     position: impl Fn(usize) -> SourcePosition,
     batcher: &mut RequestBatcher,
 ) -> Result<(), Error> {
@@ -43,7 +43,8 @@ pub fn read(
         }
         let text = line.trim_ascii();
         if number > skipped_lines && !text.is_empty() {
-            push_series(&parse_line(text).map_err(|message| locate(Error::Corrupt(message)))?, batcher);
+            let series = parse_line(text).map_err(|error| locate(Error::Corrupt(error.to_string())))?;
+            push_series(&series, batcher);
             batcher.advance(position(number))?;
         }
     }

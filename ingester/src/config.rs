@@ -136,7 +136,7 @@ impl Config {
         }
 
         self.validate_ha().map_err(|message| Error::Invalid(message.to_owned()))?;
-        self.cors().validate().map_err(Error::Invalid)
+        self.cors().validate().map_err(|error| Error::Invalid(error.to_string()))
     }
 
     fn validate_ha(&self) -> Result<(), &'static str> {

@@ -11,7 +11,7 @@ pub mod exposition;
 pub mod histogram;
 pub(crate) mod json;
 pub mod json_lines;
-pub mod labels;
+pub(crate) mod labels;
 pub mod logs;
 pub mod otlp;
 pub mod profiles;

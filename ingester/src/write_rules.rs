@@ -11,14 +11,14 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tricord_model::{Sample, SampleValue, SeriesData, Tenant};
-use tricord_relabel::WriteRules;
+use tricord_relabel::{WriteRules, WriteRulesError};
 use tricord_routing::ShardMap;
 
 use crate::outcome::WrittenCounts;
 use collisions::{CollisionDetector, RecentSamples};
 
 /// Rules that the first request compiles, while concurrent requests wait.
-type LazyRules = Arc<OnceCell<Result<Arc<WriteRules>, String>>>;
+type LazyRules = Arc<OnceCell<Result<Arc<WriteRules>, WriteRulesError>>>;
 
 /// Cache of compiled rules, which all requests of an ingester share.
 #[derive(Default)]

@@ -123,7 +123,7 @@ impl Config {
     /// # Errors
     /// [`Error::BadData`] with a message that names the invalid setting.
     pub fn check(&self) -> Result<(), Error> {
-        self.cors().validate().map_err(Error::BadData)?;
+        self.cors().validate().map_err(|error| Error::BadData(error.to_string()))?;
         check_overrides(&self.source_links)?;
         self.engine_settings().map(|_| ())
     }

@@ -92,7 +92,9 @@ impl TargetCollector {
             }
             None => {
                 let (base_url, parameters) = (format!("{}://{address}", self.scheme), filter.to_params());
-                fetch_from_peer::<TargetReport>(&base_url, "/api/v1/targets", &parameters, headers).await
+                fetch_from_peer::<TargetReport>(&base_url, "/api/v1/targets", &parameters, headers)
+                    .await
+                    .map_err(|error| error.to_string())
             }
         };
         result

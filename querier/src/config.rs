@@ -163,15 +163,15 @@ impl Config {
     /// # Errors
     /// [`Error::Config`] if a retention setting is invalid.
     pub fn retention(&self) -> Result<RetentionPolicy, Error> {
-        let retention =
-            RetentionPolicy::from_settings(self.retention, &self.retention_classes).map_err(Error::Config)?;
+        let retention = RetentionPolicy::from_settings(self.retention, &self.retention_classes)
+            .map_err(|error| Error::Config(error.0))?;
         for LogRetention { selector, .. } in retention.log_rules() {
             parse_retention_selector(selector)
                 .map_err(|reason| Error::Config(format!("retention_logs, {selector}: {reason}")))?;
         }
         retention
             .with_downsampling(&self.retention_classes.downsampling, parse_selector)
-            .map_err(Error::Config)
+            .map_err(|error| Error::Config(error.0))
     }
 
     /// Returns the memory limit for unflushed data, in bytes.

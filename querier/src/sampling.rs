@@ -18,6 +18,7 @@ use tricord_storage::traces::{EmptyRangeCache, RandomnessSource, SamplingDecisio
 pub use tricord_traceql::sampling::SamplingRuleConfig as TraceRule;
 use tricord_traceql::sampling::{SamplingRule, SamplingRules};
 
+use crate::error::Error;
 use crate::execution::sample::{RuleStats, SamplingResult, evaluate_rules};
 use crate::replica::ReplicaHandle;
 use crate::service::QuerierService;
@@ -42,10 +43,10 @@ impl TraceRules {
     ///
     /// # Errors
     /// Returns the name of the first invalid rule and the reason.
-    pub fn new(rules: Vec<TraceRule>) -> Result<Self, String> {
+    pub fn new(rules: Vec<TraceRule>) -> Result<Self, Error> {
         let compile = |config: TraceRule| {
             let name = config.name.clone();
-            SamplingRule::new(config).map_err(|reason| format!("rule {name:?}: {reason}"))
+            SamplingRule::new(config).map_err(|reason| Error::Config(format!("rule {name:?}: {reason}")))
         };
         Ok(Self { rules: rules.into_iter().map(compile).collect::<Result<_, _>>()?, ..Self::default() })
     }

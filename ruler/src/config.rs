@@ -6,6 +6,11 @@ use tricord_model::HumanDuration;
 
 const MAX_LOG_LINES: u32 = 20;
 
+/// An invalid ruler setting or rule file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub String);
+
 /// Rule evaluation and alerting settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
@@ -80,21 +85,23 @@ impl Config {
     ///
     /// # Errors
     /// Returns a message that names the invalid setting.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), ConfigError> {
         if self.evaluation_interval.is_zero() {
-            return Err(
+            return Err(ConfigError(
                 "setting rules.evaluation_interval must be greater than 0; use a duration such as 30s or 1m"
                     .to_owned(),
-            );
+            ));
         }
         if self.max_concurrent_evaluations == 0 {
-            return Err("setting rules.max_concurrent_evaluations must be at least 1".to_owned());
+            return Err(ConfigError(
+                "setting rules.max_concurrent_evaluations must be at least 1".to_owned(),
+            ));
         }
         if self.log_lines > MAX_LOG_LINES {
-            return Err(format!("setting rules.log_lines must be at most {MAX_LOG_LINES}"));
+            return Err(ConfigError(format!("setting rules.log_lines must be at most {MAX_LOG_LINES}")));
         }
         if self.services.iter().any(|entry| entry.service.is_empty()) {
-            return Err("setting rules.services has an entry without a service name".to_owned());
+            return Err(ConfigError("setting rules.services has an entry without a service name".to_owned()));
         }
         Ok(())
     }

@@ -266,7 +266,7 @@ impl GroupEvaluator {
         let step_ms = group.interval_ms.unwrap_or(self.context.settings().interval_ms);
         let grid = EvalGrid { start_ms: time_ms, end_ms: time_ms, step_ms };
         let result = match self.run_query(&group, &rule.expression, grid).await {
-            Ok(value) => samples_at_step(&value, 0),
+            Ok(value) => samples_at_step(&value, 0).map_err(|error| error.0),
             Err(failure @ BackendError::Transient(_)) => return Err(failure),
             Err(failure @ BackendError::Timeout(_)) if retry_on_timeout => return Err(failure),
             Err(BackendError::Timeout(reason) | BackendError::Permanent(reason)) => Err(reason),
@@ -358,7 +358,7 @@ impl GroupEvaluator {
     ) -> Result<Vec<VectorElement>, String> {
         let expression = RuleExpression::parse(text, Some(QueryLanguage::PromQl))?;
         let value = self.run_query(group, &expression, EvalGrid::instant(eval_ms)).await;
-        samples_at_step(&value.map_err(|error| error.to_string())?, 0)
+        samples_at_step(&value.map_err(|error| error.to_string())?, 0).map_err(|error| error.0)
     }
 
     /// Writes samples. Returns the reason if some were permanently rejected, and an error if the write should
@@ -421,7 +421,9 @@ fn record_rule_failure(state: &mut Arc<GroupState>, index: usize, eval_ms: i64, 
 
 /// Extracts the result of one evaluation from the result of a range query.
 fn result_at_step(value: &QueryValue, grid: EvalGrid, step: usize) -> Result<Vec<VectorElement>, String> {
-    let QueryValue::Matrix(series) = value else { return samples_at_step(value, step) };
+    let QueryValue::Matrix(series) = value else {
+        return samples_at_step(value, step).map_err(|error| error.0);
+    };
     let t_ms = grid.time(step);
     let sample_at_time = |(labels, points): &(Labels, tricord_model::SeriesPoints)| {
         let sample = points.get(points.t_ms.binary_search(&t_ms).ok()?)?;

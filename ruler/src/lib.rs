@@ -48,7 +48,7 @@ pub use backend::{
     BackendError, CorrelationBackend, ErrorLogs, PeriodOutput, QueryBackend, SampleWriter, ScheduledBackend,
     ServiceHints, Temporality,
 };
-pub use config::{Config, ServiceAnnotations};
+pub use config::{Config, ConfigError, ServiceAnnotations};
 pub use context::RulerDeps;
 pub use enrichment::IncidentLookup;
 pub use group_store::ClusterGroupStore;
@@ -79,7 +79,7 @@ impl Ruler {
     ///
     /// # Errors
     /// If a setting in `config` is invalid.
-    pub fn new(config: &Config, deps: RulerDeps) -> Result<Self, String> {
+    pub fn new(config: &Config, deps: RulerDeps) -> Result<Self, ConfigError> {
         config.check()?;
         let enricher = Arc::new(AlertEnricher::new(config, Arc::clone(&deps.correlation)));
         Ok(Self { context: Arc::new(RulerContext::new(config, deps)), enricher, notifier: None })

@@ -87,8 +87,8 @@ impl GroupEvaluator {
         query: &str,
         time_ms: i64,
     ) -> Result<QueryValue, BackendError> {
-        let expression =
-            RuleExpression::parse(query, Some(QueryLanguage::PromQl)).map_err(BackendError::Permanent)?;
+        let expression = RuleExpression::parse(query, Some(QueryLanguage::PromQl))
+            .map_err(|error| BackendError::Permanent(error.0))?;
         let tenants = std::slice::from_ref(&self.key.tenant);
         self.context.queries.evaluate_local_query(tenants, &expression, EvalGrid::instant(time_ms)).await
     }

@@ -141,7 +141,7 @@ fn read_link_secret(on_call: &ConfigSource) -> Option<Vec<u8>> {
 /// Reads the files that match the patterns in `templates`. As in Alertmanager, a pattern may match nothing.
 fn read_templates(alertmanager: &ConfigSource) -> Result<Vec<(String, String)>> {
     let mut templates = Vec::new();
-    for pattern in template_patterns(alertmanager).map_err(|message| anyhow!(message))? {
+    for pattern in template_patterns(alertmanager)? {
         let paths = glob::expand(&pattern).with_context(|| format!("templates: {}", pattern.display()))?;
         // A mounted ConfigMap has directories such as `..data`, which `*` matches.
         for path in paths.iter().filter(|path| path.is_file()) {

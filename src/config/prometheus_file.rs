@@ -150,12 +150,9 @@ impl FileContent for ScrapeJobsContent {
     }
 
     fn parse(&self) -> Result<ScrapeConfig> {
-        let mut config = ScrapeConfig::parse(&self.main.text, &self.main.dir).map_err(Error::msg)?;
+        let mut config = ScrapeConfig::parse(&self.main.text, &self.main.dir)?;
         for (path, text) in &self.included.texts {
-            config
-                .include(text, parent_dir(path))
-                .map_err(Error::msg)
-                .with_context(|| path.display().to_string())?;
+            config.include(text, parent_dir(path)).with_context(|| path.display().to_string())?;
         }
         self.included.warn_about_missing("scrape_config_files");
         for key in config.ignored_keys() {
@@ -187,7 +184,7 @@ impl FileContent for PrometheusRulesContent {
     fn parse(&self) -> Result<GroupMap> {
         let texts = self.files.texts.iter();
         let texts = texts.map(|(path, text)| ((self.tenant.clone(), path.clone()), text.clone())).collect();
-        let mut groups = parse_rule_files(&texts).map_err(Error::msg)?;
+        let mut groups = parse_rule_files(&texts)?;
         let to_ms = |duration: HumanDuration| duration.as_millis() as i64;
         let interval_ms = self.defaults.evaluation_interval.map(to_ms).filter(|ms| *ms > 0);
         let query_offset_ms = self.defaults.rule_query_offset.map(to_ms);

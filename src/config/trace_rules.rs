@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use serde::Deserialize;
 use tricord_querier::{TraceRule, TraceRules};
 
@@ -58,7 +58,7 @@ fn parse_trace_rules(text: &str) -> Result<TraceRules> {
         })
     };
     let rules = rules.into_iter().enumerate().map(rule).collect::<Result<_, _>>()?;
-    let rules = TraceRules::new(rules).map_err(|message| anyhow!(message))?;
+    let rules = TraceRules::new(rules)?;
     Ok(TraceRules { dry_run, sampled_by_senders, ..rules })
 }
 

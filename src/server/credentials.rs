@@ -73,7 +73,7 @@ async fn fetch_keys(source: KeySource) -> Result<String, String> {
             url.to_owned()
         }
     };
-    KeySource::check_url(&url)?;
+    KeySource::check_url(&url).map_err(|error| error.to_string())?;
     fetch_text(&client, &url).await
 }
 

@@ -15,7 +15,7 @@ mod sql;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use axum::Router;
 use tricord_alertmanager::{AlertSender, QueueOptions};
 use tricord_correlation::snapshots::SnapshotQuota;
@@ -85,8 +85,7 @@ pub(crate) fn start(
         sender: sender.clone(),
         metrics: process.metrics.clone(),
     };
-    let ruler =
-        Ruler::new(&process.settings.rules, deps).map_err(|message| anyhow!(message)).context("rules")?;
+    let ruler = Ruler::new(&process.settings.rules, deps).context("rules")?;
     files.watch(process, &groups);
 
     let external_url = match process.settings.external_url.as_str() {

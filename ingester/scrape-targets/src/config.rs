@@ -21,7 +21,9 @@ use tricord_http_client::redact_value;
 
 use self::global::GlobalConfig;
 use self::job::JobConfig;
+
 pub use self::job::{ScrapeJob, ScrapeSettings};
+use crate::error::ConfigError;
 
 /// Validated scrape jobs. The default has none.
 #[derive(Clone, Debug, Default)]
@@ -65,7 +67,7 @@ impl ScrapeConfig {
     ///
     /// # Errors
     /// A message with the name and position of the invalid or unsupported key. It contains no secrets.
-    pub fn parse(text: &str, dir: &Path) -> Result<Self, String> {
+    pub fn parse(text: &str, dir: &Path) -> Result<Self, ConfigError> {
         let file: MainFile = deserialize(text)?;
         file.global.validate().map_err(|error| error.describe(text, &["global"], "global"))?;
         let ignored = [
@@ -88,9 +90,9 @@ impl ScrapeConfig {
     ///
     /// # Errors
     /// Same as [`ScrapeConfig::parse`].
-    pub fn include(&mut self, text: &str, dir: &Path) -> Result<(), String> {
+    pub fn include(&mut self, text: &str, dir: &Path) -> Result<(), ConfigError> {
         let file: IncludedFile = deserialize(text)?;
-        self.add_jobs(file.scrape_configs, text, dir)
+        Ok(self.add_jobs(file.scrape_configs, text, dir)?)
     }
 
     /// Returns the number of scrape jobs.

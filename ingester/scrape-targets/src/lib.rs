@@ -2,11 +2,13 @@
 //! scrapers and reports their state. The ingester runs the scrapes, so no code here runs per sample.
 
 mod config;
+mod error;
 mod membership;
 mod status;
 mod target;
 
 pub use config::{ScrapeConfig, ScrapeJob, ScrapeSettings};
+pub use error::ConfigError;
 pub use membership::{ScraperMembership, TargetOwnership};
 pub use status::{ActiveTarget, ScrapePoolStatus, ScrapeReport, TargetRegistry};
 pub use target::{ScrapeTarget, build_target};

@@ -12,6 +12,7 @@ use tricord_relabel::{LabelSet, relabel};
 use tricord_runtime::redact_url;
 
 use super::config::ScrapeJob;
+use crate::error::ConfigError;
 
 const ADDRESS_LABEL: &str = "__address__";
 const SCHEME_LABEL: &str = "__scheme__";
@@ -62,12 +63,13 @@ pub(crate) fn discovered_labels(job: &ScrapeJob, discovered: &LabelSet) -> Label
 ///
 /// # Errors
 /// The reason why the target is invalid.
-pub fn build_target(job: &ScrapeJob, discovered: &LabelSet) -> Result<Option<ScrapeTarget>, String> {
+pub fn build_target(job: &ScrapeJob, discovered: &LabelSet) -> Result<Option<ScrapeTarget>, ConfigError> {
     let mut labels = discovered_labels(job, discovered);
     if !relabel(&job.relabel, &mut labels) {
         return Ok(None);
     }
-    let address = labels.get(ADDRESS_LABEL).ok_or("target has no __address__ label")?.clone();
+    let address =
+        labels.get(ADDRESS_LABEL).ok_or_else(|| "target has no __address__ label".to_owned())?.clone();
     let with_address = |problem: String| {
         // An invalid address may be a URL with credentials in its user information or its query.
         let redacted = redact_url(&address);

@@ -112,7 +112,7 @@ impl TimestampedHistogram {
     ///
     /// # Errors
     /// A human-readable rejection reason.
-    pub fn validate(&self) -> Result<(), String> {
+    pub(crate) fn validate(&self) -> Result<(), String> {
         let histogram = &self.histogram;
         if is_stale(histogram.sum) {
             return Ok(());

@@ -16,8 +16,8 @@ use crate::error::Error;
 ///
 /// # Errors
 /// A human-readable reason if the line is invalid or has no samples.
-pub fn parse_line(line: &[u8]) -> Result<SeriesBatch, String> {
-    parse_with_labels(line, &[])
+pub fn parse_line(line: &[u8]) -> Result<SeriesBatch, Error> {
+    parse_with_labels(line, &[]).map_err(Error::Invalid)
 }
 
 /// Decodes complete lines, of which the first has the number `first_line`. An invalid line counts as one
@@ -177,7 +177,7 @@ mod tests {
             (r#"{"metric":{"__name__":"a"},"values":[1],"timestamps":[1"#, "unterminated array"),
             (r#"{"metric":{"__name__":"a"},"values":[1],"timestamps":[1]}{}"#, "trailing characters"),
         ] {
-            let reason = parse_line(line.as_bytes()).unwrap_err();
+            let reason = parse_line(line.as_bytes()).unwrap_err().to_string();
             assert!(reason.contains(expected), "{line}: {reason}");
         }
     }

@@ -7,7 +7,7 @@ use tricord_model::{Labels, METRIC_NAME};
 ///
 /// # Errors
 /// A human-readable reason if a label name is empty or duplicated, or if the metric name is missing.
-pub fn normalize_series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
+pub(crate) fn normalize_series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
     normalize_labels(pairs)?;
     if pairs.iter().any(|(name, _)| *name == METRIC_NAME) {
         return Ok(());
@@ -19,7 +19,7 @@ pub fn normalize_series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), Stri
 ///
 /// # Errors
 /// A human-readable reason if a label name is empty or duplicated.
-pub fn normalize_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
+pub(crate) fn normalize_labels(pairs: &mut Vec<(&str, &str)>) -> Result<(), String> {
     // Most clients send sorted labels. A strict order also rules out duplicates.
     let is_strictly_sorted = pairs.is_sorted_by(|a, b| precedes(a.0, b.0));
     if !is_strictly_sorted {
@@ -59,7 +59,7 @@ fn precedes(a: &str, b: &str) -> bool {
 ///
 /// # Errors
 /// Same as [`normalize_series_labels`].
-pub fn build_series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
+pub(crate) fn build_series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
     normalize_series_labels(pairs)?;
     labels_from_sorted(pairs)
 }
@@ -68,7 +68,7 @@ pub fn build_series_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, Stri
 ///
 /// # Errors
 /// Same as [`normalize_labels`].
-pub fn build_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
+pub(crate) fn build_labels(pairs: &mut Vec<(&str, &str)>) -> Result<Labels, String> {
     normalize_labels(pairs)?;
     labels_from_sorted(pairs)
 }

@@ -77,7 +77,8 @@ pub(super) async fn fetch(
 
     let request = async {
         let response = client.get(&target.url, request_headers(target, settings)).await;
-        let (head, body) = http::Response::from(response.map_err(FetchError::Target)?).into_parts();
+        let (head, body) =
+            http::Response::from(response.map_err(|error| FetchError::Target(error.0))?).into_parts();
         if head.status != StatusCode::OK {
             return Err(FetchError::Target(format!("server returned HTTP status {}", head.status)));
         }

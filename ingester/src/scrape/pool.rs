@@ -9,7 +9,7 @@ use tricord_discovery::{Discovery, DiscoveryManager};
 use tricord_http_client::HttpClient;
 use tricord_relabel::LabelSet;
 use tricord_scrape_targets::{
-    ActiveTarget, ScrapeJob, ScrapePoolStatus, ScrapeTarget, TargetOwnership, build_target,
+    ActiveTarget, ConfigError, ScrapeJob, ScrapePoolStatus, ScrapeTarget, TargetOwnership, build_target,
 };
 use xxhash_rust::xxh3::Xxh3;
 
@@ -20,7 +20,7 @@ use super::writer::ScrapeWriter;
 const MAX_TARGET_ERRORS: usize = 10;
 
 /// The result of relabeling each discovered label set. `Ok(None)` is a dropped target.
-type RelabelResults = HashMap<Arc<LabelSet>, Result<Option<ScrapeTarget>, String>>;
+type RelabelResults = HashMap<Arc<LabelSet>, Result<Option<ScrapeTarget>, ConfigError>>;
 /// Identifies a target within its job: the hash of its labels, and its URL.
 type TargetKey = (u64, reqwest::Url);
 
@@ -158,7 +158,7 @@ impl ScrapePool {
             match result {
                 Ok(Some(_)) => {}
                 Ok(None) => dropped.push(discovered.clone()),
-                Err(error) => invalid.push(error.clone()),
+                Err(error) => invalid.push(error.to_string()),
             }
         }
 

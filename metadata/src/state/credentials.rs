@@ -130,7 +130,7 @@ impl ClusterState {
 
         if is_browser_token {
             TokenCredential::validate_browser_token(&credential.tenants, &credential.origins)
-                .map_err(|message| (ErrorKind::Invalid, message))?;
+                .map_err(|error| (ErrorKind::Invalid, error.0))?;
         }
         let lacks_permissions = !is_browser_token && credential.rights.is_empty();
         if credential.tenants.is_empty() || lacks_permissions || credential.secrets.is_empty() {

@@ -268,7 +268,7 @@ fn estimate_parse_bytes(body: &[u8]) -> u64 {
 /// Parses a file in either format, and returns the table and the warnings.
 fn parse_table(name: &str, body: &[u8], dates: &DateOptions) -> Result<(TagTable, Vec<String>), String> {
     let mut warnings = UploadWarnings::default();
-    let (content, encoding_warning) = text::decode(body)?;
+    let (content, encoding_warning) = text::decode(body).map_err(|error| error.to_string())?;
     let sheet = match json_format::is_json(&content) {
         true => json_format::read_json(&content)?,
         false => csv_format::read_csv(&content, &mut warnings)?,

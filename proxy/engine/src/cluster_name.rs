@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use crate::error::Error;
+
 const MAX_NAME_BYTES: usize = 63;
 
 /// The validated name of a federation member, which is safe in headers, lists and query text. It is stored
@@ -14,15 +16,15 @@ impl ClusterName {
     ///
     /// # Errors
     /// Returns a message with the rules for names.
-    pub fn new(name: &str) -> Result<Self, String> {
+    pub fn new(name: &str) -> Result<Self, Error> {
         let is_valid = name.len() <= MAX_NAME_BYTES
             && name.starts_with(|c: char| c.is_ascii_alphanumeric())
             && name.chars().all(|c| c.is_ascii_alphanumeric() || "_.-".contains(c));
         if !is_valid {
-            return Err(format!(
+            return Err(Error::BadData(format!(
                 "invalid name; use 1 to {MAX_NAME_BYTES} letters, digits or any of _.-, starting with a letter \
                  or digit"
-            ));
+            )));
         }
         let mut bytes = [0; MAX_NAME_BYTES];
         bytes[..name.len()].copy_from_slice(name.as_bytes());

@@ -126,7 +126,7 @@ impl MemberTransport {
             Some(body) => self.http.post(&url, request.headers.clone(), body).await,
             None => self.http.get(&url, request.headers.clone()).await,
         };
-        let mut response = response.map_err(MemberError::Unavailable)?;
+        let mut response = response.map_err(|error| MemberError::Unavailable(error.0))?;
         let status = response.status();
         if is_auth_failure(status) || status.is_redirection() || status == StatusCode::TOO_MANY_REQUESTS {
             return Err(MemberError::Unavailable(format!("server responded with {status}")));

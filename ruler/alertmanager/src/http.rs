@@ -30,11 +30,12 @@ impl AlertmanagerClient {
     /// Posts a JSON body. The error message contains no secrets.
     pub(crate) async fn post(&self, url: &Url, body: Vec<u8>) -> Result<(), String> {
         let result = tokio::time::timeout(self.timeout, self.client.post_json(url, body.into())).await;
-        result.unwrap_or_else(|_| {
+        let sent = result.map_err(|_| {
             let timeout =
                 HumanDuration::from_millis(u64::try_from(self.timeout.as_millis()).unwrap_or(u64::MAX));
-            Err(format!("request timed out after {timeout}"))
-        })
+            format!("request timed out after {timeout}")
+        })?;
+        Ok(sent?)
     }
 }
 

@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use tricord_receivers::Integration;
 
+use crate::error::Error;
+
 pub use alertmanager::{AlertmanagerConfig, template_patterns};
 pub use on_call::{EscalationChain, EscalationStep, OnCallConfig, Person, RemediationHook};
 
@@ -53,10 +55,11 @@ impl TenantConfig {
         alertmanager: &ConfigSource,
         templates: &[(String, String)],
         on_call: Option<&ConfigSource>,
-    ) -> Result<Self, String> {
-        let alertmanager = AlertmanagerConfig::parse(alertmanager, templates)?;
+    ) -> Result<Self, Error> {
+        let alertmanager = AlertmanagerConfig::parse(alertmanager, templates).map_err(Error::Invalid)?;
         let on_call = on_call.map(|source| OnCallConfig::parse(source, &alertmanager.receivers));
-        let on_call = on_call.transpose().map_err(|error| format!("invalid on-call file: {error}"))?;
+        let on_call =
+            on_call.transpose().map_err(|error| Error::Invalid(format!("invalid on-call file: {error}")))?;
         Ok(Self { alertmanager, on_call: on_call.unwrap_or_default() })
     }
 }

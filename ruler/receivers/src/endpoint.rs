@@ -9,7 +9,7 @@ use serde_json::Value;
 use tricord_http_client::{HttpClient, HttpClientConfig, InlineOrFile, Secret, read_body};
 use tricord_runtime::now_ms;
 
-use crate::error::{DeliveryError, ReplyScrubber};
+use crate::error::{ConfigError, DeliveryError, ReplyScrubber};
 use crate::text::parse_http_url;
 
 /// The time limit of a delivery attempt, unless `timeout` is set.
@@ -56,10 +56,11 @@ impl WebhookEndpoint {
         url_file: Option<PathBuf>,
         http_config: Option<HttpClientConfig>,
         dir: &Path,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConfigError> {
         let url =
-            InlineOrFile::from_config("url", url, url_file, dir)?.ok_or("url or url_file is required")?;
-        Self::from_source("url", url, http_config.unwrap_or_default(), dir)
+            InlineOrFile::from_config("url", url, url_file, dir).map_err(|error| ConfigError(error.0))?;
+        let url = url.ok_or_else(|| ConfigError("url or url_file is required".to_owned()))?;
+        Self::from_source("url", url, http_config.unwrap_or_default(), dir).map_err(ConfigError)
     }
 
     /// Like [`WebhookEndpoint::new`], for a URL from the setting `name`.

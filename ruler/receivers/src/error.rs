@@ -19,6 +19,11 @@ const MIN_URL_PART_BYTES: usize = 4;
 /// Lowercase path segments up to this length, such as `send`, are not treated as secrets.
 const MAX_PATH_WORD_BYTES: usize = 8;
 
+/// An invalid receiver, endpoint or template file.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ConfigError(pub String);
+
 /// The failure of one delivery attempt.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]

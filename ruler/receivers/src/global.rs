@@ -93,7 +93,7 @@ impl<'a> ConfigScope<'a> {
         inline: &Option<Secret>,
         file: &Option<PathBuf>,
     ) -> Result<Option<InlineOrFile>, String> {
-        InlineOrFile::from_config(name, inline.clone(), file.clone(), self.dir)
+        InlineOrFile::from_config(name, inline.clone(), file.clone(), self.dir).map_err(|error| error.0)
     }
 
     /// Returns the integration's own `http_config`, or else the global one. The two are not merged.
@@ -109,7 +109,8 @@ impl<'a> ConfigScope<'a> {
         http_config: Option<HttpClientConfig>,
         timeout: HumanDuration,
     ) -> Result<WebhookEndpoint, String> {
-        let endpoint = WebhookEndpoint::new(url, url_file, Some(self.http_config(http_config)), self.dir)?;
+        let endpoint = WebhookEndpoint::new(url, url_file, Some(self.http_config(http_config)), self.dir)
+            .map_err(|error| error.0)?;
         Ok(endpoint.with_timeout(validate_timeout(timeout)?))
     }
 

@@ -33,10 +33,10 @@ mod text;
 mod webhook;
 
 pub use endpoint::WebhookEndpoint;
-pub use error::DeliveryError;
+pub use error::{ConfigError, DeliveryError};
 pub use global::GlobalConfig;
 pub use integration::Integration;
 pub use notification::{IncidentContext, Notification, NotifiedAlert, PageDetails};
 pub use receiver::{Receiver, ReceiverConfig};
-pub use template::{Escaping, TemplateRenderer, Templates};
+pub use template::{Escaping, Templates};
 pub use webhook::webhook_body;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer};
 use crate::chat::{ChatConfig, ChatSender, ChatService};
 use crate::deserialize::deserialize_skipping;
 use crate::email::{EmailConfig, EmailSender};
+use crate::error::ConfigError;
 use crate::global::{ConfigScope, GlobalConfig};
 use crate::integration::{Integration, IntegrationSender};
 use crate::pagerduty::{PagerDutyConfig, PagerDutySender};
@@ -81,19 +82,24 @@ impl Receiver {
         global: &GlobalConfig,
         templates: &Arc<Templates>,
         dir: &Path,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConfigError> {
         let name = config.settings.name.clone();
         if name.is_empty() {
-            return Err("a receiver has no name".to_owned());
+            return Err(ConfigError("a receiver has no name".to_owned()));
         }
         if let Some(key) = config.unsupported_keys.first() {
             let hint =
                 if key == "wechat_configs" { " (for a WeCom group robot, use wecom_configs)" } else { "" };
             let supported = SUPPORTED_KEYS.join(", ");
-            return Err(format!("receiver {name:?}: {key} is not supported{hint}; use one of {supported}"));
+            return Err(ConfigError(format!(
+                "receiver {name:?}: {key} is not supported{hint}; use one of {supported}"
+            )));
         }
         let integrations = build_integrations(config.settings, &ConfigScope::new(global, templates, dir));
-        Ok(Self { integrations: integrations.map_err(|error| format!("receiver {name:?}: {error}"))?, name })
+        Ok(Self {
+            integrations: integrations.map_err(|error| ConfigError(format!("receiver {name:?}: {error}")))?,
+            name,
+        })
     }
 }
 

@@ -25,6 +25,7 @@ use tricord_template::{ParsedTemplate, TemplateSet, execute_with};
 
 use self::dialect::{AlertmanagerDialect, RenderContext};
 pub use self::escape::Escaping;
+use crate::error::ConfigError;
 use crate::notification::Notification;
 
 /// The names and contents of the built-in template files.
@@ -45,18 +46,18 @@ impl Templates {
     ///
     /// # Errors
     /// If a file has a syntax error or calls a function that does not exist.
-    pub fn new(files: &[(String, String)]) -> Result<Self, String> {
+    pub fn new(files: &[(String, String)]) -> Result<Self, ConfigError> {
         // As in Alertmanager, the text outside `define` is a template with the file's base name.
         let files = files.iter().map(|(path, text)| (path.rsplit('/').next().unwrap_or(path), text.as_str()));
         let sources = DEFAULT_FILES.into_iter().chain(files).map(|(name, text)| parse(name, text));
-        Ok(Self { named: TemplateSet::new(sources.collect::<Result<_, _>>()?) })
+        Ok(Self { named: TemplateSet::new(sources.collect::<Result<_, _>>().map_err(ConfigError)?) })
     }
 
     /// Checks the template in a field of a receiver.
     ///
     /// # Errors
     /// If `text` has a syntax error, or calls a function or a named template that does not exist.
-    pub fn check(&self, text: &str) -> Result<(), String> {
+    pub(crate) fn check(&self, text: &str) -> Result<(), String> {
         match self.named.find_undefined(&parse("", text)?) {
             Some(name) => Err(format!("template {name:?} is not defined; add its file to `templates`")),
             None => Ok(()),
@@ -65,14 +66,14 @@ impl Templates {
 
     /// Returns a renderer for the fields of one notification.
     #[must_use]
-    pub fn renderer<'a>(&'a self, notification: &'a Notification) -> TemplateRenderer<'a> {
+    pub(crate) fn renderer<'a>(&'a self, notification: &'a Notification) -> TemplateRenderer<'a> {
         TemplateRenderer { templates: self, notification, data: OnceCell::new(), now: Timestamp::now() }
     }
 }
 
 /// Renders templates for one notification, whose alerts it converts to template values only once.
 #[derive(Debug)]
-pub struct TemplateRenderer<'a> {
+pub(crate) struct TemplateRenderer<'a> {
     templates: &'a Templates,
     notification: &'a Notification,
     data: OnceCell<Value<'static>>,
@@ -84,7 +85,7 @@ impl TemplateRenderer<'_> {
     ///
     /// # Errors
     /// If `text` is invalid, a function fails, a value has the wrong type or a limit is exceeded.
-    pub fn render(&self, text: &str, escaping: Escaping) -> Result<String, String> {
+    pub(crate) fn render(&self, text: &str, escaping: Escaping) -> Result<String, String> {
         if !text.contains("{{") {
             return Ok(text.to_owned());
         }

@@ -94,7 +94,8 @@ pub(crate) fn load_receiver(global: &str, receiver: &str, dir: &Path) -> Result<
     let describe = |error: tricord_yaml::Error| redact_value(&error.to_string());
     let global = tricord_yaml::from_str(global).map_err(describe)?;
     let config = tricord_yaml::from_str(receiver).map_err(describe)?;
-    Receiver::new(config, &global, &Arc::new(Templates::new(&[])?), dir)
+    Receiver::new(config, &global, &Arc::new(Templates::new(&[]).map_err(|error| error.0)?), dir)
+        .map_err(|error| error.0)
 }
 
 /// Builds an integration of `kind` from the entries of a YAML flow map.

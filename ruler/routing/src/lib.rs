@@ -8,6 +8,7 @@
 //!
 //! Nothing here reads a clock or performs I/O. Times are Unix milliseconds.
 
+mod error;
 mod inhibition;
 mod labels;
 mod matcher;
@@ -15,6 +16,7 @@ mod route;
 mod schedule;
 mod time_interval;
 
+pub use error::ConfigError;
 pub use inhibition::{InhibitRule, Inhibitor};
 pub use labels::{Fingerprint, LabelSet, compare_alerts, format_labels};
 pub use matcher::LabelMatcher;

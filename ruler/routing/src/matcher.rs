@@ -10,6 +10,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use tricord_model::{MatchOp, Matcher, MatcherError, compile_anchored};
 
+use crate::error::ConfigError;
 use crate::labels::{LabelSet, label_value};
 
 /// Turns off the flag that lets `.` match a newline, which Prometheus sets and Alertmanager does not.
@@ -33,9 +34,9 @@ impl LabelMatcher {
     ///
     /// # Errors
     /// A message if the name is empty or the regular expression is invalid.
-    pub fn new(name: &str, op: MatchOp, value: &str) -> Result<Self, String> {
+    pub fn new(name: &str, op: MatchOp, value: &str) -> Result<Self, ConfigError> {
         if name.is_empty() {
-            return Err("the label name of a matcher must not be empty".to_owned());
+            return Err(ConfigError("the label name of a matcher must not be empty".to_owned()));
         }
         if matches!(op, MatchOp::Equal | MatchOp::NotEqual) {
             let matcher = Matcher::new(name, op, value).map_err(|error| error.to_string())?;
@@ -54,17 +55,18 @@ impl LabelMatcher {
     ///
     /// # Errors
     /// A message that quotes the matcher, if its syntax or its regular expression is invalid.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ConfigError> {
         parse::split_matcher(text)
+            .map_err(ConfigError)
             .and_then(|(name, op, value)| Self::new(&name, op, &value))
-            .map_err(|reason| format!("invalid matcher `{}`: {reason}", text.trim()))
+            .map_err(|reason| ConfigError(format!("invalid matcher `{}`: {reason}", text.trim())))
     }
 
     /// Parses comma-separated matchers, with or without enclosing braces.
     ///
     /// # Errors
     /// Same as [`LabelMatcher::parse`].
-    pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
+    pub fn parse_list(text: &str) -> Result<Vec<Self>, ConfigError> {
         let parse_all =
             |text| -> Result<_, _> { parse::split_list(text).into_iter().map(Self::parse).collect() };
         // Alertmanager accepts whitespace around the braces only if the text is invalid otherwise.
@@ -137,9 +139,9 @@ struct ApiMatcher {
 }
 
 impl TryFrom<ApiMatcher> for LabelMatcher {
-    type Error = String;
+    type Error = ConfigError;
 
-    fn try_from(matcher: ApiMatcher) -> Result<Self, String> {
+    fn try_from(matcher: ApiMatcher) -> Result<Self, ConfigError> {
         let op = match (matcher.is_regex, matcher.is_equal.unwrap_or(true)) {
             (false, true) => MatchOp::Equal,
             (false, false) => MatchOp::NotEqual,
@@ -203,9 +205,9 @@ impl fmt::Display for MatcherSet {
 }
 
 impl TryFrom<String> for MatcherSet {
-    type Error = String;
+    type Error = ConfigError;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(text: String) -> Result<Self, ConfigError> {
         LabelMatcher::parse_list(&text).map(Self)
     }
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tricord_model::HumanDuration;
 
+use crate::error::ConfigError;
 use crate::labels::{LabelSet, format_labels};
 use crate::matcher::{MatchMap, MatcherSet};
 
@@ -190,7 +191,7 @@ impl RouteTree {
     /// [`RouteError`] for the first invalid route.
     pub fn new(
         root: &RouteConfig,
-        check_references: &dyn Fn(&RouteOptions) -> Result<(), String>,
+        check_references: &dyn Fn(&RouteOptions) -> Result<(), ConfigError>,
     ) -> Result<Self, RouteError> {
         check_root(root).map_err(|message| RouteError { path: Vec::new(), message })?;
         Self::build(root, &RouteOptions::defaults(), &[], check_references)
@@ -200,13 +201,13 @@ impl RouteTree {
         config: &RouteConfig,
         parent: &RouteOptions,
         path: &[usize],
-        check_references: &dyn Fn(&RouteOptions) -> Result<(), String>,
+        check_references: &dyn Fn(&RouteOptions) -> Result<(), ConfigError>,
     ) -> Result<Self, RouteError> {
         let locate = |message| RouteError { path: path.to_vec(), message };
         let matchers = MatcherSet::from_config(&config.match_equal, &config.match_re, &config.matchers)
             .map_err(locate)?;
         let options = parent.child(config, &matchers).map_err(locate)?;
-        check_references(&options).map_err(locate)?;
+        check_references(&options).map_err(|error| locate(error.0))?;
         let children = config.routes.iter().enumerate().map(|(index, child)| {
             let path = [path, &[index]].concat();
             match child {

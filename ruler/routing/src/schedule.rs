@@ -18,6 +18,7 @@ use serde::{Deserialize, Serialize};
 use tricord_model::HumanDuration;
 use tricord_model::time_units::{DAY_MS, MINUTE_MS};
 
+use crate::error::ConfigError;
 use crate::time_interval::TimeInterval;
 
 const MAX_ROTATION_DAYS: i64 = 366;
@@ -90,7 +91,7 @@ impl Schedule {
     ///
     /// # Errors
     /// A message that names the invalid field.
-    pub fn new(name: &str, config: ScheduleConfig) -> Result<Self, String> {
+    pub fn new(name: &str, config: ScheduleConfig) -> Result<Self, ConfigError> {
         let ScheduleConfig { time_zone, start, rotation, people, hours } = config;
         let zone = match time_zone {
             None => TimeZone::UTC,
@@ -104,16 +105,19 @@ impl Schedule {
         let rotation_ms = rotation.as_millis().cast_signed();
         let rotation_days = rotation_ms / DAY_MS;
         if rotation_ms % DAY_MS != 0 || !(1..=MAX_ROTATION_DAYS).contains(&rotation_days) {
-            return Err(format!(
+            return Err(ConfigError(format!(
                 "invalid rotation {rotation}; use whole days or weeks from 1d to {MAX_ROTATION_DAYS}d, \
                  and `hours` for shorter shifts"
-            ));
+            )));
         }
         if people.is_empty() {
-            return Err("people is empty; list at least one person".to_owned());
+            return Err(ConfigError("people is empty; list at least one person".to_owned()));
         }
         if hours.len() > MAX_HOURS_INTERVALS {
-            return Err(format!("hours has {} entries; the limit is {MAX_HOURS_INTERVALS}", hours.len()));
+            return Err(ConfigError(format!(
+                "hours has {} entries; the limit is {MAX_HOURS_INTERVALS}",
+                hours.len()
+            )));
         }
         Ok(Self { name: name.to_owned(), zone, first_handover, rotation_days, people, hours })
     }

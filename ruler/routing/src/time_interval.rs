@@ -11,6 +11,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::{Deserialize, Serialize};
 
+use crate::error::ConfigError;
 use crate::route::RouteOptions;
 
 /// A set of times in Alertmanager's syntax. A time must satisfy every field that is present, and any one
@@ -154,13 +155,13 @@ impl TimeIntervals {
     ///
     /// # Errors
     /// A message if the name is empty or already in use.
-    pub fn insert(&mut self, interval: &NamedTimeInterval) -> Result<(), String> {
+    pub fn insert(&mut self, interval: &NamedTimeInterval) -> Result<(), ConfigError> {
         let NamedTimeInterval { name, time_intervals } = interval;
         if name.is_empty() {
-            return Err("the time interval has no name".to_owned());
+            return Err(ConfigError("the time interval has no name".to_owned()));
         }
         if self.0.contains_key(name) {
-            return Err(format!("duplicate time interval {name:?}"));
+            return Err(ConfigError(format!("duplicate time interval {name:?}")));
         }
         self.0.insert(name.clone(), time_intervals.clone());
         Ok(())
@@ -170,10 +171,10 @@ impl TimeIntervals {
     ///
     /// # Errors
     /// A message that names the first undefined interval.
-    pub fn check_route(&self, route: &RouteOptions) -> Result<(), String> {
+    pub fn check_route(&self, route: &RouteOptions) -> Result<(), ConfigError> {
         let mut names = route.mute_time_intervals.iter().chain(&route.active_time_intervals);
         match names.find(|name| !self.0.contains_key(*name)) {
-            Some(name) => Err(format!("undefined time interval {name:?}")),
+            Some(name) => Err(ConfigError(format!("undefined time interval {name:?}"))),
             None => Ok(()),
         }
     }

@@ -7,6 +7,8 @@ use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParseError, ParserOptions};
 use tricord_traceql::ast::Body;
 
+use crate::error::QueryError;
+
 /// The query language of a rule expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum QueryLanguage {
@@ -54,9 +56,9 @@ impl RuleExpression {
     ///
     /// # Errors
     /// The parser's error. If `language` is `None`, [`QueryLanguage::guess`] selects the parser.
-    pub fn parse(text: &str, language: Option<QueryLanguage>) -> Result<Self, String> {
+    pub fn parse(text: &str, language: Option<QueryLanguage>) -> Result<Self, QueryError> {
         let build = |language, ast| Self { text: text.to_owned(), language, ast };
-        match language {
+        let parsed = match language {
             Some(QueryLanguage::PromQl) => parse_promql(text)
                 .map(|ast| build(QueryLanguage::PromQl, Some(ast)))
                 .map_err(|error| error.to_string()),
@@ -72,7 +74,8 @@ impl RuleExpression {
                         .map_err(|error| format!("as {}: {error}", guessed.as_str())),
                 },
             },
-        }
+        };
+        parsed.map_err(QueryError)
     }
 
     /// Returns whether this is PromQL with a selector that names a metric, which no LogQL query has.
@@ -170,9 +173,9 @@ mod tests {
         check(r#"{app="a"} |= "error""#, None, None);
         check(r#"{ span.x = "a" }"#, None, None);
         let log_query_error =
-            RuleExpression::parse(r#"{app="a"} |= "error""#, Some(QueryLanguage::LogQl)).unwrap_err();
+            RuleExpression::parse(r#"{app="a"} |= "error""#, Some(QueryLanguage::LogQl)).unwrap_err().0;
         assert!(log_query_error.contains("count_over_time"), "{log_query_error}");
-        let error = RuleExpression::parse("rate(up)", None).unwrap_err();
+        let error = RuleExpression::parse("rate(up)", None).unwrap_err().0;
         assert!(error.starts_with("1:6: parse error"), "{error}");
     }
 
@@ -185,7 +188,7 @@ mod tests {
             (r#"sum(rate(calls{app="a"[5m])) > 1"#, QueryLanguage::PromQl, ""),
         ] {
             let expected = RuleExpression::parse(text, Some(language)).unwrap_err();
-            assert_eq!(RuleExpression::parse(text, None).unwrap_err(), format!("{prefix}{expected}"));
+            assert_eq!(RuleExpression::parse(text, None).unwrap_err().0, format!("{prefix}{expected}"));
         }
     }
 

@@ -21,6 +21,7 @@
 
 mod alert_template;
 mod dependencies;
+mod error;
 mod expression;
 mod file;
 mod language_guess;
@@ -31,6 +32,7 @@ mod state;
 mod vector_element;
 
 pub use dependencies::{RuleDependencies, supports_range_evaluation};
+pub use error::QueryError;
 pub use expression::{QueryLanguage, RuleExpression};
 pub use file::{
     AlertingRule, ReadOptions, Rollup, RollupKind, Rule, RuleError, RuleFile, RuleGroup, RuleKind,

@@ -20,6 +20,7 @@ use tricord_model::{
 };
 use tricord_promql::ast::Grouping;
 
+use crate::error::QueryError;
 use crate::file::{BUCKET_LABEL, QUANTILE_LABEL, QUANTILES_ERROR, Rollup, RollupKind, ScheduledRule};
 use crate::vector_element::VectorElement;
 use distribution::GaugeDistribution;
@@ -121,7 +122,7 @@ impl RollupAggregator {
         query: &RollupQuery,
         elements: Vec<VectorElement>,
         warnings: BTreeSet<String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), QueryError> {
         self.warnings.extend(warnings);
         let kind = self.rollup.kind;
         for VectorElement { labels, mut value } in elements {
@@ -129,7 +130,7 @@ impl RollupAggregator {
             // An increment that is not finite would stay in the running total forever.
             match &mut value {
                 SampleValue::Float(_) if kind == RollupKind::Histogram && query.suffix.is_empty() => {
-                    return Err(NOT_A_HISTOGRAM_ERROR.to_owned());
+                    return Err(QueryError(NOT_A_HISTOGRAM_ERROR.to_owned()));
                 }
                 SampleValue::Float(increment) if kind.is_cumulative() && !increment.is_finite() => {
                     self.warnings.insert(NOT_FINITE_WARNING.to_owned());
@@ -137,7 +138,7 @@ impl RollupAggregator {
                 }
                 SampleValue::Float(_) => {}
                 SampleValue::Histogram(_) if !kind.is_cumulative() => {
-                    return Err(NOT_A_GAUGE_ERROR.to_owned());
+                    return Err(QueryError(NOT_A_GAUGE_ERROR.to_owned()));
                 }
                 SampleValue::Histogram(increment) => {
                     let increment = Arc::make_mut(increment);
@@ -159,10 +160,10 @@ impl RollupAggregator {
     ///
     /// # Errors
     /// If the series is not a gauge, or the output has too many series or buckets.
-    pub fn add_samples(&mut self, labels: &Labels, points: &SeriesPoints) -> Result<(), String> {
+    pub fn add_samples(&mut self, labels: &Labels, points: &SeriesPoints) -> Result<(), QueryError> {
         let RollupKind::GaugeHistogram { schema } = self.rollup.kind else { return Ok(()) };
         if !points.histograms.is_empty() {
-            return Err(NOT_A_GAUGE_ERROR.to_owned());
+            return Err(QueryError(NOT_A_GAUGE_ERROR.to_owned()));
         }
         if points.floats.iter().any(|value| !value.is_finite() && !is_stale(*value)) {
             self.warnings.insert(NOT_FINITE_WARNING.to_owned());
@@ -179,7 +180,7 @@ impl RollupAggregator {
         values.for_each(|value| distribution.observe(value));
         self.bucket_count += distribution.bucket_count() - previous_count;
         check_limit(self.bucket_count, MAX_BUCKETS, "buckets")?;
-        check_limit(self.distributions.len(), MAX_OUTPUT_SERIES, "series")
+        check_limit(self.distributions.len(), MAX_OUTPUT_SERIES, "series").map_err(QueryError)
     }
 
     /// Returns the output of the period.

@@ -3,6 +3,8 @@
 use tricord_model::{Labels, SampleValue};
 use tricord_promql::value::{QueryValue, SeriesColumn, is_absent};
 
+use crate::error::QueryError;
+
 /// One element of an instant vector: a label set and its value.
 #[derive(Clone, Debug, PartialEq)]
 pub struct VectorElement {
@@ -28,7 +30,7 @@ pub type TemplateQueryFn<'a> = &'a dyn Fn(&str) -> Result<Vec<VectorElement>, St
 ///
 /// # Errors
 /// If the value is neither a vector nor a scalar.
-pub fn samples_at_step(value: &QueryValue, step: usize) -> Result<Vec<VectorElement>, String> {
+pub fn samples_at_step(value: &QueryValue, step: usize) -> Result<Vec<VectorElement>, QueryError> {
     match value {
         QueryValue::Scalar(values) => {
             let value = values.get(step).map(|value| VectorElement::float(Labels::empty(), *value));
@@ -38,7 +40,7 @@ pub fn samples_at_step(value: &QueryValue, step: usize) -> Result<Vec<VectorElem
             Ok(columns.iter().filter_map(|column| column_sample(column, step)).collect())
         }
         QueryValue::String(_) | QueryValue::Matrix(_) => {
-            Err("a rule expression must return an instant vector or a scalar".to_owned())
+            Err(QueryError("a rule expression must return an instant vector or a scalar".to_owned()))
         }
     }
 }

@@ -112,9 +112,7 @@ pub(crate) fn with_record<F: Future>(
 
 /// Adds a value to the audit record of the current request, if it has one. The value must not be a secret.
 pub fn audit_detail(name: &str, value: &str) {
-    update(|record| {
-        record.details.push(format!("{name}={}", truncate_chars(value, MAX_VALUE_CHARS).to_owned()))
-    });
+    update(|record| record.details.push(format!("{name}={}", truncate_chars(value, MAX_VALUE_CHARS))));
 }
 
 pub(crate) fn record_client(name: &str) {

@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 /// An invalid web configuration or access file.
-#[derive(Debug, Error)]
+#[derive(Debug, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct WebConfigError(pub(crate) String);
 

@@ -106,15 +106,16 @@ impl KeySource {
     ///
     /// # Errors
     /// A message that explains why the address is rejected.
-    pub fn check_url(address: &str) -> Result<(), String> {
+    pub fn check_url(address: &str) -> Result<(), WebConfigError> {
         let redacted = redact_url(address);
-        let uri: Uri =
-            address.parse().map_err(|error| format!("{redacted:?} is not a valid URL: {error}"))?;
+        let uri: Uri = address
+            .parse()
+            .map_err(|error| WebConfigError(format!("{redacted:?} is not a valid URL: {error}")))?;
         let is_loopback = matches!(uri.host(), Some("127.0.0.1" | "localhost" | "[::1]"));
         match uri.scheme_str() {
             Some("https") => Ok(()),
             Some("http") if is_loopback => Ok(()),
-            _ => Err(format!("{redacted:?} must start with https://")),
+            _ => Err(WebConfigError(format!("{redacted:?} must start with https://"))),
         }
     }
 }
@@ -406,7 +407,7 @@ mod tests {
     #[test]
     fn errors_redact_url_passwords() {
         for address in ["http://ops:secret@id.example", "https://ops:secret@id example"] {
-            assert!(!KeySource::check_url(address).unwrap_err().contains("secret"), "{address}");
+            assert!(!KeySource::check_url(address).unwrap_err().0.contains("secret"), "{address}");
         }
     }
 

@@ -11,6 +11,7 @@ use reqwest::{Response, Url};
 use tokio::sync::Mutex;
 use tricord_runtime::blocking;
 
+use crate::error::HttpError;
 use crate::oauth2::TokenSource;
 use crate::response::{describe_rejection, error_message};
 use crate::settings::{Credentials, HttpAuth, HttpSettings};
@@ -75,9 +76,9 @@ impl HttpClient {
     ///
     /// # Errors
     /// If a file is unreadable or invalid.
-    pub fn check_files(&self, is_https: bool) -> Result<(), String> {
+    pub fn check_files(&self, is_https: bool) -> Result<(), HttpError> {
         let session = ClientSession::load(&self.0.settings, None)?;
-        if is_https { session.transport.check_system_roots() } else { Ok(()) }
+        if is_https { session.transport.check_system_roots().map_err(HttpError) } else { Ok(()) }
     }
 
     /// Sends a GET request with `headers`, the credentials and the configured headers, and follows redirects
@@ -86,10 +87,10 @@ impl HttpClient {
     /// # Errors
     /// If the credentials are unavailable, the connection fails, or there are too many redirects.
     #[tricord_runtime::boxed_future]
-    pub async fn get(&self, url: &Url, headers: HeaderMap) -> Result<Response, String> {
+    pub async fn get(&self, url: &Url, headers: HeaderMap) -> Result<Response, HttpError> {
         let session = self.cached_session().await?;
         let credentials = session.credential_headers().await?;
-        self.send(&session.transport, url, &headers, &credentials, None).await
+        self.send(&session.transport, url, &headers, &credentials, None).await.map_err(HttpError)
     }
 
     /// Like [`HttpClient::get`], for a POST request. It follows only the redirects that preserve the method.
@@ -97,10 +98,10 @@ impl HttpClient {
     /// # Errors
     /// Same as [`HttpClient::get`].
     #[tricord_runtime::boxed_future]
-    pub async fn post(&self, url: &Url, headers: HeaderMap, body: Bytes) -> Result<Response, String> {
+    pub async fn post(&self, url: &Url, headers: HeaderMap, body: Bytes) -> Result<Response, HttpError> {
         let session = self.cached_session().await?;
         let credentials = session.credential_headers().await?;
-        self.send(&session.transport, url, &headers, &credentials, Some(body)).await
+        self.send(&session.transport, url, &headers, &credentials, Some(body)).await.map_err(HttpError)
     }
 
     /// Returns whether `text` contains a password or header value that the client sends, or, with OAuth 2.0,
@@ -119,7 +120,7 @@ impl HttpClient {
     /// # Errors
     /// If the request fails or the response status is not 2xx.
     #[tricord_runtime::boxed_future]
-    pub async fn post_json(&self, url: &Url, body: Bytes) -> Result<(), String> {
+    pub async fn post_json(&self, url: &Url, body: Bytes) -> Result<(), HttpError> {
         let session = {
             let _guard = self.0.load_lock.lock().await;
             self.load_session().await?
@@ -135,7 +136,7 @@ impl HttpClient {
         // An OAuth 2.0 token is only known from its header.
         let token = credentials.get(AUTHORIZATION).and_then(|value| value.to_str().ok()?.split_once(' '));
         sensitive_values.extend(token.map(|(_, token)| token.to_owned()));
-        Err(describe_rejection(response, &sensitive_values).await)
+        Err(HttpError(describe_rejection(response, &sensitive_values).await))
     }
 
     /// Sends a POST request if there is a body, and a GET request otherwise.

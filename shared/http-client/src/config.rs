@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use reqwest::header::HeaderName;
 use serde::Deserialize;
 
+use crate::error::HttpError;
 use crate::oauth2::OAuth2Config;
 use crate::secret::{InlineOrFile, Secret};
 use crate::settings::{HttpAuth, HttpSettings};
@@ -156,7 +157,7 @@ impl HttpClientConfig {
     ///
     /// # Errors
     /// If a setting is invalid or conflicts with another one.
-    pub fn into_settings(self, dir: &Path) -> Result<HttpSettings, String> {
+    pub fn into_settings(self, dir: &Path) -> Result<HttpSettings, HttpError> {
         let basic = self.basic_auth.map(|basic| basic.into_auth(dir)).transpose()?;
         let authorization = self.authorization.map(|config| config.into_auth(dir)).transpose()?;
         let bearer =
@@ -168,9 +169,9 @@ impl HttpClientConfig {
         let mut auth_methods = [basic, authorization, bearer, oauth2].into_iter().flatten();
         let auth = auth_methods.next();
         if auth_methods.next().is_some() {
-            return Err(
-                "only one of basic_auth, authorization, bearer_token and oauth2 may be set".to_owned()
-            );
+            return Err(HttpError(
+                "only one of basic_auth, authorization, bearer_token and oauth2 may be set".to_owned(),
+            ));
         }
         let proxy = ProxySettings::from_config(self.proxy_url, self.no_proxy, self.proxy_from_environment)?;
         let mut transport = TransportSettings::new(self.tls_config.into_settings(dir)?, proxy);
@@ -241,7 +242,7 @@ mod tests {
         let parsed = tricord_yaml::from_str::<JobConfig>(&format!("{{name: a, {text}}}"));
         let mut job = parsed.map_err(|error| crate::redact_value(&error.to_string()))?;
         assert_eq!(job.name, "a");
-        job.take_http_config().into_settings(Path::new("/nowhere"))
+        job.take_http_config().into_settings(Path::new("/nowhere")).map_err(|error| error.0)
     }
 
     #[test]

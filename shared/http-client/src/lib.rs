@@ -10,6 +10,7 @@
 
 mod client;
 mod config;
+mod error;
 mod oauth2;
 mod response;
 mod secret;
@@ -19,6 +20,7 @@ mod transport;
 
 pub use client::HttpClient;
 pub use config::{AuthorizationConfig, BasicAuthConfig, HeaderConfig, HttpClientConfig};
+pub use error::HttpError;
 pub use oauth2::OAuth2Config;
 pub use response::{error_message, read_body};
 pub use secret::{InlineOrFile, Secret, redact_value};

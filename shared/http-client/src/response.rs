@@ -4,6 +4,8 @@ use std::error::Error;
 
 use reqwest::Response;
 
+use crate::error::HttpError;
+
 /// Maximum size of an error response body that is read. Only the first `MAX_REASON_CHARS` characters are
 /// reported.
 const MAX_REASON_BYTES: usize = 4096;
@@ -34,19 +36,19 @@ pub fn error_message(error: reqwest::Error) -> String {
 ///
 /// # Errors
 /// If the connection fails or the body is larger than `max_bytes`.
-pub async fn read_body(mut response: Response, max_bytes: usize) -> Result<Vec<u8>, String> {
+pub async fn read_body(mut response: Response, max_bytes: usize) -> Result<Vec<u8>, HttpError> {
     /// Limits the memory that a server can reserve without sending data.
     const MAX_INITIAL_CAPACITY: usize = 1 << 20;
 
     let too_large = || format!("response exceeds the size limit of {max_bytes} bytes");
     let announced = usize::try_from(response.content_length().unwrap_or(0)).unwrap_or(usize::MAX);
     if announced > max_bytes {
-        return Err(too_large());
+        return Err(HttpError(too_large()));
     }
     let mut body = Vec::with_capacity(announced.min(MAX_INITIAL_CAPACITY));
     while let Some(chunk) = response.chunk().await.map_err(error_message)? {
         if chunk.len() > max_bytes - body.len() {
-            return Err(too_large());
+            return Err(HttpError(too_large()));
         }
         body.extend_from_slice(&chunk);
     }

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 use serde::Deserialize;
 use tricord_runtime::blocking;
 
+use crate::error::HttpError;
+
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
 /// A password or key that is redacted in `Debug` output.
@@ -51,9 +53,9 @@ impl InlineOrFile {
         inline: Option<Secret>,
         file: Option<PathBuf>,
         dir: &Path,
-    ) -> Result<Option<Self>, String> {
+    ) -> Result<Option<Self>, HttpError> {
         match (inline.filter(|text| !text.0.is_empty()), file.filter(|path| !path.as_os_str().is_empty())) {
-            (Some(_), Some(_)) => Err(format!("{name} and {name}_file are mutually exclusive")),
+            (Some(_), Some(_)) => Err(HttpError(format!("{name} and {name}_file are mutually exclusive"))),
             (Some(text), None) => Ok(Some(Self::Inline(text))),
             (None, file) => Ok(file.map(|file| Self::File(dir.join(file)))),
         }
@@ -67,7 +69,7 @@ impl InlineOrFile {
     ///
     /// # Errors
     /// Same as [`InlineOrFile::read`].
-    pub async fn load(&self) -> Result<String, String> {
+    pub async fn load(&self) -> Result<String, HttpError> {
         let source = self.clone();
         if self.is_file() { blocking(move || source.read()).await } else { source.read() }
     }
@@ -76,7 +78,7 @@ impl InlineOrFile {
     ///
     /// # Errors
     /// If the file is unreadable, too large or not UTF-8.
-    pub fn read(&self) -> Result<String, String> {
+    pub fn read(&self) -> Result<String, HttpError> {
         match self {
             Self::Inline(text) => Ok(text.0.clone()),
             Self::File(path) => {

@@ -12,6 +12,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 use serde::Deserialize;
 
+use crate::error::HttpError;
 use crate::response::error_message;
 use crate::secret::{InlineOrFile, Secret};
 
@@ -75,28 +76,32 @@ impl TlsConfig {
     ///
     /// # Errors
     /// If a setting is invalid or conflicts with another one.
-    pub fn into_settings(self, dir: &Path) -> Result<TlsSettings, String> {
+    pub fn into_settings(self, dir: &Path) -> Result<TlsSettings, HttpError> {
         let unsupported = |name: &str, version: &str| {
             format!("tls_config: {name} {version:?} is not supported; use TLS12 or TLS13")
         };
         let min_version = match self.min_version.as_deref() {
             None | Some("TLS10" | "TLS11" | "TLS12") => Version::TLS_1_2,
             Some("TLS13") => Version::TLS_1_3,
-            Some(version) => return Err(unsupported("min_version", version)),
+            Some(version) => return Err(HttpError(unsupported("min_version", version))),
         };
         let max_version = match self.max_version.as_deref() {
             Some("TLS12") => Version::TLS_1_2,
             None | Some("TLS13") => Version::TLS_1_3,
-            Some(version) => return Err(unsupported("max_version", version)),
+            Some(version) => return Err(HttpError(unsupported("max_version", version))),
         };
         if min_version > max_version {
-            return Err("tls_config: min_version is higher than max_version".to_owned());
+            return Err(HttpError("tls_config: min_version is higher than max_version".to_owned()));
         }
         let certificate = InlineOrFile::from_config("cert", self.cert, self.cert_file, dir)?;
         let identity = match (certificate, InlineOrFile::from_config("key", self.key, self.key_file, dir)?) {
             (None, None) => None,
             (Some(certificate), Some(key)) => Some((certificate, key)),
-            _ => return Err("tls_config: the client certificate and key must be set together".to_owned()),
+            _ => {
+                return Err(HttpError(
+                    "tls_config: the client certificate and key must be set together".to_owned(),
+                ));
+            }
         };
         let server_name = self.server_name.filter(|name| !name.is_empty() && !self.insecure_skip_verify);
         let server_name = server_name.map(ServerName::try_from).transpose();
@@ -104,7 +109,7 @@ impl TlsConfig {
             ca: InlineOrFile::from_config("ca", self.ca, self.ca_file, dir)?,
             identity,
             server_name: server_name
-                .map_err(|_| "tls_config: server_name is not a DNS name or IP address")?,
+                .map_err(|_| "tls_config: server_name is not a DNS name or IP address".to_owned())?,
             insecure_skip_verify: self.insecure_skip_verify,
             min_version,
             max_version,
@@ -127,7 +132,7 @@ impl TlsSettings {
     ///
     /// # Errors
     /// If a file is unreadable.
-    pub fn read(&self) -> Result<TlsMaterial, String> {
+    pub fn read(&self) -> Result<TlsMaterial, HttpError> {
         let identity = match &self.identity {
             Some((certificate, key)) => Some(format!("{}\n{}", certificate.read()?, key.read()?)),
             None => None,
@@ -218,7 +223,9 @@ fn read_system_bundle() -> Result<String, String> {
     let configured = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let path =
         configured.or_else(|| SYSTEM_BUNDLES.into_iter().map(PathBuf::from).find(|path| path.exists()));
-    InlineOrFile::File(path.ok_or("tls_config: no system root certificates found; set ca_file")?).read()
+    InlineOrFile::File(path.ok_or("tls_config: no system root certificates found; set ca_file")?)
+        .read()
+        .map_err(|error| error.0)
 }
 
 /// Verifies that a certificate is valid for `name`, whichever host the client connects to.

@@ -6,6 +6,8 @@ use axum::Router;
 use axum::http::{HeaderName, HeaderValue, Method, header};
 use tower_http::cors::{AllowHeaders, AllowOrigin, CorsLayer};
 
+use crate::error::Error;
+
 /// How long a browser may cache a preflight response. Browsers also apply their own limits.
 const PREFLIGHT_MAX_AGE: Duration = Duration::from_secs(7200);
 
@@ -29,7 +31,7 @@ impl CorsPolicy<'_> {
     ///
     /// # Errors
     /// A message that names the invalid origin.
-    pub fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), Error> {
         let is_valid = |origin: &str| {
             let is_scheme_char = |c: char| c.is_ascii_alphanumeric() || "+-.*".contains(c);
             let has_scheme_and_host = origin.split_once("://").is_some_and(|(scheme, host)| {
@@ -38,10 +40,10 @@ impl CorsPolicy<'_> {
             origin == "*" || has_scheme_and_host && HeaderValue::from_str(origin).is_ok()
         };
         match self.origins.iter().find(|origin| !is_valid(origin)) {
-            Some(invalid) => Err(format!(
+            Some(invalid) => Err(Error::InvalidOrigin(format!(
                 "invalid origin {invalid:?} in cors_origins; expected an origin such as \
                      https://app.example, or *"
-            )),
+            ))),
             None => Ok(()),
         }
     }
@@ -167,7 +169,8 @@ mod tests {
     fn error_names_invalid_origin() {
         for invalid in ["a.example", "http://a.example/", "http://", "", r#"["http://a.example"]"#] {
             let origins = [invalid.to_owned()];
-            let error = CorsPolicy { origins: &origins, credentials: false }.validate().unwrap_err();
+            let error =
+                CorsPolicy { origins: &origins, credentials: false }.validate().unwrap_err().to_string();
             assert!(error.contains(&format!("{invalid:?}")), "{error}");
         }
     }

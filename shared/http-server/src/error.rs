@@ -1,15 +1,15 @@
-//! Errors that occur while binding a port or serving connections.
+//! Errors that occur while binding a port, serving connections or calling a peer.
 
 /// The category of an [`Error`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ErrorKind {
     /// A setting is invalid, so a restart with the same settings fails again.
     InvalidConfig,
-    /// The operating system reported an error.
+    /// The operating system reported an error, or a request to a peer failed.
     Io,
 }
 
-/// A failure to listen or serve. The message includes the remedy.
+/// A failure to listen, serve or call a peer.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// A listen address that is not `HOST:PORT` or does not resolve.
@@ -46,6 +46,12 @@ pub enum Error {
     /// A listener failed while serving.
     #[error("serving failed: {0}")]
     Serve(#[from] std::io::Error),
+    /// A CORS origin is invalid.
+    #[error("{0}")]
+    InvalidOrigin(String),
+    /// A request to a peer failed.
+    #[error("{0}")]
+    Peer(String),
 }
 
 impl Error {
@@ -53,8 +59,10 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::InvalidAddress { .. } | Self::AddressInUse { .. } => ErrorKind::InvalidConfig,
-            Self::Listen { .. } | Self::Serve(_) => ErrorKind::Io,
+            Self::InvalidAddress { .. } | Self::AddressInUse { .. } | Self::InvalidOrigin(_) => {
+                ErrorKind::InvalidConfig
+            }
+            Self::Listen { .. } | Self::Serve(_) | Self::Peer(_) => ErrorKind::Io,
         }
     }
 }

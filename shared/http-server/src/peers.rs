@@ -9,6 +9,8 @@ use reqwest::{Client, Response};
 use serde::de::DeserializeOwned;
 use tricord_model::Tenant;
 
+use crate::error::Error;
+
 /// Marks a request from a peer, which must not be forwarded again.
 const PEER_REQUEST_HEADER: HeaderName = HeaderName::from_static("x-tricord-asked-for");
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -32,17 +34,18 @@ pub async fn fetch_from_peer<T: DeserializeOwned>(
     path: &str,
     parameters: &[(String, String)],
     headers: &HeaderMap,
-) -> Result<T, String> {
+) -> Result<T, Error> {
     let url = format!("{base_url}{path}");
-    let mut response = send(&url, parameters, headers).await.map_err(|error| error.to_string())?;
+    let mut response =
+        send(&url, parameters, headers).await.map_err(|error| Error::Peer(error.to_string()))?;
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| error.to_string())? {
+    while let Some(chunk) = response.chunk().await.map_err(|error| Error::Peer(error.to_string()))? {
         if body.len() + chunk.len() > MAX_RESPONSE_BYTES {
-            return Err(format!("the response exceeds the limit of {MAX_RESPONSE_BYTES} bytes"));
+            return Err(Error::Peer(format!("the response exceeds the limit of {MAX_RESPONSE_BYTES} bytes")));
         }
         body.extend_from_slice(&chunk);
     }
-    serde_json::from_slice(&body).map_err(|error| format!("invalid response: {error}"))
+    serde_json::from_slice(&body).map_err(|error| Error::Peer(format!("invalid response: {error}")))
 }
 
 async fn send(

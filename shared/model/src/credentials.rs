@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::error::ConfigError;
+
 /// Maximum number of origins per browser token. Every shard map contains all of them.
 const MAX_ORIGINS: usize = 32;
 const MAX_ORIGIN_BYTES: usize = 256;
@@ -72,21 +74,21 @@ impl TokenCredential {
     pub fn validate_browser_token(
         tenants: &BTreeSet<String>,
         origins: &BTreeSet<String>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ConfigError> {
         if tenants.len() != 1 || tenants.contains("*") {
-            return Err("a browser token must name exactly one tenant".to_owned());
+            return Err(ConfigError("a browser token must name exactly one tenant".to_owned()));
         }
         if !(1..=MAX_ORIGINS).contains(&origins.len()) {
-            return Err(format!(
+            return Err(ConfigError(format!(
                 "a browser token must have 1 to {MAX_ORIGINS} origins, not {}",
                 origins.len()
-            ));
+            )));
         }
         match origins.iter().find(|origin| !is_valid_origin(origin)) {
-            Some(origin) => Err(format!(
+            Some(origin) => Err(ConfigError(format!(
                 "invalid origin {origin:?}; expected an origin such as https://shop.example or \
                  https://*.shop.example, in lowercase and without a default port, path or trailing slash"
-            )),
+            ))),
             None => Ok(()),
         }
     }

@@ -19,6 +19,7 @@ pub mod codec;
 mod credentials;
 mod deletion;
 pub mod downsampling;
+mod error;
 mod histogram;
 mod ids;
 mod labels;
@@ -53,6 +54,7 @@ pub use batch::{
 };
 pub use credentials::{Permission, TokenCredential, TokenCredentials};
 pub use deletion::DeletionSpec;
+pub use error::ConfigError;
 pub use histogram::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, HistogramError};
 pub use ids::{Epoch, NodeId, Seq, ShardId, Tenant, TenantError};
 pub use labels::{Labels, LabelsBuilder, METRIC_NAME};

@@ -7,6 +7,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::downsampling::{DownsamplingPolicy, DownsamplingRule};
+use crate::error::ConfigError;
 use crate::{HumanDuration, Matcher, Tenant};
 
 /// A named retention period.
@@ -109,27 +110,30 @@ impl RetentionPolicy {
     ///
     /// # Errors
     /// A message that describes the first invalid setting.
-    pub fn from_settings(retention: HumanDuration, settings: &RetentionSettings) -> Result<Self, String> {
+    pub fn from_settings(
+        retention: HumanDuration,
+        settings: &RetentionSettings,
+    ) -> Result<Self, ConfigError> {
         let mut policy = Self::with_period_ms(to_period_ms(retention));
         if settings.classes.len() > MAX_CLASSES {
             let count = settings.classes.len();
-            return Err(format!(
+            return Err(ConfigError(format!(
                 "retention_classes has {count} classes, which exceeds the limit of {MAX_CLASSES}"
-            ));
+            )));
         }
         for (name, period) in &settings.classes {
             let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
             if name.is_empty() || name.len() > MAX_NAME_BYTES || !name.bytes().all(is_valid) {
-                return Err(format!(
+                return Err(ConfigError(format!(
                     "invalid retention class name {name:?}: use 1 to {MAX_NAME_BYTES} letters, digits, \
                      - or _"
-                ));
+                )));
             }
             if name == RetentionClass::DEFAULT {
-                return Err(
+                return Err(ConfigError(
                     "retention class \"default\" is reserved; use the retention setting to change its period"
                         .to_owned(),
-                );
+                ));
             }
             policy.classes.push(RetentionClass { name: name.clone(), period_ms: to_period_ms(*period) });
         }
@@ -162,7 +166,7 @@ impl RetentionPolicy {
         self,
         rules: &[DownsamplingRule],
         parse: impl Fn(&str) -> Result<Vec<Matcher>, E>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConfigError> {
         let period_ms = |tenant: Option<&Tenant>| match tenant {
             Some(tenant) => self.class_for(tenant).period_ms.unwrap_or(i64::MAX),
             None => self.classes.iter().map(|class| class.period_ms.unwrap_or(i64::MAX)).max().unwrap_or(0),
@@ -321,7 +325,7 @@ mod tests {
         let error_after = |change: &dyn Fn(&mut RetentionSettings)| {
             let mut settings = settings();
             change(&mut settings);
-            RetentionPolicy::from_settings(DAYS_30, &settings).unwrap_err()
+            RetentionPolicy::from_settings(DAYS_30, &settings).unwrap_err().0
         };
         let class = |settings: &mut RetentionSettings, name: &str| {
             settings.classes.insert(name.to_owned(), DAYS_30);

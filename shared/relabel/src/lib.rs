@@ -12,7 +12,7 @@ use regex_automata::meta::Regex;
 use serde::Deserialize;
 use tricord_model::{compile_anchored, expand_template};
 
-pub use write_rules::{RelabeledSeries, WriteRules};
+pub use write_rules::{RelabeledSeries, WriteRules, WriteRulesError};
 
 /// Label values by name. An empty value is equivalent to a missing label.
 pub type LabelSet = BTreeMap<String, String>;

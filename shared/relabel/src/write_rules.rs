@@ -15,6 +15,11 @@ const MAX_LABEL_SET_BYTES: usize = 128 << 10;
 /// The labels that distinguish the series of one histogram or summary.
 const BOUND_LABELS: [&str; 2] = ["le", "quantile"];
 
+/// An invalid list of write relabeling rules.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct WriteRulesError(pub String);
+
 /// A validated and compiled `write_relabel_configs` list.
 #[derive(Debug)]
 pub struct WriteRules(Vec<RelabelRule>);
@@ -41,23 +46,30 @@ impl WriteRules {
     /// # Errors
     /// A user-facing message if a rule is invalid, exceeds a limit, removes the metric name, or changes `le`
     /// or `quantile`.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, WriteRulesError> {
         if text.len() > Self::MAX_TEXT_BYTES {
             let (bytes, limit) = (text.len(), Self::MAX_TEXT_BYTES);
-            return Err(format!("the rules have {bytes} bytes, which exceeds the limit of {limit}"));
+            return Err(WriteRulesError(format!(
+                "the rules have {bytes} bytes, which exceeds the limit of {limit}"
+            )));
         }
         if text.trim().is_empty() {
-            return Err("expected a YAML list of relabeling rules, but the text is empty".to_owned());
+            return Err(WriteRulesError(
+                "expected a YAML list of relabeling rules, but the text is empty".to_owned(),
+            ));
         }
         let rules = with_regex_budget(|| tricord_yaml::from_str::<Vec<RelabelRule>>(text))
-            .map_err(|error| error.to_string())?
-            .map_err(|error| format!("invalid list of relabeling rules: {error}"))?;
+            .map_err(|error| WriteRulesError(error.to_string()))?
+            .map_err(|error| WriteRulesError(format!("invalid list of relabeling rules: {error}")))?;
         if rules.len() > MAX_RULES {
-            return Err(format!("there are {} rules, which exceeds the limit of {MAX_RULES}", rules.len()));
+            return Err(WriteRulesError(format!(
+                "there are {} rules, which exceeds the limit of {MAX_RULES}",
+                rules.len()
+            )));
         }
         for (index, rule) in rules.iter().enumerate() {
             let checked = check_size(rule).and_then(|()| check_protected_labels(rule));
-            checked.map_err(|reason| format!("rule {}: {reason}", index + 1))?;
+            checked.map_err(|reason| WriteRulesError(format!("rule {}: {reason}", index + 1)))?;
         }
         Ok(Self(rules))
     }
@@ -152,7 +164,7 @@ mod tests {
             ("{action: labelmap, regex: a, replacement: quantile}", "the label quantile"),
             ("{action: rename}", "unknown relabel action"),
         ] {
-            let error = WriteRules::parse(&format!("[{rule}]")).unwrap_err();
+            let error = WriteRules::parse(&format!("[{rule}]")).unwrap_err().0;
             assert!(error.contains(expected), "{rule}: {error}");
         }
     }

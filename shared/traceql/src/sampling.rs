@@ -7,6 +7,7 @@ use tricord_model::{SamplingThreshold, Tenant};
 
 use crate::ast::{Attribute, Body, Expr, Intrinsic, Op, Spans as SpansExpr, Stage};
 use crate::filter::collect_conjuncts;
+use crate::parser::ParseError;
 use crate::referenced_attributes::stage_attributes;
 use crate::search::SpansetPipeline;
 use crate::spans::{SpanSource, TraceTree};
@@ -48,27 +49,29 @@ impl SamplingRule {
     ///
     /// # Errors
     /// Returns a message that describes the invalid field.
-    pub fn new(config: SamplingRuleConfig) -> Result<Self, String> {
+    pub fn new(config: SamplingRuleConfig) -> Result<Self, ParseError> {
         let SamplingRuleConfig { name, tenants, matching, keep } = config;
         if name.is_empty() {
-            return Err("name must not be empty".to_owned());
+            return Err(ParseError("name must not be empty".to_owned()));
         }
         if !(0.0..=1.0).contains(&keep) {
-            return Err(format!("keep must be a fraction from 0 to 1, got {keep}"));
+            return Err(ParseError(format!("keep must be a fraction from 0 to 1, got {keep}")));
         }
         for tenant in &tenants {
-            Tenant::new(tenant).map_err(|error| error.to_string())?;
+            Tenant::new(tenant).map_err(|error| ParseError(error.to_string()))?;
         }
         if matching.as_deref().is_some_and(|text| text.trim().is_empty()) {
-            return Err("match is empty; omit it to apply the rule to all traces".to_owned());
+            return Err(ParseError("match is empty; omit it to apply the rule to all traces".to_owned()));
         }
         let stages = match matching.as_deref().map(crate::parser::parse) {
             None => None,
             Some(Ok(query)) => match query.body {
                 Body::Spans(stages) => Some(stages).filter(|stages| !matches_all_traces(stages)),
-                Body::Series(_) => return Err("match must be a trace search, not a metrics query".to_owned()),
+                Body::Series(_) => {
+                    return Err(ParseError("match must be a trace search, not a metrics query".to_owned()));
+                }
             },
-            Some(Err(error)) => return Err(format!("match: {error}")),
+            Some(Err(error)) => return Err(ParseError(format!("match: {error}"))),
         };
         let pipeline = stages.as_deref().map(SpansetPipeline::new);
         Ok(Self {
@@ -236,6 +239,7 @@ mod tests {
             matching: matching.map(str::to_owned),
             keep,
         })
+        .map_err(|error| error.0)
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `tricord on-call silence`: manages silences through the Alertmanager API.
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -134,7 +134,7 @@ fn parse_matchers(arguments: &[String]) -> Result<Vec<LabelMatcher>> {
             true => LabelMatcher::parse_list(argument),
             false => LabelMatcher::new("alertname", MatchOp::Equal, argument).map(|matcher| vec![matcher]),
         };
-        matchers.extend(parsed.map_err(|message| anyhow!(message))?);
+        matchers.extend(parsed?);
     }
     let names =
         matchers.iter().filter(|matcher| matcher.name() == "alertname" && matcher.op() == MatchOp::Equal);
@@ -151,7 +151,7 @@ async fn fetch_page_matchers(client: &ApiClient, id: &str) -> Result<Vec<LabelMa
         "page {id} comes from an external Alertmanager; add the silence there, or acknowledge or resolve the page"
     );
     let matchers = labels.iter().map(|(name, value)| LabelMatcher::new(name, MatchOp::Equal, value));
-    matchers.collect::<Result<Vec<_>, String>>().map_err(|message| anyhow!(message))
+    Ok(matchers.collect::<Result<_, _>>()?)
 }
 
 fn format_matchers(matchers: &[LabelMatcher]) -> String {

@@ -138,7 +138,7 @@ impl Settings {
         self.metadata_config(false, "any:1").validate().context("metadata service settings")?;
         self.querier_config().validate().context("data node settings")?;
         self.proxy_config().check().context("query proxy settings")?;
-        self.rules.check().map_err(anyhow::Error::msg)?;
+        self.rules.check()?;
         self.ingester.validate().context("ingester settings")
     }
 }

@@ -43,7 +43,7 @@ impl FileContent for RuleFileTexts {
     }
 
     fn parse(&self) -> Result<Self::ParsedConfig> {
-        parse_rule_files(&self.0).map_err(anyhow::Error::msg)
+        Ok(parse_rule_files(&self.0)?)
     }
 }
 

@@ -5,7 +5,7 @@ use tricord_ingest_types::{ExpositionFormat, ExpositionOptions};
 use super::*;
 
 fn parse(text: &str) -> Result<ScrapeConfig, String> {
-    ScrapeConfig::parse(text, Path::new("conf"))
+    ScrapeConfig::parse(text, Path::new("conf")).map_err(|error| error.0)
 }
 
 fn file(global: &str, job: &str) -> String {
@@ -116,7 +116,7 @@ fn lists_each_ignored_key_once() {
 #[test]
 fn included_files_inherit_defaults_and_share_job_names() {
     let mut config = parse(&file("sample_limit: 9", "")).unwrap();
-    let mut include = |text: &str| config.include(text, Path::new("conf/jobs"));
+    let mut include = |text: &str| config.include(text, Path::new("conf/jobs")).map_err(|error| error.0);
     include("scrape_configs: [{job_name: k}]").unwrap();
     assert!(include("scrape_configs: [{job_name: j}]").unwrap_err().contains("already used"));
     assert!(include("global: {}").unwrap_err().contains("`global`"));

@@ -75,7 +75,7 @@ fn rejects_invalid_targets_without_leaking_secrets() {
         ("__address__: h, __unix_socket__: s", "__unix_socket__"),
         ("__address__: h, __scrape_native_histograms__: 'true'", "__scrape_native_histograms__"),
     ] {
-        let error = build_target(&job(""), &labels(discovered)).unwrap_err();
+        let error = build_target(&job(""), &labels(discovered)).unwrap_err().0;
         assert!(error.contains(expected) && !error.contains("hunter2"), "{discovered}: {error}");
     }
 }

@@ -1,5 +1,7 @@
 //! Decodes an uploaded file to text, in the encodings that spreadsheets save.
 
+use tricord_proxy_engine::Error;
+
 /// The characters of Windows-1252 at 0x80 to 0x9F. All other bytes equal their code points.
 const WINDOWS_1252: [char; 32] = [
     '€', '\u{fffd}', '‚', 'ƒ', '„', '…', '†', '‡', 'ˆ', '‰', 'Š', '‹', 'Œ', '\u{fffd}', 'Ž', '\u{fffd}',
@@ -13,21 +15,21 @@ const MAX_QUOTED_CHARS: usize = 80;
 ///
 /// # Errors
 /// An error message if the file is not text, or is invalid in the encoding that it declares.
-pub fn decode(bytes: &[u8]) -> Result<(String, Option<String>), String> {
+pub fn decode(bytes: &[u8]) -> Result<(String, Option<String>), Error> {
     let mut warning = None;
     let text = match bytes {
         // The signatures of ZIP archives (xlsx, ods) and of compound files (xls).
         [b'P', b'K', 3, 4, ..] | [0xD0, 0xCF, 0x11, 0xE0, ..] => {
-            return Err(
-                "the file is a spreadsheet workbook; save the sheet as CSV and upload that".to_owned()
-            );
+            return Err(Error::BadData(
+                "the file is a spreadsheet workbook; save the sheet as CSV and upload that".to_owned(),
+            ));
         }
-        [0xFF, 0xFE, ..] | [_, 0, ..] => decode_utf16(bytes, u16::from_le_bytes)?,
-        [0xFE, 0xFF, ..] | [0, ..] => decode_utf16(bytes, u16::from_be_bytes)?,
+        [0xFF, 0xFE, ..] | [_, 0, ..] => decode_utf16(bytes, u16::from_le_bytes).map_err(Error::BadData)?,
+        [0xFE, 0xFF, ..] | [0, ..] => decode_utf16(bytes, u16::from_be_bytes).map_err(Error::BadData)?,
         _ => match std::str::from_utf8(bytes) {
             Ok(text) => text.to_owned(),
             Err(error) if bytes.starts_with("\u{feff}".as_bytes()) => {
-                return Err(format!("invalid UTF-8 at byte {}", error.valid_up_to()));
+                return Err(Error::BadData(format!("invalid UTF-8 at byte {}", error.valid_up_to())));
             }
             Err(_) => {
                 let message = "the file is not valid UTF-8 and was read as Windows-1252; if it has another \
@@ -38,7 +40,9 @@ pub fn decode(bytes: &[u8]) -> Result<(String, Option<String>), String> {
         },
     };
     if text.contains('\0') {
-        return Err("the file is not text; upload uncompressed CSV or JSON in UTF-8 or UTF-16".to_owned());
+        return Err(Error::BadData(
+            "the file is not text; upload uncompressed CSV or JSON in UTF-8 or UTF-16".to_owned(),
+        ));
     }
     // Some Windows programs end a text file with Ctrl-Z.
     let text = text.trim_start_matches('\u{feff}').trim_end_matches('\u{1a}');

@@ -9,7 +9,7 @@ use tricord_logql::ast::{
 };
 use tricord_logql::metric::PushedAggregation;
 use tricord_model::logs::{DETECTED_LEVEL, PATTERN_LABEL};
-use tricord_model::{MatchOp, Matcher};
+use tricord_model::{MatchOp, Matcher, MatcherError};
 use tricord_series::StepGrid;
 
 /// A half-open time range, in nanoseconds.
@@ -157,8 +157,8 @@ pub fn volume_steps(range: LogRange, step_ns: i64) -> StepGrid {
 ///
 /// # Errors
 /// Returns the error message if the matcher is invalid.
-pub fn label_exists_matcher(name: &str) -> Result<Matcher, String> {
-    Matcher::new(name, MatchOp::Regex, ".+").map_err(|error| error.to_string())
+pub fn label_exists_matcher(name: &str) -> Result<Matcher, MatcherError> {
+    Matcher::new(name, MatchOp::Regex, ".+")
 }
 
 #[cfg(test)]

@@ -126,7 +126,7 @@ fn parse_series_query(
 }
 
 async fn compile(text: String) -> Result<WriteRules, Error> {
-    tricord_runtime::blocking(move || WriteRules::parse(&text)).await.map_err(Error::BadData)
+    tricord_runtime::blocking(move || WriteRules::parse(&text)).await.map_err(|error| Error::BadData(error.0))
 }
 
 /// Replaces or deletes the tenant's rules, provided that they match `If-Match` and the `expected` revision.

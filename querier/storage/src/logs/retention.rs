@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
+use tricord_logql::ParseError;
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_model::codec::{CodecError, Reader as ByteReader, Writer};
@@ -32,12 +33,10 @@ const VERSION: u8 = 1;
 ///
 /// # Errors
 /// A message that explains why the query is invalid.
-pub fn parse_retention_selector(selector: &str) -> Result<LogExpr, String> {
-    match tricord_logql::parse(selector).map_err(|error| error.0)? {
-        Expr::Log(log) => {
-            Pipeline::new(&log, None, &RequiredLabels::All, 0).map(|_| log).map_err(|error| error.0)
-        }
-        Expr::Metric(_) => Err("expected a log query, found a metric query".to_owned()),
+pub fn parse_retention_selector(selector: &str) -> Result<LogExpr, ParseError> {
+    match tricord_logql::parse(selector)? {
+        Expr::Log(log) => Pipeline::new(&log, None, &RequiredLabels::All, 0).map(|_| log),
+        Expr::Metric(_) => Err(ParseError("expected a log query, found a metric query".to_owned())),
     }
 }
 

@@ -10,13 +10,15 @@ use std::sync::Arc;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use tricord_alert_routing::{
-    InhibitRule, NamedTimeInterval, RouteConfig, RouteError, RouteOptions, RouteTree, TimeIntervals,
+    ConfigError, InhibitRule, NamedTimeInterval, RouteConfig, RouteError, RouteOptions, RouteTree,
+    TimeIntervals,
 };
 use tricord_model::HumanDuration;
 use tricord_receivers::{GlobalConfig, Receiver, ReceiverConfig, Templates};
 
 use super::ConfigSource;
 use super::validation::{FieldPath, redact_error, redact_urls};
+use crate::error::Error;
 
 const REDACTED_TEXT_HEADER: &str =
     "# The settings of the receivers are omitted, because they contain secrets.\n";
@@ -89,7 +91,7 @@ impl AlertmanagerConfig {
         }
         let check_references = |route: &RouteOptions| match receivers.contains_key(&route.receiver) {
             true => time_intervals.check_route(route),
-            false => Err(format!("undefined receiver {:?}", redact_urls(&route.receiver))),
+            false => Err(ConfigError(format!("undefined receiver {:?}", redact_urls(&route.receiver)))),
         };
         let routes =
             RouteTree::new(route, &check_references).map_err(|error| locate_route_error(&root, error))?;
@@ -139,7 +141,7 @@ fn describe_error(error: &str) -> String {
 ///
 /// # Errors
 /// A message if the file is not valid YAML or `templates` is not a list of strings.
-pub fn template_patterns(source: &ConfigSource) -> Result<Vec<PathBuf>, String> {
+pub fn template_patterns(source: &ConfigSource) -> Result<Vec<PathBuf>, Error> {
     #[derive(Deserialize)]
     #[serde(expecting = "a map with route and receivers")]
     struct TemplatesSection {
@@ -147,8 +149,8 @@ pub fn template_patterns(source: &ConfigSource) -> Result<Vec<PathBuf>, String> 
         templates: Vec<Option<String>>,
     }
 
-    let section: TemplatesSection =
-        tricord_yaml::from_str(&source.text).map_err(|error| describe_error(&redact_error(&error)))?;
+    let section: TemplatesSection = tricord_yaml::from_str(&source.text)
+        .map_err(|error| Error::Invalid(describe_error(&redact_error(&error))))?;
     let patterns = section.templates.into_iter().flatten().filter(|pattern| !pattern.is_empty());
     Ok(patterns.map(|pattern| source.dir.join(pattern)).collect())
 }

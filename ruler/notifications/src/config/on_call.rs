@@ -113,7 +113,10 @@ impl OnCallConfig {
     ///
     /// # Errors
     /// The first error, with its position in the file. It contains no secret.
-    pub fn parse(source: &ConfigSource, receivers: &BTreeMap<String, Receiver>) -> Result<Self, String> {
+    pub(crate) fn parse(
+        source: &ConfigSource,
+        receivers: &BTreeMap<String, Receiver>,
+    ) -> Result<Self, String> {
         file::parse(source, receivers)
     }
 

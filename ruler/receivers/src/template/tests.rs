@@ -154,7 +154,7 @@ fn later_definitions_replace_earlier_ones_everywhere() {
 
 #[test]
 fn errors_name_the_cause_and_its_file() {
-    let error = Templates::new(&[("a.tmpl".into(), "\n{{ nope }}".into())]).unwrap_err();
+    let error = Templates::new(&[("a.tmpl".into(), "\n{{ nope }}".into())]).unwrap_err().0;
     assert_eq!(error, "template: a.tmpl:2: function \"nope\" not defined");
 
     let file =

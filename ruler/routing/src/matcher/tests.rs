@@ -44,7 +44,7 @@ fn rejects_invalid_matchers() {
         ("a=~(b", "invalid matcher `a=~(b`: error parsing regexp: missing closing ): `(b`"),
         ("a=~*", "missing argument to repetition operator"),
     ] {
-        let error = LabelMatcher::parse_list(input).unwrap_err();
+        let error = LabelMatcher::parse_list(input).unwrap_err().0;
         assert!(error.contains(expected), "{input}: {error}");
     }
 }

@@ -9,6 +9,7 @@ use super::*;
 
 fn parse(yaml: &str) -> Result<Schedule, String> {
     Schedule::new("primary", tricord_yaml::from_str(yaml).map_err(|error| error.to_string())?)
+        .map_err(|error| error.0)
 }
 
 fn schedule(zone: &str, start: &str, rotation: &str, hours: &str) -> Schedule {

@@ -170,7 +170,7 @@ fn rejects_input_of_another_type() {
         assert_eq!(run_period(&summary, fields, 0).unwrap_err(), QUANTILES_ERROR);
     }
     let mut aggregator = start_period("type: gauge, output: histogram, by: []", 0);
-    let error = aggregator.add_samples(&labels("m,quantile=0.9"), &parse_floats("1")).unwrap_err();
+    let error = aggregator.add_samples(&labels("m,quantile=0.9"), &parse_floats("1")).unwrap_err().0;
     assert_eq!(error, QUANTILES_ERROR);
     assert_eq!(
         run_period(&storage(&[("m", "1 2")]), "type: histogram", 0).unwrap_err(),

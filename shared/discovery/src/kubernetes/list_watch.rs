@@ -160,7 +160,9 @@ impl CollectionClient {
         let mut headers = HeaderMap::new();
         headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
         let response = timeout(REQUEST_TIMEOUT, self.http.get(&url, headers)).await;
-        let response = response.map_err(|_| timed_out(REQUEST_TIMEOUT))?.map_err(WatchError::Request)?;
+        let response = response
+            .map_err(|_| timed_out(REQUEST_TIMEOUT))?
+            .map_err(|error| WatchError::Request(error.0))?;
         let status = response.status();
         if status.is_success() {
             return Ok(response);
@@ -252,7 +254,7 @@ fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, WatchError> {
 
 async fn read_in_time(response: Response, max_bytes: usize) -> Result<Vec<u8>, WatchError> {
     let body = timeout(REQUEST_TIMEOUT, read_body(response, max_bytes)).await;
-    body.map_err(|_| timed_out(REQUEST_TIMEOUT))?.map_err(WatchError::Request)
+    body.map_err(|_| timed_out(REQUEST_TIMEOUT))?.map_err(|error| WatchError::Request(error.0))
 }
 
 fn check_object_count(count: usize) -> Result<(), WatchError> {

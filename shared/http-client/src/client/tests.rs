@@ -112,7 +112,7 @@ async fn rejection_omits_a_body_that_echoes_credentials() {
         [("bearer_token: other", "Forbidden: bad hunter2"), ("bearer_token: hunter2", "Forbidden")]
     {
         let error = client(text, Path::new("")).post_json(&Url::parse(&url).unwrap(), Bytes::new()).await;
-        assert_eq!(error.unwrap_err(), format!("server responded with 403 {expected}"));
+        assert_eq!(error.unwrap_err().0, format!("server responded with 403 {expected}"));
     }
 }
 

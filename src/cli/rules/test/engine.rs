@@ -53,7 +53,7 @@ impl TestEngine {
         let options = EvalOptions { default_subquery_step_ms: self.interval_ms, ..EvalOptions::new(grid) };
         let evaluated =
             evaluate(expr, grid, self, &NoRemoteParts, &options).map_err(|error| error.to_string())?;
-        samples_at_step(&evaluated.value, 0)
+        samples_at_step(&evaluated.value, 0).map_err(|error| error.0)
     }
 
     /// Parses a query and evaluates it at `time_ms`.

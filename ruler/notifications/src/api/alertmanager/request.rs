@@ -66,5 +66,5 @@ pub(super) fn compile_matchers<T>(compile: impl FnOnce() -> Result<T, String>) -
 
 /// Parses the `filter` parameters, each of which is one matcher with or without quotes.
 pub(super) fn parse_filter(context: &RequestContext) -> Result<Vec<LabelMatcher>, String> {
-    context.params("filter").map(LabelMatcher::parse).collect()
+    context.params("filter").map(|text| Ok(LabelMatcher::parse(text)?)).collect()
 }
