@@ -219,7 +219,7 @@ async fn audit_log_has_the_client_and_outcome_but_no_secrets() -> Result<()> {
         ),
         ("admin", "shop", delete, r#"outcome="failure" status=400"#),
         ("reader", "shop", delete, r#"outcome="denied" status=403"#),
-        ("root", "tricord", delete_lines, r#"details="query={app=\"a\"} start=0" outcome="success""#),
+        ("root", "tricord", delete_lines, r#"details="start=0 selector={app=\"a\"}" outcome="success""#),
         ("admin", "shop", "POST /config/v1/rules/shop", r#"details="group=Export" outcome="success""#),
     ];
 

@@ -272,8 +272,10 @@ impl Metadata for MetadataMember {
         request: pb::SetCredentialRequest,
     ) -> Result<pb::SetCredentialResponse, Error> {
         let group = self.require_leader()?;
-        let without_hash = pb::SetCredentialRequest { add_sha256: String::new(), ..request.clone() };
-        audit_detail("request", &format!("{without_hash:?}"));
+        let pb::SetCredentialRequest { name, tenants, rights, remove, .. } = &request;
+        // `withdraw` is omitted, because an operator may have passed the secret instead of its ID.
+        let revokes = *remove || !request.withdraw.is_empty();
+        audit_detail("token", &format!("{name} tenants={tenants:?} rights={rights:?} revokes={revokes}"));
 
         self.require_level_2(&group)?;
         if !request.origins.is_empty() {

@@ -21,7 +21,7 @@ impl MetadataMember {
         self.require_leader()?;
         if self.state().awaits_import {
             let message = "the configuration store is being recovered; if `tricord cluster recover` has stopped, \
-                 run it again";
+                 run it again with this version of tricord";
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
         Ok(())

@@ -103,6 +103,7 @@ forward_rpcs! {
     read_records(ReadRecordsRequest) -> RecordChanges;
     commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
     list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;
+    import_records(ImportRecordsRequest) -> ImportRecordsResponse;
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
     raft(RaftRequest) -> RaftResponse;
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use tokio::sync::oneshot;
+use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout_at};
 use tricord_metadata_client::namespaces::{EDIT_LOCKS, Namespace};
 pub use tricord_metadata_client::{ETag, Precondition};
@@ -27,10 +27,12 @@ const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(35);
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_millis(250);
 
-/// A held lock. A takeover changes the time by at least the TTL, so the time also identifies the holder.
+/// A held lock.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct EditLock {
     acquired_ms: i64,
+    /// A random ID of the edit.
+    holder: u64,
 }
 
 impl StoredObject for EditLock {
@@ -60,74 +62,86 @@ pub async fn run(
     edit: BoxFuture<'_, Result<(), Error>>,
 ) -> Result<(), Error> {
     let cluster = engine.scatter().cluster().clone();
-    let mut client = LockClient { locks: ObjectCollection::new(cluster, context.single_tenant()?), kind };
+    let client =
+        LockClient { locks: ObjectCollection::new(cluster, context.single_tenant()?), kind, own_lock: None };
 
-    let (lock, deadline) = match client.acquire().await {
-        Ok(Some(acquired)) => acquired,
-        Ok(None) => {
-            return Err(Error::Unavailable(format!("timeout waiting for other edits of {kind}; retry")));
-        }
-        Err(error) if *precondition == Precondition::Unconditional => {
+    // A separate task holds the lock, so that a canceled request releases it too.
+    let (sender, mut acquired) = mpsc::channel(1);
+    let holder = tokio::spawn(client.hold(sender));
+
+    let deadline = match acquired.recv().await {
+        Some(Ok(Some(deadline))) => deadline,
+        Some(Err(error)) if *precondition == Precondition::Unconditional => {
             tracing::warn!(%error, kind, "cannot acquire the edit lock; concurrent edits may overwrite each other");
             return edit.await;
         }
-        Err(error) => return Err(Error::Unavailable(format!("cannot check If-Match: {error}"))),
+        Some(Err(error)) => return Err(Error::Unavailable(format!("cannot check If-Match: {error}"))),
+        _ => return Err(Error::Unavailable(format!("timeout waiting for other edits of {kind}; retry"))),
     };
 
-    // A separate task releases the lock, so that a canceled request releases it too.
-    let (guard, guard_dropped) = oneshot::channel::<()>();
-    let release = tokio::spawn(async move {
-        let _ = guard_dropped.await;
-        if let Err(error) = client.release(&lock).await {
-            tracing::warn!(%error, kind, "cannot release the edit lock; other edits wait until it expires");
-        }
-    });
-
     let result = timeout_at(deadline, edit).await;
-    drop(guard);
-    let _ = release.await;
+    drop(acquired);
+    let _ = holder.await;
+
     result
         .map_err(|_| Error::Unavailable(format!("timeout editing {kind}; the change may still be applied")))?
 }
+
+/// The deadline of the edit, or `None` if other edits held the lock until the timeout.
+type AcquireResult = Result<Option<Instant>, Error>;
 
 /// Acquires and releases one lock of a tenant.
 struct LockClient {
     locks: ObjectCollection<EditLock>,
     kind: &'static str,
+    /// The lock that this client last tried to store. A write that failed may still have been applied.
+    own_lock: Option<EditLock>,
 }
 
 impl LockClient {
-    /// Returns the lock and the deadline of the edit, or `None` if other edits hold the lock until the timeout.
+    /// Acquires the lock, sends the result, and releases the lock after the receiver is dropped.
     #[tricord_runtime::boxed_future]
-    async fn acquire(&mut self) -> Result<Option<(EditLock, Instant)>, Error> {
+    async fn hold(mut self, editor: mpsc::Sender<AcquireResult>) {
+        let result = self.acquire(&editor).await;
+        let _ = editor.send(result).await;
+        editor.closed().await;
+
+        if let Err(error) = self.release().await {
+            tracing::warn!(%error, self.kind, "cannot release the edit lock; other edits may wait until it expires");
+        }
+    }
+
+    async fn acquire(&mut self, editor: &mpsc::Sender<AcquireResult>) -> AcquireResult {
         let started = Instant::now();
         let mut backoff = Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF);
 
-        while started.elapsed() < ACQUIRE_TIMEOUT {
-            let lock = EditLock { acquired_ms: now_ms() };
+        while started.elapsed() < ACQUIRE_TIMEOUT && !editor.is_closed() {
+            let lock = self.own_lock.insert(EditLock { acquired_ms: now_ms(), holder: rand::random() });
             let deadline = Instant::now() + EDIT_TIMEOUT;
-            let precondition = match self.locks.get(self.kind)? {
+
+            let (is_held, precondition) = match self.locks.get(self.kind)? {
                 Some((held, etag)) if held.acquired_ms.abs_diff(lock.acquired_ms) > LOCK_TTL_MS => {
-                    Precondition::Matches(vec![etag])
+                    (false, Precondition::Matches(vec![etag]))
                 }
-                _ => Precondition::Absent,
+                held => (held.is_some(), Precondition::Absent),
             };
 
-            match self.locks.write(self.kind, Some(&lock), &precondition).await.map_err(Error::from) {
-                Ok(true) => return Ok(Some((lock, deadline))),
-                Ok(false) | Err(Error::Overloaded { .. }) => sleep(backoff.next_delay()).await,
-                Err(error) => return Err(error),
+            match self.locks.write(self.kind, Some(lock), &precondition).await.map_err(Error::from) {
+                Ok(true) => return Ok(Some(deadline)),
+                // An error lets the edit run without the lock, which it must not do during another edit.
+                Err(error) if !is_held && !matches!(error, Error::Overloaded { .. }) => return Err(error),
+                _ => sleep(backoff.next_delay()).await,
             }
         }
+
         Ok(None)
     }
 
-    /// Deletes the lock, unless another proxy has taken it over.
-    #[tricord_runtime::boxed_future]
-    async fn release(&mut self, lock: &EditLock) -> Result<(), Error> {
+    /// Deletes the lock if this client holds it.
+    async fn release(&mut self) -> Result<(), Error> {
         self.locks.refresh().await?;
         if let Some((held, etag)) = self.locks.get(self.kind)?
-            && held == *lock
+            && Some(held) == self.own_lock
         {
             self.locks.write(self.kind, None, &Precondition::Matches(vec![etag])).await?;
         }

@@ -11,7 +11,7 @@ use datafusion::scalar::ScalarValue;
 use tricord_model::{Labels, Sample};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
-use tricord_sql::schema::{NS_PER_MS, TIME_ZONE};
+use tricord_sql::schema::{NANOS_PER_MS, TIME_ZONE};
 
 use self::samples::to_samples;
 use crate::scheduled::result::{encode_columns, encode_result, read_schema};
@@ -95,11 +95,11 @@ impl ScheduledJob<'_> {
     async fn run_query(&self, period: Range<i64>, max_bytes: usize) -> Result<Bytes, Error> {
         let mut query = SqlQuery::new(self.query);
         for (name, time_ms) in [("start", period.start), ("end", period.end)] {
-            let time_ns = time_ms.saturating_mul(NS_PER_MS);
+            let time_ns = time_ms.saturating_mul(NANOS_PER_MS);
             let value = ScalarValue::TimestampNanosecond(Some(time_ns), Some(TIME_ZONE.into()));
             query.parameters.insert(name.to_owned(), value);
         }
-        query.fixed_now_ns = Some(period.end.saturating_mul(NS_PER_MS));
+        query.fixed_now_ns = Some(period.end.saturating_mul(NANOS_PER_MS));
         let result = self.sql.execute(self.store.context(), query).await?;
         encode_result(self.sql.engine(), result, max_bytes).await
     }

@@ -12,7 +12,7 @@ use tricord_fragment::FragmentStats;
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 use tricord_proxy_engine::scatter::{CallReport, MissingShard};
 use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
-use tricord_sql::schema::NS_PER_MS;
+use tricord_sql::schema::NANOS_PER_MS;
 
 use crate::error::SqlError;
 use crate::query::SqlQuery;
@@ -46,7 +46,7 @@ impl QueryScope {
     /// Creates the scope of a query that has been admitted, on the runtime of its request.
     pub(crate) fn new(engine: Arc<Engine>, context: QueryContext, query: &SqlQuery) -> Self {
         Self {
-            now_ns: query.fixed_now_ns.unwrap_or(context.now_ms().saturating_mul(NS_PER_MS)),
+            now_ns: query.fixed_now_ns.unwrap_or(context.now_ms().saturating_mul(NANOS_PER_MS)),
             pushdown: query.pushdown,
             engine,
             context,

@@ -94,11 +94,8 @@ pub(super) fn read_clusters(params: &RequestParams) -> String {
 /// Adds the parameters that identify a change to the request's audit record, if it has one.
 fn audit_parameters(params: &RequestParams) {
     for (name, value) in params.pairs() {
-        match name {
-            "match[]" | "q" | "start" | "end" | "name" | "service" | "percent" => audit_detail(name, value),
-            // The filters after a stream selector may contain the leaked secret that is being deleted.
-            "query" => audit_detail(name, value.split_inclusive('}').next().unwrap_or_default()),
-            _ => {}
+        if matches!(name, "match[]" | "q" | "start" | "end" | "name" | "service" | "percent") {
+            audit_detail(name, value);
         }
     }
 }

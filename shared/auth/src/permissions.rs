@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 use tricord_model::{Permission, Tenant};
 
-use crate::route::{RouteAccess, required_access};
+use crate::route::{Route, RouteAccess, required_access};
 
 /// The wildcard that matches all tenants.
 pub(crate) const ALL_TENANTS: &str = "*";
@@ -61,11 +61,11 @@ impl Permissions {
             return Err(format!("this request {requirement}"));
         }
 
+        let allows_tenant_list = required == RouteAccess::Read || Route::from_request(request).is_none();
         match (tenant_header(request.headers())?, self.tenants.first()) {
             (Some(tenant), _) if self.has_tenant(&tenant) => Ok(()),
             (Some(tenants), _)
-                if required == RouteAccess::Read
-                    && tenants.split('|').all(|tenant| self.has_tenant(tenant)) =>
+                if allows_tenant_list && tenants.split('|').all(|tenant| self.has_tenant(tenant)) =>
             {
                 Ok(())
             }

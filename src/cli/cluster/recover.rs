@@ -168,6 +168,10 @@ async fn import_mirrors(members: &[String], node_reports: &NodeReports) -> Resul
         ids.extend(read_mirror(&node.rpc, None).await?.ids);
     }
 
+    if ids.is_empty() {
+        table::print("rule groups and silences were not recovered, because no data node has a copy\n")?;
+    }
+
     for id in ids {
         let mut newest = pb::MirroredCollection::default();
         for node in &nodes {

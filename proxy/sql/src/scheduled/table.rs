@@ -25,7 +25,7 @@ use tokio::sync::OnceCell;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::journal::Journal;
 use tricord_proxy_engine::scheduled_jobs::{JobInfo, PeriodResult};
-use tricord_sql::schema::{NS_PER_MS, timestamp_array, timestamp_type};
+use tricord_sql::schema::{NANOS_PER_MS, timestamp_array, timestamp_type};
 
 use super::result::{read_batches, read_schema};
 use crate::predicates::time_range;
@@ -120,7 +120,7 @@ struct ScheduledTable {
 impl ScheduledTable {
     /// Returns the time at or before which a period must end to have expired.
     fn cutoff_ms(&self) -> i64 {
-        (self.scope.now_ns() / NS_PER_MS).saturating_sub(self.job.retention_ms)
+        (self.scope.now_ns() / NANOS_PER_MS).saturating_sub(self.job.retention_ms)
     }
 
     fn plan_scan(
@@ -131,7 +131,7 @@ impl ScheduledTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let [(min_start_ms, max_start_ms), (min_end_ms, max_end_ms)] = PERIOD_COLUMNS.map(|name| {
             let (min_ns, max_ns) = time_range(filters, &[name]);
-            (min_ns.div_euclid(NS_PER_MS), max_ns.div_euclid(NS_PER_MS))
+            (min_ns.div_euclid(NANOS_PER_MS), max_ns.div_euclid(NANOS_PER_MS))
         });
         let first_ms = min_end_ms.max(self.cutoff_ms()).saturating_sub(self.job.max_interval_ms);
         let starts_ms = first_ms.max(min_start_ms)..max_start_ms.min(max_end_ms) + 1;
@@ -152,7 +152,7 @@ impl ScheduledTable {
     fn adapt_batch(&self, period_ms: [i64; 2], stored: &RecordBatch) -> Result<RecordBatch> {
         let mut columns: Vec<ArrayRef> = Vec::new();
         for time_ms in period_ms {
-            let times = TimestampNanosecondArray::from_value(time_ms * NS_PER_MS, stored.num_rows());
+            let times = TimestampNanosecondArray::from_value(time_ms * NANOS_PER_MS, stored.num_rows());
             columns.push(Arc::new(timestamp_array(times)));
         }
         for field in self.schema.fields().iter().skip(PERIOD_COLUMNS.len()) {

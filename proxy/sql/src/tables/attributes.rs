@@ -14,7 +14,7 @@ use tricord_proxy_engine::plan::logql::LogRange;
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::{Engine, Error, QueryContext};
-use tricord_sql::schema::NS_PER_MS;
+use tricord_sql::schema::NANOS_PER_MS;
 use tricord_sql::schema::TEXT;
 use tricord_traceql::ast::{Attribute, Scope};
 
@@ -140,7 +140,7 @@ async fn list_series_labels(
     range: LogRange,
     key: Option<String>,
 ) -> Result<MemberList, Error> {
-    let (start_ms, end_ms) = (range.start_ns / NS_PER_MS, (range.end_ns - 1) / NS_PER_MS);
+    let (start_ms, end_ms) = (range.start_ns / NANOS_PER_MS, (range.end_ns - 1) / NANOS_PER_MS);
     let query = LabelQuery { matchers: Vec::new(), start_ms, end_ms, limit: 0 };
     let LookupResult { value, missing, resources } = match key {
         Some(key) => lookup::list_label_values(engine, &context, key, query).await?,

@@ -12,7 +12,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::plan::logql::{LogRange, align_steps, build_lines_query};
 use tricord_sql::json::pairs_json;
-use tricord_sql::schema::{NS_PER_MS, TEXT, timestamp_type};
+use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
 use super::arguments::CallArguments;
 use super::lazy_table::{BatchStream, ScanRequest};
@@ -102,7 +102,7 @@ fn line_labels_cell(labels: &LineLabels) -> Cell {
 
 pub(super) async fn fetch_series(request: ScanRequest, arguments: CallArguments) -> Result<BatchStream> {
     let (text, (start_ns, end_ns)) = (arguments.text("query")?, arguments.range_ns()?);
-    let steps = align_steps(LogRange { start_ns, end_ns }, arguments.step_ms()? * NS_PER_MS);
+    let steps = align_steps(LogRange { start_ns, end_ns }, arguments.step_ms()? * NANOS_PER_MS);
     let run = request.scope.call(move |engine, context| async move {
         let Expr::Metric(expr) = tricord_logql::parse(&text)? else {
             return Err(Error::BadData("a log query has no step; use logql(query, start, end)".to_owned()));

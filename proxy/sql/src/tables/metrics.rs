@@ -9,7 +9,7 @@ use tricord_model::{Exemplar, Labels};
 use tricord_proxy_engine::lookup;
 use tricord_sql::json::{pairs_json, series_labels_json};
 use tricord_sql::labels::matchers;
-use tricord_sql::schema::{NS_PER_MS, TEXT, timestamp_type};
+use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
 use super::lazy_table::{BatchStream, ScanRequest};
 use super::rows::{Cell, Row, build_schema, stream_rows};
@@ -63,8 +63,8 @@ fn build_query(filters: &[Expr]) -> LabelQuery {
     let selector = matchers(&scan_conditions(StoredTable::Samples, filters));
     LabelQuery {
         matchers: if selector.is_empty() { Vec::new() } else { vec![selector] },
-        start_ms: start_ns.div_euclid(NS_PER_MS),
-        end_ms: end_ns.div_euclid(NS_PER_MS),
+        start_ms: start_ns.div_euclid(NANOS_PER_MS),
+        end_ms: end_ns.div_euclid(NANOS_PER_MS),
         limit: 0,
     }
 }

@@ -13,7 +13,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::profiles::{list_profiles, merge_profiles, parse_query};
 use tricord_sql::json::pairs_json;
 use tricord_sql::labels::matchers;
-use tricord_sql::schema::{NS_PER_MS, TEXT, timestamp_type};
+use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
 use super::arguments::CallArguments;
 use super::lazy_table::{BatchStream, ScanRequest};
@@ -69,7 +69,7 @@ pub(super) async fn fetch(request: ScanRequest) -> Result<BatchStream> {
 pub(super) async fn fetch_stacks(request: ScanRequest, arguments: CallArguments) -> Result<BatchStream> {
     let (text, (start_ns, end_ns)) = (arguments.text("query")?, arguments.range_ns()?);
     let merge = request.scope.call(move |engine, context| async move {
-        let selector = parse_query(&text, start_ns / NS_PER_MS, end_ns / NS_PER_MS)?;
+        let selector = parse_query(&text, start_ns / NANOS_PER_MS, end_ns / NANOS_PER_MS)?;
         merge_profiles(&engine, &context, selector, FrameDetail::Line).await
     });
     let result = merge.await?;
@@ -82,7 +82,7 @@ pub(super) async fn fetch_stacks(request: ScanRequest, arguments: CallArguments)
 /// Returns a selector for at least the profiles that pass `filters`.
 fn build_selector(filters: &[Expr]) -> ProfileSelector {
     let (start_ns, end_ns) = time_range(filters, &["time", "time_ns"]);
-    let mut selector = ProfileSelector::new(start_ns / NS_PER_MS, end_ns / NS_PER_MS);
+    let mut selector = ProfileSelector::new(start_ns / NANOS_PER_MS, end_ns / NANOS_PER_MS);
     let mut conditions = Vec::new();
     for TextCondition { column, member, test } in text_conditions(filters) {
         let label = match (column.as_str(), member, &test) {
@@ -147,7 +147,7 @@ mod tests {
     fn filters_narrow_the_selector() {
         let id = ProfileId([7; 16]);
         let selector = build_selector(&[
-            col("time_ns").between(lit(2 * NS_PER_MS), lit(5 * NS_PER_MS)),
+            col("time_ns").between(lit(2 * NANOS_PER_MS), lit(5 * NANOS_PER_MS)),
             col("service_name").eq(lit("cart")).and(col("profile_type").eq(lit("a:b:c:d:e"))),
             col("profile_id").eq(lit(id.to_string())),
             col("labels").eq(lit("{}")),

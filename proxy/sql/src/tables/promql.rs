@@ -10,7 +10,7 @@ use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::promql::{QueryRequest, execute};
 use tricord_sql::json::{histogram_json, series_labels_json};
-use tricord_sql::schema::{NS_PER_MS, TEXT, timestamp_type};
+use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
 use super::arguments::CallArguments;
 use super::lazy_table::{BatchStream, ScanRequest};
@@ -30,13 +30,13 @@ pub(super) fn schema() -> SchemaRef {
 }
 
 pub(super) async fn fetch_instant(request: ScanRequest, arguments: CallArguments) -> Result<BatchStream> {
-    let grid = EvalGrid::instant(arguments.time_ns("time")?.div_euclid(NS_PER_MS));
+    let grid = EvalGrid::instant(arguments.time_ns("time")?.div_euclid(NANOS_PER_MS));
     evaluate(request, arguments.text("query")?, grid, true).await
 }
 
 pub(super) async fn fetch_range(request: ScanRequest, arguments: CallArguments) -> Result<BatchStream> {
     let ((start_ns, end_ns), step_ms) = (arguments.range_ns()?, arguments.step_ms()?);
-    let grid = EvalGrid { start_ms: start_ns / NS_PER_MS, end_ms: end_ns / NS_PER_MS, step_ms };
+    let grid = EvalGrid { start_ms: start_ns / NANOS_PER_MS, end_ms: end_ns / NANOS_PER_MS, step_ms };
     evaluate(request, arguments.text("query")?, grid, false).await
 }
 

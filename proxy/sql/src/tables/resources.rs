@@ -9,7 +9,7 @@ use tricord_correlation::services::{CatalogRequest, ResourceSummary, list_resour
 use tricord_correlation::{CorrelationSession, Period, ServiceId};
 use tricord_proxy_engine::catalog::ENTRY_BYTES;
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_sql::schema::{NS_PER_MS, TEXT, timestamp_type};
+use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
 use super::lazy_table::{BatchStream, ScanRequest};
 use super::rows::{Cell, Row, build_schema, stream_rows};
@@ -35,7 +35,7 @@ pub(super) fn schema() -> SchemaRef {
 
 pub(super) async fn fetch(request: ScanRequest) -> Result<BatchStream> {
     let list = request.scope.call(|engine, context| async move {
-        let window = Period::new("time range", 0, i64::MAX / NS_PER_MS)?;
+        let window = Period::new("time range", 0, i64::MAX / NANOS_PER_MS)?;
         let selection = CatalogRequest { filter: ServiceId::default(), window, limit: usize::MAX };
         let session = CorrelationSession::new(&engine, context);
         let resources = list_resources(&session, &selection).await?.resources;

@@ -8,7 +8,7 @@ use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use datafusion::error::Result;
 use futures::stream::{self, StreamExt};
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_sql::schema::NS_PER_MS;
+use tricord_sql::schema::NANOS_PER_MS;
 use tricord_sql::schema::timestamp_array;
 
 use super::lazy_table::{BatchStream, ScanRequest};
@@ -42,7 +42,7 @@ impl Cell {
     }
 
     pub(super) fn from_time_ms(time_ms: i64) -> Self {
-        Self::Integer(time_ms.saturating_mul(NS_PER_MS))
+        Self::Integer(time_ms.saturating_mul(NANOS_PER_MS))
     }
 
     fn as_text(&self) -> Option<&str> {

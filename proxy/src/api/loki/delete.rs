@@ -28,6 +28,10 @@ pub(super) async fn create(
     let Expr::Log(log) = parse(context.params.get("query"))? else {
         return Err(Error::invalid_parameter("query", "expected a log query, not a metric query").into());
     };
+    // The filters are not recorded, because they may contain the leaked secret that is being deleted.
+    let matchers: Vec<String> = log.matchers.iter().map(ToString::to_string).collect();
+    tricord_auth::audit_detail("selector", &format!("{{{}}}", matchers.join(",")));
+
     let start_ns = params::parse_time_param(&context.params, "start")?;
     let start_ns = start_ns.ok_or_else(|| Error::invalid_parameter("start", "a start time is required"))?;
     let end_ns =

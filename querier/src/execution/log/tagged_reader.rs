@@ -10,7 +10,7 @@ use tricord_model::{Labels, LogRow, Matcher, TagMapping};
 use tricord_storage::logs::{LogsQuery, LogsVisitor, RecordInfo, RecordRun, StreamCounts};
 use tricord_storage::{Error, StoreReader};
 
-use super::NS_PER_MS;
+use super::NANOS_PER_MS;
 
 /// The log methods of a [`StoreReader`], with the tags of the query if it has any.
 #[derive(Clone, Copy)]
@@ -58,7 +58,7 @@ impl TaggedReader<'_> {
 /// Returns one query on stored labels for each segment of the time range in which no tag changes, in scan
 /// order. Each comes with its start time in milliseconds.
 fn split_query(query: &LogsQuery, tags: &Arc<TagMapping>) -> Vec<(LogsQuery, i64)> {
-    let changes = tags.change_times().into_iter().map(|time_ms| time_ms.saturating_mul(NS_PER_MS));
+    let changes = tags.change_times().into_iter().map(|time_ms| time_ms.saturating_mul(NANOS_PER_MS));
     let mut bounds = vec![query.start_ns];
     bounds.extend(changes.filter(|time_ns| query.start_ns < *time_ns && *time_ns < query.end_ns));
     bounds.push(query.end_ns);
@@ -67,7 +67,7 @@ fn split_query(query: &LogsQuery, tags: &Arc<TagMapping>) -> Vec<(LogsQuery, i64
     let build_segment = |bounds: &[i64]| {
         let start_ns = bounds[0];
         let end_ns = bounds[1];
-        let time_ms = start_ns.div_euclid(NS_PER_MS);
+        let time_ms = start_ns.div_euclid(NANOS_PER_MS);
         (LogsQuery { start_ns, end_ns, by_minute, ..rewrite_query(query, tags, time_ms) }, time_ms)
     };
     let mut segments: Vec<_> = bounds.windows(2).map(build_segment).collect();

@@ -16,7 +16,7 @@ use tricord_sql::datafusion::arrow::array::{ArrayRef, Float64Array};
 use tricord_sql::json;
 use tricord_sql::labels::{label_name, matchers};
 use tricord_sql::rows::{RowBlock, RowSink, TARGET_BLOCK_ROWS};
-use tricord_sql::schema::NS_PER_MS;
+use tricord_sql::schema::NANOS_PER_MS;
 use tricord_storage::{self as storage, StoreReader};
 use tricord_wire::Error;
 
@@ -97,8 +97,8 @@ pub(super) fn scan(
 
 /// Returns the first and last millisecond timestamp within an inclusive range of nanoseconds.
 fn to_millis((start_ns, end_ns): (i64, i64)) -> (i64, i64) {
-    let start_ms = start_ns.div_euclid(NS_PER_MS) + i64::from(start_ns.rem_euclid(NS_PER_MS) > 0);
-    (start_ms, end_ns.div_euclid(NS_PER_MS))
+    let start_ms = start_ns.div_euclid(NANOS_PER_MS) + i64::from(start_ns.rem_euclid(NANOS_PER_MS) > 0);
+    (start_ms, end_ns.div_euclid(NANOS_PER_MS))
 }
 
 /// Returns whether a series satisfies all conditions on labels.
@@ -147,7 +147,7 @@ fn push_series(
                 is_listed = true;
             }
             rows.series_indexes.push(rows.series.len() as u32 - 1);
-            rows.times_ns.push(t_ms.saturating_mul(NS_PER_MS));
+            rows.times_ns.push(t_ms.saturating_mul(NANOS_PER_MS));
             rows.values.push(*value);
             rows.histograms.push(histogram);
         }

@@ -13,7 +13,7 @@ use super::spans;
 use crate::Error;
 use crate::reader::StoreReader;
 
-const NS_PER_MS: u64 = 1_000_000;
+const NANOS_PER_MS: u64 = 1_000_000;
 
 /// Spans that start in the scanned range and are in no other batch of the scan.
 pub enum DistinctSpans<'a> {
@@ -96,7 +96,7 @@ impl StoreReader {
 }
 
 fn to_ns(ms: i64) -> u64 {
-    u64::try_from(ms).unwrap_or(0).saturating_mul(NS_PER_MS)
+    u64::try_from(ms).unwrap_or(0).saturating_mul(NANOS_PER_MS)
 }
 
 impl DistinctSpanScan<'_> {
