@@ -50,7 +50,7 @@ package: build ## builds a Debian package and a tarball of the release binary in
 	@scripts/install-deps.sh package
 	TRICORD="$(TRICORD)" deploy/packages/make.sh
 
-test: rocksdb runner-deps ui-deps ## runs the unit and end-to-end tests that need only the build tools
+test: rocksdb ## runs the unit and end-to-end tests that need only the build tools
 	@scripts/test-suite.sh test
 
 test-all: rocksdb test-deps browser-deps ## runs `make test`, then the tests that need peers, SDKs, a browser, object storage and Kubernetes

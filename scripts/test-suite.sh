@@ -62,11 +62,17 @@ run_default_stages() {
     stage "web UI unit tests" npm --prefix proxy/ui/web test
 }
 
+# Installing the test runners is mostly serial, so it overlaps with the compilation.
+scripts/install-deps.sh nextest ui &
 scripts/test.sh --cargo --no-run
+wait $!
 select_ignored_tests
+
+[ "$suite" = test ] || export DEMO_SCENARIOS=5 LEASE_SEEDS=${LEASE_SEEDS:-60}
 
 case "$suite" in
     test)
+        export SIMULATE_SEEDS=${SIMULATE_SEEDS:-0..300}
         run_default_stages
         skip expected "the web UI's walks need Chromium (make test-all)"
         skip expected "the deployment checks need Kubernetes and packaging tools (make test-all)"

@@ -15,7 +15,7 @@ use super::oracle::{OracleWriter, check_readable, now_ms, write_probe};
 use super::{BINARY, TIMEOUT, ingester_and_proxy, run_tricord};
 
 /// The `--memory-limit` of each process.
-const MEMORY_LIMIT_MIB: u64 = 160;
+const MEMORY_LIMIT_MIB: u64 = 128;
 /// Allowance for untracked memory: code, thread stacks, RocksDB's tables and memory that the allocator
 /// retains.
 const MAX_OVERHEAD_MIB: u64 = 200;

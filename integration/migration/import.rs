@@ -272,6 +272,7 @@ async fn snapshot_and_remote_read_keep_histograms_and_apply_tombstones() -> Resu
 }
 
 #[tokio::test]
+#[ignore = "needs VictoriaMetrics"]
 async fn imports_victoriametrics_exports() -> Result<()> {
     let temp = TempDir::new()?;
     let (dir, start_ms) = (temp.path(), history_start_ms());

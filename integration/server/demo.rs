@@ -121,13 +121,17 @@ async fn default_scenario_leads_from_an_alert_to_the_deployment() -> Result<()> 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn other_scenarios_fire_their_alerts_and_lead_to_their_causes() -> Result<()> {
-    for (scenario, expected_alerts, culprit) in [
+    let scenarios = [
         ("slow-query", vec!["CheckoutLatencyHigh"], "inventory"),
         ("memory-leak", vec!["MemoryUsageHigh"], "recommendation"),
         ("cpu-regression", vec!["CheckoutLatencyHigh"], "payment"),
         ("network-delay", vec!["CheckoutLatencyHigh"], "inventory"),
         ("outage", vec!["CheckoutErrorRatioHigh", "FrontendErrorRatioHigh"], "shipping"),
-    ] {
+    ];
+
+    for (scenario, expected_alerts, culprit) in
+        scenarios.into_iter().take(tricord_testkit::env_number("DEMO_SCENARIOS", 1))
+    {
         let demo = LocalDemo::start(&["--scenario", scenario]).await?;
         let client = TestClient::new(&demo.address);
         let (alerts, mut names) = (get(&client, "/api/v1/alerts", &[]).await?, Vec::new());

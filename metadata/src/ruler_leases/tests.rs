@@ -242,7 +242,8 @@ fn random_clock(start: Instant, rng: &mut StdRng) -> DriftingClock {
 
 #[test]
 fn leases_stay_exclusive_under_random_faults() {
-    for seed in 0..60 {
+    let seeds = std::env::var("LEASE_SEEDS").map_or(10, |seeds| seeds.parse().unwrap());
+    for seed in 0..seeds {
         let mut simulation = LeaseSimulation::new(seed);
         let mut max_leased = 0;
         for _ in 0..LEASE_MS * 60 / STEP_MS {

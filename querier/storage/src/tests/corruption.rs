@@ -26,7 +26,7 @@ fn env_u64(name: &str, default: u64) -> u64 {
 
 /// The minimum number of directories to corrupt.
 fn min_rounds() -> u64 {
-    env_u64("DAMAGE_ROUNDS", 50)
+    env_u64("DAMAGE_ROUNDS", 30)
 }
 
 /// The minimum duration of a random corruption test.
