@@ -1,8 +1,8 @@
 // The rules and alerts of the ruler, and the grouping of alerts into incidents.
 
 import type { Labels } from "../lib/format";
-import type { QueryLanguage } from "./series";
-import type { ServiceId } from "./serviceId";
+import type { ServiceId } from "./generated";
+import type { RangeQueryLanguage } from "./series";
 
 export type AlertState = "firing" | "pending";
 
@@ -36,7 +36,7 @@ export interface Rule {
   name: string;
   query: string;
   /** Present if the request has `language=true`. */
-  language?: QueryLanguage;
+  language?: RangeQueryLanguage;
   labels: Labels;
   annotations?: Labels;
   health: "ok" | "err" | "unknown";

@@ -1,63 +1,19 @@
-// The request and the response of `/api/v1/correlate`. Times are Unix seconds.
+// Builds requests for `/api/v1/correlate`, and groups and filters its results. Times are Unix seconds.
 
 import type { Labels } from "../lib/format";
 import type { TimeRange } from "../lib/time";
 import type { Params } from "../state/url";
-import type { Signal, SuggestedQuery } from "./catalog";
-import type { ServiceChange } from "./changes";
 import type { ApiRequest } from "./client";
-import { type ServiceId, serviceLabels } from "./serviceId";
+import type { RelatedExample, RelatedQuery, Relation, ResourceIdentity, ServiceId } from "./generated";
+import { serviceLabels } from "./serviceId";
 
-export type Relation = "id" | "trace" | "instance" | "pod" | "service" | "node" | "callee" | "caller";
-
-export interface SourceLink {
-  function?: string;
-  path: string;
-  line: number;
-  url: string;
-}
-
-interface RecordExample {
-  time: number;
-  service: string;
-  source_links?: SourceLink[];
-}
-
-export interface LogExample extends RecordExample {
-  level: string;
-  line: string;
-  trace_id?: string;
-}
-
-export interface SpanExample extends RecordExample {
-  name: string;
-  trace_id: string;
-  span_id: string;
-  duration_ms: number;
-  error?: string;
-}
-
-export interface Neighbor extends SuggestedQuery {
-  relation: Relation;
-  target: string;
-  signal: Signal;
-  count: number;
-  errors?: number;
-  examples?: (LogExample | SpanExample | { name: string })[];
-}
-
-export interface CorrelateReport {
-  window: { start: number; end: number };
-  resources: Labels[];
-  neighbors: Neighbor[];
-  alerts: { relation: Relation; target: string; labels: Labels }[];
-  changes: ServiceChange[];
-}
+/** An example that is a log line or a span, rather than a metric name. */
+export type TimedExample = Extract<RelatedExample, { time: number }>;
 
 export interface NeighborGroup {
   relation: Relation;
   target: string;
-  neighbors: Neighbor[];
+  neighbors: RelatedQuery[];
 }
 
 export function correlateRequest(params: Params): ApiRequest {
@@ -75,7 +31,7 @@ export function correlatePeriodParams({ startMs, endMs }: TimeRange): { time: nu
 }
 
 /** Groups the neighbors of each target, in the server's order. */
-export function groupNeighbors(neighbors: readonly Neighbor[]): NeighborGroup[] {
+export function groupNeighbors(neighbors: readonly RelatedQuery[]): NeighborGroup[] {
   const groups = new Map<string, NeighborGroup>();
   for (const neighbor of neighbors) {
     const { relation, target } = neighbor;
@@ -87,7 +43,7 @@ export function groupNeighbors(neighbors: readonly Neighbor[]): NeighborGroup[] 
 }
 
 /** Returns example log lines, then spans. Only the closest relation counts, so no record appears twice. */
-export function selectExamples(neighbors: readonly Neighbor[]): (LogExample | SpanExample)[] {
+export function selectExamples(neighbors: readonly RelatedQuery[]): TimedExample[] {
   return ["logs", "traces"].flatMap((signal) => {
     const candidates = neighbors.filter((neighbor) => neighbor.signal === signal && neighbor.examples);
     return candidates
@@ -104,7 +60,7 @@ export function commonFields([first = {}, ...others]: readonly Labels[]): Labels
 }
 
 /** Returns the service of the resources, if they all belong to the same one. */
-export function commonService(resources: readonly Labels[]): ServiceId | undefined {
+export function commonService(resources: readonly ResourceIdentity[]): ServiceId | undefined {
   const { service, namespace, environment } = commonFields(resources);
   return service ? { service, namespace, environment } : undefined;
 }

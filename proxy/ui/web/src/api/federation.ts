@@ -3,20 +3,13 @@
 import { type UseQueryResult, useQuery } from "@tanstack/react-query";
 import { useTenant } from "../state/session";
 import { type ApiRequest, fetchApi } from "./client";
+import type { FederationMember, FederationStatus } from "./generated";
 import { type ApiQuery, useApi } from "./useApi";
 
 /** The label that names the cluster of a series or a log stream. */
 export const CLUSTER_LABEL = "__cluster__";
 const STATUS_REQUEST = { path: "/api/v1/status/federation" };
 const POLL_INTERVAL_MS = 15_000;
-
-export interface FederationMember {
-  name: string;
-  kind: "tricord" | "prometheus" | "loki" | "tempo";
-  /** Whether this is the cluster that serves the UI. */
-  local: boolean;
-  healthy: boolean;
-}
 
 /**
  * Loads the members, of which there are none without federation. The request omits the selected clusters, so it also
@@ -27,7 +20,7 @@ export function useMembers({ isPolling = false } = {}): UseQueryResult<Federatio
   return useQuery({
     queryKey: [tenant, STATUS_REQUEST],
     queryFn: async ({ signal }) =>
-      (await fetchApi<{ members: FederationMember[] }>(STATUS_REQUEST, { tenant, signal })).data.members,
+      (await fetchApi<FederationStatus>(STATUS_REQUEST, { tenant, signal })).data.members,
     refetchInterval: ({ state }) => isPolling && state.data?.length !== 0 && POLL_INTERVAL_MS,
     // A reload whenever a component mounts would return a failed request to the pending state.
     retryOnMount: false,

@@ -1,9 +1,10 @@
-// The requests and responses of `/api/v1/profiles`.
+// Builds requests for `/api/v1/profiles`, and converts and formats its results.
 
-import { formatBytes, formatNumber, formatSeconds, type Labels, type ValueFormatter } from "../lib/format";
+import { formatBytes, formatNumber, formatSeconds, type ValueFormatter } from "../lib/format";
 import type { TimeRange } from "../lib/time";
 import type { Params } from "../state/url";
 import type { ApiRequest } from "./client";
+import type { ProfileTotals, ProfileTypeSummary } from "./generated";
 import { type SeriesPoint, secondsParams } from "./series";
 
 export const PROFILES_PATH = "/api/v1/profiles";
@@ -12,59 +13,8 @@ export const SPAN_MARGIN_MS = 120_000;
 /** A multiple of the common upload intervals of 10 and 15 seconds, so that all steps have equally many profiles. */
 export const MIN_TOTALS_STEP_MS = 30_000;
 
-export interface ProfileType {
-  id: string;
-  name: string;
-  sample_type: string;
-  unit: string;
-  /** Whether queries average the values over time instead of adding them. */
-  is_level: boolean;
-  services: string[];
-}
-
-export interface ProfileTotals {
-  type: string;
-  unit: string;
-  step_ms: number;
-  /** The time of a point is the start of its step. */
-  series: { labels: Labels; points: SeriesPoint[] }[];
-}
-
-/** Only a diff has the baseline values. */
-export interface ProfileValues {
-  self: number;
-  total: number;
-  baseline_self?: number;
-  baseline_total?: number;
-}
-
-export interface ProfileFunction extends ProfileValues {
-  name: string;
-  file: string;
-  line: number;
-}
-
-export interface ProfileNode extends ProfileValues {
-  /** An index into the nodes, or -1 for the root. */
-  parent: number;
-  /** An index into the functions, `ROOT_FUNCTION` or `PRUNED_FUNCTION`. */
-  function: number;
-}
-
+/** The values of `ProfileNode.function` that are not indexes into the functions. */
 export const [ROOT_FUNCTION, PRUNED_FUNCTION] = [-1, -2];
-
-export interface FlameGraphData {
-  type: string;
-  unit: string;
-  is_level: boolean;
-  total: number;
-  profiles: number;
-  baseline_total?: number;
-  baseline_profiles?: number;
-  functions: ProfileFunction[];
-  /** The call tree in preorder. */
-  nodes: ProfileNode[];
-}
 
 export function profileRequest(route: string, range: TimeRange, params?: Params): ApiRequest {
   return { path: `${PROFILES_PATH}/${route}`, params: { ...params, ...secondsParams(range) } };
@@ -82,8 +32,8 @@ export function toTotalPoints({ series, step_ms }: ProfileTotals): SeriesPoint[]
 }
 
 /** Returns the CPU time type, or else the wall time type. */
-export function findTimeType(types: readonly ProfileType[]): ProfileType | undefined {
-  const find = (sampleType: string): ProfileType | undefined =>
+export function findTimeType(types: readonly ProfileTypeSummary[]): ProfileTypeSummary | undefined {
+  const find = (sampleType: string): ProfileTypeSummary | undefined =>
     types.find((type) => type.sample_type === sampleType);
   return find("cpu") ?? find("wall");
 }

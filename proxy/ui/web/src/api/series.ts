@@ -3,12 +3,13 @@
 import type { Labels } from "../lib/format";
 import { msToNanos, type TimeRange } from "../lib/time";
 import type { ApiRequest } from "./client";
+import type { QueryLanguage } from "./generated";
 import { formatOtlpValue, type OtlpAttribute } from "./otlp";
 
-export type QueryLanguage = "promql" | "logql" | "traceql";
+export type RangeQueryLanguage = Exclude<QueryLanguage, "pyroscope">;
 
 /** The languages of the query editor. SQL and profile queries have no range queries. */
-export type EditorLanguage = QueryLanguage | "sql" | "pyroscope";
+export type EditorLanguage = QueryLanguage | "sql";
 
 export const LANGUAGE_NAMES = {
   promql: "PromQL",
@@ -62,7 +63,7 @@ export function metricNamesRequest(params?: ApiRequest["params"]): ApiRequest {
 }
 
 export function rangeQueryRequest(
-  language: QueryLanguage,
+  language: RangeQueryLanguage,
   query: string,
   range: TimeRange,
   stepMs: number,

@@ -2,12 +2,7 @@
 
 import type { Labels } from "../lib/format";
 import type { Params } from "../state/url";
-
-export interface ServiceId {
-  service: string;
-  namespace?: string;
-  environment?: string;
-}
+import type { ServiceId } from "./generated";
 
 /** Returns a string that identifies a service, for use as a key. */
 export function serviceKey({ service, namespace = "", environment = "" }: ServiceId): string {

@@ -4,24 +4,9 @@ import type { TimeRange } from "../lib/time";
 import { tokenize } from "../query/tokens";
 import type { Params } from "../state/url";
 import type { ApiRequest } from "./client";
+import type { SqlColumn, SqlResult } from "./generated";
 
 export const SQL_PATH = "/api/v1/sql";
-
-export interface SqlColumn {
-  name: string;
-  /** Such as `text`, `integer` or `timestamp`. */
-  type: string;
-}
-
-/** The values of a row in the order of its columns. A number can be a string; see `parseExactJson`. */
-export type SqlRow = readonly unknown[];
-
-export interface SqlResult {
-  columns: SqlColumn[];
-  rows: SqlRow[];
-  truncated?: boolean;
-  stats?: { scannedRows: number; scannedBytes: number; transferredBytes: number };
-}
 
 export interface SqlTable {
   /** The name as written in a query, such as `spans` or `tables.owners`. */
@@ -71,7 +56,7 @@ function quoteIdentifier(name: unknown): string {
 }
 
 /** Converts the response to `SCHEMA_REQUEST`. */
-export function toSqlTables(rows: readonly SqlRow[]): SqlTable[] {
+export function toSqlTables(rows: SqlResult["rows"]): SqlTable[] {
   const tables = new Map<string, SqlTable>();
   for (const [schema, tableName, column, dataType] of rows) {
     const name = (schema === "public" ? [tableName] : [schema, tableName]).map(quoteIdentifier).join(".");

@@ -1,12 +1,12 @@
 // Looks up the tags that the server joins to the data of a query.
 
 import { type TimeRange, toDurationLiteral } from "../lib/time";
-import { type QueryLanguage, type RangeQueryData, rangeQueryRequest, toTimeSeries } from "./series";
+import { type RangeQueryData, type RangeQueryLanguage, rangeQueryRequest, toTimeSeries } from "./series";
 import { type ApiQuery, useApiOnce } from "./useApi";
 
 /** A selector of series, log streams or spans, and the times at which to evaluate it. */
 export interface TagSource extends TimeRange {
-  language: QueryLanguage;
+  language: RangeQueryLanguage;
   query: string;
   stepMs: number;
 }

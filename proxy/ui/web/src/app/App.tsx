@@ -5,11 +5,12 @@ import { Lock } from "lucide-react";
 import { type ReactElement, type ReactNode, useEffect } from "react";
 import { fetchApi } from "../api/client";
 import { isSignInRequired, signOut } from "../api/credentials";
+import type { Whoami } from "../api/generated";
 import { queryClient } from "../api/useApi";
 import { Button } from "../components/Button";
 import { EmptyState } from "../components/status";
 import { useStore } from "../lib/store";
-import { type Identity, IdentityContext } from "../state/session";
+import { IdentityContext } from "../state/session";
 import { useScreenName } from "../state/url";
 import { Shell } from "./Shell";
 import { SignIn } from "./SignIn";
@@ -27,7 +28,7 @@ export function App(): ReactNode {
 function SignedInApp(): ReactNode {
   const { data, error, refetch } = useQuery({
     queryKey: ["whoami"],
-    queryFn: ({ signal }) => fetchApi<Identity>({ path: "/api/v1/whoami" }, { signal }),
+    queryFn: ({ signal }) => fetchApi<Whoami>({ path: "/api/v1/whoami" }, { signal }),
   });
   if (data && !data.data.rights.includes("read")) return <NoAccess name={data.data.name} />;
   if (data) {

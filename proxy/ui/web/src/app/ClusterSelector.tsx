@@ -3,7 +3,8 @@
 import { Check, ChevronDown, Globe, TriangleAlert } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
 import { Menu, MenuItem, MenuTrigger, Popover } from "react-aria-components";
-import { type FederationMember, useMembers } from "../api/federation";
+import { useMembers } from "../api/federation";
+import type { FederationMember } from "../api/generated";
 import { Button } from "../components/Button";
 import { Screen } from "../components/Screen";
 import { Badge, EmptyState } from "../components/status";

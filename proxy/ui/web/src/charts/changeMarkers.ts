@@ -1,12 +1,12 @@
 // Marks changes on charts.
 
 import { useMemo } from "react";
-import { type ServiceChange, useChanges } from "../api/changes";
-import type { ServiceId } from "../api/serviceId";
+import { useChanges } from "../api/changes";
+import type { Change, ServiceId } from "../api/generated";
 import type { TimeRange } from "../lib/time";
 import type { ChartMarker } from "./chartTypes";
 
-export function toChangeMarker({ time, service, version, kind }: ServiceChange): ChartMarker {
+export function toChangeMarker({ time, service, version, kind }: Change): ChartMarker {
   return { timeMs: time * 1000, label: `${service} ${version ?? kind.replace("_", " ")}` };
 }
 

@@ -2,6 +2,7 @@
 
 import { Equal, Scale } from "lucide-react";
 import type { ReactElement } from "react";
+import type { CompareFinding, CompareReport } from "../api/generated";
 import { filterWarnings, useApi } from "../api/useApi";
 import { LocalDataNotice } from "../components/LocalDataNotice";
 import { QueryResult, RequestMenu } from "../components/Panel";
@@ -11,7 +12,7 @@ import { clip, formatCount, formatPercent, pluralize } from "../lib/format";
 import { formatClock, formatDateTime } from "../lib/time";
 import { useTimeZone } from "../state/timeRange";
 import type { Params } from "../state/url";
-import { type CompareFinding, type CompareReport, typedConditions } from "./report";
+import { typedConditions } from "./report";
 import "./ComparePanel.css";
 
 /** The server reports a value only if the selection contains it this often. */

@@ -1,13 +1,9 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type CompareReport, typedConditions } from "./report";
+import type { QueryLanguage } from "../api/generated";
+import { typedConditions } from "./report";
 
-function check(
-  language: CompareReport["language"],
-  condition: string,
-  exclude?: string,
-  isRange = false,
-): void {
+function check(language: QueryLanguage, condition: string, exclude?: string, isRange = false): void {
   assert.deepEqual(typedConditions(language, condition), exclude && { include: condition, exclude, isRange });
 }
 

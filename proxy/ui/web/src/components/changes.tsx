@@ -2,7 +2,7 @@
 
 import { CircleAlert, CircleCheck, CircleDashed } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import type { ServiceChange, VerdictReport } from "../api/changes";
+import type { Change, VerdictReport } from "../api/generated";
 import type { ApiQuery } from "../api/useApi";
 import { isIncompleteWarning } from "../api/warnings";
 import { Badge } from "./status";
@@ -13,7 +13,7 @@ const VERDICTS = {
   not_enough_data: { tone: "neutral", icon: CircleDashed, label: "Not enough data" },
 } as const;
 
-export function ChangeSummary({ change }: { change: ServiceChange }): ReactElement {
+export function ChangeSummary({ change }: { change: Change }): ReactElement {
   const { kind, version, previous_version, description } = change;
   const versions = [previous_version, version].filter(Boolean).join(" → ");
   const prefix = kind === "deployment" ? "" : `${kind.replaceAll("_", " ")}: `;

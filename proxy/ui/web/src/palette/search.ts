@@ -1,6 +1,6 @@
 // Interprets the text in the command palette.
 
-import type { QueryLanguage } from "../api/series";
+import type { RangeQueryLanguage } from "../api/series";
 import { splitTokens, tokenize, tokensInside } from "../query/tokens";
 import { TRACEQL_INTRINSICS } from "../query/vocabulary";
 
@@ -29,7 +29,7 @@ export function parseId(text: string): string | undefined {
 }
 
 /** Returns the languages in which the text could be a query. */
-export function detectLanguages(text: string): QueryLanguage[] {
+export function detectLanguages(text: string): RangeQueryLanguage[] {
   const tokens = tokenize("traceql", text);
   const brace = tokens.findIndex((token) => token.text === "{");
   if (brace < 0) return /^[a-zA-Z_:][\w:]*$|[([]|\s([*/+<>-]|==)\s/.test(text) ? ["promql"] : [];
@@ -48,7 +48,7 @@ export function detectLanguages(text: string): QueryLanguage[] {
     tokens[brace - 1]?.kind === "name" || conditions.some((condition) => condition.length === 1);
   const isSpanFilter =
     !isSelector || conditions.every(([name]) => TRACEQL_INTRINSICS.includes(name?.text ?? ""));
-  const fits: Record<QueryLanguage, boolean> = {
+  const fits: Record<RangeQueryLanguage, boolean> = {
     logql: isSelector && conditions.length > 0 && !hasMetricName,
     promql: isSelector && conditions.length > 0 && !hasPipeline,
     traceql: isSpanFilter && tokens.slice(0, brace).every((token) => token.text === "("),

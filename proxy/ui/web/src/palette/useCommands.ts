@@ -7,7 +7,7 @@ import {
   LANGUAGE_SCREENS,
   MAX_METRIC_NAMES,
   metricNamesRequest,
-  type QueryLanguage,
+  type RangeQueryLanguage,
   secondsParams,
 } from "../api/series";
 import { formatScope } from "../api/serviceId";
@@ -39,7 +39,7 @@ export interface CommandGroup {
   commands: Command[];
 }
 
-function queryCommand(label: string, language: QueryLanguage, q: string, detail?: string): Command {
+function queryCommand(label: string, language: RangeQueryLanguage, q: string, detail?: string): Command {
   const screen = LANGUAGE_SCREENS[language];
   return { label, detail, icon: SCREENS[screen].icon, href: screenHref(screen, { q }) };
 }

@@ -1,6 +1,6 @@
 // Edits the visible query when the user clicks a value.
 
-import type { QueryLanguage } from "../api/series";
+import type { RangeQueryLanguage } from "../api/series";
 import { isMetricStage } from "./spanFilters";
 import { tokenize } from "./tokens";
 
@@ -8,7 +8,7 @@ export { addLogFilter, type LogFilter } from "./logFilters";
 export { addSpanCondition, addSpanFilter, type SpanFilter } from "./spanFilters";
 
 /** Returns whether a query returns series instead of log lines or traces. */
-export function isMetricQuery(language: QueryLanguage, query: string): boolean {
+export function isMetricQuery(language: RangeQueryLanguage, query: string): boolean {
   if (language === "promql") return true;
   const tokens = tokenize(language, query);
   if (language === "traceql") return tokens.some((_, index) => isMetricStage(tokens, index));

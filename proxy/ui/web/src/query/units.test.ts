@@ -2,10 +2,10 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { QueryLanguage } from "../api/series";
+import type { RangeQueryLanguage } from "../api/series";
 import { inferUnit, type Unit } from "./units";
 
-const CASES: readonly [QueryLanguage, string, Unit][] = [
+const CASES: readonly [RangeQueryLanguage, string, Unit][] = [
   ["promql", 'memory_bytes{path="/a*"}', "bytes"],
   ["promql", "rate(sent_bytes_total[5m])", "byteRate"],
   ["promql", "sum by (group) (rate(requests_total[5m]))", "rate"],

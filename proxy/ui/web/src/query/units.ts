@@ -1,6 +1,6 @@
 // Infers the unit of a query's result from its functions and from the naming conventions of metrics.
 
-import type { QueryLanguage } from "../api/series";
+import type { RangeQueryLanguage } from "../api/series";
 import {
   formatBytes,
   formatNumber,
@@ -74,7 +74,7 @@ function pipelineUnit(code: string): Unit {
 }
 
 /** Returns the unit of the result, or a plain number if it is uncertain. */
-export function inferUnit(language: QueryLanguage, query: string): Unit {
+export function inferUnit(language: RangeQueryLanguage, query: string): Unit {
   const tokens = tokenize(language, query).filter(({ kind }) => kind !== "string");
   const code = tokens.map(({ text }) => text).join(" ");
   return language === "promql" ? promqlUnit(query, code) : pipelineUnit(code);

@@ -1,7 +1,8 @@
 // Example log lines and spans, with links to their traces and to the source code.
 
 import type { ReactElement } from "react";
-import type { LogExample, SpanExample } from "../api/correlate";
+import type { TimedExample } from "../api/correlate";
+import type { RelatedExample } from "../api/generated";
 import { summarizeLog } from "../api/logs";
 import { ExternalLink, Link } from "../components/Link";
 import { LogLevelLabel } from "../components/LogLevel";
@@ -13,7 +14,7 @@ import "./related.css";
 
 const MAX_TEXT_LENGTH = 240;
 
-export function Examples({ examples }: { examples: readonly (LogExample | SpanExample)[] }): ReactElement {
+export function Examples({ examples }: { examples: readonly TimedExample[] }): ReactElement {
   return (
     <ul className="related-examples">
       {examples.map((example, index) => (
@@ -23,7 +24,7 @@ export function Examples({ examples }: { examples: readonly (LogExample | SpanEx
   );
 }
 
-function Example({ example }: { example: LogExample | SpanExample }): ReactElement {
+function Example({ example }: { example: TimedExample }): ReactElement {
   const { time, trace_id: traceId, source_links: [source] = [] } = example;
   const isLog = "line" in example;
   return (
@@ -48,7 +49,8 @@ function LogText({ line }: { line: string }): string {
   return clip(`${message} ${details}`, MAX_TEXT_LENGTH);
 }
 
-function SpanText({ span: { name, duration_ms, error } }: { span: SpanExample }): ReactElement {
+function SpanText({ span }: { span: Extract<RelatedExample, { span_id: string }> }): ReactElement {
+  const { name, duration_ms, error } = span;
   return (
     <>
       {clip(name, MAX_TEXT_LENGTH)} <span className="secondary">{formatSeconds(duration_ms / 1000)}</span>{" "}

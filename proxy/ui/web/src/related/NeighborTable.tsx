@@ -1,8 +1,8 @@
 // The amount of related data for each relation and signal. Each count links to its query.
 
 import type { ReactElement } from "react";
-import type { Signal } from "../api/catalog";
-import { groupNeighbors, type Neighbor, type Relation } from "../api/correlate";
+import { groupNeighbors } from "../api/correlate";
+import type { RelatedQuery, Relation, Signal } from "../api/generated";
 import { Link } from "../components/Link";
 import { formatCount, NO_VALUE, pluralize } from "../lib/format";
 import { suggestedQueryHref } from "../state/links";
@@ -25,7 +25,7 @@ const COLUMNS: readonly { signal: Signal; header: string }[] = [
   { signal: "profiles", header: "Profiles" },
 ];
 
-export function NeighborTable({ neighbors }: { neighbors: readonly Neighbor[] }): ReactElement {
+export function NeighborTable({ neighbors }: { neighbors: readonly RelatedQuery[] }): ReactElement {
   const groups = groupNeighbors(neighbors);
   // Many tenants send no profiles.
   const hasProfiles = neighbors.some(({ signal }) => signal === "profiles");
@@ -74,7 +74,7 @@ export function NeighborTable({ neighbors }: { neighbors: readonly Neighbor[] })
   );
 }
 
-function NeighborLink({ neighbor, noun }: { neighbor: Neighbor; noun: string }): ReactElement {
+function NeighborLink({ neighbor, noun }: { neighbor: RelatedQuery; noun: string }): ReactElement {
   const { count, errors, target, query } = neighbor;
   return (
     <Link href={() => suggestedQueryHref(neighbor)} title={query}>

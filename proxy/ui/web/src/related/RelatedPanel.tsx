@@ -3,16 +3,16 @@
 import { BellRing, GitCommitHorizontal } from "lucide-react";
 import type { ReactElement } from "react";
 import { alertName } from "../api/alerts";
-import { changeKey, type ServiceChange } from "../api/changes";
+import { changeKey } from "../api/changes";
 import { ApiError } from "../api/client";
 import {
-  type CorrelateReport,
   commonFields,
   commonService,
   correlateRequest,
   parseEnvironmentChoices,
   selectExamples,
 } from "../api/correlate";
+import type { Change, CorrelateReport } from "../api/generated";
 import { useApiOnce } from "../api/useApi";
 import { toChangeMarker } from "../charts/changeMarkers";
 import { SegmentedControl } from "../components/inputs";
@@ -127,7 +127,7 @@ function Resource({ resources }: Pick<CorrelateReport, "resources">): ReactEleme
   );
 }
 
-function ChangeRow({ change }: { change: ServiceChange }): ReactElement {
+function ChangeRow({ change }: { change: Change }): ReactElement {
   return (
     <div className="row">
       <GitCommitHorizontal />

@@ -1,12 +1,14 @@
 // Links to the screens that show a service, a trace, an alert or the result of a query.
 
-import type { SuggestedQuery } from "../api/catalog";
+import type { RelatedQuery, ServiceId } from "../api/generated";
 import { LANGUAGE_SCREENS } from "../api/series";
-import type { ServiceId } from "../api/serviceId";
 import type { Labels } from "../lib/format";
 import type { TimeRange } from "../lib/time";
 import { rangeParams } from "./timeRange";
 import { type Params, screenHref } from "./url";
+
+/** The fields that a link needs from a query that the server suggests. Times are Unix seconds. */
+type LinkedQuery = Pick<RelatedQuery, "language" | "query" | "span_id" | "start" | "end">;
 
 function scopeParams({ namespace, environment }: ServiceId): Params {
   return { namespace, ...(environment && { env: environment }) };
@@ -29,12 +31,12 @@ export function traceHref(traceId: string, spanId?: string): string {
 }
 
 /** Returns a link to a query in the current time range, unless `params` has another. */
-export function queryHref({ language, query, span_id }: SuggestedQuery, params?: Params): string {
+export function queryHref({ language, query, span_id }: LinkedQuery, params?: Params): string {
   if (language === "pyroscope") return screenHref("profiles", { query, span_id, ...params });
   return screenHref(LANGUAGE_SCREENS[language], { q: query, ...params });
 }
 
-export function suggestedQueryHref(suggested: SuggestedQuery, params?: Params): string {
+export function suggestedQueryHref(suggested: LinkedQuery, params?: Params): string {
   const range = rangeParams({ startMs: suggested.start * 1000, endMs: suggested.end * 1000 });
   return queryHref(suggested, { ...range, ...params });
 }

@@ -2,25 +2,13 @@
 
 import { createContext, useContext, useMemo } from "react";
 import type { QueryScope } from "../api/client";
+import type { Whoami } from "../api/generated";
 import { parseClusters } from "./clusters";
 import { useParam } from "./url";
 
-/** The response of `/api/v1/whoami`. */
-export interface Identity {
-  name: string | null;
-  authenticated: boolean;
-  tenants: string[];
-  all_tenants: boolean;
-  default_tenant: string;
-  rights: ("read" | "write" | "admin")[];
-  features: { admin_api: boolean; ingestion: boolean };
-  otlp: { grpc_port: number; http_port: number } | null;
-  version: string;
-}
+export const IdentityContext = createContext<Whoami | undefined>(undefined);
 
-export const IdentityContext = createContext<Identity | undefined>(undefined);
-
-export function useIdentity(): Identity {
+export function useIdentity(): Whoami {
   const identity = useContext(IdentityContext);
   if (!identity) throw new Error("useIdentity was called before sign-in");
   return identity;

@@ -2,6 +2,7 @@
 
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
+import type { ClusterView } from "../../src/api/generated";
 import { listenFlags, ManagedProcess, serveUi, temporaryDirectory, tricordBinary } from "./server";
 
 export interface ClusterProcess {
@@ -46,11 +47,8 @@ export async function startCluster(): Promise<TestCluster> {
     await process.waitFor("the cluster", async () => (await fetch(`${url}/health/ready`)).ok);
   }
   await proxy.process.waitFor("shards on both data nodes", async () => {
-    const { data } = await (await fetch(`${proxy.url}/api/v1/status/cluster`)).json();
-    return (
-      data.level !== "trouble" &&
-      data.nodes.filter(({ copies }: { copies: number }) => copies > 0).length === 2
-    );
+    const { data }: { data: ClusterView } = await (await fetch(`${proxy.url}/api/v1/status/cluster`)).json();
+    return data.level !== "trouble" && data.nodes.filter(({ copies }) => copies > 0).length === 2;
   });
   const stop = (): Promise<unknown> => Promise.all(all.map(({ process }) => process.kill()));
   return { url: await serveUi(proxy.url), proxy, ingester, dataNodes, stop };

@@ -1,6 +1,7 @@
 // Suggests the tables, columns, functions and keywords of SQL.
 
-import { SCHEMA_REQUEST, type SqlResult, toSqlTables } from "../../api/sql";
+import type { SqlResult } from "../../api/generated";
+import { SCHEMA_REQUEST, toSqlTables } from "../../api/sql";
 import { tokenize } from "../../query/tokens";
 import { SQL_FUNCTIONS, SQL_KEYWORDS, SQL_TABLE_FUNCTIONS } from "../../query/vocabulary";
 import { type Cursor, type Lookup, type Suggestion, suggestFunctions, toSuggestions } from "./cursor";

@@ -1,6 +1,7 @@
 // The table of agents, and the details of the selected agent.
 
 import type { ReactElement } from "react";
+import type { AgentReport, AgentStatus, ConfigStatus } from "../../api/generated";
 import { Age } from "../../components/Age";
 import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn } from "../../components/DataTable";
@@ -12,9 +13,8 @@ import { capitalize } from "../../lib/format";
 import { formatDateTime } from "../../lib/time";
 import { useTimeZone } from "../../state/timeRange";
 import { currentHref, setParams, useParam } from "../../state/url";
-import type { Agent } from "./agents";
 
-const TONES: Record<Agent["status" | "config_status"], Tone> = {
+const TONES: Record<AgentStatus | ConfigStatus, Tone> = {
   healthy: "ok",
   unhealthy: "error",
   silent: "warning",
@@ -29,7 +29,7 @@ function StatusBadge({ status }: { status: keyof typeof TONES }): ReactElement {
   return <Badge tone={TONES[status]}>{capitalize(status)}</Badge>;
 }
 
-function statusColumn(header: string, field: "status" | "config_status"): TableColumn<Agent> {
+function statusColumn(header: string, field: "status" | "config_status"): TableColumn<AgentReport> {
   return {
     header,
     width: "108px",
@@ -38,11 +38,11 @@ function statusColumn(header: string, field: "status" | "config_status"): TableC
   };
 }
 
-function describePolicy({ policy, revision }: Agent): string {
+function describePolicy({ policy, revision }: AgentReport): string {
   return policy ? `${policy}, revision ${revision}` : "";
 }
 
-const COLUMNS: readonly TableColumn<Agent>[] = [
+const COLUMNS: readonly TableColumn<AgentReport>[] = [
   statusColumn("Health", "status"),
   textColumn("Service", "minmax(64px, 1.5fr)", ({ service }) => service),
   textColumn("Instance", "minmax(64px, 2fr)", ({ instance, uid }) => instance || uid, { isOptional: true }),
@@ -66,7 +66,7 @@ const COLUMNS: readonly TableColumn<Agent>[] = [
   },
 ];
 
-export function AgentTable({ agents }: { agents: readonly Agent[] }): ReactElement {
+export function AgentTable({ agents }: { agents: readonly AgentReport[] }): ReactElement {
   const selectedUid = useParam("agent");
   return (
     <DataTable
@@ -81,7 +81,7 @@ export function AgentTable({ agents }: { agents: readonly Agent[] }): ReactEleme
   );
 }
 
-export function AgentDetails({ agent }: { agent: Agent }): ReactElement {
+export function AgentDetails({ agent }: { agent: AgentReport }): ReactElement {
   const properties = Object.entries({
     Service: agent.service,
     Environment: agent.environment,

@@ -3,6 +3,7 @@
 import { RadioTower } from "lucide-react";
 import { type ReactElement, useMemo } from "react";
 import { requestUrl } from "../../api/client";
+import type { AgentList, PolicyList } from "../../api/generated";
 import { useApi } from "../../api/useApi";
 import { Button, CopyButton } from "../../components/Button";
 import { SearchInput, Select } from "../../components/inputs";
@@ -13,22 +14,15 @@ import { capitalize, formatCount } from "../../lib/format";
 import { useEnvironment, useIdentity, useTenant } from "../../state/session";
 import { openHref, screenHref, setParams, useParam } from "../../state/url";
 import { AgentDetails, AgentTable } from "./AgentTable";
-import {
-  AGENT_STATUSES,
-  AGENTS_PATH,
-  type AgentList,
-  CONFIG_STATUSES,
-  filterAgents,
-  sortAgents,
-} from "./agents";
+import { AGENT_STATUSES, AGENTS_PATH, CONFIG_STATUSES, filterAgents, sortAgents } from "./agents";
 import { PoliciesPanel } from "./PoliciesPanel";
-import { POLICIES_PATH, type Policy } from "./policies";
+import { POLICIES_PATH } from "./policies";
 import "./agents.css";
 
 const MAX_AGENTS = 20_000;
 
 export default function AgentsScreen(): ReactElement {
-  const policies = useApi<{ policies: Policy[] }>({ path: POLICIES_PATH });
+  const policies = useApi<PolicyList>({ path: POLICIES_PATH });
   return (
     <Screen title="Agents">
       <PoliciesPanel query={policies} />

@@ -2,6 +2,7 @@
 
 import { SlidersHorizontal } from "lucide-react";
 import { type ReactElement, useState } from "react";
+import type { PolicyList, PolicyReport, RolloutState } from "../../api/generated";
 import type { ApiQuery } from "../../api/useApi";
 import { Age } from "../../components/Age";
 import { textColumn } from "../../components/columns";
@@ -15,16 +16,16 @@ import { Badge, EmptyState, Notice, ShareBar, type Tone } from "../../components
 import { capitalize, formatCount, formatPercent, NO_VALUE } from "../../lib/format";
 import { screenHref, setParams, useParam } from "../../state/url";
 import { NewPolicyButton, PolicyActions } from "./PolicyActions";
-import { describeContent, describeSelector, type Policy } from "./policies";
+import { describeContent, describeSelector } from "./policies";
 
-const TONES: Record<Policy["state"], Tone> = {
+const TONES: Record<RolloutState, Tone> = {
   rolling_out: "accent",
   observing: "accent",
   complete: "ok",
   halted: "error",
 };
 
-function StateBadge({ policy: { state, spec } }: { policy: Policy }): ReactElement {
+function StateBadge({ policy: { state, spec } }: { policy: PolicyReport }): ReactElement {
   return (
     <Badge tone={TONES[state]}>
       {state === "rolling_out" ? `Rolling out, ${spec.rollout.percent}%` : capitalize(state)}
@@ -32,7 +33,7 @@ function StateBadge({ policy: { state, spec } }: { policy: Policy }): ReactEleme
   );
 }
 
-function RolloutProgress({ policy: { halt, agents, spec } }: { policy: Policy }): ReactElement {
+function RolloutProgress({ policy: { halt, agents, spec } }: { policy: PolicyReport }): ReactElement {
   if (halt)
     return (
       <span className="text-error" title={halt.reason}>
@@ -54,7 +55,7 @@ function RolloutProgress({ policy: { halt, agents, spec } }: { policy: Policy })
   );
 }
 
-const COLUMNS: readonly TableColumn<Policy>[] = [
+const COLUMNS: readonly TableColumn<PolicyReport>[] = [
   textColumn("Policy", "minmax(80px, 1fr)", ({ name }) => name),
   { header: "State", width: "128px", render: (policy) => <StateBadge policy={policy} /> },
   { header: "Progress", width: "minmax(96px, 5fr)", render: (policy) => <RolloutProgress policy={policy} /> },
@@ -72,7 +73,7 @@ const COLUMNS: readonly TableColumn<Policy>[] = [
   },
 ];
 
-export function PoliciesPanel({ query }: { query: ApiQuery<{ policies: Policy[] }> }): ReactElement {
+export function PoliciesPanel({ query }: { query: ApiQuery<PolicyList> }): ReactElement {
   const loaded = query.response?.data.policies;
   // A failed refresh must not close the details, because that would discard an open form.
   const [known, setKnown] = useState(loaded);
@@ -113,7 +114,7 @@ export function PoliciesPanel({ query }: { query: ApiQuery<{ policies: Policy[] 
   );
 }
 
-function PolicyDetails({ policy }: { policy: Policy }): ReactElement {
+function PolicyDetails({ policy }: { policy: PolicyReport }): ReactElement {
   const { name, halt, revision, previous_revision } = policy;
   const { priority, selector, config, sampling, rollout } = policy.spec;
   const hasAgents = config && (!halt || previous_revision !== null);

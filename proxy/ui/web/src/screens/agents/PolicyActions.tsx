@@ -2,19 +2,20 @@
 
 import { Pencil, Percent, Plus, Trash2, Undo2 } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
+import type { PolicyReport } from "../../api/generated";
 import { Button } from "../../components/Button";
 import { ChangeDialog } from "../../components/ChangeDialog";
 import { TextField } from "../../components/inputs";
 import { useIdentity } from "../../state/session";
 import { setParams } from "../../state/url";
 import { PolicyForm } from "./PolicyForm";
-import { type Policy, policyPath, validatePercent } from "./policies";
+import { policyPath, validatePercent } from "./policies";
 
 /** The dialog suggests the next of these percentages. */
 const ROLLOUT_STEPS = [10, 25, 50, 100];
 
 interface PolicyDialogProps {
-  policy: Policy;
+  policy: PolicyReport;
   onClose(): void;
 }
 
@@ -23,7 +24,7 @@ function useCanChangePolicies(): boolean {
 }
 
 /** @param policies Undefined until the policies are loaded. */
-export function NewPolicyButton({ policies }: { policies: readonly Policy[] | undefined }): ReactNode {
+export function NewPolicyButton({ policies }: { policies: readonly PolicyReport[] | undefined }): ReactNode {
   const [isOpen, setIsOpen] = useState(false);
   if (!useCanChangePolicies()) return null;
   return (
@@ -38,7 +39,7 @@ export function NewPolicyButton({ policies }: { policies: readonly Policy[] | un
   );
 }
 
-export function PolicyActions({ policy }: { policy: Policy }): ReactElement {
+export function PolicyActions({ policy }: { policy: PolicyReport }): ReactElement {
   const [dialog, setDialog] = useState<"rollout" | "edit" | "rollback" | "delete">();
   if (!useCanChangePolicies())
     return <p className="secondary">Changing a policy requires the admin permission.</p>;

@@ -1,12 +1,12 @@
 // The dialog that creates or edits a policy.
 
 import { type ReactElement, useState } from "react";
+import type { PolicyReport } from "../../api/generated";
 import { ChangeDialog } from "../../components/ChangeDialog";
 import { TextField } from "../../components/inputs";
 import { Section } from "../../components/Section";
 import {
   NEW_POLICY_FIELDS,
-  type Policy,
   type PolicyFields,
   policyPath,
   toPolicyFields,
@@ -16,7 +16,7 @@ import {
 
 interface PolicyFormProps {
   /** The policy to edit, or undefined to create one. */
-  policy?: Policy;
+  policy?: PolicyReport;
   /** The policies that a new one must not overwrite. */
   takenNames?: readonly string[];
   onClose(): void;

@@ -2,12 +2,12 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type Agent, filterAgents, sortAgents } from "./agents";
+import type { AgentReport, PolicySpec } from "../../api/generated";
+import { filterAgents, sortAgents } from "./agents";
 import {
   describeSelector,
   NEW_POLICY_FIELDS,
   type PolicyFields,
-  type PolicySpec,
   toPolicyFields,
   toPolicySpec,
   validatePolicy,
@@ -21,7 +21,7 @@ const SPEC: PolicySpec = {
   rollout: { percent: 0, max_failures: 2, silence_timeout: "1m", observation_period: "1h" },
 };
 
-function agent(uid: string, fields: Partial<Agent> = {}): Agent {
+function agent(uid: string, fields: Partial<AgentReport> = {}): AgentReport {
   const identity = { uid, service: "cart", environment: "", instance: "", host: "", version: "1.0" };
   const config = { policy: null, revision: null, config_status: "none", error: "" } as const;
   return { ...identity, ...config, last_seen_ms: 0, status: "healthy", ...fields };

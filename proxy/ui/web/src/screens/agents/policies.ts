@@ -1,30 +1,10 @@
 // Agent policies, and their conversion to and from the fields of the policy form.
 
+import type { AgentSelector, PolicyReport, PolicySpec } from "../../api/generated";
 import { formatPercent } from "../../lib/format";
 import { AGENTS_PATH } from "./agents";
 
 export const POLICIES_PATH = `${AGENTS_PATH}/policies`;
-
-export interface PolicySpec {
-  priority: number;
-  selector: { service?: string; environment?: string; min_version?: string; max_version?: string };
-  config?: { body: string; content_type?: string; name?: string };
-  sampling?: { rate: number; operations?: Record<string, number> };
-  rollout: { percent: number; max_failures: number; silence_timeout: string; observation_period: string };
-}
-
-export interface Policy {
-  name: string;
-  spec: PolicySpec;
-  revision: number;
-  /** The revision of the agents outside the rollout. */
-  previous_revision: number | null;
-  updated_ms: number;
-  state: "rolling_out" | "observing" | "complete" | "halted";
-  halt: { time_ms: number; reason: string } | null;
-  /** The counts are null if the agent list is unavailable. */
-  agents: { matched: number; targeted: number; applied: number; failed: number } | null;
-}
 
 /** The fields of the form, with the values for a new policy. */
 export const NEW_POLICY_FIELDS = {
@@ -51,12 +31,7 @@ export function policyPath(name: string): string {
   return `${POLICIES_PATH}/${encodeURIComponent(name)}`;
 }
 
-export function describeSelector({
-  service,
-  environment,
-  min_version,
-  max_version,
-}: PolicySpec["selector"]): string {
+export function describeSelector({ service, environment, min_version, max_version }: AgentSelector): string {
   const versions = [min_version && `≥ ${min_version}`, max_version && `< ${max_version}`]
     .filter(Boolean)
     .join(" and ");
@@ -69,7 +44,7 @@ export function describeContent({ config, sampling }: PolicySpec): string {
     .join(", ");
 }
 
-export function toPolicyFields({ name, spec }: Pick<Policy, "name" | "spec">): PolicyFields {
+export function toPolicyFields({ name, spec }: Pick<PolicyReport, "name" | "spec">): PolicyFields {
   const { priority, selector, config, sampling, rollout } = spec;
   return {
     name,

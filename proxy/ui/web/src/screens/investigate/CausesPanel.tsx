@@ -3,6 +3,7 @@
 import { RefreshCw } from "lucide-react";
 import type { ReactElement } from "react";
 import { parseEnvironmentChoices } from "../../api/correlate";
+import type { Cause, CausesReport, SampledPeriod } from "../../api/generated";
 import { serviceKey } from "../../api/serviceId";
 import { IconButton } from "../../components/Button";
 import { Select } from "../../components/inputs";
@@ -15,14 +16,7 @@ import { EnvironmentChoice } from "../../related/EnvironmentChoice";
 import { serviceHref } from "../../state/links";
 import { refresh, useTimeRange, useTimeZone } from "../../state/timeRange";
 import { currentHref, screenHref, setParams, useChoiceParam, useParam } from "../../state/url";
-import {
-  type Cause,
-  type CausesReport,
-  describeCause,
-  describeEvidence,
-  observedEvidence,
-  type SampledPeriod,
-} from "./analysis";
+import { describeCause, describeEvidence, observedEvidence } from "./analysis";
 import { EvidenceRow, TimeAxis } from "./EvidenceRow";
 import { formatPeriod } from "./facts";
 import { type Analysis, WINDOWS } from "./useAnalysis";

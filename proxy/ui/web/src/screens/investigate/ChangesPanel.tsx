@@ -1,7 +1,8 @@
 // The changes on the call path of the service, with the verdicts of deployments.
 
 import type { ReactElement } from "react";
-import { changeKey, isDeployment, type ServiceChange, useVerdict } from "../../api/changes";
+import { changeKey, isDeployment, useVerdict } from "../../api/changes";
+import type { Change } from "../../api/generated";
 import { VerdictBadge } from "../../components/changes";
 import { Link } from "../../components/Link";
 import { Panel, QueryResult } from "../../components/Panel";
@@ -29,7 +30,7 @@ export function ChangesPanel({ analysis: { changes, topCause } }: { analysis: An
   );
 }
 
-function ChangeItem({ change, isSuspected }: { change: ServiceChange; isSuspected: boolean }): ReactElement {
+function ChangeItem({ change, isSuspected }: { change: Change; isSuspected: boolean }): ReactElement {
   const query = useVerdict(isDeployment(change) ? change : undefined);
   const { time, previous_version: previous, revision, description } = change;
   const details = [

@@ -1,7 +1,8 @@
 // One piece of evidence: a sentence, a sparkline on the time axis of the symptom chart, and a link to its query.
 
 import type { ReactElement } from "react";
-import { MIN_TOTALS_STEP_MS, type ProfileTotals, toTotalPoints, totalsRequest } from "../../api/profiles";
+import type { CauseEvidence, ProfileTotals, SampledPeriod } from "../../api/generated";
+import { MIN_TOTALS_STEP_MS, toTotalPoints, totalsRequest } from "../../api/profiles";
 import { type RangeQueryData, rangeQueryRequest, type SeriesPoint, toTimeSeries } from "../../api/series";
 import { useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
@@ -11,7 +12,7 @@ import type { ColorToken } from "../../lib/colors";
 import { chooseStepMs, formatClock, type TimeRange } from "../../lib/time";
 import { baselineRangeParams, suggestedQueryHref } from "../../state/links";
 import { useTimeRange, useTimeZone } from "../../state/timeRange";
-import { type Evidence, evidenceMetricQuery, type SampledPeriod } from "./analysis";
+import { evidenceMetricQuery } from "./analysis";
 
 const SPARKLINE_HEIGHT = 32;
 const LINK_LABELS = { promql: "Metrics", logql: "Logs", traceql: "Traces", pyroscope: "Profile" };
@@ -31,7 +32,7 @@ function fillWithZeros(
 }
 
 interface EvidenceRowProps {
-  evidence: Evidence;
+  evidence: CauseEvidence;
   sentence: string;
   color: ColorToken;
   markerMs: number;

@@ -2,12 +2,12 @@
 
 import type { ReactElement } from "react";
 import {
-  type CorrelateReport,
   correlatePeriodParams,
   correlateRequest,
   selectExamples,
   serviceOriginParams,
 } from "../../api/correlate";
+import type { Cause, CorrelateReport } from "../../api/generated";
 import { serviceLabels } from "../../api/serviceId";
 import { useApiOnce } from "../../api/useApi";
 import { Link } from "../../components/Link";
@@ -16,7 +16,6 @@ import { EmptyState } from "../../components/status";
 import type { TimeRange } from "../../lib/time";
 import { Examples } from "../../related/Examples";
 import { relatedHref } from "../../related/relatedLink";
-import type { Cause } from "./analysis";
 
 export function ExamplesPanel({ cause, period }: { cause: Cause; period: TimeRange }): ReactElement {
   const [series, timeParams] = [serviceLabels(cause), correlatePeriodParams(period)];

@@ -1,13 +1,13 @@
 // The endpoints and callers whose requests the fault affects.
 
 import type { ReactElement, ReactNode } from "react";
+import type { AffectedShare, Period } from "../../api/generated";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
 import { EmptyState, ShareBar } from "../../components/status";
 import type { ColorToken } from "../../lib/colors";
 import { formatCount, formatPercent } from "../../lib/format";
 import { suggestedQueryHref } from "../../state/links";
-import type { AffectedShare, ImpactReport } from "./analysis";
 import type { Analysis } from "./useAnalysis";
 
 const MAX_ROWS = 5;
@@ -39,7 +39,7 @@ export function ImpactPanel({ analysis: { impact, countsFailures } }: { analysis
 interface ShareListProps {
   title: string;
   rows: readonly (AffectedShare & { service: string; name?: string })[];
-  window: ImpactReport["window"];
+  window: Period;
   color: ColorToken;
 }
 

@@ -3,7 +3,8 @@
 import { Network } from "lucide-react";
 import type { ReactElement } from "react";
 import { alertName, describeAlert } from "../../api/alerts";
-import { type ServiceId, serviceLabels } from "../../api/serviceId";
+import type { ServiceId } from "../../api/generated";
+import { serviceLabels } from "../../api/serviceId";
 import { Button, CopyButton } from "../../components/Button";
 import { ExternalLink } from "../../components/Link";
 import { Panel } from "../../components/Panel";

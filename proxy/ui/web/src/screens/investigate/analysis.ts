@@ -1,8 +1,6 @@
-// The responses of the analysis APIs, and the period that they analyze.
+// Chooses the period to analyze, and describes causes and their evidence.
 
-import type { SuggestedQuery } from "../../api/catalog";
-import type { ServiceChange } from "../../api/changes";
-import type { ServiceId } from "../../api/serviceId";
+import type { Cause, CauseEvidence, Change } from "../../api/generated";
 import { capitalize } from "../../lib/format";
 import { MINUTE_MS, type TimeRange, toDurationLiteral } from "../../lib/time";
 import type { Params } from "../../state/url";
@@ -11,48 +9,6 @@ import type { Params } from "../../state/url";
 const BASELINE_GAP_MS = 30 * MINUTE_MS;
 /** A fault can precede its alert by about this long. */
 const ONSET_MARGIN_MS = 10 * MINUTE_MS;
-
-export interface Evidence extends SuggestedQuery {
-  kind: string;
-  description: string;
-}
-
-export interface Cause extends ServiceId {
-  kind: "change" | "node" | "instance" | "call" | "service";
-  peer?: string;
-  instance?: string;
-  node?: string;
-  version?: string;
-  change?: ServiceChange;
-  score: number;
-  evidence: Evidence[];
-}
-
-export interface SampledPeriod {
-  start: number;
-  end: number;
-  traces: number;
-}
-
-export interface CausesReport {
-  causes: Cause[];
-  window: SampledPeriod;
-  baseline: SampledPeriod;
-}
-
-export interface AffectedShare {
-  affected: number;
-  total: number;
-  share: number;
-  query: string;
-}
-
-export interface ImpactReport extends ServiceId {
-  window: { start: number; end: number };
-  requests: AffectedShare;
-  endpoints: (ServiceId & AffectedShare & { name: string })[];
-  callers: (ServiceId & AffectedShare)[];
-}
 
 /** The latest period in which an alert was pending or firing. */
 export interface AlertEpisode {
@@ -83,12 +39,12 @@ export function baselineParams(period: TimeRange, episode?: AlertEpisode): Param
 }
 
 /** Returns a metric query for a piece of evidence. A search becomes a count of its matches. */
-export function evidenceMetricQuery({ language, query }: SuggestedQuery, stepMs: number): string {
+export function evidenceMetricQuery({ language, query }: CauseEvidence, stepMs: number): string {
   if (language === "traceql") return `${query} | count_over_time()`;
   return language === "logql" ? `sum(count_over_time(${query} [${toDurationLiteral(stepMs)}]))` : query;
 }
 
-export function describeChange({ kind, service, version }: ServiceChange): string {
+export function describeChange({ kind, service, version }: Change): string {
   return `${capitalize(kind.replaceAll("_", " "))} of ${service}${version ? ` ${version}` : ""}`;
 }
 
@@ -102,12 +58,12 @@ export function describeCause({ kind, service, peer, instance, node, version, ch
 }
 
 /** Returns the sentence of a piece of evidence, without the namespace that each service name repeats. */
-export function describeEvidence({ description }: Evidence, { service, namespace }: Cause): string {
+export function describeEvidence({ description }: CauseEvidence, { service, namespace }: Cause): string {
   const text = namespace ? ` ${description}`.replaceAll(` ${namespace}/`, " ").trim() : description;
   return text.startsWith(service) ? text : capitalize(text);
 }
 
 /** Returns the evidence except for the change, which `describeCause` already states. */
-export function observedEvidence({ evidence }: Cause): Evidence[] {
+export function observedEvidence({ evidence }: Cause): CauseEvidence[] {
   return evidence.filter(({ kind }) => kind !== "change");
 }

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { QueryLanguage } from "../../api/series";
+import type { RangeQueryLanguage } from "../../api/series";
 import { baselineParams, chooseAnalysisEndMs } from "./analysis";
 import { toMarkdown } from "./summary";
 import { toSymptom } from "./symptom";
@@ -10,7 +10,7 @@ import { toSymptom } from "./symptom";
 const MINUTE_MS = 60_000;
 
 test("the symptom is the expression without its threshold", () => {
-  function check(query: string, expected: [string, number?], language: QueryLanguage = "promql"): void {
+  function check(query: string, expected: [string, number?], language: RangeQueryLanguage = "promql"): void {
     const symptom = toSymptom({ language, query });
     assert.deepEqual([symptom.query, symptom.threshold], [expected[0], expected[1]]);
   }

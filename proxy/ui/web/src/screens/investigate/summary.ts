@@ -1,8 +1,8 @@
 // Writes an investigation as Markdown, for a chat message or a ticket.
 
-import type { SuggestedQuery } from "../../api/catalog";
+import type { Cause, CauseEvidence } from "../../api/generated";
 import { toHttpUrl } from "../../lib/escape";
-import { type Cause, describeCause, describeEvidence, observedEvidence } from "./analysis";
+import { describeCause, describeEvidence, observedEvidence } from "./analysis";
 import type { Fact } from "./facts";
 
 export interface InvestigationSummary {
@@ -13,7 +13,7 @@ export interface InvestigationSummary {
   /** Undefined if no analysis has finished. */
   causes: readonly Cause[] | undefined;
   warnings: readonly string[];
-  queryUrl(query: SuggestedQuery): string;
+  queryUrl(query: CauseEvidence): string;
 }
 
 /** Keeps telemetry from adding formatting, links, mentions, HTML or lines. */

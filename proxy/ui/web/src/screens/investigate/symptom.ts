@@ -1,7 +1,7 @@
 // Derives the symptom chart from an alerting rule: its expression without the threshold, the series and the unit.
 
 import type { Rule } from "../../api/alerts";
-import type { QueryLanguage, TimeSeries } from "../../api/series";
+import type { RangeQueryLanguage, TimeSeries } from "../../api/series";
 import {
   formatBytes,
   formatPercent,
@@ -22,7 +22,7 @@ const TEMPLATE_FORMATS: readonly [string, ValueFormatter][] = [
 ];
 
 export interface Symptom {
-  language: QueryLanguage;
+  language: RangeQueryLanguage;
   query: string;
   threshold?: number;
   format: ValueFormatter;
@@ -43,7 +43,7 @@ function parseConstant(tokens: readonly Token[]): number | undefined {
   return Number.isFinite(product) ? product : undefined;
 }
 
-function splitComparison(language: QueryLanguage, all: readonly Token[]): [readonly Token[], number?] {
+function splitComparison(language: RangeQueryLanguage, all: readonly Token[]): [readonly Token[], number?] {
   const tokens = stripParentheses(all);
   const find = (pattern: RegExp): number =>
     tokens.findIndex(({ text, depth }) => depth === tokens[0]?.depth && pattern.test(text));

@@ -1,28 +1,27 @@
 // Runs the analyses of an investigation. They cover a fixed period, so a refresh does not repeat them.
 
 import { useState } from "react";
-import type { ServiceChange } from "../../api/changes";
 import {
-  type CorrelateReport,
   commonService,
   correlatePeriodParams,
   correlateRequest,
   serviceOriginParams,
 } from "../../api/correlate";
-import { type ServiceId, serviceParams } from "../../api/serviceId";
+import type {
+  Cause,
+  CausesReport,
+  Change,
+  CorrelateReport,
+  ImpactReport,
+  ServiceId,
+} from "../../api/generated";
+import { serviceParams } from "../../api/serviceId";
 import { type ApiQuery, useApiOnce } from "../../api/useApi";
 import { parseDuration, type TimeRange } from "../../lib/time";
 import { useEnvironment } from "../../state/session";
 import { useRefreshTimeMs, useTimeRange } from "../../state/timeRange";
 import { useChoiceParam, useParam } from "../../state/url";
-import {
-  baselineParams,
-  type Cause,
-  type CausesReport,
-  chooseAnalysisEndMs,
-  type ImpactReport,
-  periodParams,
-} from "./analysis";
+import { baselineParams, chooseAnalysisEndMs, periodParams } from "./analysis";
 import type { AlertDetails } from "./useAlert";
 
 export const WINDOWS = ["5m", "2m", "15m", "30m"] as const;
@@ -32,7 +31,7 @@ export interface Analysis {
   /** The service with the symptom. */
   service?: ServiceId;
   /** The changes on the service's call path, the suspected one first, and then the newest. */
-  changes: ServiceChange[];
+  changes: Change[];
   topCause?: Cause;
   /** Whether `impact` counts failed requests, rather than all requests that reach the service. */
   countsFailures: boolean;

@@ -1,6 +1,6 @@
 // Finds the owner and the runbook of a service in tag tables and resource attributes.
 
-import type { ServiceId } from "../../api/serviceId";
+import type { ServiceId } from "../../api/generated";
 import { useTags } from "../../api/tags";
 import type { ApiQuery } from "../../api/useApi";
 import { escapeRegex, quote } from "../../lib/escape";

@@ -2,8 +2,8 @@
 
 import { useMemo } from "react";
 import { useServices } from "../../api/catalog";
+import type { ServiceId } from "../../api/generated";
 import { type RangeQueryData, rangeQueryRequest, type TimeSeries, toTimeSeries } from "../../api/series";
-import type { ServiceId } from "../../api/serviceId";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import type { ColorToken } from "../../lib/colors";
 import { chooseStepMs } from "../../lib/time";

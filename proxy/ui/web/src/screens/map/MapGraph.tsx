@@ -2,13 +2,21 @@
 
 import { Box, CircleAlert, CircleHelp, Database, Globe, Inbox } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
+import type { MapEdge, MapNode } from "../../api/generated";
 import { formatScope, serviceKey } from "../../api/serviceId";
-import type { MapEdge, MapNode, ServiceMap } from "../../api/serviceMap";
 import { cssColor, serviceColor } from "../../lib/colors";
 import { formatPercent } from "../../lib/format";
 import { hasNotableErrors } from "../services/health";
 import { ERRORS, MeasureValue, RATE } from "../services/measures";
-import { type EdgeRoute, edgeKey, layOut, NODE_SIZE, type Point, routeEdges } from "./graph";
+import {
+  type EdgeRoute,
+  edgeKey,
+  layOut,
+  NODE_SIZE,
+  type Point,
+  routeEdges,
+  type ServiceGraph,
+} from "./graph";
 import { PanZoom } from "./PanZoom";
 
 const NODE_KINDS = {
@@ -20,7 +28,7 @@ const NODE_KINDS = {
 };
 
 interface MapGraphProps {
-  map: ServiceMap;
+  map: ServiceGraph;
   /** The `serviceKey` of the selected node. */
   selected: string;
   onSelect(key: string): void;

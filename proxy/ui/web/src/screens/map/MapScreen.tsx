@@ -2,9 +2,9 @@
 
 import { Waypoints } from "lucide-react";
 import { type ReactElement, useState } from "react";
+import type { MapNode, ServiceId, ServiceMap } from "../../api/generated";
 import { secondsParams } from "../../api/series";
-import { findService, type ServiceId, serviceKey } from "../../api/serviceId";
-import type { MapNode, ServiceMap } from "../../api/serviceMap";
+import { findService, serviceKey } from "../../api/serviceId";
 import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { Link } from "../../components/Link";
@@ -17,19 +17,19 @@ import { useTimeRange } from "../../state/timeRange";
 import { screenHref, setParams, useParam } from "../../state/url";
 import { compareWorstFirst } from "../services/health";
 import { hasSpans } from "../services/traffic";
-import { MAX_EDGES, MAX_NODES, selectEdges, selectNeighborhood } from "./graph";
+import { MAX_EDGES, MAX_NODES, type ServiceGraph, selectEdges, selectNeighborhood } from "./graph";
 import { MapGraph } from "./MapGraph";
 import { NodePanel } from "./NodePanel";
 import "./map.css";
 
-interface MapView extends ServiceMap {
+interface MapView extends ServiceGraph {
   /** The service whose neighborhood is shown. */
   center?: MapNode;
   omitted: number;
 }
 
 /** @param previousCenter The key of the service that was in the center before the refresh. It stays there. */
-function selectView(map: ServiceMap, wanted: ServiceId, previousCenter: string): MapView {
+function selectView(map: ServiceGraph, wanted: ServiceId, previousCenter: string): MapView {
   // A service without spans or calls has nothing to show on a map.
   const ends = new Set(map.edges.flatMap(({ client, server }) => [serviceKey(client), serviceKey(server)]));
   const services = map.services.filter((node) => hasSpans(node) || ends.has(serviceKey(node)));
@@ -108,7 +108,7 @@ function MapPanel({ wanted }: { wanted: ServiceId }): ReactElement {
   );
 }
 
-function MapNotice({ map, isAutomatic }: { map: ServiceMap; isAutomatic: boolean }): ReactElement | false {
+function MapNotice({ map, isAutomatic }: { map: ServiceGraph; isAutomatic: boolean }): ReactElement | false {
   const listLink = (
     <Link className="button default" href={() => screenHref("services")}>
       Choose a service

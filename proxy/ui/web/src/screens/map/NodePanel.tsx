@@ -1,7 +1,7 @@
 // The side panel of the selected node of the map.
 
 import type { ReactElement } from "react";
-import type { MapNode, ServiceMap } from "../../api/serviceMap";
+import type { MapNode } from "../../api/generated";
 import { Link } from "../../components/Link";
 import { SidePanel } from "../../components/SidePanel";
 import { ServiceName } from "../../components/status";
@@ -10,8 +10,9 @@ import { setParams } from "../../state/url";
 import { CALL_DIRECTIONS, CallsTable } from "../services/CallsTable";
 import { MEASURES, MeasureValue } from "../services/measures";
 import { hasSpans } from "../services/traffic";
+import type { ServiceGraph } from "./graph";
 
-export function NodePanel({ node, map }: { node: MapNode; map: ServiceMap }): ReactElement {
+export function NodePanel({ node, map }: { node: MapNode; map: ServiceGraph }): ReactElement {
   const actions = (
     <>
       <Link className="button default" href={() => mapHref(node)}>

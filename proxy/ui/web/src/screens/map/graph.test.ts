@@ -2,15 +2,15 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import type { MapEdge, ServiceMap } from "../../api/serviceMap";
-import { layOut, MAX_NODES, routeEdges, selectNeighborhood } from "./graph";
+import type { MapEdge } from "../../api/generated";
+import { layOut, MAX_NODES, routeEdges, type ServiceGraph, selectNeighborhood } from "./graph";
 
 function call(client: string, server: string, errors = 0): MapEdge {
   const stats = { requests: 10, errors, request_rate: 1, error_ratio: errors / 10 };
   return { client: { service: client }, server: { service: server }, ...stats };
 }
 
-function toMap(edges: MapEdge[]): ServiceMap {
+function toMap(edges: MapEdge[]): ServiceGraph {
   const names = new Set(edges.flatMap(({ client, server }) => [client.service, server.service]));
   return { services: [...names].map((service) => ({ service, kind: "service" })), edges };
 }

@@ -1,8 +1,8 @@
 // Selects the part of the service map to draw, and lays it out from left to right.
 
 import { Graph, layout } from "@dagrejs/dagre";
-import { type ServiceId, serviceKey } from "../../api/serviceId";
-import type { MapEdge, ServiceMap } from "../../api/serviceMap";
+import type { MapEdge, ServiceId, ServiceMap } from "../../api/generated";
+import { serviceKey } from "../../api/serviceId";
 
 /** Larger graphs are unreadable, and take too long to lay out. */
 export const MAX_NODES = 50;
@@ -11,6 +11,9 @@ export const NODE_SIZE = { width: 176, height: 52 };
 const LABEL_SIZE = { width: 56, height: 24 };
 /** The places to try for the label of an edge, as fractions of its curve. */
 const LABEL_FRACTIONS = [0.5, 0.65, 0.35, 0.75, 0.25];
+
+/** The nodes and edges of the service map, or of a part of it. */
+export type ServiceGraph = Pick<ServiceMap, "services" | "edges">;
 
 export interface Point {
   x: number;
@@ -38,7 +41,7 @@ export function selectEdges(edges: readonly MapEdge[], limit: number): MapEdge[]
 }
 
 /** Returns a service with its callers and callees, and the number of calls that did not fit. */
-export function selectNeighborhood(map: ServiceMap, center: ServiceId): ServiceMap & { omitted: number } {
+export function selectNeighborhood(map: ServiceGraph, center: ServiceId): ServiceGraph & { omitted: number } {
   const key = serviceKey(center);
   const all = map.edges.filter(
     ({ client, server }) => serviceKey(client) === key || serviceKey(server) === key,
@@ -53,7 +56,7 @@ export function selectNeighborhood(map: ServiceMap, center: ServiceId): ServiceM
 }
 
 /** Returns the positions of a graph. They depend only on its structure, and not on its order or its traffic. */
-export function layOut({ services, edges }: ServiceMap): MapLayout {
+export function layOut({ services, edges }: ServiceGraph): MapLayout {
   const graph = new Graph({ multigraph: true });
   // A large map is scaled down to fit, so tighter spacing keeps its text readable.
   const spacing = services.length > 20 ? { nodesep: 8, edgesep: 6 } : { nodesep: 36, edgesep: 24 };

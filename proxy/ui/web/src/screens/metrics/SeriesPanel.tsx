@@ -2,7 +2,7 @@
 
 import { ChartColumn } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
-import type { QueryLanguage, RangeQueryData } from "../../api/series";
+import type { RangeQueryData, RangeQueryLanguage } from "../../api/series";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import { TimeChart } from "../../charts/TimeChart";
 import { Button, Toggle } from "../../components/Button";
@@ -34,7 +34,7 @@ const SIZES = {
 };
 
 interface SeriesPanelProps {
-  language: QueryLanguage;
+  language: RangeQueryLanguage;
   query: string;
   /** The position among several panels, each of which has its own URL parameters. */
   index?: number;

@@ -3,8 +3,8 @@
 import { useMemo } from "react";
 import type { ApiRequest } from "../../api/client";
 import {
-  type QueryLanguage,
   type RangeQueryData,
+  type RangeQueryLanguage,
   rangeQueryRequest,
   toTimeSeries,
   type VectorData,
@@ -24,7 +24,7 @@ const TRUNCATION_WARNING = "results truncated due to limit";
 const MAX_POINTS = { promql: 360, logql: 120, traceql: 120 };
 
 export interface SeriesSource {
-  language: QueryLanguage;
+  language: RangeQueryLanguage;
   query: string;
   range: TimeRange;
   stepMs: number;
@@ -56,7 +56,7 @@ export function useLimitedApi<T>(request: ApiRequest | undefined): ApiQuery<T> &
   return { ...filterWarnings(query, (text) => text !== TRUNCATION_WARNING), isTruncated };
 }
 
-export function useSeries(language: QueryLanguage, query: string, limit: number): LoadedSeries {
+export function useSeries(language: RangeQueryLanguage, query: string, limit: number): LoadedSeries {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, MAX_POINTS[language]);
   const source = { language, query, range, stepMs, limit };

@@ -1,13 +1,14 @@
 // The dialog that marks a page or a rule as noise.
 
 import { type ReactElement, useState } from "react";
-import { ON_CALL_PATH, type Verdict } from "../../api/onCall";
+import type { FeedbackVerdict } from "../../api/generated";
+import { ON_CALL_PATH } from "../../api/onCall";
 import { TextField } from "../../components/inputs";
 import { clip } from "../../lib/format";
 import { VERDICT_LABELS } from "./events";
 import { ActionDialog } from "./responder";
 
-const EXPLANATIONS: Record<Verdict, string> = {
+const EXPLANATIONS: Record<FeedbackVerdict, string> = {
   false: "There was no problem.",
   not_actionable: "There was a problem, but it needed no response.",
   badly_described: "The alert did not explain the problem or what to do.",
@@ -19,7 +20,7 @@ interface FeedbackDialogProps {
 }
 
 export function FeedbackDialog({ title, subject }: FeedbackDialogProps): ReactElement {
-  const [verdict, setVerdict] = useState<Verdict>();
+  const [verdict, setVerdict] = useState<FeedbackVerdict>();
   const [comment, setComment] = useState("");
   return (
     <ActionDialog
@@ -33,7 +34,7 @@ export function FeedbackDialog({ title, subject }: FeedbackDialogProps): ReactEl
       })}
     >
       <div className="section" role="radiogroup" aria-label="Verdict">
-        {(Object.keys(EXPLANATIONS) as Verdict[]).map((value) => (
+        {(Object.keys(EXPLANATIONS) as FeedbackVerdict[]).map((value) => (
           <label key={value} className="on-call-choice row">
             <input type="radio" name="verdict" required onChange={() => setVerdict(value)} />
             <span>

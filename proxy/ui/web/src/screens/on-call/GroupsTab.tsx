@@ -4,7 +4,7 @@ import { BellOff, CircleCheck, Moon, ShieldOff } from "lucide-react";
 import { type ReactElement, useMemo } from "react";
 import { ALERTMANAGER_PATH, type AlertGroup, type RoutedAlert } from "../../api/alertmanager";
 import { alertName } from "../../api/alerts";
-import type { OnCallStatus } from "../../api/onCall";
+import type { OnCallStatus } from "../../api/generated";
 import { useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";

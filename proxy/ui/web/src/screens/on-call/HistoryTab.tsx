@@ -1,7 +1,8 @@
 // The notifications and state changes of the tenant.
 
 import { type ReactElement, useMemo } from "react";
-import { type EventList, HISTORY_PATH, type HistoryEvent, type OnCallStatus } from "../../api/onCall";
+import type { HistoryEvent, OnCallHistory, OnCallStatus } from "../../api/generated";
+import { HISTORY_PATH } from "../../api/onCall";
 import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { DataTable, type TableColumn } from "../../components/DataTable";
@@ -66,7 +67,7 @@ export function HistoryTab({ status }: { status: OnCallStatus }): ReactElement {
     receiver: useParam("receiver"),
     limit,
   };
-  const query = useApi<EventList>({ path: HISTORY_PATH, params });
+  const query = useApi<OnCallHistory>({ path: HISTORY_PATH, params });
   const columns = useMemo(() => createColumns(timeZone), [timeZone]);
   const count = query.response?.data.events.length ?? 0;
   const loadMore = (

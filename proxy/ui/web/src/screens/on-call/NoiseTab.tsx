@@ -2,7 +2,8 @@
 
 import { BellOff, CircleCheck, Lightbulb } from "lucide-react";
 import type { ReactElement } from "react";
-import { type NoisyRule, ON_CALL_PATH, type Verdict } from "../../api/onCall";
+import type { FeedbackVerdict, NoiseRanking, RuleNoise } from "../../api/generated";
+import { ON_CALL_PATH } from "../../api/onCall";
 import { useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
@@ -20,7 +21,7 @@ const MAX_NAME_LENGTH = 300;
 
 export function NoiseTab(): ReactElement {
   const period = usePeriod("7d");
-  const query = useApi<{ rules: NoisyRule[] }>({
+  const query = useApi<NoiseRanking>({
     path: `${ON_CALL_PATH}/noise`,
     params: { start: period.start },
   });
@@ -45,7 +46,7 @@ export function NoiseTab(): ReactElement {
   );
 }
 
-function describeActivity(rule: NoisyRule): string {
+function describeActivity(rule: RuleNoise): string {
   const { score, firings, notifications, pages, acknowledged, median_duration_seconds: median } = rule;
   return [
     `Noise score ${formatNumber(score)}`,
@@ -58,9 +59,9 @@ function describeActivity(rule: NoisyRule): string {
     .join(" · ");
 }
 
-function RuleItem({ rule, rank, period }: { rule: NoisyRule; rank: number; period: string }): ReactElement {
+function RuleItem({ rule, rank, period }: { rule: RuleNoise; rank: number; period: string }): ReactElement {
   const { alertname, feedback, proposal } = rule;
-  const matchers = proposal?.matchers;
+  const matchers = proposal?.kind === "silence" ? proposal.matchers : undefined;
   const actions = (
     <>
       {matchers && (
@@ -85,7 +86,7 @@ function RuleItem({ rule, rank, period }: { rule: NoisyRule; rank: number; perio
         <h3 className="on-call-title">
           {rank}. {clip(alertname, MAX_NAME_LENGTH)}
         </h3>
-        {(Object.keys(VERDICT_LABELS) as Verdict[])
+        {(Object.keys(VERDICT_LABELS) as FeedbackVerdict[])
           .filter((verdict) => feedback[verdict] > 0)
           .map((verdict) => (
             <Badge key={verdict} tone="warning">

@@ -2,7 +2,8 @@
 
 import { Building2, Siren } from "lucide-react";
 import { type ReactElement, useEffect } from "react";
-import { ON_CALL_PATH, type OnCallStatus, type PageList, STATUS_REQUEST } from "../../api/onCall";
+import type { OnCallStatus, PageList } from "../../api/generated";
+import { ON_CALL_PATH, STATUS_REQUEST } from "../../api/onCall";
 import { type ApiQuery, useLiveApi } from "../../api/useApi";
 import { SegmentedControl } from "../../components/inputs";
 import { Link } from "../../components/Link";

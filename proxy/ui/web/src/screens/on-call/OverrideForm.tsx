@@ -1,7 +1,8 @@
 // The dialogs that add and delete an override of a schedule.
 
 import { type ReactElement, useState } from "react";
-import { ON_CALL_PATH, type Schedule, type ScheduleOverride } from "../../api/onCall";
+import type { OnCallOverride, OnCallSchedule } from "../../api/generated";
+import { ON_CALL_PATH } from "../../api/onCall";
 import { type SelectOption, TextField } from "../../components/inputs";
 import { formatSeconds } from "../../lib/format";
 import { DAY_MS, isTimeZone, MINUTE_MS, type TimeRange } from "../../lib/time";
@@ -19,14 +20,17 @@ function toOptions(names: readonly string[]): SelectOption<string>[] {
 }
 
 /** Offers the selected zone, the browser's zone, the zones of the schedules and UTC. */
-export function timeZoneOptions(selected: string, schedules: readonly Schedule[]): SelectOption<string>[] {
+export function timeZoneOptions(
+  selected: string,
+  schedules: readonly OnCallSchedule[],
+): SelectOption<string>[] {
   return toOptions(
     [LOCAL_TIME_ZONE, ...schedules.map(({ time_zone }) => time_zone), "UTC", selected].filter(isTimeZone),
   );
 }
 
 interface OverrideFormProps {
-  schedule: Schedule;
+  schedule: OnCallSchedule;
   people: readonly string[];
   /** The shift or gap to cover. */
   entry?: ScheduleEntry;
@@ -103,7 +107,7 @@ function PeriodSummary({
   );
 }
 
-export function DeleteOverrideDialog({ override }: { override: ScheduleOverride }): ReactElement {
+export function DeleteOverrideDialog({ override }: { override: OnCallOverride }): ReactElement {
   return (
     <ActionDialog
       title="Delete the override?"

@@ -12,7 +12,8 @@ import {
 } from "lucide-react";
 import { type MouseEvent, type ReactElement, type ReactNode, useState } from "react";
 import { type ApiRequest, fetchApi } from "../../api/client";
-import { type Page, pagePath } from "../../api/onCall";
+import type { OnCallPage } from "../../api/generated";
+import { pagePath } from "../../api/onCall";
 import { IconButton } from "../../components/Button";
 import { useChange } from "../../components/ChangeDialog";
 import { Link } from "../../components/Link";
@@ -33,14 +34,14 @@ import { ActionButton, ActionDialog, useCanRespond, useResponderName } from "./r
 const MAX_TITLE_LENGTH = 200;
 
 function pageRequest(
-  page: Page,
+  page: OnCallPage,
   action: "acknowledge" | "unacknowledge" | "resolve",
   json: object,
 ): ApiRequest {
   return { path: `${pagePath(page.id)}/${action}`, method: "POST", json };
 }
 
-export function PageActions({ page }: { page: Page }): ReactElement {
+export function PageActions({ page }: { page: OnCallPage }): ReactElement {
   const isActive = page.state !== "resolved";
   const canRespond = useCanRespond();
   return (
@@ -80,7 +81,7 @@ export function PageActions({ page }: { page: Page }): ReactElement {
 }
 
 /** Acknowledges with one press. Undoing it needs a confirmation, so that a double tap cannot restart the escalation. */
-function AcknowledgeButton({ page }: { page: Page }): ReactElement {
+function AcknowledgeButton({ page }: { page: OnCallPage }): ReactElement {
   const by = useResponderName();
   const change = useChange(() => confirmation.set("Page acknowledged"));
   const isOpen = page.state === "open";
@@ -110,14 +111,16 @@ function showFailure(error: Error): void {
   );
 }
 
-function InvestigateLink({ page }: { page: Page }): ReactNode {
+function InvestigateLink({ page }: { page: OnCallPage }): ReactNode {
   const [tenant, labels] = [useTenant(), investigatedLabels(page)];
   if (!labels) return null;
   // A listed page has only the labels that its alerts share, which do not identify one of several alerts.
   const openFirstAlert = async (event: MouseEvent): Promise<void> => {
     if (page.alerts || page.alert_count < 2 || event.metaKey || event.ctrlKey || event.shiftKey) return;
     event.preventDefault();
-    const response = await fetchApi<Page>({ path: pagePath(page.id) }, { tenant }).catch(() => undefined);
+    const response = await fetchApi<OnCallPage>({ path: pagePath(page.id) }, { tenant }).catch(
+      () => undefined,
+    );
     openHref(investigateAlertHref(investigatedLabels(response?.data ?? page) ?? labels));
   };
   return (
@@ -128,7 +131,7 @@ function InvestigateLink({ page }: { page: Page }): ReactNode {
   );
 }
 
-function AcknowledgeDialog({ page }: { page: Page }): ReactElement {
+function AcknowledgeDialog({ page }: { page: OnCallPage }): ReactElement {
   const [text, setText] = useState("");
   const durationMs = parseDurationInput(text);
   const duration = durationMs && toDurationLiteral(durationMs);
@@ -154,7 +157,7 @@ function AcknowledgeDialog({ page }: { page: Page }): ReactElement {
   );
 }
 
-function UnacknowledgeDialog({ page }: { page: Page }): ReactElement {
+function UnacknowledgeDialog({ page }: { page: OnCallPage }): ReactElement {
   return (
     <ActionDialog
       title="Unacknowledge the page?"
@@ -170,7 +173,7 @@ function UnacknowledgeDialog({ page }: { page: Page }): ReactElement {
   );
 }
 
-function ResolveDialog({ page }: { page: Page }): ReactElement {
+function ResolveDialog({ page }: { page: OnCallPage }): ReactElement {
   return (
     <ActionDialog
       title="Resolve the page?"

@@ -1,7 +1,8 @@
 // The side panel of a page, with its alerts and its timeline.
 
 import { type ReactElement, useState } from "react";
-import { type EventList, HISTORY_PATH, type Page, pagePath } from "../../api/onCall";
+import type { OnCallHistory, OnCallPage } from "../../api/generated";
+import { HISTORY_PATH, pagePath } from "../../api/onCall";
 import { useLiveApi } from "../../api/useApi";
 import { QueryResult } from "../../components/Panel";
 import { Section } from "../../components/Section";
@@ -24,7 +25,7 @@ const FALLBACK_PERIOD_MS = 30 * DAY_MS;
 const MAX_TEXT_LENGTH = 1000;
 
 export function PageDetails({ id }: { id: string }): ReactElement {
-  const query = useLiveApi<Page>({ path: pagePath(id) });
+  const query = useLiveApi<OnCallPage>({ path: pagePath(id) });
   const page = query.response?.data;
   return (
     <SidePanel label="Page" onClose={() => setParams({ page: undefined })}>
@@ -37,7 +38,7 @@ export function PageDetails({ id }: { id: string }): ReactElement {
   );
 }
 
-function PageContent({ page }: { page: Page }): ReactElement {
+function PageContent({ page }: { page: OnCallPage }): ReactElement {
   const { alerts = [], alert_count } = page;
   const count = (
     <span className="secondary">{`${formatCount(alerts.length)} of ${formatCount(alert_count)}`}</span>
@@ -77,7 +78,7 @@ function Timeline({ id, openedAt }: { id: string; openedAt: string | undefined }
   const timeZone = useTimeZone();
   const [fallbackStartMs] = useState(() => Date.now() - FALLBACK_PERIOD_MS);
   const startMs = openedAt ? Date.parse(openedAt) - MINUTE_MS : fallbackStartMs;
-  const query = useLiveApi<EventList>({
+  const query = useLiveApi<OnCallHistory>({
     path: HISTORY_PATH,
     params: { page: id, start: Math.floor(startMs / 1000), limit: MAX_EVENTS },
   });

@@ -2,7 +2,7 @@
 
 import { BellOff, BellRing, CircleCheck, UserRoundCheck } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import type { Page } from "../../api/onCall";
+import type { OnCallPage } from "../../api/generated";
 import { Badge } from "../../components/status";
 import { pluralize } from "../../lib/format";
 import { AbsoluteTime, RelativeTime, SeverityBadge } from "./display";
@@ -14,7 +14,7 @@ const BADGES = {
   resolved: { tone: "ok", icon: CircleCheck, children: "Resolved" },
 } as const;
 
-export function PageSummary({ page, title }: { page: Page; title: ReactNode }): ReactElement {
+export function PageSummary({ page, title }: { page: OnCallPage; title: ReactNode }): ReactElement {
   const notified = listNotified(page);
   return (
     <>
@@ -37,7 +37,7 @@ export function PageSummary({ page, title }: { page: Page; title: ReactNode }): 
   );
 }
 
-function Progress({ page }: { page: Page }): ReactNode {
+function Progress({ page }: { page: OnCallPage }): ReactNode {
   if (page.state === "resolved") {
     return (
       <>

@@ -2,13 +2,8 @@
 
 import { CircleCheck, Siren } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
-import {
-  ON_CALL_PATH,
-  type OnCallStatus,
-  type Page,
-  type PageList,
-  type ScheduleList,
-} from "../../api/onCall";
+import type { OnCallPage, OnCallStatus, PageList, ScheduleList } from "../../api/generated";
+import { ON_CALL_PATH } from "../../api/onCall";
 import { type ApiQuery, useLiveApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
@@ -69,7 +64,13 @@ export function PagesTab({
   );
 }
 
-function PageItems({ pages, initialCount }: { pages: readonly Page[]; initialCount?: number }): ReactElement {
+function PageItems({
+  pages,
+  initialCount,
+}: {
+  pages: readonly OnCallPage[];
+  initialCount?: number;
+}): ReactElement {
   return (
     <ItemList items={pages} itemKey={({ id }) => id} initialCount={initialCount}>
       {(page) => (

@@ -2,15 +2,15 @@
 
 import { Clock, Send } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import {
-  type EscalationChain,
-  type EscalationStep,
-  type EventList,
-  HISTORY_PATH,
-  type HistoryEvent,
-  type OnCallStatus,
-  type Receiver,
-} from "../../api/onCall";
+import type {
+  EscalationChainStatus,
+  EscalationChainStep,
+  HistoryEvent,
+  OnCallHistory,
+  OnCallStatus,
+  ReceiverStatus,
+} from "../../api/generated";
+import { HISTORY_PATH } from "../../api/onCall";
 import { useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { Panel } from "../../components/Panel";
@@ -28,7 +28,7 @@ const DROPPED_REQUEST = { path: HISTORY_PATH, params: { event: "notification_fai
 
 export function ReceiversTab({ status }: { status: OnCallStatus }): ReactElement {
   const { people, chains, hooks } = status;
-  const droppedQuery = useApi<EventList>(DROPPED_REQUEST);
+  const droppedQuery = useApi<OnCallHistory>(DROPPED_REQUEST);
   const dropped = droppedQuery.response?.data.events ?? [];
   const failing = new Set(findFailingReceivers(status));
   const receivers = status.receivers.toSorted(
@@ -117,7 +117,7 @@ function LastDropped({ event }: { event: HistoryEvent | undefined }): ReactNode 
   );
 }
 
-function ReceiverItem(props: { receiver: Receiver; dropped: readonly HistoryEvent[] }): ReactElement {
+function ReceiverItem(props: { receiver: ReceiverStatus; dropped: readonly HistoryEvent[] }): ReactElement {
   const { name, integrations } = props.receiver;
   const dropped = props.dropped.filter(({ receiver }) => receiver === name);
   return (
@@ -147,13 +147,13 @@ function ReceiverItem(props: { receiver: Receiver; dropped: readonly HistoryEven
   );
 }
 
-function describeStep({ hook, schedules = [], people = [], receivers = [] }: EscalationStep): string {
+function describeStep({ hook, schedules = [], people = [], receivers = [] }: EscalationChainStep): string {
   if (hook) return `Call the hook ${hook}`;
   const targets = [...schedules.map((name) => `the person on call for ${name}`), ...people, ...receivers];
   return `Notify ${targets.join(" and ")}`;
 }
 
-function ChainItem({ chain }: { chain: EscalationChain }): ReactElement {
+function ChainItem({ chain }: { chain: EscalationChainStatus }): ReactElement {
   const { name, receivers, steps, repeat, fallback_receiver, gaps } = chain;
   return (
     <div className="section">

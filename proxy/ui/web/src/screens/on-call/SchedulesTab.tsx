@@ -2,13 +2,8 @@
 
 import { CalendarDays, Globe, Plus, Trash2, TriangleAlert } from "lucide-react";
 import type { ReactElement } from "react";
-import {
-  ON_CALL_PATH,
-  type OnCallStatus,
-  type Schedule,
-  type ScheduleList,
-  type ScheduleOverride,
-} from "../../api/onCall";
+import type { OnCallOverride, OnCallSchedule, OnCallStatus, ScheduleList } from "../../api/generated";
+import { ON_CALL_PATH } from "../../api/onCall";
 import { useLiveApi } from "../../api/useApi";
 import { Select } from "../../components/inputs";
 import { Panel, QueryResult } from "../../components/Panel";
@@ -61,7 +56,7 @@ export function SchedulesTab({ status }: { status: OnCallStatus }): ReactElement
 }
 
 /** Shows who is on call, and until when. */
-export function CurrentShift({ schedule: { on_call, shifts } }: { schedule: Schedule }): ReactElement {
+export function CurrentShift({ schedule: { on_call, shifts } }: { schedule: OnCallSchedule }): ReactElement {
   const until = on_call ? on_call.until : shifts[0]?.start;
   return (
     <p>
@@ -86,7 +81,7 @@ function SchedulePanel({
   schedule,
   people,
 }: {
-  schedule: Schedule;
+  schedule: OnCallSchedule;
   people: readonly string[];
 }): ReactElement {
   const [entries, timeZone] = [toEntries(schedule), useTimeZone()];
@@ -175,7 +170,7 @@ function ShiftBar(props: {
   );
 }
 
-function OverrideItem({ override }: { override: ScheduleOverride }): ReactElement {
+function OverrideItem({ override }: { override: OnCallOverride }): ReactElement {
   const { person, replaces, comment, created_by } = override;
   const period = formatPeriod(toTimeRange(override), useTimeZone());
   const remove = (

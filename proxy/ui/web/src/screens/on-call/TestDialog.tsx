@@ -2,7 +2,8 @@
 
 import { CircleAlert, CircleCheck } from "lucide-react";
 import type { ReactElement } from "react";
-import { ON_CALL_PATH, type TestResult } from "../../api/onCall";
+import type { ReceiverTestReport, ReceiverTestResult } from "../../api/generated";
+import { ON_CALL_PATH } from "../../api/onCall";
 import { ModalDialog } from "../../components/Overlay";
 import { Badge } from "../../components/status";
 import { capitalize } from "../../lib/format";
@@ -13,7 +14,7 @@ export type TestTarget = { receiver: string } | { person: string };
 
 export function TestDialog({ name, target }: { name: string; target: TestTarget }): ReactElement {
   return (
-    <ActionDialog<{ results: TestResult[] }>
+    <ActionDialog<ReceiverTestReport>
       title={`Send a test to ${name}?`}
       submitLabel="Send test"
       request={(by) => ({ path: `${ON_CALL_PATH}/test`, method: "POST", json: { ...target, by } })}
@@ -26,7 +27,13 @@ export function TestDialog({ name, target }: { name: string; target: TestTarget 
   );
 }
 
-function TestResults({ name, results }: { name: string; results: readonly TestResult[] }): ReactElement {
+function TestResults({
+  name,
+  results,
+}: {
+  name: string;
+  results: readonly ReceiverTestResult[];
+}): ReactElement {
   return (
     <ModalDialog title={`Test results for ${name}`} onClose={closeDialog}>
       <ul className="on-call stack">

@@ -1,17 +1,17 @@
 // Names and describes the events of the history.
 
-import type { HistoryEvent, Verdict } from "../../api/onCall";
+import type { FeedbackVerdict, HistoryEvent, HistoryEventKind } from "../../api/generated";
 import type { Tone } from "../../components/status";
 import { capitalize, formatLabels, formatSeconds } from "../../lib/format";
 
-export const VERDICT_LABELS: Record<Verdict, string> = {
+export const VERDICT_LABELS: Record<FeedbackVerdict, string> = {
   false: "False alert",
   not_actionable: "Not actionable",
   badly_described: "Badly described",
 };
 
 /** The choices of the event filter. */
-export const EVENT_FILTERS: readonly { value: string; label: string; events: readonly string[] }[] = [
+export const EVENT_FILTERS: readonly { value: string; label: string; events: HistoryEventKind[] }[] = [
   { value: "", label: "All events", events: [] },
   {
     value: "failures",

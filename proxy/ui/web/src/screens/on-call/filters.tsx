@@ -1,7 +1,7 @@
 // Filters of the on-call tabs. Each one edits a URL parameter.
 
 import type { ReactElement } from "react";
-import type { OnCallStatus } from "../../api/onCall";
+import type { OnCallStatus } from "../../api/generated";
 import { SearchInput, Select, type SelectOption } from "../../components/inputs";
 import { setParams, useParam } from "../../state/url";
 

@@ -3,7 +3,14 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { RoutedAlert, Silence } from "../../api/alertmanager";
-import type { HistoryEvent, Page, PageAlert } from "../../api/onCall";
+import type {
+  HistoryEvent,
+  HistoryEventKind,
+  OnCallPage,
+  PageAlert,
+  PageAlertStatus,
+  PageState,
+} from "../../api/generated";
 import { describeEvent } from "./events";
 import { toMatchers } from "./matchers";
 import { investigatedLabels, listNotified, sortActivePages } from "./pages";
@@ -14,8 +21,8 @@ function at(hour: number): string {
 }
 
 test("pages that need a response come first", () => {
-  const page = (id: string, state: Page["state"], hour: number, is_muted = false): Page =>
-    ({ id, state, opened_at: at(hour), is_muted }) as Page;
+  const page = (id: string, state: PageState, hour: number, is_muted = false): OnCallPage =>
+    ({ id, state, opened_at: at(hour), is_muted }) as OnCallPage;
   const pages = [
     page("muted", "open", 4, true),
     page("acknowledged", "acknowledged", 3),
@@ -42,12 +49,13 @@ test("a page is investigated through a firing alert, or else through its shared 
     labels: {},
     common_labels: { service: "cart" },
     alertnames: ["Down", "Slow"],
-  } as unknown as Page;
-  const alert = (alertname: string, status: PageAlert["status"]): PageAlert => ({
+  } as unknown as OnCallPage;
+  const alert = (alertname: string, status: PageAlertStatus): PageAlert => ({
     labels: { alertname },
     annotations: {},
     status,
     starts_at: at(1),
+    generator_url: "",
   });
   assert.deepEqual(investigatedLabels(page), { alertname: "Down", service: "cart" });
   assert.deepEqual(
@@ -101,7 +109,7 @@ test("silences are ordered by state and by their end", () => {
 });
 
 test("an event is described by the fields that it has", () => {
-  const describe = (event: string, fields: Partial<HistoryEvent>): string =>
+  const describe = (event: HistoryEventKind, fields: Partial<HistoryEvent>): string =>
     describeEvent({ id: "1", time: at(1), event, ...fields });
   const labels = { alertname: "Down", pod: "a" };
   assert.equal(

@@ -1,6 +1,6 @@
 // Combines the shifts and gaps of a schedule, and validates the period of an override.
 
-import type { Period, Schedule } from "../../api/onCall";
+import type { OnCallGap, OnCallSchedule, OnCallShift } from "../../api/generated";
 import type { TimeRange } from "../../lib/time";
 import { resolveInput, type TimeInput } from "./localTime";
 
@@ -10,12 +10,12 @@ export interface ScheduleEntry extends TimeRange {
   isOverride: boolean;
 }
 
-export function toTimeRange({ start, end }: Period): TimeRange {
+export function toTimeRange({ start, end }: OnCallShift | OnCallGap): TimeRange {
   return { startMs: Date.parse(start), endMs: Date.parse(end) };
 }
 
 /** Returns the shifts and gaps in chronological order. */
-export function toEntries({ shifts, gaps }: Pick<Schedule, "shifts" | "gaps">): ScheduleEntry[] {
+export function toEntries({ shifts, gaps }: Pick<OnCallSchedule, "shifts" | "gaps">): ScheduleEntry[] {
   return [
     ...shifts.map((shift) => ({
       ...toTimeRange(shift),

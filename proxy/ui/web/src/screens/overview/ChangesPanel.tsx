@@ -2,7 +2,8 @@
 
 import { History } from "lucide-react";
 import type { ReactElement } from "react";
-import { changeKey, type ServiceChange, selectRated, useChanges, useVerdict } from "../../api/changes";
+import { changeKey, selectRated, useChanges, useVerdict } from "../../api/changes";
+import type { Change } from "../../api/generated";
 import { Age } from "../../components/Age";
 import { ChangeSummary, VerdictBadge } from "../../components/changes";
 import { Link } from "../../components/Link";
@@ -33,7 +34,7 @@ export function ChangesPanel(): ReactElement {
   );
 }
 
-function ChangeLink({ change, isRated }: { change: ServiceChange; isRated: boolean }): ReactElement {
+function ChangeLink({ change, isRated }: { change: Change; isRated: boolean }): ReactElement {
   const query = useVerdict(isRated ? change : undefined);
   const summary = query.error?.message ?? capitalize(query.response?.data.summary ?? "");
   return (

@@ -4,6 +4,7 @@ import { ArrowRight, CircleCheck, CircleDashed } from "lucide-react";
 import { type ReactElement, useEffect } from "react";
 import { requestUrl } from "../../api/client";
 import { authorization } from "../../api/credentials";
+import type { Whoami } from "../../api/generated";
 import { Button, CopyButton } from "../../components/Button";
 import { SegmentedControl } from "../../components/inputs";
 import { Link } from "../../components/Link";
@@ -12,7 +13,7 @@ import { PropertyList } from "../../components/PropertyList";
 import { Screen } from "../../components/Screen";
 import { Notice } from "../../components/status";
 import { quote } from "../../lib/escape";
-import { type Identity, useIdentity, useTenant } from "../../state/session";
+import { useIdentity, useTenant } from "../../state/session";
 import { refresh } from "../../state/timeRange";
 import { screenHref, setParams, useChoiceParam } from "../../state/url";
 import { metricHref, streamHref } from "./Sources";
@@ -110,7 +111,7 @@ function SignalIndicators({ signals }: { signals: StoredSignals }): ReactElement
 }
 
 /** Returns the addresses that accept writes. The HTTP port also accepts OTLP, even behind a path prefix. */
-function listEndpoints(url: string, { otlp }: Identity): [string, string][] {
+function listEndpoints(url: string, { otlp }: Whoami): [string, string][] {
   const endpoints: [string, string][] = [["HTTP, including OTLP", url]];
   if (otlp) endpoints.push(["OTLP over gRPC", `${location.hostname}:${otlp.grpc_port}`]);
   return endpoints;

@@ -1,6 +1,7 @@
 // Finds out which signals a tenant has ever sent, regardless of the selected time range.
 
-import { type Signal, useResources } from "../../api/catalog";
+import { useResources } from "../../api/catalog";
+import type { Signal } from "../../api/generated";
 import { metricNamesRequest } from "../../api/series";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { useRefreshTimeMs } from "../../state/timeRange";

@@ -9,7 +9,8 @@ import {
   useRef,
   useState,
 } from "react";
-import { type FlameGraphData, type ProfileFunction, unitFormatter } from "../../api/profiles";
+import type { FlameGraphData, ProfileFunction } from "../../api/generated";
+import { unitFormatter } from "../../api/profiles";
 import { ChartTooltip, TooltipRow } from "../../charts/ChartTooltip";
 import { type ColorToken, cssColor, seriesColor } from "../../lib/colors";
 import { clip, formatPercent } from "../../lib/format";

@@ -1,7 +1,8 @@
 // The functions of a profile with their own and their total values.
 
 import { type ReactElement, useMemo } from "react";
-import { type FlameGraphData, type ProfileFunction, unitFormatter } from "../../api/profiles";
+import type { FlameGraphData, ProfileFunction } from "../../api/generated";
+import { unitFormatter } from "../../api/profiles";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { ExternalLink } from "../../components/Link";
 import { clip, formatPercent } from "../../lib/format";

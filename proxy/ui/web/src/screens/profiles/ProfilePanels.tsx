@@ -2,13 +2,8 @@
 
 import { Download, ZoomOut } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
-import {
-  type FlameGraphData,
-  PRUNED_FUNCTION,
-  type ProfileFunction,
-  profileRequest,
-  unitFormatter,
-} from "../../api/profiles";
+import type { FlameGraphData, ProfileFunction } from "../../api/generated";
+import { PRUNED_FUNCTION, profileRequest, unitFormatter } from "../../api/profiles";
 import { useApi } from "../../api/useApi";
 import { Button, IconButton } from "../../components/Button";
 import { SearchInput } from "../../components/inputs";

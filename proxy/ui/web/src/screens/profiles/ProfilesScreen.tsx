@@ -2,7 +2,8 @@
 
 import { Flame, X } from "lucide-react";
 import type { ReactElement } from "react";
-import { type ProfileType, profileRequest, SPAN_MARGIN_MS } from "../../api/profiles";
+import type { ProfileTypeSummary } from "../../api/generated";
+import { profileRequest, SPAN_MARGIN_MS } from "../../api/profiles";
 import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { Select } from "../../components/inputs";
@@ -28,7 +29,7 @@ export default function ProfilesScreen(): ReactElement {
   const filter = { span_id: useParamList("span_id"), trace_id: useParamList("trace_id") };
   const isFiltered = filter.span_id.length + filter.trace_id.length > 0;
   const marginMs = isFiltered ? SPAN_MARGIN_MS : 0;
-  const typeList = useApi<ProfileType[]>(
+  const typeList = useApi<ProfileTypeSummary[]>(
     profileRequest("types", { startMs: Math.max(0, startMs - marginMs), endMs: endMs + marginMs }),
   );
   const types = typeList.response?.data ?? [];
@@ -89,7 +90,7 @@ export default function ProfilesScreen(): ReactElement {
   );
 }
 
-function Pickers({ query, types }: { query: string; types: readonly ProfileType[] }): ReactElement {
+function Pickers({ query, types }: { query: string; types: readonly ProfileTypeSummary[] }): ReactElement {
   const [service, typeId] = [readProfileService(query), readProfileType(query)];
   const distinct = (values: string[]): string[] => [...new Set(values)].filter(Boolean).sort();
   const services = distinct([service, ...types.flatMap((type) => type.services)]);

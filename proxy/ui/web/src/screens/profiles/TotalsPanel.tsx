@@ -2,13 +2,8 @@
 
 import { type ReactElement, type ReactNode, useMemo } from "react";
 import { ApiError } from "../../api/client";
-import {
-  MIN_TOTALS_STEP_MS,
-  type ProfileTotals,
-  toTotalPoints,
-  totalsRequest,
-  unitFormatter,
-} from "../../api/profiles";
+import type { ProfileTotals } from "../../api/generated";
+import { MIN_TOTALS_STEP_MS, toTotalPoints, totalsRequest, unitFormatter } from "../../api/profiles";
 import { useApi } from "../../api/useApi";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import { TimeChart } from "../../charts/TimeChart";

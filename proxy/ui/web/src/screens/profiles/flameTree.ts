@@ -1,11 +1,7 @@
 // Lays out a call tree as a flame graph. Nothing here recurses, because stacks can be thousands of frames deep.
 
-import {
-  type FlameGraphData,
-  type ProfileFunction,
-  type ProfileNode,
-  ROOT_FUNCTION,
-} from "../../api/profiles";
+import type { FlameGraphData, ProfileFunction, ProfileNode } from "../../api/generated";
+import { ROOT_FUNCTION } from "../../api/profiles";
 
 const FNV_OFFSET = 0x811c9dc5;
 const FNV_PRIME = 0x01000193;

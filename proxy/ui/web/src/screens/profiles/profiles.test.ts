@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type FlameGraphData, type ProfileType, toTotalPoints, unitFormatter } from "../../api/profiles";
+import type { FlameGraphData, ProfileSeries, ProfileTypeSummary } from "../../api/generated";
+import { toTotalPoints, unitFormatter } from "../../api/profiles";
 import {
   buildFrames,
   type FlameFrame,
@@ -105,7 +106,7 @@ test("a stack of 50,000 frames does not overflow the call stack", () => {
 
 test("a query without a type gets CPU time, then wall time, then any type", () => {
   const types = Object.entries({ heap: "abc", wall: "ab", cpu: "a" }).map(
-    ([id, services]) => ({ id, sample_type: id, services: [...services] }) as ProfileType,
+    ([id, services]) => ({ id, sample_type: id, services: [...services] }) as ProfileTypeSummary,
   );
   const select = (service: string): string => `{service_name="${service}"}`;
   assert.equal(completeQuery("", types), `cpu${select("a")}`);
@@ -128,6 +129,6 @@ test("types, units and steps are presented unambiguously", () => {
     ["nanoseconds", "bytes", "constructor"].map((unit) => unitFormatter(unit)(2048)),
     ["2.05 µs", "2 KiB", "2.05k"],
   );
-  const series = [{ labels: {}, points: [[10, 7] as const] }];
+  const series: ProfileSeries[] = [{ labels: {}, points: [[10, 7]] }];
   assert.deepEqual(toTotalPoints({ type: "", unit: "", step_ms: 5, series }), [[15, 7]]);
 });

@@ -1,6 +1,7 @@
 // Completes the query in the URL from the stored profile types, and reads the baseline of a diff.
 
-import { findTimeType, type ProfileType } from "../../api/profiles";
+import type { ProfileTypeSummary } from "../../api/generated";
+import { findTimeType } from "../../api/profiles";
 import type { TimeRange } from "../../lib/time";
 import {
   readProfileService,
@@ -15,12 +16,12 @@ export interface Baseline extends TimeRange {
 }
 
 /** Returns the types that a service has, or all types if `service` is empty. */
-export function typesOfService(types: readonly ProfileType[], service: string): ProfileType[] {
+export function typesOfService(types: readonly ProfileTypeSummary[], service: string): ProfileTypeSummary[] {
   return types.filter(({ services }) => !service || services.includes(service));
 }
 
 /** Gives a query without a type the most useful one, if there is any. An empty query also gets a service. */
-export function completeQuery(query: string, types: readonly ProfileType[]): string {
+export function completeQuery(query: string, types: readonly ProfileTypeSummary[]): string {
   if (readProfileType(query)) return query;
   const candidates = typesOfService(types, readProfileService(query));
   const type = findTimeType(candidates) ?? candidates[0];
@@ -29,7 +30,7 @@ export function completeQuery(query: string, types: readonly ProfileType[]): str
 }
 
 /** Selects a service, and another type if the service does not have the current one. */
-export function switchService(query: string, service: string, types: readonly ProfileType[]): string {
+export function switchService(query: string, service: string, types: readonly ProfileTypeSummary[]): string {
   const changed = setProfileService(query, service);
   const hasType = typesOfService(types, service).some(({ id }) => id === readProfileType(query));
   return hasType ? changed : completeQuery(setProfileType(changed, ""), types);

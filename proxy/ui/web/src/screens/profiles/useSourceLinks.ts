@@ -1,8 +1,7 @@
 // Loads the links from the functions of a profile to their source code.
 
 import { useMemo } from "react";
-import type { SourceLink } from "../../api/correlate";
-import type { ProfileFunction } from "../../api/profiles";
+import type { FrameLinks, ProfileFunction, SourceLink } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { useApi } from "../../api/useApi";
 import { readProfileService } from "../../query/profileQuery";
@@ -31,7 +30,7 @@ export function useSourceLinks(
     file: wanted.map(({ file }) => file),
     line: wanted.map(({ line }) => String(line)),
   };
-  const { response } = useApi<{ links: (SourceLink & { file: string })[] }>(
+  const { response } = useApi<FrameLinks>(
     wanted.length > 0 && readProfileService(query)
       ? { path: "/api/v1/source_links", params, isForm: true }
       : undefined,

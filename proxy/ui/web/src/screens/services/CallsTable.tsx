@@ -1,8 +1,8 @@
 // The callers or the callees of a service.
 
 import type { ReactElement } from "react";
-import { type ServiceId, serviceKey } from "../../api/serviceId";
-import type { MapEdge } from "../../api/serviceMap";
+import type { MapEdge, ServiceId } from "../../api/generated";
+import { serviceKey } from "../../api/serviceId";
 import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
 import { Badge } from "../../components/status";
 import { serviceHref } from "../../state/links";
@@ -16,7 +16,11 @@ export const CALL_DIRECTIONS = [
   { title: "Callees", header: "Callee", own: "client", peer: "server" },
 ] as const;
 
-const CONNECTION_LABELS = { database: "database", messaging_system: "queue", virtual_node: "external" };
+/** A connection type comes from a metric label and can be any text. An unlisted type is shown unchanged. */
+const CONNECTION_LABELS = new Map([
+  ["messaging_system", "queue"],
+  ["virtual_node", "external"],
+]);
 
 interface CallsTableProps {
   service: ServiceId;
@@ -37,7 +41,9 @@ export function CallsTable({ service, edges, direction }: CallsTableProps): Reac
       render: (edge) => (
         <span className="row">
           <ServiceLink id={edge[peer]} />
-          {edge.connection_type && <Badge>{CONNECTION_LABELS[edge.connection_type]}</Badge>}
+          {edge.connection_type && (
+            <Badge>{CONNECTION_LABELS.get(edge.connection_type) ?? edge.connection_type}</Badge>
+          )}
         </span>
       ),
     },

@@ -1,9 +1,10 @@
 // The processes and pods of a service.
 
 import type { ReactElement } from "react";
-import { type CatalogResource, useResources } from "../../api/catalog";
+import { useResources } from "../../api/catalog";
+import type { ResourceSummary, ServiceId } from "../../api/generated";
 import { secondsParams } from "../../api/series";
-import { type ServiceId, serviceKey, serviceLabels, serviceParams } from "../../api/serviceId";
+import { serviceKey, serviceLabels, serviceParams } from "../../api/serviceId";
 import { Age } from "../../components/Age";
 import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
@@ -13,13 +14,13 @@ import { openRelated } from "../../related/relatedLink";
 import { useTimeRange } from "../../state/timeRange";
 import { useParam } from "../../state/url";
 
-function instanceName({ pod, instance }: CatalogResource): string {
+function instanceName({ pod, instance }: ResourceSummary): string {
   return pod ?? instance ?? "";
 }
 
 /** Merges the resources of each pod or instance, newest first. Signals report different fields of a process. */
-function toInstances(resources: readonly CatalogResource[], service: ServiceId): CatalogResource[] {
-  const instances = new Map<string, CatalogResource>();
+function toInstances(resources: readonly ResourceSummary[], service: ServiceId): ResourceSummary[] {
+  const instances = new Map<string, ResourceSummary>();
   for (const resource of [...resources].sort((a, b) => a.last_seen - b.last_seen)) {
     const name = instanceName(resource);
     if (name && serviceKey({ ...resource, service: service.service }) === serviceKey(service))
@@ -27,13 +28,13 @@ function toInstances(resources: readonly CatalogResource[], service: ServiceId):
   }
   // Whole minutes keep running instances from changing places on every refresh.
   const newest = [...instances.values()].reduce((time, { last_seen }) => Math.max(time, last_seen), 0);
-  const idleMinutes = ({ last_seen }: CatalogResource): number => Math.floor((newest - last_seen) / 60);
+  const idleMinutes = ({ last_seen }: ResourceSummary): number => Math.floor((newest - last_seen) / 60);
   return [...instances.values()].sort(
     (a, b) => idleMinutes(a) - idleMinutes(b) || instanceName(a).localeCompare(instanceName(b)),
   );
 }
 
-const COLUMNS: TableColumn<CatalogResource>[] = [
+const COLUMNS: TableColumn<ResourceSummary>[] = [
   textColumn("Instance", "minmax(96px, 2fr)", instanceName),
   textColumn("Node", "minmax(64px, 1fr)", ({ node }) => node, { isOptional: true }),
   textColumn("Version", "68px", ({ version }) => version),
@@ -46,7 +47,7 @@ const COLUMNS: TableColumn<CatalogResource>[] = [
   },
 ];
 
-function showRelated(service: ServiceId, { instance, pod, last_seen }: CatalogResource): void {
+function showRelated(service: ServiceId, { instance, pod, last_seen }: ResourceSummary): void {
   const process = { ...(instance && { service_instance_id: instance }), ...(pod && { k8s_pod_name: pod }) };
   openRelated({ series: { ...serviceLabels(service), ...process }, timeMs: last_seen * 1000 });
 }

@@ -2,8 +2,8 @@
 
 import { type ReactElement, useMemo } from "react";
 import { useLocalApi } from "../../api/federation";
+import type { MapNode } from "../../api/generated";
 import { secondsParams } from "../../api/series";
-import type { MapNode } from "../../api/serviceMap";
 import type { ApiQuery } from "../../api/useApi";
 import { DataTable, type TableColumn, TEN_ROWS_HEIGHT } from "../../components/DataTable";
 import { Link } from "../../components/Link";

@@ -1,7 +1,8 @@
 // A link to a service. Its tooltip has the namespace and the environment.
 
 import type { ReactElement } from "react";
-import { formatScope, type ServiceId } from "../../api/serviceId";
+import type { ServiceId } from "../../api/generated";
+import { formatScope } from "../../api/serviceId";
 import { Link } from "../../components/Link";
 import { ServiceName } from "../../components/status";
 import { serviceHref } from "../../state/links";

@@ -2,9 +2,9 @@
 
 import { Boxes } from "lucide-react";
 import type { ReactElement } from "react";
+import type { MapNode, ServiceMap } from "../../api/generated";
 import { secondsParams } from "../../api/series";
 import { findService, formatScope, serviceKey } from "../../api/serviceId";
-import type { MapNode, ServiceMap } from "../../api/serviceMap";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { Panel, QueryResult } from "../../components/Panel";

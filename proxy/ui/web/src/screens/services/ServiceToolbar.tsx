@@ -2,8 +2,7 @@
 
 import { ChartLine, ChartNoAxesGantt, ChevronDown, Flame, Logs, ScanSearch, Waypoints } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import type { Neighbor } from "../../api/correlate";
-import type { MapNode } from "../../api/serviceMap";
+import type { MapNode, RelatedQuery, TagTableSummary } from "../../api/generated";
 import { useTags } from "../../api/tags";
 import { useApiOnce } from "../../api/useApi";
 import { Button } from "../../components/Button";
@@ -32,7 +31,7 @@ export function ServiceToolbar({
   queries,
 }: {
   service: MapNode;
-  queries: Neighbor[];
+  queries: RelatedQuery[];
 }): ReactElement {
   return (
     <>
@@ -74,7 +73,7 @@ function SignalLink({
   queries,
 }: {
   link: (typeof SIGNAL_LINKS)[number];
-  queries: Neighbor[];
+  queries: RelatedQuery[];
 }): ReactNode {
   const [first, second] = queries;
   // Many tenants send no profiles.
@@ -104,8 +103,8 @@ function SignalLink({
 }
 
 /** Shows the values that the tag tables assign to the data of `source`, with the owner first. */
-function ServiceTags({ source }: { source: Neighbor | undefined }): ReactNode {
-  const tables = useApiOnce<{ key: string[]; tags: string[] }[]>({ path: "/api/v1/tags" });
+function ServiceTags({ source }: { source: RelatedQuery | undefined }): ReactNode {
+  const tables = useApiOnce<TagTableSummary[]>({ path: "/api/v1/tags" });
   const isOwner = (tag: string): number => Number(tag === "tag_team" || tag === "tag_owner");
   const tags = (tables.response?.data ?? [])
     .flatMap((table) => (table.key.includes("service") || table.key.includes("namespace") ? table.tags : []))

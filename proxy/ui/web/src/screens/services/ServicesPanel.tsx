@@ -3,9 +3,10 @@
 import { BellRing, Crosshair } from "lucide-react";
 import { type ReactElement, type ReactNode, useMemo } from "react";
 import { groupByIncident } from "../../api/alerts";
-import { type CatalogService, useServices } from "../../api/catalog";
+import { useServices } from "../../api/catalog";
+import type { ServiceId, ServiceList, ServiceSummary } from "../../api/generated";
 import { secondsParams } from "../../api/series";
-import { formatScope, type ServiceId, serviceKey } from "../../api/serviceId";
+import { formatScope, serviceKey } from "../../api/serviceId";
 import { useAlerts } from "../../api/useAlerts";
 import { type ApiQuery, useApi } from "../../api/useApi";
 import { Sparkline } from "../../charts/Sparkline";
@@ -41,15 +42,15 @@ interface ServiceTrends {
   range: TimeRange;
   stepMs: number;
   queries: ApiQuery<unknown>[];
-  find(service: CatalogService): TrafficSeries;
+  find(service: ServiceSummary): TrafficSeries;
 }
 
 /** Loads sparklines with two queries, and with two more if several services have the same name. */
-function useServiceTrends(services: readonly CatalogService[]): ServiceTrends {
+function useServiceTrends(services: readonly ServiceSummary[]): ServiceTrends {
   const range = useTimeRange();
   const stepMs = chooseStepMs(range, SPARKLINE_POINTS);
   // A name may also occur outside the selected environment. Without a selection, this is the table's request.
-  const catalog = useApi<{ services: CatalogService[] }>({
+  const catalog = useApi<ServiceList>({
     path: "/api/v1/services",
     params: { ...secondsParams(range), environment: "" },
   });
@@ -102,8 +103,8 @@ function trendColumn(measure: Measure, trends: ServiceTrends): TableColumn<Ranke
 function optionalColumn(
   header: string,
   width: string,
-  read: (row: CatalogService) => string | undefined,
-): TableColumn<CatalogService> {
+  read: (row: ServiceSummary) => string | undefined,
+): TableColumn<ServiceSummary> {
   return textColumn(header, width, read, { isOptional: true });
 }
 
@@ -132,12 +133,12 @@ function NameCell({
 }
 
 function serviceColumns(
-  services: readonly CatalogService[],
+  services: readonly ServiceSummary[],
   trends: ServiceTrends,
   toHref: (id: ServiceId) => string,
 ): TableColumn<RankedService>[] {
   const hasScopes = new Set(services.map(formatScope)).size > 1;
-  const hasVersions = services.some(({ versions }) => versions?.length);
+  const hasVersions = services.some(({ versions }) => versions.length);
   return [
     {
       header: "Service",
@@ -149,7 +150,7 @@ function serviceColumns(
     ...(services.some(hasSpans)
       ? MEASURES.map((measure) => trendColumn(measure, trends))
       : [optionalColumn("Signals", "1fr", ({ signals }) => signals.join(", "))]),
-    ...(hasVersions ? [optionalColumn("Version", "72px", ({ versions }) => versions?.at(-1))] : []),
+    ...(hasVersions ? [optionalColumn("Version", "72px", ({ versions }) => versions.at(-1))] : []),
     {
       header: "Instances",
       width: "72px",

@@ -1,8 +1,8 @@
 // Charts of the rate, error ratio and latency of one service, with its changes.
 
 import { type ReactElement, useMemo } from "react";
-import { type ServiceId, serviceLabels } from "../../api/serviceId";
-import type { MapNode } from "../../api/serviceMap";
+import type { MapNode, ServiceId } from "../../api/generated";
+import { serviceLabels } from "../../api/serviceId";
 import { useChangeMarkers } from "../../charts/changeMarkers";
 import type { ChartMarker } from "../../charts/chartTypes";
 import { TimeChart } from "../../charts/TimeChart";

@@ -2,16 +2,8 @@
 
 import { ChevronDown, ChevronRight, CircleAlert, CircleCheck } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
-import {
-  changeKey,
-  isDeployment,
-  type ServiceChange,
-  selectRated,
-  useChanges,
-  useVerdict,
-  type VerdictReport,
-} from "../../api/changes";
-import type { MapNode } from "../../api/serviceMap";
+import { changeKey, isDeployment, selectRated, useChanges, useVerdict } from "../../api/changes";
+import type { Change, MapNode, VerdictReport } from "../../api/generated";
 import { Age } from "../../components/Age";
 import { ChangeSummary, VerdictBadge } from "../../components/changes";
 import { Link } from "../../components/Link";
@@ -66,7 +58,7 @@ export function VersionsPanel({ service }: { service: MapNode }): ReactElement {
 }
 
 interface ChangeItemProps {
-  change: ServiceChange;
+  change: Change;
   isRated: boolean;
   isOpen: boolean;
   isLinked: boolean;

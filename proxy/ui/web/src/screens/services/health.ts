@@ -1,16 +1,14 @@
 // Decides which services look unhealthy, and orders them.
 
 import type { Incident } from "../../api/alerts";
-import type { CatalogService } from "../../api/catalog";
-import { findService, type ServiceId } from "../../api/serviceId";
+import type { LatencyQuantiles, ServiceId, ServiceSummary } from "../../api/generated";
+import { findService } from "../../api/serviceId";
 
 /** Most services fail now and then, so lower ratios are not highlighted. */
 const NOTABLE_ERROR_RATIO = 0.02;
 
-export interface RequestStats {
-  request_rate?: number;
-  error_ratio?: number;
-  latency_seconds?: { p95: number };
+export interface RequestStats extends Pick<ServiceSummary, "request_rate" | "error_ratio"> {
+  latency_seconds?: Pick<LatencyQuantiles, "p95">;
 }
 
 export function hasNotableErrors({ error_ratio = 0 }: RequestStats): boolean {
@@ -25,19 +23,19 @@ export function compareWorstFirst(a: RequestStats, b: RequestStats): number {
   );
 }
 
-export interface RankedService extends CatalogService {
+export interface RankedService extends ServiceSummary {
   /** Whether the service is the likely cause of an incident, or else has a firing alert. */
   status?: "cause" | "firing";
 }
 
 /** Puts the services of incidents first, so that a service that always fails does not hide them. */
 export function rankServices(
-  services: readonly CatalogService[],
+  services: readonly ServiceSummary[],
   incidents: readonly Incident[],
 ): RankedService[] {
-  const byName = new Map<string, CatalogService[]>();
+  const byName = new Map<string, ServiceSummary[]>();
   for (const item of services) byName.set(item.service, [...(byName.get(item.service) ?? []), item]);
-  const statuses = new Map<CatalogService, RankedService["status"]>();
+  const statuses = new Map<ServiceSummary, RankedService["status"]>();
   // An alert omits the namespace and the environment unless they are needed to identify its service.
   function mark(id: ServiceId | undefined, status: RankedService["status"]): void {
     for (const match of id ? findService(byName.get(id.service) ?? [], id) : []) statuses.set(match, status);

@@ -1,13 +1,7 @@
 // Finds the queries that select the metrics, logs and spans of a service, whichever labels they have.
 
-import {
-  type CorrelateReport,
-  correlatePeriodParams,
-  correlateRequest,
-  type Neighbor,
-  serviceOriginParams,
-} from "../../api/correlate";
-import type { MapNode } from "../../api/serviceMap";
+import { correlatePeriodParams, correlateRequest, serviceOriginParams } from "../../api/correlate";
+import type { CorrelateReport, MapNode, RelatedQuery } from "../../api/generated";
 import { type ApiQuery, useApiOnce } from "../../api/useApi";
 import { useTimeRange } from "../../state/timeRange";
 
@@ -16,7 +10,7 @@ const SEARCH_LENGTH_MS = 3_600_000;
 /** The end of the search is rounded up to this, so that most refreshes do not repeat it. */
 const SEARCH_ALIGNMENT_MS = 300_000;
 
-export function useServiceQueries(service: MapNode): { request: ApiQuery<unknown>; queries: Neighbor[] } {
+export function useServiceQueries(service: MapNode): { request: ApiQuery<unknown>; queries: RelatedQuery[] } {
   const lastMs = Math.min(useTimeRange().endMs, (service.last_seen ?? Number.POSITIVE_INFINITY) * 1000);
   const endMs = Math.ceil(lastMs / SEARCH_ALIGNMENT_MS) * SEARCH_ALIGNMENT_MS;
   const params = {

@@ -3,9 +3,8 @@
 // The queries select the same spans as /api/v1/services, and use the spans' own times. They are served from
 // roll-ups unless they need a service's namespace or environment.
 
-import type { CatalogService } from "../../api/catalog";
+import type { ServiceId, ServiceSummary } from "../../api/generated";
 import type { SeriesPoint, TimeSeries } from "../../api/series";
-import type { ServiceId } from "../../api/serviceId";
 import { escapeRegex, quote } from "../../lib/escape";
 import type { Labels } from "../../lib/format";
 
@@ -24,12 +23,12 @@ export interface TrafficSeries {
 
 export const NO_TRAFFIC: TrafficSeries = { rate: [], errorRatio: [], p95: [] };
 
-export function hasSpans({ signals }: Partial<CatalogService>): boolean {
+export function hasSpans({ signals }: Partial<ServiceSummary>): boolean {
   return signals?.includes("traces") ?? false;
 }
 
 /** Returns the names that the spans of several services have. */
-export function findSharedNames(services: readonly (ServiceId & Partial<CatalogService>)[]): Set<string> {
+export function findSharedNames(services: readonly (ServiceId & Partial<ServiceSummary>)[]): Set<string> {
   const [seen, shared] = [new Set<string>(), new Set<string>()];
   for (const { service } of services.filter(hasSpans)) (seen.has(service) ? shared : seen).add(service);
   return shared;
@@ -53,7 +52,7 @@ export function serviceCondition(id: ServiceId, isNameShared: boolean): string {
 }
 
 /** Excludes DeepFlow's captures if any of `services` has them. Roll-ups cannot serve the longer condition. */
-export function excludeCaptures(condition: string, services: readonly Partial<CatalogService>[]): string {
+export function excludeCaptures(condition: string, services: readonly Partial<ServiceSummary>[]): string {
   const hasCaptures = services.some(({ has_captures }) => has_captures);
   return hasCaptures ? `${condition} && !(resource.df.capture_info.signal_source != "OTel")` : condition;
 }

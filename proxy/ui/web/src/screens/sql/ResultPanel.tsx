@@ -3,7 +3,8 @@
 import { ChartLine, CircleStop } from "lucide-react";
 import { type ReactElement, useMemo, useState } from "react";
 import { type ApiRequest, type ApiResponse, fetchApi, type RequestOptions } from "../../api/client";
-import { findRangeParameters, type SqlResult, sqlRequest } from "../../api/sql";
+import type { SqlResult } from "../../api/generated";
+import { findRangeParameters, sqlRequest } from "../../api/sql";
 import { useApi } from "../../api/useApi";
 import { TimeChart } from "../../charts/TimeChart";
 import { Button, Toggle } from "../../components/Button";

@@ -1,7 +1,8 @@
 // The rows of a result, and the full values of the selected row.
 
 import { type ReactElement, type ReactNode, useMemo, useState } from "react";
-import { isNumericColumn, type SqlColumn, type SqlResult, type SqlRow } from "../../api/sql";
+import type { SqlColumn, SqlResult } from "../../api/generated";
+import { isNumericColumn } from "../../api/sql";
 import { CopyButton } from "../../components/Button";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
@@ -22,7 +23,8 @@ const CHARACTER_WIDTH_PX = 7.5;
 
 interface NumberedRow {
   number: number;
-  values: SqlRow;
+  /** The values in column order. A number can be a string; see `parseExactJson`. */
+  values: readonly unknown[];
 }
 
 export function ResultTable({ result }: { result: SqlResult }): ReactElement {

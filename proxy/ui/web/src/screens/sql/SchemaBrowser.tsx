@@ -2,7 +2,8 @@
 
 import { ChevronRight } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import { SCHEMA_REQUEST, type SqlResult, type SqlTable, toSqlTables } from "../../api/sql";
+import type { SqlResult } from "../../api/generated";
+import { SCHEMA_REQUEST, type SqlTable, toSqlTables } from "../../api/sql";
 import { useApiOnce } from "../../api/useApi";
 import { SearchInput } from "../../components/inputs";
 import { Link } from "../../components/Link";

@@ -2,7 +2,8 @@
 
 import { Clock, ListTree } from "lucide-react";
 import { type ReactElement, useState } from "react";
-import { findRangeParameters, type SqlResult, sqlRequest } from "../../api/sql";
+import type { SqlResult } from "../../api/generated";
+import { findRangeParameters, sqlRequest } from "../../api/sql";
 import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { Link } from "../../components/Link";

@@ -1,7 +1,8 @@
 // Derives time series from a result that has a timestamp column and numeric columns.
 
+import type { SqlResult } from "../../api/generated";
 import type { SeriesPoint } from "../../api/series";
-import { isNumericColumn, type SqlResult } from "../../api/sql";
+import { isNumericColumn } from "../../api/sql";
 import type { ChartSeries } from "../../charts/chartTypes";
 import { seriesColor } from "../../lib/colors";
 import { clip } from "../../lib/format";

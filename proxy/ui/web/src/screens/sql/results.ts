@@ -1,6 +1,6 @@
 // Interprets a query and formats the values of its result.
 
-import type { SqlColumn, SqlResult } from "../../api/sql";
+import type { SqlColumn, SqlResult } from "../../api/generated";
 import { formatBytes, pluralize } from "../../lib/format";
 import { formatDateTime } from "../../lib/time";
 import { tokenize } from "../../query/tokens";
@@ -23,7 +23,7 @@ export function isPlan({ columns }: SqlResult): boolean {
 
 export function describeResult({ rows, stats }: SqlResult): string {
   const count = pluralize(rows.length, "row");
-  if (!stats?.scannedRows) return count;
+  if (!stats.scannedRows) return count;
   const scanned = `${pluralize(stats.scannedRows, "row")} (${formatBytes(stats.scannedBytes)})`;
   return `${count} · scanned ${scanned} · transferred ${formatBytes(stats.transferredBytes)}`;
 }

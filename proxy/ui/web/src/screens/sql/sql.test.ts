@@ -2,7 +2,8 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { findRangeParameters, type SqlResult, sqlRequest, toSqlTables } from "../../api/sql";
+import type { SqlResult } from "../../api/generated";
+import { findRangeParameters, sqlRequest, toSqlTables } from "../../api/sql";
 import { toResultChart } from "./chart";
 import { EXAMPLES, previewQuery } from "./examples";
 import { cellText, toExplainQuery, toTraceId } from "./results";
@@ -10,7 +11,8 @@ import { cellText, toExplainQuery, toTraceId } from "./results";
 /** Builds a result from columns such as `time:timestamp`. */
 function result(columns: string, ...rows: unknown[][]): SqlResult {
   const pairs = columns.split(" ").map((column) => column.split(":"));
-  return { columns: pairs.map(([name = "", type = ""]) => ({ name, type })), rows };
+  const stats = { scannedBytes: 0, scannedRows: 0, seconds: 0, transferredBytes: 0 };
+  return { columns: pairs.map(([name = "", type = ""]) => ({ name, type })), rows, stats, truncated: false };
 }
 
 const at = (seconds: number): string => new Date(seconds * 1000).toISOString();

@@ -2,6 +2,7 @@
 
 import { Clock, Lock } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
+import type { ClusterView, HealthLevel } from "../../api/generated";
 import { DataTable } from "../../components/DataTable";
 import { Panel, QueryPanel } from "../../components/Panel";
 import { Badge, EmptyState, Notice, type Tone } from "../../components/status";
@@ -9,13 +10,13 @@ import { formatCount, pluralize } from "../../lib/format";
 import { formatClock } from "../../lib/time";
 import { useIsClusterAdmin } from "../../state/session";
 import { useTimeZone } from "../../state/timeRange";
-import { type ClusterStatus, groupShards, listDataNodes, SHARD_STATES } from "./cluster";
+import { groupShards, listDataNodes, SHARD_STATES } from "./cluster";
 import { MEMBER_COLUMNS, NODE_COLUMNS, PROCESS_COLUMNS, SHARD_COLUMNS } from "./clusterColumns";
 import { useClusterStatus } from "./useClusterStatus";
 
 /** The header and eight rows. */
 const SHARDS_HEIGHT = 252;
-const LEVELS: Record<ClusterStatus["level"], { label: string; tone: Tone }> = {
+const LEVELS: Record<HealthLevel, { label: string; tone: Tone }> = {
   ok: { label: "Healthy", tone: "ok" },
   working: { label: "In progress", tone: "accent" },
   degraded: { label: "Degraded", tone: "warning" },
@@ -68,7 +69,7 @@ function formatMessages(messages: readonly string[]): ReactNode[] {
   );
 }
 
-function Summary({ status }: { status: ClusterStatus }): ReactElement {
+function Summary({ status }: { status: ClusterView }): ReactElement {
   const { label, tone } = LEVELS[status.level];
   return (
     <div className="stack">
@@ -91,7 +92,7 @@ function Summary({ status }: { status: ClusterStatus }): ReactElement {
   );
 }
 
-function ClusterTables({ status }: { status: ClusterStatus }): ReactElement {
+function ClusterTables({ status }: { status: ClusterView }): ReactElement {
   const shards = groupShards(status.shards).flatMap((group) => group.shards);
   const nodes = listDataNodes(status.nodes);
   const { members, processes } = status;

@@ -4,6 +4,7 @@ import { useMutation } from "@tanstack/react-query";
 import { Scissors } from "lucide-react";
 import { type ReactElement, useState } from "react";
 import { fetchApi } from "../../api/client";
+import type { RelabelReport, RelabelRules } from "../../api/generated";
 import { useApi } from "../../api/useApi";
 import { Button, CopyButton } from "../../components/Button";
 import { ModalDialog } from "../../components/Overlay";
@@ -15,12 +16,6 @@ import { useIdentity, useTenant } from "../../state/session";
 import { appendRule, dropLabelRule, PROTECTED_LABELS } from "./dropLabel";
 
 const RULES_PATH = "/api/v1/write_relabel_configs";
-
-interface DryRunData {
-  series_before: number;
-  series_after: number;
-  colliding: number;
-}
 
 interface DropLabelProps {
   label: string;
@@ -53,7 +48,7 @@ function RulePreview({ label, metric }: DropLabelProps): ReactElement {
   const rule = dropLabelRule(label, metric);
   const rules = appendRule("", rule);
   const selector = metric ? `{__name__=${quote(metric)}}` : `{${quoteLabelName(label)}!=""}`;
-  const dryRun = useApi<DryRunData>({
+  const dryRun = useApi<RelabelReport>({
     path: `${RULES_PATH}/dry_run`,
     params: { rules, "match[]": selector },
     isForm: true,
@@ -83,7 +78,7 @@ function RulePreview({ label, metric }: DropLabelProps): ReactElement {
 }
 
 async function addRule(rule: string, tenant: string): Promise<void> {
-  const { data } = await fetchApi<{ rules: string; revision: number }>({ path: RULES_PATH }, { tenant });
+  const { data } = await fetchApi<RelabelRules>({ path: RULES_PATH }, { tenant });
   // The revision makes the request fail instead of overwriting a concurrent change.
   const params = { revision: String(data.revision) };
   await fetchApi({ path: RULES_PATH, params, method: "PUT", body: appendRule(data.rules, rule) }, { tenant });

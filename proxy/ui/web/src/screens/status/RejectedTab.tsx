@@ -2,6 +2,7 @@
 
 import { CircleCheck } from "lucide-react";
 import type { ReactElement, ReactNode } from "react";
+import type { RejectedData, TenantUsage } from "../../api/generated";
 import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
@@ -13,7 +14,7 @@ import { useTenant } from "../../state/session";
 import { useTimeZone } from "../../state/timeRange";
 import { screenHref, setParams } from "../../state/url";
 import { numberColumn } from "./columns";
-import { countRejected, type Rejection, type TenantUsage, useUsage } from "./usage";
+import { countRejected, useUsage } from "./usage";
 
 const RATE_REMEDY = (
   <>
@@ -59,7 +60,7 @@ const REASONS = new Map<string, { title: string; remedy: ReactNode }>(
   }),
 );
 
-function reasonTitle({ reason }: Rejection): string {
+function reasonTitle({ reason }: RejectedData): string {
   return REASONS.get(reason)?.title ?? reason;
 }
 
@@ -114,7 +115,7 @@ export function RejectedTab(): ReactElement {
 }
 
 /** Describes the counts by signal. Their sum can be less than the total. */
-function describeCounts({ reason, items, samples, spans, log_records, profiles }: Rejection): string[] {
+function describeCounts({ reason, items, samples, spans, log_records, profiles }: RejectedData): string[] {
   const otherNoun = reason === "requests over the rate" ? "request" : "item";
   const counts = {
     sample: samples,
@@ -126,7 +127,7 @@ function describeCounts({ reason, items, samples, spans, log_records, profiles }
   return Object.entries(counts).flatMap(([noun, count]) => (count > 0 ? pluralize(count, noun) : []));
 }
 
-function RejectionItem({ rejection }: { rejection: Rejection }): ReactElement {
+function RejectionItem({ rejection }: { rejection: RejectedData }): ReactElement {
   const { reason, message, message_time_ms: timeMs } = rejection;
   const timeZone = useTimeZone();
   return (

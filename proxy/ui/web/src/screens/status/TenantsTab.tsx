@@ -1,6 +1,8 @@
 // The usage of tenants against their limits.
 
 import type { ReactElement, ReactNode } from "react";
+import type { TenantUsage, TenantUsageList } from "../../api/generated";
+import type { ApiQuery } from "../../api/useApi";
 import { textColumn } from "../../components/columns";
 import { DataTable, type TableColumn } from "../../components/DataTable";
 import { Link } from "../../components/Link";
@@ -10,21 +12,23 @@ import {
   formatBytes,
   formatCount,
   formatNumber,
+  formatOptional,
   formatRate,
   formatSeconds,
+  NO_VALUE,
   pluralize,
   type ValueFormatter,
 } from "../../lib/format";
 import { useTenant } from "../../state/session";
 import { screenHref, setParams } from "../../state/url";
 import { numberColumn, RatioCell } from "./columns";
-import { type AllUsageQuery, countRejected, type TenantUsage, useUsage } from "./usage";
+import { countRejected, useUsage } from "./usage";
 
 interface Quota {
   name: string;
   used: number;
-  /** 0 means unlimited. */
-  limit: number;
+  /** 0 means unlimited, and undefined means that the server did not report the limit. */
+  limit: number | undefined;
   format: ValueFormatter;
 }
 
@@ -38,18 +42,18 @@ function listQuotas({ series, rates, limits }: TenantUsage): Quota[] {
   ];
 }
 
-/** Returns the largest used fraction of the quotas, or undefined if all are unlimited. */
+/** Returns the largest used fraction of the quotas, or undefined if none has a limit. */
 function highestRatio(quotas: readonly Quota[]): number | undefined {
-  const ratios = quotas.filter(({ limit }) => limit > 0).map(({ used, limit }) => used / limit);
+  const ratios = quotas.flatMap(({ used, limit }) => (limit ? used / limit : []));
   return ratios.length > 0 ? Math.max(...ratios) : undefined;
 }
 
-function renderRatio(ratio: number | undefined): ReactNode {
-  return ratio === undefined ? (
-    <span className="secondary">No limit</span>
-  ) : (
-    <RatioCell ratio={ratio} isLimit />
-  );
+function renderHighestRatio(quotas: readonly Quota[]): ReactNode {
+  const ratio = highestRatio(quotas);
+  if (ratio !== undefined) return <RatioCell ratio={ratio} isLimit />;
+
+  const isUnlimited = quotas.every(({ limit }) => limit === 0);
+  return <span className="secondary">{isUnlimited ? "No limit" : NO_VALUE}</span>;
 }
 
 function formatRetention({ retention }: TenantUsage): string {
@@ -62,7 +66,7 @@ const TENANT_COLUMNS: readonly TableColumn<TenantUsage>[] = [
     header: "Highest use of a limit",
     width: "minmax(140px, 240px)",
     sortValue: (usage) => highestRatio(listQuotas(usage)),
-    render: (usage) => renderRatio(highestRatio(listQuotas(usage))),
+    render: (usage) => renderHighestRatio(listQuotas(usage)),
   },
   ...[
     numberColumn<TenantUsage>("Active series", ({ series }) => series),
@@ -102,9 +106,11 @@ export function TenantsTab(): ReactElement {
                 <dt className="secondary truncate">{quota.name}</dt>
                 <dd>
                   <strong>{quota.format(quota.used)}</strong>
-                  {quota.limit > 0 && <span className="secondary"> of {quota.format(quota.limit)}</span>}
+                  {quota.limit !== undefined && quota.limit > 0 && (
+                    <span className="secondary"> of {quota.format(quota.limit)}</span>
+                  )}
                 </dd>
-                <dd>{renderRatio(highestRatio([quota]))}</dd>
+                <dd>{renderHighestRatio([quota])}</dd>
               </div>
             ))}
           </dl>
@@ -121,16 +127,17 @@ function LimitPanels({ usage }: { usage: TenantUsage }): ReactElement {
   const panels = {
     Retention: { Period: formatRetention(usage), Class: retention.class },
     "Ingestion limits": {
-      "Burst size": limits.rate > 0 ? pluralize(limits.burst, "item") : "No limit",
-      "Labels per series": formatCount(limits.max_labels),
-      "Label name length": formatBytes(limits.max_label_name_bytes),
-      "Label value length": formatBytes(limits.max_label_value_bytes),
+      "Burst size":
+        limits.rate === 0 ? "No limit" : formatOptional(limits.burst, (burst) => pluralize(burst, "item")),
+      "Labels per series": formatOptional(limits.max_labels, formatCount),
+      "Label name length": formatOptional(limits.max_label_name_bytes, formatBytes),
+      "Label value length": formatOptional(limits.max_label_value_bytes, formatBytes),
     },
     "Query limits": {
-      "Concurrent queries": formatCount(limits.max_concurrent_queries),
-      "Samples per query": formatNumber(limits.max_query_samples),
-      "Response size per data node": formatBytes(limits.max_query_bytes),
-      Timeout: formatSeconds(limits.max_query_ms / 1000),
+      "Concurrent queries": formatOptional(limits.max_concurrent_queries, formatCount),
+      "Samples per query": formatOptional(limits.max_query_samples, formatNumber),
+      "Response size per data node": formatOptional(limits.max_query_bytes, formatBytes),
+      Timeout: formatOptional(limits.max_query_ms, (timeoutMs) => formatSeconds(timeoutMs / 1000)),
     },
   };
   return (
@@ -151,7 +158,7 @@ function LimitPanels({ usage }: { usage: TenantUsage }): ReactElement {
   );
 }
 
-function AllTenants({ query }: { query: AllUsageQuery }): ReactElement {
+function AllTenants({ query }: { query: ApiQuery<TenantUsageList> }): ReactElement {
   const selected = useTenant();
   const ratio = (usage: TenantUsage): number => highestRatio(listQuotas(usage)) ?? 0;
   return (

@@ -2,10 +2,11 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { type ClusterNode, groupShards, listDataNodes, type Shard } from "./cluster";
+import type { NodeView, ShardView } from "../../api/generated";
+import { groupShards, listDataNodes } from "./cluster";
 
 test("shards are grouped worst first, and a healthy shard with pending steps is moving", () => {
-  const changes: Partial<Shard>[] = [
+  const changes: Partial<ShardView>[] = [
     {},
     { todo: ["waiting for node 4"] },
     { todo: ["node 4 is catching up"], joining: [4] },
@@ -13,12 +14,17 @@ test("shards are grouped worst first, and a healthy shard with pending steps is 
     { state: "down" },
   ];
   const shards = changes.map(
-    (change, shard): Shard => ({
+    (change, shard): ShardView => ({
       shard,
       state: "ok",
       primary: 1,
       in_sync: [1],
       joining: [],
+      waiting: [],
+      leaving: [],
+      epoch: 1,
+      lag: {},
+      arrived_bytes: {},
       series: 0,
       todo: [],
       ...change,
@@ -32,7 +38,7 @@ test("shards are grouped worst first, and a healthy shard with pending steps is 
 
 test("unreachable and draining data nodes come first", () => {
   const nodes = [{}, { draining: true }, { alive: false }, { stores: false }].map(
-    (change, id) => ({ id, alive: true, draining: false, stores: true, ...change }) as ClusterNode,
+    (change, id) => ({ id, alive: true, draining: false, stores: true, ...change }) as NodeView,
   );
   assert.deepEqual(
     listDataNodes(nodes).map(({ id }) => id),

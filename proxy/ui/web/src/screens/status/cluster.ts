@@ -1,68 +1,7 @@
-// The response of `/api/v1/status/cluster`, and the order in which problems are shown.
+// The order in which the cluster status shows shards and nodes.
 
+import type { NodeView, ShardState, ShardView } from "../../api/generated";
 import type { Tone } from "../../components/status";
-
-export interface ClusterStatus {
-  cluster_id: string;
-  /** The version of the shard map. */
-  version: number;
-  replicas: number;
-  min_insync: number;
-  level: "ok" | "working" | "degraded" | "trouble";
-  headline: string;
-  notes: string[];
-  members: MetadataMember[];
-  nodes: ClusterNode[];
-  processes: ClusterProcess[];
-  shards: Shard[];
-}
-
-export interface MetadataMember {
-  id: number;
-  rpc: string;
-  voter: boolean;
-  leader: boolean;
-  heard_age_ms: number | null;
-  answers: boolean | null;
-}
-
-export interface ClusterProcess {
-  role: string;
-  http: string;
-  zone: string;
-  version: string;
-  heartbeat_age_ms: number | null;
-}
-
-export interface ClusterNode extends ClusterProcess {
-  id: number;
-  rpc: string;
-  alive: boolean;
-  draining: boolean;
-  stores: boolean;
-  disk_used_bytes: number | null;
-  disk_free_bytes: number | null;
-  disk_total_bytes: number | null;
-  gone_in_ms: number | null;
-  primaries: number;
-  copies: number;
-  joining: number;
-  waiting: number;
-  leaving: number;
-  series: number | null;
-  drain: { left: number; of: number; waits_for: string } | null;
-}
-
-export interface Shard {
-  shard: number;
-  state: Exclude<ShardState, "moving">;
-  /** A node ID, or 0. */
-  primary: number;
-  in_sync: number[];
-  joining: number[];
-  series: number | null;
-  todo: string[];
-}
 
 /** From worst to best. */
 export const SHARD_STATES = {
@@ -72,24 +11,26 @@ export const SHARD_STATES = {
   degraded: { label: "Degraded", tone: "warning" },
   moving: { label: "Moving", tone: "accent" },
   ok: { label: "Healthy", tone: "ok" },
-} as const satisfies Record<string, { label: string; tone: Tone }>;
+} as const satisfies Record<ShardState | "moving", { label: string; tone: Tone }>;
 
-export type ShardState = keyof typeof SHARD_STATES;
+export type DisplayedShardState = keyof typeof SHARD_STATES;
 
-export function shardState({ state, todo }: Shard): ShardState {
+export function shardState({ state, todo }: ShardView): DisplayedShardState {
   return state === "ok" && todo.length > 0 ? "moving" : state;
 }
 
 /** Groups shards by state, worst first. Within a state, shards with a joining replica come first. */
-export function groupShards(shards: readonly Shard[]): { state: ShardState; shards: Shard[] }[] {
+export function groupShards(
+  shards: readonly ShardView[],
+): { state: DisplayedShardState; shards: ShardView[] }[] {
   const sorted = shards.toSorted((a, b) => b.joining.length - a.joining.length);
-  return (Object.keys(SHARD_STATES) as ShardState[])
+  return (Object.keys(SHARD_STATES) as DisplayedShardState[])
     .map((state) => ({ state, shards: sorted.filter((shard) => shardState(shard) === state) }))
     .filter((group) => group.shards.length > 0);
 }
 
 /** Returns the data nodes: unreachable ones first, then draining ones. */
-export function listDataNodes(nodes: readonly ClusterNode[]): ClusterNode[] {
-  const rank = ({ alive, draining }: ClusterNode): number => (alive ? (draining ? 1 : 2) : 0);
+export function listDataNodes(nodes: readonly NodeView[]): NodeView[] {
+  const rank = ({ alive, draining }: NodeView): number => (alive ? (draining ? 1 : 2) : 0);
   return nodes.filter(({ stores }) => stores).sort((a, b) => rank(a) - rank(b) || a.id - b.id);
 }

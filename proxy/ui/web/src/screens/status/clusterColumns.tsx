@@ -1,19 +1,13 @@
 // The columns of the tables of shards, data nodes, metadata members and other processes.
 
 import type { ReactElement } from "react";
+import type { MemberView, NodeView, ProcessView, ShardView } from "../../api/generated";
 import { textColumn } from "../../components/columns";
 import type { TableColumn } from "../../components/DataTable";
 import { Badge, type Tone } from "../../components/status";
 import { formatBytes, NO_VALUE, pluralize } from "../../lib/format";
 import { formatElapsed } from "../../lib/time";
-import {
-  type ClusterNode,
-  type ClusterProcess,
-  type MetadataMember,
-  SHARD_STATES,
-  type Shard,
-  shardState,
-} from "./cluster";
+import { SHARD_STATES, shardState } from "./cluster";
 import { numberColumn, RatioCell } from "./columns";
 
 interface StateDescription {
@@ -40,7 +34,7 @@ function describeUnreachable(ageMs: number | null, ...notes: string[]): StateDes
   return { label: "Unreachable", tone: "error", detail: details.filter(Boolean).join(", ") };
 }
 
-function describeNode(node: ClusterNode): StateDescription {
+function describeNode(node: NodeView): StateDescription {
   const { drain, gone_in_ms: goneInMs } = node;
   const drainProgress = drain ? `${drain.left} of ${pluralize(drain.of, "replica")} left` : "";
   if (!node.alive) {
@@ -56,12 +50,12 @@ function describeNode(node: ClusterNode): StateDescription {
   return { label: "Draining", tone: "accent", detail: drainProgress };
 }
 
-function describeMember({ leader, answers, heard_age_ms }: MetadataMember): StateDescription {
+function describeMember({ leader, answers, heard_age_ms }: MemberView): StateDescription {
   if (leader || answers) return { label: "Up", tone: "ok" };
   return answers === null ? { label: "Unknown", tone: "neutral" } : describeUnreachable(heard_age_ms);
 }
 
-function renderDisk({ disk_free_bytes: free, disk_total_bytes: total }: ClusterNode): ReactElement | string {
+function renderDisk({ disk_free_bytes: free, disk_total_bytes: total }: NodeView): ReactElement | string {
   return free === null || !total ? (
     NO_VALUE
   ) : (
@@ -71,8 +65,8 @@ function renderDisk({ disk_free_bytes: free, disk_total_bytes: total }: ClusterN
   );
 }
 
-const ZONE_COLUMN = textColumn<ClusterProcess>("Zone", "minmax(48px, 0.5fr)", ({ zone }) => zone);
-const VERSION_COLUMN = textColumn<ClusterProcess>("Version", "56px", ({ version }) => version);
+const ZONE_COLUMN = textColumn<NodeView | ProcessView>("Zone", "minmax(48px, 0.5fr)", ({ zone }) => zone);
+const VERSION_COLUMN = textColumn<NodeView | ProcessView>("Version", "56px", ({ version }) => version);
 
 function addressColumn<Row>(address: (row: Row) => string): TableColumn<Row> {
   return {
@@ -81,7 +75,7 @@ function addressColumn<Row>(address: (row: Row) => string): TableColumn<Row> {
   };
 }
 
-export const SHARD_COLUMNS: readonly TableColumn<Shard>[] = [
+export const SHARD_COLUMNS: readonly TableColumn<ShardView>[] = [
   textColumn("Shard", "48px", ({ shard }) => String(shard)),
   stateColumn("96px", (shard) => SHARD_STATES[shardState(shard)]),
   textColumn("Primary node", "96px", ({ primary }) => String(primary || "")),
@@ -91,7 +85,7 @@ export const SHARD_COLUMNS: readonly TableColumn<Shard>[] = [
   numberColumn("Series", ({ series }) => series),
 ];
 
-export const NODE_COLUMNS: readonly TableColumn<ClusterNode>[] = [
+export const NODE_COLUMNS: readonly TableColumn<NodeView>[] = [
   textColumn("Node", "48px", ({ id }) => String(id)),
   stateColumn("minmax(260px, 2fr)", describeNode),
   addressColumn(({ rpc }) => rpc),
@@ -111,14 +105,14 @@ export const NODE_COLUMNS: readonly TableColumn<ClusterNode>[] = [
   { header: "Disk usage", width: "minmax(104px, 1fr)", render: renderDisk },
 ];
 
-export const MEMBER_COLUMNS: readonly TableColumn<MetadataMember>[] = [
+export const MEMBER_COLUMNS: readonly TableColumn<MemberView>[] = [
   textColumn("Member", "48px", ({ id }) => String(id)),
   stateColumn("minmax(160px, 1fr)", describeMember),
   addressColumn(({ rpc }) => rpc),
   textColumn("Role", "64px", ({ leader, voter }) => (leader ? "Leader" : voter ? "Voter" : "Learner")),
 ];
 
-export const PROCESS_COLUMNS: readonly TableColumn<ClusterProcess>[] = [
+export const PROCESS_COLUMNS: readonly TableColumn<ProcessView>[] = [
   textColumn("Role", "72px", ({ role }) => role),
   addressColumn(({ http }) => http),
   ZONE_COLUMN,

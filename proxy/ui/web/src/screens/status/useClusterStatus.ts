@@ -2,9 +2,9 @@
 
 import { useQuery } from "@tanstack/react-query";
 import { ApiError, type ApiResponse, fetchApi } from "../../api/client";
+import type { ClusterView } from "../../api/generated";
 import type { ApiQuery } from "../../api/useApi";
 import { useDebounced } from "../../lib/useDebounced";
-import type { ClusterStatus } from "./cluster";
 
 const REQUEST = { path: "/api/v1/status/cluster" };
 const POLL_INTERVAL_MS = 2000;
@@ -12,14 +12,14 @@ const POLL_INTERVAL_MS = 2000;
 const REQUEST_TIMEOUT_MS = 8000;
 const STALE_AFTER_MS = 6000;
 
-export interface ClusterQuery extends ApiQuery<ClusterStatus> {
+export interface ClusterQuery extends ApiQuery<ClusterView> {
   updatedAtMs: number;
   isStale: boolean;
 }
 
-async function fetchStatus({ signal }: { signal: AbortSignal }): Promise<ApiResponse<ClusterStatus>> {
+async function fetchStatus({ signal }: { signal: AbortSignal }): Promise<ApiResponse<ClusterView>> {
   const timeout = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
-  return fetchApi<ClusterStatus>(REQUEST, { signal: AbortSignal.any([signal, timeout]) }).catch((error) => {
+  return fetchApi<ClusterView>(REQUEST, { signal: AbortSignal.any([signal, timeout]) }).catch((error) => {
     throw timeout.aborted ? new ApiError(`No response within ${REQUEST_TIMEOUT_MS / 1000} s.`, 0) : error;
   });
 }

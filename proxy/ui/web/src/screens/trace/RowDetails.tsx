@@ -2,6 +2,7 @@
 
 import { Network, X } from "lucide-react";
 import type { ReactElement } from "react";
+import type { TraceAnalysis } from "../../api/generated";
 import { summarizeLog } from "../../api/logs";
 import { IconButton } from "../../components/Button";
 import { Link } from "../../components/Link";
@@ -13,7 +14,7 @@ import { formatDateTime } from "../../lib/time";
 import { relatedHref } from "../../related/relatedLink";
 import { useTimeZone } from "../../state/timeRange";
 import { currentHref, setParams, useParam } from "../../state/url";
-import { formatNanos, type TraceAnalysis } from "./analysis";
+import { formatNanos } from "./analysis";
 import type { GroupRow, LogRow, Row } from "./rows";
 import { CodeBlock, SpanDetails } from "./SpanDetails";
 import { durationNs, type Trace } from "./trace";

@@ -1,7 +1,7 @@
 // The status, times, source links, events, attributes and links of a span.
 
 import type { ReactElement, ReactNode } from "react";
-import type { SourceLink } from "../../api/correlate";
+import type { SourceLink, TraceAnalysis } from "../../api/generated";
 import {
   findAttribute,
   formatOtlpValue,
@@ -23,7 +23,7 @@ import { addSpanFilter } from "../../query/filters";
 import { serviceHref, traceHref } from "../../state/links";
 import { rangeParams, useTimeZone } from "../../state/timeRange";
 import { openHref, screenHref } from "../../state/url";
-import { formatNanos, listFailedSpans, type TraceAnalysis } from "./analysis";
+import { formatNanos, listFailedSpans } from "./analysis";
 import { describePoint, findNextHop } from "./hops";
 import { SpanProfile } from "./SpanProfile";
 import { durationNs, type Span, type Trace } from "./trace";

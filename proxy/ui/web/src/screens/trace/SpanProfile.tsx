@@ -2,7 +2,8 @@
 
 import { Flame } from "lucide-react";
 import type { ReactNode } from "react";
-import { findTimeType, type ProfileType, profileRequest, SPAN_MARGIN_MS } from "../../api/profiles";
+import type { ProfileTypeSummary } from "../../api/generated";
+import { findTimeType, profileRequest, SPAN_MARGIN_MS } from "../../api/profiles";
 import { useApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { setProfileService } from "../../query/profileQuery";
@@ -15,7 +16,7 @@ import { rangeAround } from "./useTraceLogs";
 export function SpanProfile({ span, trace }: { span: Span; trace: Trace }): ReactNode {
   const { startMs, endMs } = rangeAround(trace, SPAN_MARGIN_MS);
   const range = { startMs: Math.floor(startMs), endMs: Math.ceil(endMs) };
-  const types = useApi<ProfileType[]>(profileRequest("types", range)).response?.data ?? [];
+  const types = useApi<ProfileTypeSummary[]>(profileRequest("types", range)).response?.data ?? [];
   const type = findTimeType(types.filter(({ services }) => services.includes(span.service)));
   if (!type) return null;
   const rootId = findProfiledSpanId(span);

@@ -2,6 +2,7 @@
 
 import { CircleAlert, Timer, TriangleAlert } from "lucide-react";
 import { type ReactElement, useMemo } from "react";
+import type { TraceAnalysis } from "../../api/generated";
 import { CopyButton } from "../../components/Button";
 import { Link } from "../../components/Link";
 import { Badge, ServiceName } from "../../components/status";
@@ -9,7 +10,7 @@ import { pluralize } from "../../lib/format";
 import { formatDateTime, nanosToMs } from "../../lib/time";
 import { useTimeZone } from "../../state/timeRange";
 import { currentHref } from "../../state/url";
-import { formatNanos, type TraceAnalysis } from "./analysis";
+import { formatNanos } from "./analysis";
 import { listFindingsWithHop } from "./hops";
 import type { Trace } from "./trace";
 

@@ -3,6 +3,7 @@
 import { ChartNoAxesGantt, type LucideIcon } from "lucide-react";
 import { type ReactElement, type ReactNode, useState } from "react";
 import { ApiError } from "../../api/client";
+import type { TraceAnalysis } from "../../api/generated";
 import type { OtlpTrace } from "../../api/otlp";
 import { filterWarnings, useApi } from "../../api/useApi";
 import { isIncompleteWarning } from "../../api/warnings";
@@ -17,7 +18,7 @@ import { traceHref } from "../../state/links";
 import { useSelectedClusters } from "../../state/session";
 import { refresh } from "../../state/timeRange";
 import { openHref, screenHref, useParam } from "../../state/url";
-import { ANALYSIS_LIMIT, type TraceAnalysis } from "./analysis";
+import { ANALYSIS_LIMIT } from "./analysis";
 import { CompletionToggle, useIsCompleted } from "./CompletionToggle";
 import { TraceView } from "./TraceView";
 import "./TraceScreen.css";

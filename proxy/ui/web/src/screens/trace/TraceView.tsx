@@ -2,6 +2,7 @@
 
 import { ChevronsDownUp, ChevronsUpDown, Logs, PanelRight } from "lucide-react";
 import { type ReactElement, useMemo, useRef, useState } from "react";
+import type { TraceAnalysis } from "../../api/generated";
 import type { OtlpTrace } from "../../api/otlp";
 import type { ApiQuery } from "../../api/useApi";
 import { IconButton, Toggle } from "../../components/Button";
@@ -13,7 +14,7 @@ import { Notice } from "../../components/status";
 import { useShortcut } from "../../lib/browser";
 import { formatCount, pluralize } from "../../lib/format";
 import { setParams, useParam } from "../../state/url";
-import { findFirstFailure, type TraceAnalysis } from "./analysis";
+import { findFirstFailure } from "./analysis";
 import { CompletionHint, CompletionToggle } from "./CompletionToggle";
 import { Legend } from "./Legend";
 import { Minimap } from "./Minimap";

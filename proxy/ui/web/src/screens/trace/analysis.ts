@@ -1,48 +1,12 @@
-// The response of `/api/v1/traces/{id}/analysis`, and the findings that summarize it.
+// The findings that summarize the analysis of a trace.
 
-import type { SourceLink } from "../../api/correlate";
+import type { FailedSpan, SpanSelfTime, SpanSummary, TraceAnalysis } from "../../api/generated";
 import { formatPercent, formatSeconds, pluralize } from "../../lib/format";
 
 /** The length of each list in the analysis. This is the server's maximum. */
 export const ANALYSIS_LIMIT = 1000;
 /** A call gap, a hop or a repeated operation is a finding if it takes at least this part of the trace. */
 export const MIN_FINDING_RATIO = 0.1;
-
-export interface SpanSummary {
-  span_id: string;
-  service?: string;
-  name?: string;
-  shifted_ns?: number;
-}
-
-export interface FailedSpan extends SpanSummary {
-  message?: string;
-  error_type?: string;
-  exception?: { type: string; message: string };
-  source_links?: SourceLink[];
-}
-
-interface SelfTime extends SpanSummary {
-  own_ns: number;
-}
-
-export interface TraceAnalysis {
-  duration_ns: number;
-  root: SpanSummary | null;
-  critical_path: {
-    duration_ns: number;
-    steps: SpanSummary[];
-    operations: { service?: string; name?: string; spans: number; self_ns: number }[];
-  };
-  error_chain: FailedSpan[];
-  failures: { count: number; first: FailedSpan }[];
-  own_time: { spans: SelfTime[] };
-  call_gaps: { from: string; to: string; kind: string; total_ns: number; longest: { span_id: string } }[];
-  lost_spans: (SpanSummary & { assumed_parent_id?: string })[];
-  asynchronous: SpanSummary[];
-  clock_shifts: { from: string; to: string; shifted_ns: number }[];
-  other_roots: SpanSummary[];
-}
 
 export interface Finding {
   title: string;
@@ -104,7 +68,7 @@ function findFailures(analysis: TraceAnalysis): Finding[] {
 }
 
 /** Prefers the critical path, because a span that merely runs alongside it does not delay the trace. */
-function findSlowestSpan({ critical_path, own_time, duration_ns }: TraceAnalysis): SelfTime | undefined {
+function findSlowestSpan({ critical_path, own_time, duration_ns }: TraceAnalysis): SpanSelfTime | undefined {
   const ids = new Set(critical_path.steps.map(({ span_id }) => span_id));
   const isMostlyAsynchronous = 2 * critical_path.duration_ns < duration_ns;
   return own_time.spans.find(({ span_id }) => isMostlyAsynchronous || ids.has(span_id)) ?? own_time.spans[0];

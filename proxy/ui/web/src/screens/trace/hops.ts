@@ -1,6 +1,7 @@
 // The hops of a request between the points at which DeepFlow captured it.
 
-import { describeShare, type Finding, listFindings, MIN_FINDING_RATIO, type TraceAnalysis } from "./analysis";
+import type { TraceAnalysis } from "../../api/generated";
+import { describeShare, type Finding, listFindings, MIN_FINDING_RATIO } from "./analysis";
 import { durationNs, type Span, type Trace } from "./trace";
 
 export interface NetworkHop {

@@ -1,7 +1,8 @@
 // The time axis of the waterfall, and the intervals that are marked on its bars.
 
+import type { TraceAnalysis } from "../../api/generated";
 import { clamp, roundUp } from "../../lib/numbers";
-import { ANALYSIS_LIMIT, type TraceAnalysis } from "./analysis";
+import { ANALYSIS_LIMIT } from "./analysis";
 import { findNextHop } from "./hops";
 import { durationNs, type Interval, type Span, type Trace } from "./trace";
 

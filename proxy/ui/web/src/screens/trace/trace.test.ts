@@ -2,9 +2,10 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import type { TraceAnalysis } from "../../api/generated";
 import type { LogRecord } from "../../api/logs";
 import { formatOtlpValue, type OtlpAttribute, type OtlpSpan, toScalar } from "../../api/otlp";
-import { listFindings, type TraceAnalysis } from "./analysis";
+import { listFindings } from "./analysis";
 import { findNextHop, listFindingsWithHop } from "./hops";
 import { buildRows, listVisibleRows, type Row, searchRows } from "./rows";
 import { chooseTicks, findCriticalPath, findNetworkGaps, parseZoom } from "./timeline";
@@ -13,6 +14,9 @@ import { buildTrace, findProfiledSpanId, type Interval, type Span, type Trace } 
 /** 2026-05-01T10:00:00Z, which a number cannot represent to the nanosecond. */
 const BASE_NANOS = 1_777_629_600_000_000_000n;
 const FAILED = { status: { code: 2 } };
+/** Required fields of the analysis that these tests do not depend on. */
+const TIMING = { offset_ns: 0, duration_ns: 0 };
+const STEP = { ...TIMING, depth: 0, self_ns: 0 };
 
 type TestSpan = [
   id: string,
@@ -60,12 +64,18 @@ function toAnalysis(fields: Partial<TraceAnalysis>): TraceAnalysis {
     lost_spans: [],
     asynchronous: [],
     clock_shifts: [],
+    links: [],
   };
   return {
     duration_ns: 100,
+    trace_id: "ab",
+    start: "2026-05-01T10:00:00Z",
+    services: 0,
+    spans: 0,
+    errors: 0,
     root: null,
     critical_path,
-    own_time: { spans: [] },
+    own_time: { services: [], spans: [] },
     other_roots: [],
     ...lists,
     ...fields,
@@ -122,7 +132,9 @@ test("a chain of 50,000 spans is built and searched", () => {
 });
 
 test("a missing parent covers its children and is placed where the analysis assumes", () => {
-  const analysis = toAnalysis({ lost_spans: [{ span_id: "lost", assumed_parent_id: "root" }] });
+  const analysis = toAnalysis({
+    lost_spans: [{ ...TIMING, span_id: "lost", children: 2, assumed_parent_id: "root" }],
+  });
   const trace = toTrace(
     [
       ["root", ""],
@@ -136,7 +148,18 @@ test("a missing parent covers its children and is placed where the analysis assu
 });
 
 test("a clock correction also moves the descendants that the analysis does not list", () => {
-  const analysis = toAnalysis({ asynchronous: [{ span_id: "server", service: "cart", shifted_ns: 510 }] });
+  const analysis = toAnalysis({
+    asynchronous: [
+      {
+        ...TIMING,
+        span_id: "server",
+        parent_id: "client",
+        why: "outlives its client",
+        service: "cart",
+        shifted_ns: 510,
+      },
+    ],
+  });
   const cart = { service: "cart" };
   const trace = toTrace(
     [
@@ -200,7 +223,10 @@ test("a search keeps the matches and their ancestors", () => {
 });
 
 test("the critical path and the network gaps exclude the time of children", () => {
-  const steps = [{ span_id: "client" }, { span_id: "server" }];
+  const steps = [
+    { ...STEP, span_id: "client" },
+    { ...STEP, span_id: "server" },
+  ];
   const analysis = toAnalysis({ critical_path: { duration_ns: 100, steps, operations: [] } });
   const trace = toTrace(
     [
@@ -217,10 +243,13 @@ test("the critical path and the network gaps exclude the time of children", () =
 });
 
 test("many short calls are a finding if they outweigh the slowest span", () => {
-  const span = { span_id: "q", service: "cart", name: "SELECT" };
+  const span = { ...STEP, span_id: "q", service: "cart", name: "SELECT" };
   const titles = (self_ns: number): string[] => {
     const critical_path = { duration_ns: 100, steps: [span], operations: [{ ...span, spans: 30, self_ns }] };
-    const analysis = toAnalysis({ critical_path, own_time: { spans: [{ span_id: "root", own_ns: 20 }] } });
+    const analysis = toAnalysis({
+      critical_path,
+      own_time: { services: [], spans: [{ ...TIMING, span_id: "root", own_ns: 20 }] },
+    });
     return listFindings(analysis).map(({ title }) => title);
   };
   assert.deepEqual(titles(80), ["Largest self time", "Repeated operation"]);
@@ -229,13 +258,14 @@ test("many short calls are a finding if they outweigh the slowest span", () => {
 
 test("the largest self time is on the critical path, unless most of the trace is asynchronous", () => {
   const own_time = {
+    services: [],
     spans: [
-      { span_id: "parallel", own_ns: 90 },
-      { span_id: "step", own_ns: 20 },
+      { ...TIMING, span_id: "parallel", own_ns: 90 },
+      { ...TIMING, span_id: "step", own_ns: 20 },
     ],
   };
   const slowest = (duration_ns: number): string | undefined => {
-    const critical_path = { duration_ns, steps: [{ span_id: "step" }], operations: [] };
+    const critical_path = { duration_ns, steps: [{ ...STEP, span_id: "step" }], operations: [] };
     return listFindings(toAnalysis({ critical_path, own_time }))[0]?.span.span_id;
   };
   assert.deepEqual([slowest(100), slowest(20)], ["step", "parallel"]);
@@ -295,9 +325,16 @@ test("a hop joins two observations of one request, and the slowest hop is a find
     [0, 1, 1, 2, 3],
   );
   const analysis = toAnalysis({
-    own_time: { spans: [{ span_id: "sent", own_ns: 30 }] },
+    own_time: { services: [], spans: [{ ...TIMING, span_id: "sent", own_ns: 30 }] },
     call_gaps: [
-      { from: "shop", to: "cart", kind: "request", total_ns: 30, longest: { span_id: "received" } },
+      {
+        from: "shop",
+        to: "cart",
+        kind: "request",
+        total_ns: 30,
+        calls: 1,
+        longest: { span_id: "received", before_ns: 30, after_ns: 0 },
+      },
     ],
   });
   assert.deepEqual(

@@ -1,5 +1,6 @@
 // Arranges the spans of a trace in a tree. Nothing here recurses, because a trace can be 50,000 spans deep.
 
+import type { TraceAnalysis } from "../../api/generated";
 import {
   findAttribute,
   type OtlpAttribute,
@@ -8,7 +9,7 @@ import {
   SPAN_KINDS,
   SPAN_STATUSES,
 } from "../../api/otlp";
-import { listSpans, type TraceAnalysis } from "./analysis";
+import { listSpans } from "./analysis";
 
 /** Descriptions of the values of `tricord.inferred_parent`. */
 const INFERENCE_EVIDENCE = new Map([
