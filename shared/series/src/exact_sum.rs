@@ -4,16 +4,18 @@
 //! at the end. The result is therefore bit-identical for any distribution of series over shards and nodes,
 //! and for any merge order.
 
+mod fixed_point;
+
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
-use super::fixed_point::FixedPointSum;
+use self::fixed_point::FixedPointSum;
 
 /// Terms of at least this magnitude (`2^900`) are scaled down and summed separately, so that no partial sum
 /// overflows.
 const HUGE_THRESHOLD: f64 = f64::from_bits((1023 + 900) << 52);
 /// Huge terms are scaled by `2^-HUGE_SHIFT`.
-pub(super) const HUGE_SHIFT: i32 = 200;
+const HUGE_SHIFT: i32 = 200;
 const HUGE_SCALE_FACTOR: f64 = f64::from_bits((1023 - 200) << 52);
 
 /// An upper bound (`2^1010`) that no part of a valid sum reaches. Used to validate decoded sums.

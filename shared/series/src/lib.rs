@@ -6,7 +6,6 @@
 //! parameters.
 
 mod exact_sum;
-mod fixed_point;
 mod grid;
 pub mod histogram;
 mod moments;

@@ -1,7 +1,7 @@
 //! A fixed-point accumulator that can hold any sum of floats. This is the slow path for sums that could
 //! overflow an `f64`.
 
-use super::exact_sum::HUGE_SHIFT;
+use super::HUGE_SHIFT;
 
 /// The exponent of bit 0. `2^-1074` is the smallest positive `f64`.
 const MIN_EXPONENT: i32 = -1074;
