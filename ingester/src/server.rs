@@ -40,7 +40,7 @@ pub async fn run(
         listeners.otlp_http,
         routes,
         shutdown.clone(),
-        listeners.web.with_routes(routes::find),
+        listeners.web.with_routes(routes::find_without_public_pages),
     );
 
     let grpc = tricord_http_server::serve_grpc(

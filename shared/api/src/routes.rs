@@ -82,11 +82,19 @@ pub fn at_path(path: &str) -> &'static [&'static Route] {
     ROUTES_BY_PATH.at(path).map_or(&[], |found| found.value.as_slice())
 }
 
+/// The rules for requests that need valid credentials but no permission.
+static AUTHENTICATED: Route = Route::without_path(RouteAccess::Any, &[]);
+
+/// Like [`find`], for a port that serves no public pages. Their paths require credentials there.
+#[must_use]
+pub fn find_without_public_pages(method: &Method, path: &str) -> Option<&'static Route> {
+    let route = find(method, path)?;
+    Some(if route.access == RouteAccess::Public { &AUTHENTICATED } else { route })
+}
+
 /// Returns the route of a request. Every declared path also accepts CORS preflight requests.
 #[must_use]
 pub fn find(method: &Method, path: &str) -> Option<&'static Route> {
-    static PREFLIGHT: Route = Route::without_path(RouteAccess::Any, &[]);
-
     let routes = at_path(path);
     let with_method = |method: &Method| routes.iter().copied().find(|route| route.methods.contains(method));
 
@@ -94,7 +102,7 @@ pub fn find(method: &Method, path: &str) -> Option<&'static Route> {
         Method::HEAD => with_method(&Method::GET),
         Method::OPTIONS => {
             let route = routes.first().copied()?;
-            Some(if route.options.contains(&RouteOption::BrowserToken) { route } else { &PREFLIGHT })
+            Some(if route.options.contains(&RouteOption::BrowserToken) { route } else { &AUTHENTICATED })
         }
         _ => with_method(method),
     }
