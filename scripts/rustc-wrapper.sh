@@ -1,5 +1,6 @@
 #!/bin/sh
 # Shortens compilation in ways that a Cargo profile cannot express (see .cargo/config.toml).
+# Only adjust thresholds here. A custom pass list with LLVM's fast instruction selection miscompiles safe code.
 
 # INCREMENTAL_BUILD=1 makes repeated edits of a workspace crate faster. Unlike CARGO_INCREMENTAL, it does not rebuild the other crates.
 case "${INCREMENTAL_BUILD:-}:${CARGO_PKG_NAME:-}" in
