@@ -1,10 +1,9 @@
 //! Wall clocks that jump by an hour while the cluster is under load.
 
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{ClusterTopology, LocalCluster, eventually};
+use tricord_testkit::{ClusterTopology, FakeClock, LocalCluster, eventually};
 
 use super::oracle::{OracleWriter, check_readable, write_probe};
 use super::{BINARY, TIMEOUT, check_healthy, cluster_status, ingester_and_proxy};
@@ -12,13 +11,6 @@ use super::{BINARY, TIMEOUT, check_healthy, cluster_status, ingester_and_proxy};
 /// Duration of each clock offset. It exceeds every lease and the timeout after which a node is considered
 /// dead.
 const SKEW_DURATION: Duration = Duration::from_secs(5);
-
-/// Finds libfaketime, which changes the wall clock that a process sees.
-fn libfaketime_path() -> Result<PathBuf> {
-    let directories = std::fs::read_dir("/usr/lib")?.flatten().map(|entry| entry.path().join("faketime"));
-    let found = directories.map(|directory| directory.join("libfaketimeMT.so.1")).find(|path| path.exists());
-    found.context("libfaketime is missing: make test-all installs it (Debian's package faketime)")
-}
 
 async fn shard_epochs(metadata: &str) -> Result<Vec<u64>> {
     let status = cluster_status(metadata).await?;
@@ -31,20 +23,11 @@ async fn shard_epochs(metadata: &str) -> Result<Vec<u64>> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs faketime"]
 async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
-    let library = libfaketime_path()?;
+    let clock = FakeClock::new()?;
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let metadata = cluster.metadata_addresses();
-    let offset_file = cluster.data_dir().join("clock");
-    std::fs::write(&offset_file, "+0\n")?;
-    let wrapper = [
-        "env".to_owned(),
-        format!("LD_PRELOAD={}", library.display()),
-        format!("FAKETIME_TIMESTAMP_FILE={}", offset_file.display()),
-        "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
-        "FAKETIME_NO_CACHE=1".to_owned(),
-    ];
-    let wrapper: Vec<&str> = wrapper.iter().map(String::as_str).collect();
+    let wrapper = clock.wrapper();
     // A restarting node hands over its shards. Restart `querier-3` and `querier-1` last, so that `querier-2`,
     // whose clock will jump, becomes the primary of some shards.
     for (name, has_fake_clock) in
@@ -58,8 +41,8 @@ async fn wall_clock_jumps_do_not_affect_leases() -> Result<()> {
     let writer = OracleWriter::start(ingester.clone());
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
     let epochs_before = shard_epochs(&metadata).await?;
-    for offset in ["+3600", "-3600", "+0"] {
-        std::fs::write(&offset_file, format!("{offset}\n"))?;
+    for offset in [3600, -3600, 0] {
+        clock.set_offset(offset)?;
         let started = Instant::now();
         while started.elapsed() < SKEW_DURATION {
             let response = proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?;

@@ -8,6 +8,7 @@ use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
 
 use crate::client::TestClient;
+use crate::fake_clock::FakeClock;
 use crate::ports::free_ports;
 use crate::process::TestProcess;
 use crate::wait::{START_TIMEOUT, eventually};
@@ -16,6 +17,8 @@ use crate::wait::{START_TIMEOUT, eventually};
 #[derive(Debug)]
 pub struct SingleProcessBuilder {
     binary: PathBuf,
+    /// Arguments before the subcommand, if `binary` is a wrapper that runs Tricord.
+    wrapper_args: Vec<String>,
     flags: Vec<String>,
 }
 
@@ -27,6 +30,15 @@ impl SingleProcessBuilder {
         self
     }
 
+    /// Runs the process with `clock` as its wall clock, also after restarts.
+    #[must_use]
+    pub fn clock(mut self, clock: &FakeClock) -> Self {
+        self.wrapper_args = clock.wrapper().into_iter().map(str::to_owned).collect();
+        self.wrapper_args.push(self.binary.display().to_string());
+        self.binary = PathBuf::from(self.wrapper_args.remove(0));
+        self
+    }
+
     /// Starts the process and waits until it is ready.
     ///
     /// # Errors
@@ -35,7 +47,8 @@ impl SingleProcessBuilder {
         let dir = TempDir::new().context("cannot create a temporary directory")?;
         let addresses = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
         let listen_flags = ["--http-listen", "--otlp-grpc-listen", "--otlp-http-listen", "--rpc-listen"];
-        let mut args = vec!["all".to_owned(), format!("--data-dir={}", dir.path().join("data").display())];
+        let mut args = self.wrapper_args;
+        args.extend(["all".to_owned(), format!("--data-dir={}", dir.path().join("data").display())]);
         args.extend(listen_flags.iter().zip(&addresses).map(|(name, address)| format!("{name}={address}")));
         args.extend(self.flags);
         let log = dir.path().join("tricord.log");
@@ -62,7 +75,11 @@ impl SingleProcess {
     /// Returns a builder for a process with extra flags. Self-monitoring is off unless a flag enables it.
     #[must_use]
     pub fn builder(binary: impl Into<PathBuf>) -> SingleProcessBuilder {
-        SingleProcessBuilder { binary: binary.into(), flags: vec!["--own-telemetry=false".to_owned()] }
+        SingleProcessBuilder {
+            binary: binary.into(),
+            wrapper_args: Vec::new(),
+            flags: vec!["--own-telemetry=false".to_owned()],
+        }
     }
 
     /// Starts a process with the default settings and waits until it is ready.
