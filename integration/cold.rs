@@ -9,6 +9,7 @@ mod crashes;
 mod directory;
 mod equivalence;
 mod outages;
+mod ownership;
 mod recovery;
 mod s3_proxy;
 

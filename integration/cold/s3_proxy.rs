@@ -21,7 +21,7 @@ pub(super) enum S3Operation {
     Put,
     List,
     Delete,
-    /// The write or the read with which a data node tests its access.
+    /// A write or a read with which a data node tests its access, or checks the identity or ownership of the location.
     Probe,
 }
 
@@ -34,8 +34,11 @@ pub(super) struct S3Request {
 
 impl S3Request {
     fn new(method: &Method, uri: &Uri, headers: &HeaderMap) -> Self {
+        let path = uri.path();
+        let is_probe =
+            path.ends_with("/probe") || path.ends_with("/initialized") || path.contains("/claims/");
         let operation = match method.as_str() {
-            "PUT" | "GET" if uri.path().ends_with("/probe") => S3Operation::Probe,
+            "PUT" | "GET" if is_probe => S3Operation::Probe,
             "PUT" => S3Operation::Put,
             "POST" | "DELETE" => S3Operation::Delete,
             _ if uri.query().is_some_and(|query| query.contains("list-type")) => S3Operation::List,

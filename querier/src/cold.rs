@@ -4,14 +4,21 @@
 //! Every node installs the committed records of its shards. For the shards of which it is primary, it also
 //! completes frozen days, freezes the days that are due, and deletes garbage from the bucket. Steps run one at a
 //! time. After a crash or a change of primary, the shard's state determines the next step.
+//!
+//! A copy of a data directory has the cluster ID of its original, and so the same files in the bucket. `origin` and
+//! `claims` keep it from deleting them.
 
 mod bucket;
+mod claims;
+mod origin;
 mod queue;
 
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use tricord_metadata_client::NodeIdentity;
 use tricord_model::{HumanDuration, ShardId};
 use tricord_object_storage::StorageLocation;
 use tricord_runtime::{ByteThrottle, LogLimiter, Metrics as Registry, Shutdown, blocking, now_ms};
@@ -23,6 +30,7 @@ use crate::metrics::ColdTierMetrics;
 use crate::replica::{ReplicaHandle, ReplicaManager};
 use crate::write::ShardWriter;
 use bucket::ObjectStorageBucket;
+use claims::ShardClaims;
 use queue::{DayQueue, ShardDay};
 
 /// Interval between checks for days to move and records to install.
@@ -31,6 +39,8 @@ const PASS_INTERVAL: Duration = Duration::from_secs(1);
 const FIRST_CLEANUP_DELAY: Duration = Duration::from_secs(60);
 /// Upper limit for the interval between listings of the bucket.
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
+/// Upper limit for the interval between checks of the claims.
+const MAX_CLAIM_INTERVAL: Duration = Duration::from_secs(60);
 /// The longest uninterrupted sleep of a throttled upload.
 const THROTTLE_SLICE: Duration = Duration::from_millis(100);
 /// Minimum interval between log messages about failures.
@@ -54,6 +64,12 @@ pub(crate) struct ColdTierSettings {
     pub(crate) upload_bytes_per_s: u64,
 }
 
+impl ColdTierSettings {
+    fn claim_interval(&self) -> Duration {
+        (Duration::from(self.delete_delay) / 4).clamp(PASS_INTERVAL, MAX_CLAIM_INTERVAL)
+    }
+}
+
 /// The cold tier of a data node.
 pub(crate) struct ColdTier {
     replicas: Arc<ReplicaManager>,
@@ -71,17 +87,37 @@ pub(crate) struct ColdTier {
 /// A store's connection to cold storage, before its replicas have started.
 pub(crate) struct AttachedBucket(Arc<ObjectStorageBucket>, ColdTierMetrics);
 
-/// Connects a store to the cluster's directory in `location`. Sends no request.
+/// Connects a store to the cluster's directory in `location`. `dir` is the directory with the node's identity.
+/// Sends no request.
 pub(crate) async fn attach(
     store: &Arc<Store>,
-    location: StorageLocation,
+    location: &StorageLocation,
+    identity: &NodeIdentity,
+    dir: &Path,
     settings: ColdTierSettings,
     registry: &Registry,
     shutdown: Shutdown,
 ) -> Result<AttachedBucket, storage::Error> {
+    // A full disk must not prevent the start. The claims still apply.
+    let original =
+        origin::find_original(dir, &identity.cluster_id, identity.node_id).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot record the path of the data directory");
+            None
+        });
+    if let Some(original) = &original {
+        tracing::warn!(original = %original.display(), "the data directory is a copy; cold storage is read-only");
+    }
+
     let metrics = ColdTierMetrics::new(registry);
-    let bucket =
-        Arc::new(ObjectStorageBucket::new(location, settings.timeout.into(), metrics.clone(), shutdown));
+    let claims = ShardClaims::new(rand::random(), settings.claim_interval(), settings.delete_delay.into());
+    let bucket = Arc::new(ObjectStorageBucket::new(
+        location.child(&identity.cluster_id),
+        original.is_some(),
+        claims,
+        settings.timeout.into(),
+        metrics.clone(),
+        shutdown,
+    ));
     let store = store.clone();
     let shared = bucket.clone();
     blocking(move || store.attach_cold_storage(shared, settings.cache_bytes)).await?;
@@ -153,6 +189,39 @@ impl ColdTier {
         }
     }
 
+    /// Renews the claims until shutdown. This is independent of the passes, which can take hours.
+    pub(crate) async fn run_claims(self: Arc<Self>) {
+        loop {
+            tokio::select! {
+                () = self.shutdown.cancelled() => return,
+                () = tokio::time::sleep(self.settings.claim_interval()) => {}
+            }
+            self.report(self.renew_claims().await.map_err(Error::from));
+        }
+    }
+
+    async fn renew_claims(&self) -> Result<(), storage::Error> {
+        // The passes report a wrong location.
+        if !self.bucket.verify_location(false).await? {
+            return Ok(());
+        }
+
+        // A primary that cannot accept writes must still protect its files.
+        let mut handles = self.replicas.handles();
+        handles.retain(|handle| self.is_primary(handle));
+        let directories: Vec<String> =
+            handles.iter().map(|handle| storage::shard_directory(handle.id)).collect();
+        Ok(self.bucket.renew_claims(&directories).await?)
+    }
+
+    fn is_primary(&self, handle: &ReplicaHandle) -> bool {
+        handle.inspect_machine(|machine| machine.view().primary == Some(self.replicas.node))
+    }
+
+    async fn has_objects(&self) -> bool {
+        self.with_store(|store| store.cold_stats().objects > 0).await
+    }
+
     /// Moves all days that are due at full speed. With `clean`, also rewrites the objects that have deleted data.
     pub(crate) async fn run_now(self: &Arc<Self>, writer: &ShardWriter, clean: bool) -> Result<(), Error> {
         if clean {
@@ -189,7 +258,10 @@ impl ColdTier {
 
     async fn run_pass(self: &Arc<Self>, writer: &ShardWriter, mode: PassMode) -> Result<(), Error> {
         // This reports a wrong URL or wrong credentials at once, and no day is frozen during an outage.
-        self.bucket.probe().await.map_err(storage::Error::from)?;
+        if self.bucket.needs_probe() {
+            self.bucket.probe(self.has_objects().await).await.map_err(storage::Error::from)?;
+        }
+
         let mut result = self.install_records(mode).await;
         for (day, is_frozen) in self.due_days(mode).await {
             let Some(handle) = self.replicas.shard(day.shard) else { continue };
@@ -241,6 +313,8 @@ impl ColdTier {
         mode: PassMode,
     ) -> Result<(), Error> {
         let _step = self.step_lock.lock().await;
+        self.bucket.prepare_upload(self.has_objects().await).await.map_err(storage::Error::from)?;
+
         let tier = Arc::clone(self);
         let target = Arc::clone(handle);
         if !is_frozen {
@@ -275,8 +349,7 @@ impl ColdTier {
         while !self.shutdown.is_triggered() && Instant::now() < resume_at {
             std::thread::sleep(THROTTLE_SLICE.min(resume_at.saturating_duration_since(Instant::now())));
         }
-        let is_primary = handle.inspect_machine(|machine| machine.view().primary == Some(self.replicas.node));
-        is_primary && !self.shutdown.is_triggered()
+        self.is_primary(handle) && !self.shutdown.is_triggered()
     }
 
     /// Installs the committed records of all shards. Returns the first error.

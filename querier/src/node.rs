@@ -130,10 +130,18 @@ pub async fn start_with_gate(
     let ha = Arc::new(HaCoordinator::open(&dir, &deps.metrics));
     tokio::spawn(ha.clone().run(background_shutdown.clone()));
 
-    let cold_bucket = match deps.cold_storage.map(|location| location.child(&identity.cluster_id)) {
+    let cold_bucket = match deps.cold_storage {
         Some(location) => Some(
-            cold::attach(&store, location, config.cold_tier(), &deps.metrics, background_shutdown.clone())
-                .await?,
+            cold::attach(
+                &store,
+                &location,
+                &identity,
+                &dir,
+                config.cold_tier(),
+                &deps.metrics,
+                background_shutdown.clone(),
+            )
+            .await?,
         ),
         None => None,
     };
@@ -202,6 +210,7 @@ pub async fn start_with_gate(
     let cleanup_shutdown = background_shutdown.clone();
     tokio::spawn(async move { cleanup_service.writer.run_idle_eviction(cleanup_shutdown).await });
     if let Some(cold) = cold {
+        tokio::spawn(cold.clone().run_claims());
         let service = service.clone();
         tokio::spawn(async move { cold.run(&service.writer).await });
     }

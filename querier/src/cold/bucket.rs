@@ -1,4 +1,6 @@
 //! The store's blocking interface to object storage, with timeouts, a concurrency limit and a circuit breaker.
+//!
+//! Every write first verifies the identity of the location, and every deletion verifies the shard's claim.
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +16,7 @@ use tricord_object_storage::StorageLocation;
 use tricord_runtime::{LogLimiter, Shutdown};
 use tricord_storage::{BucketError, BucketFile, ColdBucket};
 
+use super::claims::{ClaimStatus, ShardClaims};
 use crate::metrics::ColdTierMetrics;
 
 /// Maximum number of concurrent requests of a data node.
@@ -26,12 +29,22 @@ const LISTING_BYTES: u64 = 16 << 20;
 const CIRCUIT_OPEN_TIME: Duration = Duration::from_secs(1);
 /// The file with which a node tests its access to the bucket.
 const PROBE_FILE: &str = "probe";
+/// The file whose presence identifies the cluster's directory. It is written before the first object rather than
+/// at startup, so that a start with a wrong location does not mark that location.
+const MARKER_FILE: &str = "initialized";
+/// The directory with one claim file per shard.
+const CLAIMS_DIRECTORY: &str = "claims";
+/// Size limit for the marker and the claim files.
+const MAX_CONTROL_FILE_BYTES: u64 = 256;
 /// Minimum interval between log messages about failed requests.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The cluster's files in a directory or in object storage.
 pub(super) struct ObjectStorageBucket {
     location: StorageLocation,
+    /// Whether the data directory is a copy of one that still exists. A copy only reads.
+    is_copy: bool,
+    claims: Mutex<ShardClaims>,
     timeout: Duration,
     permits: Semaphore,
     last_read_failure: Mutex<Option<Instant>>,
@@ -45,12 +58,16 @@ pub(super) struct ObjectStorageBucket {
 impl ObjectStorageBucket {
     pub(super) fn new(
         location: StorageLocation,
+        is_copy: bool,
+        claims: ShardClaims,
         timeout: Duration,
         metrics: ColdTierMetrics,
         shutdown: Shutdown,
     ) -> Self {
         Self {
             location,
+            is_copy,
+            claims: Mutex::new(claims),
             timeout,
             permits: Semaphore::new(MAX_CONCURRENT_REQUESTS),
             last_read_failure: Mutex::default(),
@@ -71,16 +88,95 @@ impl ObjectStorageBucket {
         !self.has_passed_probe.load(Ordering::Relaxed)
     }
 
-    /// Writes, reads and deletes a file, unless no request has failed since that last succeeded.
-    pub(super) async fn probe(&self) -> Result<(), BucketError> {
-        if self.needs_probe() {
-            self.request("put", 0, self.location.write(PROBE_FILE, Bytes::from_static(b"\n"))).await?;
-            // Another node may have deleted the file already.
-            self.request("get", 0, self.location.read_range(PROBE_FILE, 0..1)).await?;
-            self.request("delete", 0, self.location.remove(PROBE_FILE)).await?;
-            self.has_passed_probe.store(true, Ordering::Relaxed);
+    /// Verifies the location, then writes, reads and deletes a file.
+    pub(super) async fn probe(&self, has_objects: bool) -> Result<(), BucketError> {
+        self.verify_location(has_objects).await?;
+        self.request("put", 0, self.location.write(PROBE_FILE, Bytes::from_static(b"\n"))).await?;
+        // Another node may have deleted the file already.
+        self.request("get", 0, self.location.read_range(PROBE_FILE, 0..1)).await?;
+        self.request("delete", 0, self.location.remove(PROBE_FILE)).await?;
+        self.has_passed_probe.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Checks that this node may write to the location, and returns whether the location is initialized. If the
+    /// store `has_objects`, an uninitialized location is the wrong one.
+    pub(super) async fn verify_location(&self, has_objects: bool) -> Result<bool, BucketError> {
+        if self.is_copy {
+            return Err(self.reject(
+                "this data directory is a copy, so it only reads cold data; if it replaces the original, \
+                 delete or rename the original and restart",
+            ));
+        }
+        if self.read_control_file(MARKER_FILE).await?.is_some() {
+            return Ok(true);
+        }
+
+        // Older versions write objects but no marker.
+        let names = self.request("list", 0, self.location.list_names()).await?;
+        if names.iter().any(|name| name.starts_with("shard-")) {
+            self.write_marker().await?;
+            return Ok(true);
+        }
+
+        if has_objects {
+            return Err(self.reject(
+                "the location does not have the files of this cluster; check that --cold-storage is correct \
+                 and that its volume is mounted",
+            ));
+        }
+        Ok(false)
+    }
+
+    /// Verifies the location, and initializes it if it is new.
+    pub(super) async fn prepare_upload(&self, has_objects: bool) -> Result<(), BucketError> {
+        if !self.verify_location(has_objects).await? {
+            self.write_marker().await?;
         }
         Ok(())
+    }
+
+    /// Checks and, if necessary, writes the claims of shard directories. Fails if a claim was overwritten.
+    pub(super) async fn renew_claims(&self, directories: &[String]) -> Result<(), BucketError> {
+        self.claims.lock().retain(directories);
+
+        let renewals: Vec<_> = directories.iter().map(|directory| self.renew_claim(directory)).collect();
+        futures::future::join_all(renewals).await.into_iter().collect()
+    }
+
+    async fn renew_claim(&self, directory: &str) -> Result<(), BucketError> {
+        let name = claim_file(directory);
+        let stored = self.read_control_file(&name).await?.unwrap_or_default();
+        let status = self.claims.lock().check(directory, &stored);
+        if status == ClaimStatus::Held {
+            return Ok(());
+        }
+
+        let content = self.claims.lock().content();
+        self.request("put", 0, self.location.write(&name, content)).await?;
+        self.claims.lock().insert(directory, &stored);
+
+        if status == ClaimStatus::Overwritten {
+            return Err(BucketError::Unavailable(format!(
+                "another process with the same cluster ID claims {directory}, so its unused files are not \
+                 deleted; stop any copy of this installation, or give it a copy of the location"
+            )));
+        }
+        Ok(())
+    }
+
+    async fn read_control_file(&self, name: &str) -> Result<Option<Bytes>, BucketError> {
+        self.request("get", 0, self.location.read_range(name, 0..MAX_CONTROL_FILE_BYTES)).await
+    }
+
+    async fn write_marker(&self) -> Result<(), BucketError> {
+        self.request("put", 0, self.location.write(MARKER_FILE, Bytes::from_static(b"\n"))).await
+    }
+
+    /// Stops all moves until the next successful probe, and returns the error for `reason`.
+    fn reject(&self, reason: &str) -> BucketError {
+        self.has_passed_probe.store(false, Ordering::Relaxed);
+        BucketError::Unavailable(reason.to_owned())
     }
 
     /// Runs a request that transfers about `bytes`.
@@ -132,6 +228,10 @@ impl ObjectStorageBucket {
     }
 }
 
+fn claim_file(directory: &str) -> String {
+    format!("{CLAIMS_DIRECTORY}/{directory}")
+}
+
 impl ColdBucket for ObjectStorageBucket {
     fn has_outage(&self) -> bool {
         self.needs_probe() && self.last_read_failure.lock().is_some()
@@ -149,7 +249,14 @@ impl ColdBucket for ObjectStorageBucket {
         }
     }
 
+    fn initialize(&self) -> Result<(), BucketError> {
+        self.runtime.block_on(self.prepare_upload(false))
+    }
+
     fn write(&self, name: &str, data: Bytes) -> Result<(), BucketError> {
+        // A volume can be unmounted at any time.
+        self.runtime.block_on(self.verify_location(true))?;
+
         let bytes = data.len() as u64;
         self.runtime.block_on(self.request("put", bytes, self.location.write(name, data)))?;
         self.metrics.uploaded_bytes.inc_by(bytes);
@@ -167,6 +274,12 @@ impl ColdBucket for ObjectStorageBucket {
     }
 
     fn remove(&self, name: &str) -> Result<(), BucketError> {
+        let directory = name.split('/').next().unwrap_or_default();
+        let stored = self.runtime.block_on(self.read_control_file(&claim_file(directory)))?;
+        if !self.claims.lock().may_delete(directory, &stored.unwrap_or_default()) {
+            return Ok(());
+        }
+
         self.runtime.block_on(self.request("delete", 0, self.location.remove(name)))
     }
 }

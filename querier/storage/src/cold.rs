@@ -33,6 +33,7 @@ use bytes::Bytes;
 use crate::store_core::StoreCore;
 use crate::{Error, Store};
 use fetch::ObjectFetcher;
+pub use object::shard_directory;
 pub use reads::ColdReads;
 pub use schedule::{ColdProgress, ColdStats};
 pub use sweep::SweepReport;
@@ -60,13 +61,19 @@ pub trait ColdBucket: Send + Sync {
         on_result: &mut dyn FnMut(usize, Result<Bytes, BucketError>),
     );
 
+    /// Marks the location as that of this cluster, which permits writes. A restore calls this.
+    fn initialize(&self) -> Result<(), BucketError> {
+        Ok(())
+    }
+
     /// Creates or replaces a file atomically. The file is durable on return.
     fn write(&self, name: &str, data: Bytes) -> Result<(), BucketError>;
 
     /// Lists the files in a directory.
     fn list(&self, directory: &str) -> Result<Vec<BucketFile>, BucketError>;
 
-    /// Deletes a file. A missing file is not an error.
+    /// Deletes a file. A missing file is not an error. Does nothing if another installation may still need the
+    /// file; the next sweep then finds it again.
     fn remove(&self, name: &str) -> Result<(), BucketError>;
 
     /// Returns whether reads have failed and are not yet known to work again.

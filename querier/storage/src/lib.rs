@@ -49,6 +49,7 @@ mod tests;
 
 pub use crate::cold::{
     BucketError, BucketFile, ColdBucket, ColdProgress, ColdReads, ColdStats, ColdUpload, SweepReport,
+    shard_directory,
 };
 pub use crate::config::{
     ClassStats, CleanupReport, CompactionReport, FlushReport, FsyncMode, ReplayProgress, SeriesQuota,

@@ -117,7 +117,8 @@ impl<'a> ObjectPath<'a> {
 }
 
 /// Returns the directory of a shard's objects.
-pub(super) fn shard_directory(shard: ShardId) -> String {
+#[must_use]
+pub fn shard_directory(shard: ShardId) -> String {
     format!("shard-{:05}", shard.0)
 }
 

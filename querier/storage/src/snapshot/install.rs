@@ -233,7 +233,10 @@ impl<'a> SnapshotInstaller<'a> {
                 {
                     self.generations.insert(keys::generation(generation));
                     if decode_manifest_entry(generation, value)?.0.cold.is_some() {
-                        self.core.cold()?;
+                        let cold = self.core.cold()?;
+                        if self.origin == SnapshotOrigin::Backup {
+                            cold.bucket.initialize()?;
+                        }
                     }
                 }
                 self.data.push(pair);

@@ -1,0 +1,144 @@
+//! Operating mistakes with cold storage: copied data directories, wrong locations and lost files.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use tempfile::TempDir;
+use tricord_testkit::{SingleProcess, eventually};
+
+use super::batch::TestBatch;
+use super::bucket::ColdFiles;
+use super::{BINARY, MERGE_PATH, TIMEOUT, move_to_cold, post_admin, shared_flags};
+use crate::metrics::prometheus_api::sum_metric;
+
+/// Starts a process with one shard. Its data directory is `name` in `dir`, and its cold storage is `cold`.
+async fn start(dir: &TempDir, name: &str) -> Result<SingleProcess> {
+    let paths = [
+        format!("--data-dir={}", dir.path().join(name).display()),
+        format!("--cold-storage={}", dir.path().join("cold").display()),
+    ];
+    let builder = SingleProcess::builder(BINARY).flags(shared_flags(dir.path())?).flags(paths);
+    builder.flags(["--shards=1", "--querier-cold-delete-delay=1s"]).start().await
+}
+
+async fn write_cold(single: &SingleProcess, batch: TestBatch) -> Result<()> {
+    let client = single.client();
+    batch.write_floats(&client).await?;
+    move_to_cold(&client, std::slice::from_ref(&client), 1).await
+}
+
+/// Starts a process in the directory `original`, and returns it with the cold file that has `batch`.
+async fn start_original(dir: &TempDir, batch: TestBatch) -> Result<(SingleProcess, PathBuf)> {
+    let single = start(dir, "original").await?;
+    write_cold(&single, batch).await?;
+
+    let cold = dir.path().join("cold");
+    let files = ColdFiles::from_dir(&cold)?.wait_until_no_orphans(&[single.client()]).await?;
+    let name = files.keys().next().context("no cold file")?;
+    Ok((single, cold.join(name)))
+}
+
+async fn copy_original(dir: &TempDir) -> Result<()> {
+    let mut command = tokio::process::Command::new("cp");
+    let status = command.current_dir(dir.path()).args(["-R", "original", "copy"]).status().await?;
+    ensure!(status.success(), "cannot copy the data directory");
+    Ok(())
+}
+
+async fn check_merge_fails(single: &SingleProcess, expected: &str) -> Result<()> {
+    let response = single.client().post(MERGE_PATH, &[], "").await?;
+    ensure!(response.text().contains(expected), "{}", response.text());
+    Ok(())
+}
+
+async fn wait_until_deleted(file: &Path) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        ensure!(!file.exists(), "{} was not deleted", file.display());
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_is_read_only_until_its_original_is_removed() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let batch = TestBatch::days_ago(10);
+    let (mut original, _) = start_original(&dir, batch).await?;
+    original.terminate().await?;
+    copy_original(&dir).await?;
+    let cold = ColdFiles::from_dir(&dir.path().join("cold"))?;
+    let files = cold.list().await?;
+
+    let mut copy = start(&dir, "copy").await?;
+    batch.late_data().write_floats(&copy.client()).await?;
+    eventually(TIMEOUT, || check_merge_fails(&copy, "is a copy")).await?;
+    ensure!(cold.list().await? == files, "the copy changed the files");
+
+    copy.kill().await?;
+    std::fs::remove_dir_all(dir.path().join("original"))?;
+    copy.restart().await?;
+    let client = copy.client();
+    eventually(TIMEOUT, || async {
+        post_admin(&client, MERGE_PATH).await?;
+        ensure!(cold.list().await? != files, "the moved directory uploaded nothing");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn copy_on_another_machine_deletes_nothing_while_the_original_runs() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let batch = TestBatch::days_ago(10);
+    let (mut original, file) = start_original(&dir, batch).await?;
+    original.terminate().await?;
+    copy_original(&dir).await?;
+    // Without this file, the copy cannot find the original, as on another machine.
+    std::fs::remove_file(dir.path().join("copy/querier/origin.json"))?;
+    original.restart().await?;
+
+    let copy = start(&dir, "copy").await?;
+    let client = copy.client();
+    eventually(TIMEOUT, || async {
+        ensure!(sum_metric(&client, "tricord_cold_failures_total").await? > 0.0, "no conflict was reported");
+        Ok(())
+    })
+    .await?;
+
+    // The copy replaces the object. Three more conflicts take longer than its deletion delay.
+    write_cold(&copy, batch.late_data()).await?;
+    let conflicts = sum_metric(&client, "tricord_cold_failures_total").await?;
+    eventually(TIMEOUT, || async {
+        ensure!(sum_metric(&client, "tricord_cold_failures_total").await? >= conflicts + 3.0);
+        Ok(())
+    })
+    .await?;
+    ensure!(file.exists(), "the copy deleted the object of the original");
+
+    original.kill().await?;
+    wait_until_deleted(&file).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unmounted_location_is_rejected_and_released_layout_is_adopted() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let (mut single, file) = start_original(&dir, TestBatch::days_ago(10)).await?;
+    let cold = dir.path().join("cold");
+    let unmounted = dir.path().join("unmounted");
+    single.terminate().await?;
+    // Released versions do not write the marker.
+    let marker = file.ancestors().nth(2).context("no cluster directory")?.join("initialized");
+    std::fs::remove_file(&marker)?;
+    std::fs::rename(&cold, &unmounted)?;
+
+    single.restart().await?;
+    let client = single.client();
+    TestBatch::days_ago(11).write_floats(&client).await?;
+    eventually(TIMEOUT, || check_merge_fails(&single, "is mounted")).await?;
+    ensure!(!cold.exists(), "the node wrote to the wrong location");
+
+    std::fs::rename(&unmounted, &cold)?;
+    move_to_cold(&client, std::slice::from_ref(&client), 2).await?;
+    ensure!(marker.exists(), "the location was not adopted");
+    Ok(())
+}
