@@ -122,6 +122,18 @@ impl CheckState {
         let missing_shards: Vec<BackupFinding> =
             manifest.missing.iter().map(|shard| self.missing_shard_finding(manifest, *shard)).collect();
         self.findings.extend(missing_shards);
+        for name in manifest.copies.iter().flat_map(|copy| &copy.missing_cold_files) {
+            self.findings.push(BackupFinding {
+                file: self.location.display_file(&BackupManifest::path_for(&manifest.name)),
+                problem: format!("cold storage file {name} is not in this backup: it was unreadable"),
+                shard: None,
+                lost: "the data in that file cannot be restored from this backup".to_owned(),
+                advice: "recover the file and create another backup; `cluster restore --partial` restores \
+                     the other data of this backup"
+                    .to_owned(),
+            });
+        }
+
         let progress = ProgressCounters::default();
         let total_bytes =
             manifest.files().filter(|file| self.is_unverified(file)).map(PartFile::uncompressed_bytes).sum();

@@ -46,7 +46,7 @@ enum ItemGroup {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ColdFileItem {
     pub(crate) name: String,
-    /// Whether the data node has omitted the content, because an earlier backup has it.
+    /// Whether the data node has omitted the content, because an earlier backup has it or it is unreadable.
     pub(crate) is_omitted: bool,
 }
 

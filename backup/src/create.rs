@@ -32,10 +32,10 @@ const MAX_PART_BYTES: ByteSize = ByteSize::mib(64);
 /// The parameters of [`create_backup`].
 #[derive(Clone, Copy, Debug)]
 pub struct BackupOptions {
-    /// Skip shards that no replica can supply, instead of failing.
+    /// Skip shards and cold storage files that no replica can supply, instead of failing.
     pub allow_partial: bool,
-    /// The number of the cluster's backups to retain after this one succeeds. The newest backup with all
-    /// shards is always retained.
+    /// The number of the cluster's backups to retain after this one succeeds. The newest complete backup
+    /// is always retained.
     pub keep: Option<usize>,
     /// Rate limit for reading data, or 0 for none.
     pub max_bytes_per_s: u64,
@@ -51,6 +51,7 @@ struct BackupJob<'a> {
     cluster: &'a ClusterHandle,
     part_writer: PartWriter,
     part_bytes: usize,
+    allow_partial: bool,
     /// The node that each shard was copied from in the previous backup.
     previous_sources: HashMap<u32, u64>,
     throttle: ByteThrottle,
@@ -91,13 +92,14 @@ pub async fn create_backup(
             cluster,
             part_writer: PartWriter::new(location.clone(), name.clone(), reusable.files),
             part_bytes: usize::try_from(options.part_bytes.min(MAX_PART_BYTES).as_u64())?,
+            allow_partial: options.allow_partial,
             previous_sources: reusable.source_nodes,
             throttle: ByteThrottle::new(options.max_bytes_per_s),
             progress: ProgressCounters::default(),
             reporter,
         };
         let shards = map.shard_count();
-        let copying = job.copy_all(shards, options.allow_partial);
+        let copying = job.copy_all(shards);
         let (copies, missing) =
             reporter.track(OperationPhase::Copy, &job.progress, shards as usize, None, copying).await?;
 
@@ -164,22 +166,26 @@ fn report_cleanup(removed: Result<usize>, reporter: ProgressReporter) {
 impl BackupJob<'_> {
     /// Returns the shard copies and the skipped shards, both sorted. Shards are skipped only if
     /// `allow_partial` is set.
-    async fn copy_all(&self, shards: u32, allow_partial: bool) -> Result<(Vec<ShardBackup>, Vec<u32>)> {
+    async fn copy_all(&self, shards: u32) -> Result<(Vec<ShardBackup>, Vec<u32>)> {
         let copying = (0..shards).map(|shard| async move { (shard, self.copy_shard(shard).await) });
         let mut copying = futures::stream::iter(copying).buffer_unordered(MAX_CONCURRENT_TRANSFERS);
         let (mut copies, mut missing) = (Vec::new(), Vec::new());
         while let Some((shard, copied)) = copying.next().await {
             match copied {
                 Ok(copy) => {
+                    for name in &copy.missing_cold_files {
+                        self.reporter
+                            .report_message(format!("cold storage file {name} is skipped: it is unreadable"));
+                    }
                     self.progress.add_shard();
                     copies.push(copy);
                 }
-                Err(CopyError::Remote(error)) if allow_partial => {
+                Err(CopyError::Remote(error)) if self.allow_partial => {
                     self.reporter.report_message(format!("shard {shard} is skipped: {error}"));
                     missing.push(shard);
                 }
                 Err(CopyError::Remote(error)) => {
-                    let hint = "no backup was created; use --partial to skip this shard";
+                    let hint = "no backup was created; use --partial to skip this shard or its unreadable cold files";
                     bail!("shard {shard} cannot be copied: {error}; {hint}")
                 }
                 Err(CopyError::Local(error)) => return Err(error),
@@ -237,9 +243,10 @@ impl BackupJob<'_> {
     }
 
     /// Copies a shard from any in-sync replica, with retries. The error lists each node's failure in the last
-    /// attempt.
+    /// attempt. If no replica can read all cold files in two attempts, returns the copy that lacks the fewest.
     async fn copy_shard(&self, shard: u32) -> Result<ShardBackup, CopyError> {
         let mut last_error = Error::new(ErrorKind::Unavailable, "the shard has no live in-sync replica");
+        let mut partial_copies = Vec::new();
         for attempt in 0..MAX_ATTEMPTS {
             if attempt > 0 {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -249,13 +256,17 @@ impl BackupJob<'_> {
             let mut is_retryable = false;
             for node in source_nodes(&map, shard, self.previous_sources.get(&shard).copied().map(NodeId)) {
                 match self.copy_from(&map, shard, node, None).await {
-                    Ok(copy) => return Ok(copy),
+                    Ok(copy) if copy.missing_cold_files.is_empty() => return Ok(copy),
+                    Ok(copy) => partial_copies.push(copy),
                     Err(CopyError::Remote(error)) => {
                         is_retryable |= error.retryable();
                         reasons.push(format!("node {node}: {error}"));
                     }
                     Err(local_error) => return Err(local_error),
                 }
+            }
+            if attempt > 0 && !partial_copies.is_empty() {
+                break;
             }
             if !reasons.is_empty() {
                 last_error = Error::new(ErrorKind::Unavailable, reasons.join("; "));
@@ -264,7 +275,9 @@ impl BackupJob<'_> {
                 }
             }
         }
-        Err(CopyError::Remote(last_error))
+
+        let best = partial_copies.into_iter().min_by_key(|copy| copy.missing_cold_files.len());
+        best.ok_or(CopyError::Remote(last_error))
     }
 
     /// Copies a shard from one node. If `tail` is set, copies only that range of WAL entries.
@@ -279,7 +292,15 @@ impl BackupJob<'_> {
         let cluster_id = map.cluster_id.clone();
         let known_cold_files =
             if tail.is_none() { self.part_writer.known_cold_files(shard) } else { Vec::new() };
-        let request = pb::BackupRequest { cluster_id, to_node: node.0, shard, epoch, tail, known_cold_files };
+        let request = pb::BackupRequest {
+            cluster_id,
+            to_node: node.0,
+            shard,
+            epoch,
+            tail,
+            known_cold_files,
+            skip_unreadable_cold_files: self.allow_partial,
+        };
         let source = self.cluster.data_node(node).map_err(CopyError::Remote)?;
         let mut chunks = source.backup(request).await.map_err(CopyError::Remote)?;
         // If this attempt fails, the next attempt reuses the files whose content is identical.
@@ -293,6 +314,7 @@ impl BackupJob<'_> {
             store_format: header.format,
             window_ms: header.window_ms,
             retention_classes: header.classes,
+            missing_cold_files: std::mem::take(&mut writer.missing_cold_files),
             files: writer.finish().await.map_err(CopyError::Local)?,
         })
     }

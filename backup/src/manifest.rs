@@ -79,6 +79,9 @@ pub(crate) struct ShardBackup {
     /// The retention classes that have data in this shard, excluding the default class.
     pub(crate) retention_classes: Vec<String>,
     pub(crate) files: Vec<PartFile>,
+    /// The cold storage files that the shard refers to but that were unreadable.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) missing_cold_files: Vec<String>,
 }
 
 /// A file of a shard copy. It may have been written by an earlier backup.
@@ -172,6 +175,11 @@ impl BackupManifest {
     /// Returns the number of shards in the backup.
     pub fn copied_shards(&self) -> usize {
         self.copies.len()
+    }
+
+    /// Returns the number of cold storage files that could not be copied.
+    pub fn missing_cold_files(&self) -> usize {
+        self.copies.iter().map(|copy| copy.missing_cold_files.len()).sum()
     }
 
     /// Returns the total size of the backup's files in bytes.

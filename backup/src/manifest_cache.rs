@@ -11,7 +11,7 @@ use crate::manifest::{BackupManifest, PartFile};
 /// The fields of a manifest that file reuse and cleanup need.
 pub(crate) struct ManifestSummary {
     pub(crate) cluster_id: String,
-    pub(crate) has_all_shards: bool,
+    pub(crate) is_complete: bool,
     /// The node that each shard was copied from.
     pub(crate) source_nodes: HashMap<u32, u64>,
     pub(crate) files: Vec<Arc<PartFile>>,
@@ -38,7 +38,7 @@ impl ManifestCache {
         }
         let Some(manifest) = BackupManifest::find(location, name).await? else { return Ok(None) };
         let summary = Arc::new(ManifestSummary {
-            has_all_shards: manifest.missing.is_empty(),
+            is_complete: manifest.missing.is_empty() && manifest.missing_cold_files() == 0,
             source_nodes: manifest.copies.iter().map(|copy| (copy.shard, copy.node)).collect(),
             files: manifest.files().map(|file| self.intern(file)).collect(),
             cluster_id: manifest.cluster_id,

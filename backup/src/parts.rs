@@ -85,10 +85,6 @@ impl PartWriter {
         data: Vec<u8>,
         cold_file: Option<ColdFileItem>,
     ) -> Result<PartFile> {
-        if let Some(ColdFileItem { name, is_omitted: true }) = &cold_file {
-            let earlier = self.cold_files.get(name).cloned();
-            return earlier.with_context(|| format!("the data node omitted the cold storage file {name}"));
-        }
         let (sha256, data) = spawn_blocking(move || (sha256(&data), data)).await?;
         if let Some(file) = self.files_by_hash.lock().await.get(&sha256) {
             return Ok(file.clone());
@@ -118,6 +114,8 @@ pub(crate) struct ShardWriter<'a> {
     chunker: SnapshotChunker,
     leading_files: Vec<PartFile>,
     other_files: Vec<PartFile>,
+    /// The cold storage files that the data node could not read and that no earlier backup has.
+    pub(crate) missing_cold_files: Vec<String>,
 }
 
 impl<'a> ShardWriter<'a> {
@@ -129,6 +127,7 @@ impl<'a> ShardWriter<'a> {
             chunker: SnapshotChunker::new(part_bytes),
             leading_files: Vec::new(),
             other_files: Vec::new(),
+            missing_cold_files: Vec::new(),
         }
     }
 
@@ -139,6 +138,14 @@ impl<'a> ShardWriter<'a> {
 
     async fn write_chunks(&mut self, chunks: Vec<StreamChunk>) -> Result<()> {
         for StreamChunk { data, is_first, cold_file } in chunks {
+            if let Some(ColdFileItem { name, is_omitted: true }) = &cold_file {
+                match self.part_writer.cold_files.get(name) {
+                    Some(earlier) => self.other_files.push(earlier.clone()),
+                    None => self.missing_cold_files.push(name.clone()),
+                }
+                continue;
+            }
+
             let file = self.part_writer.get_or_write(self.shard, data, cold_file).await?;
             if is_first { self.leading_files.push(file) } else { self.other_files.push(file) }
         }

@@ -277,13 +277,13 @@ pub(crate) async fn reusable_files(
 
 struct RetentionCandidate {
     name: String,
-    has_all_shards: bool,
+    is_complete: bool,
 }
 
 /// Returns the expired backups among `backups`, which belong to one cluster and are sorted oldest first. The
-/// last `keep` backups and the newest backup with all shards never expire.
+/// last `keep` backups and the newest complete backup never expire.
 fn expired_backups(backups: &[RetentionCandidate], keep: usize) -> BTreeSet<&str> {
-    let last_complete = backups.iter().rposition(|backup| backup.has_all_shards);
+    let last_complete = backups.iter().rposition(|backup| backup.is_complete);
     let old = backups.iter().enumerate().take(backups.len().saturating_sub(keep.max(1)));
     old.filter(|(index, _)| Some(*index) != last_complete).map(|(_, backup)| backup.name.as_str()).collect()
 }
@@ -307,10 +307,8 @@ pub(crate) async fn clean_up(
     for directory in before.iter().filter(|directory| directory.has_manifest()) {
         let Some(manifest) = manifests.find(location, &directory.name).await? else { continue };
         if manifest.cluster_id == cluster_id {
-            backups.push(RetentionCandidate {
-                name: directory.name.clone(),
-                has_all_shards: manifest.has_all_shards,
-            });
+            backups
+                .push(RetentionCandidate { name: directory.name.clone(), is_complete: manifest.is_complete });
         }
         remaining.insert(directory.name.clone(), manifest);
     }
@@ -384,6 +382,7 @@ mod tests {
             window_ms: 1,
             retention_classes: Vec::new(),
             files,
+            missing_cold_files: Vec::new(),
         };
         let manifest = BackupManifest {
             name: name.to_owned(),
@@ -507,9 +506,9 @@ mod tests {
         let backups = |complete: &[bool]| -> Vec<RetentionCandidate> {
             let named_flags = complete.iter().zip('a'..);
             named_flags
-                .map(|(has_all_shards, name)| RetentionCandidate {
+                .map(|(is_complete, name)| RetentionCandidate {
                     name: name.to_string(),
-                    has_all_shards: *has_all_shards,
+                    is_complete: *is_complete,
                 })
                 .collect()
         };

@@ -75,6 +75,14 @@ async fn restore_pinned(
         let missing = manifest.missing.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
         bail!("the backup is missing shards {missing}; use --partial to restore the other shards");
     }
+    for name in manifest.copies.iter().flat_map(|copy| &copy.missing_cold_files) {
+        ensure!(
+            allow_partial,
+            "the backup is missing cold storage file {name}; use --partial to restore the other data"
+        );
+        reporter.report_message(format!("cold storage file {name} is skipped: it is not in the backup"));
+    }
+
     let ready = cluster.wait_ready(timeout).await;
     let map = ready.context(
         "not every shard has a primary; check that the cluster is initialized (`tricord cluster init`) \

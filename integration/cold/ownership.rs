@@ -9,6 +9,8 @@ use tricord_testkit::{SingleProcess, eventually};
 use super::batch::TestBatch;
 use super::bucket::ColdFiles;
 use super::{BINARY, MERGE_PATH, TIMEOUT, move_to_cold, post_admin, shared_flags};
+use crate::backup::{backup, restore_error};
+use crate::faults::run_tricord;
 use crate::metrics::prometheus_api::sum_metric;
 
 /// Starts a process with one shard. Its data directory is `name` in `dir`, and its cold storage is `cold`.
@@ -140,5 +142,36 @@ async fn unmounted_location_is_rejected_and_released_layout_is_adopted() -> Resu
     std::fs::rename(&unmounted, &cold)?;
     move_to_cold(&client, std::slice::from_ref(&client), 2).await?;
     ensure!(marker.exists(), "the location was not adopted");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn partial_backup_omits_only_the_lost_file() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let lost = TestBatch::days_ago(10);
+    let intact = TestBatch::days_ago(12);
+    let warm = TestBatch::days_ago(2);
+    let (source, file) = start_original(&dir, lost).await?;
+    write_cold(&source, intact).await?;
+    warm.write_floats(&source.client()).await?;
+    std::fs::remove_file(file)?;
+
+    let location = dir.path().join("backups");
+    let output = backup(source.rpc(), &location, &["--partial"]).await?;
+    ensure!(output.contains("missing cold files: 1"), "{output}");
+
+    let target = start(&dir, "restored").await?;
+    let error = restore_error(target.rpc(), &location).await?;
+    ensure!(error.contains("missing cold storage file"), "{error}");
+    let from = format!("--from={}", location.display());
+    run_tricord(&["cluster", "restore", &from, "--partial", "--metadata", target.rpc()]).await?;
+
+    let client = target.client();
+    for (batch, expected) in [(intact, "host-0"), (warm, "host-0"), (lost, "cold storage is unavailable")] {
+        let time = (batch.end_ms() / 1_000).to_string();
+        let parameters = [("query", "sum_over_time(temperature[12h])"), ("time", time.as_str())];
+        let response = client.get("/api/v1/query", &parameters).await?.text();
+        ensure!(response.contains(expected), "{response}");
+    }
     Ok(())
 }

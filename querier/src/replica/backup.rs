@@ -8,6 +8,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tricord_model::{Epoch, Seq, ShardId};
 use tricord_replication::ShardStateMachine;
+use tricord_storage::ColdBackupOptions;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
@@ -45,13 +46,16 @@ impl ReplicaManager {
         self.wait_committed(shard, required_seq).await?;
 
         let store = self.store.clone();
-        let known_cold_files = request.known_cold_files.iter().copied().collect();
+        let cold_options = ColdBackupOptions {
+            known_files: request.known_cold_files.iter().copied().collect(),
+            skip_unreadable: request.skip_unreadable_cold_files,
+        };
         // This can block until an incoming snapshot is installed, which depends on the network.
         let snapshot_task = tokio::task::spawn_blocking(move || {
             let trimmed = || Error::new(ErrorKind::NotFound, format!("the WAL of shard {shard} was trimmed"));
             let (end, chunks) = match tail {
                 Some((after, through)) => store.snapshot_tail(shard, after, through)?.ok_or_else(trimmed)?,
-                None => store.snapshot_for_backup(shard, known_cold_files)?,
+                None => store.snapshot_for_backup(shard, cold_options)?,
             };
             Ok::<_, Error>((end, chunks, store.shard_classes(shard)?))
         });

@@ -25,6 +25,7 @@ mod sweep;
 mod upload;
 mod writer;
 
+use std::collections::HashSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -80,6 +81,15 @@ pub trait ColdBucket: Send + Sync {
     fn has_outage(&self) -> bool {
         false
     }
+}
+
+/// Selects the files that the snapshot for a backup includes without their content.
+#[derive(Debug, Default)]
+pub struct ColdBackupOptions {
+    /// The XXH3 of the names of the files that the backup location already has.
+    pub known_files: HashSet<u64>,
+    /// Whether to omit the content of unreadable files instead of failing.
+    pub skip_unreadable: bool,
 }
 
 /// A file in a [`ColdBucket`].

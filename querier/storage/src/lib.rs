@@ -48,8 +48,8 @@ mod window;
 mod tests;
 
 pub use crate::cold::{
-    BucketError, BucketFile, ColdBucket, ColdProgress, ColdReads, ColdStats, ColdUpload, SweepReport,
-    shard_directory,
+    BucketError, BucketFile, ColdBackupOptions, ColdBucket, ColdProgress, ColdReads, ColdStats, ColdUpload,
+    SweepReport, shard_directory,
 };
 pub use crate::config::{
     ClassStats, CleanupReport, CompactionReport, FlushReport, FsyncMode, ReplayProgress, SeriesQuota,

@@ -39,10 +39,10 @@ pub(crate) struct BackupArguments {
     /// data nodes
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub(crate) data_nodes: Vec<String>,
-    /// Skip shards that have no available replica instead of failing
+    /// Skip shards that have no available replica, and unreadable cold storage files, instead of failing
     #[arg(long)]
     partial: bool,
-    /// After the backup, keep only this many backups of the cluster. The newest backup with all shards is
+    /// After the backup, keep only this many backups of the cluster. The newest complete backup is
     /// never deleted
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
     keep: Option<u32>,
@@ -126,8 +126,12 @@ pub(super) fn print_summary(manifest: &BackupManifest, arguments: &BackupArgumen
         [] => String::new(),
         missing => format!("; missing shards: {}", missing.join(", ")),
     };
+    let cold_suffix = match manifest.missing_cold_files() {
+        0 => String::new(),
+        files => format!("; missing cold files: {files}"),
+    };
     table::print(&format!(
-        "created backup of cluster {} in {}: {}, {} ({} new), named {}{missing_suffix}\n",
+        "created backup of cluster {} in {}: {}, {} ({} new), named {}{missing_suffix}{cold_suffix}\n",
         manifest.cluster_id,
         open_location(&arguments.into)?.display_name(),
         table::format_count(manifest.copied_shards() as u64, "shard"),

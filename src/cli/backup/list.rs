@@ -108,7 +108,9 @@ pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
 
 /// Returns the value of the `state` field. The values are part of the JSON output and must not change.
 fn describe_state(manifest: &BackupManifest) -> String {
+    let cold_files = manifest.missing_cold_files() as u64;
     match manifest.missing.len() as u64 {
+        0 if cold_files > 0 => format!("lacks {}", table::format_count(cold_files, "cold file")),
         0 => "whole".to_owned(),
         missing => format!("lacks {}", table::format_count(missing, "shard")),
     }

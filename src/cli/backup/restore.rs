@@ -30,7 +30,7 @@ pub(crate) struct RestoreArguments {
     /// `tricord cluster backups`)
     #[arg(long, value_name = "LOCATION")]
     from: PathBuf,
-    /// Allow restoring a backup with missing shards
+    /// Allow restoring a backup with missing shards or cold storage files
     #[arg(long)]
     partial: bool,
     #[command(flatten)]

@@ -5,7 +5,7 @@
 //! only a backup includes them. The store keeps the data that an open stream needs. If the entire shard is
 //! removed, the stream ends with an error.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -27,7 +27,7 @@ use crate::traces::RandomnessSource;
 use crate::window::classes::ARCHIVE_CLASS;
 use crate::window::flush::{decode_manifest_entry, encode_manifest_entry};
 use crate::window::keys;
-use crate::{Error, Store, WalPosition};
+use crate::{ColdBackupOptions, Error, Store, WalPosition};
 
 /// A shard snapshot as chunks of at most 1 MiB. Chunk boundaries have no meaning.
 pub type SnapshotChunks = Box<dyn Iterator<Item = Result<Vec<u8>, Error>> + Send>;
@@ -80,8 +80,7 @@ struct SnapshotSender {
     ranges: VecDeque<(ItemKind, Vec<u8>, Vec<u8>)>,
     /// The segments of cold generations that remain to be sent.
     cold_files: VecDeque<(i64, ManifestEntry, u64)>,
-    /// The hashes of the names of the segments that are sent without their content.
-    known_cold_files: HashSet<u64>,
+    cold_options: ColdBackupOptions,
     /// The WAL entries in `(after, last]` remain to be sent.
     after: Seq,
     last: Seq,
@@ -99,23 +98,22 @@ impl Store {
     }
 
     /// Like [`Store::snapshot`], but includes the files of the shard's objects in cold storage, for
-    /// [`Store::install_backup`]. A file is sent without its content if `known_cold_files` has the XXH3 of its
-    /// name.
+    /// [`Store::install_backup`].
     ///
     /// # Errors
     /// Same as [`Store::snapshot`]. A chunk is [`Error::Cold`] if a file cannot be read.
     pub fn snapshot_for_backup(
         &self,
         shard: ShardId,
-        known_cold_files: HashSet<u64>,
+        cold_options: ColdBackupOptions,
     ) -> Result<(WalPosition, SnapshotChunks), Error> {
-        self.take_snapshot(shard, Some(known_cold_files))
+        self.take_snapshot(shard, Some(cold_options))
     }
 
     fn take_snapshot(
         &self,
         shard: ShardId,
-        known_cold_files: Option<HashSet<u64>>,
+        cold_options: Option<ColdBackupOptions>,
     ) -> Result<(WalPosition, SnapshotChunks), Error> {
         let core = &self.core;
         let _flush_guard = core.locks.flush();
@@ -147,7 +145,7 @@ impl Store {
                     ranges.push_back((ItemKind::Data, prefix.clone(), keys::prefix_end(&prefix)));
                     let key = keys::manifest_entry(generation, shard);
                     ranges.push_back((ItemKind::Data, key.clone(), keys::prefix_end(&key)));
-                    if let Some(object) = entry.cold.filter(|_| known_cold_files.is_some()) {
+                    if let Some(object) = entry.cold.filter(|_| cold_options.is_some()) {
                         cold_files
                             .extend((0..object.segment_count()).map(|segment| (*window_ms, *entry, segment)));
                     }
@@ -173,7 +171,7 @@ impl Store {
             buffer,
             ranges,
             cold_files,
-            known_cold_files: known_cold_files.unwrap_or_default(),
+            cold_options: cold_options.unwrap_or_default(),
             after: base.seq,
             last: position.seq,
         };
@@ -197,7 +195,7 @@ impl Store {
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
         let Some(epoch) = core.wal_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
 
-        let (buffer, ranges, cold_files, known_cold_files) = Default::default();
+        let (buffer, ranges, cold_files, cold_options) = Default::default();
         let sender = SnapshotSender {
             core,
             pin,
@@ -205,7 +203,7 @@ impl Store {
             buffer,
             ranges,
             cold_files,
-            known_cold_files,
+            cold_options,
             after,
             last: through,
         };
@@ -317,9 +315,15 @@ impl SnapshotSender {
         let Some((day_ms, entry, segment)) = self.cold_files.pop_front() else { return Ok(false) };
         if let Some(path) = self.core.cold_context().path(self.handle.id, day_ms, &entry) {
             let name = path.segment_name(segment);
-            let file = match self.known_cold_files.contains(&xxh3_64(name.as_bytes())) {
+            let file = match self.cold_options.known_files.contains(&xxh3_64(name.as_bytes())) {
                 true => Bytes::new(),
-                false => path.read_segment(&*self.core.cold()?.bucket, segment)?,
+                false => match path.read_segment(&*self.core.cold()?.bucket, segment) {
+                    Err(error) if self.cold_options.skip_unreadable => {
+                        tracing::warn!(file = %name, %error, "omitting an unreadable cold file from a backup");
+                        Bytes::new()
+                    }
+                    result => result?,
+                },
             };
             encode_item(&mut self.buffer, ItemKind::ColdFile, name.as_bytes(), &file);
         }

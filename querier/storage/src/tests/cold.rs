@@ -285,7 +285,8 @@ fn backup_restores_into_another_bucket() {
     node.append_entry(node.store().validate_upload(&node.upload(DAY_START_MS + DAY_MS).unwrap()).unwrap());
     node.commit();
     let restore = |target: &TestNode, known| {
-        let (position, mut chunks) = node.store().snapshot_for_backup(SHARD, known).unwrap();
+        let options = crate::ColdBackupOptions { known_files: known, skip_unreadable: false };
+        let (position, mut chunks) = node.store().snapshot_for_backup(SHARD, options).unwrap();
         target.store().install_backup(SHARD, position.seq, &mut chunks)
     };
     let error = restore(&TestNode::new(), HashSet::new()).unwrap_err();
