@@ -14,7 +14,16 @@ pub(crate) struct ManifestSummary {
     pub(crate) is_complete: bool,
     /// The node that each shard was copied from.
     pub(crate) source_nodes: HashMap<u32, u64>,
+    /// The sequence number of each shard's last entry.
+    last_seqs: HashMap<u32, u64>,
     pub(crate) files: Vec<Arc<PartFile>>,
+}
+
+impl ManifestSummary {
+    /// Returns whether a shard's log extends further in this backup than in `other`.
+    pub(crate) fn is_ahead_of(&self, other: &Self) -> bool {
+        self.last_seqs.iter().any(|(shard, seq)| other.last_seqs.get(shard).is_some_and(|last| seq > last))
+    }
 }
 
 /// Manifests by backup name. Entries never become outdated, because names are unique and manifests are
@@ -40,6 +49,7 @@ impl ManifestCache {
         let summary = Arc::new(ManifestSummary {
             is_complete: manifest.missing.is_empty() && manifest.missing_cold_files() == 0,
             source_nodes: manifest.copies.iter().map(|copy| (copy.shard, copy.node)).collect(),
+            last_seqs: manifest.copies.iter().map(|copy| (copy.shard, copy.seq)).collect(),
             files: manifest.files().map(|file| self.intern(file)).collect(),
             cluster_id: manifest.cluster_id,
         });

@@ -316,6 +316,11 @@ pub(crate) async fn clean_up(
     // Never delete the backup that this process just created. If another process has finished a newer backup
     // in the meantime, the cleanup of that process may delete this one.
     expired.remove(marker.name.as_str());
+    // The backup of a copied or rolled back data directory does not replace backups that have later writes.
+    if let Some(created) = remaining.get(&marker.name) {
+        expired.retain(|name| remaining.get(*name).is_none_or(|older| !older.is_ahead_of(created)));
+    }
+
     for name in &expired {
         location.remove(&BackupManifest::path_for(name)).await?;
         remaining.remove(*name);
@@ -466,6 +471,23 @@ mod tests {
             .map(|directory| directory.name)
             .collect();
         assert_eq!(names, [name(2), name(3)], "the backup of another cluster must be retained");
+    }
+
+    #[tokio::test]
+    async fn backup_of_an_outdated_copy_does_not_expire_later_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
+        for day in 1..=3 {
+            add_backup(&location, &name(day), "ours", vec![file(&part(day, 0), "a")]).await;
+        }
+        let mut ahead = BackupManifest::read(&location, &name(2)).await.unwrap();
+        ahead.copies[0].seq += 1;
+        ahead.write(&location).await.unwrap();
+
+        let marker = InProgressMarker::acquire(&location, &name(3)).await.unwrap();
+        clean_up(&location, &mut ManifestCache::default(), &marker, "ours", Some(1)).await.unwrap();
+        marker.release().await.unwrap();
+        assert_eq!(data_files(&location).await, [part(2, 0), part(3, 0)]);
     }
 
     #[tokio::test]
