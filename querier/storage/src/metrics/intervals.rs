@@ -10,10 +10,12 @@ use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{Sample, SampleValue};
 
-/// Maximum number of intervals that are tracked individually.
+/// Number of most recent intervals that are tracked individually.
 const MAX_RECENT_INTERVALS: usize = 8;
 /// Maximum number of runs. Beyond this, the oldest run is evicted.
 const MAX_RUNS: usize = 16;
+/// Maximum number of intervals that are tracked individually, including older ones that are adjacent to a run.
+const MAX_TRACKED_INTERVALS: usize = MAX_RECENT_INTERVALS + 2 * MAX_RUNS;
 
 const CONFLICTING_VALUE_REASON: &str =
     "interval was already counted with a different value; give each client a unique service.instance.id";
@@ -44,6 +46,10 @@ impl DeltaInterval {
         self.start_ms < other.end_ms && other.start_ms < self.end_ms
     }
 
+    fn is_adjacent(&self, other: &Self) -> bool {
+        self.end_ms == other.start_ms || self.start_ms == other.end_ms
+    }
+
     fn contains(&self, other: &Self) -> bool {
         self.start_ms <= other.start_ms && other.end_ms <= self.end_ms
     }
@@ -65,7 +71,8 @@ pub(crate) enum IntervalStatus {
 pub(crate) struct CountedIntervals {
     /// Merged adjacent intervals, sorted by end time.
     runs: SmallVec<[DeltaInterval; 1]>,
-    /// The most recent intervals with the fingerprints of their values, sorted by end time.
+    /// The most recent intervals with the fingerprints of their values, sorted by end time. An older interval
+    /// stays while it is adjacent to another client's run, because its retry would appear to continue that run.
     recent: Vec<(DeltaInterval, u64)>,
     /// Every counted interval that ends after this time is in `recent`.
     recent_after_ms: i64,
@@ -99,10 +106,8 @@ impl CountedIntervals {
             return IntervalStatus::New;
         }
 
-        // An interval adjacent to a run is new, because it would otherwise have been merged into that run.
-        let is_adjacent =
-            |run: &DeltaInterval| run.end_ms == interval.start_ms || run.start_ms == interval.end_ms;
-        if self.runs.iter().any(is_adjacent) {
+        // An interval adjacent to a run is new, because it would otherwise be in that run or in `recent`.
+        if self.runs.iter().any(|run| run.is_adjacent(&interval)) {
             return IntervalStatus::New;
         }
 
@@ -118,14 +123,25 @@ impl CountedIntervals {
     /// Records that an increment was counted.
     pub(crate) fn insert(&mut self, increment: &Sample) {
         let interval = DeltaInterval::from_increment(increment);
-        if interval.end_ms > self.recent_after_ms {
-            let index = self.recent.partition_point(|(existing, _)| existing.end_ms <= interval.end_ms);
-            self.recent.insert(index, (interval, value_fingerprint(&increment.value)));
-            if self.recent.len() > MAX_RECENT_INTERVALS {
-                self.recent_after_ms = self.recent.remove(0).0.end_ms;
+        let index = self.recent.partition_point(|(existing, _)| existing.end_ms <= interval.end_ms);
+        self.recent.insert(index, (interval, value_fingerprint(&increment.value)));
+
+        self.insert_run(interval);
+        self.evict_old_intervals();
+    }
+
+    fn evict_old_intervals(&mut self) {
+        let old_count = self.recent.len().saturating_sub(MAX_RECENT_INTERVALS);
+        for index in (0..old_count).rev() {
+            let (interval, _) = self.recent[index];
+            let is_needed = self.runs.iter().any(|run| run.is_adjacent(&interval));
+            let is_over_limit = index == 0 && self.recent.len() > MAX_TRACKED_INTERVALS;
+
+            if !is_needed || is_over_limit {
+                self.recent.remove(index);
+                self.recent_after_ms = self.recent_after_ms.max(interval.end_ms);
             }
         }
-        self.insert_run(interval);
     }
 
     fn insert_run(&mut self, mut run: DeltaInterval) {
@@ -142,13 +158,24 @@ impl CountedIntervals {
         }
     }
 
-    /// Encodes the runs. The individual recent intervals are not persisted.
+    /// Encodes the complete state. Older versions read only the runs, and ignore the remaining bytes.
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         out.i64(self.evicted_until_ms);
         out.u64(self.runs.len() as u64);
         for run in &self.runs {
             out.i64(run.start_ms);
             out.i64(run.end_ms);
+        }
+
+        out.i64(self.recent_after_ms);
+        out.u64(self.recent.len() as u64);
+        let mut previous_ms = self.recent_after_ms;
+        for (interval, fingerprint) in &self.recent {
+            out.i64(interval.start_ms.wrapping_sub(previous_ms));
+            out.i64(interval.end_ms.wrapping_sub(interval.start_ms));
+            // The low bytes of a float are zero for small integers, so swapping shortens the varint.
+            out.u64(fingerprint.swap_bytes());
+            previous_ms = interval.end_ms;
         }
     }
 
@@ -158,7 +185,21 @@ impl CountedIntervals {
         for _ in 0..input.count(2)? {
             decoded.runs.push(DeltaInterval { start_ms: input.i64()?, end_ms: input.i64()? });
         }
-        decoded.recent_after_ms = decoded.runs.last().map_or(decoded.evicted_until_ms, |run| run.end_ms);
+
+        // Rows from older versions end after the runs.
+        if input.is_empty() {
+            decoded.recent_after_ms = decoded.runs.last().map_or(decoded.evicted_until_ms, |run| run.end_ms);
+            return Ok(decoded);
+        }
+
+        decoded.recent_after_ms = input.i64()?;
+        let mut previous_ms = decoded.recent_after_ms;
+        for _ in 0..input.count(3)? {
+            let start_ms = previous_ms.wrapping_add(input.i64()?);
+            let end_ms = start_ms.wrapping_add(input.i64()?);
+            decoded.recent.push((DeltaInterval { start_ms, end_ms }, input.u64()?.swap_bytes()));
+            previous_ms = end_ms;
+        }
         Ok(decoded)
     }
 
@@ -247,11 +288,33 @@ mod tests {
     }
 
     #[test]
+    fn old_retry_does_not_continue_the_run_of_another_client() {
+        let counted = counted_intervals([(10, 20), (20, 30), (15, 20)].into_iter().chain(steps(3, 50)));
+        assert_eq!(counted.status(&increment(20, 30)), IntervalStatus::Counted);
+        assert_eq!(counted.status(&increment(20, 25)), IntervalStatus::New);
+        assert_eq!(counted.recent.len(), MAX_RECENT_INTERVALS + 1);
+    }
+
+    #[test]
+    fn decodes_row_without_recent_intervals() {
+        let mut bytes = Vec::new();
+        let mut out = Writer::new(&mut bytes);
+        out.i64(i64::MIN);
+        out.u64(1);
+        out.i64(10);
+        out.i64(50);
+
+        let decoded = CountedIntervals::decode(&mut Reader::new(&bytes)).unwrap();
+        assert_eq!(decoded, CountedIntervals::from_range(10, 50));
+    }
+
+    #[test]
     fn runs_survive_restart() {
         let counted = counted_intervals(steps(1, 50).filter(|(start_ms, _)| *start_ms != 200));
         let mut bytes = Vec::new();
         counted.encode(&mut Writer::new(&mut bytes));
         let mut decoded = CountedIntervals::decode(&mut Reader::new(&bytes)).unwrap();
+        assert_eq!(decoded, counted);
         assert_eq!(decoded.status(&increment(490, 500)), IntervalStatus::Counted);
         assert_eq!(decoded.status(&increment(200, 210)), IntervalStatus::New);
         assert_eq!(decoded.status(&increment(500, 510)), IntervalStatus::New);

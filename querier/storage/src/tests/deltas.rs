@@ -71,6 +71,27 @@ fn late_and_duplicate_increments_count_once_across_restarts() {
     assert_eq!(sent.len(), 200);
 }
 
+#[test]
+fn restart_does_not_change_which_increments_of_several_clients_count() {
+    let mut node = TestNode::new();
+    node.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
+    let write = |node: &TestNode, start: i64, end: i64, value: f64| {
+        node.write(0, delta_batch(&[(T0 + start, T0 + end, value)]))
+    };
+
+    for (start, end) in [(0, 10), (10, 20), (5, 10)] {
+        write(&node, start, end, 1.0);
+    }
+    node.store().flush().unwrap();
+    node.store().maintain(NOW_MS).unwrap();
+    node.reopen();
+
+    assert_eq!(write(&node, 10, 20, 1.0).duplicates, 1, "a retry");
+    assert_eq!(write(&node, 10, 20, 7.0).rejected_samples, 1, "a conflicting value");
+    assert_eq!(write(&node, 12, 18, 1.0).samples, 1, "a third client");
+    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]).last(), Some(&(T0 + 22, 4.0)));
+}
+
 /// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.
 #[test]
 fn running_total_continues_in_new_epoch() {
