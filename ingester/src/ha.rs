@@ -1,8 +1,9 @@
 //! Deduplication of HA pairs: Prometheus servers that scrape the same targets and write the same series.
 //!
-//! A data node coordinates each HA cluster, and divides sample time among its replicas. `filter` decodes a
-//! request under the ingester's cached copy of that election. `request` then claims the request's samples
-//! through `claim`, and reports whether the response requires decoding the request again.
+//! A data node coordinates each HA cluster. It groups the cluster's scrape targets, and divides each group's
+//! sample time among the replicas. `filter` decodes a request under the ingester's cached copy of those
+//! elections. `request` then claims the request's samples through `claim`, and reports whether the response
+//! requires decoding the request again.
 
 mod claim;
 mod filter;
@@ -15,6 +16,7 @@ use foldhash::HashMap;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
+use quick_cache::sync::Cache;
 use tricord_model::Tenant;
 use tricord_runtime::Metrics as Registry;
 use tricord_wire::proto::datanode as pb;
@@ -29,9 +31,15 @@ const CLUSTER_TTL: Duration = Duration::from_secs(30 * 60);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of tenants with HA clusters.
 const MAX_TENANTS: usize = 10_000;
+const MAX_CACHED_TARGETS: usize = 500_000;
+const MAX_CACHED_GROUPS: usize = 10_000;
 
+#[derive(Clone)]
 struct CachedElection {
-    /// Has no changes until the coordinator has responded.
+    /// Identifies the tenant and HA cluster in the other caches. It is random, so their entries become
+    /// unreachable when this one is evicted.
+    cache_id: u64,
+    /// The election of the main group. It has no changes until the coordinator has responded.
     election: pb::HaElection,
     last_used: Instant,
 }
@@ -49,6 +57,10 @@ pub(crate) struct HaTracker {
     failover_timeout_ms: u64,
     max_clusters: usize,
     cache: Mutex<ElectionCache>,
+    /// The group of each target, by cache ID and target hash.
+    target_groups: Cache<(u64, u64), Option<u64>>,
+    /// The elections of all groups except the main groups, by cache ID and group.
+    group_elections: Cache<(u64, u64), pb::HaElection>,
     discarded_samples: Counter,
     held_requests: Gauge,
 }
@@ -66,6 +78,8 @@ impl HaTracker {
             failover_timeout_ms: config.ha_failover_timeout.as_millis(),
             max_clusters: config.ha_max_clusters,
             cache: Mutex::new(ElectionCache { tenants: HashMap::default(), last_sweep: Instant::now() }),
+            target_groups: Cache::new(MAX_CACHED_TARGETS),
+            group_elections: Cache::new(MAX_CACHED_GROUPS),
             discarded_samples: registry.counter(
                 "tricord_ingester_ha_discarded_samples_total",
                 "Samples of standby HA replicas that were acknowledged but not stored",
@@ -79,7 +93,7 @@ impl HaTracker {
 
     /// Returns the cached election of an HA cluster, which is empty for a new cluster. The error names the
     /// limit that a new cluster exceeds.
-    fn admit_cluster(&self, tenant: &Tenant, cluster: &str) -> Result<pb::HaElection, String> {
+    fn admit_cluster(&self, tenant: &Tenant, cluster: &str) -> Result<CachedElection, String> {
         let mut cache = self.cache.lock();
         let now = Instant::now();
         if now.duration_since(cache.last_sweep) >= SWEEP_INTERVAL {
@@ -99,7 +113,7 @@ impl HaTracker {
         let clusters = cache.tenants.entry(tenant.clone()).or_default();
         if let Some(cached) = clusters.get_mut(cluster) {
             cached.last_used = now;
-            return Ok(cached.election.clone());
+            return Ok(cached.clone());
         }
 
         if clusters.len() >= self.max_clusters {
@@ -109,11 +123,28 @@ impl HaTracker {
                 self.max_clusters
             ));
         }
-        clusters.insert(cluster.to_owned(), CachedElection { election: Default::default(), last_used: now });
-        Ok(pb::HaElection::default())
+
+        let cached =
+            CachedElection { cache_id: rand::random(), election: Default::default(), last_used: now };
+        clusters.insert(cluster.to_owned(), cached.clone());
+        Ok(cached)
     }
 
-    /// Caches the coordinator's response, unless a newer response has overtaken it.
+    /// Caches the groups in the coordinator's response. The next claim corrects an outdated entry.
+    fn cache_groups(&self, cache_id: u64, response: &pb::ClaimSamplesResponse) {
+        for (group, election) in &response.groups {
+            let key = (cache_id, *group);
+            if self.group_elections.get(&key).is_none_or(|cached| election.newest_ms >= cached.newest_ms) {
+                self.group_elections.insert(key, election.clone());
+            }
+        }
+
+        for target in &response.moved_targets {
+            self.target_groups.insert((cache_id, target.hash), target.group);
+        }
+    }
+
+    /// Caches the election of the main group, unless a newer response has overtaken it.
     fn cache_election(&self, tenant: &Tenant, cluster: &str, election: &pb::HaElection) {
         let mut cache = self.cache.lock();
         if let Some(cached) = cache.tenants.get_mut(tenant).and_then(|clusters| clusters.get_mut(cluster))

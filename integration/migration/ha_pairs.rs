@@ -170,3 +170,37 @@ async fn delayed_samples_do_not_interleave_across_a_failover_and_a_restart() -> 
     assert_eq!(metric(&client, r#"protocol="remote_write",code="503""#).await?, 0.0);
     Ok(())
 }
+
+#[tokio::test]
+async fn two_pairs_with_the_same_cluster_label_are_both_stored_once() -> Result<()> {
+    let mut tricord = start_tricord("1h").await?;
+    let start_ms = now_ms()? - 60_000;
+    let scrape = |site: &str, replica: &str, offset: i64| {
+        // The second series is the result of a recording rule.
+        [("healthy", "instance"), ("site:healthy:sum", "site")].map(|(name, label)| {
+            let labels = [("cluster", "eu"), ("__replica__", replica), (label, site)];
+            RemoteSeries::new(name, &labels).with_sample(start_ms + offset, 1.0)
+        })
+    };
+
+    let client = tricord.client();
+    client.remote_write(&scrape("north", "north-0", 20)).await?;
+    client.remote_write(&scrape("south", "south-0", 10)).await?;
+    client.remote_write(&scrape("south", "south-0", 30)).await?;
+    client.remote_write(&scrape("south", "south-1", 15)).await?;
+
+    ensure!(tricord.terminate().await?.success());
+    tricord.restart().await?;
+    let client = tricord.client();
+    client.remote_write(&scrape("south", "south-1", 25)).await?;
+    client.remote_write(&scrape("north", "north-1", 15)).await?;
+    client.remote_write(&scrape("south", "south-0", 50)).await?;
+
+    let north = [start_ms + 20];
+    let south = [10, 30, 50].map(|offset| start_ms + offset);
+    assert_eq!(stored_times(&client, r#"healthy{instance="north"}"#).await?, north);
+    assert_eq!(stored_times(&client, r#"healthy{instance="south"}"#).await?, south);
+    assert_eq!(stored_times(&client, r#"site:healthy:sum{site="north"}"#).await?, north);
+    assert_eq!(stored_times(&client, r#"site:healthy:sum{site="south"}"#).await?, south);
+    Ok(())
+}

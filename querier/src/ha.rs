@@ -1,9 +1,10 @@
-//! The coordinator of HA pairs: keeps an election for each HA cluster whose shard has this node as primary.
+//! The coordinator of HA pairs: keeps the elections of each HA cluster whose shard has this node as primary.
 //!
 //! Elections are not replicated. Ingesters send their copy with each claim, which restores an election on a
 //! new primary, and a file in the data directory restores it after a restart of all processes.
 
 mod election;
+mod groups;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -22,13 +23,18 @@ use tricord_runtime::{LogLimiter, Metrics as Registry, Shutdown, blocking, sleep
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
-use election::{ClaimOutcome, Election, Grants, OwnerChange};
+use election::{ClaimOutcome, Grants, OwnerChange};
+use groups::{Claim, ClaimDecision, MAIN_GROUP, SavedGroup, TargetGroups};
 
 const FILE_NAME: &str = "ha-elections.json";
 const MAX_FILE_BYTES: u64 = 256 << 20;
 /// Maximum number of elections on a node, for all tenants.
 const MAX_ELECTIONS: usize = 50_000;
+/// Maximum number of targets on a node, for all tenants.
+const MAX_TARGETS: usize = 1_000_000;
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The time between saves grows by [`SAVE_INTERVAL`] per this number of targets, which bounds disk writes.
+const TARGETS_PER_SAVE_INTERVAL: usize = 20_000;
 /// An election without claims is deleted after this time.
 const ELECTION_TTL_MS: i64 = 30 * 60_000;
 /// An election without claims leaves the metrics after this time, because its shard may have moved.
@@ -39,7 +45,7 @@ type MetricLabels = Vec<(String, String)>;
 
 #[derive(Default)]
 struct ElectionEntry {
-    election: Election,
+    groups: TargetGroups,
     last_claim_ms: i64,
     /// The labels under which the elected replica is currently reported.
     metric_labels: Option<MetricLabels>,
@@ -49,7 +55,37 @@ struct ElectionEntry {
 struct ElectionTable {
     /// By tenant and HA cluster.
     entries: BTreeMap<(Tenant, String), ElectionEntry>,
+    target_counts: TargetCounts,
     has_unsaved_changes: bool,
+}
+
+impl ElectionTable {
+    fn recount_targets(&mut self) {
+        self.target_counts = TargetCounts::default();
+        for ((tenant, _), entry) in &self.entries {
+            self.target_counts.add(tenant, entry.groups.target_count());
+        }
+    }
+}
+
+#[derive(Default)]
+struct TargetCounts {
+    by_tenant: BTreeMap<Tenant, usize>,
+    total: usize,
+}
+
+impl TargetCounts {
+    fn add(&mut self, tenant: &Tenant, count: usize) {
+        *self.by_tenant.entry(tenant.clone()).or_default() += count;
+        self.total += count;
+    }
+
+    /// Returns the number of targets that a tenant may add. It may use half of the capacity that the other
+    /// tenants leave, so it cannot exhaust the table.
+    fn remaining(&self, tenant: &Tenant) -> usize {
+        let used = self.by_tenant.get(tenant).copied().unwrap_or(0);
+        MAX_TARGETS.saturating_sub(self.total + used) / 2
+    }
 }
 
 /// An element of the JSON array in the file.
@@ -58,7 +94,10 @@ struct SavedElection {
     tenant: Tenant,
     cluster: String,
     last_claim_ms: i64,
+    /// The grants of the main group.
     grants: Grants,
+    #[serde(default)]
+    groups: BTreeMap<u64, SavedGroup>,
 }
 
 /// Decides the claims of ingesters, and saves the elections.
@@ -70,6 +109,7 @@ pub(crate) struct HaCoordinator {
     elected: Family<MetricLabels, Gauge>,
     failovers: Counter,
     save_log_limiter: LogLimiter,
+    limit_log_limiter: LogLimiter,
 }
 
 impl HaCoordinator {
@@ -86,9 +126,11 @@ impl HaCoordinator {
         let mut table = ElectionTable::default();
         for saved in saved.into_iter().take(MAX_ELECTIONS) {
             let entry = table.entries.entry((saved.tenant, saved.cluster)).or_default();
-            entry.election.merge(saved.grants);
+            entry.groups.merge(MAIN_GROUP, saved.grants);
+            entry.groups.restore(saved.groups, saved.last_claim_ms);
             entry.last_claim_ms = saved.last_claim_ms;
         }
+        table.recount_targets();
 
         Self {
             table: Mutex::new(table),
@@ -101,6 +143,7 @@ impl HaCoordinator {
             failovers: registry
                 .counter("tricord_querier_ha_failovers_total", "Failovers to the standby of an HA cluster"),
             save_log_limiter: LogLimiter::new(LOG_INTERVAL),
+            limit_log_limiter: LogLimiter::new(LOG_INTERVAL),
         }
     }
 
@@ -121,37 +164,71 @@ impl HaCoordinator {
         table.has_unsaved_changes = true;
         let entry = table.entries.entry(key.clone()).or_default();
         entry.last_claim_ms = now_ms;
-        entry.election.merge(grants_from_proto(request.known.unwrap_or_default()));
-        let timeout_ms = i64::try_from(request.failover_timeout_ms).unwrap_or(i64::MAX);
-        let outcome = entry.election.claim(&request.replica, request.max_time_ms, now_ms, timeout_ms);
+        entry.groups.merge(MAIN_GROUP, grants_from_proto(request.known.unwrap_or_default()));
+        for (group, election) in request.known_groups {
+            entry.groups.merge(group, grants_from_proto(election));
+        }
+
+        let previous_count = entry.groups.target_count();
+        let decision = entry.groups.claim(&Claim {
+            replica: &request.replica,
+            targets: &request.targets,
+            max_time_ms: request.max_time_ms,
+            now_ms,
+            timeout_ms: i64::try_from(request.failover_timeout_ms).unwrap_or(i64::MAX),
+            max_new_targets: table.target_counts.remaining(&key.0),
+        });
+        table.target_counts.add(&key.0, entry.groups.target_count() - previous_count);
 
         let tenant = key.0.as_str();
         let cluster = key.1.as_str();
-        if let ClaimOutcome::FailedOver { previous, after_ms } = &outcome {
-            let replica = request.replica.as_str();
-            tracing::info!(
-                tenant,
-                cluster,
-                previous = previous.as_str(),
-                replica,
-                after_ms = *after_ms,
-                "HA cluster failed over to another replica"
-            );
-            self.failovers.inc();
-        }
-        if matches!(outcome, ClaimOutcome::Elected | ClaimOutcome::FailedOver { .. }) {
-            self.owner_changed.notify_one();
-        }
+        self.report_decision(tenant, cluster, &request.replica, &decision);
 
-        let owner = entry.election.owner().unwrap_or_default();
+        let owner = entry.groups.main_owner().unwrap_or_default();
         let labels = [("tenant", tenant), ("ha_cluster", cluster), ("replica", owner)]
             .map(|(name, value)| (name.to_owned(), escape_label_value(value)));
         self.report_owner(entry, Some(labels.into()));
 
+        let election = |group: u64| grants_to_proto(&entry.groups.grants(group));
+        let other_groups = decision.outcomes.keys().filter(|group| **group != MAIN_GROUP);
         Ok(pb::ClaimSamplesResponse {
-            election: Some(grants_to_proto(entry.election.grants())),
-            must_wait: outcome == ClaimOutcome::Wait,
+            election: Some(election(MAIN_GROUP)),
+            must_wait: decision.outcomes.values().any(|outcome| *outcome == ClaimOutcome::Wait),
+            groups: other_groups.map(|group| (*group, election(*group))).collect(),
+            moved_targets: decision.moved_targets,
         })
+    }
+
+    /// Logs failovers and exceeded limits, and triggers a save after a change of owner.
+    fn report_decision(&self, tenant: &str, cluster: &str, replica: &str, decision: &ClaimDecision) {
+        for (group, outcome) in &decision.outcomes {
+            match outcome {
+                ClaimOutcome::FailedOver { previous, after_ms } => {
+                    tracing::info!(
+                        tenant,
+                        cluster,
+                        previous = previous.as_str(),
+                        replica,
+                        after_ms = *after_ms,
+                        "HA cluster failed over to another replica"
+                    );
+                    self.failovers.inc();
+                    self.owner_changed.notify_one();
+                }
+                // Other groups are too frequent: a standby gets one whenever it finds a new target first.
+                ClaimOutcome::Elected if *group == MAIN_GROUP => self.owner_changed.notify_one(),
+                _ => {}
+            }
+        }
+
+        if decision.is_over_limit && self.limit_log_limiter.should_log().is_some() {
+            tracing::warn!(
+                tenant,
+                cluster,
+                "HA cluster exceeds the limit of targets or target groups; further targets are stored only \
+                 from the elected replica, so give each pair its own value of ingester.ha_cluster_label"
+            );
+        }
     }
 
     fn report_owner(&self, entry: &mut ElectionEntry, labels: Option<MetricLabels>) {
@@ -169,10 +246,12 @@ impl HaCoordinator {
     /// Expires and saves elections periodically and after each change of owner, until shutdown.
     pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
         loop {
+            let extra_intervals = self.table.lock().target_counts.total / TARGETS_PER_SAVE_INTERVAL;
+            let interval = SAVE_INTERVAL * (1 + extra_intervals as u32);
             tokio::select! {
                 () = shutdown.cancelled() => return,
                 () = self.owner_changed.notified() => {}
-                () = sleep_aligned(SAVE_INTERVAL) => {}
+                () = sleep_aligned(interval) => {}
             }
             let coordinator = self.clone();
             blocking(move || {
@@ -191,8 +270,11 @@ impl HaCoordinator {
             if idle_ms > METRIC_TTL_MS {
                 self.report_owner(entry, None);
             }
+            entry.groups.expire(now_ms);
             idle_ms <= ELECTION_TTL_MS
         });
+
+        table.recount_targets();
         if table.entries.len() < count {
             table.has_unsaved_changes = true;
         }
@@ -213,7 +295,8 @@ impl HaCoordinator {
                 tenant: tenant.clone(),
                 cluster: cluster.clone(),
                 last_claim_ms: entry.last_claim_ms,
-                grants: entry.election.grants().clone(),
+                grants: entry.groups.grants(MAIN_GROUP),
+                groups: entry.groups.to_saved(),
             })
             .collect();
         drop(table);

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use parking_lot::MutexGuard;
 use tricord_model::{Exemplar, MetricMetadata, Sample, SampleValue, SeriesData};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::HaTracker;
 use super::request::{HaRequest, RequestState};
@@ -42,30 +43,33 @@ impl<'a, S: SeriesSink> HaFilter<'a, S> {
     fn push_owned(
         &mut self,
         index: usize,
+        target: u64,
         data: &SeriesData<'_>,
         push: impl FnOnce(&mut S, &[u8], &SeriesData<'_>) -> bool,
     ) -> bool {
         let RequestState { replicas, discarded, .. } = &mut *self.state;
         let replica = &mut replicas[index];
         replica.observe(data, self.request.horizon_ms);
-        let owns_all = data.samples.iter().all(|sample| replica.owns(sample.t_ms))
-            && data.exemplars.iter().all(|exemplar| replica.owns(exemplar.t_ms));
+        let ownership = replica.add_target(&self.request.tracker, target);
+
+        let owns_all = data.samples.iter().all(|sample| ownership.owns(sample.t_ms))
+            && data.exemplars.iter().all(|exemplar| ownership.owns(exemplar.t_ms));
         if owns_all {
             return push(&mut *self.inner, self.wire_labels.as_slice(), data);
         }
 
         // For a standby, these are empty and do not allocate.
         let samples: Vec<Sample> =
-            data.samples.iter().filter(|sample| replica.owns(sample.t_ms)).cloned().collect();
+            data.samples.iter().filter(|sample| ownership.owns(sample.t_ms)).cloned().collect();
         let exemplars: Vec<Exemplar> =
-            data.exemplars.iter().filter(|exemplar| replica.owns(exemplar.t_ms)).cloned().collect();
+            data.exemplars.iter().filter(|exemplar| ownership.owns(exemplar.t_ms)).cloned().collect();
         let owned = SeriesData { samples: &samples, exemplars: &exemplars, delta: data.delta };
         let is_empty = samples.is_empty() && exemplars.is_empty();
         if !is_empty && !push(&mut *self.inner, self.wire_labels.as_slice(), &owned) {
             return false;
         }
 
-        for sample in data.samples.iter().filter(|sample| !replica.owns(sample.t_ms)) {
+        for sample in data.samples.iter().filter(|sample| !ownership.owns(sample.t_ms)) {
             match sample.value {
                 SampleValue::Float(_) => discarded.samples += 1,
                 SampleValue::Histogram(_) => discarded.histograms += 1,
@@ -111,7 +115,11 @@ impl<S: SeriesSink> SeriesSink for HaFilter<'_, S> {
             has_wire_labels = true;
         }
 
-        self.push_owned(index, data, |inner, wire_labels, data| {
+        let value = |name: &str| position(name).map(|index| labels[index].1.as_bytes()).unwrap_or_default();
+        let all_labels = labels.iter().map(|(name, value)| (name.as_bytes(), value.as_bytes()));
+        let target = target_hash(value("job"), value("instance"), all_labels, tracker);
+
+        self.push_owned(index, target, data, |inner, wire_labels, data| {
             let labels = [&labels[..replica], &labels[replica + 1..]].concat();
             inner.push_series(&labels, has_wire_labels.then_some(wire_labels), data);
             true
@@ -124,11 +132,11 @@ impl<S: SeriesSink> SeriesSink for HaFilter<'_, S> {
         match scan_wire_labels(wire_labels, &request.tracker) {
             LabelScan::Missing => self.inner.try_push_cached(wire_labels, data),
             LabelScan::Irregular => false,
-            LabelScan::Found { cluster, replica, replica_label } => {
+            LabelScan::Found { cluster, replica, replica_label, target } => {
                 // The decoder then calls `push_series`, which reports the error.
                 let Ok(index) = self.state.find_replica(request, cluster, replica) else { return false };
                 self.set_wire_labels(wire_labels, &replica_label);
-                self.push_owned(index, data, |inner, wire_labels, data| {
+                self.push_owned(index, target, data, |inner, wire_labels, data| {
                     inner.try_push_cached(wire_labels, data)
                 })
             }
@@ -150,8 +158,8 @@ impl<S: SeriesSink> SeriesSink for HaFilter<'_, S> {
 
 /// The result of searching wire labels for the cluster and replica labels.
 enum LabelScan<'a> {
-    /// The values of both labels, and the position of the encoded replica label.
-    Found { cluster: &'a [u8], replica: &'a [u8], replica_label: Range<usize> },
+    /// The values of both labels, the position of the encoded replica label, and the target hash.
+    Found { cluster: &'a [u8], replica: &'a [u8], replica_label: Range<usize>, target: u64 },
     /// At least one of the labels is missing or empty.
     Missing,
     /// The encoding is unusual or one of the labels is duplicated, so the labels must be fully decoded.
@@ -163,6 +171,8 @@ enum LabelScan<'a> {
 fn scan_wire_labels<'a>(wire_labels: &'a [u8], tracker: &HaTracker) -> LabelScan<'a> {
     let mut cluster: Option<&[u8]> = None;
     let mut replica: Option<(&[u8], Range<usize>)> = None;
+    let mut job: &[u8] = &[];
+    let mut instance: &[u8] = &[];
     let mut start = 0;
     while start < wire_labels.len() {
         let Some((name, value, len)) = split_label(&wire_labels[start..]) else {
@@ -177,15 +187,51 @@ fn scan_wire_labels<'a>(wire_labels: &'a [u8], tracker: &HaTracker) -> LabelScan
         if is_duplicate {
             return LabelScan::Irregular;
         }
+
+        match name {
+            b"job" if !value.is_empty() => job = value,
+            b"instance" if !value.is_empty() => instance = value,
+            _ => {}
+        }
         start += len;
     }
 
     match (cluster, replica) {
         (Some(cluster @ [_, ..]), Some((replica @ [_, ..], replica_label))) => {
-            LabelScan::Found { cluster, replica, replica_label }
+            let target = target_hash(job, instance, split_labels(wire_labels), tracker);
+            LabelScan::Found { cluster, replica, replica_label, target }
         }
         _ => LabelScan::Missing,
     }
+}
+
+/// Identifies the scrape target of a series. A series without an instance, such as the result of a recording
+/// rule, is its own target. Coordinators store the hash, so it must be the same in all versions.
+#[inline]
+fn target_hash<'a>(
+    job: &[u8],
+    instance: &[u8],
+    labels: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    tracker: &HaTracker,
+) -> u64 {
+    if !instance.is_empty() {
+        return xxh3_64_with_seed(instance, xxh3_64(job));
+    }
+
+    // Wire labels may be unsorted and have empty values. Neither must affect the hash.
+    labels
+        .filter(|(name, value)| !value.is_empty() && *name != tracker.replica_label.as_bytes())
+        .map(|(name, value)| xxh3_64_with_seed(value, xxh3_64(name)))
+        .fold(0, u64::wrapping_add)
+}
+
+/// Iterates over the names and values of wire labels.
+fn split_labels(mut wire_labels: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+    std::iter::from_fn(move || {
+        let (name, value, len) = split_label(wire_labels)?;
+        wire_labels = &wire_labels[len..];
+        Some((name, value))
+    })
 }
 
 /// Returns the name, value and encoded length of the first label.

@@ -1,5 +1,6 @@
 //! The HA state of one write request: its replicas, their sample times, and the time ranges that they own.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,14 +27,41 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_REPLICAS: usize = 256;
 /// Maximum length of a cluster or replica name.
 const MAX_NAME_BYTES: usize = 256;
+/// The group of a target that the coordinator has not assigned to another one.
+const MAIN_GROUP: u64 = 0;
+
+/// The election of a target group, and the time ranges that one replica owns in it.
+#[derive(Clone)]
+pub(super) struct GroupOwnership {
+    election: pb::HaElection,
+    owned: Vec<RangeInclusive<i64>>,
+}
+
+impl GroupOwnership {
+    fn new(election: pb::HaElection, replica: &str) -> Self {
+        Self { owned: owned_ranges(&election, replica), election }
+    }
+
+    #[inline]
+    pub(super) fn owns(&self, time_ms: i64) -> bool {
+        self.owned.iter().any(|range| range.contains(&time_ms))
+    }
+
+    fn owned_between(&self, min_ms: i64, max_ms: i64) -> Vec<RangeInclusive<i64>> {
+        let clipped = self.owned.iter().map(|range| min_ms.max(*range.start())..=max_ms.min(*range.end()));
+        clipped.filter(|range| !range.is_empty()).collect()
+    }
+}
 
 /// The part of a request that belongs to one replica of an HA cluster.
 pub(super) struct ReplicaSamples {
     cluster: String,
     replica: String,
-    election: pb::HaElection,
-    /// The time ranges that the replica owns in `election`.
-    owned: Vec<RangeInclusive<i64>>,
+    cache_id: u64,
+    /// The group of each target in the request, if it is known, by target hash.
+    targets: HashMap<u64, Option<u64>>,
+    /// The main group and the groups of the targets.
+    groups: BTreeMap<u64, GroupOwnership>,
     /// The oldest and newest time of all samples and exemplars.
     min_ms: i64,
     max_ms: i64,
@@ -42,9 +70,17 @@ pub(super) struct ReplicaSamples {
 }
 
 impl ReplicaSamples {
+    /// Adds a target to the claim, and returns the ownership of its samples.
     #[inline]
-    pub(super) fn owns(&self, time_ms: i64) -> bool {
-        self.owned.iter().any(|range| range.contains(&time_ms))
+    pub(super) fn add_target(&mut self, tracker: &HaTracker, target: u64) -> &GroupOwnership {
+        let cache_id = self.cache_id;
+        let cached_group = || tracker.target_groups.get(&(cache_id, target)).flatten();
+        let group = self.targets.entry(target).or_insert_with(cached_group).unwrap_or(MAIN_GROUP);
+
+        self.groups.entry(group).or_insert_with(|| {
+            let election = tracker.group_elections.get(&(cache_id, group)).unwrap_or_default();
+            GroupOwnership::new(election, &self.replica)
+        })
     }
 
     /// Records the times of a series. Exemplars and samples after `horizon_ms` do not extend the claim: a
@@ -67,18 +103,40 @@ impl ReplicaSamples {
         self.claim_ms.max(self.min_ms)
     }
 
-    /// Replaces the election. Returns whether this changes the ownership of the observed time range.
-    pub(super) fn set_election(&mut self, election: pb::HaElection) -> bool {
-        let owned = owned_ranges(&election, &self.replica);
-        let min_ms = self.min_ms;
-        let max_ms = self.max_ms;
-        let clip = |ranges: &[RangeInclusive<i64>]| -> Vec<RangeInclusive<i64>> {
-            let clipped = ranges.iter().map(|range| min_ms.max(*range.start())..=max_ms.min(*range.end()));
-            clipped.filter(|range| !range.is_empty()).collect()
-        };
-        let has_changed = clip(&owned) != clip(&self.owned);
-        (self.election, self.owned) = (election, owned);
-        has_changed
+    pub(super) fn to_claim(&self, request: &HaRequest) -> pb::ClaimSamplesRequest {
+        let targets = self.targets.iter().map(|(hash, group)| pb::HaTarget { hash: *hash, group: *group });
+        let other_groups = self.groups.iter().filter(|(id, _)| **id != MAIN_GROUP);
+
+        pb::ClaimSamplesRequest {
+            tenant: request.tenant.as_str().to_owned(),
+            ha_cluster: self.cluster.clone(),
+            replica: self.replica.clone(),
+            max_time_ms: self.claimed_time_ms(),
+            failover_timeout_ms: request.tracker.failover_timeout_ms,
+            known: self.groups.get(&MAIN_GROUP).map(|group| group.election.clone()),
+            targets: targets.collect(),
+            known_groups: other_groups.map(|(id, group)| (*id, group.election.clone())).collect(),
+            ..Default::default()
+        }
+    }
+
+    /// Applies the coordinator's response. Returns whether it changes the ownership of the observed time range.
+    pub(super) fn apply_response(&mut self, response: pb::ClaimSamplesResponse) -> bool {
+        let previous = self.groups.clone();
+        let main_group = (MAIN_GROUP, response.election.unwrap_or_default());
+        for (group, election) in response.groups.into_iter().chain([main_group]) {
+            self.groups.insert(group, GroupOwnership::new(election, &self.replica));
+        }
+
+        // Each pair has the group of some targets before and after the response.
+        let mut transitions: BTreeSet<(u64, u64)> = previous.keys().map(|group| (*group, *group)).collect();
+        for target in response.moved_targets {
+            let old_group = self.targets.insert(target.hash, target.group).flatten();
+            transitions.insert((old_group.unwrap_or(MAIN_GROUP), target.group.unwrap_or(MAIN_GROUP)));
+        }
+
+        let owned = |group: &GroupOwnership| group.owned_between(self.min_ms, self.max_ms);
+        transitions.iter().any(|(old, new)| previous.get(old).map(owned) != self.groups.get(new).map(owned))
     }
 }
 
@@ -140,12 +198,13 @@ impl RequestState {
             return Err(format!("request has more than {MAX_REPLICAS} HA replicas; send smaller requests"));
         }
 
-        let index = request.tracker.admit_cluster(&request.tenant, &key.0).map(|election| {
+        let index = request.tracker.admit_cluster(&request.tenant, &key.0).map(|cached| {
             self.replicas.push(ReplicaSamples {
                 cluster: key.0.clone(),
                 replica: key.1.clone(),
-                owned: owned_ranges(&election, &key.1),
-                election,
+                cache_id: cached.cache_id,
+                targets: HashMap::default(),
+                groups: BTreeMap::from([(MAIN_GROUP, GroupOwnership::new(cached.election, &key.1))]),
                 min_ms: i64::MAX,
                 max_ms: i64::MIN,
                 claim_ms: i64::MIN,
@@ -178,35 +237,27 @@ impl HaRequest {
     /// # Errors
     /// [`Error::StandbyAhead`] if the wait times out, [`Error::Unavailable`] if a coordinator fails.
     pub(crate) async fn claim(&self, cluster: &ClusterHandle, timeout: Duration) -> Result<bool, Error> {
-        let to_request = |samples: &ReplicaSamples| pb::ClaimSamplesRequest {
-            tenant: self.tenant.as_str().to_owned(),
-            ha_cluster: samples.cluster.clone(),
-            replica: samples.replica.clone(),
-            max_time_ms: samples.claimed_time_ms(),
-            failover_timeout_ms: self.tracker.failover_timeout_ms,
-            known: Some(samples.election.clone()),
-            ..Default::default()
-        };
-
-        let requests: Vec<_> = self.state.lock().replicas.iter().map(to_request).collect();
+        let requests: Vec<_> =
+            self.state.lock().replicas.iter().map(|samples| samples.to_claim(self)).collect();
         let claims: Vec<_> =
             requests.into_iter().map(|request| self.claim_replica(cluster, request, timeout)).collect();
-        let elections = try_join_all(claims).await?;
+        let responses = try_join_all(claims).await?;
 
         let mut has_changed = false;
-        for (samples, election) in self.state.lock().replicas.iter_mut().zip(elections) {
-            has_changed |= samples.set_election(election);
+        for (samples, response) in self.state.lock().replicas.iter_mut().zip(responses) {
+            self.tracker.cache_groups(samples.cache_id, &response);
+            has_changed |= samples.apply_response(response);
         }
         Ok(has_changed)
     }
 
-    /// Repeats a claim until the ownership of its samples is final, and returns the election.
+    /// Repeats a claim until the ownership of its samples is final, and returns the last response.
     async fn claim_replica(
         &self,
         cluster: &ClusterHandle,
         mut request: pb::ClaimSamplesRequest,
         timeout: Duration,
-    ) -> Result<pb::HaElection, Error> {
+    ) -> Result<pb::ClaimSamplesResponse, Error> {
         let hold_deadline = Instant::now() + HOLD_TIMEOUT;
         let mut held = None;
         loop {
@@ -218,10 +269,10 @@ impl HaRequest {
                 rejected: Box::default(),
             })?;
 
-            let election = response.election.unwrap_or_default();
+            let election = response.election.clone().unwrap_or_default();
             self.tracker.cache_election(&self.tenant, &request.ha_cluster, &election);
             if !response.must_wait {
-                return Ok(election);
+                return Ok(response);
             }
 
             if Instant::now() >= hold_deadline {
@@ -233,6 +284,7 @@ impl HaRequest {
             }
 
             request.known = Some(election);
+            request.known_groups.extend(response.groups);
             held.get_or_insert_with(|| GaugeGuard::new(&self.tracker.held_requests));
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -102,8 +102,27 @@ fn decodes_again_only_if_the_ownership_of_its_samples_changes() {
     let (request, mut sink) = (new_request(), RecordingSink::default());
     push(&mut HaFilter::new(&request, &mut sink), REPLICA_A, &[10, 20], &[]);
     let mut state = request.state.lock();
-    assert!(!state.replicas[0].set_election(failover(20)));
-    assert!(state.replicas[0].set_election(failover(19)));
+    let response =
+        |after_ms| pb::ClaimSamplesResponse { election: Some(failover(after_ms)), ..Default::default() };
+    assert!(!state.replicas[0].apply_response(response(20)));
+    assert!(state.replicas[0].apply_response(response(19)));
+}
+
+#[test]
+fn series_without_an_instance_are_separate_targets() {
+    let request = new_request();
+    let mut sink = RecordingSink::default();
+
+    // Each series misses the label cache, so both its wire labels and its decoded labels are hashed.
+    for name in ["up", "jobs_total"] {
+        let labels =
+            [("__name__", name), ("__replica__", "a"), ("cluster", "eu"), ("instance", "db"), ("job", "pg")];
+        push(&mut HaFilter::new(&request, &mut sink), &labels, &[10], &[]);
+        push(&mut HaFilter::new(&request, &mut sink), &labels[..3], &[10], &[]);
+    }
+
+    let claim = request.state.lock().replicas[0].to_claim(&request);
+    assert_eq!(claim.targets.len(), 3);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! The election of one HA cluster, which divides sample time among its replicas. It reads no clock.
+//! The election of one target group, which divides sample time among its replicas. It reads no clock.
 //!
 //! A failover takes effect after the newest sample time granted to the old owner, so the samples of two
 //! replicas never interleave. A standby with newer samples must wait, so it still has them after a failover.
@@ -54,7 +54,7 @@ struct OwnerLag {
     last_seen_ms: i64,
 }
 
-/// The grants of an HA cluster, and the timers that trigger a failover.
+/// The grants of a target group, and the timers that trigger a failover.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Election {
     grants: Grants,
