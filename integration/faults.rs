@@ -3,6 +3,7 @@
 //!
 //! The short tests run with `make test`, and the long ones with `make soak`.
 
+mod checksums;
 mod clocks;
 mod corruption;
 mod disk_full;

@@ -23,6 +23,7 @@ tests:
       - {series: 'tricord_metadata_shards_without_live_primary{job="t", instance="m2", namespace="n"}', values: 9x300}
       - {series: 'tricord_metadata_shards_read_only{job="t", instance="m2", namespace="n"}', values: 9x300}
       - {series: 'tricord_metadata_shards_under_replicated{job="t", instance="m2", namespace="n"}', values: 9x300}
+      - {series: 'tricord_replication_diverged_shards{job="t", instance="q"}', values: 0x300}
       - {series: 'tricord_querier_damaged_shards{job="t", instance="q"}', values: 0x300}
       - {series: 'tricord_querier_damaged_windows{job="t", instance="q"}', values: 0x300}
       - {series: 'tricord_querier_damage_found_total{job="t", instance="q"}', values: 4x300}
@@ -75,6 +76,7 @@ tests:
       - {series: 'tricord_metadata_shards_without_live_primary{job="tricord", instance="m:1"}', values: 0x60 9x1 0x140}
       - {series: 'tricord_metadata_shards_read_only{job="tricord", instance="m:1"}', values: 0x60 9x1 0x140}
       - {series: 'tricord_metadata_shards_under_replicated{job="tricord", instance="m:1"}', values: 0x60 9x20 0x140}
+      - {series: 'tricord_replication_diverged_shards{job="tricord", instance="q:1"}', values: 0x60 1x5 0x140}
       - {series: 'tricord_querier_damaged_shards{job="tricord", instance="q:1"}', values: 0x60 1x5 0x140}
       - {series: 'tricord_querier_damaged_windows{job="tricord", instance="q:1"}', values: 0x60 1x5 0x140}
       # A new node receives its replicas.
@@ -116,6 +118,7 @@ tests:
       - {series: 'tricord_metadata_shards_without_live_primary{job="tricord", instance="m:1"}', values: 1x300}
       - {series: 'tricord_metadata_shards_read_only{job="tricord", instance="m:1"}', values: 1x300}
       - {series: 'tricord_metadata_shards_under_replicated{job="tricord", instance="m:1"}', values: 1x300}
+      - {series: 'tricord_replication_diverged_shards{job="tricord", instance="q:1"}', values: 1x300}
       - {series: 'tricord_querier_damaged_shards{job="tricord", instance="q:1"}', values: 1x300}
       - {series: 'tricord_querier_damaged_windows{job="tricord", instance="q:1"}', values: 0x300}
       - {series: 'tricord_querier_damage_found_total{job="tricord", instance="q:1"}', values: 0x150 1x150}
@@ -195,6 +198,7 @@ tests:
           - {labels: '{alertname="TricordQueriesRefused"}', value: 1}
           - {labels: '{alertname="TricordQueriesSlow"}', value: 1}
           - {labels: '{alertname="TricordReloadFailed"}', value: 2}
+          - {labels: '{alertname="TricordReplicasDiverged"}', value: 1}
           - {labels: '{alertname="TricordReplicationLags"}', value: 1}
           - {labels: '{alertname="TricordRestarts"}', value: 1}
           - {labels: '{alertname="TricordScrapedSamplesDropped"}', value: 1}

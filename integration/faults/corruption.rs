@@ -23,7 +23,7 @@ fn flip_bits(path: &Path) -> Result<()> {
     Ok(std::fs::write(path, bytes)?)
 }
 
-async fn metric_value(node: &TestClient, name: &str) -> Result<f64> {
+pub(super) async fn metric_value(node: &TestClient, name: &str) -> Result<f64> {
     let text = node.get("/metrics", &[]).await?.success()?.text();
     let line = text.lines().find_map(|line| line.strip_prefix(name)).with_context(|| format!("no {name}"))?;
     Ok(line.trim().parse()?)

@@ -80,6 +80,9 @@ pub struct Config {
     /// Rate limit for sending snapshots to joining replicas, in bytes per second across all transfers. 0 is
     /// unlimited.
     pub snapshot_bytes_per_s: ByteSize,
+    /// Pause between the background passes in which a primary compares the checksums of its shards' replicas.
+    /// 0 disables the comparison and the repair of diverged replicas.
+    pub checksum_interval: HumanDuration,
     /// Timeout of a write whose caller does not specify one.
     pub write_timeout: HumanDuration,
     /// Maximum number of concurrent writes on a data node. Further writes are rejected with a retryable
@@ -130,6 +133,7 @@ impl Default for Config {
             grace: HumanDuration::from_millis(timing.grace_ms),
             follower_timeout: HumanDuration::from_millis(timing.follower_timeout_ms),
             snapshot_bytes_per_s: ByteSize::mib(64),
+            checksum_interval: HumanDuration::from_secs(600),
             write_timeout: HumanDuration::from_secs(10),
             max_concurrent_writes: 256,
             max_concurrent_queries: std::thread::available_parallelism().map_or(4, |n| n.get() * 2),

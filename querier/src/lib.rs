@@ -19,6 +19,7 @@
 //! agents for the control plane. `store_mirror` keeps a copy of the configuration store on disk.
 
 mod agent_states;
+mod cancel;
 mod check;
 mod cold;
 mod config;

@@ -46,6 +46,8 @@ pub(crate) struct QuerierMetrics {
     pub(crate) stale_epochs: Counter,
     pub(crate) truncations: Counter,
     pub(crate) resyncs: Counter,
+    pub(crate) checksum_ranges: Family<MetricLabels, Counter>,
+    pub(crate) diverged_shards: Gauge,
     pub(crate) snapshots_sent: Counter,
     pub(crate) snapshots_installed: Counter,
     pub(crate) snapshot_bytes: Counter,
@@ -142,6 +144,14 @@ impl QuerierMetrics {
                 "tricord_replication_renewed",
                 "Corrupt or obsolete replicas that started a resync from another replica",
             ),
+            checksum_ranges: metrics.family(
+                "tricord_replication_checksum_ranges",
+                "Time ranges of shards whose checksums this primary compared between replicas, by outcome",
+            ),
+            diverged_shards: metrics.gauge(
+                "tricord_replication_diverged_shards",
+                "Shards of this primary whose replicas have different checksums and are not being repaired",
+            ),
             snapshots_sent: metrics.counter("tricord_replication_snapshots_sent", "Snapshots sent"),
             snapshots_installed: metrics
                 .counter("tricord_replication_snapshots_installed", "Snapshots installed"),
@@ -184,6 +194,11 @@ impl QuerierMetrics {
         if count > 0 {
             self.rejected.get_or_create(&vec![("kind".to_owned(), kind.to_owned())]).inc_by(count);
         }
+    }
+
+    /// Counts one comparison of a time range between replicas.
+    pub(crate) fn record_checksum_range(&self, outcome: &str) {
+        self.checksum_ranges.get_or_create(&vec![("outcome".to_owned(), outcome.to_owned())]).inc();
     }
 
     /// Counts one configuration proposal.

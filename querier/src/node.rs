@@ -216,6 +216,9 @@ pub async fn start_with_gate(
     }
 
     deps.cluster.set_local(identity.node_id, service.clone());
+    if !config.checksum_interval.is_zero() {
+        tokio::spawn(replicas.clone().compare_checksums(config.checksum_interval.into()));
+    }
     if config.span_metrics.enabled {
         let cluster = deps.cluster.clone();
         let settings = config.span_metrics.clone();

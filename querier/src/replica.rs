@@ -6,6 +6,7 @@
 //! queries.
 
 mod backup;
+mod checksums;
 mod chunks;
 mod configure;
 mod formats;
@@ -73,6 +74,8 @@ pub(crate) struct ReplicaManager {
     backup_permits: Arc<tokio::sync::Semaphore>,
     /// Limits concurrent snapshot installations. Acquire a permit before the shard's `message_lock`.
     install_permits: tokio::sync::Semaphore,
+    /// Limits this node to one checksum scan at a time.
+    checksum_lock: tokio::sync::Mutex<()>,
     throttle: ByteThrottle,
     proposal_log_limiter: LogLimiter,
     snapshot_log_limiter: LogLimiter,
@@ -134,6 +137,7 @@ impl ReplicaManager {
             snapshot_permits: tokio::sync::Semaphore::new(MAX_CONCURRENT_SNAPSHOTS),
             backup_permits: Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_SNAPSHOTS)),
             install_permits: tokio::sync::Semaphore::new(MAX_CONCURRENT_INSTALLS),
+            checksum_lock: tokio::sync::Mutex::default(),
             throttle: ByteThrottle::new(deps.snapshot_bytes_per_s),
             proposal_log_limiter: LogLimiter::new(Duration::from_secs(10)),
             snapshot_log_limiter: LogLimiter::new(Duration::from_secs(10)),

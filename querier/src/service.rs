@@ -94,6 +94,10 @@ impl DataNode for QuerierService {
         self.replicas.handle_heartbeat(&request)
     }
 
+    async fn checksum(&self, request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
+        self.replicas.handle_checksum(request).await
+    }
+
     async fn install_snapshot(
         &self,
         chunks: ResponseStream<pb::SnapshotChunk>,

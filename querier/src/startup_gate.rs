@@ -129,6 +129,10 @@ impl DataNode for GateState {
         self.node()?.beacon(request).await
     }
 
+    async fn checksum(&self, request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
+        self.node()?.checksum(request).await
+    }
+
     async fn install_snapshot(
         &self,
         chunks: ResponseStream<pb::SnapshotChunk>,

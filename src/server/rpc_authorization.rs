@@ -5,7 +5,7 @@ use tricord_auth::{Route, RouteAccess, RouteOption};
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 36] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 37] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -38,6 +38,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 36] = [
     ("/tricord.datanode.v1.DataNode/Flush", &["proxy"]),
     ("/tricord.datanode.v1.DataNode/Replicate", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Beacon", &["querier"]),
+    ("/tricord.datanode.v1.DataNode/Checksum", &["querier"]),
     ("/tricord.datanode.v1.DataNode/InstallSnapshot", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Backup", &["admin"]),
     ("/tricord.datanode.v1.DataNode/Restore", &["admin"]),

@@ -148,6 +148,7 @@ querier:
   grace: 5s
   follower_timeout: 6s
   snapshot_bytes_per_s: 2MiB
+  checksum_interval: 9s
   write_timeout: 7s
   max_concurrent_writes: 10
   max_concurrent_queries: 1011

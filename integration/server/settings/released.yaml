@@ -116,6 +116,7 @@ querier:
   grace_ms: 5000
   follower_timeout_ms: 6000
   snapshot_bytes_per_s: 2097152
+  checksum_interval: 9s
   write_timeout_ms: 7000
   max_concurrent_writes: 10
   max_concurrent_queries: 1011

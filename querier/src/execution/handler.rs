@@ -1,7 +1,7 @@
 //! Handles fragment requests: inline if the last run was fast, and otherwise on the query thread pools.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
@@ -19,6 +19,7 @@ use super::invalid;
 use super::response_stream::{EncodedResponse, ResponseEncoding};
 use super::task::FragmentTask;
 use super::workers::{QueryPools, run_parallel};
+use crate::cancel::CancelOnDrop;
 use crate::metrics::QuerierMetrics;
 use crate::replica::ReplicaManager;
 
@@ -26,15 +27,6 @@ use crate::replica::ReplicaManager;
 const MAX_FRAGMENT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long a fast-path fragment may occupy the thread that received it.
 const INLINE_TIME_BUDGET: Duration = Duration::from_millis(5);
-
-/// Cancels a query when its request is dropped or times out.
-struct CancelOnDrop(Arc<AtomicBool>);
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
 
 /// The tenant, shards and start time of a fragment.
 struct FragmentContext<'a> {

@@ -2,6 +2,7 @@
 //! controls the shard map.
 
 mod backup;
+mod checksums;
 mod corruption;
 mod mixed_versions;
 

@@ -17,6 +17,7 @@
 pub mod block;
 mod catalog;
 mod checkpoint;
+mod checksum;
 mod cold;
 pub mod columns;
 mod config;
@@ -47,6 +48,7 @@ mod window;
 #[cfg(test)]
 mod tests;
 
+pub use crate::checksum::CHECKSUM_RANGE_MS;
 pub use crate::cold::{
     BucketError, BucketFile, ColdBackupOptions, ColdBucket, ColdProgress, ColdReads, ColdStats, ColdUpload,
     SweepReport, shard_directory,

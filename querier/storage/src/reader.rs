@@ -38,6 +38,8 @@ pub struct StoreReader {
     pub(crate) log_retention_tombstones: Vec<Arc<Tombstone>>,
     /// The downsampling rules of the query, if the tenant has any.
     pub(crate) downsampling: Option<Arc<Vec<DownsamplingCutoff>>>,
+    /// Whether the reader ignores the generations in cold storage.
+    pub(crate) skips_cold: bool,
     cancel: Arc<AtomicBool>,
     pub(crate) pause_hook: fn(),
     pub(crate) bytes_read: AtomicU64,
@@ -86,6 +88,7 @@ impl StoreReader {
             horizon_ms,
             log_retention_tombstones,
             downsampling: None,
+            skips_cold: false,
             cancel,
             pause_hook,
             bytes_read,
@@ -229,6 +232,7 @@ impl StoreReader {
         for (window_ms, manifest) in shard.manifest.range(first..=range.until_ms) {
             for entry in manifest {
                 if filter(entry)
+                    && (entry.cold.is_none() || !self.skips_cold)
                     && window_ms.saturating_add(self.span_ms(entry)) > range.from_ms
                     && self.io_policy.cold.includes(shard.id, *window_ms, entry)
                 {

@@ -3,6 +3,7 @@
 mod archives;
 mod catalog;
 mod checkpoints;
+mod checksums;
 mod cold;
 mod compaction;
 mod corruption;

@@ -45,6 +45,10 @@ pub trait DataNode: Send + Sync + 'static {
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error>;
     /// Handles a lease heartbeat.
     async fn beacon(&self, request: pb::BeaconRequest) -> Result<pb::BeaconResponse, Error>;
+    /// Returns the checksums of a time range of a shard, or resyncs a replica that has diverged.
+    async fn checksum(&self, _request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
+        Err(Error::new(ErrorKind::Invalid, "this node does not support checksums"))
+    }
     /// Installs a shard snapshot sent by the primary.
     async fn install_snapshot(
         &self,
@@ -144,6 +148,10 @@ impl DataNode for RemoteDataNode {
 
     async fn beacon(&self, request: pb::BeaconRequest) -> Result<pb::BeaconResponse, Error> {
         Ok(self.client.clone().beacon(request).await?.into_inner())
+    }
+
+    async fn checksum(&self, request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
+        Ok(self.client.clone().checksum(request).await?.into_inner())
     }
 
     async fn install_snapshot(
@@ -252,6 +260,13 @@ impl data_node_server::DataNode for DataNodeServer {
         request: Request<pb::BeaconRequest>,
     ) -> Result<Response<pb::BeaconResponse>, Status> {
         Ok(Response::new(self.0.beacon(request.into_inner()).await?))
+    }
+
+    async fn checksum(
+        &self,
+        request: Request<pb::ChecksumRequest>,
+    ) -> Result<Response<pb::ChecksumResponse>, Status> {
+        Ok(Response::new(self.0.checksum(request.into_inner()).await?))
     }
 
     async fn install_snapshot(

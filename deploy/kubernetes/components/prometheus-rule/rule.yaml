@@ -111,6 +111,15 @@ spec:
             description: Data on {{ $labels.instance }} is corrupt and has not been restored from another replica.
             runbook_url: docs/reference/runbook.md#tricorddatadamaged
 
+        - alert: TricordReplicasDiverged
+          expr: tricord_replication_diverged_shards > 0
+          for: 15m
+          labels: {severity: critical}
+          annotations:
+            summary: Replicas of a shard have different data
+            description: The replicas of {{ $value }} shards led by {{ $labels.instance }} differ, so query results depend on the replica.
+            runbook_url: docs/reference/runbook.md#tricordreplicasdiverged
+
         - alert: TricordDamageFound
           expr: increase(tricord_querier_damage_found_total[1d]) > 0
           labels: {severity: warning}

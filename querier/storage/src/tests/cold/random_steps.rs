@@ -121,6 +121,26 @@ impl Replicas {
         }
     }
 
+    /// Checks that the replicas have equal checksums in the ranges that have settled on both. Returns the number
+    /// of checksums compared.
+    fn compare_checksums(&self, context: &str) -> usize {
+        let mut compared = 0;
+        for start_ms in (DAYS[0]..DAYS[1] + DAY_MS).step_by(CHECKSUM_RANGE_MS as usize) {
+            let read =
+                |node: &ColdNode| node.store().checksums(SHARD, start_ms, LATER_MS, &Arc::default()).unwrap();
+            let first = read(&self.nodes[0]);
+            let second = read(&self.nodes[1]);
+
+            if first.last_change_seq.max(second.last_change_seq)
+                <= first.committed_seq.min(second.committed_seq)
+            {
+                assert_eq!(first.checksums, second.checksums, "{context}, range {start_ms}");
+                compared += first.checksums.len();
+            }
+        }
+        compared
+    }
+
     /// Completes all moves, and checks that the bucket then has only the objects that the replicas refer to.
     fn finish(&mut self) {
         let install = |replicas: &Self, day_ms| {
@@ -164,9 +184,11 @@ fn replicas_never_lose_or_duplicate_data() {
         for number in 0..250 {
             replicas.step(number);
             replicas.check(&format!("seed {seed}, step {number}"));
+            replicas.compare_checksums(&format!("seed {seed}, step {number}"));
         }
         replicas.finish();
         replicas.check(&format!("seed {seed}, at the end"));
+        assert!(replicas.compare_checksums(&format!("seed {seed}, at the end")) > 0);
         installs += replicas.installs;
     }
     assert!(u64::from(installs) >= 2 * seeds, "only {installs} records were installed");
