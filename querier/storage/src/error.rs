@@ -31,7 +31,7 @@ pub enum Error {
         /// The maximum amount.
         limit: u64,
     },
-    /// A shard has reached the limit on the number or size of deletes that are not yet applied on disk.
+    /// A tenant has reached the limit on the number or size of deletes that are not yet applied on disk.
     #[error(
         "shard {shard} has too many pending deletes ({deletes}); apply them first with POST \
          /api/v1/admin/tsdb/clean_tombstones"
@@ -39,15 +39,24 @@ pub enum Error {
     TooManyDeletes {
         /// The shard.
         shard: ShardId,
-        /// The number of pending deletes.
+        /// The number of the tenant's pending deletes.
         deletes: usize,
     },
-    /// A shard has reached the limit on the number or size of trace pins.
+    /// A tenant has reached the limit on the number or size of trace pins.
     #[error(
         "shard {shard} has too many trace pins; a pin is removed after its time range has been sampled. \
          To pin more traces, use one query that matches all of them"
     )]
     TooManyPins {
+        /// The shard.
+        shard: ShardId,
+    },
+    /// A shard has reached the limit on the deletes or trace pins of all tenants together.
+    #[error(
+        "shard {shard} has reached the limit on the pending deletes or trace pins of all tenants; retry after \
+         the next tombstone cleanup or trace sampling"
+    )]
+    TooManyTombstones {
         /// The shard.
         shard: ShardId,
     },
@@ -148,7 +157,8 @@ impl Error {
             Self::QueryLimit { .. }
             | Self::ColdReadLimit { .. }
             | Self::TooManyDeletes { .. }
-            | Self::TooManyPins { .. } => ErrorKind::Limit,
+            | Self::TooManyPins { .. }
+            | Self::TooManyTombstones { .. } => ErrorKind::Limit,
             Self::UnknownShard(_) => ErrorKind::NotServing,
             Self::UnknownSeries(_) => ErrorKind::UnknownSeries,
             Self::SequenceGap { .. } => ErrorKind::Conflict,

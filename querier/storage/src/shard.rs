@@ -98,6 +98,9 @@ impl ManifestEntry {
     }
 }
 
+/// The tombstones and the metric metadata of a shard are limited to this multiple of one tenant's quota.
+pub(crate) const QUOTAS_PER_SHARD: usize = 8;
+
 /// The in-memory state of one shard.
 #[derive(Default)]
 pub(crate) struct Shard {
@@ -107,6 +110,8 @@ pub(crate) struct Shard {
     pub(crate) windows: BTreeMap<i64, HeadWindow>,
     /// Metric metadata by tenant and metric family.
     pub(crate) metadata: BTreeMap<(Tenant, String), MetricMetadata>,
+    /// The number of each tenant's entries in `metadata`.
+    pub(crate) family_counts: BTreeMap<Tenant, usize>,
     /// On-disk generations by window start time, in write order within each window.
     pub(crate) manifest: BTreeMap<i64, Vec<ManifestEntry>>,
     /// Deletes that may still hide data on disk.

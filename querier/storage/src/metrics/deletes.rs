@@ -17,10 +17,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_model::{DeletionSpec, Labels, Seq, Tenant};
+use tricord_model::{DeletionSpec, Labels, Seq, ShardId, Tenant};
 
 use super::registry::FastMap;
 use crate::Error;
+use crate::shard::QUOTAS_PER_SHARD;
 use crate::traces::{PendingSampling, SamplingDecision};
 pub(crate) use ranges::DeletedRanges;
 
@@ -29,14 +30,21 @@ const DELETE_ENTRY_TAG: u8 = 2;
 /// The version byte, after the tenant, that marks a delete entry as a trace sampling decision. Any other
 /// value starts an encoded [`DeletionSpec`].
 const SAMPLING_VERSION: u8 = 3;
-/// Maximum number of tombstones per shard. Every query checks all tombstones of its tenant.
+/// Maximum number of a tenant's tombstones of one kind in a shard. Every query checks all tombstones of its
+/// tenant.
 pub(crate) const MAX_TOMBSTONES: usize = 1000;
-/// Maximum total encoded size of a shard's delete tombstones. The same limit applies separately to pins.
-pub(crate) const MAX_TOMBSTONE_BYTES: usize = 4 << 20;
-/// Maximum number of pins per shard.
-const MAX_PINS: usize = 1000;
-/// Maximum total encoded size of a shard's sampling tombstones. The next cleanup frees them.
+/// Maximum encoded size of a tenant's deletes in a shard. The same limit applies separately to pins.
+const MAX_TOMBSTONE_BYTES: usize = 4 << 20;
+/// Maximum encoded size of a tenant's sampling tombstones in a shard. The next cleanup frees them.
 const MAX_SAMPLING_BYTES: usize = 16 << 20;
+
+/// The kinds of tombstones that have separate quotas.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum TombstoneKind {
+    Delete,
+    Pin,
+    Sampling,
+}
 
 /// A delete or sampling decision that may still hide data on disk, or a pin. A pin hides nothing; it exempts
 /// traces from sampling.
@@ -74,6 +82,15 @@ impl Tombstone {
     /// Returns whether this is a sampling tombstone that may drop traces.
     pub(crate) fn hides_traces(&self) -> bool {
         self.sampling.as_ref().is_some_and(|sampling| *sampling != SamplingDecision::default())
+    }
+
+    /// Returns `None` for the sampling marker that each tenant keeps, whose size is negligible.
+    fn kind(&self) -> Option<TombstoneKind> {
+        match self.sampling {
+            Some(_) => self.hides_traces().then_some(TombstoneKind::Sampling),
+            None if self.is_pin() => Some(TombstoneKind::Pin),
+            None => Some(TombstoneKind::Delete),
+        }
     }
 
     fn hides_anything(&self) -> bool {
@@ -195,24 +212,38 @@ impl TombstoneSet {
         self.by_seq.insert(tombstone.seq, tombstone);
     }
 
-    /// Returns whether another delete with a payload of `bytes` fits within the limits.
-    pub(crate) fn can_add_delete(&self, bytes: usize) -> bool {
-        let (count, used_bytes) = self.usage(false);
-        count < MAX_TOMBSTONES && used_bytes + bytes <= MAX_TOMBSTONE_BYTES
-    }
+    /// Checks that a tenant may add a tombstone with a payload of `bytes`. Only the primary checks this, so
+    /// replicas with other limits apply the same entries.
+    ///
+    /// A tenant's archives share a second quota, so that its deletes do not block edits of its documents.
+    pub(crate) fn check_quota(
+        &self,
+        shard: ShardId,
+        tenant: &Tenant,
+        kind: TombstoneKind,
+        bytes: usize,
+    ) -> Result<(), Error> {
+        let max_bytes =
+            if kind == TombstoneKind::Sampling { MAX_SAMPLING_BYTES } else { MAX_TOMBSTONE_BYTES };
+        let shares_quota = |other: &Tenant| {
+            other.owner_name() == tenant.owner_name() && other.is_archive() == tenant.is_archive()
+        };
 
-    /// Returns whether another sampling entry with a payload of `bytes` fits within the limits.
-    pub(crate) fn can_add_sampling(&self, bytes: usize) -> bool {
-        let (count, used_bytes) = self.usage(true);
-        count < MAX_TOMBSTONES && used_bytes + bytes <= MAX_SAMPLING_BYTES
-    }
+        let (tenant_count, tenant_bytes) = self.usage(kind, shares_quota);
+        if tenant_count >= MAX_TOMBSTONES || tenant_bytes + bytes > max_bytes {
+            return Err(match kind {
+                TombstoneKind::Pin => Error::TooManyPins { shard },
+                _ => Error::TooManyDeletes { shard, deletes: tenant_count },
+            });
+        }
 
-    /// Returns whether another pin with a payload of `bytes` fits within the limits.
-    pub(crate) fn can_add_pin(&self, bytes: usize) -> bool {
-        let pins = self.iter().filter(|tombstone| tombstone.is_pin());
-        let (count, used_bytes) =
-            pins.fold((0, 0), |(count, used_bytes), tombstone| (count + 1, used_bytes + tombstone.bytes));
-        count < MAX_PINS && used_bytes + bytes <= MAX_TOMBSTONE_BYTES
+        let (total_count, total_bytes) = self.usage(kind, |_| true);
+        if total_count >= QUOTAS_PER_SHARD * MAX_TOMBSTONES
+            || total_bytes + bytes > QUOTAS_PER_SHARD * max_bytes
+        {
+            return Err(Error::TooManyTombstones { shard });
+        }
+        Ok(())
     }
 
     /// Returns the pins that overlap `[from_ms, until_ms]`.
@@ -222,16 +253,14 @@ impl TombstoneSet {
 
     /// Returns the total encoded size of the sampling tombstones that still hide traces.
     pub(crate) fn sampled_bytes(&self) -> usize {
-        self.usage(true).1
+        self.usage(TombstoneKind::Sampling, |_| true).1
     }
 
-    /// Returns the count and total encoded size of either the sampling tombstones or the delete tombstones.
-    fn usage(&self, for_sampling: bool) -> (usize, usize) {
-        // Skip the sampling marker that each tenant keeps. Its size is negligible.
-        let active = self
-            .iter()
-            .filter(|tombstone| tombstone.sampling.is_some() == for_sampling && tombstone.hides_anything());
-        active.fold((0, 0), |(count, bytes), tombstone| (count + 1, bytes + tombstone.bytes))
+    /// Returns the count and total encoded size of the selected tenants' tombstones of one kind.
+    fn usage(&self, kind: TombstoneKind, is_selected: impl Fn(&Tenant) -> bool) -> (usize, usize) {
+        let charged =
+            self.iter().filter(|tombstone| tombstone.kind() == Some(kind) && is_selected(&tombstone.tenant));
+        charged.fold((0, 0), |(count, bytes), tombstone| (count + 1, bytes + tombstone.bytes))
     }
 
     /// Returns the sampling filter for a tenant's traces in a generation. The generation covers
@@ -397,6 +426,38 @@ mod tests {
         }
         assert!(decode_payload(&[&bytes[..], &[0]].concat(), Seq(7)).is_err());
         assert!(is_delete(&bytes) && !is_delete(&[]) && !is_delete(&[1, 2]));
+    }
+
+    #[test]
+    fn quotas_apply_per_tenant_within_a_total() {
+        for (kind, pin_query) in [(TombstoneKind::Delete, None), (TombstoneKind::Pin, Some("{}"))] {
+            let mut tombstones = TombstoneSet::default();
+            for index in 0..QUOTAS_PER_SHARD {
+                let tenant = Tenant::new(&index.to_string()).unwrap();
+                tombstones.check_quota(ShardId(0), &tenant, kind, 1).unwrap();
+
+                for _ in 0..MAX_TOMBSTONES {
+                    let seq = Seq(tombstones.len() as u64);
+                    let deletion =
+                        DeletionSpec { pin_query: pin_query.map(Into::into), ..DeletionSpec::default() };
+                    tombstones.insert(Arc::new(Tombstone {
+                        seq,
+                        tenant: tenant.clone(),
+                        deletion,
+                        sampling: None,
+                        bytes: 1,
+                    }));
+                }
+                let error = tombstones.check_quota(ShardId(0), &tenant, kind, 1).unwrap_err();
+                assert!(matches!(
+                    error,
+                    Error::TooManyPins { .. } | Error::TooManyDeletes { deletes: MAX_TOMBSTONES, .. }
+                ));
+            }
+
+            let error = tombstones.check_quota(ShardId(0), &Tenant::default(), kind, 1).unwrap_err();
+            assert!(matches!(error, Error::TooManyTombstones { .. }));
+        }
     }
 
     #[test]

@@ -209,7 +209,7 @@ impl Shard {
         for (family, metadata) in sections.metadata {
             self.pending_rows
                 .push(entry.seq, PendingRow::Metadata(tenant_name.clone(), family.clone(), metadata.clone()));
-            self.metadata.insert((tenant_name.clone(), family), metadata);
+            self.insert_metadata(&tenant_name, family, metadata);
         }
 
         for ((signal, events), section) in EVENT_SIGNALS.into_iter().zip(&sections.events) {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use tricord_model::{BatchView, DeletionSpec, ShardId, Tenant};
 
 use super::ValidationRules;
-use crate::metrics::deletes::{self, TombstoneSet};
+use crate::metrics::deletes::{self, TombstoneKind};
 use crate::store::Store;
 use crate::{Error, SeriesQuota, StoreConfig, ValidatedBatch};
 
@@ -81,7 +81,7 @@ impl Store {
     /// [`Store::validate`].
     ///
     /// # Errors
-    /// [`Error::TooManyDeletes`] or [`Error::TooManyPins`], in which case nothing is changed;
+    /// An error of the kind `Limit` if a quota is used up, in which case nothing is changed;
     /// [`Error::Closed`] after an earlier failure; [`Error::UnknownShard`].
     pub fn validate_delete(
         &self,
@@ -90,22 +90,17 @@ impl Store {
         deletion: &DeletionSpec,
     ) -> Result<ValidatedBatch, Error> {
         let payload = deletes::delete_payload(tenant, deletion);
-        match deletion.pin_query {
-            None => self.validate_tombstone(shard, payload, TombstoneSet::can_add_delete),
-            Some(_) => match self.validate_tombstone(shard, payload, TombstoneSet::can_add_pin) {
-                Err(Error::TooManyDeletes { shard, .. }) => Err(Error::TooManyPins { shard }),
-                validated => validated,
-            },
-        }
+        let kind = if deletion.pin_query.is_some() { TombstoneKind::Pin } else { TombstoneKind::Delete };
+        self.validate_tombstone(shard, tenant, kind, payload)
     }
 
-    /// Validates an entry that creates a tombstone. `has_capacity` checks the limit for its kind of
-    /// tombstone.
+    /// Validates an entry that creates a tombstone.
     pub(crate) fn validate_tombstone(
         &self,
         shard: ShardId,
+        tenant: &Tenant,
+        kind: TombstoneKind,
         payload: Bytes,
-        has_capacity: fn(&TombstoneSet, usize) -> bool,
     ) -> Result<ValidatedBatch, Error> {
         if let Some(error) = self.core.wal()?.failure() {
             return Err(error);
@@ -113,9 +108,7 @@ impl Store {
         let handle = self.core.handle(shard)?;
         let state = handle.state.read();
         state.check_not_fenced()?;
-        if !has_capacity(&state.tombstones, payload.len()) {
-            return Err(Error::TooManyDeletes { shard, deletes: state.tombstones.len() });
-        }
+        state.tombstones.check_quota(shard, tenant, kind, payload.len())?;
         Ok(ValidatedBatch { payload, ..ValidatedBatch::default() })
     }
 

@@ -291,7 +291,7 @@ impl StateRows {
                 std::str::from_utf8(tenant).ok().and_then(|name| Tenant::from_internal_name(name).ok());
             let tenant = tenant.ok_or_else(|| Error::corrupt("malformed state row key"))?;
             let (family, metadata) = decode_metadata(&mut row_reader(row)?)?;
-            shard.metadata.insert((tenant, family), metadata);
+            shard.insert_metadata(&tenant, family, metadata);
             Ok(true)
         })?;
 

@@ -60,8 +60,8 @@ const MAX_REASONS: usize = 5;
 const MAX_EVICTIONS_PER_ENTRY: usize = 1000;
 /// A timestamp further than this from 1970 (about 140,000 years) must be in the wrong unit.
 const MAX_TIME_MS: i64 = 1 << 52;
-/// The maximum number of metric families with metadata per shard, across all tenants. Metadata for further
-/// families is dropped.
+/// The maximum number of metric families with metadata per shard and tenant. Metadata for further families
+/// is dropped.
 const MAX_METRIC_FAMILIES: usize = 100_000;
 
 /// The result of looking up a batch's series in the registry, before anything is changed.
@@ -256,7 +256,18 @@ impl Shard {
     ) -> bool {
         match self.metadata.get(&(tenant.clone(), family.to_owned())) {
             Some(known) => known != metadata,
-            None => self.metadata.len() < MAX_METRIC_FAMILIES,
+            None => {
+                let has_quota =
+                    self.family_counts.get(tenant).is_none_or(|count| *count < MAX_METRIC_FAMILIES);
+                has_quota && self.metadata.len() < super::QUOTAS_PER_SHARD * MAX_METRIC_FAMILIES
+            }
+        }
+    }
+
+    /// Stores the metadata of a metric family, and counts a new family toward the tenant's limit.
+    pub(super) fn insert_metadata(&mut self, tenant: &Tenant, family: String, metadata: MetricMetadata) {
+        if self.metadata.insert((tenant.clone(), family), metadata).is_none() {
+            *self.family_counts.entry(tenant.clone()).or_default() += 1;
         }
     }
 
@@ -279,6 +290,20 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn metadata_limit_applies_per_tenant() {
+        let mut shard = Shard::default();
+        let busy = Tenant::new("busy").unwrap();
+        let metadata =
+            MetricMetadata { kind: tricord_model::MetricKind::Counter, unit: "".into(), help: "".into() };
+        for family in 0..MAX_METRIC_FAMILIES {
+            shard.insert_metadata(&busy, family.to_string(), metadata.clone());
+        }
+
+        assert!(!shard.should_store_metadata(&busy, "new", &metadata));
+        assert!(shard.should_store_metadata(&Tenant::default(), "new", &metadata));
+    }
 
     proptest! {
         #[test]

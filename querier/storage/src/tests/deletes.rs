@@ -194,6 +194,9 @@ fn cleanup_frees_tombstone_capacity() {
     }
     let error = node.append_delete(0, &full_deletion("a")).unwrap_err();
     assert!(error.to_string().contains("clean_tombstones"), "{error}");
+    for other in [Tenant::new("other").unwrap(), Tenant::default().archive("policies").unwrap()] {
+        node.store().validate_delete(ShardId(0), &other, &full_deletion("a")).unwrap();
+    }
     node.delete(1, &full_deletion("a"));
     assert_eq!(flush_and_clean(&node).pending_deletes, 0);
     node.append_delete(0, &full_deletion("a")).unwrap();

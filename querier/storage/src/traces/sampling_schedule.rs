@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use tricord_model::{DeletionSpec, Seq, ShardId, Tenant, TraceId};
 
 use super::SamplingDecision;
-use crate::metrics::deletes::{self, Tombstone, TombstoneSet};
+use crate::metrics::deletes::{self, Tombstone, TombstoneKind};
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
@@ -166,7 +166,7 @@ impl Store {
     /// arrived after the evaluation.
     ///
     /// # Errors
-    /// [`Error::Cancelled`] if the traces must be evaluated again, or [`Error::TooManyDeletes`]; in both
+    /// [`Error::Cancelled`] if the traces must be evaluated again, or an exceeded quota; in both
     /// cases nothing is changed. [`Error::Closed`] after an earlier failure, or [`Error::UnknownShard`].
     pub fn validate_sampling(
         &self,
@@ -191,7 +191,7 @@ impl Store {
         }
 
         let payload = deletes::sampling_payload(tenant, range, &decision);
-        self.validate_tombstone(shard, payload, TombstoneSet::can_add_sampling)
+        self.validate_tombstone(shard, tenant, TombstoneKind::Sampling, payload)
     }
 
     /// Returns whether any shard has dropped traces that are still on disk. [`Store::clean_tombstones`]
