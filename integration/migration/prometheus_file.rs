@@ -199,3 +199,50 @@ fn check_accepts_the_file_of_debians_package() -> Result<()> {
     ensure!(output.status.success() && output.stderr.is_empty(), "{output:?}");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alerting_section_of_a_tenant_does_not_apply_to_other_tenants() -> Result<()> {
+    let mut of_shop = MockAlertmanager::start().await?;
+    let mut shared = MockAlertmanager::start().await?;
+
+    let dir = tempfile::tempdir()?;
+    let rules = "groups: [{name: g, interval: 1s, rules: [\
+                 {alert: Always, expr: vector(1), annotations: {summary: 'in {{ $externalLabels.site }}'}}]}]";
+    let main_file = format!("global: {{external_labels: {{site: sydney}}}}\n{}", alerting_section(&of_shop));
+    std::fs::write(dir.path().join("rules.yml"), rules)?;
+    std::fs::write(dir.path().join("prometheus.yml"), main_file)?;
+
+    let path = dir.path().display();
+    let flags = [
+        format!("--scrape-config=shop@{path}/prometheus.yml"),
+        format!("--rule-files=shop@{path}/rules.yml,bank@{path}/rules.yml"),
+        format!("--alertmanager=http://{}", shared.address),
+        "--rules-resend-delay=1s".to_owned(),
+    ];
+    let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+
+    // An Alertmanager that served both tenants would get the same alerts as the shared one, in the same order.
+    let mut has_bank_alert = false;
+    for _ in 0..30 {
+        let alert = of_shop.next_alert(TIMEOUT).await?;
+        ensure!(alert["labels"]["tricord_tenant"] == "shop", "{alert}");
+        ensure!(alert["annotations"]["summary"] == "in sydney", "{alert}");
+
+        let alert = shared.next_alert(TIMEOUT).await?;
+        has_bank_alert = alert["labels"]["tricord_tenant"] == "bank";
+        if has_bank_alert {
+            ensure!(!alert.to_string().contains("sydney"), "{alert}");
+            break;
+        }
+    }
+    ensure!(has_bank_alert, "the shared Alertmanager got no alert of the tenant bank");
+
+    for (tenant, count) in [("shop", 2), ("bank", 1)] {
+        let listing = tricord.client().with_tenant(tenant).get("/api/v1/alertmanagers", &[]).await?.json()?;
+        ensure!(
+            listing["data"]["activeAlertmanagers"].as_array().map(Vec::len) == Some(count),
+            "{tenant}: {listing}"
+        );
+    }
+    Ok(())
+}

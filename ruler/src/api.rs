@@ -79,6 +79,10 @@ async fn list_alerts(
     Ok(Envelope::new(json!({ "alerts": alerts }), listing.warnings))
 }
 
-async fn list_alertmanagers(State(context): State<Arc<RulerContext>>) -> Envelope<Value> {
-    Envelope::new(json!(context.sender.alertmanagers()), Vec::new())
+async fn list_alertmanagers(
+    State(context): State<Arc<RulerContext>>,
+    headers: HeaderMap,
+) -> Result<Envelope<Value>, ApiError> {
+    let tenants = Vec::from_iter(request_tenants(&headers)?);
+    Ok(Envelope::new(json!(context.sender.alertmanagers(&tenants)), Vec::new()))
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::Semaphore;
 use tricord_alertmanager::AlertSender;
-use tricord_model::HumanDuration;
+use tricord_model::{HumanDuration, Tenant};
 use tricord_rules::EvaluationSettings;
 
 use crate::backend::{CorrelationBackend, QueryBackend, SampleWriter, ScheduledBackend};
@@ -47,6 +47,8 @@ pub(crate) struct RulerContext {
     pub(crate) sender: AlertSender,
     pub(crate) metrics: RulerMetrics,
     pub(crate) settings: RwLock<Arc<EvaluationSettings>>,
+    /// Replaces `settings` for the tenants that have their own external labels.
+    pub(crate) tenant_settings: RwLock<BTreeMap<Tenant, Arc<EvaluationSettings>>>,
     pub(crate) catch_up_ms: i64,
     /// Limits concurrent rule evaluations.
     pub(crate) evaluation_permits: Semaphore,
@@ -77,6 +79,7 @@ impl RulerContext {
             sender,
             metrics: RulerMetrics::new(&metrics),
             settings: RwLock::new(Arc::new(settings)),
+            tenant_settings: RwLock::default(),
             catch_up_ms: to_millis(config.catch_up),
             evaluation_permits: Semaphore::new(config.max_concurrent_evaluations),
             catch_up_permits: Semaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
@@ -97,6 +100,12 @@ impl RulerContext {
 
     pub(crate) fn settings(&self) -> Arc<EvaluationSettings> {
         Arc::clone(&self.settings.read())
+    }
+
+    /// Returns the settings with the external labels of `tenant`.
+    pub(crate) fn settings_for(&self, tenant: &Tenant) -> Arc<EvaluationSettings> {
+        let own_settings = self.tenant_settings.read().get(tenant).cloned();
+        own_settings.unwrap_or_else(|| self.settings())
     }
 
     /// Registers a status cell for a group, replacing that of an earlier runner with the same key.

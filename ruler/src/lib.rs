@@ -40,6 +40,7 @@ use std::time::Duration;
 use axum::Router;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
+use tricord_model::Tenant;
 use tricord_notifications::Notifier;
 use tricord_rules::{EvaluationSettings, RuleGroup};
 use tricord_runtime::Shutdown;
@@ -98,16 +99,23 @@ impl Ruler {
     }
 
     /// Sets the external URL and labels for templates and notifications. They apply from the next evaluation.
+    /// If `owner` is set, only that tenant gets the labels.
     pub fn set_external_url_and_labels(
         &self,
         external_url: &str,
         external_labels: &BTreeMap<String, String>,
+        owner: Option<&Tenant>,
     ) {
         let mut settings = self.context.settings.write();
         let mut next = EvaluationSettings::clone(&settings);
         next.external_url.clear();
         next.external_url.push_str(external_url);
         next.external_labels.clone_from(external_labels);
+
+        if let Some(owner) = owner {
+            self.context.tenant_settings.write().insert(owner.clone(), Arc::new(next.clone()));
+            next.external_labels.clear();
+        }
         if next != **settings {
             *settings = Arc::new(next);
         }

@@ -113,7 +113,7 @@ impl GroupRunner {
                 continue;
             }
 
-            let settings = self.evaluator.context.settings();
+            let settings = self.evaluator.context.settings_for(&self.evaluator.key.tenant);
             let mut group = match active.take() {
                 Some(mut existing) => {
                     if existing.apply_changes(&self.evaluator, group, settings) {
@@ -337,7 +337,8 @@ impl GroupRunner {
         let ActiveGroup { state, assignments, settings, .. } = group;
         let state = Arc::make_mut(state);
         let sender = &self.evaluator.context.sender;
-        if self.notifier.is_none() && sender.alertmanagers().active_alertmanagers.is_empty() {
+        let tenants = std::slice::from_ref(&self.evaluator.key.tenant);
+        if self.notifier.is_none() && sender.alertmanagers(tenants).active_alertmanagers.is_empty() {
             // There is no destination, so mark the alerts as sent and skip the enrichment lookups.
             // The effect is the same as if they had been lost in transit.
             state.take_due_notifications(now_ms);

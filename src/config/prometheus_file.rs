@@ -36,6 +36,8 @@ pub(crate) type PrometheusAlertingFile = WatchedFile<PrometheusAlertingContent>;
 #[derive(Clone, PartialEq)]
 struct PrometheusText {
     tenant: Tenant,
+    /// Without a `TENANT@` prefix, the alerting configuration applies to all tenants.
+    has_tenant_prefix: bool,
     /// The directory that relative paths are resolved against.
     dir: PathBuf,
     text: String,
@@ -61,6 +63,7 @@ impl PrometheusText {
     fn read(setting: &Path) -> Result<Self> {
         let setting = setting.to_string_lossy();
         let (tenant, path) = file::split_tenant(&setting);
+        let has_tenant_prefix = path.len() < setting.len();
         let path = Path::new(path);
         let bytes = file::read_large(path)?;
         let mut text = match bytes.starts_with(&GZIP_MAGIC) {
@@ -76,7 +79,7 @@ impl PrometheusText {
                 text = text.replace(&format!("$({name})"), value);
             }
         }
-        Ok(Self { tenant, dir: parent_dir(path).to_owned(), text })
+        Ok(Self { tenant, has_tenant_prefix, dir: parent_dir(path).to_owned(), text })
     }
 
     fn references(&self) -> Result<FileReferences> {
@@ -211,7 +214,11 @@ impl FileContent for PrometheusAlertingContent {
     }
 
     fn parse(&self) -> Result<Self::ParsedConfig> {
-        Ok(tricord_alertmanager::Config::parse_prometheus_file(&self.0.text, &self.0.dir)?)
+        let mut config = tricord_alertmanager::Config::parse_prometheus_file(&self.0.text, &self.0.dir)?;
+        if self.0.has_tenant_prefix {
+            config.restrict_to(&self.0.tenant);
+        }
+        Ok(config)
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use reqwest::Url;
 use tricord_discovery::DiscoverySources;
+use tricord_model::Tenant;
 use tricord_relabel::{LabelSet, RelabelRule, relabel};
 
 use crate::http::AlertmanagerClient;
@@ -16,6 +17,8 @@ const PATH_LABEL: &str = "__alerts_path__";
 /// A validated entry of `alertmanagers`.
 #[derive(Clone, Debug)]
 pub(crate) struct AlertmanagerSet {
+    /// The only tenant whose alerts the set receives, or `None` for all tenants.
+    pub(crate) owner: Option<Tenant>,
     pub(crate) scheme: String,
     pub(crate) path_prefix: String,
     pub(crate) sources: DiscoverySources,
@@ -38,6 +41,11 @@ pub(crate) struct ResolvedTargets {
 }
 
 impl AlertmanagerSet {
+    /// Returns whether the set receives the alerts of `tenant`.
+    pub(crate) fn serves(&self, tenant: &Tenant) -> bool {
+        self.owner.as_ref().is_none_or(|owner| owner == tenant)
+    }
+
     /// Relabels static or discovered targets and builds their URLs.
     pub(crate) fn resolve_targets(&self, discovered: &[Arc<LabelSet>]) -> ResolvedTargets {
         let mut targets = ResolvedTargets::default();
@@ -66,11 +74,13 @@ impl AlertmanagerSet {
         }
     }
 
-    /// Applies this set's alert relabeling rules and returns the alerts that they keep.
+    /// Applies this set's alert relabeling rules to the alerts of its tenants, and returns the remaining alerts.
     pub(crate) fn relabel_alerts(&self, notifications: &[Arc<Notification>]) -> Vec<Arc<Notification>> {
+        let served = notifications.iter().filter(|notification| self.serves(&notification.tenant));
         if self.alert_relabel.is_empty() {
-            return notifications.to_vec();
+            return served.cloned().collect();
         }
+
         let relabel_one = |notification: &Arc<Notification>| {
             let mut labels = notification.labels.clone();
             let is_kept = relabel(&self.alert_relabel, &mut labels) && !labels.is_empty();
@@ -80,7 +90,7 @@ impl AlertmanagerSet {
                 false => Arc::new(Notification { labels, ..Notification::clone(notification) }),
             })
         };
-        notifications.iter().filter_map(relabel_one).collect()
+        served.filter_map(relabel_one).collect()
     }
 }
 

@@ -11,6 +11,7 @@ use serde::de::DeserializeOwned;
 use thiserror::Error;
 use tricord_discovery::{DiscoveryConfig, TargetGroup, describe_unsupported_mechanism};
 use tricord_http_client::{BasicAuthConfig, HttpClientConfig, Secret, redact_value};
+use tricord_model::Tenant;
 use tricord_relabel::{LabelSet, RelabelRule, relabel};
 
 use crate::alertmanager_set::{AlertmanagerSet, strip_credentials};
@@ -27,6 +28,8 @@ pub struct ConfigError(String);
 /// A validated alerting configuration. The default has no Alertmanagers.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
+    /// The only tenant to which `external_labels` and `relabel` apply, or `None` for all tenants.
+    owner: Option<Tenant>,
     external_labels: LabelSet,
     relabel: Vec<RelabelRule>,
     pub(crate) sets: Vec<AlertmanagerSet>,
@@ -70,7 +73,8 @@ impl Config {
         let mut external_labels: LabelSet =
             labels.into_iter().map(|(name, value)| (name, expand_variables(&value, lookup_env))).collect();
         external_labels.retain(|_, value| !value.is_empty());
-        let mut config = Self { external_labels, relabel: alerting.alert_relabel_configs, sets: Vec::new() };
+        let mut config =
+            Self { owner: None, external_labels, relabel: alerting.alert_relabel_configs, sets: Vec::new() };
         for (index, alertmanager) in alerting.alertmanagers.into_iter().enumerate() {
             let set = alertmanager.into_set(dir).and_then(validate_set);
             config.sets.push(
@@ -78,6 +82,21 @@ impl Config {
             );
         }
         Ok(config)
+    }
+
+    /// Restricts the Alertmanagers, external labels and relabeling rules to the alerts of `owner`. Alertmanagers
+    /// that are added later receive the alerts of all tenants.
+    pub fn restrict_to(&mut self, owner: &Tenant) {
+        self.owner = Some(owner.clone());
+        for set in &mut self.sets {
+            set.owner = Some(owner.clone());
+        }
+    }
+
+    /// Returns the tenant that was passed to [`Config::restrict_to`].
+    #[must_use]
+    pub fn owner(&self) -> Option<&Tenant> {
+        self.owner.as_ref()
     }
 
     /// Adds an Alertmanager by URL, in the form `http://[NAME:PASSWORD@]HOST:9093[/PREFIX]`.
@@ -110,6 +129,7 @@ impl Config {
         let static_configs = vec![TargetGroup { targets: vec![target], labels: LabelSet::new() }];
         let discovery = DiscoveryConfig { static_configs, ..DiscoveryConfig::default() };
         let set = AlertmanagerSet {
+            owner: None,
             scheme: url.scheme().to_owned(),
             path_prefix: url.path().to_owned(),
             sources: discovery.into_sources(Path::new("")).map_err(|error| ConfigError(error.to_string()))?,
@@ -138,6 +158,11 @@ impl Config {
     /// the alert.
     pub(crate) fn prepare_alert(&self, mut notification: Notification) -> Option<Notification> {
         notification.labels.retain(|_, value| !value.is_empty());
+        if self.owner().is_some_and(|owner| *owner != notification.tenant) {
+            enforce_tenant_label(&mut notification.labels, &notification.tenant);
+            return Some(notification);
+        }
+
         for (name, value) in &self.external_labels {
             if !notification.labels.contains_key(name) {
                 notification.labels.insert(name.clone(), value.clone());

@@ -3,7 +3,7 @@
 //! Each Alertmanager has its own queue, so a slow one does not delay the others. Failed requests are not
 //! retried.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,6 +11,7 @@ use parking_lot::{Mutex, RwLock};
 use reqwest::Url;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
+use tricord_model::Tenant;
 use tricord_runtime::{LogLimiter, Shutdown};
 
 use crate::http::AlertmanagerClient;
@@ -23,8 +24,8 @@ const LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// Limits of each send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueOptions {
-    /// Maximum number of queued alerts per Alertmanager. When the queue is full, the oldest alerts are
-    /// dropped.
+    /// Maximum number of queued alerts per Alertmanager. When the queue is full, the tenant with the most
+    /// alerts loses its oldest.
     pub queue_capacity: usize,
     /// Maximum number of alerts per request.
     pub batch_size: usize,
@@ -63,6 +64,38 @@ struct QueueState {
     reported_length: i64,
 }
 
+impl QueueState {
+    /// Drops the alerts beyond `capacity` and returns their number. The tenants with the most alerts lose their
+    /// oldest, because newer alerts carry the current state.
+    fn drop_excess(&mut self, capacity: usize) -> usize {
+        let excess = self.pending.len().saturating_sub(capacity);
+        if excess == 0 {
+            return 0;
+        }
+
+        let mut positions: BTreeMap<&Tenant, VecDeque<usize>> = BTreeMap::new();
+        for (position, notification) in self.pending.iter().enumerate() {
+            positions.entry(&notification.tenant).or_default().push_back(position);
+        }
+
+        let mut by_length: BinaryHeap<_> =
+            positions.into_values().map(|queued| (queued.len(), queued)).collect();
+        let mut is_kept = vec![true; self.pending.len()];
+        for _ in 0..excess {
+            if let Some((_, mut queued)) = by_length.pop()
+                && let Some(oldest) = queued.pop_front()
+            {
+                is_kept[oldest] = false;
+                by_length.push((queued.len(), queued));
+            }
+        }
+
+        let mut is_kept = is_kept.into_iter();
+        self.pending.retain(|_| is_kept.next().unwrap_or(true));
+        excess
+    }
+}
+
 fn to_u64(alerts: usize) -> u64 {
     u64::try_from(alerts).unwrap_or(u64::MAX)
 }
@@ -92,19 +125,14 @@ impl SendQueue {
         *self.http.write() = http.clone();
     }
 
-    /// Enqueues alerts. On overflow the oldest alerts are dropped, because newer alerts carry the current
-    /// state.
+    /// Enqueues alerts, and drops some if the queue overflows.
     pub(crate) fn push(&self, notifications: &[Arc<Notification>]) {
-        let capacity = self.options.queue_capacity;
-        let newest = &notifications[notifications.len().saturating_sub(capacity)..];
         let mut queue = self.queue.lock();
         let dropped = if queue.is_closed {
             notifications.len()
         } else {
-            let excess = (queue.pending.len() + newest.len()).saturating_sub(capacity);
-            queue.pending.drain(..excess);
-            queue.pending.extend(newest.iter().cloned());
-            notifications.len() - newest.len() + excess
+            queue.pending.extend(notifications.iter().cloned());
+            queue.drop_excess(self.options.queue_capacity)
         };
         self.update_length_gauge(&mut queue);
         drop(queue);

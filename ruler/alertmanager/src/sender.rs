@@ -10,6 +10,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 use tokio::task::JoinSet;
 use tricord_discovery::{Discovery, DiscoveryManager};
+use tricord_model::Tenant;
 use tricord_relabel::LabelSet;
 use tricord_runtime::{Metrics, Shutdown};
 
@@ -169,7 +170,7 @@ impl AlertSender {
         self.close_unused(&state, old_queues);
     }
 
-    /// Enqueues alerts, in order, for every Alertmanager. Never blocks: if a queue overflows, its oldest
+    /// Enqueues alerts, in order, for every Alertmanager of their tenant. Never blocks: if a queue overflows,
     /// alerts are dropped and counted.
     pub fn send(&self, notifications: Vec<Notification>) {
         let state = self.0.state.read();
@@ -199,12 +200,15 @@ impl AlertSender {
         notifications.into_iter().filter_map(|notification| config.prepare_alert(notification)).collect()
     }
 
-    /// Returns the active and dropped Alertmanagers.
+    /// Returns the active and dropped Alertmanagers that serve any of `tenants`.
     #[must_use]
-    pub fn alertmanagers(&self) -> AlertmanagerList {
+    pub fn alertmanagers(&self, tenants: &[Tenant]) -> AlertmanagerList {
         let state = self.0.state.read();
-        let queues = state.sets.iter().flat_map(|set| &set.queues);
-        let dropped = state.sets.iter().flat_map(|set| &set.dropped);
+        let sets = state.config.sets.iter().zip(&state.sets);
+        let visible = sets.filter(|(set_config, _)| tenants.iter().any(|tenant| set_config.serves(tenant)));
+
+        let queues = visible.clone().flat_map(|(_, set)| &set.queues);
+        let dropped = visible.flat_map(|(_, set)| &set.dropped);
         AlertmanagerList {
             active_alertmanagers: queues
                 .map(|queue| AlertmanagerTarget { url: queue.url.to_string() })

@@ -18,6 +18,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tricord_alertmanager::{AlertSender, Config, Notification, QueueOptions};
+use tricord_model::Tenant;
 use tricord_runtime::{Metrics, Shutdown};
 
 /// Generous timeout for steps that should complete immediately, even on a busy machine.
@@ -112,7 +113,7 @@ async fn slow_alertmanager_gets_all_alerts_in_order_without_delaying_others() {
         &metrics,
     );
     sender.apply(config(&[&slow, &fast]));
-    let listing = serde_json::to_value(sender.alertmanagers()).unwrap();
+    let listing = serde_json::to_value(sender.alertmanagers(&[Tenant::default()])).unwrap();
     assert_eq!(listing["activeAlertmanagers"][1]["url"], format!("{fast}{ALERTS_PATH}"));
     assert_eq!(listing["droppedAlertmanagers"], serde_json::json!([]));
 
@@ -179,6 +180,24 @@ async fn full_queue_drops_oldest_alerts() {
 }
 
 #[tokio::test]
+async fn alert_storm_does_not_displace_the_alerts_of_other_tenants() {
+    let (url, mut requests, _) = start_alertmanager(100).await;
+    let sender =
+        AlertSender::new(QueueOptions { queue_capacity: 3, ..QueueOptions::default() }, &Metrics::new());
+    sender.apply(config(&[&url]));
+
+    let mut quiet = alerts([99]);
+    quiet[0].tenant = Tenant::new("quiet").unwrap();
+    sender.send(quiet);
+    sender.send(alerts(0..10));
+
+    let shutdown = Shutdown::new();
+    let running = spawn_sender(&sender, &shutdown);
+    assert_eq!(next_batch(&mut requests).await, "99 8 9");
+    stop_sender(running, &shutdown).await;
+}
+
+#[tokio::test]
 async fn removed_alertmanager_still_gets_queued_alerts() {
     let (url, mut requests, _) = start_alertmanager(100).await;
     let (metrics, shutdown) = (Metrics::new(), Shutdown::new());
@@ -187,7 +206,7 @@ async fn removed_alertmanager_still_gets_queued_alerts() {
     sender.send(alerts(0..2));
     sender.apply(Config::default());
     sender.send(alerts(2..4));
-    assert!(sender.alertmanagers().active_alertmanagers.is_empty());
+    assert!(sender.alertmanagers(&[Tenant::default()]).active_alertmanagers.is_empty());
     let running = spawn_sender(&sender, &shutdown);
     assert_eq!(next_batch(&mut requests).await, "0 1");
     stop_sender(running, &shutdown).await;
@@ -205,7 +224,7 @@ async fn sends_to_alertmanagers_from_http_discovery() {
     sender.apply(Config::parse(&text, Path::new("")).unwrap());
     let running = spawn_sender(&sender, &shutdown);
     let discovered = async {
-        while sender.alertmanagers().active_alertmanagers.is_empty() {
+        while sender.alertmanagers(&[Tenant::default()]).active_alertmanagers.is_empty() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };

@@ -75,7 +75,7 @@ impl AlertingSources {
     ) {
         let Self { urls, file, prometheus } = self;
         let apply = move |config: Config| {
-            ruler.set_external_url_and_labels(&external_url, config.external_labels());
+            ruler.set_external_url_and_labels(&external_url, config.external_labels(), config.owner());
             match with_urls(config, &urls) {
                 Ok(config) => sender.apply(config),
                 // Not expected, because the URLs were validated at startup.

@@ -78,6 +78,7 @@ impl AlertmanagerConfig {
         let http = AlertmanagerClient::new(self.take_http_config(), dir, timeout)?;
         let sources = self.take_discovery_config().into_sources(dir).map_err(|error| error.to_string())?;
         Ok(AlertmanagerSet {
+            owner: None,
             scheme: self.scheme.unwrap_or_else(|| "http".to_owned()),
             path_prefix: self.path_prefix,
             sources,
