@@ -4,19 +4,19 @@ use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tricord_agent_control::{ControlPlane, MAX_MESSAGE_BYTES};
 use tricord_metadata_client::{ClusterHandle, TenantUse};
 use tricord_model::{LimitOverrides, Tenant};
 use tricord_proxy_engine::scatter::ScatterExecutor;
 use tricord_proxy_engine::{Engine, EngineSettings, Error};
+use tricord_runtime::{TenantPermit, TenantSemaphore};
 
 use crate::config::Config;
 use crate::metrics::{ProxyMetrics, QueryLabels};
 use crate::status::ClusterStatusCache;
 
-/// Maximum number of clients that tail logs. Each polls the data nodes once per second, through the admission
-/// queue.
+/// Maximum number of a tenant's clients that tail logs. Each polls the data nodes once per second, through the
+/// admission queue.
 const MAX_TAILS: usize = 1000;
 
 /// Returns a tenant's ingestion limits in the settings of this process.
@@ -54,10 +54,10 @@ struct ProxyState {
     status: ClusterStatusCache,
     started_ms: i64,
     /// One permit per client that tails logs.
-    tails: Arc<Semaphore>,
+    tails: TenantSemaphore,
     control_plane: Arc<ControlPlane>,
     /// One permit per OpAMP WebSocket.
-    agent_sockets: Arc<Semaphore>,
+    agent_sockets: TenantSemaphore,
     /// Reports whether the data node in this process has replayed its WAL. Unset if the process has no data
     /// node.
     replay_check: OnceLock<Box<dyn Fn() -> bool + Send + Sync>>,
@@ -89,7 +89,7 @@ impl Proxy {
                 Arc::new(tricord_proxy_sql::SqlEngine::new(Arc::clone(&engine), &settings)?)
             },
             control_plane: ControlPlane::new(Arc::clone(&engine), &deps.metrics, deps.shutdown.clone()),
-            agent_sockets: Arc::new(Semaphore::new(engine.memory().limit() as usize / MAX_MESSAGE_BYTES)),
+            agent_sockets: TenantSemaphore::new(engine.memory().limit() as usize / MAX_MESSAGE_BYTES),
             scheduler: deps.scheduler,
             shutdown: deps.shutdown,
             ingestion_limits: deps.ingestion_limits,
@@ -98,7 +98,7 @@ impl Proxy {
             metrics: ProxyMetrics::new(&deps.metrics),
             status: ClusterStatusCache::new(deps.cluster),
             started_ms: tricord_runtime::now_ms(),
-            tails: Arc::new(Semaphore::new(MAX_TAILS)),
+            tails: TenantSemaphore::new(MAX_TAILS),
             replay_check: OnceLock::new(),
         })))
     }
@@ -192,9 +192,9 @@ impl Proxy {
     /// Returns a permit that a client holds while it tails logs.
     ///
     /// # Errors
-    /// [`Error::Overloaded`] if [`MAX_TAILS`] clients are already tailing.
-    pub(crate) fn acquire_tail_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
-        self.0.tails.clone().try_acquire_owned().map_err(|_| Error::Overloaded {
+    /// [`Error::Overloaded`] if too many clients are already tailing.
+    pub(crate) fn acquire_tail_permit(&self, tenant: &Tenant) -> Result<TenantPermit, Error> {
+        self.0.tails.try_acquire(tenant).ok_or_else(|| Error::Overloaded {
             message: format!("too many live tail clients (limit {MAX_TAILS}); retry later"),
             retry_after: Duration::from_secs(10),
         })
@@ -206,8 +206,8 @@ impl Proxy {
 
     /// Returns the permit of an OpAMP WebSocket. Each socket can buffer one message, so the number of permits
     /// depends on the memory limit.
-    pub(crate) fn acquire_agent_socket_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
-        self.0.agent_sockets.clone().try_acquire_owned().map_err(|_| Error::Overloaded {
+    pub(crate) fn acquire_agent_socket_permit(&self, tenant: &Tenant) -> Result<TenantPermit, Error> {
+        self.0.agent_sockets.try_acquire(tenant).ok_or_else(|| Error::Overloaded {
             message: "too many OpAMP WebSockets; poll over HTTP, add proxies or raise memory_limit"
                 .to_owned(),
             retry_after: Duration::from_secs(30),

@@ -22,7 +22,8 @@ pub struct Config {
     pub query_offset: HumanDuration,
     /// Minimum time before a firing alert is resent to Alertmanager.
     pub resend_delay: HumanDuration,
-    /// Maximum number of rules that are evaluated concurrently.
+    /// Maximum number of a tenant's rules that are evaluated concurrently. All tenants together may exceed it by
+    /// a quarter, rounded up.
     pub max_concurrent_evaluations: usize,
     /// Maximum age of missed rule evaluations that are caught up after a shutdown or failure. Older
     /// evaluations are skipped.

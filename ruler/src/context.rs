@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use tokio::sync::Semaphore;
 use tricord_alertmanager::AlertSender;
 use tricord_model::{HumanDuration, Tenant};
 use tricord_rules::EvaluationSettings;
+use tricord_runtime::TenantSemaphore;
 
 use crate::backend::{CorrelationBackend, QueryBackend, SampleWriter, ScheduledBackend};
 use crate::config::Config;
@@ -51,11 +51,11 @@ pub(crate) struct RulerContext {
     pub(crate) tenant_settings: RwLock<BTreeMap<Tenant, Arc<EvaluationSettings>>>,
     pub(crate) catch_up_ms: i64,
     /// Limits concurrent rule evaluations.
-    pub(crate) evaluation_permits: Semaphore,
+    pub(crate) evaluation_permits: TenantSemaphore,
     /// Limits the groups that catch up on missed evaluations, so that groups on schedule have priority.
-    pub(crate) catch_up_permits: Semaphore,
+    pub(crate) catch_up_permits: TenantSemaphore,
     /// Limits concurrent scheduled rules. They have their own permits, so that they do not delay alerts.
-    pub(crate) scheduled_permits: Semaphore,
+    pub(crate) scheduled_permits: TenantSemaphore,
     /// When and why a query last found data unavailable.
     pub(crate) last_unavailable: Mutex<Option<(Instant, String)>>,
     pub(crate) statuses: RwLock<BTreeMap<GroupKey, Arc<GroupStatusCell>>>,
@@ -81,9 +81,9 @@ impl RulerContext {
             settings: RwLock::new(Arc::new(settings)),
             tenant_settings: RwLock::default(),
             catch_up_ms: to_millis(config.catch_up),
-            evaluation_permits: Semaphore::new(config.max_concurrent_evaluations),
-            catch_up_permits: Semaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
-            scheduled_permits: Semaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
+            evaluation_permits: TenantSemaphore::new(config.max_concurrent_evaluations),
+            catch_up_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
+            scheduled_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
             last_unavailable: Mutex::default(),
             statuses: RwLock::default(),
         }

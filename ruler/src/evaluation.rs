@@ -178,7 +178,7 @@ impl GroupEvaluator {
         for index in dependencies.batches().iter().flatten().copied() {
             let Some(rule) = state.group().rules.get(index) else { continue };
             let result = {
-                let _permit = self.context.evaluation_permits.acquire().await;
+                let _permit = self.context.evaluation_permits.acquire(&self.key.tenant).await;
                 self.run_query(state.group(), &rule.expression, grid).await
             };
             // The same range is retried until the data is available, so the rule must not look healthy.
@@ -252,7 +252,7 @@ impl GroupEvaluator {
         eval_ms: i64,
         retry_on_timeout: bool,
     ) -> Result<RuleResult, BackendError> {
-        let _permit = self.context.evaluation_permits.acquire().await;
+        let _permit = self.context.evaluation_permits.acquire(&self.key.tenant).await;
         let started_ms = now_ms();
         let started = Instant::now();
 

@@ -5,13 +5,13 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::sync::watch;
 use tricord_model::{Labels, STALE_NAN, Sample};
 use tricord_notifications::Notifier;
 use tricord_rules::{
     EvaluationSettings, GroupSchedule, GroupState, RuleDependencies, RuleGroup, supports_range_evaluation,
 };
-use tricord_runtime::{Backoff, Shutdown, now_ms};
+use tricord_runtime::{Backoff, Shutdown, TenantPermit, TenantSemaphore, now_ms};
 
 use crate::backend::BackendError;
 use crate::context::RulerContext;
@@ -300,15 +300,15 @@ impl GroupRunner {
     }
 
     /// Waits for a permit, and keeps resending the group's firing alerts in the meantime.
-    async fn wait_for_permit<'a>(
+    async fn wait_for_permit(
         &self,
-        permits: &'a Semaphore,
+        permits: &TenantSemaphore,
         group: &mut ActiveGroup,
-    ) -> Option<SemaphorePermit<'a>> {
-        let mut permit = pin!(permits.acquire());
+    ) -> Option<TenantPermit> {
+        let mut permit = pin!(permits.acquire(&self.evaluator.key.tenant));
         loop {
             tokio::select! {
-                permit = &mut permit => return permit.ok(),
+                permit = &mut permit => return permit,
                 () = tokio::time::sleep(MAX_SLEEP) => if group.is_replay_complete() {
                     self.send_alerts(group, now_ms()).await;
                 },

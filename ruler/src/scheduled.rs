@@ -92,7 +92,7 @@ impl ScheduledGroupRunner<'_> {
                 }
             }
 
-            let permit = self.evaluator.context.scheduled_permits.acquire().await;
+            let permit = self.evaluator.context.scheduled_permits.acquire(&self.evaluator.key.tenant).await;
             let started = Instant::now();
             status.stats.started_ms = now_ms();
             let result = self.advance(rule, &mut status).await;

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use pgwire::messages::PgWireFrontendMessage;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tricord_auth::Authenticator;
 use tricord_proxy_sql::SqlEngine;
-use tricord_runtime::{FairScheduler, Metrics, Shutdown, fair_scheduler};
+use tricord_runtime::{FairScheduler, Metrics, Shutdown, TenantSemaphore, fair_scheduler};
 
 use crate::cancel::CancelRegistry;
 use crate::error::{Error, Result, sqlstate};
@@ -19,8 +18,9 @@ use crate::session::Session;
 use crate::startup;
 use crate::transport::Transport;
 
+/// Maximum number of sessions per tenant.
 const MAX_SESSIONS: usize = 500;
-/// Exceeds [`MAX_SESSIONS`], so that cancel requests arrive while all sessions are in use. Further
+/// Exceeds the sessions of all tenants, so that cancel requests arrive while all sessions are in use. Further
 /// connections wait in the kernel's queue.
 const MAX_CONNECTIONS: usize = 1_000;
 /// Timeout for the TLS handshake and authentication together.
@@ -47,7 +47,7 @@ pub struct PostgresDeps {
 struct ListenerState {
     deps: PostgresDeps,
     cancellations: CancelRegistry,
-    session_slots: Semaphore,
+    session_slots: TenantSemaphore,
 }
 
 /// Serves PostgreSQL clients until shutdown, then waits a limited time for running statements.
@@ -57,7 +57,7 @@ pub async fn serve(listener: TcpListener, deps: PostgresDeps) {
     let state = Arc::new(ListenerState {
         deps,
         cancellations: CancelRegistry::default(),
-        session_slots: Semaphore::new(MAX_SESSIONS),
+        session_slots: TenantSemaphore::new(MAX_SESSIONS),
     });
     let mut connections = JoinSet::new();
     loop {
@@ -119,7 +119,7 @@ async fn serve_client(
     let client = timeout_at(deadline, startup::authenticate(transport, &request, &deps.authenticator))
         .await
         .map_err(|_| Error::fatal(sqlstate::QUERY_CANCELED, "authentication timeout"))??;
-    let _slot = state.session_slots.try_acquire().map_err(|_| {
+    let _slot = state.session_slots.try_acquire(&client.tenant).ok_or_else(|| {
         let message = format!("too many connections: the limit is {MAX_SESSIONS}; close idle connections");
         Error::fatal(sqlstate::TOO_MANY_CONNECTIONS, message)
     })?;

@@ -5,10 +5,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout, timeout_at};
 use tricord_model::{Labels, Tenant};
-use tricord_runtime::Shutdown;
+use tricord_runtime::{Shutdown, TenantSemaphore};
 
 use super::hints::{HintAnnotations, to_annotations};
 use super::lookup_cache::LookupCache;
@@ -45,7 +44,7 @@ pub(crate) struct AlertEnricher {
     catalog_cache: LookupCache<Vec<Tenant>, ServiceCatalog>,
     changes_cache: LookupCache<Vec<Tenant>, Vec<ServiceChange>>,
     hints_cache: LookupCache<(Vec<Tenant>, ResolvedService, i64), HintAnnotations>,
-    lookup_permits: Arc<Semaphore>,
+    lookup_permits: Arc<TenantSemaphore>,
     shutdown: Shutdown,
 }
 
@@ -69,7 +68,7 @@ impl AlertEnricher {
             catalog_cache: LookupCache::new(CATALOG_TTL, MAX_CACHED_TENANT_SETS, shutdown.clone()),
             changes_cache: LookupCache::new(CHANGES_TTL, MAX_CACHED_TENANT_SETS, shutdown.clone()),
             hints_cache: LookupCache::new(HINTS_TTL, MAX_CACHED_HINTS, shutdown.clone()),
-            lookup_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS)),
+            lookup_permits: Arc::new(TenantSemaphore::new(MAX_CONCURRENT_LOOKUPS)),
             shutdown,
         }
     }
@@ -157,7 +156,7 @@ impl AlertEnricher {
         let log_lines = self.log_lines;
 
         let lookup = move || async move {
-            let _permit = lookup_permits.acquire().await.ok()?;
+            let _permit = lookup_permits.acquire(tenants.first()?).await?;
             // Fetch at least one line, to find out whether there are any errors.
             let hints = backend.find_hints(&tenants, &service, time_ms, log_lines.max(1));
             let hints = timeout(LOOKUP_TIMEOUT, hints).await.ok()?;

@@ -4,11 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tricord_model::{Labels, Tenant};
 use tricord_notifications::{IncidentContext, NotifiedAlert};
-use tricord_runtime::now_ms;
+use tricord_runtime::{TenantSemaphore, now_ms};
 
 use super::alert_scope::{ActiveAlert, AlertScope};
 use super::enricher::AlertEnricher;
@@ -19,14 +18,14 @@ use crate::incidents::{IncidentRole, ServiceChange, ServiceId, ServiceTopology};
 
 /// Maximum number of services that a context names.
 const MAX_NAMED_SERVICES: usize = 5;
-/// Maximum number of concurrent prefetches. Further ones are skipped.
+/// Maximum number of concurrent prefetches per tenant. Further ones are skipped.
 const MAX_PREFETCHES: usize = 16;
 
 /// Looks up the services and the likely cause of alerts.
 pub struct IncidentLookup {
     enricher: Arc<AlertEnricher>,
     external_url: String,
-    prefetch_permits: Arc<Semaphore>,
+    prefetch_permits: TenantSemaphore,
 }
 
 fn to_active_alerts(alerts: &[NotifiedAlert]) -> Vec<ActiveAlert> {
@@ -39,13 +38,13 @@ fn to_active_alerts(alerts: &[NotifiedAlert]) -> Vec<ActiveAlert> {
 
 impl IncidentLookup {
     pub(crate) fn new(enricher: Arc<AlertEnricher>, external_url: &str) -> Self {
-        let prefetch_permits = Arc::new(Semaphore::new(MAX_PREFETCHES));
+        let prefetch_permits = TenantSemaphore::new(MAX_PREFETCHES);
         Self { enricher, external_url: external_url.to_owned(), prefetch_permits }
     }
 
     /// Starts the analyses that [`Self::describe`] uses, without waiting.
     pub fn prefetch(&self, tenant: &Tenant, alerts: &[NotifiedAlert]) {
-        let permit = Arc::clone(&self.prefetch_permits).try_acquire_owned().ok();
+        let permit = self.prefetch_permits.try_acquire(tenant);
         let Some(permit) = permit.filter(|_| self.enricher.hints_enabled) else { return };
         let enricher = Arc::clone(&self.enricher);
         let tenants = [tenant.clone()];

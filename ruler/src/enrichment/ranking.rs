@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use tricord_model::Tenant;
-use tricord_runtime::Shutdown;
+use tricord_runtime::{Shutdown, TenantSemaphore};
 
 use super::lookup_cache::LookupCache;
 use crate::backend::CorrelationBackend;
@@ -32,7 +31,7 @@ struct Analysis {
 pub(super) struct CauseRankings {
     backend: Arc<dyn CorrelationBackend>,
     cache: LookupCache<(Vec<Tenant>, ServiceId), Analysis>,
-    permits: Arc<Semaphore>,
+    permits: Arc<TenantSemaphore>,
 }
 
 impl CauseRankings {
@@ -40,7 +39,7 @@ impl CauseRankings {
         Self {
             backend,
             cache: LookupCache::new(ANALYSIS_TTL, MAX_CACHED_ANALYSES, shutdown),
-            permits: Arc::new(Semaphore::new(MAX_CONCURRENT_ANALYSES)),
+            permits: Arc::new(TenantSemaphore::new(MAX_CONCURRENT_ANALYSES)),
         }
     }
 
@@ -81,7 +80,7 @@ impl CauseRankings {
             let permits = Arc::clone(&self.permits);
             let (tenants, service) = key.clone();
             let analyze = async move {
-                let _permit = permits.acquire().await.ok()?;
+                let _permit = permits.acquire(tenants.first()?).await?;
                 match backend.find_cause(&tenants, &service, time_ms).await {
                     Ok(cause) => Some(Analysis { time_ms, cause }),
                     Err(error) => {

@@ -15,6 +15,7 @@ mod pool;
 mod process;
 mod redact;
 mod shutdown;
+mod tenant_semaphore;
 mod throttle;
 mod token_bucket;
 
@@ -35,5 +36,6 @@ pub use pool::{BlockingPool, blocking, blocking_when};
 pub use process::register_process_metrics;
 pub use redact::redact_url;
 pub use shutdown::Shutdown;
+pub use tenant_semaphore::{TenantPermit, TenantSemaphore};
 pub use throttle::ByteThrottle;
 pub use token_bucket::{TokenBuckets, TokenRate};

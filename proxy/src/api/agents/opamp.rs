@@ -68,7 +68,8 @@ pub(super) async fn connect(
         return Err(Error::BadData("browsers cannot use OpAMP; remove the Origin header".to_owned()).into());
     }
     let tenant = read_tenants(&headers)?.single()?.clone();
-    let (permit, panics) = (proxy.acquire_agent_socket_permit()?, proxy.metrics().panics.clone());
+    let permit = proxy.acquire_agent_socket_permit(&tenant)?;
+    let panics = proxy.metrics().panics.clone();
     let serve = move |mut socket: WebSocket| async move {
         tokio::select! {
             _ = timeout(MAX_SOCKET_AGE, serve_socket(&proxy, &tenant, &mut socket)) => {}

@@ -7,12 +7,11 @@ use std::time::Instant;
 use axum::extract::{FromRequestParts, Query};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use tokio::sync::Semaphore;
 use tricord_api::parameters::Parameters;
 use tricord_api::{ApiError, Endpoint};
 use tricord_auth::ClientName;
 use tricord_model::Tenant;
-use tricord_runtime::{MemoryBudget, Metrics, TokenBuckets};
+use tricord_runtime::{MemoryBudget, Metrics, TenantSemaphore, TokenBuckets};
 
 use super::body::MAX_BYTES_IN_FLIGHT;
 use crate::notifier::Notifier;
@@ -30,7 +29,7 @@ pub(super) struct ApiState {
     pub(super) body_budget: MemoryBudget,
     /// The rate limits of test notifications, by tenant.
     pub(super) test_buckets: TokenBuckets,
-    pub(super) ranking_permits: Semaphore,
+    pub(super) ranking_permits: TenantSemaphore,
 }
 
 impl ApiState {
@@ -41,7 +40,7 @@ impl ApiState {
             started_ms: tricord_runtime::now_ms(),
             body_budget: memory.child_budget(MAX_BYTES_IN_FLIGHT, "tricord_notifications", metrics),
             test_buckets: TokenBuckets::default(),
-            ranking_permits: Semaphore::new(MAX_CONCURRENT_RANKINGS),
+            ranking_permits: TenantSemaphore::new(MAX_CONCURRENT_RANKINGS),
         }
     }
 }

@@ -5,13 +5,12 @@
 
 use std::time::{Duration, Instant};
 
-use tokio::sync::OwnedSemaphorePermit;
 use tricord_fragment::log::{LogCursor, LogLines, LogLinesQuery};
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::parse;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
-use tricord_runtime::now_ms;
+use tricord_runtime::{TenantPermit, now_ms};
 
 use super::window::TailWindow;
 use crate::api::context::RequestContext;
@@ -47,7 +46,7 @@ pub(super) struct TailPoller {
     /// When the tail last resumed, failed to poll or could not read a shard.
     interrupted_at: Option<Instant>,
     warning: Option<String>,
-    _permit: OwnedSemaphorePermit,
+    _permit: TenantPermit,
 }
 
 /// The progress of a scan.
@@ -74,6 +73,10 @@ impl TailPoller {
         }
         let range = params::parse_range(&context)?;
         let limit = params::parse_line_limit(&context.params, "limit")?;
+
+        // A tail of several tenants counts toward the limit of the first.
+        let tenant = context.tenants.all().first().cloned().unwrap_or_default();
+        let permit = proxy.acquire_tail_permit(&tenant)?;
         Ok(Self {
             proxy: proxy.clone(),
             context,
@@ -85,7 +88,7 @@ impl TailPoller {
             last_full_scan: Instant::now(),
             interrupted_at: None,
             warning: None,
-            _permit: proxy.acquire_tail_permit()?,
+            _permit: permit,
         })
     }
 

@@ -75,8 +75,7 @@ pub(super) async fn post_feedback(call: ApiCall<(), AlertFeedbackRequest>) -> Ap
 pub(super) async fn rank_noise(call: ApiCall<OnCallRangeParams>) -> ApiResult<NoiseRanking> {
     let handle = call.context.tenant_handle()?;
     let range_ms = past_range(&call.params, 7 * DAY_MS)?;
-    // The semaphore is never closed.
-    let _permit = call.context.state.ranking_permits.acquire().await;
+    let _permit = call.context.state.ranking_permits.acquire(&handle.tenant).await;
     let (state, mut warnings) = read_state(&handle).await;
     let (frequent, other): (Vec<_>, Vec<_>) =
         NOISE_EVENTS.iter().partition(|kind| FREQUENT_EVENTS.contains(kind));
