@@ -18,8 +18,6 @@ const MAX_GROUPS_PER_TENANT: usize = 5_000;
 /// Maximum size of one rule group. Members must be able to replicate an entire group between two Raft
 /// heartbeats.
 pub(crate) const MAX_GROUP_BYTES: usize = 256 << 10;
-/// Maximum total size of all rule groups. Every snapshot and every ruler holds all of them.
-const MAX_TOTAL_BYTES: usize = RULE_GROUPS.max_total_bytes;
 /// Size that is charged per rule group in addition to its text and names.
 const GROUP_OVERHEAD_BYTES: usize = 64;
 /// Maximum number of deletions that are retained for clients that fetch changes incrementally.
@@ -127,15 +125,25 @@ impl RuleState {
         let size = |key: &RuleKey, text: &str| {
             key.namespace.len() + key.group.len() + text.len() + GROUP_OVERHEAD_BYTES
         };
-        let total: usize = self.groups.iter().map(|(key, group)| size(key, &group.text)).sum();
         let before = self.groups.get(key).map_or(0, |group| size(key, &group.text));
-        let after = size(key, text);
-        if after > before && total - before + after > MAX_TOTAL_BYTES {
-            let limit_mib = MAX_TOTAL_BYTES >> 20;
-            return limit_error(format!(
-                "the rule groups of all tenants would exceed the limit of {limit_mib} MiB; {}",
-                RULE_GROUPS.quota_advice
-            ));
+        let growth = size(key, text).saturating_sub(before);
+
+        let sizes = self.groups.iter().map(|(other, group)| (&other.tenant, size(other, &group.text)));
+        let total_bytes: usize = sizes.clone().map(|(_, bytes)| bytes).sum();
+        let tenant_bytes: usize =
+            sizes.filter(|(tenant, _)| **tenant == key.tenant).map(|(_, bytes)| bytes).sum();
+
+        for (owner, bytes, limit) in [
+            ("this tenant", tenant_bytes, RULE_GROUPS.max_tenant_bytes),
+            ("all tenants", total_bytes, RULE_GROUPS.max_total_bytes),
+        ] {
+            if growth > 0 && bytes + growth > limit {
+                let limit_mib = limit >> 20;
+                return limit_error(format!(
+                    "the rule groups of {owner} would exceed the limit of {limit_mib} MiB; {}",
+                    RULE_GROUPS.quota_advice
+                ));
+            }
         }
         Ok(())
     }
@@ -323,20 +331,22 @@ mod tests {
                 .message
                 .contains("split it into several groups")
         );
-        let fitting = MAX_TOTAL_BYTES / (MAX_GROUP_BYTES + 100);
+        let fitting = RULE_GROUPS.max_tenant_bytes / (MAX_GROUP_BYTES + 100);
         for group in 0..fitting {
             check(&state, &group.to_string(), &large).unwrap();
             set(&mut state, &group.to_string(), None, Some(&large)).unwrap();
         }
         assert!(check(&state, "new", &large).unwrap_err().message.contains("16 MiB"));
         check(&state, "0", &large).unwrap();
+        let other = RuleKey::new(Tenant::self_monitoring(), "shop", "new");
+        state.rules.check_limits(&other, &large).unwrap();
+
         let mut state = ClusterState::default();
         for group in 0..MAX_GROUPS_PER_TENANT {
             set(&mut state, &group.to_string(), None, Some("")).unwrap();
         }
         assert!(check(&state, "new", "").unwrap_err().message.contains("5000 rule groups"));
         check(&state, "7", "longer").unwrap();
-        let other = RuleKey::new(Tenant::self_monitoring(), "shop", "new");
         state.rules.check_limits(&other, "").unwrap();
     }
 

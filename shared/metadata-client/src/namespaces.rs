@@ -43,7 +43,7 @@ pub const RULE_GROUPS: Namespace = Namespace {
     prefix: "rule-groups/",
     description: "rule groups",
     max_tenant_bytes: 16 << 20,
-    max_total_bytes: 16 << 20,
+    max_total_bytes: 32 << 20,
     quota_advice: "delete some groups first",
     backup_prefixes: None,
 };
