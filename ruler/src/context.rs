@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
 use tricord_alertmanager::AlertSender;
@@ -15,10 +14,7 @@ use crate::config::Config;
 use crate::group_status::{GroupStatus, GroupStatusCell};
 use crate::groups::{GroupKey, GroupStore};
 use crate::metrics::RulerMetrics;
-
-/// After a query finds data unavailable, other rule queries fail immediately for this period. Otherwise each
-/// of them would take seconds to fail, which would delay resending alerts.
-const UNAVAILABLE_BACKOFF: Duration = Duration::from_secs(2);
+use crate::outage_backoff::OutageBackoff;
 
 /// The services that the binary provides to a ruler.
 pub struct RulerDeps {
@@ -56,8 +52,7 @@ pub(crate) struct RulerContext {
     pub(crate) catch_up_permits: TenantSemaphore,
     /// Limits concurrent scheduled rules. They have their own permits, so that they do not delay alerts.
     pub(crate) scheduled_permits: TenantSemaphore,
-    /// When and why a query last found data unavailable.
-    pub(crate) last_unavailable: Mutex<Option<(Instant, String)>>,
+    pub(crate) outage_backoff: Mutex<OutageBackoff>,
     pub(crate) statuses: RwLock<BTreeMap<GroupKey, Arc<GroupStatusCell>>>,
 }
 
@@ -84,18 +79,9 @@ impl RulerContext {
             evaluation_permits: TenantSemaphore::new(config.max_concurrent_evaluations),
             catch_up_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
             scheduled_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
-            last_unavailable: Mutex::default(),
+            outage_backoff: Mutex::default(),
             statuses: RwLock::default(),
         }
-    }
-
-    /// Returns the reason if a query found data unavailable within [`UNAVAILABLE_BACKOFF`].
-    pub(crate) fn recent_unavailability(&self) -> Option<String> {
-        let last_unavailable = self.last_unavailable.lock();
-        last_unavailable
-            .as_ref()
-            .filter(|(since, _)| since.elapsed() < UNAVAILABLE_BACKOFF)
-            .map(|(_, reason)| reason.clone())
     }
 
     pub(crate) fn settings(&self) -> Arc<EvaluationSettings> {

@@ -286,17 +286,17 @@ impl GroupEvaluator {
         grid: EvalGrid,
     ) -> Result<QueryValue, BackendError> {
         let tenants = self.tenants(group)?;
-        if let Some(reason) = self.context.recent_unavailability() {
+        let outage = self.context.outage_backoff.lock().reason(&self.key.tenant, Instant::now());
+        if let Some(reason) = outage {
             return Err(BackendError::Transient(reason));
         }
 
         let result = self.context.queries.evaluate_query(&tenants, expression, grid).await;
-        // An unavailable member of a federation must not delay the rules that do not read it, and other tenants
-        // must not learn its name.
+        // An unavailable member of a federation must not delay the rules that do not read it.
         if let Err(BackendError::Transient(reason)) = &result
             && !self.context.queries.is_federated(&tenants)
         {
-            *self.context.last_unavailable.lock() = Some((Instant::now(), reason.clone()));
+            self.context.outage_backoff.lock().record(&self.key.tenant, reason, Instant::now());
         }
         result
     }

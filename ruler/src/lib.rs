@@ -26,6 +26,7 @@ mod group_store;
 mod groups;
 mod incidents;
 mod metrics;
+mod outage_backoff;
 mod recover;
 mod rule_files;
 mod runner;
