@@ -5,6 +5,8 @@ mod equivalence;
 mod failures;
 mod foreign;
 mod rules;
+#[cfg(feature = "sql")]
+mod warnings;
 
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ mod cookbook;
 mod differential;
 mod faults;
 mod http;
-mod postgres;
+pub(crate) mod postgres;
 mod safety;
 mod scheduled;
 mod storage;

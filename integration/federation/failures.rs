@@ -51,7 +51,7 @@ async fn stopped_member_is_named_by_every_api() -> Result<()> {
         ("/loki/api/v1/labels", ("query", r#"{app="web"}"#), true),
         ("/jaeger/api/services", ("limit", "1"), true),
         ("/tempo/api/search", ("q", "{}"), false),
-        ("/tempo/api/metrics/query_range", ("q", "{} | rate()"), false),
+        ("/tempo/api/metrics/query_range", ("q", "{} | rate()"), true),
     ] {
         let response = client.get(path, &[parameter, ("partial_response", "allow")]).await?.success()?;
         ensure!(header(&response, MISSING_HEADER) == "us", "{path}: {:?}", response.headers);

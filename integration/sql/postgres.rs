@@ -45,7 +45,7 @@ async fn run_jdbc(port: &str) -> Result<()> {
 }
 
 /// Opens a session, sends `bytes`, and returns everything that the server sends until it closes the connection.
-async fn exchange(port: &str, bytes: &[u8]) -> Result<String> {
+pub(crate) async fn exchange(port: &str, bytes: &[u8]) -> Result<String> {
     let mut socket = TcpStream::connect(format!("127.0.0.1:{port}")).await?;
     socket.write_all(&[b"\0\0\0\x12\0\x03\0\0user\0ann\0\0".as_slice(), bytes].concat()).await?;
     let mut response = Vec::new();

@@ -17,7 +17,6 @@ use tricord_logql::metric::{MetricSeries, MetricValue};
 use tricord_model::{SpanRecord, TraceId};
 use tricord_promql::parser::ParserOptions;
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
-use tricord_proxy_engine::federation::LOCAL_ONLY_WARNING;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::plan::logql::{LogRange, build_lines_query};
 use tricord_proxy_engine::promql::{QueryRequest, execute};
@@ -62,9 +61,7 @@ impl<'a> CorrelationSession<'a> {
     #[must_use]
     pub fn new(engine: &'a Engine, context: QueryContext) -> Self {
         let mut outcome = SessionOutcome::default();
-        if context.reads_remote_members() {
-            outcome.warnings.insert(LOCAL_ONLY_WARNING.to_owned());
-        }
+        outcome.warnings.extend(context.local_only_warning());
         let context = context.without_federation();
         Self { engine, context, outcome: Mutex::new(outcome), memory: Mutex::default() }
     }

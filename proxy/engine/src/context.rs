@@ -7,7 +7,7 @@ use tricord_fragment::QueryLimits;
 use tricord_model::Tenant;
 
 use crate::error::Error;
-use crate::federation::FederatedQuery;
+use crate::federation::{FederatedQuery, LOCAL_ONLY_WARNING};
 use crate::limits::TenantQueryLimits;
 use crate::plan::virtual_label::{CLUSTER_LABEL, TENANT_LABEL, VirtualLabel};
 use crate::scatter::{MissingShard, describe_missing};
@@ -79,10 +79,11 @@ impl QueryContext {
         self
     }
 
-    /// Returns whether the query reads other members of a federation.
+    /// Returns the warning that an API must report if it runs this query only on the local cluster. Returns `None`
+    /// if the query selects no remote member.
     #[must_use]
-    pub fn reads_remote_members(&self) -> bool {
-        self.federation.as_ref().is_some_and(|query| query.has_remote_members(&self.tenants))
+    pub fn local_only_warning(&self) -> Option<String> {
+        self.federation.as_ref()?.has_remote_members(&self.tenants).then(|| LOCAL_ONLY_WARNING.to_owned())
     }
 
     /// Checks the members to which the query is restricted.

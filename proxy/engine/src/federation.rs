@@ -17,8 +17,8 @@ use std::time::Instant;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, Partial};
-pub use tricord_model::MemberKind;
 use tricord_model::Tenant;
+pub use tricord_model::{LOCAL_ONLY_WARNING, MemberKind};
 use tricord_runtime::MemoryBudget;
 
 use crate::cluster_name::ClusterName;
@@ -31,9 +31,6 @@ use crate::tenants::TenantSet;
 pub const MAX_MEMBERS: usize = 128;
 /// The selection of clusters that reads only the local data, as if there were no federation.
 pub const LOCAL_ONLY: &str = "__local__";
-/// The warning of the APIs that are not federated.
-pub const LOCAL_ONLY_WARNING: &str =
-    "this result covers only the local cluster, not the other members of the federation";
 /// Maximum number of warnings of members that one query keeps.
 const MAX_WARNINGS: usize = 20;
 
@@ -148,6 +145,14 @@ impl Federation {
     /// Returns the members that `tenant` is mapped to.
     pub fn members_for<'a>(&'a self, tenant: &'a Tenant) -> impl Iterator<Item = &'a Member> {
         self.members.iter().filter(move |member| member.tenants.contains_key(tenant))
+    }
+
+    /// Returns the warning for a result that has only the local data of `tenants`, if they have remote members.
+    #[must_use]
+    pub fn local_only_warning(&self, tenants: &[Tenant]) -> Option<String> {
+        let has_remote_members =
+            tenants.iter().any(|tenant| self.members_for(tenant).any(|member| member.client.is_some()));
+        has_remote_members.then(|| LOCAL_ONLY_WARNING.to_owned())
     }
 
     /// Returns the members that any of `tenants` is mapped to.

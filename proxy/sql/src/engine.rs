@@ -133,8 +133,13 @@ impl SqlEngine {
     }
 
     async fn start_query(&self, context: QueryContext, query: SqlQuery) -> Result<SqlResult, SqlError> {
+        let local_only_warning = context.local_only_warning();
         let (context, permit) = admit(&self.engine, context).await?;
         let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context, &query));
+        if let Some(warning) = local_only_warning {
+            scope.warn(warning);
+        }
+
         let environment = self.spill.query_environment(self.engine.memory(), self.partitions)?;
         let new_session = Arc::clone(&self.new_session);
         let task_scope = Arc::clone(&scope);

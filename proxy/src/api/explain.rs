@@ -1,14 +1,17 @@
 //! Parameters and JSON fields that the `explain` routes of all languages share.
 
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
 use tricord_fragment::{ColdReadStats, FragmentStats};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::execution_stats::ExecutionStats;
 use tricord_proxy_engine::plan::tree::PlanStep;
-use tricord_proxy_engine::scatter::CallReport;
+use tricord_proxy_engine::scatter::{CallReport, MissingShard};
 
 use super::context::RequestContext;
+use super::reply::set_missing_shard_headers;
 
 /// Content type of a plan that is rendered as text.
 pub(super) const TEXT_CONTENT_TYPE: &str = "text/plain; charset=utf-8";
@@ -72,4 +75,11 @@ pub(super) fn write_stats<R: Serialize>(
     totals["scatter_micros"] = stats.scatter_micros.into();
     totals["evaluate_micros"] = stats.total_micros.saturating_sub(stats.scatter_micros).into();
     data["totals"] = totals;
+}
+
+/// Returns the text form of a plan, with the headers that report missing data.
+pub(super) fn text_response(text: String, missing: &[MissingShard]) -> Response {
+    let mut response = ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], text).into_response();
+    set_missing_shard_headers(response.headers_mut(), missing);
+    response
 }

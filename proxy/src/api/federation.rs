@@ -12,7 +12,7 @@ use tricord_api::types::admin::{FederationMember, FederationStatus};
 use tricord_api::{BindEndpoint, routes};
 use tricord_federation::protocol::{CONTENT_TYPE, SHARD_STRIDE_PARAMETER, encode_response};
 use tricord_fragment::Fragment;
-use tricord_proxy_engine::federation::{LOCAL_ONLY_WARNING, Member};
+use tricord_proxy_engine::federation::Member;
 use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
 use tricord_proxy_engine::{Error, member_query};
 
@@ -37,6 +37,7 @@ pub(super) fn routes() -> Router<Proxy> {
 }
 
 /// Marks `routes` as not federated. Their responses get a warning header if the tenant has remote members.
+/// Few clients read the header, so a handler must also put the warning in the body if the format allows it.
 pub(super) fn local_only(proxy: &Proxy, routes: Router<Proxy>) -> Router<Proxy> {
     routes.route_layer(map_response_with_state(proxy.clone(), warn_if_federated))
 }
@@ -47,11 +48,9 @@ async fn warn_if_federated(
     mut response: Response,
 ) -> Response {
     let federation = proxy.engine().federation();
-    let has_remote_members = read_tenants(&headers)
-        .is_ok_and(|tenants| federation.members_for_any(&tenants).any(|member| member.client.is_some()));
-    if has_remote_members {
-        set_warning_headers(response.headers_mut(), &[LOCAL_ONLY_WARNING.to_owned()]);
-    }
+    let warning =
+        read_tenants(&headers).ok().and_then(|tenants| federation.local_only_warning(tenants.all()));
+    set_warning_headers(response.headers_mut(), &warning);
     response
 }
 

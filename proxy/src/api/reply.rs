@@ -139,7 +139,7 @@ pub(super) fn set_omitted_spans_header(headers: &mut HeaderMap, spans: u64) {
     }
 }
 
-/// Adds the first warnings as headers, truncated and in printable ASCII.
+/// Adds the first warnings as headers, truncated and in printable ASCII. Skips duplicates.
 pub(crate) fn set_warning_headers<'a>(
     headers: &mut HeaderMap,
     warnings: impl IntoIterator<Item = &'a String>,
@@ -147,7 +147,9 @@ pub(crate) fn set_warning_headers<'a>(
     for warning in warnings.into_iter().take(MAX_WARNING_HEADERS) {
         let printable = warning.chars().map(|c| if c == ' ' || c.is_ascii_graphic() { c } else { '?' });
         let text: String = printable.take(MAX_WARNING_HEADER_CHARS).collect();
-        if let Ok(value) = HeaderValue::from_str(&text) {
+        if let Ok(value) = HeaderValue::from_str(&text)
+            && !headers.get_all(WARNING_HEADER).iter().any(|existing| *existing == value)
+        {
             headers.append(WARNING_HEADER, value);
         }
     }

@@ -61,7 +61,7 @@ pub use labels::{Labels, LabelsBuilder, METRIC_NAME};
 pub use limits::{LimitOverrides, TenantOverrides};
 pub use logs::{ChunkStream, LogRow, LogRows, LogsChunk, LogsWriter};
 pub use matcher::{MatchOp, Matcher};
-pub use member_kind::MemberKind;
+pub use member_kind::{LOCAL_ONLY_WARNING, MemberKind};
 pub use regexp::expand::expand_template;
 pub use regexp::{MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget};
 pub use resource::{

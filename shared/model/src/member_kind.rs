@@ -3,6 +3,10 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// The warning of the APIs that are not federated. The web UI matches its text.
+pub const LOCAL_ONLY_WARNING: &str =
+    "this result covers only the local cluster, not the other members of the federation";
+
 /// The product that a federation member runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]

@@ -132,6 +132,10 @@ impl CorrelationBackend for ProxyCorrelationBackend {
                 hints.annotations.entry(name).or_insert(text);
             }
         }
+
+        if let Some(warning) = self.0.engine().federation().local_only_warning(tenants) {
+            hints.annotations.insert("enrichment_warning", warning);
+        }
         hints
     }
 }

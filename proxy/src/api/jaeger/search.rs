@@ -73,7 +73,7 @@ pub(super) async fn get_trace(
             executor.trace_not_found(&id, || "trace not found".to_owned())
         };
         let lookup = TraceLookup::run(&proxy, &context, id, not_found).await?;
-        let trace = JaegerTrace::new(id, &lookup.spans)?.with_warning(lookup.warning.clone());
+        let trace = JaegerTrace::new(id, &lookup.spans)?.with_warning(lookup.partial_message());
         let response = traces_response(vec![trace], 0, lookup.missing.clone());
         Ok(lookup.finish(response))
     };

@@ -13,6 +13,7 @@ use tricord_api::{BindEndpoint, routes};
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::scatter::describe_missing;
 use tricord_proxy_engine::traceql::{PartialList, TraceSearchRequest};
 
 use super::conditions::{
@@ -165,6 +166,11 @@ async fn find_traces(
         let search = parse_search(&context)?;
         let executor = proxy.start_trace_query(&context).await?;
         let result = search.run(&executor).await?;
+        // An empty result gets status 404, which would claim that no trace matches.
+        if result.items.is_empty() && !result.missing.is_empty() {
+            return Err(Error::Unavailable(describe_missing(&result.missing)));
+        }
+
         let ids: Vec<TraceId> = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
         let loads = ids.into_iter().map(|id| load_trace(&proxy, &executor, id));
         let loaded: Vec<_> =

@@ -4,7 +4,6 @@
 use std::time::Instant;
 
 use axum::extract::State;
-use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use tricord_proxy_engine::Error;
@@ -14,7 +13,7 @@ use tricord_proxy_engine::scatter::CallReport;
 
 use super::query::{parse_instant_request, parse_range_request};
 use crate::api::context::RequestContext;
-use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze, with_cold_reads};
+use crate::api::explain::{is_text_format, should_analyze, text_response, with_cold_reads};
 use crate::api::reply::{ErrorReply, JsonReply};
 use crate::render::{PromqlExplainOutput, render_promql_plan};
 use crate::response_body::bytes_writer;
@@ -38,8 +37,7 @@ pub(super) async fn explain(
     };
     let reply = proxy.observe("explain", execute).await?;
     if as_text {
-        let content_type = HeaderValue::from_static(TEXT_CONTENT_TYPE);
-        return Ok(([(header::CONTENT_TYPE, content_type)], text).into_response());
+        return Ok(text_response(text, &reply.missing));
     }
     Ok(reply.into_response())
 }

@@ -4,7 +4,6 @@
 use std::time::Instant;
 
 use axum::extract::State;
-use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use tricord_fragment::FragmentStats;
@@ -21,7 +20,7 @@ use tricord_traceql::ast::{Body, Query, Series};
 use super::error::{TempoError, invalid_query};
 use super::{metrics, search};
 use crate::api::context::RequestContext;
-use crate::api::explain::{TEXT_CONTENT_TYPE, is_text_format, should_analyze, write_stats};
+use crate::api::explain::{is_text_format, should_analyze, text_response, write_stats};
 use crate::api::reply::JsonReply;
 use crate::render::{SubplanExplainOutput, render_subplans};
 use crate::state::Proxy;
@@ -83,7 +82,7 @@ pub(super) async fn explain(
     let mut text = String::new();
     let reply = proxy.observe("explain", explain_query(&proxy, &context, &mut text)).await?;
     Ok(match as_text {
-        true => ([(header::CONTENT_TYPE, TEXT_CONTENT_TYPE)], text).into_response(),
+        true => text_response(text, &reply.missing),
         false => reply.into_response(),
     })
 }

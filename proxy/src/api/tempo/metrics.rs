@@ -5,6 +5,7 @@ use serde_json::Value as Json;
 use tricord_api::time::{parse_duration, parse_rfc3339};
 use tricord_model::time_units::NANOS_PER_SECOND;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::scatter::describe_missing;
 use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Series};
@@ -137,7 +138,12 @@ async fn execute(
     let executor = proxy.start_trace_query(context).await?;
     let result = query.run(&executor).await?;
     let rendered_series = render(query.grid, result.items);
-    let message = executor.extrapolation_notice().map(|text| format!(",\"message\":{}", Json::from(text)));
+
+    let message = if result.missing.is_empty() {
+        executor.extrapolation_notice().map(|text| format!(",\"message\":{}", Json::from(text)))
+    } else {
+        Some(format!(",\"status\":\"PARTIAL\",\"message\":{}", Json::from(describe_missing(&result.missing))))
+    };
     let end = bytes_writer(format!(",\"metrics\":{{}}{}}}", message.unwrap_or_default()).into_bytes());
     let body = chain(bytes_writer(b"{\"series\":".to_vec()), chain(rendered_series, end));
     Ok(ApiResponse::streamed("application/json", body)

@@ -10,12 +10,14 @@ use tricord_traceql::metric::TimeSeries;
 use super::messages::{self, pb};
 use crate::response_body::{BodyWriter, array_writer, bytes_writer, chain};
 
-/// Returns a writer that renders search results one trace at a time.
-pub(super) fn search_response(traces: Vec<TraceSummary>) -> BodyWriter {
+/// Returns a writer that renders search results one trace at a time. The format has no warnings, so a partial
+/// result has an unfinished job.
+pub(super) fn search_response(traces: Vec<TraceSummary>, is_partial: bool) -> BodyWriter {
     let write = |out: &mut Vec<u8>, summary: TraceSummary| {
         write_json(out, &trace_json(&messages::to_trace(&summary)));
     };
-    let end = b",\"metrics\":{}}".to_vec();
+    let metrics = if is_partial { r#"{"completedJobs":1,"totalJobs":2}"# } else { "{}" };
+    let end = format!(",\"metrics\":{metrics}}}").into_bytes();
     chain(bytes_writer(b"{\"traces\":".to_vec()), chain(array_writer(traces, write), bytes_writer(end)))
 }
 
@@ -192,7 +194,7 @@ mod tests {
             "matched": 4,
         });
         let render = |summary: TraceSummary| -> Value {
-            let (mut writer, mut out) = (search_response(vec![summary]), Vec::new());
+            let (mut writer, mut out) = (search_response(vec![summary], false), Vec::new());
             while writer(&mut out).unwrap() {}
             serde_json::from_slice(&out).unwrap()
         };

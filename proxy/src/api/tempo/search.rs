@@ -29,7 +29,8 @@ pub(super) async fn search(
         let search = parse_search(&context)?;
         let executor = proxy.start_trace_query(&context).await?;
         let result = search.run(&executor).await?;
-        let response = ApiResponse::streamed("application/json", render::search_response(result.items));
+        let body = render::search_response(result.items, !result.missing.is_empty());
+        let response = ApiResponse::streamed("application/json", body);
         let response = response.with_warning_header(executor.federation_warning());
         Ok(response.with_missing_shards(result.missing).with_resources(executor))
     };

@@ -251,6 +251,8 @@ async fn send_traces(
         missing.extend(result.missing);
         let ready = steps.complete_step(result.items);
         let (completed_jobs, total_jobs) = steps.progress();
+        // The message has no field for warnings, so missing data counts as an unfinished job.
+        let total_jobs = total_jobs + u32::from(!missing.is_empty());
         let progress = Some(pb::Progress { completed_jobs, total_jobs });
         let traces = ready.iter().map(|trace| truncate_to_message_limit(messages::to_trace(trace)));
         for traces in split_into_batches(traces, Message::encoded_len) {

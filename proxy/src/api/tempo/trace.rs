@@ -45,7 +45,8 @@ async fn lookup_trace(
         // is returned.
         parse_time_range(context)?;
         let trace = TraceLookup::run(&proxy, context, id, TraceLookup::not_found).await?;
-        let (mut groups, warning) = (group_spans(&trace.spans), trace.warning.clone());
+        let warning = trace.partial_message();
+        let mut groups = group_spans(&trace.spans);
         groups.iter_mut().for_each(otlp::fill_empty_resource);
         let response = match wants_protobuf(headers) {
             true => ApiResponse::streamed(

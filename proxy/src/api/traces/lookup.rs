@@ -6,7 +6,7 @@ use tricord_correlation::trace_repair::repair_trace;
 use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::MissingShard;
+use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 use tricord_proxy_engine::traceql::{LoadedTrace, TraceQueryExecutor};
 
 use crate::api::context::RequestContext;
@@ -86,6 +86,12 @@ impl TraceLookup {
     /// Returns the error of the Tempo and analysis APIs for a trace that does not exist.
     pub(in crate::api) fn not_found(executor: &TraceQueryExecutor<'_>, id: TraceId) -> Error {
         executor.trace_not_found(&id, || format!("trace {id} not found within the retention period"))
+    }
+
+    /// Returns all reasons why spans may be missing, for the formats that show a message with the trace.
+    pub(in crate::api) fn partial_message(&self) -> Option<String> {
+        let missing = (!self.missing.is_empty()).then(|| describe_missing(&self.missing));
+        missing.into_iter().chain(self.warning.clone()).reduce(|all, next| format!("{all}; {next}"))
     }
 
     /// Adds the headers that report missing data, and holds the resources until `response` has been sent.
