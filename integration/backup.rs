@@ -2,6 +2,7 @@
 //! incomplete or corrupt backups.
 
 mod incremental;
+mod internal_writers;
 mod legacy_format;
 mod live;
 mod storage;

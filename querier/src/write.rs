@@ -117,7 +117,7 @@ impl ShardWriter {
 
         let shards: Vec<u32> = request.shards.iter().map(|part| part.shard).collect();
         let job = self.admit(tenant, bytes)?;
-        if !request.internal {
+        if job.is_throttled(request.internal) {
             self.wait_for_memory(&request, started).await?;
         }
 
@@ -294,6 +294,12 @@ impl Drop for WalWakeGuard<'_> {
 }
 
 impl WriteJob {
+    /// Returns whether the write is delayed or rejected when memory is low. Internal writes are exempt, except
+    /// for archives, which can receive large copies.
+    fn is_throttled(&self, is_internal: bool) -> bool {
+        !is_internal || self.tenant.is_archive()
+    }
+
     /// Validates one shard's part and appends it.
     fn start_write(&self, part: pb::ShardWrite, is_internal: bool) -> AppendOutcome {
         fair_scheduler::maybe_yield();
@@ -307,7 +313,7 @@ impl WriteJob {
         let batch = BatchView::read(&part.batch)
             .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
 
-        if !is_internal && !batch.series.is_empty() && self.memory.has_too_many_series() {
+        if self.is_throttled(is_internal) && !batch.series.is_empty() && self.memory.has_too_many_series() {
             return Err(memory_limit_error());
         }
         if !batch.logs.is_empty() {

@@ -50,7 +50,8 @@ pub(crate) struct PolicyStore<'a> {
 
 impl PolicyStore<'_> {
     fn context(&self) -> QueryContext {
-        self.engine.context(self.tenant.clone().into(), now_ms())
+        // Only clients create policies. Rollouts change policies that already exist.
+        self.engine.context(self.tenant.clone().into(), now_ms()).with_client_origin()
     }
 
     pub(crate) async fn load(&self) -> Result<PolicySet, Error> {

@@ -25,6 +25,8 @@ pub struct QueryContext {
     pub(crate) awaits_missing_shards: bool,
     /// Whether an enclosing SQL query holds the permit.
     pub(crate) is_admitted: bool,
+    /// Whether a restore may replace the data that is written with this context.
+    pub(crate) is_internal: bool,
     /// `None` if the query reads only the local cluster, without the cluster label.
     pub(crate) federation: Option<Arc<FederatedQuery>>,
     allows_partial: bool,
@@ -42,6 +44,7 @@ impl QueryContext {
             max_concurrent,
             awaits_missing_shards: true,
             is_admitted: false,
+            is_internal: true,
             federation: None,
             allows_partial: false,
         }
@@ -61,6 +64,14 @@ impl QueryContext {
     #[must_use]
     pub fn with_partial_results(mut self, allowed: bool) -> Self {
         self.allows_partial = allowed;
+        self
+    }
+
+    /// Marks the context as that of a client's request. A restore never replaces the data that is written
+    /// with it.
+    #[must_use]
+    pub fn with_client_origin(mut self) -> Self {
+        self.is_internal = false;
         self
     }
 

@@ -33,7 +33,7 @@ use crate::plan::target::ScrapeTarget;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{ReplicaSelection, ScatterResult, ShardSelection};
 use crate::tenant_fanout::fetch;
-use crate::write::{LogRecord, wait_until_writable, write_logs};
+use crate::write::{LogRecord, wait_until_writable, write_logs_in_context};
 
 /// Maximum size of a document's body.
 pub const MAX_DOCUMENT_BYTES: usize = 4 << 20;
@@ -70,7 +70,7 @@ pub(crate) type DocumentParser<T> = fn(Document) -> Result<(T, u64), Error>;
 /// Creates or replaces a document, and returns after it is durable.
 ///
 /// # Errors
-/// [`Error::BadData`] if the name is invalid or a limit is exceeded, and the errors of [`write_logs`].
+/// [`Error::BadData`] if the name is invalid or a limit is exceeded, and the errors of [`write_logs_in_context`].
 #[tricord_runtime::boxed_future]
 pub async fn put(
     engine: &Engine,
@@ -120,7 +120,7 @@ pub async fn put(
         line: BASE64.encode(&body),
         metadata: Vec::new(),
     };
-    write_logs(engine, &collection.archive, &[record]).await
+    write_logs_in_context(engine, &collection.context, &[record]).await
 }
 
 /// Deletes all versions of a document. Returns whether it existed.

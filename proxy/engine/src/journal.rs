@@ -28,7 +28,7 @@ use crate::plan::target::ScrapeTarget;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::fetch;
-use crate::write::{LogRecord, wait_until_writable, write_logs};
+use crate::write::{LogRecord, wait_until_writable, write_logs_in_context};
 
 /// Maximum size of an entry's body. Writers must enforce it.
 pub const MAX_ENTRY_BYTES: usize = 4 << 20;
@@ -75,7 +75,7 @@ impl<'a> Journal<'a> {
     /// Appends an entry, and returns after it and all earlier entries of the journal are durable.
     ///
     /// # Errors
-    /// Same as [`write_logs`].
+    /// Same as [`write_logs_in_context`].
     #[tricord_runtime::boxed_future]
     pub async fn append(&self, stream: &str, entry: &JournalEntry) -> Result<(), Error> {
         let record = LogRecord {
@@ -84,7 +84,7 @@ impl<'a> Journal<'a> {
             line: BASE64.encode(&entry.body),
             metadata: Vec::new(),
         };
-        write_logs(self.engine, &self.archive, &[record]).await
+        write_logs_in_context(self.engine, &self.context, &[record]).await
     }
 
     /// Returns the oldest entries within `range_ms`. The result may have fewer than `limit` entries even if

@@ -4,6 +4,10 @@
 //! what they write. All functions return after the data is durable. A write that fails may have been applied
 //! on some shards, and can be repeated. Data is encoded on the calling thread, so write a few megabytes at a
 //! time.
+//!
+//! Writes are internal by default: they do not prevent a restore, which replaces them. Only
+//! [`write_logs_in_context`] stores client data, and only with the context of a client's request. A background
+//! task has no such context, so it cannot prevent a restore.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,6 +25,7 @@ use tricord_routing::{
 };
 use tricord_wire::proto::datanode as pb;
 
+use crate::context::QueryContext;
 use crate::delete_command::combine_shard_errors;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -61,21 +66,22 @@ type BatchRounds = Vec<Vec<(ShardId, Bytes)>>;
 /// archives yet. [`Error::BadData`] if some data is rejected, for example because it is in the future.
 #[tricord_runtime::boxed_future]
 pub async fn write_logs(engine: &Engine, tenant: &Tenant, records: &[LogRecord]) -> Result<(), Error> {
-    send_logs(engine, WriteCommand { tenant, is_internal: false }, records).await
+    send_logs(engine, WriteCommand { tenant, is_internal: true }, records).await
 }
 
-/// Like [`write_logs`], for records that the cluster generates itself. They do not prevent a restore, which
-/// replaces them.
+/// Like [`write_logs`], for the tenant of `context`. The records are client data if the context belongs to a
+/// [client's request](QueryContext::with_client_origin).
 ///
 /// # Errors
-/// Same as [`write_logs`].
+/// Same as [`write_logs`]. [`Error::BadData`] if the context has several tenants.
 #[tricord_runtime::boxed_future]
-pub async fn write_internal_logs(
+pub async fn write_logs_in_context(
     engine: &Engine,
-    tenant: &Tenant,
+    context: &QueryContext,
     records: &[LogRecord],
 ) -> Result<(), Error> {
-    send_logs(engine, WriteCommand { tenant, is_internal: true }, records).await
+    let command = WriteCommand { tenant: context.single_tenant()?, is_internal: context.is_internal };
+    send_logs(engine, command, records).await
 }
 
 async fn send_logs(engine: &Engine, command: WriteCommand<'_>, records: &[LogRecord]) -> Result<(), Error> {
@@ -291,7 +297,7 @@ fn sample_bytes(sample: &Sample) -> usize {
 }
 
 async fn send_rounds(engine: &Engine, tenant: &Tenant, rounds: BatchRounds) -> Result<(), Error> {
-    send_command(engine, WriteCommand { tenant, is_internal: false }, rounds).await
+    send_command(engine, WriteCommand { tenant, is_internal: true }, rounds).await
 }
 
 async fn send_command(engine: &Engine, command: WriteCommand<'_>, rounds: BatchRounds) -> Result<(), Error> {

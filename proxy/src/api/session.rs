@@ -46,6 +46,7 @@ impl Proxy {
         self.engine()
             .federated_context(context.tenants.clone(), context.now_ms, &clusters)
             .with_partial_results(true)
+            .with_client_origin()
     }
 
     /// Returns the context for an executor, which applies `partial_response` to each of its queries.

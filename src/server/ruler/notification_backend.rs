@@ -14,7 +14,7 @@ use tricord_notifications::{
 use tricord_proxy::Proxy;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::plan::logql::{LogRange, build_lines_query};
-use tricord_proxy_engine::write::{LogRecord, write_internal_logs};
+use tricord_proxy_engine::write::{LogRecord, write_logs};
 use tricord_proxy_engine::{Error as EngineError, TenantSet};
 use tricord_ruler::{IncidentLookup, ServiceId};
 
@@ -42,7 +42,7 @@ impl NotificationBackend for ProxyNotificationBackend {
                 metadata: Vec::new(),
             })
             .collect();
-        write_internal_logs(self.proxy.engine(), tenant, &records).await.map_err(to_error)
+        write_logs(self.proxy.engine(), tenant, &records).await.map_err(to_error)
     }
 
     async fn read_history(

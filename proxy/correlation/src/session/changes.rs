@@ -2,7 +2,7 @@
 
 use tricord_logql::metric::MetricSeries;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::write::{LogRecord, write_logs};
+use tricord_proxy_engine::write::{LogRecord, write_logs_in_context};
 use tricord_series::StepGrid;
 use tricord_traceql::metric::TimeSeries;
 
@@ -49,6 +49,6 @@ impl CorrelationSession<'_> {
         if tenant.archive_owner().is_some() {
             return Err(Error::BadData("cannot record a change in a snapshot".to_owned()));
         }
-        write_logs(self.engine, tenant, &[record]).await
+        write_logs_in_context(self.engine, &self.context, &[record]).await
     }
 }

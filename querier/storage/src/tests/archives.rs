@@ -52,3 +52,25 @@ fn shard_snapshot_includes_archives() {
     joiner.reopen();
     assert_eq!((joiner.sample_count(&archive), archived_counts(&joiner)), (1, (1, 1)));
 }
+
+#[test]
+fn internal_spans_are_not_client_data() {
+    let node = TestNode::new();
+    let store = node.store();
+    let shard = ShardId(0);
+    let archive = Tenant::default().archive("a").unwrap();
+    store.store_epoch(shard, Epoch(1)).unwrap();
+
+    let encoded = Batch { spans: vec![span(1, 1, T0 + 10)], ..Batch::default() }.encode();
+    let view = BatchView::read(&encoded).unwrap();
+    let payload = store.validate_with_quota(shard, &archive, view, None, true, NOW_MS).unwrap().payload;
+    let entry = WalEntry { shard, seq: Seq(1), epoch: Epoch(1), payload };
+    store.append(vec![entry]).blocking_recv().unwrap().unwrap();
+    assert!(!store.has_client_data(shard));
+
+    write_sample_and_span(&node, &archive, 2);
+    assert!(store.has_client_data(shard));
+
+    store.flush().unwrap();
+    assert_eq!(archived_counts(&node), (1, 2));
+}

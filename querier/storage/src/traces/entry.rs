@@ -37,6 +37,11 @@ impl EventSignal for TraceSignal {
                 encode_spans(&spans).into()
             }
         };
+        // Internal spans produce no span metrics, so their note is free for the marker.
+        if rules.is_internal {
+            let marked = add_note(&spans, EntryMetadata::Internal.encode()).map_err(invalid)?.concat();
+            return Ok(marked.into());
+        }
         if !rules.counts_spans {
             return Ok(SectionChunks(vec![spans]));
         }

@@ -19,7 +19,7 @@ pub(crate) enum EntryMetadata {
     PeriodEnd { delivered: Seq, epoch: Option<Epoch>, has_edge_scopes: bool },
     /// Hashes of the batches that are included in the entry's totals, for retry detection.
     BatchHashes(Vec<u64>),
-    /// The cluster itself generated the entry's samples, so a restore may replace them.
+    /// The cluster itself generated the entry's data, so a restore may replace it.
     Internal,
     /// Metadata from a newer version. It does not affect the entry's spans.
     Unknown,
