@@ -68,6 +68,11 @@ impl Error {
         matches!(self, Self::Corruption { message, .. } if !message.contains(".sst"))
     }
 
+    /// Returns whether the file system failed. RocksDB reports the kind of an error only as a message prefix.
+    pub(crate) fn is_io_failure(&self) -> bool {
+        self.is_disk_full() || matches!(self, Self::Other { message, .. } if message.starts_with("IO error"))
+    }
+
     /// Returns whether the disk is full.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {

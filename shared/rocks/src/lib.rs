@@ -14,6 +14,7 @@ mod manifest;
 mod options;
 mod rewrite_cf;
 mod sst_writer;
+mod write_fence;
 
 use std::collections::HashSet;
 use std::path::{Path, PathBuf};
@@ -34,6 +35,7 @@ pub use manifest::remove_from_manifest;
 pub use options::{ColumnFamilySpec, RocksOptions};
 pub use rewrite_cf::{ColumnFamilyRewrite, LAST_KEY};
 pub use sst_writer::SstWriter;
+use write_fence::WriteFence;
 
 /// RocksDB in multi-threaded mode, which allows column families to be created and dropped through a shared
 /// reference.
@@ -51,6 +53,7 @@ pub struct RocksDb {
     path: PathBuf,
     families: Vec<rewrite_cf::OpenColumnFamily>,
     suspects: SuspectFiles,
+    write_fence: WriteFence,
 }
 
 /// A batch of writes that is applied atomically.
@@ -124,7 +127,13 @@ impl RocksDb {
         let choose =
             |(name, options)| rewrite_cf::OpenColumnFamily::select_active(&db, name, options, existing);
         let families = families.into_iter().map(choose).collect();
-        Self { db, path: path.to_owned(), families, suspects: SuspectFiles::default() }
+        Self {
+            db,
+            path: path.to_owned(),
+            families,
+            suspects: SuspectFiles::default(),
+            write_fence: WriteFence::default(),
+        }
     }
 
     /// Returns the database directory.
@@ -234,14 +243,20 @@ impl RocksDb {
     /// Writes a batch. If `sync` is set, the batch is durable on return.
     ///
     /// # Errors
-    /// Returns an [`Error`] if the batch uses an unknown column family, the disk is full or I/O fails.
+    /// Returns an [`Error`] if the batch uses an unknown column family, the disk is full or I/O fails. In the
+    /// last two cases, all writes fail until the database is reopened.
     pub fn write(&self, batch: RocksBatch<'_>, sync: bool) -> Result<(), Error> {
         if let Some(error) = batch.error {
             return Err(error);
         }
+        self.write_raw(batch.inner, sync)
+    }
+
+    /// Writes to RocksDB's WAL. No other method may do so, because it would bypass the [`WriteFence`].
+    fn write_raw(&self, batch: rocksdb::WriteBatch, sync: bool) -> Result<(), Error> {
         let mut options = WriteOptions::default();
         options.set_sync(sync);
-        self.convert_result(self.db.write_opt(batch.inner, &options))
+        self.write_fence.run(|| self.convert_result(self.db.write_opt(batch, &options)))
     }
 
     /// Creates a writer for an SST file that will be ingested into a column family.
@@ -281,9 +296,10 @@ impl RocksDb {
             return Ok(());
         }
         drop(remaining);
-        let mut options = WriteOptions::default();
-        options.set_sync(true);
-        self.convert_result(self.db.delete_range_cf_opt(&handle, from, to, &options))
+
+        let mut batch = rocksdb::WriteBatch::default();
+        batch.delete_range_cf(&handle, from, to);
+        self.write_raw(batch, true)
     }
 
     /// Flushes the memtable of a column family.

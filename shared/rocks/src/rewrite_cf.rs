@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use rocksdb::{BoundColumnFamily, WriteBatch, WriteOptions};
+use rocksdb::{BoundColumnFamily, WriteBatch};
 
 use crate::{Error, RawDb, RocksDb};
 
@@ -29,8 +29,7 @@ pub(crate) struct OpenColumnFamily {
 
 /// The writer for the new contents of a column family.
 pub struct ColumnFamilyRewrite<'a> {
-    db: &'a RawDb,
-    path: &'a Path,
+    rocks: &'a RocksDb,
     handle: Arc<BoundColumnFamily<'a>>,
     batch: WriteBatch,
 }
@@ -165,8 +164,7 @@ impl RocksDb {
     ) -> Result<(), E> {
         let handle = self.db.cf_handle(physical);
         let handle = handle.ok_or_else(|| Error::Invalid(format!("unknown column family {physical:?}")))?;
-        let mut rewrite =
-            ColumnFamilyRewrite { db: &self.db, path: self.path(), handle, batch: WriteBatch::default() };
+        let mut rewrite = ColumnFamilyRewrite { rocks: self, handle, batch: WriteBatch::default() };
         fill(&mut rewrite)?;
         let ColumnFamilyRewrite { batch, handle, .. } = &mut rewrite;
         batch.put_cf(handle, LAST_KEY, b"");
@@ -185,9 +183,6 @@ impl ColumnFamilyRewrite<'_> {
     }
 
     fn write(&mut self, sync: bool) -> Result<(), Error> {
-        let mut options = WriteOptions::default();
-        options.set_sync(sync);
-        let batch = std::mem::take(&mut self.batch);
-        self.db.write_opt(batch, &options).map_err(|error| Error::from_rocksdb(self.path, &error))
+        self.rocks.write_raw(std::mem::take(&mut self.batch), sync)
     }
 }
