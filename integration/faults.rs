@@ -18,6 +18,7 @@ mod processes;
 mod rolling_upgrade;
 mod shard_moves;
 mod slow_network;
+mod small_disk;
 mod soak;
 mod spans;
 mod traces;

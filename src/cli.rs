@@ -11,6 +11,7 @@ mod check_web_config;
 mod client;
 mod cluster;
 mod demo;
+mod disk_recovery;
 mod flags;
 mod generate;
 mod help;
@@ -298,6 +299,14 @@ async fn run_role(role: ProcessRole, parent: ParentArguments, overrides: &CliOve
     tricord_telemetry::init_logging(settings.log_format, &settings.log, telemetry_buffers)?;
     warn_about_unknown_variables();
     let shutdown = os::shutdown_on_signals()?;
+
+    // After a restart in place, a pipe would read as an empty configuration, which may disable authentication.
+    let security_files = [&settings.web_config, &settings.access, &settings.rpc_tls];
+    let can_restart = overrides.can_reload()
+        && security_files.iter().all(|path| path.as_os_str().is_empty() || path.is_file());
+    if role.is_stateful() && can_restart {
+        return disk_recovery::run_server(role, process, shutdown).await;
+    }
     server::run(role, process, shutdown).await
 }
 

@@ -1,84 +1,59 @@
-//! The disk of a single process fills up. Writes fail with a retryable error, and no acknowledged write is
-//! lost.
+//! The disk of a single process fills up. Writes fail with a retryable error and resume when space is free, and
+//! no acknowledged write is lost.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tempfile::TempDir;
+use serde_json::json;
+use tempfile::NamedTempFile;
 use tricord_testkit::{TestClient, TestProcess, eventually, free_ports};
 
 use super::log_oracle::write_probe_lines;
-use super::oracle::{OracleWriter, check_readable, write_probe};
+use super::oracle::{OracleWriter, check_readable, now_ms, write_probe};
+use super::small_disk::SmallDisk;
 use super::spans::write_probe_spans;
 use super::{BINARY, TIMEOUT};
 
-/// Mounts a small tmpfs, then sleeps to keep its mount namespace alive.
-const SMALL_DISK_SCRIPT: &str = "mount -t tmpfs -o size=96m tmpfs \"$1\" && exec sleep infinity";
+const RULES: &str = "/prometheus/config/v1/rules/shop";
 
-/// A Tricord process on a small file system that survives restarts of the process.
+/// A Tricord process on a small file system.
 struct SmallDiskServer {
     tricord: TestProcess,
-    args: Vec<String>,
-    log: PathBuf,
+    command: Vec<String>,
+    log: NamedTempFile,
     client: TestClient,
-    mount_holder: TestProcess,
-    dir: TempDir,
+    disk: SmallDisk,
 }
 
 impl SmallDiskServer {
     async fn start() -> Result<Self> {
-        let dir = tempfile::tempdir()?;
-        let (data, log) = (dir.path().join("data"), dir.path().join("tricord.log"));
-        std::fs::create_dir(&data)?;
-        let data = data.display().to_string();
-        let unshare_args =
-            ["--map-root-user", "--mount", "sh", "-c", SMALL_DISK_SCRIPT, "sh", &data].map(str::to_owned);
-        let mount_holder =
-            TestProcess::start_with_exact_args("disk", Path::new("unshare"), &unshare_args, &log)?;
-        let mount_path = path_in_namespace(&mount_holder, Path::new(&data));
-        let mounts = format!("/proc/{}/mounts", mount_holder.pid());
-        eventually(TIMEOUT, async || {
-            ensure!(
-                std::fs::read_to_string(&mounts)?.contains(&data),
-                "{} is not mounted yet",
-                mount_path.display()
-            );
-            Ok(())
-        })
-        .await?;
+        let disk = SmallDisk::mount(96).await?;
         let ports = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
         let names = ["--http-listen", "--otlp-grpc-listen", "--otlp-http-listen", "--rpc-listen"];
-        let mut args =
-            ["--user", "--mount", "--preserve-credentials", "--target"].map(str::to_owned).to_vec();
-        args.extend([mount_holder.pid().to_string(), BINARY.to_owned(), "all".to_owned()]);
-        args.extend([format!("--data-dir={data}"), "--own-telemetry=false".to_owned()]);
-        args.extend(names.iter().zip(&ports).map(|(name, address)| format!("{name}={address}")));
-        let tricord = TestProcess::start("tricord", Path::new("nsenter"), &args, &log)?;
+
+        let mut command = disk.wrapper();
+        command.extend([BINARY, "all", "--own-telemetry=false"].map(str::to_owned));
+        command.push(disk.data_dir_flag());
+        command.extend(names.iter().zip(&ports).map(|(name, address)| format!("{name}={address}")));
+
+        let log = NamedTempFile::new()?;
+        let tricord = spawn(&command, log.path())?;
         let client = TestClient::new(&ports[0]);
-        let started = Self { tricord, args, log, client, mount_holder, dir };
-        started.wait_ready().await?;
-        Ok(started)
+        eventually(TIMEOUT, || client.ready()).await.with_context(|| tricord.log())?;
+        Ok(Self { tricord, command, log, client, disk })
     }
 
-    async fn wait_ready(&self) -> Result<()> {
-        eventually(TIMEOUT, || self.client.ready()).await.with_context(|| self.tricord.log())
-    }
-
-    /// Returns the path of the file that fills the disk, as seen from outside the mount namespace.
-    fn filler_path(&self) -> PathBuf {
-        path_in_namespace(&self.mount_holder, &self.dir.path().join("data")).join("others-data")
-    }
-
-    async fn restart(&mut self) -> Result<()> {
-        self.tricord.terminate(Duration::from_secs(60)).await?;
-        self.tricord = TestProcess::start("tricord", Path::new("nsenter"), &self.args, &self.log)?;
-        self.wait_ready().await
+    /// Checks that the process has noticed the full disk.
+    fn check_waiting(&self) -> Result<()> {
+        let log = self.tricord.log();
+        ensure!(log.contains("waiting for free space"), "{log}");
+        Ok(())
     }
 }
 
-fn path_in_namespace(holder: &TestProcess, dir: &Path) -> PathBuf {
-    PathBuf::from(format!("/proc/{}/root{}", holder.pid(), dir.display()))
+fn spawn(command: &[String], log: &Path) -> Result<TestProcess> {
+    TestProcess::start("tricord", Path::new(&command[0]), &command[1..], log)
 }
 
 /// Checks that a write failed with status 503, so that the client retries it.
@@ -88,26 +63,69 @@ fn check_retryable(result: Result<()>) -> Result<()> {
     Ok(())
 }
 
+/// Stores a new version of a rule group. It is large, so that it uses up RocksDB's preallocated space quickly.
+async fn store_rule_group(client: &TestClient, name: &str) -> Result<()> {
+    let text = format!("at {}", now_ms()).repeat(10_000);
+    let rule = json!({"alert": "Never", "expr": "vector(0) > 1", "annotations": {"text": text}});
+    let group = json!({"name": name, "rules": [rule]});
+    client.request("POST", RULES, group.to_string()).await?.success().map(drop)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs user namespaces"]
-async fn full_disk_rejects_writes_as_retryable_and_loses_nothing() -> Result<()> {
-    let mut single = SmallDiskServer::start().await?;
+async fn full_disk_rejects_writes_until_space_is_free_and_loses_nothing() -> Result<()> {
+    let single = SmallDiskServer::start().await?;
     let client = single.client.clone();
     let writer = OracleWriter::start(client.clone());
     eventually(TIMEOUT, || check_readable(client.clone())).await?;
     eventually(TIMEOUT, || write_probe_lines(&client)).await?;
     eventually(TIMEOUT, || write_probe_spans(&client)).await?;
 
-    let fill = std::fs::write(single.filler_path(), vec![1_u8; 100 << 20]);
-    ensure!(fill.is_err(), "writing 100 MiB to a 96 MiB disk succeeded");
+    single.disk.fill()?;
     eventually(TIMEOUT, async || check_retryable(write_probe_lines(&client).await)).await?;
     eventually(TIMEOUT, async || check_retryable(write_probe_spans(&client).await)).await?;
     eventually(TIMEOUT, async || check_retryable(write_probe(&client).await)).await?;
 
-    std::fs::remove_file(single.filler_path())?;
-    single.restart().await?;
-    eventually(TIMEOUT, || write_probe_lines(&client)).await?;
+    single.disk.free()?;
+    eventually(TIMEOUT, || write_probe_lines(&client)).await.with_context(|| single.tricord.log())?;
     eventually(TIMEOUT, || write_probe_spans(&client)).await?;
     eventually(TIMEOUT, || write_probe(&client)).await?;
     writer.finish().await?.check_stored(&client).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces"]
+async fn metadata_member_resumes_when_space_is_free() -> Result<()> {
+    let single = SmallDiskServer::start().await?;
+    let client = single.client.clone().with_timeout(Duration::from_secs(3));
+    eventually(TIMEOUT, || store_rule_group(&client, "before")).await?;
+
+    single.disk.fill()?;
+    eventually(TIMEOUT, || async {
+        ensure!(store_rule_group(&client, "during").await.is_err(), "the Raft log still has space");
+        single.check_waiting()
+    })
+    .await?;
+
+    single.disk.free()?;
+    eventually(TIMEOUT, || store_rule_group(&client, "after")).await.with_context(|| single.tricord.log())?;
+    eventually(TIMEOUT, || async { client.get(&format!("{RULES}/before"), &[]).await?.success().map(drop) })
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces"]
+async fn startup_on_a_full_disk_waits_for_free_space() -> Result<()> {
+    let mut single = SmallDiskServer::start().await?;
+    let client = single.client.clone();
+    client.import("kept 1\n").await?;
+    single.tricord.terminate(TIMEOUT).await?;
+
+    single.disk.fill()?;
+    single.tricord = spawn(&single.command, single.log.path())?;
+    eventually(TIMEOUT, || async { single.check_waiting() }).await?;
+
+    single.disk.free()?;
+    eventually(TIMEOUT, || write_probe(&client)).await.with_context(|| single.tricord.log())?;
+    eventually(TIMEOUT, || client.value("kept", None)).await.map(drop)
 }

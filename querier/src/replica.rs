@@ -373,7 +373,9 @@ impl ReplicaManager {
     /// does not.
     pub(crate) fn check_ready(&self) -> Result<(), String> {
         if let Some(failure) = self.store.wal_failure() {
-            return Err(format!("the WAL has failed; fix the disk and restart this data node: {failure}"));
+            return Err(format!(
+                "the WAL has failed; free up space, or fix the disk and restart this data node: {failure}"
+            ));
         }
         let map = self.cluster.map();
         if map.version == 0 {

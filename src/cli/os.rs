@@ -31,14 +31,20 @@ pub(super) fn configure_allocator(memory_limit_bytes: u64) -> Result<()> {
     if memory_limit_bytes >= SMALL_MEMORY_LIMIT_BYTES || std::env::var_os(PURGE_DELAY_VARIABLE).is_some() {
         return Ok(());
     }
-    let mut arguments = std::env::args_os();
-    let (Ok(executable), Some(name)) = (std::env::current_exe(), arguments.next()) else { return Ok(()) };
-    let mut command = Command::new(executable);
-    command.arg0(name).args(arguments).env(PURGE_DELAY_VARIABLE, "0");
+    let Some(mut command) = current_command() else { return Ok(()) };
+    command.env(PURGE_DELAY_VARIABLE, "0");
     command
         .envs(ALLOCATOR_VARIABLES.into_iter().filter(|(variable, _)| std::env::var_os(variable).is_none()));
     let error = command.exec();
     bail!("cannot re-execute tricord: {error}; set the environment variable {PURGE_DELAY_VARIABLE}=0")
+}
+
+/// Returns the command that started this process, or `None` if its executable is unknown.
+pub(super) fn current_command() -> Option<Command> {
+    let mut arguments = std::env::args_os();
+    let mut command = Command::new(std::env::current_exe().ok()?);
+    command.arg0(arguments.next()?).args(arguments);
+    Some(command)
 }
 
 /// Raises the soft limit on open files to the hard limit. With the usual default of 1024, idle connections

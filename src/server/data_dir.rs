@@ -14,7 +14,7 @@ pub(crate) const LOCK_FILE: &str = "LOCK";
 /// The subdirectory for the temporary files of SQL queries.
 pub(crate) const SPILL_DIRECTORY: &str = "sql-spill";
 /// The subdirectories in which the roles store data.
-const SUBDIRECTORIES: [&str; 3] = ["store", "querier", "metadata"];
+pub(crate) const SUBDIRECTORIES: [&str; 3] = ["store", "querier", "metadata"];
 /// The mode of a new data directory.
 const DIR_MODE: u32 = 0o700;
 /// The permission bits of users other than the owner and the group.

@@ -180,7 +180,7 @@ impl Error {
     pub fn io(operation: &str, path: &std::path::Path, error: &std::io::Error) -> Self {
         if error.kind() == std::io::ErrorKind::StorageFull {
             return Self::Io(format!(
-                "the disk is full: cannot {operation} {}; free up space and restart",
+                "the disk is full: cannot {operation} {}; free up space",
                 path.display()
             ));
         }

@@ -1,5 +1,7 @@
 //! Small files: atomic, durable replacement and size-limited reads. The caller defines the contents.
 
+pub mod disk_full;
+
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
 use std::path::Path;
@@ -11,6 +13,10 @@ use std::path::Path;
 /// If the directory is missing, the disk is full or I/O fails. The old file then stays in place, unless the
 /// final directory sync failed, in which case either version may survive a crash.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    stage_and_rename(path, bytes).inspect_err(disk_full::observe)
+}
+
+fn stage_and_rename(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut staged = path.as_os_str().to_owned();
     staged.push(".new");
     let mut file = File::create(&staged)?;

@@ -12,7 +12,7 @@ pub enum Error {
         path: String,
     },
     /// The disk is full.
-    #[error("the disk that holds {path} is full; free up space, then restart")]
+    #[error("the disk that holds {path} is full; free up space")]
     DiskFull {
         /// The directory.
         path: String,
@@ -44,7 +44,7 @@ impl Error {
         if message.contains("lock hold by current process") || message.contains("While lock file") {
             return Self::Locked { path };
         }
-        if message.contains("No space left on device") {
+        if message.contains("No space left on device") || message.contains("quota exceeded") {
             return Self::DiskFull { path };
         }
         // A file that the MANIFEST lists is missing.
@@ -54,6 +54,15 @@ impl Error {
             rocksdb::ErrorKind::Corruption => Self::Corruption { path, message },
             _ => Self::Other { path, message },
         }
+    }
+
+    /// Converts an error of the database itself, which may have to be reopened after a full disk.
+    pub(crate) fn from_database(path: &Path, error: &rocksdb::Error) -> Self {
+        let error = Self::from_rocksdb(path, error);
+        if error.is_disk_full() {
+            tricord_file_io::disk_full::record();
+        }
+        error
     }
 
     /// Returns whether stored data is corrupt.

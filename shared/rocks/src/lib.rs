@@ -91,7 +91,7 @@ impl RocksDb {
         let existing = rewrite_cf::list_families(&db_options, path);
         let db = RawDb::open_cf_with_opts(&db_options, path, physical_families(&families, &existing));
         let rocks =
-            Self::from_db(db.map_err(|error| Error::from_rocksdb(path, &error))?, path, families, &existing);
+            Self::from_db(db.map_err(|error| Error::from_database(path, &error))?, path, families, &existing);
         rocks.drop_inactive_families(&existing)?;
         Ok(rocks)
     }
@@ -161,7 +161,7 @@ impl RocksDb {
     }
 
     fn convert_result<T>(&self, result: Result<T, rocksdb::Error>) -> Result<T, Error> {
-        result.map_err(|error| self.suspects.record(Error::from_rocksdb(&self.path, &error)))
+        result.map_err(|error| self.suspects.record(Error::from_database(&self.path, &error)))
     }
 
     /// Returns the value of a key.

@@ -72,9 +72,15 @@ struct OsFile {
     preallocated_len: u64,
 }
 
+/// Wraps the error of a write, which stops the WAL until the process restarts.
+fn write_error(operation: &str, path: &Path, error: &std::io::Error) -> Error {
+    tricord_file_io::disk_full::observe(error);
+    Error::io(operation, path, error)
+}
+
 impl WalFileSystem for OsFileSystem {
     fn create_dir(&self, dir: &Path) -> Result<(), Error> {
-        std::fs::create_dir_all(dir).map_err(|error| Error::io("create directory", dir, &error))?;
+        std::fs::create_dir_all(dir).map_err(|error| write_error("create directory", dir, &error))?;
         dir.parent().map_or(Ok(()), |parent| self.sync_dir(parent))
     }
 
@@ -86,7 +92,7 @@ impl WalFileSystem for OsFileSystem {
 
     fn create(&self, path: &Path) -> Result<Box<dyn WalFile>, Error> {
         let file = OpenOptions::new().write(true).create_new(true).open(path);
-        let file = file.map_err(|error| Error::io("create", path, &error))?;
+        let file = file.map_err(|error| write_error("create", path, &error))?;
         Ok(Box::new(OsFile { file, path: path.to_owned(), len: 0, preallocated_len: 0 }))
     }
 
@@ -125,13 +131,13 @@ impl WalFileSystem for OsFileSystem {
     fn sync_dir(&self, dir: &Path) -> Result<(), Error> {
         let dir = if dir.as_os_str().is_empty() { Path::new(".") } else { dir };
         let synced = File::open(dir).and_then(|file| file.sync_all());
-        synced.map_err(|error| Error::io("sync directory", dir, &error))
+        synced.map_err(|error| write_error("sync directory", dir, &error))
     }
 }
 
 impl WalFile for OsFile {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
-        self.file.write_all_at(bytes, self.len).map_err(|error| Error::io("write", &self.path, &error))?;
+        self.file.write_all_at(bytes, self.len).map_err(|error| write_error("write", &self.path, &error))?;
         let is_first = self.len == 0;
         self.len += bytes.len() as u64;
         if self.len > self.preallocated_len && bytes.len() <= MAX_PREALLOCATING_APPEND_BYTES && !is_first {
@@ -143,11 +149,11 @@ impl WalFile for OsFile {
     }
 
     fn sync(&mut self) -> Result<(), Error> {
-        self.file.sync_data().map_err(|error| Error::io("sync", &self.path, &error))
+        self.file.sync_data().map_err(|error| write_error("sync", &self.path, &error))
     }
 
     fn truncate(&mut self, len: u64) -> Result<(), Error> {
-        self.file.set_len(len).map_err(|error| Error::io("truncate", &self.path, &error))?;
+        self.file.set_len(len).map_err(|error| write_error("truncate", &self.path, &error))?;
         (self.len, self.preallocated_len) = (len, len);
         Ok(())
     }
