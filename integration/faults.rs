@@ -10,6 +10,7 @@ mod disk_full;
 mod disks;
 pub(crate) mod log_oracle;
 mod logs;
+mod mixed;
 mod network;
 pub(crate) mod oracle;
 mod overload;

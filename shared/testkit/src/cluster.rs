@@ -219,6 +219,13 @@ impl LocalCluster {
         Ok(())
     }
 
+    /// Removes `flag` from the arguments with which single members are restarted from now on.
+    pub fn remove_flag(&mut self, flag: &str) {
+        for (member, _) in &mut self.members {
+            member.args.retain(|argument| argument != flag);
+        }
+    }
+
     /// Sets the binary for members that are started from now on, for example to test an upgrade.
     pub fn set_binary(&mut self, binary: impl Into<PathBuf>) {
         self.binary = binary.into();
