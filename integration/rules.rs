@@ -7,6 +7,7 @@ mod files;
 mod incidents;
 mod links;
 pub(crate) mod mock_alertmanager;
+mod outages;
 mod prometheus_parity;
 mod random;
 pub(crate) mod real_alertmanager;

@@ -58,6 +58,9 @@ pub trait QueryBackend: Send + Sync + 'static {
         self.evaluate_query(tenants, expression, grid).await
     }
 
+    /// Returns how long instant selectors return the last sample of a series, in milliseconds.
+    fn lookback_ms(&self) -> i64;
+
     /// Returns whether queries of `tenants` can read other clusters.
     fn is_federated(&self, _tenants: &[Tenant]) -> bool {
         false

@@ -24,6 +24,8 @@ use crate::metrics::GroupMetrics;
 /// The metric that records each group's progress. Its value is the time of the last completed evaluation, in
 /// seconds.
 pub(crate) const COMPLETED_METRIC: &str = "tricord_rule_group_completed";
+/// The metric with a sample at the end of each outage of a group. Its value is the start, in seconds.
+pub(crate) const OUTAGE_METRIC: &str = "tricord_rule_group_outage";
 /// Batch size for writing rule results.
 const MAX_SAMPLES_PER_WRITE: usize = 50_000;
 /// Maximum number of attempts for an evaluation whose query times out. In the last attempt, the timeout
@@ -150,7 +152,7 @@ impl GroupEvaluator {
         }
 
         if !is_stored {
-            self.record_completed(&[(eval_ms, state.query_time_ms(eval_ms))]).await?;
+            self.record_completed(state, &[eval_ms]).await.inspect_err(|_| progress.has_waited = true)?;
         }
         self.metrics.samples.set(progress.samples as f64);
         Ok(())
@@ -206,8 +208,7 @@ impl GroupEvaluator {
         }
 
         if !is_stored {
-            let times = eval_times_ms.iter().map(|eval_ms| (*eval_ms, state.query_time_ms(*eval_ms)));
-            self.record_completed(&times.collect::<Vec<_>>()).await.map_err(BackendError::Transient)?;
+            self.record_completed(state, eval_times_ms).await.map_err(BackendError::Transient)?;
         }
 
         *state = next;
@@ -390,13 +391,23 @@ impl GroupEvaluator {
         }
     }
 
-    /// Records evaluations as completed. Each is given as its evaluation time and its sample timestamp.
-    async fn record_completed(&self, evaluations: &[(i64, i64)]) -> Result<(), String> {
-        let labels = completed_series(&self.key);
-        let sample = |(eval_ms, time_ms): &(i64, i64)| {
-            (labels.clone(), Sample::float(*time_ms, *eval_ms as f64 / 1000.0))
+    /// Records evaluations as completed, together with the outages that a replay of them must take into account.
+    async fn record_completed(&self, state: &GroupState, eval_times_ms: &[i64]) -> Result<(), String> {
+        let sample = |metric: &str, time_ms: i64, value_ms: i64| {
+            (group_series(metric, &self.key), Sample::float(time_ms, value_ms as f64 / 1000.0))
         };
-        let rejection = self.write(evaluations.iter().map(sample).collect()).await?;
+
+        let mut samples = Vec::new();
+        for outage in state.outages() {
+            if eval_times_ms.iter().any(|eval_ms| outage.contains(state.query_time_ms(*eval_ms))) {
+                samples.push(sample(OUTAGE_METRIC, outage.end_ms, outage.start_ms));
+            }
+        }
+        for eval_ms in eval_times_ms {
+            samples.push(sample(COMPLETED_METRIC, state.query_time_ms(*eval_ms), *eval_ms));
+        }
+
+        let rejection = self.write(samples).await?;
         if let Some(reason) = rejection {
             tracing::warn!(group = %self.key, reason, "failed to record the completed rule group evaluation");
         }
@@ -404,10 +415,10 @@ impl GroupEvaluator {
     }
 }
 
-/// Returns the labels of a group's [`COMPLETED_METRIC`] series.
-pub(crate) fn completed_series(key: &GroupKey) -> Labels {
+/// Returns the labels of a group's series of `metric`.
+pub(crate) fn group_series(metric: &str, key: &GroupKey) -> Labels {
     Labels::from_pairs([
-        (METRIC_NAME, COMPLETED_METRIC),
+        (METRIC_NAME, metric),
         ("namespace", key.namespace.as_str()),
         ("rule_group", key.name.as_str()),
     ])

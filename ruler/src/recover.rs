@@ -6,11 +6,11 @@ use tricord_model::{Matcher, SeriesPoints};
 use tricord_promql::ast::{Duration, MatrixSelector, VectorSelector};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_rules::{
-    EvaluationSettings, GroupSchedule, GroupState, QueryLanguage, RuleExpression, RuleGroup,
+    EvaluationSettings, GroupSchedule, GroupState, Outage, QueryLanguage, RuleExpression, RuleGroup,
 };
 
 use crate::backend::BackendError;
-use crate::evaluation::{GroupEvaluator, completed_series};
+use crate::evaluation::{COMPLETED_METRIC, GroupEvaluator, OUTAGE_METRIC, group_series};
 
 /// Minimum lookback for completed evaluations, so that alert state is recovered even if `rules.catch_up` is
 /// short.
@@ -24,6 +24,8 @@ pub(crate) struct RecoveredGroup {
     /// The time of the last evaluation whose results are stored. The evaluations after `last_eval_ms` up to
     /// this time are replayed, to restore the alert state that is not stored.
     pub(crate) stored_until_ms: i64,
+    /// The last time at which the group is known to have had no outage.
+    pub(crate) available_ms: i64,
 }
 
 /// The evaluation time and sample timestamp of a completed evaluation.
@@ -43,11 +45,18 @@ impl GroupEvaluator {
         schedule: &GroupSchedule,
         now_ms: i64,
     ) -> Result<RecoveredGroup, BackendError> {
-        let completed = self.completed_evaluations(now_ms).await?;
+        let stored = self.read_times(COMPLETED_METRIC, now_ms).await?;
+        let completed: Vec<CompletedEvaluation> =
+            stored.into_iter().map(|(time_ms, eval_ms)| CompletedEvaluation { eval_ms, time_ms }).collect();
         let Some(last) = completed.last().copied() else {
             let last_eval_ms = schedule.at_or_before(now_ms);
             let state = GroupState::new(Arc::clone(group), Arc::clone(settings));
-            return Ok(RecoveredGroup { state, last_eval_ms, stored_until_ms: last_eval_ms });
+            return Ok(RecoveredGroup {
+                state,
+                last_eval_ms,
+                stored_until_ms: last_eval_ms,
+                available_ms: now_ms,
+            });
         };
 
         let replay_start = choose_replay_start(&completed, last, group, settings, schedule);
@@ -56,20 +65,33 @@ impl GroupEvaluator {
             output.push(self.query_own_tenant(&query, replay_start.time_ms).await?);
         }
 
-        let state = GroupState::rebuild(
+        let mut state = GroupState::rebuild(
             Arc::clone(group),
             Arc::clone(settings),
             schedule,
             replay_start.eval_ms,
             &output,
         );
-        Ok(RecoveredGroup { state, last_eval_ms: replay_start.eval_ms, stored_until_ms: last.eval_ms })
+        for (end_ms, start_ms) in self.read_times(OUTAGE_METRIC, now_ms).await? {
+            state.add_outage(Outage { start_ms, end_ms });
+        }
+
+        // `tricord demo` writes one sample to have its new, aligned group evaluate imported history.
+        let is_backfill = completed.len() == 1 && group.align_to_interval;
+        let available_ms = if is_backfill { now_ms } else { last.eval_ms };
+        Ok(RecoveredGroup {
+            state,
+            last_eval_ms: replay_start.eval_ms,
+            stored_until_ms: last.eval_ms,
+            available_ms,
+        })
     }
 
-    /// Returns the completed evaluations within the lookback period, oldest first.
-    async fn completed_evaluations(&self, now_ms: i64) -> Result<Vec<CompletedEvaluation>, BackendError> {
+    /// Returns the timestamps and values of the group's series of `metric` within the lookback period, in
+    /// milliseconds and oldest first.
+    async fn read_times(&self, metric: &str, now_ms: i64) -> Result<Vec<(i64, i64)>, BackendError> {
         let range_ms = self.context.catch_up_ms.max(MIN_LOOKBACK_MS);
-        let labels = completed_series(&self.key);
+        let labels = group_series(metric, &self.key);
         let matchers = labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
         let selector = VectorSelector { matchers, ..VectorSelector::default() };
         let selector = MatrixSelector { selector, range: Duration::Constant(range_ms) };
@@ -78,7 +100,7 @@ impl GroupEvaluator {
         let QueryValue::Matrix(series) = value else { return Ok(Vec::new()) };
         let points =
             series.iter().filter(|(series_labels, _)| *series_labels == labels).map(|(_, points)| points);
-        Ok(points.flat_map(decode_completed).collect())
+        Ok(points.flat_map(decode_times).collect())
     }
 
     /// Runs an instant PromQL query on the tenant that owns the group, ignoring `source_tenants`.
@@ -94,11 +116,8 @@ impl GroupEvaluator {
     }
 }
 
-fn decode_completed(points: &SeriesPoints) -> Vec<CompletedEvaluation> {
-    let decode = |(time_ms, seconds): (&i64, &f64)| CompletedEvaluation {
-        eval_ms: (seconds * 1000.0).round() as i64,
-        time_ms: *time_ms,
-    };
+fn decode_times(points: &SeriesPoints) -> Vec<(i64, i64)> {
+    let decode = |(time_ms, seconds): (&i64, &f64)| (*time_ms, (seconds * 1000.0).round() as i64);
     points.t_ms.iter().zip(&points.floats).map(decode).collect()
 }
 

@@ -1,6 +1,8 @@
 //! The task that runs one rule group. It schedules evaluations, catches up on missed ones in order and sends
 //! alerts.
 
+mod interruptions;
+
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -60,6 +62,8 @@ struct ActiveGroup {
     last_eval_ms: i64,
     /// The time of the last evaluation whose results were already stored at recovery.
     stored_until_ms: i64,
+    /// The last time at which the group was idle or was evaluating available data.
+    available_ms: i64,
     /// The progress of the next evaluation, if an earlier attempt failed.
     progress: EvaluationProgress,
     /// Whether the group is too slow to catch up: it cannot use range queries, and its last evaluation took
@@ -138,6 +142,12 @@ impl GroupRunner {
                 wait = self.step(&mut group) => wait,
                 () = shutdown.cancelled() => break,
             };
+
+            // A slow query is not an outage, even if it times out.
+            let is_waiting_for_data = self.last_logged_error.is_some() && group.progress.duration().is_none();
+            if !is_waiting_for_data {
+                group.available_ms = now_ms();
+            }
             active = Some(group);
             self.sleep_or_wake(wait).await;
         }
@@ -194,7 +204,7 @@ impl GroupRunner {
     ) -> Result<ActiveGroup, BackendError> {
         let schedule = schedule(&self.evaluator.key, &group, &settings);
         let recovered = self.evaluator.recover(&group, &settings, &schedule, now_ms()).await?;
-        let RecoveredGroup { state, last_eval_ms, stored_until_ms } = recovered;
+        let RecoveredGroup { state, last_eval_ms, stored_until_ms, available_ms } = recovered;
         let assignments = self
             .enricher
             .restore_assignments(&self.evaluator, &state, last_eval_ms, stored_until_ms, now_ms())
@@ -211,6 +221,7 @@ impl GroupRunner {
             schedule,
             last_eval_ms,
             stored_until_ms,
+            available_ms,
             progress: EvaluationProgress::default(),
             is_overloaded: false,
             assignments,
@@ -222,6 +233,8 @@ impl GroupRunner {
     /// Runs the next due evaluation or batch of evaluations. Returns how long to wait before the next call.
     async fn step(&mut self, group: &mut ActiveGroup) -> Duration {
         let now_ms = now_ms();
+        group.detect_outage(&self.evaluator, now_ms);
+
         let latest_ms = group.schedule.at_or_before(now_ms);
         group.skip_expired(&self.evaluator, now_ms);
         let next_ms = group.schedule.after(group.last_eval_ms);

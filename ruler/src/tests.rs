@@ -84,6 +84,10 @@ impl QueryBackend for MemoryBackend {
         self.check_available()?;
         self.evaluate(expression, grid)
     }
+
+    fn lookback_ms(&self) -> i64 {
+        300_000
+    }
 }
 
 fn service(name: &str) -> ServiceId {

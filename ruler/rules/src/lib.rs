@@ -43,6 +43,7 @@ pub use rollup::{RollupAggregator, RollupQuery, RollupResult, add_zero_increment
 pub use schedule::GroupSchedule;
 pub use settings::EvaluationSettings;
 pub use state::{
-    Alert, AlertNotification, AlertState, AlertTransition, GroupState, RuleHealth, RuleOutcome, RuleState,
+    Alert, AlertNotification, AlertState, AlertTransition, GroupState, Outage, RuleHealth, RuleOutcome,
+    RuleState,
 };
 pub use vector_element::{TemplateQueryFn, VectorElement, samples_at_step};

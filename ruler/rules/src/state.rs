@@ -6,6 +6,7 @@
 
 mod alerts;
 mod notifications;
+mod outage;
 mod rebuild;
 mod staleness;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use tricord_model::{Labels, Sample};
 pub(crate) use alerts::{ALERT_NAME_LABEL, ALERTS, ALERTS_FOR_STATE};
 pub use alerts::{Alert, AlertState, AlertTransition};
 pub use notifications::AlertNotification;
+pub use outage::Outage;
 
 use crate::alert_template::{ByteBudget, TemplateContext};
 use crate::file::{Rule, RuleGroup};
@@ -79,6 +81,7 @@ pub struct GroupState {
     /// Series that their rule no longer writes. They have no stale marker yet, because a rule that is
     /// evaluated later may continue them.
     stale_candidates: BTreeSet<Labels>,
+    outages: Vec<Outage>,
 }
 
 /// The result of evaluating one rule. Write its samples before passing it to [`GroupState::commit`].
@@ -155,7 +158,7 @@ impl GroupState {
     #[must_use]
     pub fn new(group: Arc<RuleGroup>, settings: Arc<EvaluationSettings>) -> Self {
         let rules = vec![RuleState::default(); group.rules.len()];
-        Self { group, settings, rules, stale_candidates: BTreeSet::new() }
+        Self { group, settings, rules, stale_candidates: BTreeSet::new(), outages: Vec::new() }
     }
 
     /// Returns the group definition.
@@ -212,7 +215,7 @@ impl GroupState {
             Some(alerting) => {
                 let present = alerts::alerts_in_result(definition, alerting, result, &template_context)?;
                 let mut alerts = state.alerts.clone();
-                alerts::advance(&mut alerts, present, alerting, eval_ms);
+                alerts::advance(&mut alerts, present, alerting, eval_ms, self.outage_at(eval_ms));
                 alerts::check_limit(&alerts, self.group.limit)?;
                 Ok((alerts::samples(&alerts), alerts))
             }

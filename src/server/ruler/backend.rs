@@ -52,6 +52,10 @@ impl QueryBackend for ProxyQueryBackend {
         result.map_err(classify_error)
     }
 
+    fn lookback_ms(&self) -> i64 {
+        self.0.engine().settings().lookback_ms
+    }
+
     fn is_federated(&self, tenants: &[Tenant]) -> bool {
         let federation = self.0.engine().federation();
         tenants.iter().any(|tenant| federation.members_for(tenant).any(|member| member.client.is_some()))

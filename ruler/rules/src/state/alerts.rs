@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tricord_model::{Labels, METRIC_NAME, SampleValue};
 
-use super::RuleFailure;
+use super::{Outage, RuleFailure};
 use crate::alert_template::{TemplateContext, TemplateExpander};
 use crate::file::{AlertingRule, Rule};
 use crate::vector_element::VectorElement;
@@ -117,13 +117,23 @@ pub(super) fn alerts_in_result(
     Ok(present)
 }
 
-/// Advances the alerts of a rule by one evaluation. `present` contains the alerts in the query result.
+/// Advances the alerts of a rule by one evaluation. `present` contains the alerts in the query result, and
+/// `outage` is set if that result may be based on incomplete data.
 pub(super) fn advance(
     alerts: &mut AlertMap,
     mut present: BTreeMap<Labels, AlertSample>,
     rule: &AlertingRule,
     now_ms: i64,
+    outage: Option<Outage>,
 ) {
+    if outage.is_some_and(|outage| outage.contains(now_ms)) {
+        present
+            .retain(|labels, _| alerts.get(labels).is_some_and(|alert| alert.state != AlertState::Inactive));
+    }
+    let is_held = |alert: &Alert| {
+        !alert.has_ambiguous_owner && outage.is_some_and(|outage| alert.active_since_ms <= outage.end_ms)
+    };
+
     alerts.retain(|labels, alert| match present.remove(labels) {
         Some(sample) if alert.state == AlertState::Inactive => {
             *alert = Alert::new(sample, now_ms);
@@ -136,6 +146,7 @@ pub(super) fn advance(
             alert.apply_for_duration(rule, now_ms);
             true
         }
+        None if is_held(alert) => true,
         None => alert.handle_absence(rule, now_ms),
     });
     for (labels, sample) in present {

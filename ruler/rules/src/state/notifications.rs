@@ -42,6 +42,8 @@ impl GroupState {
     pub fn take_due_notifications(&mut self, now_ms: i64) -> Vec<AlertNotification> {
         let delay_ms = self.settings.resend_delay_ms;
         let expires_at_ms = now_ms.saturating_add(self.interval_ms().max(delay_ms).saturating_mul(4));
+        let outage = self.outage_at(now_ms);
+
         let mut notifications = Vec::new();
         for (rule, state) in self.group.rules.iter().zip(&mut self.rules) {
             let unchecked_since_ms = match state.health {
@@ -50,7 +52,9 @@ impl GroupState {
             };
             let mut generator_url = None;
             for (labels, alert) in &mut state.alerts {
-                if !alert.should_send(now_ms, delay_ms) {
+                let is_unconfirmed = alert.last_sent_ms.is_none()
+                    && outage.is_some_and(|outage| alert.fired_ms > Some(outage.start_ms));
+                if is_unconfirmed || !alert.should_send(now_ms, delay_ms) {
                     continue;
                 }
                 alert.last_sent_ms = Some(now_ms);

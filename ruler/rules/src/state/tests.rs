@@ -358,3 +358,26 @@ fn template_output_limit_applies_across_alerts() {
     assert!(run(&mut alerts, 0, 0, Ok(up(&many))).is_empty());
     assert!(matches!(health(&alerts, 0), RuleHealth::Failing(reason) if reason.contains("64 MiB")));
 }
+
+/// Evaluates the first rule, and returns its notifications. `+a` is a firing instance and `-a` a resolved one.
+fn notify_at(state: &mut GroupState, second: i64, instances: &[&str]) -> String {
+    let eval_ms = second * 1000;
+    run(state, 0, eval_ms, Ok(up(instances)));
+
+    let describe = |notification: &AlertNotification| {
+        let sign = if notification.ends_at_ms > eval_ms { '+' } else { '-' };
+        format!("{sign}{}", notification.labels.get("instance").unwrap())
+    };
+    state.take_due_notifications(eval_ms).iter().map(describe).collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn changes_are_sent_only_after_the_grace_period_of_an_outage() {
+    let mut state = state("- {alert: a, expr: up}\n");
+    assert_eq!(notify_at(&mut state, 0, &["old"]), "+old");
+
+    state.add_outage(Outage { start_ms: 0, end_ms: 600_000 });
+    assert_eq!(notify_at(&mut state, 600, &["gap"]), "+old");
+    assert_eq!(notify_at(&mut state, 720, &["new"]), "+old");
+    assert_eq!(notify_at(&mut state, 750, &["new"]), "+new -old");
+}
