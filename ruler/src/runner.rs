@@ -13,7 +13,7 @@ use tricord_notifications::Notifier;
 use tricord_rules::{
     EvaluationSettings, GroupSchedule, GroupState, RuleDependencies, RuleGroup, supports_range_evaluation,
 };
-use tricord_runtime::{Backoff, Shutdown, TenantPermit, TenantSemaphore, now_ms};
+use tricord_runtime::{Backoff, ClockJumpDetector, Shutdown, TenantPermit, TenantSemaphore, now_ms};
 
 use crate::backend::BackendError;
 use crate::context::RulerContext;
@@ -64,6 +64,7 @@ struct ActiveGroup {
     stored_until_ms: i64,
     /// The last time at which the group was idle or was evaluating available data.
     available_ms: i64,
+    clock: ClockJumpDetector,
     /// The progress of the next evaluation, if an earlier attempt failed.
     progress: EvaluationProgress,
     /// Whether the group is too slow to catch up: it cannot use range queries, and its last evaluation took
@@ -222,6 +223,7 @@ impl GroupRunner {
             last_eval_ms,
             stored_until_ms,
             available_ms,
+            clock: ClockJumpDetector::default(),
             progress: EvaluationProgress::default(),
             is_overloaded: false,
             assignments,
@@ -232,7 +234,7 @@ impl GroupRunner {
 
     /// Runs the next due evaluation or batch of evaluations. Returns how long to wait before the next call.
     async fn step(&mut self, group: &mut ActiveGroup) -> Duration {
-        let now_ms = now_ms();
+        let now_ms = group.read_clock(&self.evaluator);
         group.detect_outage(&self.evaluator, now_ms);
 
         let latest_ms = group.schedule.at_or_before(now_ms);

@@ -5,6 +5,8 @@
 //! at least once, and [`run_period`](crate::ScheduledBackend::run_period) makes a repeat harmless.
 //! Correctness therefore does not depend on the lease, which only avoids duplicate work.
 
+mod period_clock;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,12 +21,15 @@ use tricord_runtime::{Backoff, now_ms};
 use crate::backend::Temporality;
 use crate::evaluation::GroupEvaluator;
 use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell, ScheduledRuleStatus};
+use period_clock::PeriodClock;
 
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The longest sleep before the schedule is checked again, because the wall clock can jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(60);
+/// A rule fails if its progress is further in the future than this.
+const MAX_CLOCK_SKEW_MS: i64 = 10_000;
 /// The first removal of expired results waits until all groups have been loaded.
 const EXPIRY_DELAY: Duration = Duration::from_secs(60);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(3600);
@@ -49,6 +54,7 @@ pub(crate) async fn run_while_leased(
         state: Arc::new(GroupState::new(Arc::clone(&group), settings)),
         statuses: Mutex::new(vec![ScheduledRuleStatus::default(); group.scheduled_rules.len()]),
         status_cell,
+        clock: Mutex::default(),
     };
 
     let rules =
@@ -66,6 +72,10 @@ async fn wait_for_lease_state(evaluator: &GroupEvaluator, is_leased: bool) {
     }
 }
 
+fn is_in_future(progress_ms: i64) -> bool {
+    progress_ms.saturating_sub(now_ms()) > MAX_CLOCK_SKEW_MS
+}
+
 /// The state of a scheduled group while this process holds its lease.
 struct ScheduledGroupRunner<'a> {
     evaluator: GroupEvaluator,
@@ -73,6 +83,7 @@ struct ScheduledGroupRunner<'a> {
     state: Arc<GroupState>,
     statuses: Mutex<Vec<ScheduledRuleStatus>>,
     status_cell: &'a GroupStatusCell,
+    clock: Mutex<PeriodClock>,
 }
 
 impl ScheduledGroupRunner<'_> {
@@ -80,13 +91,17 @@ impl ScheduledGroupRunner<'_> {
         &self.evaluator.key.tenant
     }
 
+    fn period_now_ms(&self) -> i64 {
+        self.clock.lock().now_ms()
+    }
+
     async fn run_rule(&self, index: usize, rule: &ScheduledRule) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut status = ScheduledRuleStatus::default();
         loop {
             if let (RuleHealth::Good, Some(start_ms)) = (&status.health, status.progress_ms) {
-                let wait_ms = self.due_ms(rule, start_ms).saturating_sub(now_ms());
-                if wait_ms > 0 {
+                let wait_ms = self.due_ms(rule, start_ms).saturating_sub(self.period_now_ms());
+                if wait_ms > 0 && !is_in_future(start_ms) {
                     tokio::time::sleep(Duration::from_millis(wait_ms.unsigned_abs()).min(MAX_SLEEP)).await;
                     continue;
                 }
@@ -147,13 +162,20 @@ impl ScheduledGroupRunner<'_> {
             Some(progress_ms) => progress_ms,
             None => {
                 // Store the starting point first, so that a crash during the first period does not skip it.
-                let start_ms = rule.first_start_ms(self.interval_ms, now_ms(), catch_up_ms);
+                let start_ms = rule.first_start_ms(self.interval_ms, self.period_now_ms(), catch_up_ms);
                 backend.save_progress(tenant, rule, start_ms).await?;
                 start_ms
             }
         };
         status.progress_ms = Some(start_ms);
-        if self.due_ms(rule, start_ms) > now_ms() {
+        if is_in_future(start_ms) {
+            return Err(format!(
+                "the rule has already run until {}, which is in the future, and resumes at that time; check \
+                 the clock, or rename the rule to start again now",
+                format_timestamp(start_ms)
+            ));
+        }
+        if self.due_ms(rule, start_ms) > self.period_now_ms() {
             return Ok(());
         }
 
@@ -168,7 +190,8 @@ impl ScheduledGroupRunner<'_> {
 
         // Periods are skipped only after the oldest one has run, so a period whose query fails is never
         // skipped.
-        let oldest_ms = rule.latest_start_ms(self.interval_ms, now_ms().saturating_sub(catch_up_ms));
+        let oldest_ms =
+            rule.latest_start_ms(self.interval_ms, self.period_now_ms().saturating_sub(catch_up_ms));
         let completed_until_ms = match rejection {
             None => output.end_ms,
             // Samples that are older than the retention would be rejected forever.

@@ -272,6 +272,32 @@ impl GroupState {
         (self.group, self.settings) = (group, settings);
     }
 
+    /// Moves the last evaluation from `from_ms` back to `to_ms`, after the wall clock was set back. Alerts keep
+    /// their state and are sent again.
+    pub fn rewind(&mut self, from_ms: i64, to_ms: i64) {
+        let shift = |time_ms: i64| if time_ms > to_ms { time_ms - (from_ms - to_ms) } else { time_ms };
+
+        for (rule, state) in self.group.rules.iter().zip(&mut self.rules) {
+            state.last_eval_ms = state.last_eval_ms.map(shift);
+            state.last_success_ms = state.last_success_ms.map(shift);
+
+            let for_ms = rule.alerting().map_or(0, |alerting| alerting.for_ms);
+            for alert in state.alerts.values_mut() {
+                alert.active_since_ms = shift(alert.active_since_ms);
+                alert.fired_ms = alert.fired_ms.map(shift);
+                alert.keep_firing_since_ms = alert.keep_firing_since_ms.map(shift);
+                alert.resolved_ms = alert.resolved_ms.map(shift);
+                alert.last_sent_ms = alert.last_sent_ms.and(Some(i64::MIN));
+                if alert.state == AlertState::Firing {
+                    alert.active_since_ms = alert.active_since_ms.min(to_ms.saturating_sub(for_ms));
+                }
+            }
+        }
+
+        // The recently scraped samples are now in the future, which leaves a gap before `to_ms`.
+        self.outages = vec![Outage { start_ms: to_ms - (from_ms - to_ms), end_ms: to_ms }];
+    }
+
     /// Returns all series that the group has written and not yet marked stale. If the group is removed, the
     /// caller marks them stale two intervals later, which gives a renamed group time to continue them.
     pub fn series(&self) -> impl Iterator<Item = &Labels> {

@@ -102,6 +102,17 @@ impl IncidentAssignments {
         assignment
     }
 
+    /// Keeps the assignments valid when [`GroupState::rewind`] changes the start times of their alerts.
+    pub(crate) fn rewind(&mut self, from_ms: i64, to_ms: i64) {
+        if self.taken_over_ms > to_ms {
+            self.taken_over_ms -= from_ms - to_ms;
+        }
+        for assignment in self.by_alert.values_mut().filter(|assignment| assignment.starts_ms > to_ms) {
+            assignment.starts_ms -= from_ms - to_ms;
+            assignment.stored_ms = 0;
+        }
+    }
+
     /// Returns whether the alert's incident labels are already fixed, so that no lookup is needed.
     pub(super) fn is_assigned(&self, alert: &Labels, starts_ms: i64) -> bool {
         starts_ms < self.taken_over_ms

@@ -27,7 +27,7 @@ pub use aligned_timer::{next_aligned_instant, sleep_aligned};
 pub use async_recursion::async_recursion as boxed_future;
 pub use backoff::Backoff;
 pub use budget::{MemoryBudget, MemoryReservation, machine_memory_bytes};
-pub use clock::{now_ms, since_epoch};
+pub use clock::{ClockJumpDetector, now_ms, since_epoch};
 pub use fair_scheduler::FairScheduler;
 pub use gauge_guard::GaugeGuard;
 pub use log_limiter::LogLimiter;

@@ -381,3 +381,16 @@ fn changes_are_sent_only_after_the_grace_period_of_an_outage() {
     assert_eq!(notify_at(&mut state, 720, &["new"]), "+old");
     assert_eq!(notify_at(&mut state, 750, &["new"]), "+new -old");
 }
+
+#[test]
+fn rewind_keeps_firing_alerts_and_the_progress_of_pending_alerts() {
+    let mut state = state("- {alert: a, expr: up, for: 5m}\n");
+    assert_eq!(notify_at(&mut state, 9000, &["a"]), "");
+    assert_eq!(notify_at(&mut state, 9270, &["a", "b"]), "");
+    assert_eq!(notify_at(&mut state, 9300, &["a", "b"]), "+a");
+
+    state.rewind(9_300_000, 3_000_000);
+    assert_eq!(notify_at(&mut state, 3030, &[]), "+a");
+    assert_eq!(notify_at(&mut state, 3240, &["a", "b"]), "+a");
+    assert_eq!(notify_at(&mut state, 3270, &["a", "b"]), "+b");
+}
