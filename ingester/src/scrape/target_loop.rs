@@ -75,6 +75,9 @@ impl TargetLoop {
     async fn run(mut self, mut updates: watch::Receiver<Option<LoopConfig>>) {
         let mut scheduled_ms = self.next_scrape_ms(now_ms());
         loop {
+            // If the clock was set back during a scrape, the next one is too far away.
+            scheduled_ms = scheduled_ms.min(self.next_scrape_ms(now_ms() + MAX_START_DELAY_MS));
+
             tokio::select! {
                 biased;
                 changed = updates.changed() => {
