@@ -2,6 +2,7 @@
 
 mod backfill;
 pub(crate) mod causes;
+mod clocks;
 mod faults;
 mod files;
 mod incidents;

@@ -5,6 +5,7 @@
 
 pub(crate) mod alerts;
 pub(crate) mod cleanup;
+mod clock;
 pub(crate) mod escalation;
 pub(crate) mod flush;
 pub(crate) mod outbox;

@@ -49,7 +49,7 @@ pub struct NotifierDeps {
 pub(crate) enum NotifierRole {
     #[default]
     Standby,
-    /// It has held the lease since `since_ms`, and runs the timers and the outbox.
+    /// It has held the lease since `since_ms` without a clock jump, and runs the timers and the outbox.
     Holder { since_ms: i64 },
     /// It was the holder when the metadata service became unreachable, and continues from memory.
     Detached,

@@ -16,7 +16,7 @@ const MAX_TOTAL_BYTES: usize = 16 << 20;
 const MAX_LABEL_BYTES: usize = 16 << 10;
 const MAX_ALERT_BYTES: usize = 128 << 10;
 /// Upper limit on the time that senders get to repeat their alerts after a change of the lease holder.
-const MAX_EXPIRY_GRACE_MS: i64 = 5 * 60_000;
+pub(super) const MAX_EXPIRY_GRACE_MS: i64 = 5 * 60_000;
 
 /// An alert as a sender posts it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -6,9 +6,15 @@ use tricord_model::format_timestamp;
 use super::{Transaction, check_author};
 use crate::error::Error;
 use crate::history::{EventKind, HistoryEvent};
+use crate::state::RecordTable;
 
 const MAX_OVERRIDES: usize = 2_000;
 const MAX_TOTAL_BYTES: usize = 1 << 20;
+
+/// Returns whether the overrides use more than half of one of their limits.
+pub(super) fn is_half_full(overrides: &RecordTable<ScheduleOverride>) -> bool {
+    overrides.count() > MAX_OVERRIDES / 2 || overrides.bytes() > MAX_TOTAL_BYTES / 2
+}
 
 /// Stores a new override and returns it. This function sets `created_ms`.
 pub(crate) fn add_override(

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tricord_receivers::NotifiedAlert;
 
 use super::outbox::OutboxIndex;
-use super::{Transaction, alerts, cleanup, escalation, flush, pages, reconfiguration};
+use super::{Transaction, alerts, cleanup, clock, escalation, flush, pages, reconfiguration};
 use crate::config::TenantConfig;
 use crate::grouping::{AlertGroup, AlertGrouper};
 use crate::history::{EventKind, HistoryEvent};
@@ -43,11 +43,13 @@ impl Scheduler {
     }
 
     /// Does the work that is due, most urgent first, until the transaction is full. This process has held the
-    /// lease since `holder_since_ms`.
+    /// lease since `holder_since_ms`, and its clock has not jumped since then.
     pub(crate) fn tick(&mut self, transaction: &mut Transaction, holder_since_ms: i64) -> TickOutcome {
         if !Arc::ptr_eq(&self.config, &transaction.config) {
             *self = Self::new(Arc::clone(&transaction.config));
         }
+
+        clock::repair_future_times(transaction);
         // Without a quorum, senders cannot renew their alerts.
         if !transaction.is_detached {
             alerts::expire_alerts(transaction, holder_since_ms);
@@ -60,10 +62,16 @@ impl Scheduler {
         let before = transaction.state.clone();
         let muting = MuteChecker::new(&before, &config, transaction.now_ms);
         let outbox = OutboxIndex::new(&before);
-        update_pages(transaction, &before, &groups_by_id, &muting);
+        update_pages(transaction, &before, &groups_by_id, &muting, holder_since_ms);
         let next_flush_ms = flush_groups(transaction, &groups, &muting, &outbox);
         if !transaction.is_full() {
-            cleanup::delete_obsolete_records(transaction, &before, &groups_by_id, &self.grouper);
+            cleanup::delete_obsolete_records(
+                transaction,
+                &before,
+                &groups_by_id,
+                &self.grouper,
+                holder_since_ms,
+            );
         }
         outbox.abandon_deliveries(transaction);
         let escalations =
@@ -106,6 +114,7 @@ fn update_pages(
     before: &TenantState,
     groups: &HashMap<&str, &AlertGroup<'_>>,
     muting: &MuteChecker<'_>,
+    holder_since_ms: i64,
 ) {
     for page in before.active_pages.values() {
         if transaction.is_full() {
@@ -113,13 +122,17 @@ fn update_pages(
         }
         let chain = transaction.config.on_call.chains.get(&page.chain);
         let timeout_ms = chain.map_or(page.webhook_timeout_ms, |chain| chain.webhook_timeout_ms);
+        // Like an alert, a page gets time for an update after an outage or a clock jump.
+        let grace_end_ms = holder_since_ms + timeout_ms.min(alerts::MAX_EXPIRY_GRACE_MS);
+        let expires_ms = page.updated_ms.saturating_add(timeout_ms).max(grace_end_ms);
+
         let end_reason = match (page.source, groups.get(page.group_id.as_str())) {
             (PageSource::Group, None) => Some("the group no longer exists, because the routes have changed"),
             (PageSource::Group, Some(group)) => {
                 pages::update_group_page(transaction, page, group, muting);
                 None
             }
-            (PageSource::Webhook, _) => (transaction.now_ms - page.updated_ms >= timeout_ms)
+            (PageSource::Webhook, _) => (transaction.now_ms >= expires_ms)
                 .then_some("Alertmanager sent no update within webhook_timeout"),
         };
         match end_reason {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::{Instant, sleep_until};
-use tricord_runtime::{LogLimiter, now_ms};
+use tricord_runtime::{ClockJumpDetector, LogLimiter, now_ms};
 
 use super::operation::{self, QueuedOperation};
 use super::tick_timer::TickTimer;
@@ -47,6 +47,7 @@ pub(crate) struct Replicator {
     failing_since: Option<Instant>,
     /// While detached, the attempt to read the whole state again. It must not delay the timers.
     reconnection: Option<JoinHandle<Result<RecordUpdate, Error>>>,
+    clock: ClockJumpDetector,
     log_limiter: LogLimiter,
 }
 
@@ -62,6 +63,7 @@ impl Replicator {
             next_gap_check: Instant::now(),
             failing_since: None,
             reconnection: None,
+            clock: ClockJumpDetector::default(),
             log_limiter: LogLimiter::new(LOG_INTERVAL),
         }
     }
@@ -264,6 +266,13 @@ impl Replicator {
 
     /// Does the holder's periodic work, and schedules the next tick.
     async fn tick(&mut self) {
+        // A clock jump starts the same grace periods as a change of the holder.
+        if self.clock.take_jump_ms() != 0
+            && let NotifierRole::Holder { since_ms } = &mut self.role
+        {
+            *since_ms = self.clock.checked_ms();
+        }
+
         let since_ms = if let NotifierRole::Holder { since_ms } = self.role { since_ms } else { now_ms() };
         let (state, config) = (self.state.clone(), self.handle.config());
         let scheduler =

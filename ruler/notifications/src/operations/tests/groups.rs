@@ -140,3 +140,30 @@ fn pending_delivery_survives_the_removal_of_an_earlier_integration() {
     holder.config = Arc::new(parse_config(&CONFIG.replace("{url: 'http://127.0.0.1:1/'}, ", ""), ""));
     assert_eq!(holder.deliver_at(31), ["team/webhook[0] +a"]);
 }
+
+#[test]
+fn flushes_repeats_and_silences_continue_after_the_clock_is_set_back() {
+    let mut holder = SimulatedHolder::new(CONFIG, "");
+    holder.tick_at(7200);
+    holder.fire("alertname=Down instance=a");
+    assert_eq!(holder.deliver_at(7230).len(), 2);
+    holder.fire("alertname=Slow instance=b");
+    holder.fire("alertname=Slow instance=c");
+    holder.silence("instance=c", 600);
+
+    assert_eq!(holder.deliver_at(0), NONE);
+    assert_eq!(holder.deliver_at(30), ["team/webhook[0] +b", "team/webhook[1] +b"]);
+    assert_eq!(holder.deliver_at(3600), ["team/webhook[0] +a", "team/webhook[1] +a"]);
+}
+
+#[test]
+fn silences_are_deleted_only_a_day_after_a_clock_jump() {
+    let mut holder = SimulatedHolder::new(CONFIG, "");
+    holder.silence("instance=a", 600);
+    holder.holder_since_ms = START_MS + 30 * 86_400_000;
+
+    for (second, expected) in [(31 * 86_400 - 1, 1), (31 * 86_400, 0)] {
+        holder.tick_at(second);
+        assert_eq!(holder.state.silences.count(), expected);
+    }
+}

@@ -220,3 +220,10 @@ fn people_who_share_a_receiver_do_not_wait_for_each_other() {
     let keys: Vec<_> = holder.state.deliveries.values().map(|delivery| delivery.ordering_key()).collect();
     assert!(keys.len() == 2 && keys[0] != keys[1], "{keys:?}");
 }
+
+#[test]
+fn escalation_continues_after_the_clock_is_set_back() {
+    let mut holder = start("{people: [substitute], wait: 1m}", "");
+    holder.fire("alertname=Down instance=a");
+    assert_eq!([7200, 0, 59, 60].map(|second| holder.deliver_at(second).len()), [1, 0, 0, 1]);
+}
