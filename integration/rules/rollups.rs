@@ -225,3 +225,32 @@ async fn api_rejects_bad_rules_and_hides_rollups_from_grafana() -> Result<()> {
     ensure!(client.get(CONFIG_API, &[("rollups", "true")]).await?.success()?.text().contains("job:latency"));
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_samples_count_once() -> Result<()> {
+    let flags = ["--metadata-service-rule-lease=500ms", "--metadata-service-node-lease=1500ms", "--shards=1"];
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = tricord.client();
+    let start_ms = now_ms() / 1000 * 1000 - 10_000;
+    let orders = |pod: &str, seconds: &[i64]| {
+        let samples = seconds.iter().map(|second| (start_ms + second * 1000, *second));
+        float_series("orders_total", &[("pod", pod)], samples)
+    };
+
+    client.remote_write_v2(&[orders("queued", &[0, 1]), orders("gap", &[0, 9])]).await?;
+    let rule = json!({"rollup": "all:orders", "selector": "orders_total", "type": "counter", "by": [], "backfill": "30s"});
+    let (status, body) = post_group(&client, json!([rule])).await?;
+    ensure!(status == 202, "{body}");
+    wait_for_progress(&client, "all:orders", start_ms + 10_000).await?;
+
+    // The increase over the gap is already counted, so filling the gap adds nothing.
+    client.remote_write_v2(&[orders("queued", &[2, 3, 4]), orders("gap", &[4, 5])]).await?;
+    wait_for_progress(&client, "all:orders", now_ms()).await?;
+    check_values(&client, now_ms(), &[("all:orders", 13.0)]).await?;
+
+    client.remote_write_v2(&[orders("queued", &[5, 9])]).await?;
+    tricord.kill().await?;
+    tricord.restart().await?;
+    wait_for_progress(&client, "all:orders", now_ms()).await?;
+    check_values(&client, now_ms(), &[("all:orders", 18.0)]).await
+}

@@ -39,7 +39,10 @@ pub use file::{
     ScheduledRule, ScheduledTask, SqlSink,
 };
 pub use language_guess::starts_with_selector;
-pub use rollup::{RollupAggregator, RollupQuery, RollupResult, add_zero_increments};
+pub use rollup::{
+    IncrementBalance, Increments, InputLedger, RollupAggregator, RollupQuery, RollupResult,
+    add_zero_increments,
+};
 pub use schedule::GroupSchedule;
 pub use settings::EvaluationSettings;
 pub use state::{

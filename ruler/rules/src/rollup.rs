@@ -6,6 +6,7 @@
 //! that from raw samples.
 
 mod distribution;
+mod late_samples;
 #[cfg(test)]
 mod tests;
 
@@ -19,11 +20,13 @@ use tricord_model::{
     is_stale,
 };
 use tricord_promql::ast::Grouping;
+use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::QueryError;
 use crate::file::{BUCKET_LABEL, QUANTILE_LABEL, QUANTILES_ERROR, Rollup, RollupKind, ScheduledRule};
 use crate::vector_element::VectorElement;
 use distribution::GaugeDistribution;
+pub use late_samples::{IncrementBalance, Increments, InputLedger};
 
 const MAX_OUTPUT_SERIES: usize = 50_000;
 /// Maximum number of buckets in all histograms that one period builds from gauges.
@@ -105,6 +108,32 @@ impl RollupAggregator {
             format!("{operator} {grouping} ({function}_over_time({}[{range}]))", self.format_selector(""))
         };
         kind.suffixes().iter().map(|&suffix| RollupQuery { text: to_text(suffix), suffix }).collect()
+    }
+
+    /// Returns the queries whose results add up to the number of input samples in a period of this length.
+    #[must_use]
+    pub fn count_queries(&self) -> Vec<String> {
+        let kind = self.rollup.kind;
+        let suffixes: &[&str] = if kind.is_cumulative() { kind.suffixes() } else { &[""] };
+        let range = format_duration(self.period.end - self.period.start);
+
+        suffixes
+            .iter()
+            .map(|suffix| format!("sum(count_over_time({}[{range}]))", self.format_selector(suffix)))
+            .collect()
+    }
+
+    /// Returns a hash of the period's length and of the settings that determine its output. Only results with
+    /// the same fingerprint can be compared.
+    #[must_use]
+    pub fn fingerprint(&self) -> u64 {
+        let mut settings = self.count_queries();
+        settings.extend(self.queries().into_iter().map(|query| query.text));
+        settings.extend(self.labels.iter().map(|(name, value)| format!("{name}={value}")));
+        settings.extend(self.rollup.target_tenant.iter().map(ToString::to_string));
+        settings.push(self.rollup.lookback_ms.to_string());
+
+        xxh3_64(settings.join("\n").as_bytes())
     }
 
     /// Returns the selector whose raw samples the caller must pass to [`Self::add_samples`], if there is one.

@@ -5,6 +5,8 @@
 //! the first entry. For a gauge, the first sample at a timestamp wins, so the journal needs only the end of
 //! the period.
 
+mod late_samples;
+
 use std::collections::BTreeSet;
 use std::ops::Range;
 
@@ -57,7 +59,7 @@ impl RollupJob<'_> {
     }
 
     async fn compute_increments(&self, period: Range<i64>) -> Result<(PeriodResult, Vec<String>), Error> {
-        let RollupResult { samples, warnings } = self.aggregate(period.clone()).await?;
+        let RollupResult { samples, warnings } = self.aggregate_with_late_samples(period.clone()).await?;
         let previous = self.store.load_previous(INCREMENTS_STREAM, period.start).await?;
         let default_start_ms = period.start.saturating_sub(self.interval_ms);
         let payload = blocking(move || {
@@ -77,7 +79,8 @@ impl RollupJob<'_> {
         // An earlier attempt may have used another interval, and periods must not overlap.
         let stored = self.store.load(PERIODS_STREAM, period.start).await?;
         let end_ms = stored.map_or(period.end, |stored| stored.end_ms);
-        let RollupResult { samples, warnings } = self.aggregate(period.start..end_ms).await?;
+        let RollupResult { samples, warnings } =
+            self.aggregate_with_late_samples(period.start..end_ms).await?;
         let result = PeriodResult { start_ms: period.start, end_ms, payload: Default::default() };
         if self.store.commit(PERIODS_STREAM, &result).await?.end_ms != end_ms {
             return Err(Error::Unavailable("another ruler ran the period with another interval".to_owned()));
@@ -96,24 +99,27 @@ impl RollupJob<'_> {
         Ok(blocking(move || aggregator.finish()).await)
     }
 
+    fn request(&self, text: &str, grid: EvalGrid) -> Result<QueryRequest, Error> {
+        let expr = parse(text, &ParserOptions::default())
+            .map_err(|error| Error::Internal(format!("invalid roll-up query {text}: {error}")))?;
+        Ok(QueryRequest {
+            context: self.store.context(),
+            expr,
+            text: text.into(),
+            grid,
+            lookback_ms: Some(self.rollup.lookback_ms),
+            count_steps: false,
+            limit: 0,
+        })
+    }
+
     async fn run_query(
         &self,
         mut aggregator: RollupAggregator,
         query: RollupQuery,
         time_ms: i64,
     ) -> Result<RollupAggregator, Error> {
-        let expr = parse(&query.text, &ParserOptions::default())
-            .map_err(|error| Error::Internal(format!("invalid roll-up query {}: {error}", query.text)))?;
-        let request = QueryRequest {
-            context: self.store.context(),
-            expr,
-            text: query.text.as_str().into(),
-            grid: EvalGrid::instant(time_ms),
-            lookback_ms: Some(self.rollup.lookback_ms),
-            count_steps: false,
-            limit: 0,
-        };
-
+        let request = self.request(&query.text, EvalGrid::instant(time_ms))?;
         let result = execute(self.store.engine, &request).await?;
         let value = result.value;
         let warnings = result.annotations.warnings;

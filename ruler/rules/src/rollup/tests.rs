@@ -202,6 +202,29 @@ fn only_new_series_start_with_a_zero() {
     assert_eq!(samples, [increment("new", 10, 20, 0.0), new, old]);
 }
 
+#[test]
+fn late_samples_revise_their_period_and_all_later_periods() {
+    let ledger = InputLedger { fingerprint: 0, sample_counts: vec![4, 1, 4, 4], revisions: vec![0, 0, 1, 0] };
+    assert_eq!(ledger.advance(&[4, 4, 1, 3], 3).revisions, [0, 0, 0, 1]);
+
+    let next = ledger.advance(&[5, 4, 2], 3);
+    assert_eq!(next.sample_counts, [5, 4, 2, 4]);
+    assert_eq!(next.revisions, [1, 1, 1, 1]);
+}
+
+#[test]
+fn balance_of_histograms_has_only_the_uncounted_observations() {
+    let increments = |counts: [f64; 2]| {
+        Increments::from([(labels("r"), native_histograms(&[counts]).get(0).unwrap().value)])
+    };
+
+    // The second period has counted part of the increase that late samples move to the first.
+    let mut balance = IncrementBalance::default();
+    balance.add_period(increments([5.0, 4.0]), &Increments::new());
+    balance.add_period(increments([1.0, 1.0]), &increments([3.0, 4.0]));
+    assert_eq!(balance.finish(), increments([3.0, 1.0]));
+}
+
 proptest! {
     /// Random values include resets at every position relative to the periods.
     #[test]
