@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+// Linking this crate installs the global allocator.
+use tricord_allocator as _;
 
 fn main() -> ExitCode {
     tricord::run()

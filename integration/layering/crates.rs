@@ -9,6 +9,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("file-io", &[]),
     ("model", &[]),
     ("platform", &[]),
+    ("allocator", &["model"]),
     ("series", &["model"]),
     ("routing", &["model"]),
     ("profile", &["model"]),

@@ -13,6 +13,7 @@
 //! and it depends on none of them.
 
 pub mod agent_ids;
+pub mod allocation;
 mod batch;
 pub mod captures;
 pub mod codec;

@@ -1,0 +1,77 @@
+//! Installs the global allocator: mimalloc, with the per-thread byte count of [`tricord_model::allocation`].
+//!
+//! This is a separate crate so that all other crates can forbid unsafe code.
+
+use std::alloc::{GlobalAlloc, Layout};
+
+use mimalloc::MiMalloc;
+use tricord_model::allocation;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
+struct CountingAllocator;
+
+// SAFETY: Each method passes its arguments unchanged to `MiMalloc`, which has the same contract.
+// `allocation::record` neither allocates nor unwinds.
+#[expect(unsafe_code, reason = "GlobalAlloc is an unsafe trait")]
+unsafe impl GlobalAlloc for CountingAllocator {
+    #[inline]
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        allocation::record(layout.size() as i64);
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    #[inline]
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        allocation::record(layout.size() as i64);
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    #[inline]
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        allocation::record(-(layout.size() as i64));
+        unsafe { MiMalloc.dealloc(pointer, layout) }
+    }
+
+    #[inline]
+    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, new_size: usize) -> *mut u8 {
+        allocation::record(new_size as i64 - layout.size() as i64);
+        unsafe { MiMalloc.realloc(pointer, layout, new_size) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::hint::black_box;
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicI64, Ordering};
+
+    use tricord_model::allocation::{MemoryAccount, charge, with_account};
+
+    struct UnlimitedAccount(AtomicI64);
+
+    impl MemoryAccount for UnlimitedAccount {
+        fn add(&self, bytes: i64) -> bool {
+            self.0.fetch_add(bytes, Ordering::Relaxed);
+            true
+        }
+    }
+
+    #[test]
+    fn account_has_the_live_bytes_whatever_was_charged() {
+        let account = Arc::new(UnlimitedAccount(AtomicI64::new(0)));
+
+        let buffer = with_account(Some(account.clone()), || {
+            charge(50 << 20);
+            let mut buffer = black_box(vec![0_u8; 1_000]);
+            buffer.reserve_exact(2_000);
+            drop(black_box(Box::new(7_u64)));
+            buffer
+        });
+        assert_eq!(account.0.load(Ordering::Relaxed), 3_000);
+
+        with_account(Some(account.clone()), || drop(buffer));
+        assert_eq!(account.0.load(Ordering::Relaxed), 0);
+    }
+}
