@@ -1,6 +1,7 @@
 //! Tests of startup, settings, memory use, self-monitoring and the web UI of a process.
 
 pub(crate) mod demo;
+mod heavy_queries;
 mod help;
 pub(crate) mod manual;
 pub(crate) mod memory;

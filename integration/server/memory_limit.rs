@@ -79,7 +79,12 @@ fn samples_body(first: u64, time_ns: u64) -> Vec<u8> {
 }
 
 /// Sends a request until it is no longer rejected with status 429 or 503.
-async fn post_with_retries(client: &TestClient, path: &str, content_type: &str, body: &[u8]) -> Result<()> {
+pub(super) async fn post_with_retries(
+    client: &TestClient,
+    path: &str,
+    content_type: &str,
+    body: &[u8],
+) -> Result<()> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let result = client.post(path, &[("Content-Type", content_type)], body).await;
@@ -135,6 +140,10 @@ fn status_mib(pid: u32, field: &str) -> Result<u64> {
     Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? >> 10)
 }
 
+pub(super) fn peak_resident_mib(pid: u32) -> Result<u64> {
+    Ok(status_mib(pid, "VmHWM:")?.saturating_sub(status_mib(pid, "RssFile:")?) + CODE_MIB)
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn fast_writers_stay_within_memory_limit_and_lose_nothing() -> Result<()> {
     let flags = [format!("--memory-limit={LIMIT_MIB}MiB"), "--querier-span-metrics-interval=3s".to_owned()];
@@ -143,8 +152,7 @@ async fn fast_writers_stay_within_memory_limit_and_lose_nothing() -> Result<()> 
         (0..TENANTS).map(|tenant| tricord.client().with_tenant(&format!("t{tenant}"))).collect();
     let time_ns = now_ns() - 600_000_000_000;
     try_join_all(clients.iter().map(|client| write_all_signals(client, time_ns))).await?;
-    let pid = tricord.process().pid();
-    let peak = status_mib(pid, "VmHWM:")?.saturating_sub(status_mib(pid, "RssFile:")?) + CODE_MIB;
+    let peak = peak_resident_mib(tricord.process().pid())?;
     ensure!(peak <= LIMIT_MIB * 12 / 10, "{peak} MiB were resident with a limit of {LIMIT_MIB} MiB");
     for client in &clients {
         eventually(TIMEOUT, || check_nothing_lost(client)).await?;

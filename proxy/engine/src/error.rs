@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tricord_logql::metric::EvalError as LogqlEvalError;
 use tricord_promql::eval::{ErrorKind as EvalKind, EvalError};
+use tricord_runtime::QueryMemoryError;
 use tricord_wire::ErrorKind as WireKind;
 
 /// The Prometheus error message for a query that exceeds the sample limit.
@@ -167,6 +168,15 @@ impl From<tricord_wire::Error> for Error {
             WireKind::Cancelled => Self::Canceled(message),
             // Only writes can fail with an unknown series, which the ingester handles by sending the labels.
             WireKind::Corrupt | WireKind::Internal | WireKind::UnknownSeries => Self::Internal(message),
+        }
+    }
+}
+
+impl From<QueryMemoryError> for Error {
+    fn from(error: QueryMemoryError) -> Self {
+        match error.retry_after() {
+            Some(retry_after) => Self::Overloaded { message: error.to_string(), retry_after },
+            None => Self::Execution(error.to_string()),
         }
     }
 }

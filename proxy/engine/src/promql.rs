@@ -137,6 +137,10 @@ impl Drop for CancelOnDrop {
 /// Fails if the query is invalid for the data, exceeds a limit, times out, or needs a shard that is missing.
 #[tricord_runtime::boxed_future]
 pub async fn execute(engine: &Engine, request: &QueryRequest) -> Result<QueryResult, Error> {
+    engine.memory().query().run(run_query(engine, request)).await?
+}
+
+async fn run_query(engine: &Engine, request: &QueryRequest) -> Result<QueryResult, Error> {
     let arrived = Instant::now();
     let mut resources = engine.admit(&request.context).await?;
     let admitted = Instant::now();

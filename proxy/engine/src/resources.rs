@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tricord_fragment::{Partial, PartialBody};
+use tricord_model::allocation;
 use tricord_promql::value::{QueryValue, SeriesColumn};
 use tricord_runtime::{MemoryBudget, MemoryReservation};
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
@@ -142,7 +143,8 @@ impl<'a> GrowingReservation<'a> {
 
 /// Drops a value with many allocations in the blocking pool.
 pub fn drop_in_background(large: impl Send + 'static) {
-    tokio::task::spawn_blocking(move || drop(large));
+    let account = allocation::current_account();
+    tokio::task::spawn_blocking(move || allocation::with_account(account, || drop(large)));
 }
 
 /// Counts a failed reservation of `bytes` and returns its error.

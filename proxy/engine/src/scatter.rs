@@ -197,12 +197,11 @@ impl ScatterExecutor {
         if let Some(result) = self.try_run_inline(job) {
             return Ok(result);
         }
-        // The future is large. Unboxed, it would be copied by every async function that awaits this one, for
-        // every query.
-        let run = Box::pin(self.run_with_retries(job));
+
+        let run = self.memory.query().run(self.run_with_retries(job));
         let remaining = job.deadline.saturating_duration_since(Instant::now());
         match tokio::time::timeout(remaining, run).await {
-            Ok(result) => result,
+            Ok(result) => result?,
             Err(_) => Err(timed_out()),
         }
     }

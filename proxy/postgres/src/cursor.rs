@@ -87,6 +87,9 @@ impl Cursor {
                 sent += 1;
                 continue;
             }
+
+            // The encoders refer to the previous batch.
+            self.encoders.clear();
             let result = &mut self.result;
             let next_batch = async move { result.next_batch().await.map_err(Error::from) };
             let Some(batch) = transport.run_interruptibly(cancel, next_batch).await? else {

@@ -12,6 +12,7 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+use tricord_model::allocation;
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::sql::{admit, within_deadline};
 use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
@@ -73,6 +74,8 @@ impl SqlEngine {
     /// # Errors
     /// Fails if the runtime's threads cannot be started.
     pub fn new(engine: Arc<Engine>, settings: &SqlSettings) -> Result<Self, SqlError> {
+        tricord_sql::memory::meter_spawned_tasks();
+
         let spill = SpillDirectory::open(settings.spill_dir.as_deref(), settings.max_spill_bytes)?;
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .thread_name("sql")
@@ -116,12 +119,14 @@ impl SqlEngine {
         let (context, permit) = admit(&self.engine, context).await?;
         let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context.clone(), &query));
         let new_session = Arc::clone(&self.new_session);
-        let task = AbortOnDropHandle::new(self.spawner.spawn(async move {
+        let describe = self.engine.memory().query().run(async move {
             let _permit = permit;
             let (state, statement) = session::open(new_session(), &scope, &query).await?;
             logical::describe(&state, statement, &query).await
-        }));
-        within_deadline(&context, task).await?.map_err(|_| task_ended())?
+        });
+
+        let task = AbortOnDropHandle::new(self.spawner.spawn(describe));
+        within_deadline(&context, task).await?.map_err(|_| task_ended())??
     }
 
     /// Waits for a permit, plans a query and starts it. Dropping the future cancels the query.
@@ -140,7 +145,12 @@ impl SqlEngine {
             scope.warn(warning);
         }
 
-        let environment = self.spill.query_environment(self.engine.memory(), self.partitions)?;
+        // The reservation of the memory pool must belong to the query.
+        let memory = self.engine.memory().query();
+        let environment = allocation::with_account(Some(memory.clone()), || {
+            self.spill.query_environment(self.engine.memory(), self.partitions)
+        })?;
+
         let new_session = Arc::clone(&self.new_session);
         let task_scope = Arc::clone(&scope);
         let max_rows = self.max_rows;
@@ -155,22 +165,34 @@ impl SqlEngine {
                 Arc::new(TaskContext::from(&state).with_runtime(environment)),
             )?)
         };
+        let start = Arc::clone(&memory).run(start);
+
+        let task_memory = Arc::clone(&memory);
         let context = scope.context().clone();
         let task = AbortOnDropHandle::new(self.spawner.spawn(async move {
             // The task holds the permit, because a cancelled query computes until it next yields.
             let mut permit = permit;
-            let batches = match start.await {
+            let batches = match start.await.map_err(SqlError::from).flatten() {
                 Ok(batches) => batches,
                 Err(error) => return drop(schema_sender.send(Err(error))),
             };
             let _ = schema_sender.send(Ok(batches.schema()));
             // The deadline also frees the memory of a query whose client has stopped reading.
-            let end = within_deadline(&context, send_batches(batches, &sender, max_rows, &mut permit)).await;
+            let sending = task_memory.run(send_batches(batches, &sender, max_rows, &mut permit));
+            let end = within_deadline(&context, sending).await;
+            let end = end.map(|sent| sent.map_err(SqlError::from).flatten());
             drop(permit);
             let _ = sender.send(end.map_err(SqlError::from).flatten().map(|()| None)).await;
         }));
         let schema = within_deadline(scope.context(), schema).await?.map_err(|_| task_ended())??;
-        Ok(SqlResult { schema, scope, messages: Some(messages), _task: (task, cancellation) })
+        Ok(SqlResult {
+            schema,
+            scope,
+            messages: Some(messages),
+            memory,
+            last_batch: None,
+            _task: (task, cancellation),
+        })
     }
 }
 

@@ -2,6 +2,7 @@
 
 use datafusion::error::DataFusionError;
 use tricord_proxy_engine::Error as EngineError;
+use tricord_runtime::QueryMemoryError;
 use tricord_sql::pipeline::error_message;
 
 /// The reason why a query failed.
@@ -36,6 +37,12 @@ impl From<SqlError> for EngineError {
             SqlError::Execution(message) | SqlError::Limit(message) => Self::Execution(message),
             SqlError::Engine(error) => error,
         }
+    }
+}
+
+impl From<QueryMemoryError> for SqlError {
+    fn from(error: QueryMemoryError) -> Self {
+        Self::Limit(error.to_string())
     }
 }
 

@@ -6,8 +6,10 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use tokio::sync::mpsc::Receiver;
 use tokio_util::task::AbortOnDropHandle;
+use tricord_model::allocation;
 use tricord_proxy_engine::Error as EngineError;
 use tricord_proxy_engine::sql::within_deadline;
+use tricord_runtime::QueryMemory;
 
 use crate::error::SqlError;
 use crate::physical::CancelOnDrop;
@@ -22,6 +24,10 @@ pub struct SqlResult {
     pub(crate) scope: Arc<QueryScope>,
     /// `None` after the end of the result.
     pub(crate) messages: Option<Receiver<ResultMessage>>,
+    pub(crate) memory: Arc<QueryMemory>,
+    /// Keeps the buffers of the last batch until the caller has dropped its copy. If the caller freed them, the
+    /// query would remain charged for all rows that it has returned.
+    pub(crate) last_batch: Option<RecordBatch>,
     pub(crate) _task: (AbortOnDropHandle<()>, CancelOnDrop),
 }
 
@@ -32,7 +38,8 @@ impl SqlResult {
         &self.schema
     }
 
-    /// Returns the next rows, or `None` at the end of the result. This method is cancel safe.
+    /// Returns the next rows, or `None` at the end of the result. This method is cancel safe. Drop the previous
+    /// batch first, or it remains charged to the query.
     ///
     /// # Errors
     /// Fails if the query fails, times out or returns too many rows.
@@ -43,7 +50,10 @@ impl SqlResult {
         if batch.is_none() {
             self.messages = None;
         }
-        Ok(batch)
+
+        let previous = std::mem::replace(&mut self.last_batch, batch);
+        allocation::with_account(Some(self.memory.clone()), || drop(previous));
+        Ok(self.last_batch.clone())
     }
 
     /// Returns the warnings and statistics so far. They are complete at the end of the result.

@@ -12,6 +12,7 @@ use tricord_fragment::FragmentStats;
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 use tricord_proxy_engine::scatter::{CallReport, MissingShard};
 use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
+use tricord_runtime::MeteredFuture;
 use tricord_sql::schema::NANOS_PER_MS;
 
 use crate::error::SqlError;
@@ -63,7 +64,7 @@ impl QueryScope {
         F: Future<Output = Result<T, EngineError>> + Send + 'static,
     {
         let call = call(Arc::clone(&self.engine), self.context.clone()).instrument(self.span.clone());
-        let joined = AbortOnDropHandle::new(self.io_runtime.spawn(call)).await;
+        let joined = AbortOnDropHandle::new(self.io_runtime.spawn(MeteredFuture::new(call))).await;
         let result = joined.unwrap_or_else(|error| Err(EngineError::Internal(error.to_string())));
         Ok(result.map_err(SqlError::Engine)?)
     }

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use tracing::{Instrument, Span};
 use tricord_fragment::{Fragment, LocalNode, Partial};
 use tricord_model::{Epoch, ShardId, Tenant};
-use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, fair_scheduler};
+use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, QueryMemoryError, fair_scheduler};
 use tricord_storage::ColdReads;
 use tricord_telemetry::current_traceparent;
 use tricord_wire::proto::datanode as pb;
@@ -46,7 +46,7 @@ pub(crate) struct FragmentExecutor {
     max_cold_read_bytes: u64,
     metrics: QuerierMetrics,
     scheduler: FairScheduler,
-    /// The budget for the operators and results of SQL and profile fragments.
+    /// The budget for the memory that fragments allocate.
     memory: MemoryBudget,
 }
 
@@ -90,7 +90,11 @@ impl FragmentExecutor {
         let started = Instant::now();
         let span = request_span(&request.tenant, &request.traceparent, request.shards.len());
         let tenant = self.scheduler.context(&request.tenant);
-        let result = fair_scheduler::with_tenant(tenant, self.run(&request)).instrument(span).await;
+
+        let run = self.memory.query().run(self.run(&request));
+        let result = fair_scheduler::with_tenant(tenant, run).instrument(span).await;
+        let result = result.map_err(out_of_memory).flatten();
+
         self.record_metrics(result.as_ref().map(|response| response.len() as u64), started);
         result.map(EncodedResponse::into_messages)
     }
@@ -269,6 +273,14 @@ impl LocalNode for FragmentExecutor {
         let bytes = partial.body.encoded_len().ok().filter(|bytes| *bytes <= fragment.limits.max_bytes)?;
         self.record_metrics(Ok(bytes), context.started);
         Some((partial, bytes))
+    }
+}
+
+fn out_of_memory(error: QueryMemoryError) -> Error {
+    let message = format!("{error} on the data nodes");
+    match error.retry_after() {
+        Some(delay) => Error::overloaded(message, delay),
+        None => Error::new(ErrorKind::Limit, message),
     }
 }
 

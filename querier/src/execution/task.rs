@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::downsampling::DownsamplingCutoff;
-use tricord_model::{ShardId, TagMapping, Tenant};
+use tricord_model::{ShardId, TagMapping, Tenant, allocation};
 use tricord_runtime::{MemoryBudget, fair_scheduler};
 use tricord_storage::{ColdReads, Store, StoreReader};
 use tricord_wire::Error;
@@ -251,6 +251,7 @@ impl FragmentTask {
                 !matches!(self.prepared, PreparedBody::Promql(_)) || reader.bytes_read() > 0;
             let used_files = reader.has_attempted_file_read();
             drop(reader);
+            allocation::checkpoint();
 
             merger = Some(match merger {
                 Some(merger) => merger.merge_partial(partial)?,

@@ -114,6 +114,7 @@ impl WorkerGuard {
 
 impl Drop for WorkerGuard {
     fn drop(&mut self) {
+        // A query that exceeds the memory budget also unwinds. Its memory error replaces this one.
         if std::thread::panicking() {
             let error = Error::new(ErrorKind::Internal, "a fragment worker thread panicked; this is a bug");
             self.0.first_error.lock().get_or_insert(error);

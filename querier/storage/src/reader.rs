@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use parking_lot::RwLockReadGuard;
 use tricord_model::downsampling::DownsamplingCutoff;
-use tricord_model::{ShardId, Tenant};
+use tricord_model::{ShardId, Tenant, allocation};
 
 use crate::Error;
 use crate::cold::ColdReads;
@@ -169,6 +169,7 @@ impl StoreReader {
     }
 
     pub(crate) fn check_cancel(&self) -> Result<(), Error> {
+        allocation::checkpoint();
         if self.io_policy.should_check_deadline() {
             self.check_deadline();
         }

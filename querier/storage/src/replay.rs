@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Sender, channel};
 
-use tricord_model::{Seq, ShardId};
+use tricord_model::{Seq, ShardId, allocation};
 
 use crate::checkpoint;
 use crate::parallel::parallel_map;
@@ -80,7 +80,7 @@ impl Store {
 /// Replays a shard once and returns the result of that replay. The caller must not hold the shard's lock.
 #[inline]
 pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> &'h Result<(), Error> {
-    handle.replay_result.get_or_init(|| {
+    let replay = || {
         let result = load_shard(core, handle).and_then(|()| apply_pending_entries(core, handle));
         if let Err(error) = &result {
             tracing::error!(shard = handle.id.0, %error, "cannot replay shard; fencing it");
@@ -91,7 +91,10 @@ pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> 
         let _ = core.spill(handle);
         core.shards.finish_replay();
         result
-    })
+    };
+
+    // The caller may be a query, whose memory budget must neither include nor interrupt the replay.
+    handle.replay_result.get_or_init(|| allocation::without_account(replay))
 }
 
 /// Loads the state from which a shard's replay starts: its checkpoint if that is usable, or else only its

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_model::{Labels, Matcher};
+use tricord_model::{Labels, Matcher, allocation};
 
 /// A query for log lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -213,6 +213,7 @@ impl LogLines {
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.labels.len() as u64);
         for set in &self.labels {
+            allocation::checkpoint();
             for pairs in [&set.stream, &set.metadata, &set.parsed] {
                 out.u64(pairs.len() as u64);
                 for (name, value) in pairs {
@@ -236,6 +237,7 @@ impl LogLines {
     pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut decoded = Self::default();
         for _ in 0..input.count(3)? {
+            allocation::checkpoint();
             let (stream, metadata, parsed) =
                 (decode_pairs(input)?, decode_pairs(input)?, decode_pairs(input)?);
             decoded.labels.push(LineLabels { stream, metadata, parsed });

@@ -8,7 +8,8 @@ use bytes::Bytes;
 use tricord_logql::metric::PartialSeries;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{
-    Exemplar, Labels, MetricMetadata, SeriesPoints, SpanRecord, decode_spans_batch, write_spans_batch,
+    Exemplar, Labels, MetricMetadata, SeriesPoints, SpanRecord, allocation, decode_spans_batch,
+    write_spans_batch,
 };
 use tricord_profile::ProfileResult;
 use tricord_promql::aggregate::GroupState;
@@ -151,7 +152,10 @@ impl Partial {
     /// # Errors
     /// [`Error::Encoding`] if serialization fails.
     pub fn encode_uncompressed(&self) -> Result<Vec<u8>, Error> {
-        let mut bytes = Vec::with_capacity(self.body.size_hint());
+        let capacity = self.body.size_hint();
+        allocation::charge(capacity);
+
+        let mut bytes = Vec::with_capacity(capacity);
         bytes.extend_from_slice(&[PARTIAL_VERSION, 0]);
         let out = &mut Writer::new(&mut bytes);
         out.bytes(&to_msgpack(&(&self.annotations, &self.stats, self.truncated))?);
@@ -229,6 +233,9 @@ impl PartialBody {
                 LABELS_SIZE_HINT + spans.iter().map(|span| 64 + span.span.len()).sum::<usize>()
             }
             Self::Names(names) => LABELS_SIZE_HINT + names.iter().map(|name| 2 + name.len()).sum::<usize>(),
+            Self::LogLines(lines) => {
+                LABELS_SIZE_HINT + lines.lines.iter().map(|line| 32 + line.text.len()).sum::<usize>()
+            }
             Self::Sql(rows) => rows.streams.iter().map(|stream| LABELS_SIZE_HINT + stream.len()).sum(),
             _ => LABELS_SIZE_HINT,
         }

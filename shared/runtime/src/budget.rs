@@ -3,15 +3,19 @@
 //!
 //! Long-lived stores enforce their own limits and report their usage through
 //! [`MemoryBudget::set_store_usage`]. A child budget ([`MemoryBudget::child_budget`]) caps one kind of work
-//! so that it cannot starve the others.
+//! so that it cannot starve the others. Queries are also limited by what they allocate ([`QueryMemory`]).
 
-use std::sync::Arc;
+mod query_memory;
+
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use crate::metrics::Metrics;
+pub use query_memory::{MeteredFuture, QueryMemory, QueryMemoryError};
 
 #[derive(Debug)]
 struct BudgetState {
@@ -22,6 +26,8 @@ struct BudgetState {
     store_bytes: AtomicU64,
     rejections: Counter,
     gauge: Gauge,
+    /// The queries that may be cancelled if the budget is exhausted.
+    large_queries: Mutex<Vec<Weak<QueryMemory>>>,
 }
 
 /// A limit on memory use, in bytes. Clones share their state.
@@ -67,7 +73,15 @@ impl MemoryBudget {
 
     fn build(parent: Option<Self>, limit_bytes: u64, rejections: Counter, gauge: Gauge) -> Self {
         let (reserved, store_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self(Arc::new(BudgetState { parent, limit_bytes, reserved, store_bytes, rejections, gauge }))
+        Self(Arc::new(BudgetState {
+            parent,
+            limit_bytes,
+            reserved,
+            store_bytes,
+            rejections,
+            gauge,
+            large_queries: Mutex::default(),
+        }))
     }
 
     /// Reserves `bytes` until the returned guard is dropped. Returns `None` if that would exceed the limit.
@@ -80,7 +94,8 @@ impl MemoryBudget {
     /// Returns a reservation of zero bytes, for callers that grow it incrementally.
     #[must_use]
     pub fn empty_reservation(&self) -> MemoryReservation {
-        MemoryReservation { budget: self.clone(), bytes: 0 }
+        let query = self.current_query().as_ref().map(Arc::downgrade).unwrap_or_default();
+        MemoryReservation { budget: self.clone(), query, bytes: 0 }
     }
 
     /// Counts a request that the caller rejects after [`MemoryReservation::try_resize`] failed.
@@ -138,6 +153,8 @@ impl MemoryBudget {
 #[derive(Debug)]
 pub struct MemoryReservation {
     budget: MemoryBudget,
+    /// The query whose allocations the reservation covers, if any.
+    query: Weak<QueryMemory>,
     bytes: u64,
 }
 
@@ -161,16 +178,30 @@ impl MemoryReservation {
             self.shrink(self.bytes - bytes);
             return true;
         }
-        let succeeded = self.budget.try_acquire(bytes - self.bytes);
-        self.bytes = if succeeded { bytes } else { self.bytes };
+
+        // The query is updated first, so that its other threads never count the same memory twice.
+        let previous_bytes = self.replace_bytes(bytes);
+        let succeeded = self.budget.try_acquire(bytes - previous_bytes);
+        if !succeeded {
+            self.replace_bytes(previous_bytes);
+        }
         succeeded
     }
 
     /// Releases `bytes`, or the entire reservation if it is smaller.
     pub fn shrink(&mut self, bytes: u64) {
         let bytes = bytes.min(self.bytes);
-        self.bytes -= bytes;
         self.budget.release(bytes);
+        self.replace_bytes(self.bytes - bytes);
+    }
+
+    /// Sets the size without updating the budget, and returns the previous size.
+    fn replace_bytes(&mut self, bytes: u64) -> u64 {
+        if let Some(query) = self.query.upgrade() {
+            // The addition wraps, so it also subtracts.
+            query.reserved_bytes.fetch_add(bytes.wrapping_sub(self.bytes), Ordering::Relaxed);
+        }
+        std::mem::replace(&mut self.bytes, bytes)
     }
 
     /// Absorbs another reservation from the same budget.
@@ -179,7 +210,16 @@ impl MemoryReservation {
             Arc::ptr_eq(&self.budget.0, &other.budget.0),
             "cannot merge reservations of different budgets"
         );
-        self.bytes += std::mem::take(&mut other.bytes);
+
+        // A request may keep one reservation for a sequence of queries.
+        if self.query.strong_count() == 0 {
+            let bytes = self.replace_bytes(0);
+            self.query = Weak::clone(&other.query);
+            self.replace_bytes(bytes);
+        }
+
+        self.replace_bytes(self.bytes + other.bytes);
+        other.replace_bytes(0);
     }
 
     /// Returns the number of reserved bytes.
@@ -191,7 +231,7 @@ impl MemoryReservation {
 
 impl Drop for MemoryReservation {
     fn drop(&mut self) {
-        self.budget.release(self.bytes);
+        self.shrink(self.bytes);
     }
 }
 

@@ -26,7 +26,9 @@ pub use aligned_timer::{next_aligned_instant, sleep_aligned};
 /// async functions that it awaits. A boxed future is compiled once, and costs one allocation per call.
 pub use async_recursion::async_recursion as boxed_future;
 pub use backoff::Backoff;
-pub use budget::{MemoryBudget, MemoryReservation, machine_memory_bytes};
+pub use budget::{
+    MemoryBudget, MemoryReservation, MeteredFuture, QueryMemory, QueryMemoryError, machine_memory_bytes,
+};
 pub use clock::{ClockJumpDetector, now_ms, since_epoch};
 pub use fair_scheduler::FairScheduler;
 pub use gauge_guard::GaugeGuard;

@@ -12,6 +12,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_blocking;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
+use tricord_model::allocation::{self, MemoryAccount};
 
 use crate::fair_scheduler::{self, TenantContext};
 use crate::gauge_guard::GaugeGuard;
@@ -149,7 +150,7 @@ impl BlockingPool {
         submitter.throttled_permits.is_none().then(|| self.permits.clone().try_acquire_owned().ok())?
     }
 
-    /// Wraps work so that it holds its permit, counts as running and is charged to the submitter's tenant.
+    /// Wraps work so that it holds its permit, counts as running and is charged to the submitter's tenant and query.
     fn instrument_work<R, W: FnOnce() -> R>(
         &self,
         permit: Option<OwnedSemaphorePermit>,
@@ -158,9 +159,11 @@ impl BlockingPool {
     ) -> impl FnOnce() -> R + use<R, W> {
         let (running, span) = (self.running_gauge.clone(), tracing::Span::current());
         let (tenant, is_low_priority) = (submitter.tenant, submitter.throttled_permits.is_some());
+        let account = submitter.account;
         move || {
             let _permit = permit;
             let _running = GaugeGuard::new(&running);
+            let work = || allocation::with_account(account, work);
             fair_scheduler::run_on_thread(tenant, is_low_priority, || span.in_scope(work))
         }
     }
@@ -171,13 +174,15 @@ struct TaskSubmitter {
     tenant: Option<TenantContext>,
     /// The permits that replace the pool's own while the tenant is throttled.
     throttled_permits: Option<Arc<Semaphore>>,
+    /// The memory account of the query that submits the work.
+    account: Option<Arc<dyn MemoryAccount>>,
 }
 
 impl TaskSubmitter {
     fn current() -> Self {
         let tenant = fair_scheduler::current_tenant();
         let throttled_permits = tenant.as_ref().and_then(TenantContext::throttled_permits);
-        Self { tenant, throttled_permits }
+        Self { tenant, throttled_permits, account: allocation::current_account() }
     }
 }
 

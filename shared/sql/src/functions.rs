@@ -6,8 +6,8 @@
 //! depend on the order of rows (`any_value`, `corr`, `regr_*`).
 //!
 //! - `aggregate` replaces the aggregates whose results would depend on how rows are spread over data nodes.
-//! - `capped` and `cost` limit the functions that amplify their input. The memory pool does not count what
-//!   scalar functions allocate.
+//! - `capped` and `cost` limit the functions that amplify their input, and charge their results to the query
+//!   before they are allocated.
 //! - `json` reads the JSON columns, and `planner` maps operators to these functions.
 
 mod aggregate;
@@ -25,6 +25,8 @@ use datafusion::catalog::TableFunction;
 use datafusion::execution::SessionStateDefaults;
 use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF, WindowUDF};
+
+pub(crate) use cost::logical_size;
 
 /// The name of the function behind `json ->> key`. It returns `Utf8View`.
 pub const JSON_AS_TEXT: &str = "json_as_text";

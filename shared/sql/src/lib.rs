@@ -10,6 +10,7 @@ pub mod ipc;
 pub mod json;
 pub mod labels;
 pub mod memory;
+pub mod memory_guard;
 pub mod operators;
 pub mod pipeline;
 pub mod rows;

@@ -1,15 +1,19 @@
 //! Charges the memory of DataFusion's operators to the process's query budget.
 
+use std::any::Any;
 use std::fmt;
 use std::sync::Arc;
 
+use datafusion::common::runtime::{JoinSetTracer, set_join_set_tracer};
 use datafusion::error::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{
     FairSpillPool, MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation,
 };
 use datafusion::execution::runtime_env::RuntimeEnv;
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tricord_runtime::MemoryBudget;
+use tricord_model::allocation;
+use tricord_runtime::{MemoryBudget, MeteredFuture};
 
 /// The operators of one query may use the budget divided by this value, so that other queries can still run.
 const QUERY_SHARE_DIVISOR: u64 = 2;
@@ -32,6 +36,37 @@ pub fn with_memory_budget(
         reservation: Mutex::new(budget.empty_reservation()),
     };
     Arc::new(RuntimeEnv { memory_pool: Arc::new(pool), ..environment.clone() })
+}
+
+/// Charges `bytes` that the query is about to allocate. Fails instead of unwinding, which would poison the futures
+/// that the partitions of a join share. The query's entry point replaces the error with one that has the sizes.
+pub(crate) fn charge(bytes: f64) -> Result<()> {
+    if allocation::try_charge(bytes as usize) {
+        return Ok(());
+    }
+    Err(DataFusionError::ResourcesExhausted("the query memory budget is exhausted".to_owned()))
+}
+
+/// Charges the allocations of each task that DataFusion spawns in this process to the query that spawns it.
+pub fn meter_spawned_tasks() {
+    // This fails only if an earlier call has set the tracer.
+    let _ = set_join_set_tracer(&AccountPropagator);
+}
+
+type TaskOutput = Box<dyn Any + Send>;
+type BlockingTask = Box<dyn FnOnce() -> TaskOutput + Send>;
+
+struct AccountPropagator;
+
+impl JoinSetTracer for AccountPropagator {
+    fn trace_future(&self, task: BoxFuture<'static, TaskOutput>) -> BoxFuture<'static, TaskOutput> {
+        Box::pin(MeteredFuture::new(task))
+    }
+
+    fn trace_block(&self, task: BlockingTask) -> BlockingTask {
+        let account = allocation::current_account();
+        Box::new(move || allocation::with_account(account, task))
+    }
 }
 
 /// The memory pool of one query.
@@ -83,6 +118,9 @@ impl MemoryPool for BudgetPool {
     }
 
     fn try_grow(&self, reservation: &MemoryReservation, additional: usize) -> Result<()> {
+        // Operators call this for each batch that they keep, often with less than they have allocated.
+        charge(0.0)?;
+
         let must_spill = reservation.consumer().name().starts_with("ExternalSorter[")
             && reservation.size() > 0
             && reservation.size() + additional > self.max_sort_bytes;

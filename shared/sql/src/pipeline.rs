@@ -19,6 +19,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::ipc::writer::StreamWriter;
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::error::{DataFusionError, Result as DataFusionResult};
 use datafusion::execution::disk_manager::DiskManagerMode;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -33,7 +34,8 @@ use tricord_wire::{Error, ErrorKind};
 
 use crate::codec::decode_plan;
 use crate::ipc;
-use crate::memory::with_memory_budget;
+use crate::memory::{charge, with_memory_budget};
+use crate::memory_guard::with_memory_guards;
 use crate::rows::{RowBlock, RowSink};
 use crate::schema::scan_schema;
 use crate::session::{runtime_environment, session_config};
@@ -71,6 +73,8 @@ impl FragmentPipeline {
             None => Arc::new(ScanInputExec::new(scan_schema(&fragment.scan.columns), 1)),
         };
         let (plan, input, selector) = RowSelector::extract(plan, &fragment.scan.columns, partitions)?;
+        let plan = plan.transform_up(|operator| with_memory_guards(operator).map(Transformed::yes))?.data;
+
         // Partial aggregations emit their groups early instead of spilling.
         let environment =
             with_memory_budget(runtime_environment(DiskManagerMode::Disabled)?.as_ref(), memory, partitions);
@@ -170,8 +174,14 @@ impl PartitionRun<'_> {
                 none.insert(StreamWriter::try_new(Vec::new(), batch.schema_ref()).map_err(Error::internal)?)
             }
         };
+
+        let batch = ipc::compact(&batch).map_err(execution_error)?;
+        // The writer copies the batch. A slice of a larger batch counts only with its own rows.
+        let sizes = batch.columns().iter().filter_map(|column| column.to_data().get_slice_memory_size().ok());
+        charge(sizes.sum::<usize>() as f64).map_err(execution_error)?;
+
         let written = writer.get_ref().len();
-        writer.write(&ipc::compact(&batch).map_err(execution_error)?).map_err(Error::internal)?;
+        writer.write(&batch).map_err(Error::internal)?;
         self.pipeline.reserve_output((writer.get_ref().len() - written) as u64)
     }
 }

@@ -12,6 +12,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use tricord_model::allocation;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::value::Value;
@@ -120,6 +121,7 @@ impl PartialSeries {
     pub fn encode(&self, out: &mut Writer<'_>) {
         out.u64(self.series.len() as u64);
         for (key, state) in &self.series {
+            allocation::checkpoint();
             encode_values(key, out);
             state.encode(out);
         }
@@ -133,6 +135,7 @@ impl PartialSeries {
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut series = BTreeMap::new();
         for _ in 0..input.count(3)? {
+            allocation::checkpoint();
             series.insert(decode_values(input)?, SeriesState::decode(input)?);
         }
         Ok(Self { series, exemplars: ExemplarSampler::decode(input)? })

@@ -176,6 +176,16 @@ impl<'a> LogQueryExecutor<'a> {
         aggregations: Vec<PushedAggregation>,
         steps: StepGrid,
     ) -> Result<MetricValue, Error> {
+        let query = self.session.engine.memory().query();
+        query.run(self.gather_and_evaluate(expr, aggregations, steps)).await?
+    }
+
+    async fn gather_and_evaluate(
+        &self,
+        expr: MetricExpr,
+        aggregations: Vec<PushedAggregation>,
+        steps: StepGrid,
+    ) -> Result<MetricValue, Error> {
         let mut mentions = TagMentions::default();
         mentions.add_log_metric(&expr);
         let tags = self.resolve_tags(&mentions, plan::read_range(&aggregations, steps)).await?;
@@ -303,15 +313,23 @@ impl<'a> LogQueryExecutor<'a> {
 /// Estimates the memory size of `lines`, in bytes.
 fn estimate_lines_bytes(lines: &LogLines) -> u64 {
     let text_bytes: usize = lines.lines.iter().map(|line| line.text.len()).sum();
-    text_bytes as u64 + lines.lines.len() as u64 * LINE_BYTES + lines.labels.len() as u64 * SERIES_BYTES
+    let label_bytes: u64 = lines.labels.iter().map(|labels| estimate_labels_bytes(&labels.parsed)).sum();
+    text_bytes as u64 + lines.lines.len() as u64 * LINE_BYTES + label_bytes
+}
+
+/// Estimates the memory size of a label set. Parsers and templates can create labels of any size.
+fn estimate_labels_bytes(labels: &[(String, String)]) -> u64 {
+    let text_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len()).sum();
+    SERIES_BYTES.max((size_of_val(labels) + text_bytes) as u64)
 }
 
 /// Estimates the memory size of a metric query's value, in bytes.
 fn estimate_value_bytes(value: &MetricValue) -> u64 {
     match value {
         MetricValue::Scalar(_) => 0,
-        MetricValue::Series(series) => {
-            series.iter().map(|series| SERIES_BYTES + series.points.len() as u64 * 16).sum()
-        }
+        MetricValue::Series(series) => series
+            .iter()
+            .map(|series| estimate_labels_bytes(&series.labels) + series.points.len() as u64 * 16)
+            .sum(),
     }
 }

@@ -1,4 +1,5 @@
-//! Adds checks to a plan: joins stop when their query is cancelled, and scalar subqueries have a size limit.
+//! Adds checks to a plan: joins stop when their query is cancelled, scalar subqueries have a size limit, and
+//! operators that repeat values charge their output.
 //!
 //! Aborting a task takes effect when it next yields, and DataFusion yields only where it reads a table. A join
 //! can compare billions of pairs of rows between two reads.
@@ -22,6 +23,7 @@ use datafusion::physical_plan::joins::{
     CrossJoinExec, HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder,
 };
 use datafusion::physical_plan::scalar_subquery::ScalarSubqueryExec;
+use tricord_sql::memory_guard::with_memory_guards;
 
 use super::data_node::DataNodeExec;
 
@@ -71,9 +73,9 @@ pub(super) fn add_guards(
             .collect::<Result<_>>()?;
         return replace_children_if_necessary(plan, children);
     } else {
-        return Ok(plan);
+        return with_memory_guards(plan);
     };
-    Ok(Arc::new(CooperativeExec::new(join)))
+    Ok(Arc::new(CooperativeExec::new(with_memory_guards(join)?)))
 }
 
 /// Returns a filter that fails after cancellation.

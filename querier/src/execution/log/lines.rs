@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use tricord_fragment::log::{LineLabels, LogCursor, LogLine, LogLines, LogLinesQuery};
 use tricord_logql::pipeline::{LabelCategory, LineLabels as PipelineOutputLabels, Pipeline, PipelineInput};
-use tricord_model::{Labels, LogRow};
+use tricord_model::{Labels, LogRow, allocation};
 use tricord_storage as storage;
 use tricord_storage::logs::{LogsVisitor, RecordInfo, shard_from_order};
 
@@ -156,6 +156,7 @@ impl LineCollector {
         let mut result = LogLines::default();
         let mut label_indexes = HashMap::new();
         for line in self.heap.into_sorted_vec() {
+            allocation::checkpoint();
             let HeapEntry { position: (time_ns, stream, _), labels, text, .. } = line;
             let label_index = *label_indexes.entry(labels).or_insert_with_key(|labels| {
                 result.labels.push(LineLabels::clone(labels));
@@ -245,6 +246,7 @@ impl LogsVisitor for LineCollector {
         };
         self.retained_bytes += line.estimated_bytes();
         self.heap.push(line);
+        allocation::checkpoint();
         if is_full && let Some(evicted) = self.heap.pop() {
             self.retained_bytes -= evicted.estimated_bytes();
             // If another group is now the last one, none of its lines have been evicted yet.

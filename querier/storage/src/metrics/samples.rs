@@ -6,7 +6,7 @@ use std::collections::hash_map::Entry;
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
 use tricord_model::downsampling::READ_MARGIN_MS;
-use tricord_model::{Labels, Matcher, Seq, SeriesPoints, ShardId};
+use tricord_model::{Labels, Matcher, Seq, SeriesPoints, ShardId, allocation};
 use tricord_promql::storage::set_reset_hints;
 
 use super::deletes::TombstoneMatcher;
@@ -157,6 +157,7 @@ impl SampleCollector {
         {
             self.blocks.read(pending_runs, decoded)?;
             pending_runs.clear();
+            allocation::checkpoint();
         }
         self.blocks.clear();
         Ok(())

@@ -2,7 +2,7 @@
 
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::downsampling::DownsamplingInfo;
-use tricord_model::{Exemplar, Labels, Sample, SeriesPoints, decode_samples, encode_samples};
+use tricord_model::{Exemplar, Labels, Sample, SeriesPoints, allocation, decode_samples, encode_samples};
 
 /// Writes the result type tag, the item count and the items.
 pub(super) fn write_list<T>(
@@ -13,7 +13,10 @@ pub(super) fn write_list<T>(
 ) {
     out.u8(kind);
     out.u64(items.len() as u64);
-    items.iter().for_each(|item| write_item(item, out));
+    for item in items {
+        allocation::checkpoint();
+        write_item(item, out);
+    }
 }
 
 /// Reads the output of [`write_list`], after the caller has consumed the tag.
@@ -22,7 +25,7 @@ pub(super) fn read_list<T>(
     mut read_item: impl FnMut(&mut Reader<'_>) -> Result<T, CodecError>,
 ) -> Result<Vec<T>, CodecError> {
     let count = input.count(1)?;
-    (0..count).map(|_| read_item(input)).collect()
+    (0..count).inspect(|_| allocation::checkpoint()).map(|_| read_item(input)).collect()
 }
 
 pub(super) fn encode_raw((labels, points): &(Labels, SeriesPoints), out: &mut Writer<'_>) {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::allocation;
 use tricord_series::{ExactSum, Moments, RankOrder, StepGrid};
 
 use super::{LabelPairs, MetricSeries};
@@ -38,6 +39,7 @@ fn group_samples(agg: &VectorAggregation, series: &[MetricSeries]) -> BTreeMap<L
             |name: &str| agg.grouping.as_ref().is_some_and(|grouping| grouping.retains_label(name));
         let labels = member.labels.iter().filter(|(name, _)| is_grouping_label(name)).cloned().collect();
         let entries = member.points.iter().map(|(time, value)| (*time, series_index, *value));
+        allocation::charge(member.points.len() * size_of::<GroupSample>());
         groups.entry(labels).or_default().extend(entries);
     }
     // This sort is stable, and fast for input that consists of sorted runs.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::allocation;
+
 use super::{EvalError, LabelPairs, MetricSeries, MetricValue, merge_equal_series};
 use crate::ast::{Binary, BinaryOp, Side, VectorMatching};
 use crate::operator::{apply, apply_to_scalars};
@@ -52,6 +54,7 @@ fn group_by_signature<'s>(
 ) -> BTreeMap<LabelPairs, Vec<&'s MetricSeries>> {
     let mut groups: BTreeMap<LabelPairs, Vec<&MetricSeries>> = BTreeMap::new();
     for member in series {
+        allocation::checkpoint();
         groups.entry(signature(&member.labels, matching)).or_default().push(member);
     }
     groups
@@ -112,6 +115,7 @@ fn eval_vector_matching(
     for (key, many_group) in group_by_signature(many_side, matching) {
         let Some(partners) = partners.get(&key) else { continue };
         for series in many_group {
+            allocation::checkpoint();
             for (time, value) in &series.points {
                 let Ok(index) = partners.binary_search_by_key(time, |(time, ..)| *time) else { continue };
                 let (_, partner_value, partner) = partners[index];
@@ -149,6 +153,7 @@ fn unique_samples_by_time<'s>(
 ) -> Result<Vec<(i64, f64, &'s MetricSeries)>, EvalError> {
     let values = |member: &&'s MetricSeries| {
         let member = *member;
+        allocation::checkpoint();
         member.points.iter().map(move |(time, value)| (*time, *value, member))
     };
     let mut points: Vec<_> = group.iter().flat_map(values).collect();

@@ -1,6 +1,6 @@
 //! Evaluates the operators above the range aggregations of a query.
 
-use tricord_model::{MatchOp, Matcher, compile_anchored, expand_template};
+use tricord_model::{MatchOp, Matcher, allocation, compile_anchored, expand_template};
 use tricord_series::StepGrid;
 
 use super::aggregate::aggregate;
@@ -95,6 +95,7 @@ fn eval_label_replace(
     let regex = compile_anchored(&replace.regex).map_err(|error| EvalError::Data(error.to_string()))?;
     let mut captures = regex.create_captures();
     for current in &mut series {
+        allocation::checkpoint();
         let source = current.labels.iter().find(|(name, _)| *name == replace.src);
         let text = source.map_or("", |(_, value)| value.as_str());
         regex.captures(text, &mut captures);

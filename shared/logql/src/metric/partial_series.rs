@@ -4,6 +4,7 @@
 use std::cmp::Ordering;
 use std::mem::size_of;
 
+use tricord_model::allocation;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::key::decode_key;
@@ -120,6 +121,7 @@ impl PartialSeries {
         first.state.encode_kind(out);
         let mut previous: &[u8] = &[];
         for series in &self.series {
+            allocation::checkpoint();
             // Adjacent keys usually have a long common prefix, so only its length is written.
             let shared = previous.iter().zip(&series.key).take_while(|(a, b)| a == b).count();
             out.u64(shared as u64);
@@ -148,6 +150,7 @@ impl PartialSeries {
         }
         let kind = StateKind::from_tag(input.u8()?)?;
         for _ in 0..count {
+            allocation::checkpoint();
             let previous = partial.series.last().map_or(&[][..], |series: &BucketedSeries| &series.key);
             let shared = previous
                 .get(..usize::try_from(input.u64()?).map_err(|_| CodecError::Truncated)?)

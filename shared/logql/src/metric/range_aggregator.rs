@@ -8,6 +8,7 @@ use std::collections::{HashMap, VecDeque};
 use std::mem::size_of;
 
 use foldhash::fast::RandomState;
+use tricord_model::allocation;
 use tricord_model::codec::Writer;
 use tricord_series::StepGrid;
 
@@ -296,6 +297,7 @@ impl RangeAggregator {
                 self.memory_bytes += state.heap_bytes() - bytes_before;
             }
             Err(bucket_index) => {
+                allocation::checkpoint();
                 let state = BucketState::new(self.kind, sample, amount);
                 self.memory_bytes += state.heap_bytes();
                 let capacity_before = buckets.capacity();

@@ -1,6 +1,7 @@
 //! Assembles the windows of a range aggregation from its buckets, and computes the final value of each
 //! window.
 
+use tricord_model::allocation;
 use tricord_series::StepGrid;
 
 use super::MetricSeries;
@@ -59,6 +60,8 @@ fn absent_series(range: &RangeAggregation, steps: StepGrid, partial: &PartialSer
 
 /// Returns the value at each step whose window contains lines.
 fn window_points(buckets: &[StepBucket], steps: StepGrid, finalizer: &RangeFinalizer) -> Vec<(i64, f64)> {
+    allocation::charge(steps.points.saturating_mul(size_of::<(i64, f64)>()));
+
     let mut points = Vec::new();
     let mut sliding_window = SlidingWindow::new(buckets);
     let (mut window_start, mut window_end, mut step) = (0, 0, 0);

@@ -1,5 +1,7 @@
 //! Compiled pipeline stages and their execution.
 
+use tricord_model::allocation;
+
 use super::decolorize;
 use super::filter::CompiledLabelFilter;
 use super::json::JsonParser;
@@ -194,6 +196,8 @@ fn render(template: &Template, state: &mut LineState<'_>) -> bool {
     let line = if state.is_rewritten { state.rewritten.as_str() } else { state.original };
     let scope = TemplateScope { labels: state.labels, line, time_ns: state.time_ns, now_ns: state.now_ns };
     let result = template.render(&scope, state.scratch);
+    // The caller copies the text.
+    allocation::charge(state.scratch.len());
     if let Err(TemplateError(error)) = &result {
         state.labels.set_error(TEMPLATE_ERROR, error);
     }

@@ -3,6 +3,8 @@
 use regex_automata::meta::Regex;
 use regex_automata::util::captures::Captures;
 
+use crate::allocation;
+
 /// Expands the capture group references `$1`, `$name` and `${name}` in `template`. `$$` is a literal dollar
 /// sign.
 #[must_use]
@@ -28,6 +30,7 @@ pub fn expand_template(template: &str, regex: &Regex, captures: &Captures, text:
         };
         let captured =
             index.and_then(|index| captures.get_group(index)).and_then(|span| text.get(span.range()));
+        allocation::charge(captured.map_or(0, str::len));
         out.push_str(captured.unwrap_or(""));
     }
     out.push_str(rest);

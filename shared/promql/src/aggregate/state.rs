@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use tricord_model::allocation::charged_vec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{FloatHistogram, Labels, METRIC_NAME};
 use tricord_series::Moments;
@@ -108,10 +109,14 @@ impl StepStates {
             AggregateOp::Sum | AggregateOp::Avg => {
                 Self::Sum(SumState { floats: ColumnSums::new(steps), histograms: vec![] })
             }
-            AggregateOp::Count | AggregateOp::CountValues => Self::Count(vec![0; steps]),
-            AggregateOp::Min | AggregateOp::Max | AggregateOp::Group => Self::Value(vec![ABSENT; steps]),
-            AggregateOp::Stddev | AggregateOp::Stdvar => Self::Moments(vec![Moments::default(); steps]),
-            AggregateOp::Quantile => Self::Values(vec![vec![]; steps]),
+            AggregateOp::Count | AggregateOp::CountValues => Self::Count(charged_vec(0, steps)),
+            AggregateOp::Min | AggregateOp::Max | AggregateOp::Group => {
+                Self::Value(charged_vec(ABSENT, steps))
+            }
+            AggregateOp::Stddev | AggregateOp::Stdvar => {
+                Self::Moments(charged_vec(Moments::default(), steps))
+            }
+            AggregateOp::Quantile => Self::Values(charged_vec(vec![], steps)),
             AggregateOp::Topk | AggregateOp::Bottomk | AggregateOp::Limitk | AggregateOp::LimitRatio => {
                 Self::Series(vec![])
             }

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::allocation;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_series::{ExactSum, two_sum};
 
@@ -32,6 +33,7 @@ const CHUNK_STEPS: usize = 64;
 
 impl ColumnSums {
     pub(crate) fn new(steps: usize) -> Self {
+        allocation::charge(steps * (3 * size_of::<f64>() + size_of::<u8>() + size_of::<u64>()));
         Self {
             high: vec![0.0; steps],
             middle: vec![0.0; steps],

@@ -53,7 +53,7 @@ impl Evaluator<'_> {
             let series = groups.into_iter().map(|group| group.into_points(grid));
             return Ok(QueryValue::Matrix(series.collect()));
         }
-        self.check_cells(groups.len(), steps)?;
+        self.charge_cells(groups.len(), steps)?;
         Ok(QueryValue::Vector(groups.into_iter().map(|group| group.into_column(steps)).collect()))
     }
 
@@ -85,7 +85,7 @@ impl Evaluator<'_> {
         let columns = self.eval_operand(spec, expr, grid)?;
         if let AggregateParam::Label(label) = &spec.param {
             let groups = self.count_values(spec, label, columns)?;
-            self.check_cells(groups.len(), steps)?;
+            self.charge_cells(groups.len(), steps)?;
             return Ok(groups.into_iter().map(|group| group.into_state(spec, steps)).collect());
         }
         let mut groups = GroupMap::default();

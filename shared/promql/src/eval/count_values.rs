@@ -8,7 +8,7 @@
 use std::collections::HashMap;
 
 use tricord_model::text::format_float;
-use tricord_model::{Labels, Sample, SeriesPoints};
+use tricord_model::{Labels, Sample, SeriesPoints, allocation};
 
 use super::{EvalError, Evaluator, PartialSpec, Result};
 use crate::aggregate::{GroupState, StepStates, count_values_labels};
@@ -46,6 +46,7 @@ impl ValueGroups {
         let cost = SAMPLES_PER_GROUP + text.len() as u64 / LABEL_BYTES_PER_SAMPLE;
         let remaining = self.budget.checked_sub(cost);
         self.budget = remaining.ok_or(EvalError::TooManySamples("query execution"))?;
+        allocation::checkpoint();
         self.index_by_labels.insert(labels.clone(), self.list.len());
         self.list.push(ValueGroup { labels, steps: vec![] });
         Ok(self.list.len() - 1)

@@ -1,5 +1,7 @@
 //! Walks the syntax tree and dispatches each node.
 
+use tricord_model::allocation;
+
 use super::histogram_usage::HistogramUsage;
 use super::limits::value_sample_count;
 use super::sample_stats::{self, SampleCounter};
@@ -48,7 +50,7 @@ impl<'a> Evaluator<'a> {
             is_root_count_values: false,
         };
         if options.count_steps {
-            evaluator.check_cells(1, grid.steps())?;
+            evaluator.charge_cells(1, grid.steps())?;
             evaluator.sample_counter = SampleCounter::new(true, grid.steps());
         }
         Ok(evaluator)
@@ -63,7 +65,7 @@ impl<'a> Evaluator<'a> {
     /// values.
     pub(super) fn eval(&mut self, expr: &Expr, grid: EvalGrid) -> Result<QueryValue> {
         self.check_cancelled()?;
-        self.check_cells(1, grid.steps())?;
+        self.charge_cells(1, grid.steps())?;
         let samples_before = self.live_samples;
         let parent_usage = self.histogram_usage;
         self.histogram_usage = parent_usage.with_node(expr);
@@ -145,6 +147,8 @@ impl<'a> Evaluator<'a> {
                 remote.id
             )));
         }
+
+        allocation::charge(columns.len() * steps * size_of::<f64>());
         Ok(QueryValue::Vector(columns.to_vec()))
     }
 

@@ -1,6 +1,8 @@
 //! Step-invariant expressions. An expression whose time is fixed by `@` has the same value at every step, so
 //! it is evaluated only once.
 
+use tricord_model::allocation;
+
 use crate::ast::{Expr, ExprKind};
 use crate::functions::Function;
 use crate::value::{QueryValue, SeriesColumn, is_absent};
@@ -112,6 +114,7 @@ pub(super) fn repeat_for_steps(value: QueryValue, steps: usize) -> QueryValue {
 
 fn repeat_column(mut column: SeriesColumn, steps: usize) -> SeriesColumn {
     let first = column.floats.first().copied().unwrap_or(crate::value::ABSENT);
+    allocation::charge(steps * size_of::<f64>());
     column.floats.clear();
     column.floats.resize(steps, first);
     if let Some((_, histogram)) = column.histograms.first().cloned().filter(|_| is_absent(first)) {

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::Ordering;
 
+use tricord_model::allocation;
 use tricord_series::histogram::sample_weight;
 
 use super::{EvalError, Evaluator, Result};
@@ -17,6 +18,7 @@ const MIN_CELL_LIMIT: u64 = 4 << 20;
 impl Evaluator<'_> {
     pub(super) fn check_cancelled(&self) -> Result<()> {
         self.storage.yield_point();
+        allocation::checkpoint();
         match &self.options.cancelled {
             Some(flag) if flag.load(Ordering::Relaxed) => Err(EvalError::Cancelled("expression evaluation")),
             _ => Ok(()),
@@ -30,6 +32,13 @@ impl Evaluator<'_> {
         if self.live_samples > self.options.max_samples {
             return Err(EvalError::TooManySamples("query execution"));
         }
+        Ok(())
+    }
+
+    /// Checks the cell limit for columns that are about to be allocated, and charges their memory.
+    pub(super) fn charge_cells(&self, series: usize, steps: usize) -> Result<()> {
+        self.check_cells(series, steps)?;
+        allocation::charge((series * steps).saturating_mul(size_of::<f64>()));
         Ok(())
     }
 

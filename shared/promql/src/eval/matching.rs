@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use smallvec::SmallVec;
-use tricord_model::{Labels, METRIC_NAME};
+use tricord_model::{Labels, METRIC_NAME, allocation};
 use tricord_series::FloatOperator;
 
 use super::binary::{StepValue, apply_operator, changes_metric_schema};
@@ -87,6 +87,7 @@ impl OutputColumns {
         if let Some(index) = self.index_by_labels.get(labels) {
             return *index;
         }
+        allocation::charge(self.steps * size_of::<f64>());
         let floats = vec![ABSENT; self.steps];
         self.columns.push(SeriesColumn { labels: labels.clone(), drop_name, floats, histograms: vec![] });
         self.index_by_labels.insert(labels.clone(), self.columns.len() - 1);

@@ -285,7 +285,7 @@ impl Evaluator<'_> {
             };
             return Ok(QueryValue::Vector(absent_over_time(arg, &series, spec, grid, is_selected)));
         }
-        self.check_cells(series.len(), grid.steps())?;
+        self.charge_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
         let mut scratch = ScratchBuffers::default();
         // Input samples count toward the limit until their series has been evaluated.

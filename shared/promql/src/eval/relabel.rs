@@ -3,7 +3,7 @@
 use std::cmp::Ordering;
 
 use regex_automata::meta::Regex;
-use tricord_model::{Labels, METRIC_NAME, MatchOp, compile_anchored, expand_template};
+use tricord_model::{Labels, METRIC_NAME, MatchOp, allocation, compile_anchored, expand_template};
 
 use super::{EvalError, Evaluator, Result, merge_same_labels, string_arg};
 use crate::ast::{Call, Expr, ExprKind};
@@ -54,6 +54,7 @@ impl Evaluator<'_> {
         for column in &mut columns {
             let values: Vec<&str> =
                 sources.iter().map(|source| column.labels.get(source).unwrap_or("")).collect();
+            allocation::charge(values.iter().map(|value| value.len() + separator.len()).sum());
             let value = values.join(separator);
             set_label(column, target, &value);
         }
@@ -79,6 +80,9 @@ impl Evaluator<'_> {
 }
 
 fn set_label(column: &mut SeriesColumn, name: &str, value: &str) {
+    // The builder and the new labels each have a copy of the value.
+    allocation::charge(2 * value.len());
+
     let mut builder = column.labels.to_builder();
     builder.set(name, value);
     column.labels = builder.finish();

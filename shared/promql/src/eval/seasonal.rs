@@ -70,7 +70,7 @@ impl Evaluator<'_> {
         }
         all_series.sort_by(|(_, a), (_, b)| a.labels.cmp(&b.labels));
         let same_labels = |a: &(usize, &RangeSeries), b: &(usize, &RangeSeries)| a.1.labels == b.1.labels;
-        self.check_cells(all_series.chunk_by(same_labels).count(), grid.steps())?;
+        self.charge_cells(all_series.chunk_by(same_labels).count(), grid.steps())?;
         let mut columns = Vec::new();
         let mut values = Vec::new();
         for reads in all_series.chunk_by(same_labels) {

@@ -106,7 +106,7 @@ impl Evaluator<'_> {
         let (first, last) = time_modifiers.time_range(grid);
         let series =
             self.select_with_tags(&selector.matchers, first.saturating_sub(self.options.lookback_ms), last)?;
-        self.check_cells(series.len(), grid.steps())?;
+        self.charge_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
         // Input samples count toward the limit until their series has been evaluated.
         self.charge_samples(series.iter().map(|(_, points)| points.len() as u64).sum())?;
@@ -181,7 +181,7 @@ impl Evaluator<'_> {
             first.saturating_sub(lookback),
             last.saturating_add(lookback),
         )?;
-        self.check_cells(series.len(), grid.steps())?;
+        self.charge_cells(series.len(), grid.steps())?;
         let mut columns = Vec::with_capacity(series.len());
         for (labels, points) in series {
             let points: SeriesPoints = remove_stale_markers(points);

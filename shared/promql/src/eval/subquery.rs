@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use tricord_model::{CounterResetHint, FloatHistogram};
+use tricord_model::{CounterResetHint, FloatHistogram, allocation};
 
 use super::duration::subquery_grid;
 use super::range::{RangeSeries, SampleColumns};
@@ -22,6 +22,9 @@ impl Evaluator<'_> {
     ) -> Result<(EvalGrid, Vec<SeriesColumn>, u64)> {
         let inner = subquery_grid(subquery, outer.grid, self.options)?;
         self.check_cells(1, inner.steps())?;
+        // Even one series needs a column and the samples that it is converted to.
+        allocation::charge(inner.steps().saturating_mul(size_of::<f64>() + size_of::<(i64, f64)>()));
+
         let histogram_usage = self.histogram_usage;
         // Resets between the steps of a subquery are found by comparing buckets.
         self.histogram_usage.buckets = true;
@@ -68,6 +71,7 @@ impl Evaluator<'_> {
 fn to_series(column: SeriesColumn, grid: EvalGrid) -> RangeSeries {
     let mut floats = SampleColumns::default();
     let count = column.floats.iter().filter(|value| !is_absent(**value)).count();
+    allocation::charge(count * size_of::<(i64, f64)>());
     floats.t_ms.reserve_exact(count);
     floats.values.reserve_exact(count);
     for (step, value) in column.floats.iter().enumerate().filter(|(_, value)| !is_absent(**value)) {

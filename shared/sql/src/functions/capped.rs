@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
 };
 
 use super::cost::{Argument, ArgumentRow, Cost, SIZE_CHECK, function_cost, logical_size};
+use crate::memory::charge;
 
 const MIB: f64 = 1024.0 * 1024.0;
 const MAX_VALUE_BYTES: f64 = 16.0 * MIB;
@@ -85,11 +86,14 @@ impl CappedFunction {
                     *array = array.slice(rows.start, rows.len());
                 }
             }
+            charge(MAX_VALUE_BYTES)?;
             let result = self.inner.invoke_with_args(slice_args)?.into_array(rows.len())?;
             bytes += logical_size(result.as_ref(), 0..result.len());
             self.check_batch_size(bytes)?;
             results.push(result);
         }
+
+        charge(bytes)?;
         let results: Vec<&dyn Array> = results.iter().map(|result| result.as_ref()).collect();
         Ok(ColumnarValue::Array(concat(&results)?))
     }
@@ -103,6 +107,12 @@ impl ScalarUDFImpl for CappedFunction {
         let rows = (0..row_count).map(|row| ArgumentRow { arguments: &arguments, row });
         let max_bytes = match self.cost {
             Cost::Bytes(max_bytes) => max_bytes,
+            Cost::Copy => {
+                if let Some(ColumnarValue::Array(array)) = args.args.first() {
+                    charge(logical_size(array.as_ref(), 0..array.len()))?;
+                }
+                return self.inner.invoke_with_args(args);
+            }
             Cost::Comparisons(comparisons) => {
                 if rows.map(|row| comparisons(&row)).sum::<f64>() > MAX_BATCH_COMPARISONS {
                     return Err(self.limit_error(MAX_BATCH_COMPARISONS, "comparisons per batch of rows"));
@@ -129,11 +139,14 @@ impl ScalarUDFImpl for CappedFunction {
         }
         if is_constant {
             // The caller may copy the result to every row.
-            self.check_batch_size(batch_bytes * args.number_rows as f64)?;
-        } else if batch_bytes > MAX_BATCH_BYTES {
+            batch_bytes *= args.number_rows as f64;
+            self.check_batch_size(batch_bytes)?;
+        } else if !slices.is_empty() {
             slices.push(slice_start..row_count);
             return self.invoke_in_slices(&args, &slices);
         }
+
+        charge(batch_bytes)?;
         self.inner.invoke_with_args(args)
     }
 

@@ -26,6 +26,8 @@ pub(super) enum Cost {
     Bytes(fn(&ArgumentRow<'_>) -> f64),
     /// The number of comparisons, for functions that take quadratic time.
     Comparisons(fn(&ArgumentRow<'_>) -> f64),
+    /// The result is a copy of the first argument, which is charged but has no cap.
+    Copy,
 }
 
 /// Returns the cost of the function with this name, or `None` if it needs no cap.
@@ -72,6 +74,9 @@ pub(super) fn function_cost(name: &str) -> Option<Cost> {
         "generate_series" => Cost::Bytes(|row| series_length(&row.values(), true) * ELEMENT_BYTES),
         "levenshtein" | "btrim" | "ltrim" | "rtrim" => Cost::Comparisons(|row| row.size(0) * row.size(1)),
         "array_has_all" | "array_has_any" => Cost::Comparisons(|row| row.elements(0) * row.elements(1)),
+        "initcap" | "lower" | "reverse" | "translate" | "upper" | "array_reverse" | "array_sort" => {
+            Cost::Copy
+        }
         _ => return None,
     })
 }
@@ -162,7 +167,7 @@ impl ArgumentRow<'_> {
 }
 
 /// Returns the bytes that a copy of these rows needs, even if the rows share their buffers.
-pub(super) fn logical_size(array: &dyn Array, rows: Range<usize>) -> f64 {
+pub(crate) fn logical_size(array: &dyn Array, rows: Range<usize>) -> f64 {
     fn span<O: OffsetSizeTrait>(offsets: &[O], rows: Range<usize>) -> Range<usize> {
         offsets[rows.start].as_usize()..offsets[rows.end].as_usize()
     }

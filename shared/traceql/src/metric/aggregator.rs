@@ -5,6 +5,7 @@ mod from_rollups;
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 
+use tricord_model::allocation;
 use tricord_series::StepGrid;
 
 use super::PartialSeries;
@@ -242,6 +243,7 @@ impl SpanAggregator {
         let (kind, points, memory_bytes, states) =
             (self.kind, self.grid.points, &mut self.memory_bytes, &mut self.states);
         *self.slots_by_key.entry(key).or_insert_with(|| {
+            allocation::checkpoint();
             let state = SeriesState::new(kind, points);
             *memory_bytes += 200 + state.memory_bytes();
             states.push(state);

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::allocation;
 use tricord_series::StepGrid;
 
 use super::PartialSeries;
@@ -55,7 +56,7 @@ pub fn finish(
             for (key, buckets) in group_buckets(partial) {
                 let cells = sorted_cells(&buckets, grid.points);
                 for quantile in quantiles {
-                    let mut points = vec![0.0; grid.points];
+                    let mut points = allocation::charged_vec(0.0, grid.points);
                     for step_cells in cells.chunk_by(|a, b| a.step == b.step) {
                         points[step_cells[0].step] =
                             estimate_quantile(*quantile, step_cells) / unit_divisor(attribute, true);
@@ -79,6 +80,7 @@ pub fn finish(
             };
             let is_mean = matches!(function, MetricFunction::AvgOverTime(_));
             for (key, state) in partial.series {
+                allocation::checkpoint();
                 let points: Vec<f64> = match state {
                     SeriesState::Counts(counts) => {
                         counts.into_dense().into_iter().map(|count| count as f64 / count_divisor).collect()

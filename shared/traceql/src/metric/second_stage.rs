@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::allocation;
 use tricord_series::RankOrder;
 
 use super::TimeSeries;
@@ -92,6 +93,7 @@ fn join_series(op: Op, left: Vec<TimeSeries>, right: Vec<TimeSeries>) -> Vec<Tim
     let is_unlabeled =
         |series_list: &[TimeSeries]| matches!(series_list, [series] if matching_labels(series).is_empty());
     let combine = |label_source: &TimeSeries, left: &TimeSeries, right: &TimeSeries| {
+        allocation::checkpoint();
         let points =
             left.points.iter().zip(&right.points).map(|(left, right)| apply_operator(op, *left, *right));
         TimeSeries { labels: label_source.labels.clone(), points: points.collect(), exemplars: Vec::new() }

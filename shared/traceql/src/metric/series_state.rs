@@ -1,5 +1,6 @@
 //! The per-step aggregation state of one series.
 
+use tricord_model::allocation::charged_vec;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_series::ExactSum;
 
@@ -30,9 +31,9 @@ impl SeriesState {
     pub(super) fn new(kind: StateKind, points: usize) -> Self {
         match kind {
             StateKind::Counts => Self::Counts(StepCounts::new(points)),
-            StateKind::Sums => Self::Sums(vec![Default::default(); points]),
-            StateKind::Min => Self::Min(vec![f64::NAN; points]),
-            StateKind::Max => Self::Max(vec![f64::NAN; points]),
+            StateKind::Sums => Self::Sums(charged_vec(Default::default(), points)),
+            StateKind::Min => Self::Min(charged_vec(f64::NAN, points)),
+            StateKind::Max => Self::Max(charged_vec(f64::NAN, points)),
         }
     }
 

@@ -1,5 +1,6 @@
 //! The span counts of one series.
 
+use tricord_model::allocation;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 /// A sparse list becomes dense when it has more entries than the number of steps divided by this value. It
@@ -131,7 +132,7 @@ impl PartialEq for StepCounts {
 }
 
 fn to_dense(points: usize, entries: &[(usize, u64)]) -> Vec<u64> {
-    let mut counts = vec![0u64; points];
+    let mut counts = allocation::charged_vec(0u64, points);
     for (step, count) in entries {
         counts[*step] = counts[*step].saturating_add(*count);
     }

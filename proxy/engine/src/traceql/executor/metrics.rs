@@ -13,6 +13,7 @@ use super::{NANOS_PER_MS, PartialList, TraceQueryExecutor};
 use crate::catalog::CatalogQuery;
 use crate::error::Error;
 use crate::merge;
+use crate::resources::{QueryResources, SERIES_BYTES};
 use crate::scatter::{MissingShard, ReplicaSelection, ShardSelection};
 use crate::tags::traceql::plan_scans;
 
@@ -47,6 +48,24 @@ impl TraceQueryExecutor<'_> {
         let may_sample = exemplars.is_none();
         let exemplars = exemplars.unwrap_or(DEFAULT_EXEMPLARS);
         let settings = MetricSettings { grid, exemplars, may_sample, is_weighted };
+
+        let budget = self.session.engine.memory();
+        let result = budget.query().run(self.scan_and_evaluate(series, settings)).await??;
+
+        // The series have a value for every step, so they can be much larger than the partials.
+        let series_bytes = SERIES_BYTES + (grid.points * size_of::<f64>()) as u64;
+        let mut memory = QueryResources::default();
+        memory.resize(result.items.len() as u64 * series_bytes, budget)?;
+        self.session.hold(memory);
+        Ok(result)
+    }
+
+    async fn scan_and_evaluate(
+        &self,
+        series: &Series,
+        settings: MetricSettings,
+    ) -> Result<PartialList<TimeSeries>, Error> {
+        let MetricSettings { grid, exemplars, .. } = settings;
         let (tags, mut missing) = self.resolve_tags(&series.to_string(), grid_range(grid)).await?;
 
         let mut results = Vec::new();
