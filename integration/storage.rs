@@ -2,6 +2,7 @@
 
 mod check;
 mod deletes;
+mod expiry;
 pub(crate) mod released;
 mod retention;
 mod spill_files;

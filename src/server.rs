@@ -21,6 +21,7 @@ mod rpc_authorization;
 mod ruler;
 mod scrape;
 mod self_monitoring;
+mod stored_retention;
 mod targets;
 mod trace_sampling;
 mod watched_file;
@@ -174,6 +175,9 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
         scrape::ignore_reload_signal()?;
     }
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
+    if matches!(role, ProcessRole::All | ProcessRole::Querier) {
+        stored_retention::sync_data_dir(&mut process.settings)?;
+    }
 
     let web_config = WebConfigFile::open(&process.settings.web_config)?;
     let access = AccessFile::open(&process.settings.access)?;
@@ -292,6 +296,8 @@ async fn start_roles(
 
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
         let proxy = start_proxy(role, process, &cluster)?;
+        stored_retention::sync_cluster(process, cluster.clone(), proxy.clone());
+
         // Apply the members before the ruler starts, so that no rule is evaluated on local data only.
         if let Some(file) = files.federation {
             let proxy = proxy.clone();

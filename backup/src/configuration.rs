@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace, RULE_GROUPS};
-use tricord_metadata_client::{ClusterHandle, RecordChange, RuleKey};
+use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace, RETENTION, RULE_GROUPS};
+use tricord_metadata_client::{ClusterHandle, RecordChange, RuleKey, StoredRetention};
+use tricord_model::Tenant;
 
 /// The value of each record, by collection and key.
 type RecordsByCollection = BTreeMap<String, BTreeMap<String, String>>;
@@ -64,6 +65,21 @@ impl ConfigurationBackup {
             }
         }
         Ok(())
+    }
+
+    /// Returns a warning if the cluster was started with a shorter retention than that of the backup.
+    pub(crate) async fn retention_warning(&self, cluster: &ClusterHandle) -> Option<String> {
+        let records = self.collections.get(&RETENTION.collection(&Tenant::default()))?;
+        let original: StoredRetention = serde_json::from_str(records.get(StoredRetention::KEY)?).ok()?;
+        let current = StoredRetention::read(cluster).await.ok()??;
+
+        (current.age_ms() < original.age_ms()).then(|| {
+            format!(
+                "data older than this cluster's retention of {} is hidden, and will be deleted after the grace \
+                 period; to keep it, restart all processes with --retention {}",
+                current.period, original.period
+            )
+        })
     }
 
     /// Returns the records to import, by collection.

@@ -128,6 +128,9 @@ async fn restore_pinned(
             "the restore has finished, but not every data node has confirmed it: {error:#}"
         ));
     }
+    if let Some(warning) = job.manifest.configuration.retention_warning(cluster).await {
+        reporter.report_message(warning);
+    }
     job.wait_for_replication(replication_timeout).await?;
     Ok(job.manifest)
 }

@@ -167,6 +167,17 @@ groups:
           description: Flushes, compactions or retention runs are failing on {{ $labels.instance }}.
           runbook_url: docs/reference/runbook.md#tricordmaintenancefails
 
+      - alert: TricordExpiryPending
+        expr: tricord_querier_expiry_pending_records > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Old data will be deleted on {{ $labels.instance }}
+          description: >-
+            A retention period has shrunk or the clock has jumped ahead. The data can be recovered until the grace
+            period ends.
+          runbook_url: docs/reference/runbook.md#tricordexpirypending
+
       # A failed move is retried at least every 10 minutes. The second condition covers a node that only serves queries.
       - alert: TricordColdStorageFailing
         expr: >-

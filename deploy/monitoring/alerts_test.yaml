@@ -208,6 +208,17 @@ tests:
           - {labels: '{alertname="TricordSpanMetricsOverLimit"}', value: 1}
           - {labels: '{alertname="TricordWritesRefused"}', value: 1}
 
+  - name: a retention period has shrunk
+    interval: 1m
+    input_series:
+      - {series: 'tricord_build_info{job="tricord", instance="q:1", version="1"}', values: 1x10}
+      - {series: 'tricord_querier_expiry_pending_records{job="tricord", instance="q:1"}', values: 100x10}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 4m}
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 6m
+        exp_samples: [{labels: '{alertname="TricordExpiryPending"}', value: 1}]
+
   - name: no backup for two days
     interval: 5m
     input_series:

@@ -51,7 +51,9 @@ async fn cold_data_survives_restarts_until_it_expires() -> Result<()> {
         single.restart_with(&["--cold-storage="]).await.err().context("started without cold storage")?;
     ensure!(format!("{error:#}").contains("set --cold-storage"), "{error:#}");
 
-    single.restart_with(&[&cold_storage_flag(&dir), "--retention=12d"]).await?;
+    single
+        .restart_with(&[&cold_storage_flag(&dir), "--retention=12d", "--querier-retention-grace=0"])
+        .await?;
     let is_kept = |name: &&String| is_archive_file(name) || !is_file_of_day(name, expiring.day_ms());
     let expected: Vec<&String> = files.keys().filter(is_kept).collect();
     ensure!(expected.len() == 4, "{files:#?}");

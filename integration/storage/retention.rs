@@ -24,7 +24,7 @@ fn write_settings(file: &Path, classes: &str, archive_class: &str) -> Result<()>
     Ok(std::fs::write(file, text)?)
 }
 
-async fn write_samples(client: &TestClient, days_ago: &[i64]) -> Result<()> {
+pub(super) async fn write_samples(client: &TestClient, days_ago: &[i64]) -> Result<()> {
     let series = RemoteSeries::new("kept", &[]);
     let add_sample = |series: RemoteSeries, days: &i64| {
         series.with_sample(now_ms() - days * DAY_MS - 40 * 60_000, *days as f64)
@@ -33,7 +33,7 @@ async fn write_samples(client: &TestClient, days_ago: &[i64]) -> Result<()> {
 }
 
 /// Returns the number of samples that the client's tenant can query.
-async fn count_samples(client: &TestClient) -> Result<f64> {
+pub(super) async fn count_samples(client: &TestClient) -> Result<f64> {
     let found = client.query("count_over_time(kept[500d])", None).await?;
     Ok(found.first().map_or(0.0, |(_, count)| count.parse().unwrap_or(f64::NAN)))
 }
@@ -85,7 +85,7 @@ async fn retention_class_determines_tenant_retention() -> Result<()> {
     // Expired windows are dropped only in their own class.
     write_settings(&file, "{short: 5m, long: 400d}", "long")?;
     tricord.terminate().await?;
-    tricord.restart().await?;
+    tricord.restart_with(&["--querier-retention-grace=1s"]).await?;
     let name = "tricord_querier_class_dropped_windows_total{class=\"short\"}";
     eventually(Duration::from_secs(30), || async {
         ensure!(class_metric(&default, name).await? == 2.0, "{name}");

@@ -173,6 +173,7 @@ impl Config {
             lookback_ms: self.lookback_delta.as_millis().cast_signed(),
             default_subquery_step_ms: self.default_subquery_step.as_millis().cast_signed(),
             retention,
+            stored_retention_ms: Default::default(),
             experimental_functions: self.experimental_functions,
             delayed_name_removal: self.delayed_name_removal,
             start_timestamps: self.start_timestamps,

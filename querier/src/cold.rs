@@ -398,12 +398,13 @@ impl ColdTier {
     async fn sweep(&self) -> Result<(), Error> {
         let shards: Vec<ShardId> = self.primary_shards().iter().map(|handle| handle.id).collect();
         let delay_ms = self.settings.delete_delay.as_millis().cast_signed();
+        let monotonic_ms = self.replicas.now_ms().cast_signed();
 
         let sweep = move |store: &Store| {
             store.trim_cold_cache();
             let mut missing_objects = 0;
             for shard in shards {
-                match store.sweep_cold_storage(shard, now_ms(), delay_ms) {
+                match store.sweep_cold_storage(shard, monotonic_ms, delay_ms) {
                     Ok(report) => missing_objects += report.missing_objects,
                     Err(error @ storage::Error::Cold(BucketError::Unavailable(_))) => return Err(error),
                     Err(error) => {

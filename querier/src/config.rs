@@ -4,16 +4,19 @@ use std::path::PathBuf;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use tricord_model::{ByteSize, HumanDuration, LogRetention, RetentionPolicy, RetentionSettings};
+use tricord_model::{
+    ByteSize, HumanDuration, LogRetention, RetentionClass, RetentionPolicy, RetentionSettings,
+};
 use tricord_promql::parser::parse_selector;
 use tricord_replication::ReplicationTiming;
 
 use crate::cold::ColdTierSettings;
 use crate::error::Error;
 use crate::execution::ExecutorLimits;
+use crate::expiry::ExpirySettings;
 use crate::span_metrics::SpanMetricsConfig;
 use tricord_storage::logs::parse_retention_selector;
-use tricord_storage::{FsyncMode, StoreConfig};
+use tricord_storage::{ExpiryTarget, FsyncMode, StoreConfig};
 
 /// A shorter lease would expire between two responses from a busy follower.
 const MIN_LEASE: HumanDuration = HumanDuration::from_millis(100);
@@ -30,6 +33,15 @@ pub struct Config {
     /// The default retention period of samples and spans. 0 keeps data indefinitely.
     #[serde(skip)]
     pub retention: HumanDuration,
+    /// Whether `retention` was set. If not, shards keep a longer stored period.
+    #[serde(skip)]
+    pub has_explicit_retention: bool,
+    /// The age at which traces are sampled, or `None` if there is no rule file. 0 disables sampling.
+    #[serde(skip)]
+    pub traces_full_retention: Option<HumanDuration>,
+    /// Whether `traces_full_retention` was set. If not, shards keep a longer stored age.
+    #[serde(skip)]
+    pub has_explicit_traces_full_retention: bool,
     /// Additional retention classes, and the assignment of tenants to them.
     #[serde(skip)]
     pub retention_classes: RetentionSettings,
@@ -65,6 +77,9 @@ pub struct Config {
     /// How long a replaced or expired object stays in cold storage, for the queries and backups that still
     /// read it.
     pub cold_delete_delay: HumanDuration,
+    /// How much running time passes before data is deleted after a retention period shrinks or the clock jumps
+    /// ahead. Until then, the data is only hidden. 0 deletes it immediately.
+    pub retention_grace: HumanDuration,
     /// Maximum amount of data that one query fragment may download from cold storage on a data node.
     pub max_cold_read_bytes: ByteSize,
     /// This node's failure domain. The replicas of a shard are spread across zones. May be empty.
@@ -114,6 +129,9 @@ impl Default for Config {
         Self {
             data_dir: PathBuf::from("./tricord-data"),
             retention: HumanDuration::from_days(30),
+            has_explicit_retention: false,
+            traces_full_retention: None,
+            has_explicit_traces_full_retention: false,
             retention_classes: RetentionSettings::default(),
             fsync: Fsync::Always,
             fsync_interval: HumanDuration::from_secs(1),
@@ -127,6 +145,7 @@ impl Default for Config {
             cold_cache_bytes: ByteSize::mib(10 << 10),
             cold_timeout: HumanDuration::from_secs(5),
             cold_delete_delay: HumanDuration::from_days(1),
+            retention_grace: HumanDuration::from_days(1),
             max_cold_read_bytes: ByteSize::mib(32 << 10),
             zone: String::new(),
             lease: HumanDuration::from_millis(timing.lease_ms),
@@ -152,6 +171,24 @@ impl Config {
             cache_bytes: self.cold_cache_bytes.as_u64(),
             upload_bytes_per_s: self.merge_bytes_per_s.as_u64(),
         }
+    }
+
+    pub(crate) fn expiry(&self) -> Result<ExpirySettings, Error> {
+        let mut ages = ExpiryTarget::ages(&self.retention()?);
+        if let Some(age) = self.traces_full_retention {
+            let age_ms = if age.is_zero() { i64::MAX } else { age.as_millis().cast_signed() };
+            ages.insert(ExpiryTarget::TraceSampling, age_ms);
+        }
+
+        let mut omitted = Vec::new();
+        if !self.has_explicit_retention {
+            omitted.push(ExpiryTarget::Class(RetentionClass::DEFAULT.to_owned()));
+        }
+        if !self.has_explicit_traces_full_retention {
+            omitted.push(ExpiryTarget::TraceSampling);
+        }
+
+        Ok(ExpirySettings { ages, omitted, grace_ms: self.retention_grace.as_millis().cast_signed() })
     }
 
     pub(crate) fn executor_limits(&self) -> ExecutorLimits {
@@ -221,6 +258,7 @@ impl Config {
 
         Ok(StoreConfig {
             retention: self.retention()?,
+            requires_expiry_entries: true,
             fsync: match self.fsync {
                 Fsync::Always => FsyncMode::Always,
                 Fsync::Interval => FsyncMode::Interval(self.fsync_interval.as_millis().max(1)),

@@ -8,8 +8,7 @@
 //!
 //! Background tasks replay the WAL and compact the store (`maintenance`), derive metrics from spans
 //! (`span_metrics`), apply trace sampling rules (`sampling`) and move old data to object storage (`cold`).
-//! The WAL, memtables and RocksDB are in
-//! `tricord_storage`.
+//! `expiry` decides which old data may be deleted. The WAL, memtables and RocksDB are in `tricord_storage`.
 //!
 //! [`start`] opens the store, registers the node and returns a running [`Querier`]. Other roles call it
 //! through [`Querier::service`]. [`run`] also serves gRPC, for a data node in its own process. [`Config`] has
@@ -25,6 +24,7 @@ mod cold;
 mod config;
 mod error;
 mod execution;
+mod expiry;
 mod ha;
 mod maintenance;
 mod memory_guard;

@@ -25,6 +25,7 @@ use crate::cold::{self, ColdTier};
 use crate::config::Config;
 use crate::error::Error;
 use crate::execution::FragmentExecutor;
+use crate::expiry::ExpiryScheduler;
 use crate::ha::HaCoordinator;
 use crate::maintenance::{MaintenanceThreads, replay_progress_logger};
 use crate::memory_guard::MemoryGuard;
@@ -203,8 +204,13 @@ pub async fn start_with_gate(
         ha,
         agents: AgentStates::new(&deps.metrics),
         cold: cold.clone(),
+        expiry: ExpiryScheduler::new(replicas.clone(), config.expiry()?, &deps.metrics),
     });
     gate.open(service.clone());
+
+    let expiry_service = service.clone();
+    let expiry_shutdown = background_shutdown.clone();
+    tokio::spawn(async move { expiry_service.expiry.run(&expiry_service.writer, expiry_shutdown).await });
 
     let cleanup_service = service.clone();
     let cleanup_shutdown = background_shutdown.clone();

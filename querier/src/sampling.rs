@@ -13,8 +13,8 @@ use tokio::sync::watch;
 use tricord_model::{Seq, ShardId, Tenant};
 use tricord_replication::ReplicaRole;
 use tricord_runtime::{Shutdown, blocking, now_ms};
-use tricord_storage as storage;
 use tricord_storage::traces::{EmptyRangeCache, RandomnessSource, SamplingDecision, SamplingRange};
+use tricord_storage::{self as storage, ExpiryTarget};
 pub use tricord_traceql::sampling::SamplingRuleConfig as TraceRule;
 use tricord_traceql::sampling::{SamplingRule, SamplingRules};
 
@@ -123,7 +123,11 @@ async fn sample_shard(
     let scan_rules = Arc::clone(rules);
     let mut scan_cache = std::mem::take(&mut history.scan_cache);
     let (due_ranges, scan_cache) = blocking(move || {
-        let before_ms = now_ms().saturating_sub(sample_after_ms);
+        let mut before_ms = now_ms().saturating_sub(sample_after_ms);
+        if let Some(decision) = scan_store.last_expiry(shard).filter(|_| !scan_rules.dry_run) {
+            before_ms = before_ms.min(decision.before_ms(&ExpiryTarget::TraceSampling).max(0));
+        }
+
         let has_rules = |tenant: &Tenant| !tenant.is_archive() && !scan_rules.for_tenant(tenant).is_empty();
         (scan_store.ranges_to_sample(shard, before_ms, &has_rules, &mut scan_cache), scan_cache)
     })

@@ -13,6 +13,7 @@ use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 use crate::agent_states::AgentStates;
 use crate::cold::ColdTier;
 use crate::execution::FragmentExecutor;
+use crate::expiry::{Confirmation, ExpiryScheduler};
 use crate::ha::HaCoordinator;
 use crate::metrics::QuerierMetrics;
 use crate::replica::ReplicaManager;
@@ -36,6 +37,7 @@ pub(crate) struct QuerierService {
     pub(crate) agents: AgentStates,
     pub(crate) scheduler: FairScheduler,
     pub(crate) cold: Option<Arc<ColdTier>>,
+    pub(crate) expiry: ExpiryScheduler,
 }
 
 #[async_trait::async_trait]
@@ -121,6 +123,16 @@ impl DataNode for QuerierService {
     }
 
     async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
+        if request.confirm_expiry {
+            self.expiry.run_pass(&self.writer, Some(Confirmation::All)).await?;
+            tracing::info!("an operator confirmed the deletion of expired data");
+            return Ok(pb::FlushResponse::default());
+        }
+
+        if request.clean {
+            self.expiry.confirm_rules(&self.writer).await?;
+        }
+
         let started = Instant::now();
         loop {
             let is_last_attempt = started.elapsed() > CLEANUP_TIMEOUT;
@@ -142,11 +154,16 @@ impl DataNode for QuerierService {
     async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
         let replicas = self.replicas.clone();
         let for_restore = request.restore;
+        let expiry_shard = request.expiry_shard.map(ShardId);
         let mut status = blocking(move || {
             let mut status = node_status(&replicas);
             if for_restore {
                 replicas.add_restore_status(&mut status);
             }
+
+            let decision = expiry_shard.and_then(|shard| replicas.store.last_expiry(shard));
+            status.expiry_time_ms =
+                decision.map(|decision| decision.before_ms(&storage::ExpiryTarget::Clock));
             status
         })
         .await;

@@ -342,6 +342,9 @@ impl WriteJob {
             }
 
             let store = &self.replicas.store;
+            if tricord_wire::agent_dictionary::is_archive(self.tenant.as_str()) {
+                background::check_clock(store, shard, deletion.end_ms)?;
+            }
             if deletion.pin_query.is_some() {
                 self.replicas.check_sampling_supported(&handle)?;
                 return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));

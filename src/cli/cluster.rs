@@ -1,5 +1,6 @@
 //! `tricord cluster …`: cluster administration through the metadata group.
 
+mod confirm_expiry;
 mod drain;
 mod gone;
 mod init;
@@ -44,6 +45,7 @@ pub(crate) enum ClusterCommand {
     Remove(members::RemoveArguments),
     Replace(members::ReplaceArguments),
     Drain(drain::DrainArguments),
+    ConfirmExpiry(confirm_expiry::ConfirmExpiryArguments),
 }
 
 /// Runs a `cluster` subcommand.
@@ -76,6 +78,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
         ClusterCommand::Remove(arguments) => members::remove(&cluster, &arguments).await,
         ClusterCommand::Replace(arguments) => members::replace(&cluster, &arguments).await,
         ClusterCommand::Drain(arguments) => drain::run(&cluster, &arguments).await,
+        ClusterCommand::ConfirmExpiry(arguments) => confirm_expiry::run(&cluster, &arguments).await,
     }
 }
 

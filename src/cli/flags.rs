@@ -19,7 +19,7 @@ const ROLE_COMMANDS: [(&str, Option<&str>); 6] = [
 ];
 
 /// The subcommands of `tricord cluster` and the settings that each accepts.
-const CLUSTER_COMMANDS: [(&str, &[&str]); 12] = [
+const CLUSTER_COMMANDS: [(&str, &[&str]); 13] = [
     ("init", &["metadata", "replicas", "min_insync", "shards"]),
     ("status", &["metadata"]),
     ("backup", &["metadata", "rpc_listen", "web_config", "access"]),
@@ -32,6 +32,7 @@ const CLUSTER_COMMANDS: [(&str, &[&str]); 12] = [
     ("remove", &["metadata"]),
     ("replace", &["metadata"]),
     ("drain", &["metadata"]),
+    ("confirm-expiry", &["metadata", "rpc_listen"]),
 ];
 
 /// The subcommands of `tricord tenant` and the settings that each accepts.

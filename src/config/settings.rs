@@ -153,8 +153,15 @@ pub struct Settings {
     pub(crate) min_insync: Option<u32>,
     /// Number of shards. Cannot be changed after the cluster is created.
     pub(crate) shards: u32,
-    /// Retention period, such as 30d or 12h; 0 keeps data forever.
+    /// Retention period, such as 30d or 12h; 0 keeps data forever. If omitted, a longer period from an earlier
+    /// start stays in effect.
     pub(crate) retention: HumanDuration,
+    /// Whether a file, variable or flag sets `retention`.
+    #[serde(skip)]
+    pub(crate) has_explicit_retention: bool,
+    /// Whether a file, variable or flag sets `traces_full_retention`.
+    #[serde(skip)]
+    pub(crate) has_explicit_traces_full_retention: bool,
     /// Named retention periods, such as {short: 3d, long: 400d}. The `retention_class` limit assigns a tenant
     /// to a class.
     #[schemars(extend("x-value" = "{NAME: DURATION,…}"))]
@@ -236,6 +243,8 @@ impl Default for Settings {
             min_insync: None,
             shards: 64,
             retention: HumanDuration::from_days(30),
+            has_explicit_retention: false,
+            has_explicit_traces_full_retention: false,
             retention_classes: BTreeMap::new(),
             retention_logs: Vec::new(),
             cold_storage: String::new(),

@@ -35,7 +35,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 37] = [
     ("/tricord.datanode.v1.DataNode/SyncAgents", &["proxy"]),
     ("/tricord.datanode.v1.DataNode/Delete", &["proxy"]),
     ("/tricord.datanode.v1.DataNode/Execute", &["proxy"]),
-    ("/tricord.datanode.v1.DataNode/Flush", &["proxy"]),
+    ("/tricord.datanode.v1.DataNode/Flush", &["proxy", "admin"]),
     ("/tricord.datanode.v1.DataNode/Replicate", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Beacon", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Checksum", &["querier"]),

@@ -143,6 +143,7 @@ querier:
   cold_cache_bytes: 1GiB
   cold_timeout: 9s
   cold_delete_delay: 2d
+  retention_grace: 2d
   max_cold_read_bytes: 4GiB
   lease: 4s
   grace: 5s

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use bytes::{Buf, Bytes};
 use tricord_model::Tenant;
+use tricord_wire::proto::datanode::NodeStatusRequest;
 
 use crate::context::QueryContext;
 use crate::documents;
@@ -221,6 +222,22 @@ pub async fn remove_expired(
     result
 }
 
+/// Returns the current time without the clock jumps that are still in their grace period. Every shard tracks
+/// this time, so the first one is used.
+async fn expiry_time_ms(engine: &Engine, context: &QueryContext) -> Result<i64, Error> {
+    let cluster = engine.scatter().cluster();
+    let unavailable =
+        || Error::Unavailable("cannot reach the primary of shard 0 to check the clock".to_owned());
+    let primary = cluster.map().shards.first().and_then(|shard| shard.primary).ok_or_else(unavailable)?;
+    let node = cluster.data_node(primary)?;
+
+    let request = NodeStatusRequest { expiry_shard: Some(0), ..NodeStatusRequest::default() };
+    let status = tokio::time::timeout_at(context.deadline.into(), node.status(request))
+        .await
+        .map_err(|_| unavailable())??;
+    Ok(status.expiry_time_ms.unwrap_or(i64::MAX).min(tricord_runtime::now_ms()))
+}
+
 async fn expire_job(
     engine: &Engine,
     context: &QueryContext,
@@ -228,7 +245,7 @@ async fn expire_job(
     is_active: bool,
 ) -> Result<(), Error> {
     let journal = Journal::new(engine, context, &job.id)?;
-    let now_ms = tricord_runtime::now_ms();
+    let now_ms = expiry_time_ms(engine, context).await?;
     let cutoff_ms = now_ms.saturating_sub(job.retention_ms).saturating_sub(job.max_interval_ms);
     let progress_ms = journal.last_time_ms(PROGRESS_STREAM, i64::MAX).await?.unwrap_or(0);
 

@@ -1,9 +1,11 @@
 //! Settings of the engine.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use tricord_fragment::QueryLimits;
-use tricord_model::{RetentionPolicy, Tenant};
+use tricord_model::{RetentionClass, RetentionPolicy, Tenant};
 use tricord_promql::parser::ParserOptions;
 
 use crate::tenants::TenantSet;
@@ -34,6 +36,8 @@ pub struct EngineSettings {
     pub default_subquery_step_ms: i64,
     /// Retention of each tenant. Must match that of the data nodes.
     pub retention: RetentionPolicy,
+    /// The minimum period of the default class. See [`EngineSettings::set_stored_retention`].
+    pub stored_retention_ms: Arc<AtomicI64>,
     /// Whether experimental PromQL functions are allowed.
     pub experimental_functions: bool,
     /// Whether metric names are dropped only at the end of a PromQL query.
@@ -43,10 +47,27 @@ pub struct EngineSettings {
 }
 
 impl EngineSettings {
+    /// Extends the period of the default class to the cluster's stored period. `i64::MAX` is unlimited.
+    pub fn set_stored_retention(&self, period_ms: i64) {
+        self.stored_retention_ms.store(period_ms, Ordering::Relaxed);
+    }
+
+    /// Returns the retention period of a tenant, or `None` if it is unlimited.
+    #[must_use]
+    pub fn retention_ms(&self, tenant: &Tenant) -> Option<i64> {
+        let class = self.retention.class_for(tenant);
+        if class.name != RetentionClass::DEFAULT {
+            return class.period_ms;
+        }
+
+        let period_ms = class.period_ms?.max(self.stored_retention_ms.load(Ordering::Relaxed));
+        (period_ms != i64::MAX).then_some(period_ms)
+    }
+
     /// Returns the retention horizon: the time before which a tenant's data has expired.
     #[must_use]
     pub fn horizon_ms(&self, tenant: &Tenant, now_ms: i64) -> i64 {
-        self.retention.class_for(tenant).horizon_ms(now_ms)
+        self.retention_ms(tenant).map_or(i64::MIN, |period_ms| now_ms.saturating_sub(period_ms))
     }
 
     /// Returns the longest retention of `tenants`, or `None` if it is unlimited.
@@ -54,7 +75,7 @@ impl EngineSettings {
     pub fn max_retention_ms(&self, tenants: &TenantSet) -> Option<i64> {
         let mut longest = Some(0);
         for tenant in tenants.all() {
-            longest = longest.zip(self.retention.class_for(tenant).period_ms).map(|(a, b)| a.max(b));
+            longest = longest.zip(self.retention_ms(tenant)).map(|(a, b)| a.max(b));
         }
         longest
     }

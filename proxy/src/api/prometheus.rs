@@ -51,6 +51,7 @@ pub(super) fn routes(can_change_rules: bool) -> Router<Proxy> {
         .bind_typed(&routes::admin::DELETE_RELABELING, write_relabel::delete_rules)
         .bind_typed(&routes::admin::TRY_RELABELING, write_relabel::dry_run)
         .bind(&routes::admin::CLEAN_TOMBSTONES, admin::clean_tombstones)
+        .bind(&routes::admin::CONFIRM_EXPIRY, admin::confirm_expiry)
         .bind(&routes::admin::TSDB_SNAPSHOT, admin::snapshot)
         .bind_cluster(&routes::admin::FLUSH, admin::flush)
         .bind_cluster(&routes::admin::COMPACT, admin::compact)

@@ -18,6 +18,8 @@ use super::{ReplicaHandle, ReplicaManager};
 
 /// Timeout for requesting a node's storage format.
 const FORMAT_REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout for a new cluster to raise its format level.
+const FORMAT_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Retry delay suggested to clients whose writes must wait for a node to be upgraded.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 /// The cluster format level at which all data nodes can read dense columns.
@@ -30,6 +32,8 @@ const HASHED_SAMPLING_LEVEL: u32 = 5;
 const COLD_TIER_LEVEL: u32 = 5;
 /// The cluster format level at which all data nodes can read downsampled series.
 const DOWNSAMPLING_LEVEL: u32 = 5;
+/// The cluster format level at which all data nodes can apply expiry entries.
+const EXPIRY_LEVEL: u32 = 6;
 
 /// Requests a node's storage format version.
 pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
@@ -144,6 +148,20 @@ impl ReplicaManager {
     /// Like [`ReplicaManager::check_logs_supported`], for the freezes and records of the cold tier.
     pub(crate) fn check_cold_tier_supported(self: &Arc<Self>, handle: &ReplicaHandle) -> Result<(), Error> {
         self.check_replicas_support(handle, storage::COLD_TIER_SINCE, "cold tier entries")
+    }
+
+    /// Returns whether all data nodes can apply expiry entries, after giving a new cluster time to find out.
+    pub(crate) async fn wait_for_expiry_support(&self) -> bool {
+        self.cluster.wait_for(FORMAT_LEVEL_TIMEOUT, |map| map.format_level >= EXPIRY_LEVEL).await.is_ok()
+    }
+
+    /// Rejects expiry entries during a restore, and until all data nodes can apply them.
+    pub(crate) fn check_expiry_supported(&self) -> Result<(), Error> {
+        if self.cluster.map().format_level < EXPIRY_LEVEL {
+            let message = "expiry is paused until all nodes are upgraded; see `tricord cluster status`";
+            return Err(Error::new(ErrorKind::Unavailable, message));
+        }
+        self.check_not_restoring()
     }
 
     /// Returns whether this node is a shard's serving primary in a cluster that can use the cold tier.

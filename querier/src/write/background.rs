@@ -1,14 +1,14 @@
-//! Appends the entries that a primary's background tasks create: trace sampling decisions, and the freezes and
-//! records of the cold tier. Their validation depends on all earlier entries of the shard.
+//! Appends the entries that a primary's background tasks create: trace sampling decisions, expiry entries, and
+//! the freezes and records of the cold tier. Their validation depends on all earlier entries of the shard.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
-use tricord_model::{Seq, Tenant};
+use tricord_model::{Seq, ShardId, Tenant};
 use tricord_storage::traces::{SamplingDecision, SamplingRange};
-use tricord_storage::{self as storage, Store, ValidatedBatch};
-use tricord_wire::Error;
+use tricord_storage::{self as storage, ExpiryDecision, ExpiryTarget, Store, ValidatedBatch};
+use tricord_wire::{Error, ErrorKind};
 
 use super::{AppendOutcome, ShardWriter, WalWakeGuard, WriteJob};
 use crate::replica::ReplicaHandle;
@@ -52,6 +52,22 @@ impl ShardWriter {
             .await
     }
 
+    /// Appends an expiry entry that follows `previous`, and waits until it is acknowledged.
+    ///
+    /// # Errors
+    /// Returns the same errors as a write.
+    pub(crate) async fn append_expiry(
+        &self,
+        handle: Arc<ReplicaHandle>,
+        previous: Option<Arc<ExpiryDecision>>,
+        decision: ExpiryDecision,
+    ) -> Result<(), Error> {
+        let job = self.admit(Tenant::self_monitoring(), 0)?;
+        let shard = handle.id;
+        let validate = move |store: &Store| store.validate_expiry(shard, previous.as_deref(), &decision);
+        self.append_background_entry(job, handle, validate).await
+    }
+
     async fn append_background_entry(
         &self,
         job: WriteJob,
@@ -61,6 +77,17 @@ impl ShardWriter {
         let outcome = self.pool.run(move || job.append_after_applied(&handle, validate)).await;
         self.wait_for_ack(outcome, Instant::now() + self.write_timeout).await.map(drop)
     }
+}
+
+/// Rejects an automatic delete of the data before `end_ms` if the clock of this node or of the sender has jumped
+/// ahead.
+pub(super) fn check_clock(store: &Store, shard: ShardId, end_ms: i64) -> Result<(), Error> {
+    let Some(decision) = store.last_expiry(shard) else { return Ok(()) };
+    if decision.waited_ms(&ExpiryTarget::Clock).is_some() || end_ms > decision.before_ms(&ExpiryTarget::Clock)
+    {
+        return Err(Error::new(ErrorKind::Invalid, "expiry is postponed because a clock has jumped ahead"));
+    }
+    Ok(())
 }
 
 impl WriteJob {

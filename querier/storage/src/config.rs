@@ -25,6 +25,9 @@ pub struct StoreConfig {
     pub dir: PathBuf,
     /// The retention settings for each tenant's data.
     pub retention: RetentionPolicy,
+    /// Whether old data is removed only as far as committed expiry entries permit. A standalone store, as in
+    /// benchmarks, applies `retention` directly.
+    pub requires_expiry_entries: bool,
     /// Determines when the WAL is synced to disk.
     pub fsync: FsyncMode,
     /// The memory limit for unflushed data, in bytes. Writes are rejected above it.
@@ -60,6 +63,7 @@ impl StoreConfig {
         Self {
             dir: dir.into(),
             retention: RetentionPolicy::with_period_ms(Some(30 * 86_400_000)),
+            requires_expiry_entries: false,
             fsync: FsyncMode::Always,
             memory_limit_bytes: 2 << 30,
             window_ms: 30 * 60_000,

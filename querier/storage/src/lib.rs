@@ -23,6 +23,7 @@ pub mod columns;
 mod config;
 mod durable;
 mod error;
+mod expiry;
 mod format;
 mod locks;
 pub mod log_block;
@@ -58,6 +59,7 @@ pub use crate::config::{
     StoreConfig, StoreStats, ValidatedBatch, WalEntry, WalPosition, WriteCounts,
 };
 pub use crate::error::Error;
+pub use crate::expiry::{ExpiryAges, ExpiryDecision, ExpiryTarget};
 pub use crate::format::{
     ARCHIVES_SINCE, COLD_TIER_SINCE, DENSE_COLUMNS_SINCE, LOGS_SINCE, PROFILES_SINCE, TRACE_SAMPLING_SINCE,
 };

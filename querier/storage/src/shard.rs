@@ -27,6 +27,7 @@ use tricord_replication::TieringLog;
 
 use crate::cold::entry::RecordedObject;
 use crate::cold::object::ColdObject;
+use crate::expiry::ExpiryEntry;
 use crate::logs::DedupWindow;
 use crate::metrics::deletes::TombstoneSet;
 use crate::metrics::delta::{DeltaState, DeltaTotals};
@@ -118,6 +119,12 @@ pub(crate) struct Shard {
     pub(crate) tombstones: TombstoneSet,
     /// The freezes and records of the days that are moving to cold storage.
     pub(crate) tiering: TieringLog<RecordedObject>,
+    /// The last applied expiry entry.
+    pub(crate) expiry: Option<ExpiryEntry>,
+    /// The entry before `expiry`, which is in effect until `expiry` is committed.
+    pub(crate) previous_expiry: Option<ExpiryEntry>,
+    /// Whether the shard was created empty after the store was opened.
+    pub(crate) is_new: bool,
     /// The position of the last applied entry.
     pub(crate) applied: WalPosition,
     /// The last entry known to be committed.

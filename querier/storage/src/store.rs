@@ -99,6 +99,7 @@ impl Store {
         self.core.wal()?.write_control(RecordKind::Reset, shard, WalPosition::default())?;
         let handle =
             ShardHandle::new(Shard::new(shard, WalPosition::default(), Epoch(0), self.core.config.window_ms));
+        handle.state.write().is_new = true;
         self.core.state_rows.write_meta(&handle)?;
         self.core.shards.insert_if_absent(handle);
         self.ledger.mark_stale();

@@ -13,6 +13,7 @@ mod deltas;
 mod directories;
 mod downsampling;
 mod error_spans;
+mod expiry;
 mod idempotent_batches;
 mod idle_series;
 mod label_queries;

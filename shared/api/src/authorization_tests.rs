@@ -303,6 +303,7 @@ fn released_routes_keep_their_permissions() {
         ("GET", "/api/v1/status/cluster", Cluster),
         ("POST", "/api/v1/admin/flush", Cluster),
         ("POST", "/api/v1/admin/tsdb/clean_tombstones", Cluster),
+        ("POST", "/api/v1/admin/confirm_expiry", Cluster),
         ("GET", "/sampling", Any),
         ("GET", "/health", Any),
         ("GET", "/ready", Any),

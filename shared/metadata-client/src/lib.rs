@@ -28,6 +28,7 @@ mod precondition;
 mod primaries;
 mod rules;
 mod stateless_heartbeat;
+mod stored_retention;
 mod watch;
 
 pub use cluster::{ClusterHandle, ProposalResponse, RECORDS_FORMAT_LEVEL, RuleLeases};
@@ -40,6 +41,7 @@ pub use object_collection::{ObjectCollection, StoredObject};
 pub use precondition::{ETag, Precondition};
 pub use primaries::{FailureAction, PrimaryMessage, PrimaryRequest, ShardPart, is_transient};
 pub use rules::{RULE_BUCKETS, RuleBuckets, RuleGroup, RuleGroups, RuleKey, RuleLease};
+pub use stored_retention::StoredRetention;
 pub use tricord_cluster_status::{self as view, disk};
 pub use tricord_wire::proto::metadata::{
     CredentialUse, NodeAddress, RecordChange, RecordChanges, RefusedItems, ReplicaReport, TenantUse,

@@ -24,7 +24,7 @@ pub struct Namespace {
 }
 
 /// All namespaces.
-pub const ALL: &[&Namespace] = &[&NOTIFICATIONS, &RULE_GROUPS, &EDIT_LOCKS];
+pub const ALL: &[&Namespace] = &[&NOTIFICATIONS, &RULE_GROUPS, &EDIT_LOCKS, &RETENTION];
 
 /// Alerts, silences, pages, on-call overrides and the outbox.
 pub const NOTIFICATIONS: Namespace = Namespace {
@@ -52,6 +52,16 @@ pub const RULE_GROUPS: Namespace = Namespace {
 pub const EDIT_LOCKS: Namespace = Namespace {
     prefix: "edit-locks/",
     description: "edit locks",
+    max_tenant_bytes: 1 << 20,
+    max_total_bytes: 4 << 20,
+    quota_advice: "retry later",
+    backup_prefixes: None,
+};
+
+/// The default retention period, in the collection of the default tenant.
+pub const RETENTION: Namespace = Namespace {
+    prefix: "retention/",
+    description: "retention settings",
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 4 << 20,
     quota_advice: "retry later",

@@ -169,7 +169,7 @@ async fn fetch_reports(
 
 async fn fetch_report(dialer: &dyn Dialer, address: &str, claim: &str) -> Result<NodeReport, Error> {
     let invalid = |message: &str| Error::new(ErrorKind::Invalid, message);
-    let request = pb::NodeStatusRequest { cluster: true, claim: claim.to_owned(), restore: false };
+    let request = pb::NodeStatusRequest { cluster: true, claim: claim.to_owned(), ..Default::default() };
     let node = dialer.data_node(address)?;
     let timed_out = |_| Error::new(ErrorKind::Timeout, "request timed out");
     let status = timeout(NODE_TIMEOUT, node.status(request)).await.map_err(timed_out)??;

@@ -56,12 +56,15 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
 
     // `Figment::extract` would compile the deserializers of all settings for several source types.
     let merged = layers.merge(Serialized::defaults(&overrides)).find_value("")?;
-    let settings: Settings = merged.deserialize().map_err(|error| {
+    let mut settings: Settings = merged.deserialize().map_err(|error| {
         let path = error.path.clone();
         let is_from_file = overrides.pointer(&format!("/{}", path.join("/"))).is_none() && !path.is_empty();
         let text = if is_from_file { file_text.as_str() } else { "" };
         tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), describe_error(error).to_string())
     })?;
+    settings.has_explicit_retention = merged.find_ref("retention").is_some();
+    settings.has_explicit_traces_full_retention = merged.find_ref("traces_full_retention").is_some();
+
     settings.validate()?;
     Ok(settings)
 }

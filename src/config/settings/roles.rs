@@ -61,9 +61,13 @@ impl Settings {
 
     /// Returns the data node's configuration.
     pub(crate) fn querier_config(&self) -> tricord_querier::Config {
+        let has_trace_rules = !self.trace_rules.as_os_str().is_empty();
         tricord_querier::Config {
             data_dir: self.data_dir.clone(),
             retention: self.retention,
+            has_explicit_retention: self.has_explicit_retention,
+            traces_full_retention: has_trace_rules.then_some(self.traces_full_retention),
+            has_explicit_traces_full_retention: self.has_explicit_traces_full_retention,
             retention_classes: self.retention_settings(),
             zone: self.zone.clone(),
             cold_after: self.cold_after,

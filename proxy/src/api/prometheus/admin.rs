@@ -58,6 +58,13 @@ pub(super) async fn clean_tombstones(State(proxy): State<Proxy>) -> Result<Statu
     Ok(StatusCode::NO_CONTENT)
 }
 
+/// `POST /admin/confirm_expiry`: makes every primary end the retention grace period.
+pub(super) async fn confirm_expiry(State(proxy): State<Proxy>) -> Result<StatusCode, ErrorReply> {
+    proxy.check_admin()?;
+    flush_all_nodes(&proxy, FlushRequest { confirm_expiry: true, ..FlushRequest::default() }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
 /// `POST|PUT /admin/tsdb/snapshot`: not supported.
 pub(super) async fn snapshot(State(proxy): State<Proxy>) -> ErrorReply {
     let message = "TSDB snapshots are not supported; use `tricord cluster backup`";

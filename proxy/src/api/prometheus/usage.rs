@@ -54,7 +54,10 @@ fn describe_usage(proxy: &Proxy, tenant: &Tenant, usage: &TenantUse) -> TenantUs
             profiles: usage.profiles_per_s,
         },
         limits: effective_limits(proxy, tenant, usage),
-        retention: TenantRetention { class: retention.name.clone(), period_ms: retention.period_ms },
+        retention: TenantRetention {
+            class: retention.name.clone(),
+            period_ms: proxy.settings().retention_ms(tenant),
+        },
         rejected,
     }
 }

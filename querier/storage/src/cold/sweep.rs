@@ -25,8 +25,8 @@ pub struct SweepReport {
 impl Store {
     /// Deletes the files that have been garbage for at least `delay_ms`: replaced objects, expired objects and
     /// the remains of interrupted uploads. The delay protects running queries, backups and lagging replicas. It
-    /// starts when this process first finds a file to be garbage, so it also leaves time to correct a wrong
-    /// retention period or clock.
+    /// starts when this process first finds a file to be garbage. If the store requires expiry entries,
+    /// `now_ms` only measures the delay, and should come from a monotonic clock.
     ///
     /// # Errors
     /// [`Error::Cold`] if a request fails; [`Error::UnknownShard`]; [`Error`] if the shard is fenced.
@@ -80,10 +80,9 @@ impl Store {
             days.remove(&path.day_ms);
         }
 
+        let decision = core.expiry(&handle.state.read(), now_ms).decision;
         let is_garbage = |ObjectPath { day_ms, class, object, .. }: &ObjectPath<'_>| {
-            let retention_ms = core.classes.number(class).and_then(|class| core.classes.retention_ms(class));
-            let age_ms = now_ms.saturating_sub(day_ms.saturating_add(day_len_ms(core.config.window_ms)));
-            retention_ms.is_some_and(|retention_ms| age_ms >= retention_ms)
+            day_ms.saturating_add(day_len_ms(core.config.window_ms)) <= decision.class_before_ms(class)
                 || days.get(day_ms).is_some_and(|day| day.supersedes(object.freeze))
         };
 

@@ -29,8 +29,13 @@ impl CompactionWriter<'_, '_> {
 
         let mut deletes: Vec<Arc<Tombstone>> =
             shard.tombstones.iter().filter(|tombstone| tombstone.tenant == *tenant).cloned().collect();
-        let expired =
-            retention::expired_rule_tombstones(core, tenant, self.plan.end_ms(window_ms), self.plan.now_ms)?;
+        let expired = retention::expired_rule_tombstones(
+            core,
+            shard,
+            tenant,
+            self.plan.end_ms(window_ms),
+            self.plan.now_ms,
+        )?;
         deletes.extend(expired.iter().cloned());
 
         let mut block_counts = vec![0u32; usize::from(self.plan.windows)];

@@ -1,8 +1,8 @@
 //! Log retention rules, which expire matching records earlier than the rest of a tenant's data.
 //!
 //! Expired records are treated as deleted. A query hides them, using the cutoff times that its fragment
-//! carries. Compaction and cleanup drop them once a rule's cutoff has passed an entire generation. The
-//! generation then records the rule, so that it is not searched for matching records again.
+//! carries. Compaction and cleanup drop them once the rule's cutoff in the shard's expiry entry has passed an
+//! entire generation. The generation then records the rule, so that it is not searched again.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -12,7 +12,7 @@ use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_model::codec::{CodecError, Reader as ByteReader, Writer};
 use tricord_model::logs::LogsChunk;
-use tricord_model::{DeletionSpec, ExpiredLogs, Tenant};
+use tricord_model::{DeletionSpec, ExpiredLogs, LogRetention, Tenant};
 
 use super::LogDeleteFilter;
 use super::deletes::applies_to;
@@ -24,7 +24,7 @@ use crate::window::cache::ReadCache;
 use crate::window::compact::ShardSources;
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
-use crate::{Error, StoreReader};
+use crate::{Error, ExpiryTarget, StoreReader};
 
 /// The format version of a generation's list of applied rules.
 const VERSION: u8 = 1;
@@ -112,13 +112,20 @@ impl GenerationReader<'_> {
 /// `end_ms`.
 pub(super) fn expired_rule_tombstones(
     core: &StoreCore,
+    shard: &ShardSources,
     tenant: &Tenant,
     end_ms: i64,
     now_ms: i64,
 ) -> Result<Vec<Arc<Tombstone>>, Error> {
-    // Allow a margin for queries that started earlier or use a slower clock.
-    let now_ms = now_ms.saturating_sub(core.config.window_ms);
-    let mut rules = core.config.retention.expired_logs(tenant, now_ms);
+    let decision = core.expiry(&shard.handle.state.read(), now_ms).decision;
+    let to_expired = |rule: &LogRetention| {
+        // Allow a margin for queries that started earlier or use a slower clock.
+        let before_ms =
+            decision.before_ms(&ExpiryTarget::from_log_rule(rule)).saturating_sub(core.config.window_ms);
+        ExpiredLogs { selector: rule.selector.clone(), before_ms }
+    };
+
+    let mut rules: Vec<ExpiredLogs> = core.config.retention.log_rules_for(tenant).map(to_expired).collect();
     rules.retain(|rule| rule.before_ms >= end_ms);
     to_tombstones(tenant, &rules)
 }
@@ -137,7 +144,7 @@ pub(crate) fn has_expired_logs(
     let cache = ReadCache::new(0, 0);
     let bytes_read = AtomicU64::new(0);
     for tenant in shard.tenants(core)? {
-        let expired = expired_rule_tombstones(core, &tenant, end_ms, now_ms)?;
+        let expired = expired_rule_tombstones(core, shard, &tenant, end_ms, now_ms)?;
         for source in shard.sources.iter().filter(|(_, entry)| entry.records[Signal::Logs] > 0) {
             let reader = GenerationReader::new(
                 core.read_context(),

@@ -8,6 +8,7 @@ use super::memtable::MemTable;
 use super::payload::{DecodedSeries, NonSeriesSections, PayloadReader, SingleSample};
 use super::{ApplyStats, PendingRow, Shard};
 use crate::cold::entry::is_tiering_entry;
+use crate::expiry::is_expiry_entry;
 use crate::metrics;
 use crate::metrics::deletes::is_delete;
 use crate::metrics::registry::{SeriesFlag, SeriesRegistry};
@@ -150,6 +151,9 @@ impl Shard {
         let applied = if is_delete(&entry.payload) {
             self.checkpoint.require(entry.seq);
             self.apply_delete(entry)
+        } else if is_expiry_entry(&entry.payload) {
+            self.checkpoint.require(entry.seq);
+            self.apply_expiry(entry).map(|()| ApplyStats::default())
         } else if is_tiering_entry(&entry.payload) {
             self.checkpoint.require(entry.seq);
             self.apply_tiering_entry(entry).map(|()| ApplyStats::default())

@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use roaring::RoaringBitmap;
 use tricord_model::{MetricMetadata, Seq, Tenant};
 
+use crate::expiry::ExpiryEntry;
 use crate::metrics::delta::DeltaState;
 
 /// A state row that must be written.
@@ -22,6 +23,8 @@ pub(crate) enum PendingRow {
     Tombstone(Seq),
     /// The freeze or record with this sequence number.
     Tiering(Seq),
+    /// An expiry entry, which replaces the row of the previous one.
+    Expiry(ExpiryEntry),
 }
 
 /// The state rows to write and to delete, in WAL order.

@@ -12,6 +12,7 @@ use tricord_rocks::RocksDb;
 use super::memtable::HeadWindow;
 use super::payload::{decode_metadata, encode_metadata};
 use super::{PendingRow, Shard};
+use crate::expiry::ExpiryEntry;
 use crate::metrics::deletes::{self, Tombstone};
 use crate::metrics::delta::DeltaState;
 use crate::metrics::intervals::CountedIntervals;
@@ -295,6 +296,10 @@ impl StateRows {
             Ok(true)
         })?;
 
+        if let Some(row) = self.rocks.get(keys::STATE, &keys::row(id, StateRowKind::Expiry))? {
+            shard.expiry = Some(ExpiryEntry::decode_row(&mut row_reader(&row)?)?);
+        }
+
         if let Some(row) = self.rocks.get(keys::STATE, &keys::row(id, StateRowKind::RetryHashes))? {
             shard.dedup.restore(row_reader(&row)?.rest());
         }
@@ -447,12 +452,15 @@ impl StateRows {
 }
 
 impl Shard {
-    /// Returns whether all pending rows up to `through` are for series that are still in memory. Those rows
-    /// can wait, because the WAL has their labels. Writing them on arrival would make RocksDB rewrite all
-    /// earlier series rows of the shard every few seconds.
+    /// Returns whether all pending rows up to `through` are for expiry entries or for series that are still in
+    /// memory. Those rows can wait, because the WAL has their contents. Writing them on arrival would make
+    /// RocksDB rewrite all earlier series rows of the shard every few seconds.
     fn can_defer_rows(&self, through: Seq) -> bool {
         !self.registry.has_pending_rows()
-            && self.pending_rows.rows_through(through).all(|row| matches!(row, PendingRow::Series(_)))
+            && self
+                .pending_rows
+                .rows_through(through)
+                .all(|row| matches!(row, PendingRow::Series(_) | PendingRow::Expiry(_)))
     }
 }
 
@@ -481,6 +489,11 @@ fn put_row(batch: &mut tricord_rocks::RocksBatch<'_>, shard: &Shard, row: &Pendi
                 let row = encode_tiering_row(&cold::entry::encode(entry));
                 batch.put(keys::STATE, &keys::tiering_row(shard.id, *seq), &row);
             }
+        }
+        PendingRow::Expiry(entry) => {
+            let mut value = vec![VERSION];
+            entry.encode_row(&mut Writer::new(&mut value));
+            batch.put(keys::STATE, &keys::row(shard.id, StateRowKind::Expiry), &value);
         }
         PendingRow::Metadata(tenant, family, metadata) => {
             let mut value = vec![VERSION];

@@ -291,6 +291,8 @@ pub(crate) enum StateRowKind {
     RetryHashes = 7,
     /// A freeze or a record of a day that is moving to cold storage.
     Tiering = 8,
+    /// The latest expiry entry.
+    Expiry = 9,
 }
 
 /// Returns the key prefix of all of a shard's state rows.

@@ -1,5 +1,6 @@
-//! Drops generations that are older than the retention period of their class.
+//! Drops generations that the expiry entries of their shards permit to delete.
 
+use super::compact::purge::generation_end_ms;
 use super::keys;
 use crate::error::Error;
 use crate::recovery::ledger_writer::LedgerWriter;
@@ -13,25 +14,44 @@ pub(crate) fn apply_retention(core: &StoreCore, ledger: &LedgerWriter, now_ms: i
     }
     let _flush_guard = core.locks.flush();
     for class in core.classes.numbers() {
-        if let Some(retention_ms) = core.classes.retention_ms(class) {
-            drop_before(core, ledger, class, now_ms.saturating_sub(retention_ms))?;
-        }
+        drop_expired(core, ledger, class, now_ms)?;
     }
     Ok(())
 }
 
-/// Drops the windows of a class that end before `cutoff_ms`. The caller holds the flush lock.
-fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i64) -> Result<(), Error> {
-    let window_len_ms = core.config.window_ms;
+/// Drops the windows of a class that have expired in all shards, because the shards share the files of a window.
+/// The caller holds the flush lock.
+fn drop_expired(core: &StoreCore, ledger: &LedgerWriter, class: u8, now_ms: i64) -> Result<(), Error> {
+    let class_name = core.classes.name(class).unwrap_or_default();
     let handles = core.handles();
-    // Windows that start before `end_ms` are dropped. If a compacted generation has only partly expired, move
-    // `end_ms` back to the start of that generation, so that the generation and all later windows are kept.
-    let mut end_ms = cutoff_ms.saturating_sub(window_len_ms).saturating_add(1);
+
+    // A fenced shard receives no entries. It follows the other shards, so that it does not fill the disk.
+    let mut cutoffs = Vec::new();
     for handle in &handles {
-        for (start_ms, manifest) in handle.state.read().manifest.range(..end_ms) {
-            let duration_ms =
-                |entry: &ManifestEntry| window_len_ms.saturating_mul(i64::from(entry.window_count));
-            let is_retained = |entry: &ManifestEntry| start_ms.saturating_add(duration_ms(entry)) > cutoff_ms;
+        let shard = handle.state.read();
+        if shard.corruption.is_none() {
+            cutoffs.push(core.expiry(&shard, now_ms).decision.class_before_ms(class_name));
+        }
+    }
+    let earliest_cutoff_ms = cutoffs.iter().copied().min().unwrap_or(i64::MIN);
+    let latest_cutoff_ms = cutoffs.iter().copied().max().unwrap_or(i64::MIN);
+
+    // Windows that start before `end_ms` are dropped. If a generation has not expired completely, move `end_ms`
+    // back to its start, so that the generation and all later windows are kept.
+    let mut end_ms = latest_cutoff_ms.saturating_sub(core.config.window_ms).saturating_add(1);
+    for handle in &handles {
+        let shard = handle.state.read();
+        let expiry = core.expiry(&shard, now_ms);
+        let is_fenced = shard.corruption.is_some();
+        let cutoff_ms =
+            if is_fenced { earliest_cutoff_ms } else { expiry.decision.class_before_ms(class_name) };
+
+        for (start_ms, manifest) in shard.manifest.range(..end_ms) {
+            let is_retained = |entry: &ManifestEntry| {
+                // A later write may have been accepted under a longer retention.
+                let has_later_writes = !is_fenced && entry.through > expiry.seq;
+                has_later_writes || generation_end_ms(core, *start_ms, entry) > cutoff_ms
+            };
             if manifest.iter().any(|entry| entry.class == class && is_retained(entry)) {
                 end_ms = *start_ms;
                 break;
@@ -51,7 +71,7 @@ fn drop_before(core: &StoreCore, ledger: &LedgerWriter, class: u8, cutoff_ms: i6
         }
     }
 
-    if core.corruptions.remove_expired(class, cutoff_ms) || dropped > 0 {
+    if core.corruptions.remove_expired(class, earliest_cutoff_ms) || dropped > 0 {
         // Continue on failure, so that a full disk does not prevent freeing space. The stale ledger then
         // lists dropped generations, which is harmless because they have expired.
         if let Err(error) = ledger.write() {

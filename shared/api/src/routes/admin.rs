@@ -25,6 +25,8 @@ crate::endpoint::endpoints! {
         /// Remove deleted data from disk, and rewrite the [cold objects](cold-tier.md#how-data-moves) that have
         /// some
         CLEAN_TOMBSTONES = POST|PUT ["/admin/tsdb/clean_tombstones"], Cluster;
+        /// Delete expired data without waiting for the [grace period](retention.md#grace-period)
+        CONFIRM_EXPIRY = POST ["/admin/confirm_expiry"], Cluster;
         /// Not supported (404), because [backups](../operate/backup.md) replace it
         TSDB_SNAPSHOT = POST|PUT ["/admin/tsdb/snapshot"], Cluster;
         /// [Flush in-memory data to disk](ports-and-files.md#forcing-a-flush-or-compaction)

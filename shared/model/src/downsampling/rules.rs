@@ -109,15 +109,30 @@ impl DownsamplingPolicy {
         self.rules.is_empty()
     }
 
+    /// Returns the rules of all tenants.
+    pub fn rules(&self) -> impl Iterator<Item = &DownsamplingRule> {
+        self.rules.iter().map(|(rule, _)| rule)
+    }
+
     /// Returns the cutoffs of a tenant's rules at `now_ms`. Archives are never downsampled.
     #[must_use]
     pub fn cutoffs(&self, tenant: &Tenant, now_ms: i64) -> Vec<DownsamplingCutoff> {
+        self.cutoffs_with(tenant, |rule| now_ms.saturating_sub(rule.after.as_millis().cast_signed()))
+    }
+
+    /// Like [`DownsamplingPolicy::cutoffs`], but `oldest_raw_ms` returns the time from which a rule keeps all
+    /// samples.
+    #[must_use]
+    pub fn cutoffs_with(
+        &self,
+        tenant: &Tenant,
+        oldest_raw_ms: impl Fn(&DownsamplingRule) -> i64,
+    ) -> Vec<DownsamplingCutoff> {
         let mut cutoffs = Vec::new();
         for (rule, matchers) in &self.rules {
             if !tenant.is_archive() && rule.tenant.as_deref().is_none_or(|name| name == tenant.as_str()) {
                 let interval_ms = rule.interval.as_millis().cast_signed();
-                let oldest_raw_ms = now_ms.saturating_sub(rule.after.as_millis().cast_signed());
-                let before_ms = interval_start(oldest_raw_ms, interval_ms);
+                let before_ms = interval_start(oldest_raw_ms(rule).max(MIN_SAMPLE_TIME_MS), interval_ms);
                 cutoffs.push(DownsamplingCutoff { matchers: Arc::clone(matchers), interval_ms, before_ms });
             }
         }

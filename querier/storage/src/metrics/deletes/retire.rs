@@ -43,11 +43,6 @@ impl Shard {
 pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Error> {
     let _flush_guard = core.locks.flush();
     let _rows_guard = core.state_rows.lock();
-    let is_within_retention = |tombstone: &Tombstone| {
-        let retention_ms = core.classes.retention_ms(core.classes.number_for_tenant(&tombstone.tenant));
-        retention_ms
-            .is_none_or(|retention_ms| tombstone.deletion.end_ms >= now_ms.saturating_sub(retention_ms))
-    };
 
     for handle in core.handles() {
         let mut retired = Vec::new();
@@ -55,6 +50,11 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
         {
             let lost = core.corruptions.lost_generations(handle.id);
             let shard = handle.state.read();
+            let decision = core.expiry(&shard, now_ms).decision;
+            let is_within_retention = |tombstone: &Tombstone| {
+                let class = core.config.retention.class_for(&tombstone.tenant);
+                tombstone.deletion.end_ms >= decision.class_before_ms(&class.name)
+            };
             let is_needed = |tombstone: &&Arc<Tombstone>| {
                 shard.needs_tombstone(tombstone, core.config.window_ms, &lost)
                     || shard.is_pin_needed(tombstone) && is_within_retention(tombstone)

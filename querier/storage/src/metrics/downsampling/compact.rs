@@ -7,7 +7,6 @@ use tricord_model::Tenant;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::downsampling::{DownsamplingCutoff, MAX_INTERVAL_MS, format_interval};
 
-use crate::Error;
 use crate::shard::ManifestEntry;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
@@ -16,6 +15,7 @@ use crate::window::compact::ShardSources;
 use crate::window::compact::purge::generation_end_ms;
 use crate::window::disk::GenerationReader;
 use crate::window::keys::{self, KeySection};
+use crate::{Error, ExpiryTarget};
 
 /// The format version of a generation's list of applied rules.
 const VERSION: u8 = 1;
@@ -46,8 +46,12 @@ pub(crate) fn due_rules(
         input.sources.iter().map(|(start_ms, entry)| generation_end_ms(core, *start_ms, entry)).max();
     let end_ms = end_ms.unwrap_or(0);
 
-    // Allow a margin for queries that started earlier and for nodes with a slower clock.
-    let mut rules = core.config.retention.downsampling().cutoffs(tenant, now_ms.saturating_sub(window_ms));
+    let decision = core.expiry(&input.handle.state.read(), now_ms).decision;
+    let mut rules = core.config.retention.downsampling().cutoffs_with(tenant, |rule| {
+        // Allow a margin for queries that started earlier and for nodes with a slower clock.
+        let before_ms = decision.before_ms(&ExpiryTarget::from_downsampling_rule(rule));
+        before_ms.saturating_sub(window_ms)
+    });
     rules.retain(|rule| rule.before_ms >= end_ms);
     if !rules.is_empty() && !has_all_samples(core, input, tenant, start_ms, end_ms) {
         rules.clear();

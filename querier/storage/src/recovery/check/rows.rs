@@ -7,6 +7,7 @@ use tricord_rocks::RocksDb;
 
 use super::{CheckFinding, RESTORE_DIRECTORY_ADVICE, RESYNC_SHARD_ADVICE, StoreChecker};
 use crate::Error;
+use crate::expiry::ExpiryEntry;
 use crate::metrics::deletes;
 use crate::shard::payload::decode_metadata;
 use crate::shard::state::StateRowsHealth;
@@ -108,6 +109,7 @@ impl StoreChecker<'_> {
         scan_rows(StateRowKind::Tiering, &|_, row| {
             crate::cold::entry::decode(row_reader(row)?.rest(), Seq(0)).map(drop)
         })?;
+        scan_rows(StateRowKind::Expiry, &|_, row| ExpiryEntry::decode_row(&mut row_reader(row)?).map(drop))?;
         scan_rows(StateRowKind::Metadata, &|_, row| decode_metadata(&mut row_reader(row)?).map(drop))?;
         scan_rows(StateRowKind::RetryHashes, &|_, row| row_reader(row).map(drop))
     }

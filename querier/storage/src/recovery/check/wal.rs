@@ -8,6 +8,7 @@ use super::rows::ShardBases;
 use super::{CheckFinding, RESTORE_DIRECTORY_ADVICE, StoreChecker};
 use crate::Error;
 use crate::cold;
+use crate::expiry::{ExpiryEntry, is_expiry_entry};
 use crate::metrics::deletes;
 use crate::shard::payload::PayloadReader;
 use crate::wal::files::{OsFileSystem, WalFileSystem};
@@ -225,6 +226,9 @@ fn find_next_record(bytes: &[u8]) -> Option<(usize, bool)> {
 pub fn read_entry(payload: &[u8]) -> Result<(), Error> {
     if deletes::is_delete(payload) {
         return deletes::decode_payload(payload, Seq(0)).map(drop);
+    }
+    if is_expiry_entry(payload) {
+        return ExpiryEntry::decode(payload, Seq(0)).map(drop);
     }
     if cold::entry::is_tiering_entry(payload) {
         return cold::entry::decode(payload, Seq(0)).map(drop);

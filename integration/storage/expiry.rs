@@ -1,0 +1,155 @@
+//! Tests that a wrong or omitted retention setting and a wrong clock delete no data before the grace period ends.
+
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use tricord_metadata_client::{ClusterHandle, StoredRetention};
+use tricord_testkit::{ClusterTopology, FakeClock, LocalCluster, SingleProcess, TestClient, eventually};
+
+use super::retention::{count_samples, write_samples};
+use crate::BINARY;
+use crate::faults::run_tricord;
+use crate::metrics::prometheus_api::sum_metric;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const PENDING_RECORDS: &str = "tricord_querier_expiry_pending_records";
+const STORED_SAMPLES: &str = "tricord_querier_class_samples";
+
+/// Writes and flushes a current sample and one that is 100 days old.
+async fn write_history(ingester: &TestClient, proxy: &TestClient) -> Result<()> {
+    write_samples(ingester, &[100, 0]).await?;
+    proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    Ok(())
+}
+
+async fn wait_for_metric(client: &TestClient, name: &str, expected: f64) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        let found = sum_metric(client, name).await?;
+        ensure!(found == expected, "{name} is {found}, expected {expected}");
+        Ok(())
+    })
+    .await
+}
+
+async fn wait_for_history(client: &TestClient) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        ensure!(count_samples(client).await? == 2.0, "a sample is missing");
+        Ok(())
+    })
+    .await
+}
+
+async fn confirm(metadata: &str) -> Result<()> {
+    let arguments = ["cluster", "confirm-expiry", "--metadata", metadata];
+    eventually(TIMEOUT, || async { run_tricord(&arguments).await.map(drop) }).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn shorter_retention_hides_data_until_it_is_confirmed() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("tricord.yaml");
+    std::fs::write(&file, "retention: 400d\n")?;
+    let builder = SingleProcess::builder(BINARY).flags([format!("--config={}", file.display())]);
+    let mut server = builder.flags(["--shards=1", "--proxy-enable-admin-api=true"]).start().await?;
+    let client = server.client();
+    write_history(&client, &client).await?;
+
+    std::fs::write(&file, "{}\n")?;
+    server.kill().await?;
+    server.restart().await?;
+    ensure!(count_samples(&client).await? == 2.0, "an omitted setting shortened the retention");
+
+    server.kill().await?;
+    server.restart_with(&["--retention=30d"]).await?;
+    wait_for_metric(&client, PENDING_RECORDS, 1.0).await?;
+    ensure!(count_samples(&client).await? == 1.0, "the old sample is not hidden");
+    ensure!(sum_metric(&client, STORED_SAMPLES).await? == 2.0, "the old sample was deleted");
+
+    client.post("/api/v1/admin/confirm_expiry", &[], "").await?.success()?;
+    wait_for_metric(&client, STORED_SAMPLES, 1.0).await?;
+    ensure!(server.log().contains("tricord cluster confirm-expiry"), "{}", server.log());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restore_keeps_the_retention_of_the_backup() -> Result<()> {
+    let original = SingleProcess::builder(BINARY).flags(["--shards=1", "--retention=400d"]).start().await?;
+    write_history(&original.client(), &original.client()).await?;
+    // This appends the first expiry entry, which would otherwise take a minute.
+    confirm(original.rpc()).await?;
+
+    let cluster = ClusterHandle::connect(&[original.rpc().to_owned()])?;
+    eventually(TIMEOUT, || async {
+        ensure!(StoredRetention::read(&cluster).await?.is_some(), "the retention is not stored");
+        Ok(())
+    })
+    .await?;
+
+    let location = original.dir().join("backup").display().to_string();
+    run_tricord(&["cluster", "backup", "--metadata", original.rpc(), "--into", &location]).await?;
+
+    let restored = SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await?;
+    run_tricord(&["cluster", "restore", "--metadata", restored.rpc(), "--from", &location]).await?;
+    confirm(restored.rpc()).await?;
+    wait_for_history(&restored.client()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak test"]
+async fn replicas_delete_only_what_the_primary_decides() -> Result<()> {
+    let mut topology =
+        ClusterTopology { metadata: 1, data_nodes: 2, shards: 1, replicas: 2, ..ClusterTopology::default() };
+    topology.flags.push("--retention=400d".to_owned());
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
+    let proxy = cluster.proxy()?;
+    write_history(&cluster.ingester()?, &proxy).await?;
+
+    let mut nodes = Vec::new();
+    for name in ["querier-1", "querier-2"] {
+        cluster.kill(name).await?;
+        cluster.restart_with(name, &[], &["--retention=30d"]).await?;
+        nodes.push(TestClient::new(&cluster.member(name)?.http));
+    }
+
+    eventually(TIMEOUT, || async {
+        proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
+        let mut pending = 0.0;
+        for node in &nodes {
+            pending += sum_metric(node, PENDING_RECORDS).await?;
+            ensure!(sum_metric(node, STORED_SAMPLES).await? == 2.0, "a replica lacks a sample");
+        }
+        ensure!(pending == 1.0, "{pending} records are pending");
+        Ok(())
+    })
+    .await?;
+    wait_for_history(&proxy).await?;
+
+    confirm(&cluster.metadata_addresses()).await?;
+    for node in &nodes {
+        wait_for_metric(node, STORED_SAMPLES, 1.0).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs faketime"]
+async fn clock_that_jumps_ahead_deletes_nothing() -> Result<()> {
+    let clock = FakeClock::new()?;
+    let builder = SingleProcess::builder(BINARY).clock(&clock);
+    let mut server = builder.flags(["--shards=1", "--retention=400d"]).start().await?;
+    let client = server.client();
+    write_history(&client, &client).await?;
+    confirm(server.rpc()).await?;
+
+    clock.set_offset(350 * 86_400)?;
+    wait_for_metric(&client, PENDING_RECORDS, 1.0).await?;
+
+    server.kill().await?;
+    clock.set_offset(1_000 * 86_400)?;
+    server.restart().await?;
+    wait_for_metric(&client, PENDING_RECORDS, 2.0).await?;
+
+    clock.set_offset(0)?;
+    wait_for_metric(&client, PENDING_RECORDS, 0.0).await?;
+    wait_for_history(&client).await
+}

@@ -1,0 +1,286 @@
+//! Appends the expiry entries of the shards for which this node is primary, and reports the data that will be
+//! removed after the grace period.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::Mutex;
+use tricord_model::{HumanDuration, ShardId, format_timestamp};
+use tricord_runtime::{LogLimiter, Metrics as Registry, Shutdown, blocking, now_ms, sleep_aligned};
+use tricord_storage::{ExpiryAges, ExpiryDecision, ExpiryTarget, Store};
+use tricord_wire::Error;
+
+use crate::replica::ReplicaManager;
+use crate::write::ShardWriter;
+
+/// Interval between checks for due entries.
+const PASS_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval between the entries of a shard while the settings and the clock are unchanged.
+const ENTRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Minimum interval between repeated warnings.
+const LOG_INTERVAL: Duration = Duration::from_secs(600);
+
+/// The data node's settings for expiry.
+pub(crate) struct ExpirySettings {
+    pub(crate) ages: ExpiryAges,
+    /// The targets whose setting was omitted. They keep a longer stored age.
+    pub(crate) omitted: Vec<ExpiryTarget>,
+    pub(crate) grace_ms: i64,
+}
+
+/// The grace periods that an operator ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Confirmation {
+    Rules,
+    All,
+}
+
+/// A shard's latest decision, and the time at which this node first saw it.
+struct ObservedDecision {
+    decision: Option<Arc<ExpiryDecision>>,
+    instant: Instant,
+}
+
+/// The data that one target will remove after the grace period.
+#[derive(Default)]
+struct PendingRemoval {
+    records: u64,
+    before_ms: i64,
+    waited_ms: i64,
+}
+
+/// Computes the next decision of each shard.
+struct ExpiryPlanner {
+    store: Arc<Store>,
+    settings: ExpirySettings,
+    /// The start of the node on the monotonic clock and on the wall clock.
+    started: Instant,
+    started_ms: i64,
+    observed: BTreeMap<ShardId, ObservedDecision>,
+    /// The pending removals that the current pass has found.
+    pending: BTreeMap<ExpiryTarget, PendingRemoval>,
+    /// The targets that the previous pass has found.
+    reported: Vec<ExpiryTarget>,
+    log_limiter: LogLimiter,
+    pending_records: Gauge,
+}
+
+/// A decision to append, and the decision on which it is based.
+struct DueEntry {
+    shard: ShardId,
+    previous: Option<Arc<ExpiryDecision>>,
+    next: ExpiryDecision,
+}
+
+/// The expiry task of a data node.
+pub(crate) struct ExpiryScheduler {
+    replicas: Arc<ReplicaManager>,
+    /// The lock also serializes passes.
+    planner: Arc<Mutex<ExpiryPlanner>>,
+    /// Whether any log retention rule or downsampling rule is configured.
+    has_rules: bool,
+}
+
+impl ExpiryScheduler {
+    pub(crate) fn new(replicas: Arc<ReplicaManager>, settings: ExpirySettings, registry: &Registry) -> Self {
+        let has_rules = settings.ages.keys().any(ExpiryTarget::is_rule);
+        let planner = ExpiryPlanner {
+            store: replicas.store.clone(),
+            settings,
+            started: Instant::now(),
+            started_ms: now_ms(),
+            observed: BTreeMap::new(),
+            pending: BTreeMap::new(),
+            reported: Vec::new(),
+            log_limiter: LogLimiter::new(LOG_INTERVAL),
+            pending_records: registry.gauge(
+                "tricord_querier_expiry_pending_records",
+                "Upper bound of the records that will be removed after the retention grace period, in the \
+                 shards for which this node is primary",
+            ),
+        };
+        Self { replicas, planner: Arc::new(Mutex::new(planner)), has_rules }
+    }
+
+    /// Runs passes until shutdown.
+    pub(crate) async fn run(&self, writer: &ShardWriter, shutdown: Shutdown) {
+        let log_limiter = LogLimiter::new(LOG_INTERVAL);
+        let passes = async {
+            loop {
+                sleep_aligned(PASS_INTERVAL).await;
+
+                let is_ready =
+                    self.replicas.store.is_replayed() && self.replicas.check_expiry_supported().is_ok();
+                if is_ready
+                    && let Err(error) = self.run_pass(writer, None).await
+                    && let Some(suppressed) = log_limiter.should_log()
+                {
+                    tracing::warn!(%error, suppressed, "cannot append an expiry entry; will retry");
+                }
+            }
+        };
+
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = passes => {}
+        }
+    }
+
+    /// Ends the grace period of new rules, because an operator has requested a cleanup.
+    pub(crate) async fn confirm_rules(&self, writer: &ShardWriter) -> Result<(), Error> {
+        if self.has_rules && self.replicas.wait_for_expiry_support().await {
+            self.run_pass(writer, Some(Confirmation::Rules)).await?;
+        }
+        Ok(())
+    }
+
+    /// Appends the entries that are due. Returns the first error after trying all shards.
+    pub(crate) async fn run_pass(
+        &self,
+        writer: &ShardWriter,
+        confirmation: Option<Confirmation>,
+    ) -> Result<(), Error> {
+        let replicas = &self.replicas;
+        replicas.check_expiry_supported()?;
+
+        let mut planner = Arc::clone(&self.planner).lock_owned().await;
+        let mut handles = replicas.handles();
+        handles
+            .retain(|handle| handle.inspect_machine(|machine| machine.view().primary == Some(replicas.node)));
+
+        let (mut planner, entries) = blocking(move || {
+            let entries: Vec<DueEntry> =
+                handles.iter().filter_map(|handle| planner.plan(handle.id, confirmation)).collect();
+            planner.report_pending();
+            (planner, entries)
+        })
+        .await;
+
+        let mut result = Ok(());
+        for DueEntry { shard, previous, next } in entries {
+            let Some(handle) = replicas.shard(shard) else { continue };
+            let observed = ObservedDecision::new(Some(Arc::new(next.clone())));
+
+            match writer.append_expiry(handle, previous, next).await {
+                Ok(()) => drop(planner.observed.insert(shard, observed)),
+                Err(error) => result = result.and(Err(error)),
+            }
+        }
+        result
+    }
+}
+
+impl ObservedDecision {
+    fn new(decision: Option<Arc<ExpiryDecision>>) -> Self {
+        Self { decision, instant: Instant::now() }
+    }
+}
+
+impl ExpiryPlanner {
+    /// Returns a shard's next entry if it is due, and records the shard's pending removals.
+    fn plan(&mut self, shard: ShardId, confirmation: Option<Confirmation>) -> Option<DueEntry> {
+        let previous = self.store.last_expiry(shard);
+        let observed = self.observed.entry(shard).or_insert_with(|| ObservedDecision::new(None));
+        if observed.decision != previous {
+            *observed = ObservedDecision::new(previous.clone());
+        }
+        let elapsed = observed.instant.elapsed();
+
+        let (base, base_age) = match &previous {
+            Some(previous) => (Arc::clone(previous), elapsed),
+            None => (Arc::new(self.initial_decision(shard)), self.started.elapsed()),
+        };
+
+        let mut ages = self.settings.ages.clone();
+        for (target, age_ms) in ages.iter_mut().filter(|(target, _)| self.settings.omitted.contains(target)) {
+            *age_ms = base.age_ms(target).unwrap_or(0).max(*age_ms);
+        }
+
+        let now_ms = now_ms();
+        let elapsed_ms = i64::try_from(base_age.as_millis()).unwrap_or(0);
+        let grace_ms = if confirmation == Some(Confirmation::All) { 0 } else { self.settings.grace_ms };
+        let mut next = base.advance(&ages, now_ms, elapsed_ms, grace_ms);
+        if confirmation == Some(Confirmation::Rules) {
+            next.confirm_rules();
+        }
+
+        let wanted = ExpiryDecision::new(&ages, now_ms);
+        for target in ages.keys() {
+            self.record_pending(shard, target, &next, wanted.before_ms(target));
+        }
+
+        let has_expired_data = |target: &ExpiryTarget| {
+            self.store.count_expiring(shard, target, i64::MIN, wanted.before_ms(target)) > 0
+        };
+        let is_urgent = match &previous {
+            Some(previous) => !previous.is_close_to(&next),
+            None => ages.keys().any(has_expired_data),
+        };
+
+        let is_due = is_urgent || confirmation.is_some() || elapsed >= ENTRY_INTERVAL;
+        is_due.then_some(DueEntry { shard, previous, next })
+    }
+
+    /// Returns the basis of a shard's first entry, as of the start of the node. It omits the classes and rules if
+    /// the shard's data may have been written with other settings, so that they start with a grace period.
+    fn initial_decision(&self, shard: ShardId) -> ExpiryDecision {
+        let is_new = self.store.is_new_shard(shard);
+        let mut ages = self.settings.ages.clone();
+
+        ages.retain(|target, age_ms| match target {
+            ExpiryTarget::Clock | ExpiryTarget::TraceSampling => true,
+            ExpiryTarget::LogRule(_) | ExpiryTarget::DownsamplingRule(_) => is_new,
+            // Only a primary with a longer retention can have accepted data that had already expired.
+            ExpiryTarget::Class(_) => {
+                let before_ms = self.started_ms.saturating_sub(*age_ms);
+                is_new && self.store.count_expiring(shard, target, i64::MIN, before_ms) == 0
+            }
+        });
+        ExpiryDecision::new(&ages, self.started_ms)
+    }
+
+    /// Records the data between a target's cutoff in `decision` and `before_ms`.
+    fn record_pending(
+        &mut self,
+        shard: ShardId,
+        target: &ExpiryTarget,
+        decision: &ExpiryDecision,
+        before_ms: i64,
+    ) {
+        let Some(waited_ms) = decision.waited_ms(target) else { return };
+        let records = self.store.count_expiring(shard, target, decision.before_ms(target), before_ms);
+        if records == 0 {
+            return;
+        }
+
+        let removal = self.pending.entry(target.clone()).or_default();
+        removal.records += records;
+        removal.before_ms = before_ms;
+        removal.waited_ms = removal.waited_ms.max(waited_ms);
+    }
+
+    fn report_pending(&mut self) {
+        let pending = std::mem::take(&mut self.pending);
+        let is_reminder_due = self.log_limiter.should_log().is_some();
+
+        for (target, removal) in &pending {
+            if is_reminder_due || !self.reported.contains(target) {
+                let remaining_ms = self.settings.grace_ms.saturating_sub(removal.waited_ms);
+                tracing::warn!(
+                    setting = %target,
+                    before = %format_timestamp(removal.before_ms),
+                    max_records = removal.records,
+                    remaining = %HumanDuration::from_secs(remaining_ms.unsigned_abs() / 1_000),
+                    "old data will be deleted after the grace period; to keep it, restart with the previous \
+                     retention settings or correct the clock; to delete it now, run `tricord cluster confirm-expiry`"
+                );
+            }
+        }
+
+        let records: u64 = pending.values().map(|removal| removal.records).sum();
+        self.pending_records.set(records.cast_signed());
+        self.reported = pending.into_keys().collect();
+    }
+}

@@ -1,0 +1,241 @@
+//! Decides how far the deletion of old data may advance.
+//!
+//! A cutoff may advance as fast as running time passes. A shorter retention, a new rule, a clock that jumps ahead
+//! and a restored backup all require a larger step, which is pending until a grace period has passed.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use tricord_model::downsampling::DownsamplingRule;
+use tricord_model::{LogRetention, RetentionPolicy};
+
+/// The largest step that needs no grace period. It covers restarts and the clock skew between primaries.
+const MAX_STEP_MS: i64 = 10 * 60_000;
+
+/// The age in milliseconds at which each target removes data, or `i64::MAX` if it never does.
+pub type ExpiryAges = BTreeMap<ExpiryTarget, i64>;
+
+/// A setting that removes data at a certain age.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ExpiryTarget {
+    /// Has the age 0, so its cutoff is the current time without the jumps that are still pending.
+    Clock,
+    /// The sampling of stored traces.
+    TraceSampling,
+    /// A retention class, by name.
+    Class(String),
+    /// A log retention rule, identified by all of its fields.
+    LogRule(String),
+    /// A downsampling rule, identified by all of its fields.
+    DownsamplingRule(String),
+}
+
+impl ExpiryTarget {
+    /// Returns the ages of the clock and of a policy's classes and rules.
+    #[must_use]
+    pub fn ages(policy: &RetentionPolicy) -> ExpiryAges {
+        let mut ages = ExpiryAges::from([(Self::Clock, 0)]);
+        for class in policy.classes() {
+            ages.insert(Self::Class(class.name.clone()), class.period_ms.unwrap_or(i64::MAX));
+        }
+        for rule in policy.log_rules() {
+            ages.insert(Self::from_log_rule(rule), rule.period.as_millis().cast_signed());
+        }
+        for rule in policy.downsampling().rules() {
+            ages.insert(Self::from_downsampling_rule(rule), rule.after.as_millis().cast_signed());
+        }
+        ages
+    }
+
+    pub(crate) fn from_log_rule(rule: &LogRetention) -> Self {
+        let LogRetention { tenant, selector, period } = rule;
+        let tenant = tenant.as_deref().unwrap_or("*");
+        Self::LogRule(format!("{selector} tenant={tenant} period={period}"))
+    }
+
+    pub(crate) fn from_downsampling_rule(rule: &DownsamplingRule) -> Self {
+        let DownsamplingRule { tenant, selector, after, interval } = rule;
+        let tenant = tenant.as_deref().unwrap_or("*");
+        Self::DownsamplingRule(format!("{selector} tenant={tenant} after={after} interval={interval}"))
+    }
+
+    /// Returns whether the target is a log retention rule or a downsampling rule.
+    #[must_use]
+    pub fn is_rule(&self) -> bool {
+        matches!(self, Self::LogRule(_) | Self::DownsamplingRule(_))
+    }
+}
+
+impl fmt::Display for ExpiryTarget {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Clock => out.write_str("clock"),
+            Self::TraceSampling => out.write_str("traces_full_retention"),
+            Self::Class(name) => write!(out, "retention of class {name}"),
+            Self::LogRule(rule) => write!(out, "retention_logs {rule}"),
+            Self::DownsamplingRule(rule) => write!(out, "downsampling {rule}"),
+        }
+    }
+}
+
+/// The state of one target.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Cutoff {
+    /// The target's age. A shorter age replaces it only when no step is pending.
+    pub(super) age_ms: i64,
+    /// Data before this time may be removed.
+    pub(super) before_ms: i64,
+    pub(super) pending: Option<PendingCutoff>,
+}
+
+/// A later cutoff that waits for the grace period. A further step waits for another one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct PendingCutoff {
+    pub(super) before_ms: i64,
+    /// The running time since the step was detected.
+    pub(super) waited_ms: i64,
+}
+
+impl Cutoff {
+    fn new(age_ms: i64, now_ms: i64) -> Self {
+        Self { age_ms, before_ms: now_ms.saturating_sub(age_ms), pending: None }
+    }
+
+    /// Moves the cutoff as far toward `wanted` as `elapsed_ms` of running time permit.
+    fn advance(self, wanted: Self, elapsed_ms: i64, grace_ms: i64) -> Self {
+        let mut before_ms = self.before_ms.saturating_add(elapsed_ms);
+        let mut pending = self.pending.map(|pending| PendingCutoff {
+            before_ms: pending.before_ms.saturating_add(elapsed_ms).min(wanted.before_ms),
+            waited_ms: pending.waited_ms.saturating_add(elapsed_ms),
+        });
+        if let Some(due) = pending.take_if(|pending| pending.waited_ms >= grace_ms) {
+            before_ms = due.before_ms;
+        }
+
+        if grace_ms == 0 || wanted.before_ms <= before_ms.saturating_add(MAX_STEP_MS) {
+            return wanted;
+        }
+
+        let pending = pending.unwrap_or(PendingCutoff { before_ms: wanted.before_ms, waited_ms: 0 });
+        Self { age_ms: self.age_ms.max(wanted.age_ms), before_ms, pending: Some(pending) }
+    }
+}
+
+/// The cutoffs of a shard. The default permits no deletion.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExpiryDecision {
+    pub(super) cutoffs: BTreeMap<ExpiryTarget, Cutoff>,
+}
+
+impl ExpiryDecision {
+    /// Creates a decision that applies `ages` at `now_ms` without a grace period.
+    #[must_use]
+    pub fn new(ages: &ExpiryAges, now_ms: i64) -> Self {
+        let cutoffs = ages.iter().map(|(target, age_ms)| (target.clone(), Cutoff::new(*age_ms, now_ms)));
+        Self { cutoffs: cutoffs.collect() }
+    }
+
+    /// Returns the decision that follows this one after `elapsed_ms` on a monotonic clock.
+    #[must_use]
+    pub fn advance(&self, ages: &ExpiryAges, now_ms: i64, elapsed_ms: i64, grace_ms: i64) -> Self {
+        let mut next = Self::new(ages, now_ms);
+        for (target, cutoff) in &mut next.cutoffs {
+            let previous =
+                self.cutoffs.get(target).copied().unwrap_or(Cutoff { before_ms: i64::MIN, ..*cutoff });
+            *cutoff = previous.advance(*cutoff, elapsed_ms, grace_ms);
+        }
+        next
+    }
+
+    /// Ends the grace period of new rules, but not that of a clock jump.
+    pub fn confirm_rules(&mut self) {
+        let now_ms = self.before_ms(&ExpiryTarget::Clock);
+        for (_, cutoff) in self.cutoffs.iter_mut().filter(|(target, _)| target.is_rule()) {
+            *cutoff = Cutoff::new(cutoff.age_ms, now_ms);
+        }
+    }
+
+    /// Returns whether `next` only advances the cutoffs by a small step, so that its entry is not urgent.
+    #[must_use]
+    pub fn is_close_to(&self, next: &Self) -> bool {
+        let is_close = |(old, new): (&Cutoff, &Cutoff)| {
+            old.pending.is_some() == new.pending.is_some()
+                && old.before_ms.abs_diff(new.before_ms) <= MAX_STEP_MS.unsigned_abs()
+        };
+        self.cutoffs.keys().eq(next.cutoffs.keys())
+            && self.cutoffs.values().zip(next.cutoffs.values()).all(is_close)
+    }
+
+    /// Returns the time before which a target may remove data.
+    #[must_use]
+    pub fn before_ms(&self, target: &ExpiryTarget) -> i64 {
+        self.cutoffs.get(target).map_or(i64::MIN, |cutoff| cutoff.before_ms)
+    }
+
+    /// Returns the time before which the data of a retention class may be deleted.
+    pub(crate) fn class_before_ms(&self, class: &str) -> i64 {
+        self.before_ms(&ExpiryTarget::Class(class.to_owned()))
+    }
+
+    /// Returns the stored age of a target.
+    #[must_use]
+    pub fn age_ms(&self, target: &ExpiryTarget) -> Option<i64> {
+        self.cutoffs.get(target).map(|cutoff| cutoff.age_ms)
+    }
+
+    /// Returns how much of a target's grace period has passed, or `None` if no step is pending.
+    #[must_use]
+    pub fn waited_ms(&self, target: &ExpiryTarget) -> Option<i64> {
+        self.cutoffs.get(target)?.pending.map(|pending| pending.waited_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HOUR_MS: i64 = 3_600_000;
+
+    /// Starts at hour 1,000 with an age of 400 hours and a grace period of 24 hours. A step has the running
+    /// time, the clock, the age and the expected cutoff, all in hours.
+    #[track_caller]
+    fn check(steps: &[[i64; 4]]) {
+        let mut cutoff = Cutoff::new(400 * HOUR_MS, 1_000 * HOUR_MS);
+        for step in steps {
+            let [elapsed_ms, now_ms, age_ms, expected_ms] = step.map(|hours| hours * HOUR_MS);
+            cutoff = cutoff.advance(Cutoff::new(age_ms, now_ms), elapsed_ms, 24 * HOUR_MS);
+            assert_eq!(cutoff.before_ms, expected_ms, "{step:?}");
+        }
+    }
+
+    #[test]
+    fn ordinary_expiry_and_longer_retention_need_no_grace() {
+        check(&[[1, 1_001, 400, 601], [0, 1_001, 500, 501]]);
+    }
+
+    #[test]
+    fn shorter_retention_and_clock_jumps_wait_for_running_time() {
+        check(&[[0, 1_000, 30, 600], [23, 1_023, 30, 623], [1, 1_024, 30, 994]]);
+        check(&[[0, 9_000, 400, 600], [23, 9_023, 400, 623], [1, 9_024, 400, 8_624]]);
+    }
+
+    #[test]
+    fn every_step_gets_a_full_grace_period() {
+        check(&[[0, 1_000, 30, 600], [23, 1_023, 400, 623], [1, 1_024, 30, 624], [1, 1_025, 30, 625]]);
+        check(&[[0, 1_000, 300, 600], [23, 1_023, 30, 623], [1, 1_024, 30, 724], [24, 1_048, 30, 1_018]]);
+    }
+
+    #[test]
+    fn confirming_a_rule_does_not_confirm_a_clock_jump() {
+        let rule = ExpiryTarget::LogRule("rule".to_owned());
+        let mut ages = ExpiryAges::from([(ExpiryTarget::Clock, 0)]);
+        let first = ExpiryDecision::new(&ages, 10 * HOUR_MS);
+
+        ages.insert(rule.clone(), HOUR_MS);
+        let mut next = first.advance(&ages, 99 * HOUR_MS, 0, HOUR_MS);
+        assert_eq!(next.before_ms(&rule), i64::MIN);
+
+        next.confirm_rules();
+        assert_eq!(next.before_ms(&rule), 9 * HOUR_MS);
+    }
+}

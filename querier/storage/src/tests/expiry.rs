@@ -1,0 +1,56 @@
+//! Tests that only committed expiry entries delete data.
+
+use super::*;
+
+const SHARD: ShardId = ShardId(0);
+const LATER_MS: i64 = NOW_MS + 100 * 86_400_000;
+
+fn append_expiry(node: &TestNode, decision: &ExpiryDecision) -> Seq {
+    let store = node.store();
+    let payload = store.validate_expiry(SHARD, None, decision).unwrap().payload;
+    let seq = store.position(SHARD).seq.next();
+
+    let entry = WalEntry { shard: SHARD, seq, epoch: Epoch(1), payload };
+    store.append(vec![entry]).blocking_recv().unwrap().unwrap();
+    seq
+}
+
+#[test]
+fn only_a_committed_entry_deletes_data() {
+    let node = TestNode::with_config(|config| config.requires_expiry_entries = true);
+    let count_after_maintenance = |now_ms| {
+        node.store().flush().unwrap();
+        node.store().maintain(now_ms).unwrap();
+        node.sample_count(&Tenant::default())
+    };
+
+    node.write(0, batch(vec![series("old", 0, &[(T0, 1.0)])]));
+    assert_eq!(count_after_maintenance(LATER_MS), 1);
+
+    let seq =
+        append_expiry(&node, &ExpiryDecision::new(&ExpiryTarget::ages(&node.config.retention), LATER_MS));
+    assert_eq!(count_after_maintenance(LATER_MS), 1);
+
+    node.store().commit(SHARD, seq);
+    assert_eq!(count_after_maintenance(NOW_MS), 0);
+
+    node.write(0, batch(vec![series("backfilled", 0, &[(T0, 1.0)])]));
+    assert_eq!(count_after_maintenance(NOW_MS), 1, "an entry does not apply to later writes");
+}
+
+#[test]
+fn grace_period_survives_restarts() {
+    let mut node = TestNode::new();
+    let ages = ExpiryTarget::ages(&node.config.retention);
+    let pending = ExpiryDecision::default().advance(&ages, NOW_MS, 0, 10).advance(&ages, NOW_MS, 7, 10);
+    assert_eq!(pending.waited_ms(&ExpiryTarget::Clock), Some(7));
+
+    let seq = append_expiry(&node, &pending);
+    node.reopen();
+    assert_eq!(node.store().last_expiry(SHARD).as_deref(), Some(&pending), "from the WAL");
+
+    node.store().commit(SHARD, seq);
+    node.store().flush().unwrap();
+    node.reopen();
+    assert_eq!(node.store().last_expiry(SHARD).as_deref(), Some(&pending), "from the state row");
+}

@@ -1,0 +1,97 @@
+//! Stores the `retention` setting, so that a process that is started without it neither hides nor rejects old
+//! data. Deletion does not depend on this module, because each shard's expiry entries also have the period.
+
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use tricord_metadata_client::{ClusterHandle, StoredRetention};
+use tricord_proxy::Proxy;
+use tricord_routing::STORE_FORMAT_LEVEL;
+
+use super::process::ProcessContext;
+use crate::config::Settings;
+
+const FILE_NAME: &str = "RETENTION";
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Writes the setting to the data directory. If the setting was omitted, raises it to the stored period instead.
+pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
+    let path = settings.data_dir.join(FILE_NAME);
+    let configured = StoredRetention { period: settings.retention };
+    if settings.has_explicit_retention {
+        // A full disk must not prevent the start.
+        if let Err(error) = tricord_file_io::replace(&path, &serde_json::to_vec(&configured)?) {
+            tracing::warn!(path = %path.display(), %error, "cannot store the retention period");
+        }
+        return Ok(());
+    }
+
+    let describe_error =
+        || format!("cannot read the retention period in {}; set --retention", path.display());
+    let bytes = match std::fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        result => result.with_context(describe_error)?,
+    };
+
+    let stored: StoredRetention = serde_json::from_slice(&bytes).with_context(describe_error)?;
+    if stored.age_ms() > configured.age_ms() {
+        tracing::info!(retention = %stored.period, "using the stored retention period; set --retention to change it");
+        settings.retention = stored.period;
+    }
+    Ok(())
+}
+
+/// Writes the setting to the configuration store. If the setting was omitted, makes the proxy follow the stored
+/// period instead.
+pub(super) fn sync_cluster(process: &mut ProcessContext, cluster: ClusterHandle, proxy: Proxy) {
+    let settings = &process.settings;
+    let explicit = settings.has_explicit_retention.then_some(StoredRetention { period: settings.retention });
+
+    // A separate proxy has no data directory. It hides nothing until it knows the stored period.
+    if explicit.is_none() && !settings.metadata.is_empty() {
+        proxy.engine().settings().set_stored_retention(i64::MAX);
+    }
+
+    let sync = async move {
+        while let Err(error) = write_or_follow(&cluster, &proxy, explicit).await {
+            tracing::debug!(%error, "cannot access the stored retention period; will retry");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    };
+
+    let shutdown = process.frontend_shutdown.clone();
+    process.spawn_frontend(async move {
+        tokio::select! {
+            () = shutdown.cancelled() => {}
+            () = sync => shutdown.cancelled().await,
+        }
+        Ok(())
+    });
+}
+
+async fn write_or_follow(
+    cluster: &ClusterHandle,
+    proxy: &Proxy,
+    explicit: Option<StoredRetention>,
+) -> Result<()> {
+    let settings = proxy.engine().settings();
+    let mut maps = cluster.subscribe();
+
+    maps.wait_for(|map| map.shard_count() > 0).await?;
+    if cluster.map().format_level < STORE_FORMAT_LEVEL {
+        settings.set_stored_retention(0);
+    }
+
+    maps.wait_for(|map| map.format_level >= STORE_FORMAT_LEVEL).await?;
+    if let Some(retention) = explicit {
+        return Ok(retention.write(cluster).await?);
+    }
+
+    let mut changes = cluster.subscribe_store();
+    loop {
+        let stored = StoredRetention::read(cluster).await?;
+        settings.set_stored_retention(stored.map_or(0, StoredRetention::age_ms));
+        changes.changed().await?;
+    }
+}
