@@ -28,7 +28,7 @@ use records::WindowSums;
 
 /// Length of the time range that one call of [`Store::checksums`] reads. It divides a day.
 pub const CHECKSUM_RANGE_MS: i64 = 3 * HOUR_MS;
-/// Data counts as expiring this long before its cutoff, because another node's clock may be ahead.
+/// A rule counts as due this long before its cutoff, because another node's clock may be ahead.
 const CLOCK_MARGIN_MS: i64 = HOUR_MS;
 /// The position of the last change of a range that is still changing.
 const UNSETTLED: Seq = Seq(u64::MAX);
@@ -182,10 +182,15 @@ fn list_tenants(
     start_ms: i64,
     now_ms: i64,
 ) -> Result<BTreeMap<Tenant, TenantGenerations>, Error> {
+    let decisions: Vec<_> = {
+        let shard = handle.state.read();
+        // Another replica may already know that the latest entry is committed.
+        let latest = shard.expiry.iter().map(|entry| Arc::clone(&entry.decision));
+        latest.chain([core.expiry(&shard, now_ms).decision]).collect()
+    };
     let is_class_expiring = |class: u8| {
-        core.classes
-            .retention_ms(class)
-            .is_some_and(|retention_ms| start_ms < now_ms.saturating_sub(retention_ms))
+        let name = core.classes.name(class).unwrap_or_default();
+        decisions.iter().any(|decision| start_ms < decision.class_before_ms(name))
     };
 
     let mut tenants: BTreeMap<Tenant, TenantGenerations> = BTreeMap::new();

@@ -3,6 +3,7 @@
 use tricord_wire::proto::datanode::ChecksumResponse;
 
 use super::deletes::metric_deletion;
+use super::expiry::append_expiry;
 use super::*;
 
 const RANGE_START_MS: i64 = T0 - T0 % CHECKSUM_RANGE_MS;
@@ -36,15 +37,15 @@ fn checksums_cover_each_flushed_record_once() {
 }
 
 #[test]
-fn expiring_data_may_differ() {
-    let retention_ms = 48 * WINDOW_MS;
-    let node = TestNode::with_config(|config| {
-        config.retention = RetentionPolicy::with_period_ms(Some(retention_ms))
-    });
+fn data_may_differ_only_after_an_expiry_entry() {
+    let node = TestNode::with_config(|config| config.requires_expiry_entries = true);
     node.write(0, batch(vec![series("a", 1, &[(T0, 1.0)])]));
     node.store().flush().unwrap();
-    assert!(!checksums(&node, RANGE_START_MS).checksums[0].may_differ);
 
-    let later = node.store().checksums(ShardId(0), RANGE_START_MS, T0 + retention_ms, &Arc::default());
-    assert!(later.unwrap().checksums[0].may_differ);
+    let later_ms = NOW_MS + 100 * 48 * WINDOW_MS;
+    let with_wrong_clock = node.store().checksums(ShardId(0), RANGE_START_MS, later_ms, &Arc::default());
+    assert!(!with_wrong_clock.unwrap().checksums[0].may_differ);
+
+    append_expiry(&node, &ExpiryDecision::new(&ExpiryTarget::ages(&node.config.retention), later_ms));
+    assert!(checksums(&node, RANGE_START_MS).checksums[0].may_differ);
 }

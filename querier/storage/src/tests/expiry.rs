@@ -5,7 +5,7 @@ use super::*;
 const SHARD: ShardId = ShardId(0);
 const LATER_MS: i64 = NOW_MS + 100 * 86_400_000;
 
-fn append_expiry(node: &TestNode, decision: &ExpiryDecision) -> Seq {
+pub(super) fn append_expiry(node: &TestNode, decision: &ExpiryDecision) -> Seq {
     let store = node.store();
     let payload = store.validate_expiry(SHARD, None, decision).unwrap().payload;
     let seq = store.position(SHARD).seq.next();
