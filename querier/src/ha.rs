@@ -28,8 +28,8 @@ use groups::{Claim, ClaimDecision, MAIN_GROUP, SavedGroup, TargetGroups};
 
 const FILE_NAME: &str = "ha-elections.json";
 const MAX_FILE_BYTES: u64 = 256 << 20;
-/// Maximum number of elections on a node, for all tenants.
-const MAX_ELECTIONS: usize = 50_000;
+/// Maximum number of HA clusters on a node, for all tenants.
+const MAX_CLUSTERS: usize = 100_000;
 /// Maximum number of targets on a node, for all tenants.
 const MAX_TARGETS: usize = 1_000_000;
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -55,36 +55,40 @@ struct ElectionEntry {
 struct ElectionTable {
     /// By tenant and HA cluster.
     entries: BTreeMap<(Tenant, String), ElectionEntry>,
-    target_counts: TargetCounts,
+    cluster_counts: TenantCounts,
+    target_counts: TenantCounts,
     has_unsaved_changes: bool,
 }
 
 impl ElectionTable {
-    fn recount_targets(&mut self) {
-        self.target_counts = TargetCounts::default();
+    fn recount(&mut self) {
+        self.cluster_counts = TenantCounts::default();
+        self.target_counts = TenantCounts::default();
         for ((tenant, _), entry) in &self.entries {
+            self.cluster_counts.add(tenant, 1);
             self.target_counts.add(tenant, entry.groups.target_count());
         }
     }
 }
 
+/// Each tenant's use of a shared capacity.
 #[derive(Default)]
-struct TargetCounts {
+struct TenantCounts {
     by_tenant: BTreeMap<Tenant, usize>,
     total: usize,
 }
 
-impl TargetCounts {
+impl TenantCounts {
     fn add(&mut self, tenant: &Tenant, count: usize) {
         *self.by_tenant.entry(tenant.clone()).or_default() += count;
         self.total += count;
     }
 
-    /// Returns the number of targets that a tenant may add. It may use half of the capacity that the other
+    /// Returns the number of items that a tenant may add. It may use half of the capacity that the other
     /// tenants leave, so it cannot exhaust the table.
-    fn remaining(&self, tenant: &Tenant) -> usize {
+    fn remaining(&self, tenant: &Tenant, capacity: usize) -> usize {
         let used = self.by_tenant.get(tenant).copied().unwrap_or(0);
-        MAX_TARGETS.saturating_sub(self.total + used) / 2
+        capacity.saturating_sub(self.total + used) / 2
     }
 }
 
@@ -124,13 +128,13 @@ impl HaCoordinator {
         });
 
         let mut table = ElectionTable::default();
-        for saved in saved.into_iter().take(MAX_ELECTIONS) {
+        for saved in saved.into_iter().take(MAX_CLUSTERS) {
             let entry = table.entries.entry((saved.tenant, saved.cluster)).or_default();
             entry.groups.merge(MAIN_GROUP, saved.grants);
             entry.groups.restore(saved.groups, saved.last_claim_ms);
             entry.last_claim_ms = saved.last_claim_ms;
         }
-        table.recount_targets();
+        table.recount();
 
         Self {
             table: Mutex::new(table),
@@ -156,9 +160,15 @@ impl HaCoordinator {
         let key = (Tenant::new(&request.tenant)?, request.ha_cluster);
         let mut guard = self.table.lock();
         let table = &mut *guard;
-        if table.entries.len() >= MAX_ELECTIONS && !table.entries.contains_key(&key) {
-            let message = format!("this data node has reached its limit of {MAX_ELECTIONS} HA clusters");
-            return Err(Error::new(ErrorKind::Limit, message));
+        if !table.entries.contains_key(&key) {
+            if table.cluster_counts.remaining(&key.0, MAX_CLUSTERS) == 0 {
+                let message = format!(
+                    "the tenant has used its share of this data node's limit of {MAX_CLUSTERS} HA clusters; \
+                     use fewer values of the cluster label"
+                );
+                return Err(Error::new(ErrorKind::Limit, message));
+            }
+            table.cluster_counts.add(&key.0, 1);
         }
 
         table.has_unsaved_changes = true;
@@ -176,7 +186,7 @@ impl HaCoordinator {
             max_time_ms: request.max_time_ms,
             now_ms,
             timeout_ms: i64::try_from(request.failover_timeout_ms).unwrap_or(i64::MAX),
-            max_new_targets: table.target_counts.remaining(&key.0),
+            max_new_targets: table.target_counts.remaining(&key.0, MAX_TARGETS),
         });
         table.target_counts.add(&key.0, entry.groups.target_count() - previous_count);
 
@@ -274,7 +284,7 @@ impl HaCoordinator {
             idle_ms <= ELECTION_TTL_MS
         });
 
-        table.recount_targets();
+        table.recount();
         if table.entries.len() < count {
             table.has_unsaved_changes = true;
         }
@@ -364,6 +374,31 @@ mod tests {
         assert!(must_wait(&open(), "b", 2000));
         std::fs::write(dir.path().join(FILE_NAME), "[{").unwrap();
         assert!(!must_wait(&open(), "b", 2000));
+    }
+
+    #[test]
+    fn cluster_limit_applies_per_tenant() {
+        let dir = tempfile::tempdir().unwrap();
+        let coordinator = HaCoordinator::open(dir.path(), &Registry::new());
+        let is_admitted = |tenant: &str, cluster: usize| {
+            let request = pb::ClaimSamplesRequest {
+                tenant: tenant.to_owned(),
+                ha_cluster: cluster.to_string(),
+                ..Default::default()
+            };
+            coordinator.claim(request, 0).is_ok()
+        };
+
+        let limit = MAX_CLUSTERS / 2;
+        assert!((0..limit).all(|cluster| is_admitted("busy", cluster)));
+        assert!(!is_admitted("busy", limit));
+        assert!(is_admitted("busy", 0));
+        assert!(is_admitted("quiet", 0));
+
+        coordinator.expire(0);
+        assert!(!is_admitted("busy", limit));
+        coordinator.expire(ELECTION_TTL_MS + 1);
+        assert!(is_admitted("busy", limit));
     }
 
     #[test]
