@@ -139,12 +139,15 @@ async fn execute(
     let result = query.run(&executor).await?;
     let rendered_series = render(query.grid, result.items);
 
-    let message = if result.missing.is_empty() {
-        executor.extrapolation_notice().map(|text| format!(",\"message\":{}", Json::from(text)))
-    } else {
-        Some(format!(",\"status\":\"PARTIAL\",\"message\":{}", Json::from(describe_missing(&result.missing))))
-    };
-    let end = bytes_writer(format!(",\"metrics\":{{}}{}}}", message.unwrap_or_default()).into_bytes());
+    let missing = (!result.missing.is_empty()).then(|| describe_missing(&result.missing));
+    let status = if missing.is_some() { ",\"status\":\"PARTIAL\"" } else { "" };
+    let notices = missing.into_iter().chain(executor.extrapolation_notice().map(str::to_owned));
+    let message = notices
+        .reduce(|all, next| format!("{all}; {next}"))
+        .map(|text| format!(",\"message\":{}", Json::from(text)))
+        .unwrap_or_default();
+
+    let end = bytes_writer(format!(",\"metrics\":{{}}{status}{message}}}").into_bytes());
     let body = chain(bytes_writer(b"{\"series\":".to_vec()), chain(rendered_series, end));
     Ok(ApiResponse::streamed("application/json", body)
         .with_warning_header(executor.federation_warning())
