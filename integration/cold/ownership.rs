@@ -13,6 +13,8 @@ use crate::backup::{backup, restore_error};
 use crate::faults::run_tricord;
 use crate::metrics::prometheus_api::sum_metric;
 
+const LISTINGS_METRIC: &str = r#"tricord_cold_requests_total{operation="list",outcome="success"}"#;
+
 /// Starts a process with one shard. Its data directory is `name` in `dir`, and its cold storage is `cold`.
 async fn start(dir: &TempDir, name: &str) -> Result<SingleProcess> {
     let paths = [
@@ -97,25 +99,35 @@ async fn copy_on_another_machine_deletes_nothing_while_the_original_runs() -> Re
     copy_original(&dir).await?;
     // Without this file, the copy cannot find the original, as on another machine.
     std::fs::remove_file(dir.path().join("copy/querier/origin.json"))?;
-    original.restart().await?;
 
+    // With the default delay, the original checks its claim once a minute, so a stall cannot make it appear
+    // stopped. Write the result of its first check instead of waiting for it.
+    let claims = file.ancestors().nth(2).context("no cluster directory")?.join("claims");
+    std::fs::create_dir_all(&claims)?;
+    std::fs::write(claims.join("shard-00000"), "0000000000000001 60\n")?;
+    original.restart_with(&["--querier-cold-delete-delay=1d"]).await?;
+
+    // The copy replaces the object. Four more sweeps take longer than its deletion delay.
     let copy = start(&dir, "copy").await?;
     let client = copy.client();
-    eventually(TIMEOUT, || async {
-        ensure!(sum_metric(&client, "tricord_cold_failures_total").await? > 0.0, "no conflict was reported");
-        Ok(())
-    })
-    .await?;
-
-    // The copy replaces the object. Three more conflicts take longer than its deletion delay.
     write_cold(&copy, batch.late_data()).await?;
-    let conflicts = sum_metric(&client, "tricord_cold_failures_total").await?;
+    let listings = eventually(TIMEOUT, || sum_metric(&client, LISTINGS_METRIC)).await?;
     eventually(TIMEOUT, || async {
-        ensure!(sum_metric(&client, "tricord_cold_failures_total").await? >= conflicts + 3.0);
+        ensure!(sum_metric(&client, LISTINGS_METRIC).await? >= listings + 4.0);
         Ok(())
     })
     .await?;
     ensure!(file.exists(), "the copy deleted the object of the original");
+
+    original.terminate().await?;
+    original.restart_with(&["--querier-cold-delete-delay=1s"]).await?;
+    eventually(TIMEOUT, || async {
+        ensure!(sum_metric(&client, "tricord_cold_failures_total").await? > 0.0, "no conflict was reported");
+        // The original reports a conflict only after the copy has replaced its new claim.
+        ensure!(sum_metric(&original.client(), "tricord_cold_failures_total").await? > 0.0);
+        Ok(())
+    })
+    .await?;
 
     original.kill().await?;
     wait_until_deleted(&file).await
