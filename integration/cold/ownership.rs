@@ -7,7 +7,8 @@ use tempfile::TempDir;
 use tricord_testkit::{SingleProcess, eventually};
 
 use super::batch::TestBatch;
-use super::bucket::ColdFiles;
+use super::bucket::{ColdFiles, FIRST_BUCKET, TestObjectStorage};
+use super::s3_proxy::{FaultEffect, S3Fault, S3Operation};
 use super::{BINARY, MERGE_PATH, TIMEOUT, move_to_cold, post_admin, shared_flags};
 use crate::backup::{backup, restore_error};
 use crate::faults::run_tricord;
@@ -186,4 +187,19 @@ async fn partial_backup_omits_only_the_lost_file() -> Result<()> {
         ensure!(response.contains(expected), "{response}");
     }
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MinIO"]
+async fn denied_read_of_the_missing_marker_is_not_an_outage() -> Result<()> {
+    let storage = TestObjectStorage::start().await?;
+    storage.proxy.set_fault(Some(S3Fault {
+        effect: FaultEffect::Deny,
+        // The probe file, which exists, is read with a range of one byte.
+        applies_to: |request| request.operation == S3Operation::Probe && request.requested_bytes() > 1,
+    }));
+
+    let single = storage.start_single(FIRST_BUCKET, &["--shards=1"]).await?;
+    let client = single.client();
+    eventually(TIMEOUT, || post_admin(&client, MERGE_PATH)).await
 }

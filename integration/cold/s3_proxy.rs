@@ -61,6 +61,8 @@ fn parse_range(headers: &HeaderMap) -> Option<Range<u64>> {
 pub(super) enum FaultEffect {
     /// Responds with 503.
     Fail,
+    /// Responds with 403.
+    Deny,
     /// Does not forward the request until the fault ends.
     HoldRequest,
     /// Forwards the request, but does not respond until the fault ends.
@@ -141,6 +143,7 @@ async fn handle(
     state.requests.lock().push(request);
     match effect {
         Some(FaultEffect::Fail) => return StatusCode::SERVICE_UNAVAILABLE.into_response(),
+        Some(FaultEffect::Deny) => return StatusCode::FORBIDDEN.into_response(),
         Some(FaultEffect::HoldRequest) => hold(&state, &mut faults).await,
         _ => {}
     }

@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
-use tricord_object_storage::StorageLocation;
+use tricord_object_storage::{StorageLocation, is_access_denied};
 use tricord_runtime::{LogLimiter, Shutdown};
 use tricord_storage::{BucketError, BucketFile, ColdBucket};
 
@@ -165,8 +165,16 @@ impl ObjectStorageBucket {
         Ok(())
     }
 
+    /// Treats a denied read as a missing file, because restricted credentials cannot distinguish the two. A
+    /// missing file never permits a deletion, and the probe reports invalid credentials.
     async fn read_control_file(&self, name: &str) -> Result<Option<Bytes>, BucketError> {
-        self.request("get", 0, self.location.read_range(name, 0..MAX_CONTROL_FILE_BYTES)).await
+        let read = async {
+            match self.location.read_range(name, 0..MAX_CONTROL_FILE_BYTES).await {
+                Err(error) if is_access_denied(&error) => Ok(None),
+                result => result,
+            }
+        };
+        self.request("get", 0, read).await
     }
 
     async fn write_marker(&self) -> Result<(), BucketError> {
@@ -201,6 +209,9 @@ impl ObjectStorageBucket {
         };
         self.metrics.record_request(operation, matches!(result, Ok(Ok(_))), started.elapsed());
 
+        // A denial costs no timeout and may concern only one file, so it must not fail the reads of other files.
+        let is_denied = matches!(&result, Ok(Err(error)) if is_access_denied(error));
+
         // Errors reach tenants, so only the log names the bucket.
         let (reason, details) = match result {
             Ok(Ok(value)) => return Ok(value),
@@ -213,7 +224,7 @@ impl ObjectStorageBucket {
         }
 
         self.has_passed_probe.store(false, Ordering::Relaxed);
-        if is_read {
+        if is_read && !is_denied {
             *self.last_read_failure.lock() = Some(Instant::now());
         }
         Err(BucketError::Unavailable(reason))

@@ -347,6 +347,13 @@ fn is_directory_marker(object: &ObjectMeta, prefix: &Key) -> bool {
     object.location == *prefix
 }
 
+/// Returns whether object storage has rejected a request with status 403. Depending on the permissions, S3
+/// also responds with this status if an object is missing or archived.
+#[must_use]
+pub fn is_access_denied(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref::<object_store::Error>(), Some(object_store::Error::PermissionDenied { .. }))
+}
+
 /// Converts the error for a missing object to `None`.
 fn none_if_not_found<T>(result: object_store::Result<T>) -> object_store::Result<Option<T>> {
     match result {
