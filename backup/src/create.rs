@@ -26,6 +26,9 @@ use crate::repository::{self, InProgressMarker};
 
 /// Timeout for each chunk after a transfer has started. It is long because the node may be throttled.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(600);
+/// Delay before unreadable cold files are retried. After a failed read, a data node rejects all reads from
+/// cold storage for one second.
+const COLD_RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Upper limit for [`BackupOptions::part_bytes`], because each file is held in memory while it is written.
 const MAX_PART_BYTES: ByteSize = ByteSize::mib(64);
 
@@ -246,10 +249,11 @@ impl BackupJob<'_> {
     /// attempt. If no replica can read all cold files in two attempts, returns the copy that lacks the fewest.
     async fn copy_shard(&self, shard: u32) -> Result<ShardBackup, CopyError> {
         let mut last_error = Error::new(ErrorKind::Unavailable, "the shard has no live in-sync replica");
-        let mut partial_copies = Vec::new();
+        let mut partial_copies: Vec<ShardBackup> = Vec::new();
         for attempt in 0..MAX_ATTEMPTS {
+            let is_cold_retry = !partial_copies.is_empty();
             if attempt > 0 {
-                tokio::time::sleep(RETRY_DELAY).await;
+                tokio::time::sleep(if is_cold_retry { COLD_RETRY_DELAY } else { RETRY_DELAY }).await;
             }
             let map = self.cluster.map();
             let mut reasons = Vec::new();
@@ -265,12 +269,12 @@ impl BackupJob<'_> {
                     Err(local_error) => return Err(local_error),
                 }
             }
-            if attempt > 0 && !partial_copies.is_empty() {
+            if is_cold_retry {
                 break;
             }
             if !reasons.is_empty() {
                 last_error = Error::new(ErrorKind::Unavailable, reasons.join("; "));
-                if !is_retryable {
+                if !is_retryable && partial_copies.is_empty() {
                     break;
                 }
             }
