@@ -67,10 +67,11 @@ impl ReplicaManager {
         }
     }
 
-    /// Rejects a backup that may contain dense columns or archives until all data nodes can read them.
+    /// Rejects a backup until all data nodes can read its format.
     pub(super) fn check_cluster_supports_format(&self, format: u32) -> Result<(), Error> {
         let required_level = match format {
-            storage::ARCHIVES_SINCE.. => ARCHIVES_FORMAT_LEVEL,
+            storage::EXPIRY_SINCE.. => EXPIRY_LEVEL,
+            storage::ARCHIVES_SINCE => ARCHIVES_FORMAT_LEVEL,
             storage::DENSE_COLUMNS_SINCE => DENSE_COLUMNS_LEVEL,
             _ => 0,
         };

@@ -7,7 +7,7 @@ use crate::recovery::safe_open;
 use crate::{Error, StoreConfig, durable, wal};
 
 /// The format version that this release writes.
-pub(crate) const CURRENT_FORMAT: u32 = 7;
+pub(crate) const CURRENT_FORMAT: u32 = 8;
 /// The first format that supports log records.
 pub const LOGS_SINCE: u32 = 5;
 /// The first format that supports trace sampling entries.
@@ -28,6 +28,8 @@ pub(crate) const HASHED_SAMPLING_SINCE: u32 = 7;
 pub const COLD_TIER_SINCE: u32 = 7;
 /// The first format with downsampled series.
 pub(crate) const DOWNSAMPLING_SINCE: u32 = 7;
+/// The first format that supports expiry entries.
+pub const EXPIRY_SINCE: u32 = 8;
 /// The first format that has a ledger.
 pub(crate) const LEDGER_SINCE: u32 = 3;
 const FILE_NAME: &str = "FORMAT";

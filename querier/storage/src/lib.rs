@@ -61,7 +61,8 @@ pub use crate::config::{
 pub use crate::error::Error;
 pub use crate::expiry::{ExpiryAges, ExpiryDecision, ExpiryTarget};
 pub use crate::format::{
-    ARCHIVES_SINCE, COLD_TIER_SINCE, DENSE_COLUMNS_SINCE, LOGS_SINCE, PROFILES_SINCE, TRACE_SAMPLING_SINCE,
+    ARCHIVES_SINCE, COLD_TIER_SINCE, DENSE_COLUMNS_SINCE, EXPIRY_SINCE, LOGS_SINCE, PROFILES_SINCE,
+    TRACE_SAMPLING_SINCE,
 };
 pub use crate::memory::MemoryUsage;
 pub use crate::profiles::ProfileVisitor;

@@ -14,7 +14,7 @@ use tricord_model::{Seq, ShardId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::format::{
-    ARCHIVES_SINCE, COLD_TIER_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE,
+    ARCHIVES_SINCE, COLD_TIER_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE, EXPIRY_SINCE,
     HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE, LOGS_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
 };
 use crate::locks::SnapshotPin;
@@ -246,12 +246,14 @@ impl Store {
             .any(|decision| decision.source == RandomnessSource::IdHash)
             .then_some(HASHED_SAMPLING_SINCE);
         let tiering_format = state.tiering.iter().next().map(|_| COLD_TIER_SINCE);
+        let expiry_format = state.expiry.as_ref().map(|_| EXPIRY_SINCE);
 
         Ok(formats
             .flatten()
             .chain(head_format)
             .chain(sampling_format)
             .chain(tiering_format)
+            .chain(expiry_format)
             .max()
             .unwrap_or(0))
     }

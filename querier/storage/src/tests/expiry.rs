@@ -54,3 +54,12 @@ fn grace_period_survives_restarts() {
     node.reopen();
     assert_eq!(node.store().last_expiry(SHARD).as_deref(), Some(&pending), "from the state row");
 }
+
+#[test]
+fn shard_with_an_expiry_entry_requires_format_8() {
+    let node = TestNode::new();
+    assert_eq!(node.store().required_format(SHARD).unwrap(), 0);
+
+    append_expiry(&node, &ExpiryDecision::default());
+    assert_eq!(node.store().required_format(SHARD).unwrap(), 8);
+}
