@@ -259,6 +259,7 @@ impl Config {
         Ok(StoreConfig {
             retention: self.retention()?,
             requires_expiry_entries: true,
+            has_explicit_retention: self.has_explicit_retention,
             fsync: match self.fsync {
                 Fsync::Always => FsyncMode::Always,
                 Fsync::Interval => FsyncMode::Interval(self.fsync_interval.as_millis().max(1)),

@@ -48,8 +48,8 @@ pub(super) fn sync_cluster(process: &mut ProcessContext, cluster: ClusterHandle,
     let settings = &process.settings;
     let explicit = settings.has_explicit_retention.then_some(StoredRetention { period: settings.retention });
 
-    // A separate proxy has no data directory. It hides nothing until it knows the stored period.
-    if explicit.is_none() && !settings.metadata.is_empty() {
+    // Hide nothing until the stored period is known. After a restore, even a single process has no file with it.
+    if explicit.is_none() {
         proxy.engine().settings().set_stored_retention(i64::MAX);
     }
 

@@ -28,6 +28,8 @@ pub struct StoreConfig {
     /// Whether old data is removed only as far as committed expiry entries permit. A standalone store, as in
     /// benchmarks, applies `retention` directly.
     pub requires_expiry_entries: bool,
+    /// Whether the period of the default class was set. If not, a shard's stored period applies if it is longer.
+    pub has_explicit_retention: bool,
     /// Determines when the WAL is synced to disk.
     pub fsync: FsyncMode,
     /// The memory limit for unflushed data, in bytes. Writes are rejected above it.
@@ -64,6 +66,7 @@ impl StoreConfig {
             dir: dir.into(),
             retention: RetentionPolicy::with_period_ms(Some(30 * 86_400_000)),
             requires_expiry_entries: false,
+            has_explicit_retention: true,
             fsync: FsyncMode::Always,
             memory_limit_bytes: 2 << 30,
             window_ms: 30 * 60_000,

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tricord_model::codec::{Reader, Writer};
-use tricord_model::{Seq, ShardId};
+use tricord_model::{RetentionClass, Seq, ShardId};
 
 use self::decision::{Cutoff, PendingCutoff};
 pub use self::decision::{ExpiryAges, ExpiryDecision, ExpiryTarget};
@@ -120,6 +120,18 @@ impl Shard {
 }
 
 impl StoreCore {
+    /// Returns the retention period of a class in a shard, or `None` if it is unlimited.
+    pub(crate) fn retention_ms(&self, shard: &Shard, class: u8) -> Option<i64> {
+        let configured_ms = self.classes.retention_ms(class)?;
+        if self.config.has_explicit_retention || self.classes.name(class) != Some(RetentionClass::DEFAULT) {
+            return Some(configured_ms);
+        }
+
+        let target = ExpiryTarget::Class(RetentionClass::DEFAULT.to_owned());
+        let stored_ms = shard.expiry.as_ref().and_then(|entry| entry.decision.age_ms(&target)).unwrap_or(0);
+        (stored_ms != i64::MAX).then_some(configured_ms.max(stored_ms))
+    }
+
     /// Returns the entry that determines what a shard may delete. Only a standalone store uses `now_ms`.
     pub(crate) fn expiry(&self, shard: &Shard, now_ms: i64) -> ExpiryEntry {
         if !self.config.requires_expiry_entries {

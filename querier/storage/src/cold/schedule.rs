@@ -75,7 +75,7 @@ impl Store {
             let day_ms = day_start(*window_ms, window_len_ms);
             // Data that retention has started to drop is not worth an upload.
             let is_retained = |class| {
-                let retention_ms = core.classes.retention_ms(class);
+                let retention_ms = core.retention_ms(&state, class);
                 retention_ms.is_none_or(|retention_ms| day_ms >= now_ms.saturating_sub(retention_ms))
             };
 

@@ -53,7 +53,6 @@ impl Store {
         }
 
         let StoreConfig { retention, max_future_ms: future_ms, count_spans, .. } = &self.core.config;
-        let retention_ms = retention.class_for(tenant).period_ms;
         let future_ms = *future_ms;
         // Self-monitoring spans produce no span metrics, because deriving them would cause more work to
         // monitor. The spans in an archive are copies, which have already been counted.
@@ -62,6 +61,8 @@ impl Store {
         let handle = self.core.handle(shard)?;
         let mut state = handle.state.write();
         state.check_not_fenced()?;
+
+        let retention_ms = self.core.retention_ms(&state, self.core.classes.number_for_tenant(tenant));
         state.validate(
             tenant,
             batch,

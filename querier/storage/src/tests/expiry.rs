@@ -63,3 +63,18 @@ fn shard_with_an_expiry_entry_requires_format_8() {
     append_expiry(&node, &ExpiryDecision::default());
     assert_eq!(node.store().required_format(SHARD).unwrap(), 8);
 }
+
+#[test]
+fn omitted_retention_accepts_writes_within_the_stored_period() {
+    const DAY_MS: i64 = 86_400_000;
+    let stored = RetentionPolicy::with_period_ms(Some(400 * DAY_MS));
+    let samples = [(T0 - 500 * DAY_MS, 1.0), (T0 - 100 * DAY_MS, 1.0), (T0, 1.0)];
+
+    for (is_explicit, expected) in [(true, 1), (false, 2)] {
+        let node = TestNode::with_config(|config| config.has_explicit_retention = is_explicit);
+        append_expiry(&node, &ExpiryDecision::new(&ExpiryTarget::ages(&stored), NOW_MS));
+
+        node.write(0, batch(vec![series("old", 0, &samples)]));
+        assert_eq!(node.sample_count(&Tenant::default()), expected);
+    }
+}
