@@ -98,6 +98,10 @@ impl MaintenanceThreads {
             }
 
             while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(MAINTENANCE_INTERVAL) {
+if let Err(error) = maintained_store.reserve_ballast() {
+tracing::debug!(%error, "cannot create the ballast file");
+}
+
                 if let Err(error) = maintained_store.maintain(now_ms()) {
                     failure_metrics.maintenance_failures.inc();
                     tracing::error!(%error, "store maintenance failed");

@@ -66,7 +66,11 @@ async fn wait_for_freed_space(dir: &Path) {
     while !disk_full::has_occurred() {
         tokio::time::sleep(POLL_INTERVAL).await;
     }
-    tracing::error!(dir = %dir.display(), required_bytes = MIN_FREE_BYTES, "the disk is full; waiting for free space");
+    tracing::error!(
+        dir = %dir.display(),
+        required_bytes = MIN_FREE_BYTES,
+        "the disk is full; waiting for free space; see docs/reference/ports-and-files.md#disk-space"
+    );
 
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;

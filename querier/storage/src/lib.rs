@@ -14,6 +14,7 @@
 //! own state private. `columns` has the column codecs, `metrics::downsampling` downsamples old series, and
 //! `checkpoint` saves metric memtables to shorten WAL replay.
 
+mod ballast;
 pub mod block;
 mod catalog;
 mod checkpoint;
