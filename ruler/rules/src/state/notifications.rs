@@ -42,7 +42,10 @@ impl GroupState {
     pub fn take_due_notifications(&mut self, now_ms: i64) -> Vec<AlertNotification> {
         let delay_ms = self.settings.resend_delay_ms;
         let expires_at_ms = now_ms.saturating_add(self.interval_ms().max(delay_ms).saturating_mul(4));
-        let outage = self.outage_at(now_ms);
+
+        // A slow catch-up can still be evaluating an outage when `now_ms` is past its grace period.
+        let evaluated_ms = self.rules.iter().filter_map(|rule| rule.last_eval_ms).max();
+        let outage = evaluated_ms.and_then(|eval_ms| self.outage_at(eval_ms));
 
         let mut notifications = Vec::new();
         for (rule, state) in self.group.rules.iter().zip(&mut self.rules) {

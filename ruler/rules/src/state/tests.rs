@@ -383,6 +383,15 @@ fn changes_are_sent_only_after_the_grace_period_of_an_outage() {
 }
 
 #[test]
+fn slow_catch_up_sends_no_alert_that_the_outage_fired() {
+    let mut state = state("- {alert: a, expr: up}\n");
+    state.add_outage(Outage { start_ms: 0, end_ms: 600_000 });
+    assert_eq!(notify_at(&mut state, 630, &["gap"]), "");
+
+    assert!(state.take_due_notifications(900_000).is_empty());
+}
+
+#[test]
 fn rewind_keeps_firing_alerts_and_the_progress_of_pending_alerts() {
     let mut state = state("- {alert: a, expr: up, for: 5m}\n");
     assert_eq!(notify_at(&mut state, 9000, &["a"]), "");
