@@ -43,7 +43,7 @@ impl GroupState {
         let delay_ms = self.settings.resend_delay_ms;
         let expires_at_ms = now_ms.saturating_add(self.interval_ms().max(delay_ms).saturating_mul(4));
 
-        // A slow catch-up can still be evaluating an outage when `now_ms` is past its grace period.
+        // A slow catch-up can still be evaluating an outage after its grace period has ended.
         let evaluated_ms = self.rules.iter().filter_map(|rule| rule.last_eval_ms).max();
         let outage = evaluated_ms.and_then(|eval_ms| self.outage_at(eval_ms));
 
