@@ -9,13 +9,15 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::time_units::DAY_MS;
-use tricord_model::{CounterResetHint, Labels, SampleValue};
+use tricord_model::{CounterResetHint, FloatHistogram, Labels, STALE_NAN, Sample, SampleValue, is_stale};
 use tricord_series::histogram::{add, compact, detect_reset, subtract};
 
 /// Maximum number of earlier periods in a ledger.
 const MAX_LATE_PERIODS: i64 = 360;
 /// Maximum age of a period in a ledger. The results of periods are stored for twice as long.
 const MAX_LATENESS_MS: i64 = DAY_MS / 2;
+/// A correction that is negative by at most this fraction of the counted increase is a rounding error.
+const ROUNDING_TOLERANCE: f64 = 1e-9;
 
 /// The input of a period and of the periods before it. The lists start with the newest period, so an index is
 /// an age in periods. The serde names are a stored format.
@@ -89,26 +91,47 @@ impl IncrementBalance {
         }
     }
 
-    /// Returns the increments that the totals lack. It omits negative ones, which would look like counter resets.
+    /// Returns the increments that the totals lack. A negative one would look like a counter reset, so a stale
+    /// marker replaces it. The marker is stored with the period, and [`take_uncorrected_series`] finds it on
+    /// every attempt.
     #[must_use]
     pub fn finish(self) -> Increments {
         let Self { mut revised, counted } = self;
-        revised.retain(|labels, value| match (value, counted.get(labels)) {
-            (_, None) => true,
-            (SampleValue::Float(value), Some(SampleValue::Float(old))) => {
-                *value -= *old;
-                *value >= 0.0
+        for (labels, value) in &mut revised {
+            if let Some(old) = counted.get(labels) {
+                *value = increase_from(old, value).unwrap_or(SampleValue::Float(STALE_NAN));
             }
-            (SampleValue::Histogram(value), Some(SampleValue::Histogram(old))) => {
-                let value = Arc::make_mut(value);
-                let is_increase = !detect_reset(value, old) && subtract(value, old).is_ok();
-                value.counter_reset_hint = CounterResetHint::Unknown;
-                compact(value);
-                is_increase
-            }
-            _ => false,
-        });
+        }
         revised
+    }
+}
+
+/// Removes the markers of [`IncrementBalance::finish`] from a period's increments, and returns their series.
+#[must_use]
+pub fn take_uncorrected_series(increments: &mut Vec<(Labels, Sample)>) -> Vec<Labels> {
+    increments.extract_if(.., |(_, sample)| is_uncorrected(sample)).map(|(labels, _)| labels).collect()
+}
+
+pub(super) fn is_uncorrected(increment: &Sample) -> bool {
+    matches!(increment.value, SampleValue::Float(value) if is_stale(value))
+}
+
+/// Returns `new` minus `old`, or `None` if that is negative or the values are incompatible.
+fn increase_from(old: &SampleValue, new: &SampleValue) -> Option<SampleValue> {
+    match (old, new) {
+        (SampleValue::Float(old), SampleValue::Float(new)) => {
+            let difference = *new - *old;
+            let is_increase = difference >= -old.abs() * ROUNDING_TOLERANCE;
+            is_increase.then_some(SampleValue::Float(difference.max(0.0)))
+        }
+        (SampleValue::Histogram(old), SampleValue::Histogram(new)) if !detect_reset(new, old) => {
+            let mut difference = FloatHistogram::clone(new);
+            let is_compatible = subtract(&mut difference, old).is_ok();
+            difference.counter_reset_hint = CounterResetHint::Unknown;
+            compact(&mut difference);
+            is_compatible.then(|| SampleValue::Histogram(Arc::new(difference)))
+        }
+        _ => None,
     }
 }
 

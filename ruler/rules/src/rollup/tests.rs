@@ -225,6 +225,27 @@ fn balance_of_histograms_has_only_the_uncounted_observations() {
     assert_eq!(balance.finish(), increments([3.0, 1.0]));
 }
 
+#[test]
+fn negative_correction_is_reported_instead_of_written() {
+    let check = |revised: SampleValue, counted: SampleValue, is_reported: bool| {
+        let increments = |value| Increments::from([(labels("r"), value)]);
+        let mut balance = IncrementBalance::default();
+        balance.add_period(increments(revised), &increments(counted));
+
+        let to_sample = |(series, value)| (series, Sample { t_ms: 30, start_ms: 20, value });
+        let samples: Vec<(Labels, Sample)> = balance.finish().into_iter().map(to_sample).collect();
+        let mut samples = add_zero_increments(samples, &BTreeSet::new(), 10);
+
+        assert_eq!(take_uncorrected_series(&mut samples).len(), usize::from(is_reported));
+        assert_eq!(samples.is_empty(), is_reported);
+    };
+    let histogram = |counts: [f64; 2]| native_histograms(&[counts]).get(0).unwrap().value;
+
+    check(SampleValue::Float(4.0), SampleValue::Float(9.0), true);
+    check(histogram([1.0, 9.0]), histogram([3.0, 4.0]), true);
+    check(SampleValue::Float(0.3), SampleValue::Float(0.1 + 0.2), false);
+}
+
 proptest! {
     /// Random values include resets at every position relative to the periods.
     #[test]
