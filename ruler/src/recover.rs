@@ -45,7 +45,7 @@ impl GroupEvaluator {
         schedule: &GroupSchedule,
         now_ms: i64,
     ) -> Result<RecoveredGroup, BackendError> {
-        let stored = self.read_times(COMPLETED_METRIC, now_ms).await?;
+        let stored = self.read_times(COMPLETED_METRIC, schedule, now_ms).await?;
         let completed: Vec<CompletedEvaluation> =
             stored.into_iter().map(|(time_ms, eval_ms)| CompletedEvaluation { eval_ms, time_ms }).collect();
         let Some(last) = completed.last().copied() else {
@@ -72,7 +72,7 @@ impl GroupEvaluator {
             replay_start.eval_ms,
             &output,
         );
-        for (end_ms, start_ms) in self.read_times(OUTAGE_METRIC, now_ms).await? {
+        for (end_ms, start_ms) in self.read_times(OUTAGE_METRIC, schedule, now_ms).await? {
             state.add_outage(Outage { start_ms, end_ms });
         }
 
@@ -89,8 +89,14 @@ impl GroupEvaluator {
 
     /// Returns the timestamps and values of the group's series of `metric` within the lookback period, in
     /// milliseconds and oldest first.
-    async fn read_times(&self, metric: &str, now_ms: i64) -> Result<Vec<(i64, i64)>, BackendError> {
-        let range_ms = self.context.catch_up_ms.max(MIN_LOOKBACK_MS);
+    async fn read_times(
+        &self,
+        metric: &str,
+        schedule: &GroupSchedule,
+        now_ms: i64,
+    ) -> Result<Vec<(i64, i64)>, BackendError> {
+        // The last completed evaluation is one interval before the first missed one.
+        let range_ms = self.context.catch_up_ms.max(MIN_LOOKBACK_MS).saturating_add(schedule.interval_ms());
         let labels = group_series(metric, &self.key);
         let matchers = labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
         let selector = VectorSelector { matchers, ..VectorSelector::default() };

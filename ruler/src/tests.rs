@@ -382,6 +382,26 @@ async fn evaluations_wait_for_unavailable_data() {
     assert!(times_ms.windows(2).all(|pair| pair[1] - pair[0] == 200), "{times_ms:?}");
 }
 
+#[tokio::test]
+async fn daily_group_recovers_its_missed_evaluation() {
+    let rules = "name: g\ninterval: 1d\nrules:\n- {alert: Down, expr: up == 0}\n";
+    let (ruler, _, _, key) = ruler(rules);
+    let group = Arc::new(RuleGroup::parse(rules).unwrap());
+    let settings = ruler.context.settings();
+    let schedule = GroupSchedule::new("default", "file", &group, 60_000);
+    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+
+    let eval_ms = schedule.at_or_before(now_ms());
+    let mut state = Arc::new(GroupState::new(group.clone(), settings.clone()));
+    let dependencies = RuleDependencies::from_group(&group);
+    let mut progress = EvaluationProgress::default();
+    evaluator.evaluate_once(&mut state, &dependencies, eval_ms, false, &mut progress).await.unwrap();
+
+    let restart_ms = schedule.after(eval_ms) + 60_000;
+    let recovered = evaluator.recover(&group, &settings, &schedule, restart_ms).await.unwrap();
+    assert_eq!(recovered.stored_until_ms, eval_ms);
+}
+
 /// Evaluates the group once and returns the notifications.
 async fn evaluate_and_notify(
     (ruler, _, _, key): &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),

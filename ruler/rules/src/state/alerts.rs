@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use tricord_model::{Labels, METRIC_NAME, SampleValue};
 
-use super::{Outage, RuleFailure};
+use super::RuleFailure;
+use super::outage::OutageEffect;
 use crate::alert_template::{TemplateContext, TemplateExpander};
 use crate::file::{AlertingRule, Rule};
 use crate::vector_element::VectorElement;
@@ -124,15 +125,14 @@ pub(super) fn advance(
     mut present: BTreeMap<Labels, AlertSample>,
     rule: &AlertingRule,
     now_ms: i64,
-    outage: Option<Outage>,
+    outage: Option<OutageEffect>,
 ) {
-    if outage.is_some_and(|outage| outage.contains(now_ms)) {
+    if outage.is_some_and(|outage| outage.blocks_new_alerts) {
         present
             .retain(|labels, _| alerts.get(labels).is_some_and(|alert| alert.state != AlertState::Inactive));
     }
-    let is_held = |alert: &Alert| {
-        !alert.has_ambiguous_owner && outage.is_some_and(|outage| alert.active_since_ms <= outage.end_ms)
-    };
+    let is_held =
+        |alert: &Alert| !alert.has_ambiguous_owner && outage.is_some_and(|outage| outage.should_keep(alert));
 
     alerts.retain(|labels, alert| match present.remove(labels) {
         Some(sample) if alert.state == AlertState::Inactive => {

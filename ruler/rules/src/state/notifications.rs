@@ -55,8 +55,7 @@ impl GroupState {
             };
             let mut generator_url = None;
             for (labels, alert) in &mut state.alerts {
-                let is_unconfirmed = alert.last_sent_ms.is_none()
-                    && outage.is_some_and(|outage| alert.fired_ms > Some(outage.start_ms));
+                let is_unconfirmed = outage.is_some_and(|outage| outage.should_delay(alert));
                 if is_unconfirmed || !alert.should_send(now_ms, delay_ms) {
                     continue;
                 }

@@ -2,9 +2,12 @@
 //!
 //! The data of an outage may be missing, because nothing was scraped, or may still be in the queues of senders.
 //! A query cannot distinguish that from a failed target. No alert therefore starts during an outage. None ends,
-//! and none is sent for the first time, until a grace period after the outage has passed.
+//! and none is sent for the first time, during a grace period after the outage.
+//!
+//! A real alert must not wait for longer than that. The last evaluation before the grace period ends therefore
+//! sends new alerts, and a group whose interval exceeds the grace period starts them even during the outage.
 
-use super::GroupState;
+use super::{Alert, GroupState};
 
 /// The grace period is as long as the outage, up to this limit, which is two default scrape intervals.
 const MAX_GRACE_MS: i64 = 2 * 60_000;
@@ -31,6 +34,34 @@ impl Outage {
     }
 }
 
+/// The effect of an outage on one evaluation.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct OutageEffect {
+    /// The outage, shifted by the query offset so that it can be compared with evaluation times.
+    outage: Outage,
+    /// Whether the evaluation starts no alerts.
+    pub(super) blocks_new_alerts: bool,
+    /// Whether the next evaluation is after the grace period.
+    is_last_evaluation: bool,
+}
+
+impl OutageEffect {
+    /// Returns whether `alert` stays active even if its series is absent.
+    pub(super) fn should_keep(&self, alert: &Alert) -> bool {
+        let would_be_sent = self.is_last_evaluation && self.is_unconfirmed(alert);
+        alert.active_since_ms <= self.outage.end_ms && !would_be_sent
+    }
+
+    /// Returns whether the first notification of `alert` waits for a later evaluation.
+    pub(super) fn should_delay(&self, alert: &Alert) -> bool {
+        !self.is_last_evaluation && self.is_unconfirmed(alert)
+    }
+
+    fn is_unconfirmed(&self, alert: &Alert) -> bool {
+        alert.last_sent_ms.is_none() && alert.fired_ms > Some(self.outage.start_ms)
+    }
+}
+
 impl GroupState {
     /// Adds an outage, or replaces the one with the same start. Add outages in time order.
     pub fn add_outage(&mut self, outage: Outage) {
@@ -47,9 +78,9 @@ impl GroupState {
         &self.outages
     }
 
-    /// Returns the latest outage that affects the evaluation at `eval_ms`, including by its grace period. The
-    /// result is shifted by the query offset, so that it can be compared with evaluation times.
-    pub(super) fn outage_at(&self, eval_ms: i64) -> Option<Outage> {
+    /// Returns the effect of the latest outage that covers the evaluation at `eval_ms`, including by its grace
+    /// period.
+    pub(super) fn outage_at(&self, eval_ms: i64) -> Option<OutageEffect> {
         let time_ms = self.query_time_ms(eval_ms);
         let offset_ms = eval_ms.saturating_sub(time_ms);
         let outage = self
@@ -57,9 +88,13 @@ impl GroupState {
             .iter()
             .rfind(|outage| outage.start_ms < time_ms && time_ms <= outage.grace_end_ms())?;
 
-        Some(Outage {
-            start_ms: outage.start_ms.saturating_add(offset_ms),
-            end_ms: outage.end_ms.saturating_add(offset_ms),
+        Some(OutageEffect {
+            outage: Outage {
+                start_ms: outage.start_ms.saturating_add(offset_ms),
+                end_ms: outage.end_ms.saturating_add(offset_ms),
+            },
+            blocks_new_alerts: outage.contains(time_ms) && self.interval_ms() <= MAX_GRACE_MS,
+            is_last_evaluation: time_ms.saturating_add(self.interval_ms()) > outage.grace_end_ms(),
         })
     }
 }

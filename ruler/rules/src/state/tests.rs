@@ -372,14 +372,42 @@ fn notify_at(state: &mut GroupState, second: i64, instances: &[&str]) -> String 
 }
 
 #[test]
-fn changes_are_sent_only_after_the_grace_period_of_an_outage() {
+fn changes_are_sent_only_at_the_end_of_the_grace_period_of_an_outage() {
     let mut state = state("- {alert: a, expr: up}\n");
     assert_eq!(notify_at(&mut state, 0, &["old"]), "+old");
 
     state.add_outage(Outage { start_ms: 0, end_ms: 600_000 });
     assert_eq!(notify_at(&mut state, 600, &["gap"]), "+old");
-    assert_eq!(notify_at(&mut state, 720, &["new"]), "+old");
-    assert_eq!(notify_at(&mut state, 750, &["new"]), "+new -old");
+    assert_eq!(notify_at(&mut state, 690, &["new"]), "+old");
+    assert_eq!(notify_at(&mut state, 720, &["new"]), "+new");
+    assert_eq!(notify_at(&mut state, 750, &["new"]), "-old");
+}
+
+#[test]
+fn outage_does_not_delay_the_alerts_of_an_hourly_group() {
+    let check = |for_duration: &str, outage_end_s: i64, expected: &[&str]| {
+        let text = format!("name: g\ninterval: 1h\nrules: [{{alert: a, expr: up, for: {for_duration}}}]");
+        let mut state = GroupState::new(Arc::new(RuleGroup::parse(&text).unwrap()), Arc::default());
+        state.add_outage(Outage { start_ms: 0, end_ms: outage_end_s * 1000 });
+
+        for (hour, expected) in (1..).zip(expected) {
+            assert_eq!(notify_at(&mut state, hour * 3600, &["a"]), *expected);
+        }
+    };
+
+    check("0s", 3660, &["+a"]);
+    check("1h", 7140, &["", "+a"]);
+    check("1h", 7260, &["", "+a"]);
+}
+
+#[test]
+fn pending_alert_that_only_the_outage_fired_is_never_sent_as_firing() {
+    let mut state = state("- {alert: a, expr: up, for: 5m}\n");
+    assert_eq!(notify_at(&mut state, 0, &["gap"]), "");
+
+    state.add_outage(Outage { start_ms: 0, end_ms: 600_000 });
+    assert_eq!(notify_at(&mut state, 600, &["gap"]), "");
+    assert_eq!(notify_at(&mut state, 720, &[]), "-gap");
 }
 
 #[test]
