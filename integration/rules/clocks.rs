@@ -142,6 +142,37 @@ async fn scheduled_rules_never_run_early_and_report_a_clock_that_is_behind() -> 
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs faketime"]
+async fn rule_that_started_with_a_clock_ahead_restarts_as_its_error_describes() -> Result<()> {
+    let rule = json!({"rollup": "all:orders", "selector": "orders", "type": "counter"});
+    let groups = json!({"groups": [{"name": "g", "interval": "1s", "query_offset": "0s", "rules": [rule]}]});
+    let dir = tempfile::tempdir()?;
+    let file = write_file(dir.path(), "rules.yaml", &groups.to_string())?;
+
+    let clock = FakeClock::new()?;
+    clock.set_offset(365 * 24 * HOUR_S)?;
+    let tricord = start_server(&clock, &[format!("--rule-files={}", file.display())]).await?;
+    let client = tricord.client();
+    wait_for_field(&client, "all:orders", "health", "ok").await?;
+
+    clock.set_offset(0)?;
+    wait_for_field(&client, "all:orders", "lastError", "Restarting a rule that ran ahead").await?;
+
+    std::fs::write(&file, groups.to_string().replace("all:orders", "all:orders_v2"))?;
+    wait_for_real_time(&client, "all:orders_v2").await
+}
+
+/// Waits until a field of a rule's status contains `text`.
+async fn wait_for_field(client: &TestClient, name: &str, field: &str, text: &str) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        let rule = fetch_rule(client, name).await?;
+        ensure!(rule[field].as_str().is_some_and(|value| value.contains(text)), "{rule}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs faketime"]
 async fn clock_jumps_resolve_no_alert_and_delete_no_silence() -> Result<()> {
     let receiver = WebhookReceiver::start().await?;
     let dir = tempfile::tempdir()?;

@@ -173,7 +173,8 @@ impl ScheduledGroupRunner<'_> {
         if is_in_future(start_ms) {
             return Err(format!(
                 "the rule has already run until {}, which is in the future, and resumes at that time; check \
-                 the clock, or rename the rule to start again now",
+                 the clock; if it is correct, rename the rule to start again now (see \"Restarting a rule that \
+                 ran ahead\" in docs/operate/cluster.md)",
                 format_timestamp(start_ms)
             ));
         }
