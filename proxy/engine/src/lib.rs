@@ -42,6 +42,7 @@ pub mod edit_lock;
 mod engine;
 mod error;
 pub mod execution_stats;
+pub mod expiry;
 pub mod federation;
 pub mod journal;
 mod limits;

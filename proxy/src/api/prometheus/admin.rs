@@ -1,12 +1,14 @@
 //! Admin endpoints for operators and tests: deleting series, flushing and compaction.
 
+use std::time::Duration;
+
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use futures::future::join_all;
 use tricord_api::types::admin::{CompactionTotals, FlushTotals};
 use tricord_model::{DeletionSpec, NodeId};
-use tricord_proxy_engine::Error;
 use tricord_proxy_engine::delete::delete;
+use tricord_proxy_engine::{Error, expiry};
 use tricord_wire::proto::datanode::{FlushRequest, FlushResponse};
 
 use super::params::{parse_match_selectors, parse_time_range};
@@ -14,6 +16,8 @@ use crate::api::context::RequestContext;
 use crate::api::reply::ErrorReply;
 use crate::api::typed_handler::{ApiResult, TypedReply};
 use crate::state::Proxy;
+
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// `POST|PUT /admin/tsdb/delete_series`: deletes the samples of the matching series in a time range.
 pub(super) async fn delete_series(
@@ -61,7 +65,7 @@ pub(super) async fn clean_tombstones(State(proxy): State<Proxy>) -> Result<Statu
 /// `POST /admin/confirm_expiry`: makes every primary end the retention grace period.
 pub(super) async fn confirm_expiry(State(proxy): State<Proxy>) -> Result<StatusCode, ErrorReply> {
     proxy.check_admin()?;
-    flush_all_nodes(&proxy, FlushRequest { confirm_expiry: true, ..FlushRequest::default() }).await?;
+    expiry::confirm(proxy.scatter().cluster(), CONFIRM_TIMEOUT).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
