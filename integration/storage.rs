@@ -2,7 +2,7 @@
 
 mod check;
 mod deletes;
-mod expiry;
+pub(crate) mod expiry;
 pub(crate) mod released;
-mod retention;
+pub(crate) mod retention;
 mod spill_files;

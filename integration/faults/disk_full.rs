@@ -14,6 +14,8 @@ use super::oracle::{OracleWriter, check_readable, now_ms, write_probe};
 use super::small_disk::SmallDisk;
 use super::spans::write_probe_spans;
 use super::{BINARY, TIMEOUT};
+use crate::storage::expiry::{PENDING_RECORDS, STORED_SAMPLES, confirm, wait_for_metric, write_history};
+use crate::storage::retention::count_samples;
 
 const RULES: &str = "/prometheus/config/v1/rules/shop";
 
@@ -23,12 +25,17 @@ struct SmallDiskServer {
     command: Vec<String>,
     log: NamedTempFile,
     client: TestClient,
+    rpc: String,
     disk: SmallDisk,
 }
 
 impl SmallDiskServer {
     async fn start() -> Result<Self> {
-        let disk = SmallDisk::mount(96).await?;
+        Self::start_with(96, &[]).await
+    }
+
+    async fn start_with(disk_mib: usize, flags: &[&str]) -> Result<Self> {
+        let disk = SmallDisk::mount(disk_mib).await?;
         let ports = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
         let names = ["--http-listen", "--otlp-grpc-listen", "--otlp-http-listen", "--rpc-listen"];
 
@@ -36,12 +43,13 @@ impl SmallDiskServer {
         command.extend([BINARY, "all", "--own-telemetry=false"].map(str::to_owned));
         command.push(disk.data_dir_flag());
         command.extend(names.iter().zip(&ports).map(|(name, address)| format!("{name}={address}")));
+        command.extend(flags.iter().copied().map(str::to_owned));
 
         let log = NamedTempFile::new()?;
         let tricord = spawn(&command, log.path())?;
         let client = TestClient::new(&ports[0]);
         eventually(TIMEOUT, || client.ready()).await.with_context(|| tricord.log())?;
-        Ok(Self { tricord, command, log, client, disk })
+        Ok(Self { tricord, command, log, client, rpc: ports[3].clone(), disk })
     }
 
     /// Checks that the process has noticed the full disk.
@@ -128,4 +136,38 @@ async fn startup_on_a_full_disk_waits_for_free_space() -> Result<()> {
     single.disk.free()?;
     eventually(TIMEOUT, || write_probe(&client)).await.with_context(|| single.tricord.log())?;
     eventually(TIMEOUT, || client.value("kept", None)).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs user namespaces"]
+async fn ballast_lets_a_shorter_retention_delete_data_on_a_full_disk() -> Result<()> {
+    // The ballast file is created only while at least 512 MiB are free.
+    let mut single = SmallDiskServer::start_with(704, &["--shards=2", "--retention=400d"]).await?;
+    let client = single.client.clone();
+    write_history(&client, &client).await?;
+
+    let ballast = single.disk.path().join("store/BALLAST");
+    eventually(TIMEOUT, || async {
+        ensure!(std::fs::metadata(&ballast)?.len() == 256 << 20, "the ballast file is incomplete");
+        Ok(())
+    })
+    .await?;
+
+    single.disk.fill()?;
+    eventually(TIMEOUT, async || check_retryable(write_probe_lines(&client).await)).await?;
+
+    single.tricord.terminate(TIMEOUT).await?;
+    std::fs::remove_file(&ballast)?;
+    single.command.retain(|argument| argument != "--retention=400d");
+    single.command.push("--retention=30d".to_owned());
+    single.tricord = spawn(&single.command, single.log.path())?;
+    eventually(TIMEOUT, || client.ready()).await.with_context(|| single.tricord.log())?;
+    wait_for_metric(&client, PENDING_RECORDS, 1.0).await?;
+
+    confirm(&single.rpc).await?;
+    wait_for_metric(&client, STORED_SAMPLES, 1.0).await?;
+    eventually(TIMEOUT, || write_probe_lines(&client)).await?;
+    ensure!(count_samples(&client).await? == 1.0, "the recent sample is lost");
+    ensure!(!ballast.exists(), "the ballast file has taken back the freed space");
+    Ok(())
 }

@@ -12,17 +12,17 @@ use crate::faults::run_tricord;
 use crate::metrics::prometheus_api::sum_metric;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const PENDING_RECORDS: &str = "tricord_querier_expiry_pending_records";
-const STORED_SAMPLES: &str = "tricord_querier_class_samples";
+pub(crate) const PENDING_RECORDS: &str = "tricord_querier_expiry_pending_records";
+pub(crate) const STORED_SAMPLES: &str = "tricord_querier_class_samples";
 
 /// Writes and flushes a current sample and one that is 100 days old.
-async fn write_history(ingester: &TestClient, proxy: &TestClient) -> Result<()> {
+pub(crate) async fn write_history(ingester: &TestClient, proxy: &TestClient) -> Result<()> {
     write_samples(ingester, &[100, 0]).await?;
     proxy.post("/api/v1/admin/flush", &[], "").await?.success()?;
     Ok(())
 }
 
-async fn wait_for_metric(client: &TestClient, name: &str, expected: f64) -> Result<()> {
+pub(crate) async fn wait_for_metric(client: &TestClient, name: &str, expected: f64) -> Result<()> {
     eventually(TIMEOUT, || async {
         let found = sum_metric(client, name).await?;
         ensure!(found == expected, "{name} is {found}, expected {expected}");
@@ -39,7 +39,7 @@ async fn wait_for_history(client: &TestClient) -> Result<()> {
     .await
 }
 
-async fn confirm(metadata: &str) -> Result<()> {
+pub(crate) async fn confirm(metadata: &str) -> Result<()> {
     let arguments = ["cluster", "confirm-expiry", "--metadata", metadata];
     eventually(TIMEOUT, || async { run_tricord(&arguments).await.map(drop) }).await
 }

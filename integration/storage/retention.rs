@@ -33,7 +33,7 @@ pub(super) async fn write_samples(client: &TestClient, days_ago: &[i64]) -> Resu
 }
 
 /// Returns the number of samples that the client's tenant can query.
-pub(super) async fn count_samples(client: &TestClient) -> Result<f64> {
+pub(crate) async fn count_samples(client: &TestClient) -> Result<f64> {
     let found = client.query("count_over_time(kept[500d])", None).await?;
     Ok(found.first().map_or(0.0, |(_, count)| count.parse().unwrap_or(f64::NAN)))
 }
