@@ -7,6 +7,7 @@ mod alert_links;
 pub(crate) mod auth;
 mod banner;
 mod browser_policy;
+mod class_assignments;
 mod credentials;
 pub(crate) mod data_dir;
 mod heartbeat;
@@ -177,6 +178,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
     if matches!(role, ProcessRole::All | ProcessRole::Querier) {
         stored_retention::sync_data_dir(&mut process.settings)?;
+        class_assignments::sync_data_dir(&mut process.settings)?;
     }
 
     let web_config = WebConfigFile::open(&process.settings.web_config)?;

@@ -105,6 +105,36 @@ async fn retention_class_determines_tenant_retention() -> Result<()> {
     check([1.0, 2.0, 0.0]).await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn omitted_class_assignment_is_kept_and_a_changed_one_is_logged() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("tricord.yaml");
+    write_settings(&file, "{short: 3d, long: 400d}", "long")?;
+    let flags = [format!("--config={}", file.display()), "--shards=1".to_owned()];
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = tricord.client();
+    let archive = tricord.client().with_tenant("archive");
+
+    std::fs::write(&file, "{}\n")?;
+    tricord.kill().await?;
+    tricord.restart().await?;
+    write_samples(&archive, &[100, 0]).await?;
+    client.post("/api/v1/admin/flush", &[], "").await?.success()?;
+    let stored = class_metric(&client, "tricord_querier_class_samples{class=\"long\"}").await?;
+    ensure!(stored == 2.0, "the stored class has {stored} samples");
+
+    write_settings(&file, "{short: 3d, long: 400d}", "default")?;
+    tricord.kill().await?;
+    tricord.restart().await?;
+    ensure!(count_samples(&archive).await? == 1.0, "the explicit class does not apply");
+
+    let log = tricord.log();
+    let is_warning =
+        |line: &str| line.contains("expires with the new class") && line.contains("tenants.archive");
+    ensure!(log.lines().any(is_warning), "{log}");
+    Ok(())
+}
+
 /// Returns the value of a series in `/metrics`, given its name with labels, or 0 if it is absent.
 async fn class_metric(client: &TestClient, name: &str) -> Result<f64> {
     let text = client.get("/metrics", &[]).await?.success()?.text();

@@ -1,0 +1,195 @@
+//! Stores which retention class each tenant has. Data expires with the class in which it was flushed, so the grace
+//! period cannot undo a start with the wrong assignment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+
+use anyhow::{Context, Result};
+use serde::{Deserialize, Serialize};
+use tricord_ingester::TenantLimits;
+use tricord_metadata_client::StoredRetention;
+use tricord_model::{HumanDuration, RetentionClass, Tenant};
+
+use crate::config::Settings;
+
+const FILE_NAME: &str = "TENANT_CLASSES";
+
+/// A retention class. Its period is stored because a later start may also omit the definition of the class.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct AssignedClass {
+    name: String,
+    period: HumanDuration,
+}
+
+impl AssignedClass {
+    fn new(settings: &Settings, name: &str) -> Option<Self> {
+        if name.is_empty() || name == RetentionClass::DEFAULT {
+            return Some(Self { name: RetentionClass::DEFAULT.to_owned(), period: settings.retention });
+        }
+        settings.retention_classes.get(name).map(|period| Self { name: name.to_owned(), period: *period })
+    }
+
+    fn age_ms(&self) -> i64 {
+        StoredRetention { period: self.period }.age_ms()
+    }
+}
+
+/// The classes in `ingester.limits`.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+struct ClassAssignments {
+    unnamed: AssignedClass,
+    named: AssignedClass,
+    tenants: BTreeMap<String, AssignedClass>,
+}
+
+impl ClassAssignments {
+    fn from_settings(settings: &Settings) -> Result<Self> {
+        let limits = &settings.ingester.limits;
+        let mut tenants = BTreeMap::new();
+        for (tenant, limits) in &limits.tenants {
+            tenants.insert(tenant.clone(), configured_class(settings, limits)?);
+        }
+
+        let unnamed = configured_class(settings, &limits.unnamed)?;
+        let named = configured_class(settings, &limits.named)?;
+        Ok(Self { unnamed, named, tenants })
+    }
+
+    /// Restores the assignments whose omission from `settings` would shorten a tenant's retention.
+    fn restore_omitted(&self, settings: &mut Settings) -> Result<()> {
+        let mut limits = settings.ingester.limits.clone();
+        for (key, previous, group) in
+            [("unnamed", &self.unnamed, &mut limits.unnamed), ("named", &self.named, &mut limits.named)]
+        {
+            let is_omitted = group.retention_class.is_empty();
+            restore_class(settings, key, previous, group, is_omitted)?;
+        }
+
+        let names: BTreeSet<String> = self.tenants.keys().chain(limits.tenants.keys()).cloned().collect();
+        for name in names {
+            let Ok(tenant) = Tenant::new(&name) else { continue };
+            let fallback = if tenant.is_unnamed() { &self.unnamed } else { &self.named };
+            let previous = self.tenants.get(&name).unwrap_or(fallback);
+            let is_omitted = limits.tenants.get(&name).is_none_or(|entry| entry.retention_class.is_empty());
+
+            let mut entry = limits.for_tenant(&tenant).clone();
+            if restore_class(settings, &format!("tenants.{name}"), previous, &mut entry, is_omitted)? {
+                limits.tenants.insert(name, entry);
+            }
+        }
+
+        settings.ingester.limits = limits;
+        Ok(())
+    }
+}
+
+fn configured_class(settings: &Settings, limits: &TenantLimits) -> Result<AssignedClass> {
+    let name = &limits.retention_class;
+    AssignedClass::new(settings, name).with_context(|| format!("retention class {name:?} is not defined"))
+}
+
+/// Either assigns the `previous` class to `limits` and returns true, or logs the consequence of a change.
+fn restore_class(
+    settings: &mut Settings,
+    key: &str,
+    previous: &AssignedClass,
+    limits: &mut TenantLimits,
+    is_omitted: bool,
+) -> Result<bool> {
+    let configured = configured_class(settings, limits)?;
+    if configured.name == previous.name {
+        return Ok(false);
+    }
+
+    let setting = format!("ingester.limits.{key}.retention_class");
+    let definition = AssignedClass::new(settings, &previous.name);
+    let is_shorter = configured.age_ms() < definition.as_ref().unwrap_or(previous).age_ms();
+    let should_restore = is_omitted && is_shorter;
+    if !should_restore {
+        tracing::warn!(
+            %setting,
+            previous = %previous.name,
+            class = %configured.name,
+            period = %configured.period,
+            "retention class has changed; data that is flushed from now on expires with the new class, even if \
+             you undo the change, and older data with the previous class"
+        );
+        return Ok(false);
+    }
+
+    tracing::warn!(
+        %setting,
+        class = %previous.name,
+        "keeping the stored retention class because the setting is omitted; to change it, set a class or `default`"
+    );
+    if definition.is_none() {
+        settings.retention_classes.insert(previous.name.clone(), previous.period);
+    }
+    limits.retention_class.clone_from(&previous.name);
+    Ok(true)
+}
+
+/// Completes `settings` with the assignments of the previous start, and stores the result.
+pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
+    let path = settings.data_dir.join(FILE_NAME);
+    let describe_error =
+        || format!("cannot read {}; check the retention_class settings and delete the file", path.display());
+    let stored: Option<ClassAssignments> = match std::fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        result => {
+            let bytes = result.with_context(describe_error)?;
+            Some(serde_json::from_slice(&bytes).with_context(describe_error)?)
+        }
+    };
+    if let Some(stored) = &stored {
+        stored.restore_omitted(settings)?;
+    }
+
+    // A full disk must not prevent the start.
+    let current = ClassAssignments::from_settings(settings)?;
+    if stored.as_ref() != Some(&current)
+        && let Err(error) = tricord_file_io::replace(&path, &serde_json::to_vec(&current)?)
+    {
+        tracing::warn!(path = %path.display(), %error, "cannot store the retention classes of tenants");
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Starts with each value of `ingester.limits` in turn, and checks the final class of the tenant `audit`.
+    #[track_caller]
+    fn check(starts: &[&str], expected: &str) {
+        let dir = tempfile::tempdir().unwrap();
+        let mut settings = Settings { data_dir: dir.path().to_owned(), ..Settings::default() };
+        for (name, days) in [("short", 3), ("long", 400)] {
+            settings.retention_classes.insert(name.to_owned(), HumanDuration::from_days(days));
+        }
+
+        for limits in starts {
+            settings.ingester.limits = serde_yaml_ng::from_str(limits).unwrap();
+            sync_data_dir(&mut settings).unwrap();
+        }
+
+        let limits = settings.ingester.limits.for_tenant(&Tenant::new("audit").unwrap());
+        assert_eq!(configured_class(&settings, limits).unwrap().name, expected);
+    }
+
+    #[test]
+    fn only_an_explicit_assignment_shortens_the_retention() {
+        let long = "tenants: {audit: {retention_class: long}}";
+        let named_long = "named: {retention_class: long}";
+        let named_short = "named: {retention_class: short}";
+
+        check(&[long, "{}", "{}"], "long");
+        check(&[long, named_short], "long");
+        check(&[named_long, "{}"], "long");
+        check(&[named_long, "tenants: {audit: {}}"], "long");
+        check(&["tenants: {audit: {}}", named_short], "default");
+        check(&[long, "tenants: {audit: {retention_class: default}}", "{}"], "default");
+        check(&[named_long, named_short], "short");
+        check(&[named_short, "{}"], "default");
+    }
+}
