@@ -11,6 +11,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use rand::seq::SliceRandom;
 use tokio::time::{sleep, timeout};
 use tricord_model::time_units::HOUR_MS;
@@ -43,18 +44,40 @@ impl ReplicaManager {
     /// Compares the replicas of the shards that this node leads until shutdown. Waits for `interval` before
     /// each pass.
     pub(crate) async fn compare_checksums(self: Arc<Self>, interval: Duration) {
-        let mut verifier =
-            ReplicaVerifier { replicas: self.clone(), diverged: BTreeSet::new(), busy_time: Duration::ZERO };
-        loop {
-            let pass = async {
+        let diverged = Arc::new(Mutex::new(BTreeSet::new()));
+        let mut verifier = ReplicaVerifier {
+            replicas: self.clone(),
+            diverged: Arc::clone(&diverged),
+            busy_time: Duration::ZERO,
+        };
+        let passes = async {
+            loop {
                 sleep(interval).await;
                 verifier.verify_shards().await;
-            };
-            tokio::select! {
-                () = self.shutdown.cancelled() => return,
-                () = pass => {}
             }
+        };
+
+        // A pass can take days, so the gauge follows the shard map independently.
+        let mut maps = self.cluster.subscribe();
+        let map_changes = async {
+            while maps.changed().await.is_ok() {
+                self.report_diverged(&diverged);
+            }
+        };
+
+        tokio::select! {
+            () = self.shutdown.cancelled() => {}
+            () = passes => {}
+            () = map_changes => {}
         }
+    }
+
+    /// Removes the shards that this node no longer leads from `diverged`, and updates the gauge.
+    fn report_diverged(&self, diverged: &Mutex<BTreeSet<ShardId>>) {
+        let map = self.cluster.map();
+        let mut shards = diverged.lock();
+        shards.retain(|shard| map.shard(*shard).is_some_and(|config| config.primary == Some(self.node)));
+        self.metrics.diverged_shards.set(shards.len() as i64);
     }
 
     /// Returns the checksums of a range, or starts the resync that the primary has requested.
@@ -91,7 +114,7 @@ impl ReplicaManager {
 struct ReplicaVerifier {
     replicas: Arc<ReplicaManager>,
     /// The shards with a difference for which no resync has started.
-    diverged: BTreeSet<ShardId>,
+    diverged: Arc<Mutex<BTreeSet<ShardId>>>,
     /// The duration of the requests since the last pause.
     busy_time: Duration,
 }
@@ -108,7 +131,6 @@ impl ReplicaVerifier {
             let map = self.replicas.cluster.map();
             let Some(config) = map.shard(shard).filter(|config| config.primary == Some(self.replicas.node))
             else {
-                self.set_diverged(shard, false);
                 continue;
             };
             if map.format_level < CHECKSUMS_LEVEL || config.in_sync.len() < 2 {
@@ -188,8 +210,8 @@ impl ReplicaVerifier {
     /// Requests the checksums of a range from all in-sync replicas, after a pause if one is due.
     async fn fetch_range(&mut self, config: &ShardConfig, start_ms: i64) -> Result<RangeChecksums, Error> {
         if self.busy_time >= MAX_BUSY_TIME {
-            let factor =
-                if self.diverged.contains(&config.shard) { DIVERGED_PAUSE_FACTOR } else { PAUSE_FACTOR };
+            let is_diverged = self.diverged.lock().contains(&config.shard);
+            let factor = if is_diverged { DIVERGED_PAUSE_FACTOR } else { PAUSE_FACTOR };
             let pause = std::mem::take(&mut self.busy_time) * factor;
             sleep(pause.min(MAX_PAUSE)).await;
         }
@@ -222,12 +244,12 @@ impl ReplicaVerifier {
         response.map_err(|_| Error::new(ErrorKind::Timeout, "timeout requesting checksums from a replica"))?
     }
 
-    fn set_diverged(&mut self, shard: ShardId, is_diverged: bool) {
+    fn set_diverged(&self, shard: ShardId, is_diverged: bool) {
         if is_diverged {
-            self.diverged.insert(shard);
+            self.diverged.lock().insert(shard);
         } else {
-            self.diverged.remove(&shard);
+            self.diverged.lock().remove(&shard);
         }
-        self.replicas.metrics.diverged_shards.set(self.diverged.len() as i64);
+        self.replicas.report_diverged(&self.diverged);
     }
 }

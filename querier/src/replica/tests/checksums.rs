@@ -57,3 +57,23 @@ async fn two_diverged_replicas_are_reported_and_kept() {
         querier.kill().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn former_primary_clears_its_gauge_during_a_pass() {
+    let dir = TempDir::new().unwrap();
+    let (cluster, queriers) = start_diverged(dir.path(), &[7, 8]).await;
+    let replicas = queriers[0].replicas.clone();
+    wait_until(|| replicas.metrics.diverged_shards.get() == 1).await;
+
+    // The lock stalls the pass at its next request, which is due within 50 ms.
+    let checksum_guard = replicas.checksum_lock.lock().await;
+    tokio::time::sleep(Duration::from_millis(200)).await;
+
+    assert!(cluster.set_map(shard_map(200, &[2, 1], &[], 2, 1)));
+    wait_until(|| replicas.metrics.diverged_shards.get() == 0).await;
+
+    drop(checksum_guard);
+    for querier in queriers {
+        querier.kill().await;
+    }
+}
