@@ -47,6 +47,8 @@ struct ObservedDecision {
 #[derive(Default)]
 struct PendingRemoval {
     records: u64,
+    /// The part of `records` that an upgrade or a short downtime does not explain.
+    unexpected_records: u64,
     before_ms: i64,
     waited_ms: i64,
 }
@@ -98,7 +100,7 @@ impl ExpiryScheduler {
             pending_records: registry.gauge(
                 "tricord_querier_expiry_pending_records",
                 "Upper bound of the records that will be removed after the retention grace period, in the \
-                 shards for which this node is primary",
+                 shards for which this node is primary, except those that an upgrade or a short downtime explains",
             ),
         };
         Self { replicas, planner: Arc::new(Mutex::new(planner)), has_rules }
@@ -208,7 +210,7 @@ impl ExpiryPlanner {
 
         let wanted = ExpiryDecision::new(&ages, now_ms);
         for target in ages.keys() {
-            self.record_pending(shard, target, &next, wanted.before_ms(target));
+            self.record_pending(shard, target, &next, &wanted);
         }
 
         let has_expired_data = |target: &ExpiryTarget| {
@@ -241,22 +243,26 @@ impl ExpiryPlanner {
         ExpiryDecision::new(&ages, self.started_ms)
     }
 
-    /// Records the data between a target's cutoff in `decision` and `before_ms`.
+    /// Records the data between a target's cutoffs in `decision` and `wanted`.
     fn record_pending(
         &mut self,
         shard: ShardId,
         target: &ExpiryTarget,
         decision: &ExpiryDecision,
-        before_ms: i64,
+        wanted: &ExpiryDecision,
     ) {
         let Some(waited_ms) = decision.waited_ms(target) else { return };
-        let records = self.store.count_expiring(shard, target, decision.before_ms(target), before_ms);
+        let after_ms = decision.before_ms(target);
+        let before_ms = wanted.before_ms(target);
+        let records = self.store.count_expiring(shard, target, after_ms, before_ms);
         if records == 0 {
             return;
         }
 
+        let alert_before_ms = decision.alert_before_ms(target, wanted);
         let removal = self.pending.entry(target.clone()).or_default();
         removal.records += records;
+        removal.unexpected_records += self.store.count_expiring(shard, target, after_ms, alert_before_ms);
         removal.before_ms = before_ms;
         removal.waited_ms = removal.waited_ms.max(waited_ms);
     }
@@ -279,7 +285,7 @@ impl ExpiryPlanner {
             }
         }
 
-        let records: u64 = pending.values().map(|removal| removal.records).sum();
+        let records: u64 = pending.values().map(|removal| removal.unexpected_records).sum();
         self.pending_records.set(records.cast_signed());
         self.reported = pending.into_keys().collect();
     }

@@ -7,10 +7,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use tricord_model::downsampling::DownsamplingRule;
-use tricord_model::{LogRetention, RetentionPolicy};
+use tricord_model::time_units::DAY_MS;
+use tricord_model::{LogRetention, RetentionClass, RetentionPolicy};
 
 /// The largest step that needs no grace period. It covers restarts and the clock skew between primaries.
 const MAX_STEP_MS: i64 = 10 * 60_000;
+/// The longest pause of expiry that is attributed to a downtime or an upgrade, and therefore raises no alert.
+const MAX_ORDINARY_PAUSE_MS: i64 = 3 * DAY_MS;
 
 /// The age in milliseconds at which each target removes data, or `i64::MAX` if it never does.
 pub type ExpiryAges = BTreeMap<ExpiryTarget, i64>;
@@ -177,6 +180,39 @@ impl ExpiryDecision {
         self.before_ms(&ExpiryTarget::Class(class.to_owned()))
     }
 
+    /// Returns the time before which the pending removal of data suggests a mistake. `wanted` is the decision that
+    /// would apply without a grace period.
+    #[must_use]
+    pub fn alert_before_ms(&self, target: &ExpiryTarget, wanted: &Self) -> i64 {
+        let wanted_ms = wanted.before_ms(target);
+        if self.age_ms(target) != wanted.age_ms(target) {
+            return wanted_ms;
+        }
+
+        let overdue_ms = wanted_ms.saturating_sub(MAX_ORDINARY_PAUSE_MS);
+        if !self.is_in_first_grace_period(target) {
+            return overdue_ms;
+        }
+
+        // The default class always exists, so it is new only if the shard had no cutoffs, as after an upgrade.
+        let default_class = ExpiryTarget::Class(RetentionClass::DEFAULT.to_owned());
+        if !self.is_in_first_grace_period(&default_class) {
+            return wanted_ms;
+        }
+
+        match target {
+            ExpiryTarget::Class(_) => overdue_ms.saturating_sub(self.waited_ms(target).unwrap_or(0)),
+            // Rules retain some old data, so such data does not show that a rule has changed.
+            _ => i64::MIN,
+        }
+    }
+
+    /// Returns whether a target has a pending step and cannot remove anything yet. Its cutoff then started at
+    /// `i64::MIN`, and has only advanced with time.
+    fn is_in_first_grace_period(&self, target: &ExpiryTarget) -> bool {
+        self.waited_ms(target).is_some() && self.before_ms(target) < i64::MIN / 2
+    }
+
     /// Returns the stored age of a target.
     #[must_use]
     pub fn age_ms(&self, target: &ExpiryTarget) -> Option<i64> {
@@ -223,6 +259,37 @@ mod tests {
     fn every_step_gets_a_full_grace_period() {
         check(&[[0, 1_000, 30, 600], [23, 1_023, 400, 623], [1, 1_024, 30, 624], [1, 1_025, 30, 625]]);
         check(&[[0, 1_000, 300, 600], [23, 1_023, 30, 623], [1, 1_024, 30, 724], [24, 1_048, 30, 1_018]]);
+    }
+
+    #[test]
+    fn expiry_keeps_up_with_eight_hours_of_running_time_per_day() {
+        let mut cutoff = Cutoff { before_ms: i64::MIN, ..Cutoff::new(0, 0) };
+        for day in 0..100 {
+            let start_ms = day * DAY_MS;
+            cutoff = cutoff.advance(Cutoff::new(0, start_ms), 0, DAY_MS);
+            cutoff = cutoff.advance(Cutoff::new(0, start_ms + 8 * HOUR_MS), 8 * HOUR_MS, DAY_MS);
+            assert!(day < 2 || cutoff.before_ms >= start_ms - 4 * DAY_MS, "day {day}: {cutoff:?}");
+        }
+    }
+
+    #[test]
+    fn upgrades_and_short_downtimes_raise_no_alert() {
+        let class = ExpiryTarget::Class(RetentionClass::DEFAULT.to_owned());
+        let rule = ExpiryTarget::LogRule("rule".to_owned());
+        let ages = ExpiryAges::from([(class.clone(), 30 * DAY_MS), (rule.clone(), 10 * DAY_MS)]);
+        let now_ms = 100 * DAY_MS;
+        let alert_cutoffs = |previous: ExpiryDecision| {
+            let next = previous.advance(&ages, now_ms, 0, DAY_MS);
+            [&class, &rule].map(|target| next.alert_before_ms(target, &ExpiryDecision::new(&ages, now_ms)))
+        };
+
+        assert_eq!(alert_cutoffs(ExpiryDecision::default()), [67 * DAY_MS, i64::MIN], "upgrade");
+
+        let yesterday = ExpiryDecision::new(&ages, now_ms - DAY_MS);
+        assert_eq!(alert_cutoffs(yesterday), [67 * DAY_MS, 87 * DAY_MS], "downtime");
+
+        let longer = ExpiryDecision::new(&ExpiryAges::from([(class.clone(), 31 * DAY_MS)]), now_ms);
+        assert_eq!(alert_cutoffs(longer), [70 * DAY_MS, 90 * DAY_MS], "changed settings");
     }
 
     #[test]
