@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+use tricord_model::time_units::DAY_MS;
 use tricord_model::{Seq, ShardId, Tenant};
 use tricord_storage::traces::{SamplingDecision, SamplingRange};
 use tricord_storage::{self as storage, ExpiryDecision, ExpiryTarget, Store, ValidatedBatch};
@@ -83,11 +84,21 @@ impl ShardWriter {
 /// ahead.
 pub(super) fn check_clock(store: &Store, shard: ShardId, end_ms: i64) -> Result<(), Error> {
     let Some(decision) = store.last_expiry(shard) else { return Ok(()) };
-    if decision.waited_ms(&ExpiryTarget::Clock).is_some() || end_ms > decision.before_ms(&ExpiryTarget::Clock)
-    {
+    if end_ms > max_delete_end_ms(&decision) {
         return Err(Error::new(ErrorKind::Invalid, "expiry is postponed because a clock has jumped ahead"));
     }
     Ok(())
+}
+
+/// Returns the time up to which agent dictionaries may be deleted. A pending clock step must not prevent all
+/// deletes, because a server that stops every night always has one.
+fn max_delete_end_ms(decision: &ExpiryDecision) -> i64 {
+    /// Half of a dictionary's TTL. A dictionary that is in use is renewed daily.
+    const MIN_AGE_MS: i64 = 15 * DAY_MS;
+
+    let clock_ms = decision.before_ms(&ExpiryTarget::Clock);
+    let has_pending_step = decision.waited_ms(&ExpiryTarget::Clock).is_some();
+    if has_pending_step { clock_ms.saturating_sub(MIN_AGE_MS) } else { clock_ms }
 }
 
 impl WriteJob {
@@ -109,5 +120,20 @@ impl WriteJob {
         };
         let epoch = handle.inspect_machine(|machine| machine.view().epoch);
         self.append(handle, epoch, validate).unwrap_or_else(AppendOutcome::Failed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn dictionaries_expire_after_a_downtime_but_not_after_a_large_clock_jump() {
+        let ages = storage::ExpiryAges::from([(ExpiryTarget::Clock, 0)]);
+        for (step_days, expected) in [(4, true), (29, false)] {
+            let now_ms = step_days * DAY_MS;
+            let decision = ExpiryDecision::new(&ages, 0).advance(&ages, now_ms, 0, DAY_MS);
+            assert_eq!(now_ms - 30 * DAY_MS <= max_delete_end_ms(&decision), expected, "{step_days}");
+        }
     }
 }
