@@ -154,6 +154,7 @@ async fn check_replicas(
     Ok(())
 }
 
+#[expect(clippy::print_stdout, reason = "the rounds are part of the test output")]
 async fn run_rounds(rounds: usize) -> Result<()> {
     let started = Instant::now();
     let seed: u64 = env_number("SOAK_SEED", 1);
