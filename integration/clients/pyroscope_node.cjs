@@ -2,6 +2,7 @@
 //
 // usage: node pyroscope_node.cjs URL SERVICE
 
+const { setTimeout: sleep } = require("node:timers/promises");
 const Pyroscope = require("@pyroscope/nodejs").default;
 
 const [serverAddress, appName] = process.argv.slice(2);
@@ -28,7 +29,9 @@ async function main() {
   Pyroscope.start();
   renderPage();
   // The SDK uploads a heap profile only at a flush interval, so stop after the first one.
-  await new Promise((resolve) => setTimeout(() => setImmediate(resolve), 500));
+  await sleep(500);
+  // The SDK crashes if it is stopped while a flush is queued with setImmediate.
+  while (process.getActiveResourcesInfo().includes("Immediate")) await sleep(1);
   await Pyroscope.stop();
 }
 
